@@ -309,7 +309,7 @@ pub enum DomainState {
     Crashed,
     /// The guest sleeps.
     Suspended,
-    /// A migration brings it here, and its guest has not run here yet. It is no running copy.
+    /// Its guest has not run here yet: a migration brings it, or its start is not complete. It is no running copy.
     Incoming,
     /// Its guest stands still until its migration to another host ends.
     Outgoing,

@@ -226,7 +226,8 @@ impl Domains {
         let mut inner = self.lock();
         for emulator in found {
             let pid = inner.watch(Some(emulator.clone()));
-            let seen_domain = SeenDomain { name: &emulator.name, uuid: &emulator.uuid, pid, state: DomainState::Alive };
+            let state = if emulator.starts { DomainState::Incoming } else { DomainState::Alive };
+            let seen_domain = SeenDomain { name: &emulator.name, uuid: &emulator.uuid, pid, state };
             if inner.registry.get(&emulator.uuid).is_none() {
                 let mut events = inner.registry.seen(&seen_domain, Instant::now());
                 events.retain(|event| !matches!(event, AgentEvent::Started { .. }));

@@ -29,6 +29,9 @@ pub(crate) struct Emulators {
 pub(crate) struct Emulator {
     pub(crate) name: String,
     pub(crate) uuid: String,
+    /// libvirt had not started its guest yet when it last wrote about the domain. If that start was interrupted, libvirt ends the
+    /// process.
+    pub(crate) starts: bool,
     pub(crate) process: Arc<Process>,
 }
 
@@ -79,8 +82,16 @@ impl Emulators {
         let process = Process::open(pid).ok()?;
         let (name, uuid) = identity(&fs::read(format!("/proc/{pid}/cmdline")).ok()?)?;
         let named_so = file.file_stem().is_some_and(|stem| stem.to_str() == Some(&*in_file_name(&name)));
-        (named_so && !process.is_dead()).then(|| Emulator { name, uuid, process: Arc::new(process) })
+        let status = fs::read_to_string(file.with_extension("xml")).unwrap_or_default();
+        let starts = domain_status(&status).is_some_and(|tag| tag.contains("reason='starting up'"));
+        (named_so && !process.is_dead()).then(|| Emulator { name, uuid, starts, process: Arc::new(process) })
     }
+}
+
+/// The first tag in libvirt's file about a running domain, after its comment:
+/// `<domstatus state='paused' reason='starting up' pid='0'>`.
+pub(crate) fn domain_status(text: &str) -> Option<&str> {
+    text.split_once("\n<domstatus ")?.1.split_once('>').map(|(tag, _)| tag)
 }
 
 /// libvirt escapes the name of a domain in that of its pid file, as in XML.

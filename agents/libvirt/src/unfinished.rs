@@ -5,6 +5,7 @@
 //! domain can neither be started nor destroyed ("current job is (none, none, start)"). So the agent removes the file
 //! before it starts the driver. This is only for an embedded driver, whose directory no other process uses.
 
+use crate::emulators::domain_status;
 use std::fs;
 use std::path::Path;
 
@@ -25,11 +26,8 @@ pub(crate) fn clear(root: &Path) {
     }
 }
 
-/// Reads the first tag after libvirt's comment: `<domstatus state='paused' reason='starting up' pid='0'>`.
 fn has_no_emulator(status: &str) -> bool {
-    let Some((_, rest)) = status.split_once("\n<domstatus ") else { return false };
-    let Some((tag, _)) = rest.split_once('>') else { return false };
-    tag.split_whitespace().any(|attribute| attribute == "pid='0'")
+    domain_status(status).is_some_and(|tag| tag.split_whitespace().any(|attribute| attribute == "pid='0'"))
 }
 
 #[cfg(test)]

@@ -15,8 +15,8 @@ use belay_proto::entry::{
 };
 use belay_proto::ring::{RingId, RoundId};
 use belay_proto::{
-    BootId, ClusterRequest, CorosyncFile, Delays, HostFacts, Incarnation, Index, NodeId, NodeMode, OwnershipEpoch, Protocol,
-    Request, RequestId, ServiceName, ServiceRequest, ServiceState, Size, Span, Term, Timestamp,
+    BootId, ClusterRequest, CorosyncFile, Delays, HostFacts, Incarnation, Index, NodeId, NodeMode, OwnershipEpoch,
+    Protocol, Request, RequestId, ServiceName, ServiceRequest, ServiceState, Size, Span, Term, Timestamp,
 };
 use std::collections::BTreeMap;
 

@@ -82,9 +82,10 @@ fn service(cluster: &Cluster, observer: u32) -> Result<ServiceStatus> {
     found.context("no such service")
 }
 
-/// How many processes the VM has had.
-fn starts(cluster: &Cluster) -> usize {
-    cluster.seen().copies.get(SUBJECT).map_or(0, Vec::len)
+/// How many times the VM's guest has booted. A start that is interrupted may leave a process whose guest never ran, and libvirt ends
+/// that process before the next start.
+fn boots(cluster: &Cluster) -> usize {
+    cluster.seen().guest_up.get(SUBJECT).map_or(0, Vec::len)
 }
 
 #[test]
@@ -102,10 +103,10 @@ fn a_start_and_a_stop_succeed_when_a_daemon_is_killed_at_any_step() -> Result<()
         ((Step::Process(2), 2), (Step::NoProcess, 2)),
         ((started, 2), (Step::State(ServiceState::Disabled, None), 2)),
     ];
-    for (start_at, stop_at) in rounds {
+    for (round, (start_at, stop_at)) in (1..).zip(rounds) {
         killed_at(&cluster, &start, start_at.0, start_at.1)?;
         let copy = cluster.runs(SUBJECT)?;
-        cluster.guest_is_up(SUBJECT, starts(&cluster))?;
+        cluster.guest_is_up(SUBJECT, round)?;
         ensure!(copy.host == 2, "it was started on node{} although node2 was asked for", copy.host);
         if start_at.0 == started {
             ensure!(cluster.look()?.running(SUBJECT)[0].pid == copy.pid, "a VM that ran was started again");
@@ -114,7 +115,7 @@ fn a_start_and_a_stop_succeed_when_a_daemon_is_killed_at_any_step() -> Result<()
         ensure!(cluster.service(SUBJECT)?.state == ServiceState::Disabled, "it is not disabled");
         ensure!(cluster.look()?.running(SUBJECT).is_empty(), "it runs although it is reported as disabled");
     }
-    ensure!(starts(&cluster) == rounds.len(), "{} starts, {} processes", rounds.len(), starts(&cluster));
+    ensure!(boots(&cluster) == rounds.len(), "{} starts, {} boots", rounds.len(), boots(&cluster));
     cluster.end()
 }
 
@@ -138,9 +139,9 @@ fn a_relocation_succeeds_when_a_daemon_is_killed_at_any_step() -> Result<()> {
         let target = format!("node{to}");
         killed_at(&cluster, &["clusvcadm", "-r", SERVICE, "-m", &target], step, victim)?;
         let copy = cluster.runs(SUBJECT)?;
-        cluster.guest_is_up(SUBJECT, starts(&cluster))?;
+        cluster.guest_is_up(SUBJECT, round + 2)?;
         ensure!(copy.host == to, "round {round}: it runs on node{} and not on node{to}", copy.host);
-        ensure!(starts(&cluster) == round + 2, "round {round}: {} processes so far", starts(&cluster));
+        ensure!(boots(&cluster) == round + 2, "round {round}: {} boots so far", boots(&cluster));
     }
     cluster.end()
 }
