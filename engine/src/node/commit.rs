@@ -148,17 +148,25 @@ impl Node {
         if !self.quorate && !mutant::is(Mutant::FormerTermCounts) {
             return;
         }
-        self.commit.count(&self.deciding(), self.opened);
+        // Most of these messages are heartbeats, with nothing new.
+        if self.commit.committed < self.commit.on_disk {
+            self.commit.count(&self.deciding(), self.opened);
+        }
         self.proposals.committed(self.commit.committed);
     }
 
-    fn deciding(&self) -> Vec<Electorate> {
+    pub(super) fn deciding(&self) -> Vec<Electorate> {
         if mutant::is(Mutant::HostsVoteForDaemons) { Vec::new() } else { self.state.electorates() }
     }
 
     /// Whether every later quorate view must contain one of these members.
     pub(super) fn enough(&self, nodes: &[NodeId]) -> bool {
-        let (members, electorates) = (self.sync.members(), self.deciding());
+        self.enough_of(&self.deciding(), nodes)
+    }
+
+    /// The same, for a caller that asks more than once.
+    pub(super) fn enough_of(&self, electorates: &[Electorate], nodes: &[NodeId]) -> bool {
+        let members = self.sync.members();
         let all = || members.iter().all(|id| nodes.contains(id));
         if electorates.is_empty() {
             all()

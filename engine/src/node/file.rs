@@ -45,8 +45,9 @@ impl FileRefusal {
 impl Node {
     /// The local file changed, and is valid.
     pub(super) fn file_changed(&mut self, version: u64, text: String) {
-        let config = belay_config::read("cluster.conf", &text).cluster;
         let in_force = self.state.config();
+        let same = in_force.filter(|_| self.state.config_text() == text).cloned();
+        let config = same.or_else(|| belay_config::read("cluster.conf", &text).cluster);
         if let Some(refusal) = in_force.zip(config.as_ref()).and_then(|(old, new)| contradiction(old, new)) {
             return self.file_refused(refusal);
         }

@@ -108,10 +108,12 @@ impl Node {
         }
         // This host itself is never part of a majority that goes on without it.
         self.lease.repeated.insert(me, now.mono_ms);
-        let mut repeated: Vec<(u64, NodeId)> = self.lease.repeated.iter().map(|(node, at)| (*at, *node)).collect();
+        let newer = self.lease.repeated.iter().filter(|(_, at)| **at > self.lease.proven_ms);
+        let mut repeated: Vec<(u64, NodeId)> = newer.map(|(node, at)| (*at, *node)).collect();
         repeated.sort_unstable_by(|one, other| other.cmp(one));
         let nodes: Vec<NodeId> = repeated.iter().map(|(_, node)| *node).collect();
-        let majority = (1..=nodes.len()).find(|count| self.enough(&nodes[..*count]));
+        let deciding = self.deciding();
+        let majority = (1..=nodes.len()).find(|count| self.enough_of(&deciding, &nodes[..*count]));
         let proven = majority.and_then(|count| repeated.get(count - 1)).map_or(0, |(at, _)| *at);
         let proven = if mutant::is(Mutant::FedWithoutProof) { now.mono_ms } else { proven };
         if proven > self.lease.proven_ms {

@@ -8,6 +8,7 @@ use crate::mutant::{self, Mutant};
 use belay_proto::entry::Entry;
 use belay_proto::ring::Progress;
 use belay_proto::{Protocol, Software, hash};
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 /// Why a text is not a valid snapshot.
@@ -33,11 +34,11 @@ struct Out<'a> {
 }
 
 #[derive(serde::Deserialize)]
-struct In {
+struct In<S> {
     /// Builds before the first protocol wrote a `version`.
     #[serde(alias = "version")]
     protocol: Protocol,
-    state: Value,
+    state: S,
 }
 
 impl State {
@@ -58,12 +59,17 @@ impl State {
     /// cannot accept.
     pub fn restore(text: &str) -> Result<Self, SnapshotError> {
         let malformed = |e: serde_json::Error| SnapshotError::Malformed(e.to_string());
-        let read: In = serde_json::from_str(text).map_err(malformed)?;
-        if read.protocol != Protocol::default() && !Software::this_build().follows(read.protocol) {
-            return Err(SnapshotError::Protocol(read.protocol));
+        let read = serde_json::from_str::<In<Self>>(text);
+        let protocol = match &read {
+            Ok(read) => read.protocol,
+            // The state of another protocol may have any form.
+            Err(_) => serde_json::from_str::<In<IgnoredAny>>(text).map_err(malformed)?.protocol,
+        };
+        if protocol != Protocol::default() && !Software::this_build().follows(protocol) {
+            return Err(SnapshotError::Protocol(protocol));
         }
-        let mut state: Self = serde_json::from_value(read.state).map_err(malformed)?;
-        state.context.protocol = read.protocol;
+        let mut state = read.map_err(malformed)?.state;
+        state.context.protocol = protocol;
         let text = std::mem::take(&mut state.context.config_text);
         if !text.is_empty() {
             let reading = belay_config::read("cluster.conf", &text);

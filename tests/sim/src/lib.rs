@@ -16,6 +16,7 @@
 pub mod chaos;
 mod checks;
 pub mod cut;
+mod queue;
 mod requests;
 pub mod rng;
 pub mod scenario;
@@ -23,6 +24,7 @@ pub mod seed;
 pub mod shape;
 pub mod shrink;
 pub mod sim;
+mod tables;
 pub mod trace;
 pub mod upgrades;
 mod world;

@@ -16,6 +16,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+/// The simulator makes and drops small values all the time, and the allocator of the C library is slow at that.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Simulate clusters with random faults, and check that Belay keeps its promises.
 #[derive(Debug, Parser)]
 struct Arguments {

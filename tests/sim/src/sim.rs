@@ -6,10 +6,12 @@
 use crate::chaos::lasting::Broken;
 use crate::chaos::{Chaos, Odds};
 use crate::checks::facts::Facts;
+use crate::queue::Queue;
 use crate::rng::Rng;
 use crate::scenario::GuestEvent;
 use crate::scenario::rules::Rules;
 use crate::shape::Shape;
+use crate::tables::Hosts;
 use crate::trace::Trace;
 use crate::upgrades::Build;
 use crate::world::belongings::Belongings;
@@ -167,10 +169,9 @@ pub struct Sim {
     pub(crate) kinds: Vec<String>,
     /// How often calls and messages fail by chance.
     pub odds: Odds,
-    queue: BTreeMap<(u64, u64), SimEvent>,
-    sequence: u64,
+    queue: Queue<SimEvent>,
     pub(crate) last_run_id: u64,
-    pub(crate) hosts: BTreeMap<NodeId, Host>,
+    pub(crate) hosts: Hosts,
     pub(crate) groups: BTreeMap<u64, Group>,
     pub(crate) broken_links: BTreeSet<Link>,
     pub(crate) rings: u64,
@@ -232,12 +233,11 @@ impl Sim {
         Self {
             now: 0,
             rng: Rng::new(seed),
-            hosts: (1..=shape.hosts).map(|id| (NodeId(id), host(id))).collect(),
+            hosts: Hosts((1..=shape.hosts).map(host).collect()),
             kinds: shape.kinds(),
             shape,
             odds: Odds::default(),
-            queue: BTreeMap::new(),
-            sequence: 0,
+            queue: Queue::new(),
             last_run_id: 0,
             groups: BTreeMap::new(),
             broken_links: BTreeSet::new(),
@@ -273,8 +273,20 @@ impl Sim {
     }
 
     pub(crate) fn after(&mut self, delay: u64, event: SimEvent) {
-        self.sequence += 1;
-        self.queue.insert((self.now + delay, self.sequence), event);
+        self.queue.push(self.now + delay, event);
+    }
+
+    /// Replaces the timer of a daemon. Each step of a node does so, mostly with the same time.
+    pub(crate) fn set_timer(&mut self, host: NodeId, delay: u64) {
+        let Some(daemon) = self.daemon_mut(host) else { return };
+        daemon.timer_generation += 1;
+        let (run, newest) = (daemon.run_id, daemon.timer_generation);
+        match self.queue.last_of_several(self.now + delay) {
+            Some(SimEvent::Daemon { run_id, what: DaemonEvent::Timer { generation }, .. }) if *run_id == run => {
+                *generation = newest;
+            }
+            _ => self.daemon_after(host, delay, DaemonEvent::Timer { generation: newest }),
+        }
     }
 
     pub(crate) fn daemon_after(&mut self, host: NodeId, delay: u64, what: DaemonEvent) {
@@ -302,10 +314,9 @@ impl Sim {
 
     /// Handles the next event. Returns false if an invariant is broken.
     pub fn step(&mut self) -> bool {
-        let Some(((at, sequence), event)) = self.queue.pop_first() else { return false };
+        let Some((at, event)) = self.queue.pop() else { return false };
         self.now = self.now.max(at);
         self.trace.mix(at);
-        self.trace.mix(sequence);
         self.dispatch(event);
         self.check();
         self.facts.violation.is_none()

@@ -301,11 +301,15 @@ impl Services {
 
     /// Whether the sets agree with the records.
     pub(crate) fn sets_are_right(&self) -> bool {
-        let afresh = Self::from(Stored { records: self.records.clone(), retired: self.retired });
-        let some = |on: &BTreeMap<NodeId, BTreeSet<ServiceName>>| {
-            on.iter().filter(|(_, there)| !there.is_empty()).map(|(id, there)| (*id, there.clone())).collect::<Vec<_>>()
-        };
-        self.needs_review == afresh.needs_review && some(&self.on) == some(&afresh.on)
+        let (mut reviewed, mut placed) = (self.needs_review.iter(), 0);
+        let are_in_theirs = self.records.iter().all(|(name, record)| {
+            let Mark { needs_review, on: [one, other], .. } = Mark::of(record);
+            let mut hosts = one.into_iter().chain(other.filter(|_| other != one));
+            placed += hosts.clone().count();
+            (!needs_review || reviewed.next() == Some(name))
+                && hosts.all(|host| self.on.get(&host).is_some_and(|there| there.contains(name)))
+        });
+        are_in_theirs && reviewed.next().is_none() && self.on.values().map(BTreeSet::len).sum::<usize>() == placed
     }
 }
 

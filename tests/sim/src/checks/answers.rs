@@ -72,13 +72,12 @@ impl Sim {
     /// Answers from this entry on must still be known. The cluster keeps the newest [`ANSWERS_KEPT_MAX`]; half as many of those
     /// that clients have heard are certainly among them, as answers that no client has heard take room too.
     fn newest_answers(&self) -> Index {
+        if self.facts.requests.len() <= ANSWERS_KEPT_MAX {
+            return Index(0);
+        }
         let answers = self.facts.requests.values().filter(|asked| asked.answer.is_some());
         let mut given: Vec<Index> = answers.map(|asked| asked.answered_index).collect();
         given.sort_unstable_by_key(|index| std::cmp::Reverse(*index));
-        given
-            .get(ANSWERS_KEPT_MAX / 2)
-            .copied()
-            .filter(|_| self.facts.requests.len() > ANSWERS_KEPT_MAX)
-            .unwrap_or_default()
+        given.get(ANSWERS_KEPT_MAX / 2).copied().unwrap_or_default()
     }
 }

@@ -60,14 +60,13 @@ impl Sim {
     pub(crate) fn decided(&mut self, host: NodeId, entry: &What, first: bool) {
         let Some(daemon) = self.daemon_mut(host) else { return };
         let after = Before::of(daemon.node.state());
-        let before = daemon.before.replace(after.clone());
-        if first {
-            self.check_clock(host, entry, after.time);
-        }
-        let Some(before) = before.filter(|before| before.index.next() == after.index) else { return };
         if !first {
+            daemon.before = Some(after);
             return;
         }
+        let before = daemon.before.replace(after.clone());
+        self.check_clock(host, entry, after.time);
+        let Some(before) = before.filter(|before| before.index.next() == after.index) else { return };
         for (service, brief) in &before.services {
             let Some(changed) = after.services.get(service) else { continue };
             if brief.phase == changed.phase && brief.epoch == changed.epoch {

@@ -166,10 +166,15 @@ impl Sim {
 
     /// A domain that Belay started runs once (S1).
     pub(crate) fn check(&mut self) {
+        let mut changed = false;
+        self.hosts.values_mut().for_each(|host| changed |= host.hypervisor.domains.take_change());
+        if !changed {
+            return;
+        }
         let mut double = None;
         let mut seen: BTreeMap<&str, NodeId> = BTreeMap::new();
-        for (id, host) in &self.hosts {
-            for (name, domain) in &host.hypervisor.domains {
+        for (id, host) in self.hosts.iter() {
+            for (name, domain) in host.hypervisor.domains.iter() {
                 if domain.origin == Origin::Belay
                     && domain.state != DomainState::Halted
                     && let Some(other) = seen.insert(name, *id)
@@ -305,8 +310,8 @@ impl Sim {
             return;
         }
         let mut adopted = Vec::new();
-        for (id, host) in &self.hosts {
-            for (name, domain) in &host.hypervisor.domains {
+        for (id, host) in self.hosts.iter() {
+            for (name, _) in host.hypervisor.domains.iter().filter(|(_, domain)| domain.origin == Origin::Other) {
                 let alone = self.places(name).len() == 1;
                 let Ok(service) = service_of(name) else { continue };
                 // A daemon that hangs still has the state of an earlier moment, when the host may have been the owner.
@@ -318,7 +323,7 @@ impl Sim {
                         && daemon.node.quorate()
                         && record.is_some_and(|r| r.phase.counts_as_started() && r.phase.owner() == Some(*id))
                 });
-                if domain.origin == Origin::Other && alone && owned {
+                if alone && owned {
                     adopted.push((*id, name.clone()));
                 }
             }

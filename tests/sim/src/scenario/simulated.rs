@@ -181,7 +181,7 @@ impl Sim {
     /// The first thing that the cluster still has to do, by what its members know.
     pub(crate) fn busy_with(&self) -> Option<String> {
         let mut first = None;
-        for (id, host) in &self.hosts {
+        for (id, host) in self.hosts.iter() {
             if !host.powered {
                 continue;
             }

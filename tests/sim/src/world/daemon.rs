@@ -100,10 +100,7 @@ impl Sim {
                 }
                 Action::WakeAt(at) => {
                     let in_ms = at.saturating_sub(self.now_of(host).mono_ms);
-                    let Some(daemon) = self.daemon_mut(host) else { continue };
-                    daemon.timer_generation += 1;
-                    let generation = daemon.timer_generation;
-                    self.daemon_after(host, in_ms, DaemonEvent::Timer { generation });
+                    self.set_timer(host, in_ms);
                 }
                 Action::GiveUp => {
                     self.trace.fault(self.now, &format!("the daemon of node{host} gives up"));
@@ -222,10 +219,7 @@ impl Sim {
             h.disk.damage();
         }
         let (version, conf) = h.conf.clone();
-        let state = match h.disk.load() {
-            Ok(state) => state,
-            Err(reason) => return self.report_violation("the store", format!("{host}: {reason}")),
-        };
+        let state = h.disk.load();
         h.incarnations += 1;
         let boot: BootId = match format!("boot-{host}-{}", h.boots).parse() {
             Ok(boot) => boot,

@@ -18,7 +18,10 @@ pub(crate) enum Write {
 
 #[derive(Debug, Default)]
 pub(crate) struct Disk {
+    /// The snapshot, as it was read from its text.
     base: State,
+    /// The snapshot with the entries that the last daemon found at its start. The next one applies only the rest.
+    replayed: Option<State>,
     entries: Vec<Entry>,
     /// The hash of the history up to each entry.
     chains: Vec<u64>,
@@ -55,19 +58,21 @@ impl Disk {
                 history
             }
             Some(Write::Snapshot(history, json)) => {
-                self.base = State::restore(&json).map_err(|e| format!("a snapshot that cannot be read: {e}"))?;
-                self.entries.clear();
-                self.chains.clear();
+                self.replace_by(&json)?;
                 history
             }
         };
         if self.entries.len() >= SNAPSHOT_EVERY {
-            for entry in std::mem::take(&mut self.entries) {
-                self.base.apply(&entry);
-            }
-            self.chains.clear();
+            let json = self.replay().snapshot();
+            self.replace_by(&json)?;
         }
         Ok(Some(Event::Persisted { history: written, index: self.last() }))
+    }
+
+    fn replace_by(&mut self, snapshot: &str) -> Result<(), String> {
+        self.base = State::restore(snapshot).map_err(|e| format!("a snapshot that cannot be read: {e}"))?;
+        self.roll_back(0);
+        Ok(())
     }
 
     fn put(&mut self, record: PersistRecord) -> Result<(), String> {
@@ -112,6 +117,7 @@ impl Disk {
     }
 
     pub(crate) fn roll_back(&mut self, keep: usize) {
+        self.replayed = None;
         self.entries.truncate(keep);
         self.chains.truncate(keep);
     }
@@ -120,11 +126,15 @@ impl Disk {
         self.entries.len()
     }
 
-    pub(crate) fn load(&self) -> Result<State, String> {
-        let mut state = State::restore(&self.base.snapshot()).map_err(|e| e.to_string())?;
-        for entry in &self.entries {
+    pub(crate) fn load(&mut self) -> State {
+        self.replay().clone()
+    }
+
+    fn replay(&mut self) -> &State {
+        let state = self.replayed.get_or_insert_with(|| self.base.clone());
+        for entry in self.entries.iter().skip((state.index().0 - self.base.index().0) as usize) {
             state.apply(entry);
         }
-        Ok(state)
+        state
     }
 }

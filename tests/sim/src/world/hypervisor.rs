@@ -6,6 +6,7 @@ use crate::chaos::lasting::Broken;
 use crate::scenario::rules::{Operation, Outcome};
 use crate::shape::service_of;
 use crate::sim::{DaemonEvent, HostEvent, Sim};
+use crate::tables::Watched;
 use crate::world::service_executor::{GUEST, ServiceExecutorEvent, done, unknown};
 use crate::world::standstill::Still;
 use belay_driver::service::{CallId, Listing, NoticeKind, Reply};
@@ -44,7 +45,7 @@ pub(crate) enum OngoingCall {
 
 #[derive(Debug, Default)]
 pub(crate) struct Hypervisor {
-    pub(crate) domains: BTreeMap<String, SimDomain>,
+    pub(crate) domains: Watched<BTreeMap<String, SimDomain>>,
     /// Copies that a migration with `virsh` has not started yet, or has left behind, with their process ids.
     pub(crate) idle_copies: BTreeMap<String, (u32, DomainState)>,
     pub(crate) ongoing: BTreeMap<String, OngoingCall>,

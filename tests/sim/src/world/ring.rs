@@ -307,9 +307,9 @@ impl Sim {
     }
 
     fn duplicate_after_view(&mut self, host: NodeId) {
-        let sent: Vec<RingMessage> = self.daemon(host).map(|d| d.sent.iter().cloned().collect()).unwrap_or_default();
         for _ in 0..3 {
-            let message = self.rng.pick(&sent);
+            let sent = self.hosts.get_mut(&host).and_then(|h| h.daemon.as_mut()).map(|daemon| &mut daemon.sent);
+            let message = sent.and_then(|sent| self.rng.pick(sent.make_contiguous()));
             self.propose_again_later(host, 3000, message);
         }
     }

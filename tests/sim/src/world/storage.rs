@@ -66,8 +66,11 @@ impl Sim {
 
     /// Administrators restart the hosts that an alarm names.
     pub(crate) fn restart_hosts_without_storage(&mut self) {
+        if !self.shape.switch {
+            return;
+        }
         let state = |h: &Host| h.daemon.as_ref().filter(|daemon| daemon.node.quorate()).map(|d| d.node.state().clone());
-        let Some(state) = self.hosts.values().find_map(state).filter(|_| self.shape.switch) else { return };
+        let Some(state) = self.hosts.values().find_map(state) else { return };
         for host in self.ids() {
             if state.node(host).is_some_and(|node| node.in_view() && node.storage.waits_for_help()) {
                 self.power_off(host, "is restarted, because it is cut off from its storage");

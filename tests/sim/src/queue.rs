@@ -1,0 +1,103 @@
+//! The events that have not happened yet, by time, and those of one millisecond in the order of their arrival.
+//!
+//! Nearly all events are due within a heartbeat. They wait in a wheel with a slot for each millisecond, so that nothing
+//! has to be sorted.
+
+use std::collections::{BTreeMap, VecDeque};
+
+const SLOTS: usize = 1024;
+
+#[derive(Debug)]
+pub(crate) struct Queue<T> {
+    /// The time of the last event that was taken.
+    now: u64,
+    wheel: Vec<VecDeque<T>>,
+    /// A bit for each slot with events.
+    used: [u64; SLOTS / 64],
+    /// The buffers of empty slots. The last one is still in the processor's cache.
+    spare: Vec<VecDeque<T>>,
+    /// Events beyond the wheel. They arrived before all events of their millisecond that the wheel has.
+    later: BTreeMap<(u64, u64), T>,
+    arrived: u64,
+}
+
+fn slot_of(at: u64) -> usize {
+    (at % SLOTS as u64) as usize
+}
+
+impl<T> Queue<T> {
+    pub(crate) fn new() -> Self {
+        let wheel = (0..SLOTS).map(|_| VecDeque::new()).collect();
+        Self { now: 0, wheel, used: [0; SLOTS / 64], spare: Vec::new(), later: BTreeMap::new(), arrived: 0 }
+    }
+
+    pub(crate) fn push(&mut self, at: u64, event: T) {
+        if at - self.now >= SLOTS as u64 {
+            self.arrived += 1;
+            self.later.insert((at, self.arrived), event);
+            return;
+        }
+        let slot = slot_of(at);
+        if self.wheel[slot].is_empty() {
+            self.wheel[slot] = self.spare.pop().unwrap_or_default();
+            self.used[slot / 64] |= 1 << (slot % 64);
+        }
+        self.wheel[slot].push_back(event);
+    }
+
+    /// The last event of a millisecond in the wheel, unless it is the first one too: a run that pauses at that time does so
+    /// after its first event.
+    pub(crate) fn last_of_several(&mut self, at: u64) -> Option<&mut T> {
+        let events = &mut self.wheel[slot_of(at)];
+        if at - self.now < SLOTS as u64 && events.len() > 1 { events.back_mut() } else { None }
+    }
+
+    /// Takes the next event, with its time.
+    pub(crate) fn pop(&mut self) -> Option<(u64, T)> {
+        let soon = self.first_in_wheel();
+        if let Some(first) = self.later.first_entry().filter(|first| soon.is_none_or(|soon| first.key().0 <= soon)) {
+            self.now = first.key().0;
+            return Some((self.now, first.remove()));
+        }
+        self.now = soon?;
+        let slot = slot_of(self.now);
+        let event = self.wheel[slot].pop_front()?;
+        if self.wheel[slot].is_empty() {
+            self.spare.push(std::mem::take(&mut self.wheel[slot]));
+            self.used[slot / 64] &= !(1 << (slot % 64));
+        }
+        Some((self.now, event))
+    }
+
+    fn first_in_wheel(&self) -> Option<u64> {
+        let mut at = self.now;
+        while at < self.now + SLOTS as u64 {
+            match self.used[slot_of(at) / 64] >> (at % 64) {
+                0 => at += 64 - at % 64,
+                bits => return Some(at + u64::from(bits.trailing_zeros())),
+            }
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rng::Rng;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn events_come_by_time_and_then_by_arrival() {
+        let (mut queue, mut sorted, mut rng) = (Queue::new(), BTreeSet::new(), Rng::new(1));
+        for number in 0..100_000 {
+            if rng.chance(50) {
+                let at = queue.now + rng.pick(&[0, 60, 1020, 2040]).unwrap() + rng.range(0, 8);
+                queue.push(at, number);
+                sorted.insert((at, number));
+            } else {
+                assert_eq!(queue.pop(), sorted.pop_first());
+            }
+        }
+    }
+}
