@@ -4,6 +4,7 @@
 //! that need each other far sooner than a little of everything in each run. Each fault and each request has its own
 //! random numbers, named by its position, so that the shrinker can leave one out without changing the others.
 
+pub(crate) mod extras;
 pub(crate) mod faults;
 mod files;
 pub(crate) mod lasting;
@@ -84,7 +85,7 @@ odds! {
 /// Kinds that a generator of their own draws, so that the runs without them stay as they were before these kinds existed.
 const SHUTDOWNS: [Fault; 2] = [Fault::ShutsDown, Fault::PowerCutInShutdown];
 /// The same, each drawn by one of its own.
-const GUESTS: [Fault; 2] = [Fault::StorageHangs, Fault::GuestStandsStill];
+const APART: [Fault; 4] = [Fault::StorageHangs, Fault::GuestStandsStill, Fault::VotesChange, Fault::DiskHangs];
 
 /// The kinds of faults in a run (a kind twice is twice as likely), and the mean pauses between faults and between
 /// requests.
@@ -98,7 +99,7 @@ pub(crate) struct Mix {
 impl Mix {
     fn draw(seed: u64, rng: &mut Rng) -> Self {
         let mut kinds = Vec::new();
-        for kind in Fault::ALL.iter().filter(|kind| !SHUTDOWNS.contains(kind) && !GUESTS.contains(kind)) {
+        for kind in Fault::ALL.iter().filter(|kind| !SHUTDOWNS.contains(kind) && !APART.contains(kind)) {
             if rng.chance(30) {
                 let weight = rng.range(1, 3);
                 (0..weight).for_each(|_| kinds.push(*kind));
@@ -158,6 +159,11 @@ impl Chaos {
         let mut odds = Odds::draw(&mut rng);
         cut.without.iter().for_each(|name| odds.without(name));
         (Self { seed, mix, cut, faults: 0, requests: 0 }, odds)
+    }
+
+    /// Adds a kind of faults to the mix.
+    pub(crate) fn add(&mut self, kind: Fault) {
+        self.mix.kinds.extend([kind; 2]);
     }
 
     pub(crate) fn next_fault(&mut self) -> (Injection, Option<Fault>) {

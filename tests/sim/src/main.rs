@@ -40,6 +40,7 @@ struct Arguments {
     #[arg(long, value_parser = clap::value_parser!(u32).range(2..=64))]
     hosts: Option<u32>,
     /// The cluster keeps the definitions of its VMs, their TPMs and their snapshots, and administrators change them.
+    /// By default this is so in some of the seeds.
     #[arg(long)]
     definitions: bool,
     /// How many seeds to run at the same time. By default as many as there are cores.

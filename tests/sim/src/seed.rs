@@ -1,6 +1,8 @@
 //! Runs one seed: faults for some time, then a world without faults, in which the cluster must converge.
 
 use crate::chaos::Chaos;
+use crate::chaos::extras::Extra;
+use crate::chaos::faults::Fault;
 use crate::chaos::lasting::{self, Broken, LastingFaults};
 use crate::checks::placement::must_wait;
 use crate::cut::Cut;
@@ -37,9 +39,9 @@ pub struct Options {
     pub unguarded: bool,
     /// Make every second service a process instead of a VM, in builds with the feature `mutants`.
     pub processes: bool,
-    /// The cluster keeps the definitions of its VMs, and administrators change them.
+    /// The cluster keeps the definitions of its VMs, and administrators change them. Otherwise the seed decides.
     pub definitions: bool,
-    /// Fence hosts by a switch that cuts them off from their storage.
+    /// Fence hosts by a switch that cuts them off from their storage. Otherwise the seed decides.
     pub switch: bool,
     /// What to leave out of the run.
     pub cut: Cut,
@@ -123,6 +125,51 @@ const STAYS_CONVERGED_MS: u64 = 45_000;
 /// The name by which the shrinker leaves the watchdogs out.
 const WATCHDOGS: &str = "watchdogs";
 
+/// The world of a seed at its beginning, the faults that will last, and the names of what the shrinker can leave out.
+fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'static str>) {
+    let (extras, names) = Extra::draw(seed, &options.cut);
+    let mut rng = Rng::new(seed);
+    let mut shape = Shape::draw(&mut rng, options.hosts);
+    shape.vms.truncate(options.cut.vms.unwrap_or(usize::MAX).max(1));
+    if options.processes {
+        shape.vms.iter_mut().step_by(2).for_each(|vm| vm.name.insert_str(0, "process:"));
+    }
+    shape.keeps_definitions = options.definitions || extras.contains(&Extra::Definitions) && !options.processes;
+    shape.switch = options.switch || extras.contains(&Extra::Switch) && !shape.two_node;
+    // A host that stays broken has a fence device. Its watchdog may be disarmed when it breaks.
+    let breaks = LastingFaults::draw(seed, shape.hosts, &Cut::default()).is_some();
+    if !options.cut.without.contains(WATCHDOGS) && !shape.switch {
+        shape.draw_watchdogs(&mut Rng::new(seed.rotate_left(17) ^ 0x57a7_c4d0), !breaks);
+    }
+    let hosts = shape.hosts;
+    let has_watchdogs = !shape.watchdogs.is_empty();
+    let mut sim = Sim::new(shape, rng.draw() ^ options.cut.variant);
+    sim.trace.live = options.trace;
+    sim.trace.wire = options.wire;
+    sim.trace.keep_all = options.keep_all;
+    let (mut chaos, odds) = Chaos::draw(seed, options.cut.clone());
+    sim.odds = odds;
+    sim.plan_upgrades(&mut Rng::new(!seed));
+    // An upgrade needs all hosts.
+    let lasting = LastingFaults::draw(seed, hosts, &options.cut).filter(|_| !sim.upgrades);
+    let odds = sim.odds.present().into_iter().map(|(name, _)| name).chain(lasting.is_some().then_some(lasting::NAME));
+    let odds = odds.chain(has_watchdogs.then_some(WATCHDOGS)).chain(names).collect();
+    // The first protocol can lose entries when votes change. And the hosts that do not stay broken need a quorum.
+    if extras.contains(&Extra::Votes) && !sim.shape.two_node && !sim.upgrades && !breaks {
+        chaos.add(Fault::VotesChange);
+    }
+    if extras.contains(&Extra::HangingDisks) {
+        chaos.add(Fault::DiskHangs);
+    }
+    sim.begin_chaos(chaos);
+    if extras.contains(&Extra::LateHosts) {
+        sim.power_on_some_late(seed);
+    } else {
+        sim.power_on_all();
+    }
+    (sim, lasting, odds)
+}
+
 /// Runs a seed and reports what happened.
 #[must_use]
 pub fn run_seed(seed: u64, options: &Options) -> Report {
@@ -131,39 +178,14 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
         belay_engine::mutant::set(options.mutant);
         belay_engine::mutant::unguard(options.unguarded);
     }
-    let mut rng = Rng::new(seed);
-    let mut shape = Shape::draw(&mut rng, options.hosts);
-    shape.vms.truncate(options.cut.vms.unwrap_or(usize::MAX).max(1));
-    if options.processes {
-        shape.vms.iter_mut().step_by(2).for_each(|vm| vm.name.insert_str(0, "process:"));
-    }
-    (shape.keeps_definitions, shape.switch) = (options.definitions, options.switch);
+    let (mut sim, lasting, odds) = begin(seed, options);
+    let (hosts, vms) = (sim.shape.hosts, sim.shape.vms.len());
     let mut rng_of_definitions = Rng::new(seed.rotate_left(17));
-    // A host that stays broken has a fence device. Its watchdog may be disarmed when it breaks.
-    let breaks = LastingFaults::draw(seed, shape.hosts, &Cut::default()).is_some();
-    if !options.cut.without.contains(WATCHDOGS) && !options.switch {
-        shape.draw_watchdogs(&mut Rng::new(seed.rotate_left(17) ^ 0x57a7_c4d0), !breaks);
-    }
-    let (hosts, vms) = (shape.hosts, shape.vms.len());
-    let has_watchdogs = !shape.watchdogs.is_empty();
-    let mut sim = Sim::new(shape, rng.draw() ^ options.cut.variant);
-    sim.trace.live = options.trace;
-    sim.trace.wire = options.wire;
-    sim.trace.keep_all = options.keep_all;
-    let (chaos, odds) = Chaos::draw(seed, options.cut.clone());
-    sim.odds = odds;
-    sim.plan_upgrades(&mut Rng::new(!seed));
-    // An upgrade needs all hosts.
-    let lasting = LastingFaults::draw(seed, hosts, &options.cut).filter(|_| !sim.upgrades);
-    let odds = sim.odds.present().into_iter().map(|(name, _)| name).chain(lasting.is_some().then_some(lasting::NAME));
-    let odds = odds.chain(has_watchdogs.then_some(WATCHDOGS)).collect();
-    sim.begin_chaos(chaos);
-    sim.power_on_all();
     let until = options.cut.until_ms.unwrap_or(600_000).min(600_000);
     // A run with parts left out takes fewer steps to reach the same moment, so only time ends it.
     let most = if options.cut.until_ms.is_some() { u64::MAX } else { options.steps };
     while sim.steps() < most && sim.now() < until {
-        if options.definitions {
+        if sim.shape.keeps_definitions {
             sim.change_definitions(&mut rng_of_definitions);
             sim.change_belongings(&mut rng_of_definitions);
         }

@@ -192,7 +192,8 @@ impl Shape {
                 let _ = writeln!(devices, "    <fencedevice name=\"bmc{id}\" agent=\"fence_sim\"/>");
                 format!("<fence><method name=\"bmc\"><device name=\"bmc{id}\"/></method></fence>")
             };
-            let more = &self.node_attributes;
+            let votes = self.votes.get(&NodeId(id)).map(|votes| format!(" votes=\"{votes}\""));
+            let more = votes.unwrap_or_default() + &self.node_attributes;
             let _ = writeln!(text, "    <clusternode name=\"node{id}\" nodeid=\"{id}\"{more}>{fence}</clusternode>");
         }
         if self.switch {

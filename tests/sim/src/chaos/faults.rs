@@ -87,6 +87,10 @@ faults! {
     PowerCutInShutdown,
     /// A guest panics, or stands still for a while.
     GuestStandsStill,
+    /// An administrator changes the votes, perhaps while disks hang and just before a power cut.
+    VotesChange,
+    /// Writes to a host's store hang.
+    DiskHangs,
 }
 
 impl Sim {
@@ -247,6 +251,8 @@ impl Sim {
                 self.hang_storage(host, true);
                 self.after(long * 4, SimEvent::World(WorldEvent::StorageAnswers(host)));
             }
+            Fault::DiskHangs => self.stop_writes(host, short * 2, true),
+            Fault::VotesChange => self.change_votes(host, rng),
             Fault::DiskFull => self.fill_disk(host, short),
             Fault::QuorumFlickers => self.quorum_flickers(host),
             Fault::ClockJumps => {

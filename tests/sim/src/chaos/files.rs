@@ -38,6 +38,30 @@ impl Sim {
             self.shape = before;
             return;
         }
+        self.write_config(host, rng);
+    }
+
+    /// An administrator gives one host more votes than the others, or takes that back. No host is a majority alone.
+    pub(crate) fn change_votes(&mut self, host: NodeId, rng: &mut Rng) {
+        // Hosts that have never had the state count the votes of their own file, and could found a second cluster with a
+        // new one (decision 018).
+        let founded = self.hosts.values_mut().all(|h| h.disk.has_config());
+        if !founded || !self.hosts.get(&host).is_some_and(|h| h.powered && h.frozen.is_none()) {
+            return;
+        }
+        let votes = u32::try_from(rng.range(1, u64::from(self.shape.hosts) - 1)).unwrap_or(1);
+        self.shape.version = self.conf_version + 1;
+        self.shape.votes = self.hosts.keys().map(|id| (*id, if *id == host { votes } else { 1 })).collect();
+        self.trace.fault(self.now, &format!("node{host} gets {votes} votes, and each other host one"));
+        for other in self.ids() {
+            if other != host && rng.chance(50) {
+                self.stop_writes(other, rng.range(200, 6000), true);
+            }
+        }
+        self.write_config(host, rng);
+    }
+
+    fn write_config(&mut self, host: NodeId, rng: &mut Rng) {
         (self.conf, self.conf_version) = (self.shape.conf(), self.shape.version);
         self.facts.limits_changed();
         self.trace.fault(self.now, &format!("configuration version {} is written on node{host}", self.shape.version));
@@ -92,7 +116,9 @@ impl Sim {
         let have = self.hosts.values().filter(same).count();
         self.power_off(host, "loses power");
         self.after(for_ms, SimEvent::World(WorldEvent::PowerOn(host)));
-        if self.shape.two_node || have * 2 <= self.hosts.len() {
+        // After a change of votes, this host and any other one may be a majority.
+        let needed = if self.shape.votes.is_empty() { self.hosts.len() / 2 + 1 } else { self.hosts.len() - 1 };
+        if self.shape.two_node || have < needed {
             return;
         }
         if let Some(h) = self.hosts.get_mut(&host) {

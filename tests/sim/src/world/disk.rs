@@ -130,6 +130,10 @@ impl Disk {
         self.replay().clone()
     }
 
+    pub(crate) fn has_config(&mut self) -> bool {
+        self.replay().config().is_some()
+    }
+
     fn replay(&mut self) -> &State {
         let state = self.replayed.get_or_insert_with(|| self.base.clone());
         for entry in self.entries.iter().skip((state.index().0 - self.base.index().0) as usize) {

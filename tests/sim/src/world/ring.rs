@@ -169,10 +169,12 @@ impl Sim {
         if self.shape.two_node {
             return hosts.iter().any(|id| self.hosts.get(id).is_some_and(|host| !host.waits_for_all));
         }
+        let votes: u32 = hosts.iter().filter_map(|id| self.shape.votes.get(id)).sum();
         if self.shape.quorum > 0 {
-            return hosts.iter().filter_map(|id| self.shape.votes.get(id)).sum::<u32>() >= self.shape.quorum;
+            return votes >= self.shape.quorum;
         }
-        hosts.len() * 2 > self.hosts.len()
+        // Corosync learns new votes later than Belay, and not on all hosts at once. So it may count in either way.
+        hosts.len() * 2 > self.hosts.len() || votes * 2 > self.shape.votes.values().sum()
     }
 
     /// A part of the last messages that no host on this side has received yet is lost, except the messages that this

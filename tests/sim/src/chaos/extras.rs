@@ -1,0 +1,49 @@
+//! What only some seeds have. Each extra has its own random numbers, and a name by which the shrinker leaves it out.
+
+use super::stream;
+use crate::cut::Cut;
+use crate::sim::{Sim, SimEvent, WorldEvent};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Extra {
+    /// The cluster keeps definitions, TPMs and snapshots, and administrators change them.
+    Definitions,
+    /// Fencing only cuts hosts off from their storage.
+    Switch,
+    /// Some hosts join for the first time when the others work already.
+    LateHosts,
+    /// Administrators change the votes of hosts.
+    Votes,
+    /// Writes to the stores hang.
+    HangingDisks,
+}
+
+/// Each with its name and its share of the seeds, in percent.
+const EXTRAS: [(Extra, &str, u64); 5] = [
+    (Extra::Definitions, "definitions", 15),
+    (Extra::Switch, "switch", 6),
+    (Extra::LateHosts, "late_hosts", 15),
+    (Extra::Votes, "votes", 30),
+    (Extra::HangingDisks, "hanging_disks", 10),
+];
+
+impl Extra {
+    /// The extras of a seed, with their names.
+    pub(crate) fn draw(seed: u64, cut: &Cut) -> (Vec<Self>, Vec<&'static str>) {
+        let mut rng = stream(seed, 8, 0);
+        let drawn = EXTRAS.into_iter().filter(|(_, name, share)| rng.chance(*share) && !cut.without.contains(*name));
+        drawn.map(|(extra, name, _)| (extra, name)).unzip()
+    }
+}
+
+impl Sim {
+    /// Switches a majority of the hosts on now, and the others within two minutes.
+    pub(crate) fn power_on_some_late(&mut self, seed: u64) {
+        let (mut rng, ids) = (stream(seed, 9, 0), self.ids());
+        let late: Vec<_> = (0..(ids.len() - 1) / 2).filter_map(|_| rng.pick(&ids)).collect();
+        for host in ids {
+            let delay = if late.contains(&host) { rng.range(3000, 120_000) } else { 0 };
+            self.after(delay, SimEvent::World(WorldEvent::PowerOn(host)));
+        }
+    }
+}
