@@ -2,6 +2,7 @@
 
 use crate::definition::DefinitionText;
 use crate::disks::KnownDisks;
+use crate::{Protocol, Since};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -93,4 +94,15 @@ impl From<String> for PackedFiles {
     fn from(text: String) -> Self {
         Self(text.into())
     }
+}
+
+impl Since for PackedFiles {
+    fn since(&self) -> Protocol {
+        Protocol::BELONGINGS
+    }
+}
+
+crate::since! {
+    enum Part { BELONGINGS: Tpm, Variables, Snapshots, Checkpoints; }
+    struct Carried { BELONGINGS: files, storage; }
 }

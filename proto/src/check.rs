@@ -68,6 +68,9 @@ pub enum FindingKind {
     PowerButton,
     /// The host could not check the VM. It may be able to run it.
     NotChecked,
+    /// A kind that older builds do not know.
+    #[cfg(feature = "next-protocol")]
+    Next,
 }
 
 impl FindingKind {
@@ -111,4 +114,14 @@ pub struct Found {
     pub finding: Finding,
     /// The names of the VMs, ascending. None if it concerns the host.
     pub vms: Vec<String>,
+}
+
+crate::since! {
+    struct Finding { FIRST: kind, text, fix, safe; }
+    enum FindingKind {
+        FIRST: Conflict, Definition, Storage, Network, Cpu, Machine, Firmware, Device, Secret, OtherManager,
+            LockManager, Name, Clock, Link, QuorumDevice, Migration, Watchdog, Updates, PowerButton, NotChecked;
+        NEXT: #[cfg(feature = "next-protocol")] Next;
+    }
+    struct Found { FIRST: finding, vms; }
 }

@@ -129,6 +129,13 @@ impl fmt::Display for Code {
     }
 }
 
+crate::since! {
+    enum Code {
+        FIRST: Success, Failure, Aborted, NoService, Deadlock, Again, Depend, Invalid, Quorum, Running, Frozen, NoNode,
+            Fencing, Domain, RunningOnOriginal, Permission, Warning;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -475,6 +475,12 @@ pub enum ControlError {
 /// The interface in Varlink's description language, for `org.varlink.service.GetInterfaceDescription`.
 pub const INTERFACE: &str = include_str!("io.belay.Cluster.varlink");
 
+crate::since! {
+    struct Disarmed { FIRST: until, reason, by; }
+    enum MemberState { FIRST: Unknown, Online, Lost, Down, Left; }
+    struct Verdict { FIRST: code, reason, owner; }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

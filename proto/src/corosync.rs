@@ -20,3 +20,7 @@ pub struct CorosyncFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
 }
+
+crate::since! {
+    struct CorosyncFile { FIRST: text, key, encrypted, by_hand, trouble; }
+}

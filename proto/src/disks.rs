@@ -1,6 +1,7 @@
 //! The disks of a VM as they are now. Snapshots, block jobs and administrators change them while the VM runs.
 
 use crate::definition::DefinitionText;
+use crate::{Protocol, Since};
 use serde::{Deserialize, Serialize};
 use std::ops::Deref;
 use std::sync::Arc;
@@ -66,4 +67,19 @@ impl From<KnownDisks> for Vec<KnownDisk> {
     fn from(disks: KnownDisks) -> Self {
         disks.0.to_vec()
     }
+}
+
+impl Since for KnownDisks {
+    fn since(&self) -> Protocol {
+        self.0.since()
+    }
+
+    fn drop_newer_fields(&mut self, protocol: Protocol) {
+        Arc::make_mut(&mut self.0).drop_newer_fields(protocol);
+    }
+}
+
+crate::since! {
+    struct KnownDisk { BELONGINGS: target, was, now, element, format, facts; }
+    struct DiskFacts { BELONGINGS: storage, becomes, chosen; }
 }

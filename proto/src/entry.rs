@@ -4,6 +4,8 @@
 //! An entry says what an administrator requested, what a host observed, or how work ended. It never contains a command:
 //! each member derives the work from the state.
 
+mod protocols;
+
 use crate::belongings::{Carried, Part};
 use crate::check::Found;
 use crate::corosync::CorosyncFile;
@@ -15,6 +17,7 @@ use crate::name::ServiceName;
 use crate::protocol::{Protocol, Software};
 pub use crate::request::{ClusterRequest, NodeMode, Request, ServiceRequest};
 use crate::ring::{RingId, RoundId};
+use crate::since::{Since, known_items_if_any};
 use crate::time::{Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -22,7 +25,7 @@ use std::collections::BTreeMap;
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The first protocol with this kind of entry. It has no effect before that protocol is in force.
+    /// The first protocol with all parts of this entry. It has no effect before that protocol is in force.
     pub protocol: Protocol,
     /// The member that proposed it.
     pub from: NodeId,
@@ -36,7 +39,7 @@ impl Entry {
     /// An entry with this content.
     #[must_use]
     pub fn new(from: NodeId, time: Timestamp, what: What) -> Self {
-        Self { protocol: what.protocol(), from, time, what }
+        Self { protocol: what.since(), from, time, what }
     }
 }
 
@@ -177,6 +180,7 @@ pub enum What {
         /// The round of checks.
         round: u64,
         /// All findings; `None` if they are those of its last report.
+        #[serde(default, deserialize_with = "known_items_if_any")]
         found: Option<Vec<Found>>,
     },
     /// The proposer has asked the fence devices of the other hosts for their status.
@@ -238,56 +242,6 @@ pub enum What {
     /// A kind of entry that older builds do not know.
     #[cfg(feature = "next-protocol")]
     Greeting,
-}
-
-impl What {
-    /// The first protocol whose members can read this entry.
-    #[must_use]
-    pub fn protocol(&self) -> Protocol {
-        match self {
-            #[cfg(feature = "next-protocol")]
-            Self::Greeting => Protocol::NEXT,
-            Self::VotesStored { .. } => Protocol::ELECTORATE,
-            Self::Disks { .. }
-            | Self::Carried { .. }
-            | Self::PutBack { .. }
-            | Self::Outcome { outcome: WorkOutcome::Received { .. }, .. }
-            | Self::Observation {
-                seen:
-                    Seen::Panicked { .. }
-                    | Seen::Gone { why: GoneReason::Interrupted | GoneReason::Halted | GoneReason::Saved },
-                ..
-            } => Protocol::BELONGINGS,
-            Self::Request { request, .. } => request.protocol(),
-            Self::Outcome { service, .. }
-            | Self::Observation { service, .. }
-            | Self::FoundDefinition { vm: service, .. } => service.protocol(),
-            _ => Protocol::FIRST,
-        }
-    }
-
-    /// The same report as members understand it that follow only this protocol.
-    #[must_use]
-    pub fn for_members_with(mut self, protocol: Protocol) -> Self {
-        if protocol < Protocol::BELONGINGS {
-            match &mut self {
-                Self::Outcome { outcome: outcome @ WorkOutcome::Received { .. }, .. } => {
-                    *outcome = WorkOutcome::Looked { running: false };
-                }
-                Self::Observation {
-                    seen: Seen::Gone { why: why @ (GoneReason::Interrupted | GoneReason::Halted) },
-                    ..
-                } => *why = GoneReason::Migrated,
-                Self::Observation { seen: seen @ Seen::Panicked { restarted: true }, .. } => *seen = Seen::Rebooted,
-                Self::Observation { seen: seen @ Seen::Panicked { restarted: false }, .. } => {
-                    *seen = Seen::Paused { why: "crashed".to_owned() };
-                }
-                Self::Observation { seen: Seen::Gone { why: why @ GoneReason::Saved }, .. } => *why = GoneReason::Died,
-                _ => {}
-            }
-        }
-        self
-    }
 }
 
 /// The name of a domain: what runs for a service, as its hypervisor or agent calls it. For a VM it is the libvirt domain.

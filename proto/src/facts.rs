@@ -37,3 +37,9 @@ impl Delays {
         Self { pause: self.pause.max(other.pause), token: self.token.max(other.token) }
     }
 }
+
+crate::since! {
+    struct HostFacts { FIRST: memory_mib, cpus; }
+    struct Size { FIRST: memory_mib, vcpus; }
+    struct Delays { FIRST: pause, token; }
+}

@@ -142,3 +142,11 @@ pub struct HistoryEvent {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<EventId>,
 }
+
+crate::since! {
+    struct EventId { FIRST: index, part; }
+    enum Severity { FIRST: Critical, Error, Warning, Notice, Info; }
+    enum EventKind { FIRST: Quorum, Config, Member, Fence, Request, Observation, Service, Blocked, Guard; }
+    enum SubjectState { FIRST: Host(state), Service(state); }
+    struct HistoryEvent { FIRST: id, time, kind, severity, node, service, state, text, cause; }
+}

@@ -23,6 +23,7 @@ pub mod protocol;
 pub mod request;
 pub mod ring;
 pub mod service;
+pub mod since;
 pub mod text;
 pub mod time;
 
@@ -35,4 +36,5 @@ pub use name::ServiceName;
 pub use protocol::{Protocol, Software};
 pub use request::{ClusterRequest, NodeMode, Request, ServiceRequest};
 pub use service::ServiceState;
+pub use since::Since;
 pub use time::{Span, Timestamp};

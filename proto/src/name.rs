@@ -4,6 +4,7 @@
 use crate::hash;
 use crate::ids::IdError;
 use crate::protocol::Protocol;
+use crate::since::Since;
 use crate::text::is_printable;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -64,20 +65,12 @@ impl ServiceName {
         self.0.split_once(':').map_or("", |(_, name)| name)
     }
 
-    /// The first protocol whose members can read the name.
-    #[must_use]
-    pub fn protocol(&self) -> Protocol {
-        let is_new =
-            self.0.len() > Self::MAX_BYTES_BEFORE || self.0.contains(|c: char| c.is_control() || c.is_whitespace());
-        if is_new { Protocol::BELONGINGS } else { Protocol::FIRST }
-    }
-
     /// The whole name as the commands of the Cluster Suite show it. Scripts know the names that could be managed before
     /// [`Protocol::BELONGINGS`], so these stay as they are. A `%` that could begin an escape is the only exception.
     #[must_use]
     pub fn shown(&self) -> String {
         let is_known =
-            self.protocol() == Protocol::FIRST && !self.0.match_indices('%').any(|(at, _)| escapes(&self.0[at..]));
+            self.since() == Protocol::FIRST && !self.0.match_indices('%').any(|(at, _)| escapes(&self.0[at..]));
         if is_known { self.0.clone() } else { self.plain() }
     }
 
@@ -90,7 +83,7 @@ impl ServiceName {
         let (kind, name) = (self.kind(), self.name());
         let parts: Vec<String> = name.char_indices().map(|(at, c)| escaped(c, &name[at..])).collect();
         let plain = parts.concat();
-        if plain == name && self.protocol() == Protocol::FIRST || plain.chars().count() <= Self::PLAIN_MAX {
+        if plain == name && self.since() == Protocol::FIRST || plain.chars().count() <= Self::PLAIN_MAX {
             return format!("{kind}:{plain}");
         }
         let end = format!("~{:08x}", hash::of(name.as_bytes()) >> 32);
@@ -120,6 +113,14 @@ fn escaped(c: char, rest: &str) -> String {
         return c.to_string();
     }
     c.encode_utf8(&mut [0; 4]).bytes().map(|byte| format!("%{byte:02X}")).collect()
+}
+
+impl Since for ServiceName {
+    fn since(&self) -> Protocol {
+        let is_new =
+            self.0.len() > Self::MAX_BYTES_BEFORE || self.0.contains(|c: char| c.is_control() || c.is_whitespace());
+        if is_new { Protocol::BELONGINGS } else { Protocol::FIRST }
+    }
 }
 
 impl FromStr for ServiceName {
@@ -203,14 +204,14 @@ mod tests {
     fn each_name_that_libvirt_accepts_can_be_managed_and_no_other_one() {
         for (number, name) in NAMES.iter().enumerate() {
             let since = if number < 10 { Protocol::FIRST } else { Protocol::BELONGINGS };
-            assert_eq!((vm(name).name(), vm(name).protocol()), (*name, since), "{name:?}");
+            assert_eq!((vm(name).name(), vm(name).since()), (*name, since), "{name:?}");
         }
         for bad in [":x", "vm:", "", "vm:a\nb", "vm:a\u{1b}[2Jb", "vm:a\0b"] {
             assert!(bad.parse::<ServiceName>().is_err(), "{bad:?}");
         }
         assert!(ServiceName::vm("a/b").is_err());
-        assert_eq!(vm(&"x".repeat(60)).protocol(), Protocol::FIRST);
-        assert_eq!(vm(&"x".repeat(61)).protocol(), Protocol::BELONGINGS);
+        assert_eq!(vm(&"x".repeat(60)).since(), Protocol::FIRST);
+        assert_eq!(vm(&"x".repeat(61)).since(), Protocol::BELONGINGS);
         assert!(ServiceName::vm(&"x".repeat(253)).is_err());
     }
 

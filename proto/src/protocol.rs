@@ -2,7 +2,7 @@
 //!
 //! During an upgrade, two builds of Belay work in one cluster. Both must read each other's messages and draw the same
 //! conclusions from each entry. So the cluster has one [`Protocol`] in force, which the replicated state names. It is the
-//! newest that all hosts know. A build does not send a new kind of entry, and does not apply a new rule, before the
+//! newest that all hosts know. A build does not send a new variant or field, and does not apply a new rule, before the
 //! protocol that has it is in force.
 
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,8 @@ impl Protocol {
     pub const BELONGINGS: Self = Self(4);
     /// All hosts of the configuration vote, also before they join, and a change of votes needs the former majority too.
     pub const ELECTORATE: Self = Self(5);
+    /// The newest one of the last release.
+    pub const RELEASED: Self = Self::FIRST;
     /// Only builds for tests know it.
     #[cfg(feature = "next-protocol")]
     pub const NEXT: Self = Self(6);
@@ -60,4 +62,8 @@ impl Software {
     pub fn follows(&self, protocol: Protocol) -> bool {
         (self.oldest..=self.newest).contains(&protocol)
     }
+}
+
+crate::since! {
+    struct Software { FIRST: version, oldest, newest; }
 }

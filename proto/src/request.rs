@@ -3,7 +3,6 @@
 use crate::definition::DefinitionText;
 use crate::ids::NodeId;
 use crate::name::ServiceName;
-use crate::protocol::Protocol;
 use crate::time::Span;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -220,21 +219,6 @@ impl Request {
         }
     }
 
-    /// The first protocol whose members can read the request.
-    #[must_use]
-    pub fn protocol(&self) -> Protocol {
-        use ClusterRequest::{Configure, Define, RevertDefinition, UseDisk};
-        match self {
-            Self::Service(request) => request.service().protocol(),
-            Self::Cluster(UseDisk { .. }) => Protocol::BELONGINGS,
-            Self::Cluster(Define { vm, .. } | RevertDefinition { vm }) => vm.protocol(),
-            Self::Cluster(Configure { definitions, .. }) => {
-                definitions.keys().map(ServiceName::protocol).max().unwrap_or(Protocol::FIRST)
-            }
-            Self::Cluster(_) => Protocol::FIRST,
-        }
-    }
-
     /// The request's verb, as the commands show it.
     #[must_use]
     pub fn verb(&self) -> &'static str {
@@ -350,4 +334,21 @@ impl NodeMode {
             Self::Standby => "standby",
         }
     }
+}
+
+crate::since! {
+    enum Request { FIRST: Service(request), Cluster(request); }
+    enum ServiceRequest {
+        FIRST: Enable { service, target, by_domain }, Disable { service }, Stop { service }, Restart { service },
+            Relocate { service, target }, Migrate { service, target }, Freeze { service }, Unfreeze { service },
+            Convalesce { service };
+    }
+    enum ClusterRequest {
+        FIRST: Lock {}, Unlock {}, SetMode { node, mode, reason }, Disarm { span, reason }, Arm {},
+            AcknowledgeFence { node }, Fence { node }, AwaitDown { node, failed_ago }, Unfence { node }, CheckVms {},
+            Configure { text, replaces, definitions }, Define { vm, text, replaces }, RevertDefinition { vm },
+            WriteCorosync {};
+        BELONGINGS: UseDisk { vm, target, file, format };
+    }
+    enum NodeMode { FIRST: Active, Maintenance, Standby; }
 }

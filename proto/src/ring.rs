@@ -227,6 +227,20 @@ impl RingMessage {
     }
 }
 
+crate::since! {
+    struct RingId { FIRST: representative, sequence; }
+    struct RoundId { FIRST: initiator, incarnation, serial; }
+    struct Progress { FIRST: term, index, hash; }
+    enum RingMessage {
+        FIRST: Sync { round, ring, hosts, without }, Hello(hello), Snapshot(part), Quorate { round, term, time },
+            QuorumLost { round }, Entry(entry), Persisted { round, index, on_disk }, Alive { sign, heard };
+    }
+    struct LifeSign { FIRST: boot, at_ms; }
+    struct Hello { FIRST: round, boot, incarnation, progress, quorate_round, promised, outlived, protocol, software; }
+    struct Outlived { FIRST: life, others; }
+    struct SnapshotPart { FIRST: round, part, parts, data; }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

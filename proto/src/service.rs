@@ -88,3 +88,9 @@ impl fmt::Display for ServiceState {
         f.write_str(self.word())
     }
 }
+
+crate::since! {
+    enum ServiceState {
+        FIRST: Stopped, Starting, Started, Stopping, Failed, Recoverable, Recovering, Disabled, Migrating;
+    }
+}

@@ -11,7 +11,7 @@ use super::schema;
 use super::values::{OldMeaning, Values};
 use super::xml::{self, Xml};
 use crate::model::{DefinitionWriters, FailoverDomain, Service, ServiceKind, Vm};
-use belay_proto::{Protocol, ServiceName};
+use belay_proto::{Protocol, ServiceName, Since};
 use std::collections::BTreeMap;
 
 /// The element of each VM, for findings about several VMs.
@@ -88,7 +88,7 @@ fn name(element: Xml<'_>, findings: &mut Findings<'_>) -> Option<ServiceName> {
     let blank = name.value.trim() != name.value;
     match ServiceName::vm(name.value) {
         Ok(service) => {
-            findings.needs(if matches!(name.value, "." | "..") { Protocol::BELONGINGS } else { service.protocol() });
+            findings.needs(if matches!(name.value, "." | "..") { Protocol::BELONGINGS } else { service.since() });
             if blank {
                 findings
                     .warning(name.at, format!("{} begins or ends with a blank", quoted(name.value)))

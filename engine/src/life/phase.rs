@@ -239,3 +239,15 @@ impl Phase {
         }
     }
 }
+
+belay_proto::since! {
+    enum Phase {
+        FIRST: Stopped { wanted }, Disabled, Failed { at, why }, Starting { owner }, Started { owner },
+            EndedFrozen { owner, how }, Seeking { owner, left, then }, Stopping { owner, then },
+            Migrating { from, to, stage };
+    }
+    enum Wanted { FIRST: Now, InTurn, AtNextView, WhenArmed, OnReturn { of, until }; }
+    enum Failure { FIRST: NotStopped { then }, MovedAway; }
+    enum AfterStop { FIRST: Stop, Disable { even_if_failed }, Start { prefer, avoid }, Return { until }; }
+    enum MigrationStage { FIRST: Moving, Looking { source, target }; }
+}

@@ -44,6 +44,11 @@ impl Commit {
         self.history
     }
 
+    /// Whether a member has acknowledged an entry in this round.
+    pub(super) fn has_acknowledged(&self, node: NodeId) -> bool {
+        self.members.get(&node).is_some_and(|index| *index > Index(0))
+    }
+
     pub(super) fn new_round(&mut self, members: &[NodeId]) {
         self.members = members.iter().map(|id| (*id, Index(0))).collect();
         self.on_disk = Index(0);

@@ -89,7 +89,9 @@ impl Node {
         let counted_on = |(node, sign): &(&NodeId, &LifeSign)| {
             self.state.node(**node).is_some_and(|record| {
                 let known = record.last_event.is_some_and(|event| event.index <= committed);
-                record.in_view() && record.boot.as_ref() == Some(&sign.boot) && known
+                (record.in_view() || self.state.spares_watchdog_of(**node))
+                    && record.boot.as_ref() == Some(&sign.boot)
+                    && known
             })
         };
         let heard = self.lease.heard.iter().filter(counted_on).map(|(node, sign)| (*node, sign.clone())).collect();

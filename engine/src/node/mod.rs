@@ -93,6 +93,8 @@ pub struct Node {
     unsaved: bool,
     /// Whether this host has lost its state and has not learned it again.
     lost_state: bool,
+    /// Why this build cannot read the state of the present members.
+    unreadable_state: Option<String>,
     /// The highest term that this host promised to help open, and the one on its disk.
     promised: Term,
     promised_on_disk: Term,
@@ -149,6 +151,7 @@ impl Node {
             lost_round: None,
             unsaved: false,
             lost_state: false,
+            unreadable_state: None,
             leaving: None,
             may_leave_ms: None,
             leave_due_ms: 0,
@@ -415,6 +418,7 @@ impl Node {
         if let Some(why) = self.sync.round().and_then(|round| round.trouble.clone()) {
             alarms.insert(0, why);
         }
+        alarms.extend(self.unable_to_read_alarms(now));
         let present: Vec<NodeId> = self.sync.members().to_vec();
         let mut members = state.member_statuses(self.identity.node);
         for member in &mut members {

@@ -3,13 +3,13 @@
 //! A proposal may be lost with its ring. Each is kept, in order, until the ring delivers it, and is proposed again in
 //! every new quorate view. Duplicates do no harm: requests have ids, and reports have epochs.
 
-use super::{Action, HEARTBEAT_MS, Identity, Node, Now, SILENT_AFTER_MS, STORE_PROBE_MS, TICK_STEP_MS};
+use super::{Action, HEARTBEAT_MS, Identity, Node, Now, STORE_PROBE_MS, TICK_STEP_MS};
 use crate::mutant::{self, Mutant};
 use crate::state::membership::record::{NodeRecord, Standing};
 use belay_proto::control::Verdict;
 use belay_proto::entry::{Entry, GoneReason, Request, Seen, What};
 use belay_proto::ring::{RingMessage, RoundId};
-use belay_proto::{Code, Index, RequestId, ServiceName};
+use belay_proto::{Code, Index, Protocol, RequestId, ServiceName, Since};
 use std::collections::{BTreeSet, VecDeque};
 
 /// The oldest proposals beyond this number are dropped. Drivers report again what the state still lacks.
@@ -65,8 +65,8 @@ impl Proposals {
 }
 
 /// The answer to a request that members with an older build of Belay could not read.
-fn unreadable(request: &Request) -> (Code, String) {
-    match request.service() {
+fn unreadable(request: &Request, protocol: Protocol) -> (Code, String) {
+    match request.service().filter(|service| service.since() > protocol) {
         // The configuration cannot have it either.
         Some(service) => (Code::NoService, format!("there is no service {service}")),
         None => {
@@ -95,7 +95,7 @@ impl Node {
     /// Sends a message that is out of date if it gets lost. Members with an older build could not read an entry whose
     /// protocol is not in force. This host may have reported it in another history, where it was.
     pub(super) fn send(&mut self, now: Now, what: What) {
-        if what.protocol() > self.state.protocol() {
+        if what.since() > self.state.protocol() {
             return;
         }
         let entry = Entry::new(self.identity.node, self.clock(now), what);
@@ -116,7 +116,7 @@ impl Node {
     }
 
     pub(super) fn report(&mut self, now: Now, what: What) {
-        let what = what.for_members_with(self.state.protocol());
+        let what = what.for_members_with(self.state.protocol().max(Protocol::FIRST));
         // Without quorum, observations are dropped, because an inventory replaces them later. These are kept: results
         // of work; and reports that a VM was migrated away or that its guest switched it off, which an inventory would
         // show only as missing. Reports that are made only once are kept too, such as those of paused guests.
@@ -162,8 +162,8 @@ impl Node {
             Some((Code::Failure, format!("this host cannot write its store, so it takes no requests: {reason}")))
         } else if self.leaving.is_some() {
             Some((Code::Again, "this host is leaving; ask another one".to_owned()))
-        } else if request.protocol() > self.state.protocol() {
-            Some(unreadable(&request))
+        } else if request.since() > self.state.protocol() {
+            Some(unreadable(&request, self.state.protocol()))
         } else {
             None
         };
@@ -307,15 +307,14 @@ impl Node {
     fn look_for_silent(&mut self, now: Now) {
         let me = self.identity.node;
         let Some(round) = self.sync.joined().filter(|_| self.quorate) else { return };
-        let old = |id| round.heard.get(&id).is_none_or(|at| now.mono_ms.saturating_sub(*at) > SILENT_AFTER_MS);
-        if old(me) {
+        if round.is_silent(now, me) {
             // This host's own messages do not come back either, so the ring has failed, not the other members.
             return;
         }
         let silent: Vec<What> = round
             .hellos
             .iter()
-            .filter(|(id, _)| **id != me && old(**id))
+            .filter(|(id, _)| **id != me && round.is_silent(now, **id) && !self.may_be_unable_to_read(**id))
             .filter(|(id, _)| self.state.node(**id).is_some_and(NodeRecord::in_view))
             .map(|(id, hello)| What::Silent { node: *id, incarnation: hello.incarnation })
             .collect();

@@ -4,7 +4,7 @@
 //! wins. The others take the winner's snapshot, and messages wait meanwhile. Each round has its own id, so that late
 //! answers to an earlier round have no effect.
 
-use super::{Action, Node, Now, survivor};
+use super::{Action, Node, Now, SILENT_AFTER_MS, survivor};
 use crate::mutant::{self, Mutant};
 use crate::state::work::Assignments;
 use crate::state::{Electorate, State};
@@ -84,6 +84,10 @@ impl Round {
             ring_members,
         }
     }
+
+    pub(super) fn is_silent(&self, now: Now, node: NodeId) -> bool {
+        self.heard.get(&node).is_none_or(|at| now.mono_ms.saturating_sub(*at) > SILENT_AFTER_MS)
+    }
 }
 
 /// An incomplete snapshot, and the messages that came after it.
@@ -133,6 +137,7 @@ impl Node {
         hosts.sort_unstable();
         self.stop_working();
         self.last_ring_ms = now.mono_ms;
+        self.unreadable_state = None;
         let initiator = members.first() == Some(&self.identity.node);
         self.sync = Sync::Syncing(Round::new(now, ring, members, hosts));
         if initiator {
@@ -141,7 +146,7 @@ impl Node {
     }
 
     /// Asks all members of the ring, except these, to compare their states.
-    fn open_round(&mut self, without: Vec<NodeId>) {
+    pub(super) fn open_round(&mut self, without: Vec<NodeId>) {
         let Some((ring, hosts)) = self.sync.round().map(|round| (round.ring, round.hosts.clone())) else { return };
         let round = self.proposals.next_round(&self.identity);
         self.actions.push(Action::Propose(RingMessage::Sync { round, ring, hosts, without }));
@@ -202,7 +207,7 @@ impl Node {
             promised: self.promised,
             outlived: self.state.outlived(self.identity.node),
             protocol: self.state.protocol(),
-            software: self.identity.software.clone(),
+            software: self.software_told(),
         };
         self.actions.push(Action::Propose(RingMessage::Hello(hello)));
     }
@@ -240,7 +245,7 @@ impl Node {
         let protocol = round.protocol(winner);
         round.leave_out(protocol);
         if round.cannot_follow.contains_key(&self.identity.node) {
-            return self.left_out(round, protocol);
+            return self.left_out(round, protocol, winner);
         }
         let behind = |member: &NodeId| round.hellos.get(member).is_some_and(|hello| hello.progress != best);
         let me_behind = behind(&self.identity.node);
@@ -320,11 +325,7 @@ impl Node {
         let text: String = awaiting.parts.values().map(String::as_str).collect();
         match State::restore(&text) {
             Ok(state) => self.take_over(now, state),
-            Err(error) => {
-                let text = format!("this host cannot read the cluster's state and takes no part: {error}");
-                round.trouble = Some(text.clone());
-                self.log(Severity::Critical, text);
-            }
+            Err(error) => self.cannot_read_state(&error),
         }
     }
 

@@ -203,6 +203,10 @@ fn only_there(carried: &Carried) -> Option<&str> {
     carried.files.as_ref().err().filter(|_| carried.storage.is_none()).map(String::as_str)
 }
 
+belay_proto::since! {
+    struct AllBelongings { BELONGINGS: parts, refused; }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -41,6 +41,7 @@ pub struct HostCheck {
     round: u64,
     /// The run of the daemon that made it.
     by: Option<Incarnation>,
+    #[serde(deserialize_with = "belay_proto::since::known_items")]
     found: Vec<Found>,
 }
 
@@ -291,6 +292,11 @@ impl<'a> Overview<'a> {
             format!("VMs cannot migrate from {} to some other host; see why with: belay doctor", hosts.join(", "))
         })
     }
+}
+
+belay_proto::since! {
+    struct Checks { FIRST: round, begun; }
+    struct HostCheck { FIRST: round, by, found; }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::life::{Phase, Wanted};
 use belay_config::Validated;
 use belay_config::model::Node;
 use belay_proto::history::{EventKind, Severity};
-use belay_proto::{Code, DefinitionText, Index, NodeId, Protocol, RequestId, ServiceName};
+use belay_proto::{Code, DefinitionText, Index, NodeId, Protocol, RequestId, ServiceName, Since};
 use std::collections::BTreeMap;
 
 /// The definitions of VMs that come with a configuration.
@@ -252,7 +252,7 @@ pub(crate) fn contradiction(in_force: &Validated, file: &Validated) -> Option<Fi
 
 /// Members with an older build of Belay would refuse this configuration, so none takes it.
 fn for_newer_members(config: &Validated) -> String {
-    let new = |name: &&ServiceName| name.protocol() > Protocol::FIRST;
+    let new = |name: &&ServiceName| name.since() > Protocol::FIRST;
     let what = config.services.keys().find(new).map_or("this configuration", ServiceName::as_str);
     format!("Belay is older on some hosts, and cannot read {what}: upgrade it there first")
 }

@@ -122,3 +122,10 @@ impl Context {
         self.journal.note(event, cause)
     }
 }
+
+belay_proto::since! {
+    struct Context {
+        FIRST: index, time, config_text, configured, locked, disarmed, journal;
+        [skipped: protocol, config, rules]
+    }
+}

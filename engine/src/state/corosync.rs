@@ -285,3 +285,8 @@ fn unread_text(trouble: &str) -> String {
          which touches no VM: systemctl restart corosync"
     )
 }
+
+belay_proto::since! {
+    struct Corosync { FIRST: hosts, encrypted, trouble, removed, changed; }
+    struct Host { FIRST: file, unread, replace; }
+}

@@ -17,7 +17,7 @@ use belay_config::model::{Definition as Place, Service, Vm};
 use belay_proto::disks::KnownDisks;
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::text::word;
-use belay_proto::{Code, DefinitionText, Index, NodeId, RequestId, ServiceName, Timestamp};
+use belay_proto::{Code, DefinitionText, Index, NodeId, Protocol, RequestId, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -264,6 +264,9 @@ impl State {
         record.version += 1;
         (record.by, record.since, record.set) = (by.to_owned(), self.context.time, self.context.index);
         let owner = self.services.get(vm).and_then(|service| service.phase.owner());
+        // Older members take a text from the owner's libvirt for the one with which the VM runs.
+        let runs_with_it = !self.context.follows(Protocol::BELONGINGS)
+            && owner.and_then(|owner| record.found.get(&owner)).is_some_and(|found| found.text == *text);
         record.found.retain(|_, found| found.text != *text);
         let version = record.version;
         self.definitions.changed = self.context.index;
@@ -275,7 +278,7 @@ impl State {
                 // The starts that failed had another definition, or none.
                 service.search.begin_again();
             }
-            if owner.is_none() {
+            if runs_with_it || owner.is_none() {
                 service.started_with = None;
             } else if service.started_with.is_none() {
                 // Also if the text comes from libvirt there: it may be the one for the next start.
@@ -336,4 +339,10 @@ fn differences(own: &str, found: &str) -> String {
     let (Ok(own), Ok(found)) = (VmDefinition::read(own), VmDefinition::read(found)) else { return String::new() };
     let differences = own.differences(&found);
     if differences.is_empty() { "details differ".to_owned() } else { differences.join(", ") }
+}
+
+belay_proto::since! {
+    struct Definitions { FIRST: records, changed; }
+    struct Definition { FIRST: version, text, by, since, set, found; BELONGINGS: disks; }
+    struct FoundDefinition { FIRST: text, differences, reverted; }
 }

@@ -146,5 +146,10 @@ impl State {
     }
 }
 
+belay_proto::since! {
+    struct Electorate { ELECTORATE: votes, quorum, two_node; }
+    struct FormerElectorates { ELECTORATE: changed, electorates; }
+}
+
 #[cfg(test)]
 mod model;

@@ -152,3 +152,7 @@ impl State {
         })
     }
 }
+
+belay_proto::since! {
+    struct HangingStorage { FIRST: services, gives_up; }
+}

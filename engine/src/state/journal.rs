@@ -57,6 +57,7 @@ pub(crate) fn node_event(kind: EventKind, severity: Severity, node: NodeId, text
 #[serde(transparent)]
 pub(crate) struct Journal {
     /// Ascending by id. Chains of causes are built from them.
+    #[serde(deserialize_with = "belay_proto::since::known_items")]
     recent: VecDeque<HistoryEvent>,
     #[serde(skip)]
     index: Index,
@@ -177,4 +178,8 @@ impl Journal {
             chain.remove(1);
         }
     }
+}
+
+belay_proto::since! {
+    struct Journal { FIRST: recent; [skipped: index, time, events] }
 }

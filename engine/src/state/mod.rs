@@ -60,7 +60,7 @@ use belay_proto::entry::{DomainName, Entry, Request, View, What};
 use belay_proto::history::{EventKind, HistoryEvent, SubjectState};
 use belay_proto::ring::{Outlived, RoundId};
 use belay_proto::text::clean;
-use belay_proto::{BootId, Code, HostFacts, Index, NodeId, RequestId, ServiceName, Size, Term, Timestamp};
+use belay_proto::{BootId, Code, HostFacts, Index, NodeId, RequestId, ServiceName, Since, Size, Term, Timestamp};
 use belongings::AllBelongings;
 use checks::Checks;
 use context::Context;
@@ -319,7 +319,7 @@ impl State {
     /// with an older protocol could not read it in the state.
     fn services_of(&self, kind: &str, domains: &[DomainName]) -> BTreeSet<ServiceName> {
         let names = domains.iter().filter_map(|domain| ServiceName::of_kind(kind, domain).ok());
-        names.filter(|name| self.context.follows(name.protocol())).collect()
+        names.filter(|name| self.context.follows(name.since())).collect()
     }
 
     /// The hypervisor of a host does not answer. What still runs there is known only in part, so nothing counts as gone.
@@ -539,5 +539,14 @@ impl State {
         let size = self.services.get(name).and_then(|record| record.size);
         let memory = policy.and_then(|policy| policy.memory_mib).or(size.map(|size| size.memory_mib));
         (memory, policy.and_then(|policy| policy.vcpus).or(size.map(|size| size.vcpus)))
+    }
+}
+
+belay_proto::since! {
+    struct State {
+        FIRST: term, chain, rounds, context, membership, fencing, services, definitions, requests, corosync, checks;
+        BELONGINGS: belongings;
+        ELECTORATE: former_electorates;
+        NEXT: #[cfg(feature = "next-protocol")] greeted;
     }
 }

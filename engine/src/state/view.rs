@@ -76,7 +76,13 @@ impl State {
     fn leave_out(&mut self, member: &Member) {
         match self.membership.leave_out(&mut self.context, member) {
             Some((_, Some(proof))) => self.mark_down(member.node, &proof),
-            Some((event, None)) => self.avert_fencing(member.node, event),
+            Some((event, None)) => {
+                self.avert_fencing(member.node, event);
+                let armed = self.membership.get(member.node).is_some_and(|record| record.watchdog.wanted);
+                if armed && self.context.follows(Protocol::ELECTORATE) {
+                    self.membership.ask_for_watchdog(&self.context, member.node, false);
+                }
+            }
             None => {}
         }
     }

@@ -3,6 +3,11 @@
 #[cfg(test)]
 mod entries;
 #[cfg(test)]
+mod release;
+#[cfg(test)]
+#[path = "../../../tests/release/engine.rs"]
+mod released_engine;
+#[cfg(test)]
 mod sequences;
 #[cfg(test)]
 mod states;

@@ -17,6 +17,6 @@ pub use event::{Event, GuestEvent};
 pub use expect::{Expect, Expectation};
 pub use file::{Action, Scenario, Step, When};
 pub use look::{ClusterUnderTest, check, lines};
-pub use play::{Failure, Options, play};
+pub use play::{Failure, Options, play, store_with_older_build};
 pub use setup::{Environment, Setup};
 pub use words::ScenarioError;

@@ -1,6 +1,6 @@
 //! Upgrades of Belay, host by host, while VMs run.
 //!
-//! In such a run, hosts begin with a build that knows only the first protocol.
+//! In such a run, hosts begin with a build that knows only the protocols of the last release.
 
 use crate::rng::Rng;
 use crate::sim::{Sim, SimEvent, WorldEvent};
@@ -10,7 +10,7 @@ use belay_proto::{NodeId, Protocol, Software};
 /// A build that administrators can install.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Build {
-    /// It knows only the first protocol.
+    /// It knows only the protocols of the last release.
     Older,
     /// It knows all protocols.
     Newer,
@@ -19,7 +19,7 @@ pub enum Build {
 impl Build {
     pub(crate) fn software(self) -> Software {
         match self {
-            Self::Older => Software { newest: Protocol::FIRST, ..Software::this_build() },
+            Self::Older => Software { newest: Protocol::RELEASED, ..Software::this_build() },
             Self::Newer => Software::this_build(),
         }
     }

@@ -3,8 +3,12 @@
 //! Each runs with several seeds, which decide how long calls take: no scenario may depend on that. `cargo test -p
 //! belay-sim --test scenario_files recovery` runs those below `recovery/`.
 
-use belay_sim::scenario::{Options, Scenario, play};
+#[path = "../../release/engine.rs"]
+mod released_engine;
+
+use belay_sim::scenario::{Options, Scenario, play, store_with_older_build};
 use libtest_mimic::{Arguments, Failed, Trial};
+use released_engine::ReleasedEngine;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -52,6 +56,19 @@ fn run(file: &str, path: &Path) -> Result<(), Failed> {
     }
 }
 
+fn compare_with_the_release(paths: &[PathBuf]) -> Result<(), Failed> {
+    let mut release = ReleasedEngine::start()?;
+    let (mut differences, mut compared) = (Vec::new(), 0);
+    for path in paths {
+        let file = path.display().to_string();
+        let (state, entries) = store_with_older_build(&Scenario::read(&file, &fs::read_to_string(path)?)?)?;
+        compared += entries.len();
+        differences.extend(release.agrees(state, &entries).err().map(|error| format!("{file}: {error}")));
+    }
+    assert!(compared > 10 * paths.len(), "only {compared} entries");
+    if differences.is_empty() { Ok(()) } else { Err(differences.join("\n").into()) }
+}
+
 fn main() -> ExitCode {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/scenarios");
     let mut found = Vec::new();
@@ -65,6 +82,10 @@ fn main() -> ExitCode {
         let title = name.trim_end_matches(".scenario").to_owned();
         Trial::test(title, move || run(&file, &path))
     };
-    let trials = found.into_iter().map(trial).collect();
+    let mut trials: Vec<Trial> = found.iter().cloned().map(trial).collect();
+    trials.insert(
+        0,
+        Trial::test("the last release draws the same conclusions", move || compare_with_the_release(&found)),
+    );
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
 }

@@ -1,6 +1,7 @@
 //! Tests of one node with events given by hand: quorum, promises, and a peer's history that replaces its own.
 
 mod file;
+mod left_out;
 mod names;
 mod requests;
 mod watchdog;
@@ -122,6 +123,11 @@ impl TestHost {
     /// A peer is in the new ring. Returns what this host tells it.
     fn sees_a_peer(&mut self, sequence: u64) -> Hello {
         self.step(Event::RingView { ring: ring(sequence), members: vec![ME, PEER], hosts: vec![ME, PEER] });
+        self.tells()
+    }
+
+    /// This host's answer to the round that it has opened.
+    fn tells(&mut self) -> Hello {
         let told = self.deliver().into_iter().find_map(|action| match action {
             Action::Propose(RingMessage::Hello(hello)) => Some(hello),
             _ => None,
@@ -455,34 +461,6 @@ fn a_store_that_works_again_before_it_is_marked_as_incomplete_does_not_stay_mark
     assert!(failed.contains(&Action::MarkIncomplete(true)));
     host.step(Event::Promised(Term(1)));
     assert!(host.step(Event::MarkedIncomplete).contains(&Action::MarkIncomplete(false)));
-}
-
-#[test]
-fn a_message_that_this_build_cannot_read_stops_the_host_until_the_states_are_compared_again() {
-    let mut host = TestHost::quorate();
-    host.step(Event::Unreadable { from: PEER, reason: "it is newer".into() });
-    assert!(!host.node.quorate(), "it may have been an entry that all others have applied");
-    host.now_ms += 5000;
-    host.step(Event::Timer);
-    host.deliver();
-    assert!(host.node.quorate());
-}
-
-#[test]
-fn a_host_that_does_not_know_the_protocol_of_the_others_takes_no_part_and_says_what_to_do() {
-    let mut host = TestHost::quorate();
-    host.step(Event::RingView { ring: ring(3), members: vec![ME, PEER], hosts: vec![ME, PEER] });
-    let Some(RingMessage::Sync { round, .. }) = host.sent.front().cloned() else { panic!("{:?}", host.sent) };
-    host.deliver();
-    let mut hello = hello_of_peer(round, host.node.state(), Term(9));
-    hello.progress.term = Term(9);
-    (hello.protocol, hello.software.newest) = (Protocol(9), Protocol(9));
-    host.hear(PEER, RingMessage::Hello(hello));
-    host.step(Event::RingQuorum { ring: ring(3), quorate: true });
-    host.deliver();
-    assert!(!host.node.quorate());
-    let status = host.node.status(Now { mono_ms: 0, wall: Timestamp(1000) });
-    assert!(status.alarms[0].contains("does not know protocol 9"), "{:?}", status.alarms);
 }
 
 #[test]

@@ -98,3 +98,7 @@ impl State {
         nodes.into_iter().map(|node| alarm(self.context.node_name(node))).collect()
     }
 }
+
+belay_proto::since! {
+    struct Awaited { FIRST: node, failed, since; }
+}

@@ -511,3 +511,7 @@ fn methods_words(context: &Context, membership: &Membership, node: NodeId) -> Op
     let words: Vec<String> = words.chain(reset).collect();
     (!words.is_empty()).then(|| words.join(", then "))
 }
+
+belay_proto::since! {
+    struct Fencing { FIRST: victims, switch_ons, asked, attempts, awaited; }
+}

@@ -191,3 +191,8 @@ impl State {
         off.map(|(node, _)| *node).collect()
     }
 }
+
+belay_proto::since! {
+    struct FenceRequest { FIRST: request, off; }
+    struct ReportedOff { FIRST: from, attempt, outcome, until; }
+}

@@ -113,3 +113,8 @@ impl FencedProof {
         }
     }
 }
+
+belay_proto::since! {
+    struct FencedProof { FIRST: how, event; }
+    enum How { FIRST: Confirmed, Reset, Acknowledged, NewBoot, CleanStart, Removed; }
+}

@@ -136,3 +136,7 @@ fn targets(config: &Cluster, me: NodeId) -> Vec<DeviceTarget> {
     }
     targets
 }
+
+belay_proto::since! {
+    struct DeviceReport { FIRST: problems; }
+}

@@ -125,3 +125,10 @@ impl SwitchOn {
         }
     }
 }
+
+belay_proto::since! {
+    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; }
+    struct Attempt { FIRST: number, by, decided, since, reset_at, head_start; }
+    struct SwitchOn { FIRST: method, uses, asked, next, tries, stage, last_failure, cause; }
+    enum SwitchOnStage { FIRST: Waits { not_before }, Tried(attempt), Done { by }, GivenUp; }
+}

@@ -95,11 +95,24 @@ impl State {
 
     /// Whether a member has an armed watchdog or has to arm it, so that all members must tell each other whom they count on.
     pub(crate) fn uses_watchdogs(&self) -> bool {
-        self.membership.iter().any(|(_, record)| record.in_view() && record.watchdog.wanted)
+        self.membership
+            .iter()
+            .any(|(id, record)| record.in_view() && record.watchdog.wanted || self.spares_watchdog_of(id))
+    }
+
+    /// A host that cannot follow the others does not learn that it may disarm its watchdog. No member relies on that watchdog any
+    /// more, so the members let the host feed it.
+    pub(crate) fn spares_watchdog_of(&self, node: NodeId) -> bool {
+        let is_left_out = self.view().is_some_and(|view| view.cannot_follow.iter().any(|member| member.node == node));
+        is_left_out && self.node(node).is_some_and(|record| !record.watchdog.wanted)
     }
 }
 
 /// Whether a report about this question counts.
 pub(in crate::state) fn answers(watchdog: &Watchdog, asked: Index) -> bool {
     watchdog.wanted && watchdog.asked == asked && watchdog.timeout.is_none()
+}
+
+belay_proto::since! {
+    struct Watchdog { FIRST: asked, wanted, timeout; }
 }

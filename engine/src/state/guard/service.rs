@@ -6,7 +6,7 @@ use crate::state::State;
 use crate::state::membership::record::Standing;
 use crate::state::services::record::ServiceRecord;
 use belay_proto::entry::{Seen, What};
-use belay_proto::{NodeId, ServiceName};
+use belay_proto::{NodeId, Protocol, ServiceName};
 
 /// A broken promise, and how it is broken.
 type Broken = Option<(Invariant, String)>;
@@ -85,7 +85,7 @@ impl State {
         // Whether a host that was asked for the service is absent, and not proven down. One that is to be fenced may still answer.
         let silent = |node: &&NodeId| {
             matches!(self.membership.standing(**node), Some(Standing::Lost { .. }))
-                && !evidence.frees(self, name, before, **node)
+                && !(self.context.follows(Protocol::BELONGINGS) && evidence.frees(self, name, before, **node))
         };
         let node = before.unanswered.iter().find(silent).filter(|_| matches!(before.phase, Phase::Stopped { .. }))?;
         Some((Invariant::S2, format!("{} has not said whether it has it", self.context.node_name(*node))))

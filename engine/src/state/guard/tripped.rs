@@ -56,3 +56,8 @@ impl Tripped {
         format!("{invariant} at entry {entry}: {what} (it was {before}; {decided} was not carried out)")
     }
 }
+
+belay_proto::since! {
+    enum Invariant { FIRST: S1, S2, S6, S7, S8, S9, S10, S11, S13; }
+    struct Tripped { FIRST: invariant, entry, what, before, decided; }
+}

@@ -470,3 +470,7 @@ fn silence_alarm(name: &str, reason: &str) -> String {
 fn store_alarm(name: &str, reason: &str) -> String {
     format!("the store of {name} cannot be written, free space there: {reason}")
 }
+
+belay_proto::since! {
+    struct Membership { FIRST: nodes, view, inquiry; }
+}

@@ -207,3 +207,14 @@ impl NodeRecord {
             && self.hanging_storage.gives_up().is_none()
     }
 }
+
+belay_proto::since! {
+    struct NodeRecord {
+        FIRST: standing, since, announced, boot, ended, ended_at, was_seen, incarnation, watchdog, storage,
+            hanging_storage, software, ready, reported, unverified, diverged, unresponsive, store_trouble, unheard,
+            running, left_behind, mode, mode_reason, mode_event, drain, facts, delays, check, devices, fenced, refused,
+            last_event, available;
+    }
+    struct Drain { FIRST: request, cause, deadline, empty, blocked; }
+    enum Standing { FIRST: Unknown, Online, Leaving { how }, Lost { host_alive }, Down(proof), Left { stopped }; }
+}

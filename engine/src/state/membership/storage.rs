@@ -279,3 +279,8 @@ impl Membership {
         })
     }
 }
+
+belay_proto::since! {
+    struct Storage { FIRST: needed, access, failures, last_failure, requests, cause; }
+    enum Access { FIRST: Unknown, Waits { not_before }, Tried(attempt), Open, CutOff, Doubtful; }
+}

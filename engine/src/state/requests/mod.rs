@@ -86,3 +86,7 @@ impl Requests {
         record::prune(&mut self.records, context.time, context.index);
     }
 }
+
+belay_proto::since! {
+    struct Requests { FIRST: records; }
+}

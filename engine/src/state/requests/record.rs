@@ -48,6 +48,10 @@ pub(crate) fn prune(requests: &mut BTreeMap<RequestId, RequestRecord>, now: Time
     }
 }
 
+belay_proto::since! {
+    struct RequestRecord { FIRST: request, by, via, asked, answer, answered_at; }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -427,3 +427,7 @@ mod set_tests {
         assert_eq!(read.on(NodeId(1)).count(), 2);
     }
 }
+
+belay_proto::since! {
+    struct Services { FIRST: records, retired; [skipped: needs_review, on, told, told_before, watch] }
+}

@@ -181,6 +181,7 @@ pub struct ServiceRecord {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub failback_targets: BTreeSet<NodeId>,
     /// The events that led to its present state, oldest first.
+    #[serde(deserialize_with = "belay_proto::since::known_items")]
     pub chain: Vec<HistoryEvent>,
 }
 
@@ -242,5 +243,19 @@ impl ServiceRecord {
     /// Whether `advance_moves` has to look at it.
     pub(crate) fn has_moves(&self) -> bool {
         self.home.is_some() || self.misplaced || self.moves != Moves::default()
+    }
+}
+
+belay_proto::since! {
+    enum ExtraCopy { FIRST: AskingOwner, BeingStopped, Tolerated; }
+    struct Search { FIRST: tried, prefer, avoid, rounds, retry_at, last_failure; ELECTORATE: failed_on, meets_at; }
+    struct Moves { FIRST: asked, follows, failed, failure, rounds, retry_at, waits; }
+    enum MoveWait { FIRST: Turn(reason), Blocked(reason); }
+    struct LostEnd { FIRST: node, proof; }
+    struct ServiceRecord {
+        FIRST: phase, frozen, tripped, last_owner, epoch, decided, transition, owned_since, down_since, restarts,
+            search, request, queue, extra_copies, suspects, lost_end, waiting, trouble, unanswered, size, started_with,
+            home, misplaced, moves, failback_targets, chain;
+        BELONGINGS: ran_on, by_hand_on, moments_on, saved_on, resumes;
     }
 }

@@ -14,7 +14,7 @@ use crate::state::moves::is_emptied;
 use crate::state::overview::Overview;
 use belay_config::model::{DependMode, Policy};
 use belay_proto::history::{EventKind, Severity};
-use belay_proto::{Code, ServiceName};
+use belay_proto::{Code, Protocol, ServiceName};
 
 impl Overview<'_> {
     /// What a service must wait for because of its dependency.
@@ -40,7 +40,8 @@ impl Overview<'_> {
         };
         // Without its hypervisor, a host may not end the start for a long time.
         let answers = |owner| self.membership.get(owner).is_some_and(|node| node.unresponsive.is_none());
-        let is_soon = matches!(phase, Phase::Starting { .. }) && phase.owner().is_some_and(answers);
+        let is_soon = matches!(phase, Phase::Starting { .. })
+            && (phase.owner().is_some_and(answers) || !self.context.follows(Protocol::BELONGINGS));
         let code = if is_soon { Code::Again } else { Code::Depend };
         Some(wait(code, format!("it depends on {other}, which is {is}")))
     }

@@ -10,7 +10,9 @@ use belay_proto::agent::DomainState;
 use belay_proto::control::Verdict;
 use belay_proto::entry::{Request, Seen, What, WorkOutcome};
 use belay_proto::history::EventKind;
-use belay_proto::{Code, Incarnation, Index, NodeId, OwnershipEpoch, RequestId, ServiceName, Term, Timestamp};
+use belay_proto::{
+    Code, Incarnation, Index, NodeId, OwnershipEpoch, Protocol, RequestId, ServiceName, Since, Term, Timestamp,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A request of an administrator.
@@ -203,6 +205,7 @@ impl Sim {
             self.check_answers_kept(host);
         }
         self.check_guards(host, record);
+        self.check_protocol_of_state(host);
         self.check_placement(host);
         let first = self.facts.applied.insert((record.index, record.chain));
         if first && opens_term {
@@ -214,6 +217,14 @@ impl Sim {
         }
         if record.index.0.is_multiple_of(8) {
             self.mark_adopted_domains();
+        }
+    }
+
+    /// The state has nothing that members with an older build could not read (S16).
+    fn check_protocol_of_state(&mut self, host: NodeId) {
+        let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
+        if state.protocol() <= Protocol::RELEASED && state.since() > Protocol::RELEASED {
+            self.report_violation("S16", format!("the state of node{host} needs protocol {}", state.since()));
         }
     }
 

@@ -7,7 +7,11 @@ use super::file::{Action, Scenario, Step, When};
 use super::look::{answered, check};
 use super::simulated::shape;
 use crate::sim::Sim;
+use crate::upgrades::Build;
+use crate::world::disk::Disk;
 use crate::world::virsh_migration::Pace;
+use belay_engine::state::State;
+use belay_proto::entry::Entry;
 use belay_proto::{NodeId, RequestId};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -67,15 +71,21 @@ pub fn play(scenario: &Scenario, options: Options) -> Result<u64, Failure> {
         why,
         trace: String::new(),
     })?;
-    if !scenario.cold {
-        player.sim.power_on_all();
-        player.until_calm().map_err(|why| player.failure(None, why))?;
-    }
-    player.begin();
-    for step in &scenario.steps {
-        player.step(step).map_err(|why| player.failure(Some(step), why))?;
-    }
+    player.play()?;
     Ok(player.sim.trace.decisions())
+}
+
+/// Runs a scenario with the protocol of the last release, and returns the longest store: a state, and the entries after it. A scenario
+/// that needs a newer protocol ends at the first line that fails.
+///
+/// # Errors
+/// If its configuration is not valid.
+pub fn store_with_older_build(scenario: &Scenario) -> Result<(State, Vec<Entry>), String> {
+    let mut player = Player::new(scenario, Options { seed: 1, trace: false })?;
+    player.sim.begin_with(Build::Older);
+    let _ = player.play();
+    let longest = player.sim.hosts.values().map(|host| &host.disk).max_by_key(|disk| disk.entries());
+    Ok(longest.map(Disk::content).unwrap_or_default())
 }
 
 impl<'a> Player<'a> {
@@ -94,6 +104,15 @@ impl<'a> Player<'a> {
             asked: 0,
             names: BTreeMap::new(),
         })
+    }
+
+    fn play(&mut self) -> Result<(), Failure> {
+        if !self.scenario.cold {
+            self.sim.power_on_all();
+            self.until_calm().map_err(|why| self.failure(None, why))?;
+        }
+        self.begin();
+        self.scenario.steps.iter().try_for_each(|step| self.step(step).map_err(|why| self.failure(Some(step), why)))
     }
 
     fn failure(&self, step: Option<&Step>, why: String) -> Failure {

@@ -122,6 +122,10 @@ impl Disk {
         self.chains.truncate(keep);
     }
 
+    pub(crate) fn content(&self) -> (State, Vec<Entry>) {
+        (self.base.clone(), self.entries.clone())
+    }
+
     pub(crate) fn entries(&self) -> usize {
         self.entries.len()
     }

@@ -8,9 +8,9 @@
 use crate::sim::{Daemon, DaemonEvent, Host, Sim, SimEvent, WorldEvent};
 use belay_engine::node::Event;
 use belay_engine::state::work::{Work, WorkKind};
-use belay_proto::NodeId;
 use belay_proto::entry::{Entry, What};
 use belay_proto::ring::{RingId, RingMessage};
+use belay_proto::{NodeId, Since};
 use std::collections::BTreeSet;
 
 #[derive(Debug)]
@@ -379,7 +379,7 @@ impl Sim {
                 Event::RingView { ring, members, hosts }
             }
             Delivery::Message { from, message } => {
-                if message.protocol() <= daemon.node.identity().software.newest {
+                if message.since() <= daemon.node.identity().software.newest {
                     Event::RingMessage { from, message }
                 } else if daemon.node.quorate() {
                     return self.report_violation("S4", format!("node{host} cannot read {message:?}"));

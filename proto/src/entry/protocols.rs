@@ -1,0 +1,72 @@
+//! The protocols that brought the parts of entries, and what members with an older one are told instead.
+
+use super::{
+    Departure, DeviceProblem, Entry, FenceOutcome, GoneReason, Member, Seen, SignOfLife, View, What, WorkOutcome,
+};
+use crate::{Protocol, Since};
+
+crate::since! {
+    struct Entry { FIRST: protocol, from, time, what; }
+    enum What {
+        FIRST: View(view), Config { text }, Request { id, by, request }, Outcome { service, epoch, outcome },
+            Observation { service, epoch, seen }, Inventory { kind, boot, running },
+            Unresponsive { kind, boot, running, reason }, Store { trouble }, CorosyncFile(file),
+            CorosyncRead { text, trouble }, Facts { kind, host, domains }, Delays(delays),
+            StorageHangs { kind, domains }, FoundDefinition { vm, version, text }, Checked { round, found },
+            DevicesChecked { problems }, FenceOutcome { victim, attempt, outcome },
+            SignOfLife { victim, attempt, sign }, Watchdog { asked, timeout }, WasReset { reason }, Leave { how },
+            RingRuns, Silent { node, incarnation }, Tick;
+        BELONGINGS: Disks { vm, disks }, Carried { vm, epoch, part, carried }, PutBack { vm, epoch, trouble };
+        ELECTORATE: VotesStored { changed };
+        NEXT: #[cfg(feature = "next-protocol")] Greeting;
+    }
+    enum Departure { FIRST: Keep, Stop, ShutDown, RingStops; }
+    struct View { FIRST: round, ring, term, members, hosts, cannot_follow; }
+    struct Member { FIRST: node, boot, incarnation, diverged, software; }
+    enum WorkOutcome {
+        FIRST: Started, StartFailed { reason }, Stopped, NothingToStop, StopFailed { reason },
+            MigrateEnded { ok, reason }, Looked { running }, StrayStopped;
+        BELONGINGS: Received { ran };
+    }
+    enum Seen {
+        FIRST: Gone { why }, Running, Paused { why }, Resumed, Rebooted, IoError { detail }, Unknown { reason };
+        BELONGINGS: Panicked { restarted };
+    }
+    enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; BELONGINGS: Saved, Interrupted, Halted; }
+    struct DeviceProblem { FIRST: node, device, says_off, reason; }
+    enum SignOfLife { FIRST: PoweredOn { device }, Links { up, down }; }
+    enum FenceOutcome {
+        FIRST: Confirmed { method, switch_on }, FoundOff { method }, WatchdogFired, Failed { reason }, SwitchedOn,
+            StaysOff { reason };
+    }
+}
+
+impl What {
+    /// The same report as members understand it that follow only this protocol.
+    #[must_use]
+    pub fn for_members_with(mut self, protocol: Protocol) -> Self {
+        self.drop_newer_fields(protocol);
+        if let Self::Checked { found: Some(found), .. } = &mut self {
+            // The round of checks would not end without the report.
+            found.retain(|found| found.since() <= protocol);
+        }
+        if protocol < Protocol::BELONGINGS {
+            match &mut self {
+                Self::Outcome { outcome: outcome @ WorkOutcome::Received { .. }, .. } => {
+                    *outcome = WorkOutcome::Looked { running: false };
+                }
+                Self::Observation {
+                    seen: Seen::Gone { why: why @ (GoneReason::Interrupted | GoneReason::Halted) },
+                    ..
+                } => *why = GoneReason::Migrated,
+                Self::Observation { seen: seen @ Seen::Panicked { restarted: true }, .. } => *seen = Seen::Rebooted,
+                Self::Observation { seen: seen @ Seen::Panicked { restarted: false }, .. } => {
+                    *seen = Seen::Paused { why: "crashed".to_owned() };
+                }
+                Self::Observation { seen: Seen::Gone { why: why @ GoneReason::Saved }, .. } => *why = GoneReason::Died,
+                _ => {}
+            }
+        }
+        self
+    }
+}

@@ -1,0 +1,64 @@
+//! The compiler demands that each part of a type is in its `since!` list. This test demands that no part joins or leaves a
+//! protocol that is released.
+
+use belay_tidy::{files, refuse, root};
+use std::collections::{BTreeMap, BTreeSet};
+
+const RELEASED: &str = "tests/data/protocols.txt";
+
+/// Names and punctuation.
+fn words(list: &str) -> Vec<String> {
+    let mut list = list.replace(r#"#[cfg(feature = "next-protocol")]"#, "").replace([',', ';', '[', ']'], " ");
+    for bracket in ["{", "}", "("] {
+        list = list.replace(bracket, &format!(" {bracket} "));
+    }
+    list.split_whitespace().filter(|word| *word != "(" && !word.ends_with(')')).map(str::to_owned).collect()
+}
+
+/// One line for each type and protocol: `FIRST Seen: Gone Gone.why Running`.
+fn lines(list: &str) -> Vec<String> {
+    let mut parts: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    // The last name and protocol outside of a type, in it, and in its variant.
+    let (mut depth, mut names, mut protocols) = (0, [""; 3], [""; 3]);
+    let words = words(list);
+    for word in &words {
+        match (word.as_str(), word.strip_suffix(':')) {
+            ("{", _) => {
+                depth += 1;
+                protocols[depth] = protocols[depth - 1];
+            }
+            ("}", _) => depth -= 1,
+            (_, Some(protocol)) => protocols[depth] = protocol,
+            (name, None) => {
+                names[depth] = name;
+                if depth > 0 && !["skipped", "NEXT"].contains(&protocols[depth]) {
+                    parts
+                        .entry(format!("{} {}", protocols[depth], names[0]))
+                        .or_default()
+                        .insert(names[1..=depth].join("."));
+                }
+            }
+        }
+    }
+    parts.into_iter().map(|(name, parts)| format!("{name}: {}", Vec::from_iter(parts).join(" "))).collect()
+}
+
+#[test]
+fn released_protocols_keep_their_parts() {
+    let mut all = BTreeSet::new();
+    for file in files().iter().filter(|file| file.is(".rs") && !file.is_test()) {
+        let lists = file.text.split("::since! {\n    ").skip(1);
+        all.extend(lists.filter_map(|rest| rest.split("\n}").next()).flat_map(lines));
+    }
+    let present = format!("{}/protocols.txt", env!("CARGO_TARGET_TMPDIR"));
+    std::fs::write(&present, Vec::from_iter(all.clone()).join("\n") + "\n").unwrap();
+
+    let released: BTreeSet<String> =
+        std::fs::read_to_string(root().join(RELEASED)).unwrap().lines().map(str::to_owned).collect();
+    assert!(!released.is_empty());
+    all.retain(|line| released.iter().any(|old| old.split(' ').next() == line.split(' ').next()));
+    let (was, is) = (released.difference(&all), all.difference(&released));
+    let broken: Vec<String> =
+        was.map(|line| format!("released: {line}")).chain(is.map(|line| format!("now: {line}"))).collect();
+    refuse(&format!("a new part needs a protocol that is not in {RELEASED}; {present} has all parts"), &broken);
+}
