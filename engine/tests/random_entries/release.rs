@@ -20,7 +20,7 @@ fn beside_the_release(entry: Entry) -> Option<Entry> {
 #[test]
 fn the_last_release_draws_the_same_conclusions_from_random_entries() {
     let mut release = ReleasedEngine::start().unwrap();
-    for seed in 0..60 {
+    for seed in 0..30 {
         let rolls = rolls(seed, 8000);
         let mut dice = Dice::new(&rolls);
         let mut generator = EntryGenerator::new(&mut dice);

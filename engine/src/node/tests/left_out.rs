@@ -56,8 +56,7 @@ fn a_finding_of_an_unknown_kind_is_dropped_from_an_entry_and_from_a_snapshot() {
     let mut state = TestHost::quorate().node.state().clone();
     state.apply(&both);
     let read = State::restore(&with_a_newer_word(&state.snapshot())).unwrap();
-    let kinds: Vec<_> = read.node(ME).unwrap().check.found.iter().map(|found| found.finding.kind).collect();
-    assert_eq!(kinds, [FindingKind::Link]);
+    assert!(read.snapshot().contains(r#""found":[{"finding":{"kind":"link","text":"it is wrong"},"vms":[]}]"#));
 }
 
 #[test]
@@ -74,7 +73,7 @@ fn a_host_that_cannot_read_the_state_tells_the_others_and_tries_again_with_the_n
     ahead.apply(&Entry::new(PEER, Timestamp(2000), What::Tick));
     let round = host.sees_a_peer(3).round;
     host.hear(PEER, RingMessage::Hello(hello_of_peer(round, &ahead, ahead.term())));
-    let data = ahead.snapshot().replace("\"online\"", "\"dozing\"");
+    let data = ahead.snapshot().replace("\"Online\"", "\"Dozing\"");
     host.hear(PEER, RingMessage::Snapshot(SnapshotPart { round, part: 0, parts: 1, data }));
 
     let told = host.tells();
