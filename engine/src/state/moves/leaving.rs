@@ -123,12 +123,13 @@ impl Overview<'_> {
                     }
                 }
             }
-            // Only members that stay could prove that the target is down, and there may be none.
+            // Only members that stay could prove that the target is down, and there may be none. Its libvirt may never answer.
             Phase::Migrating { from, to, stage: MigrationStage::Looking { source: Some(true), target: None } }
                 if from == host && self.context.follows(Protocol::ELECTORATE) =>
             {
                 let lost = matches!(self.membership.standing(to), Some(Standing::Lost { .. }));
-                lost.then_some(elsewhere)
+                let silent = self.membership.get(to).is_some_and(|target| target.cannot_report().is_some());
+                (lost || silent).then_some(elsewhere)
             }
             _ => None,
         }

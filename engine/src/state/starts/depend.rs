@@ -38,8 +38,10 @@ impl Overview<'_> {
             phase if phase.serves() => return None,
             phase => phase.shown().to_string(),
         };
-        // Without its hypervisor, a host may not end the start for a long time.
-        let answers = |owner| self.membership.get(owner).is_some_and(|node| node.unresponsive.is_none());
+        // Without its hypervisor or its daemon, a host may not end the start for a long time.
+        let is_present = |owner| self.membership.is_present(owner) || !self.context.follows(Protocol::ELECTORATE);
+        let answers =
+            |owner| is_present(owner) && self.membership.get(owner).is_some_and(|node| node.unresponsive.is_none());
         let is_soon = matches!(phase, Phase::Starting { .. })
             && (phase.owner().is_some_and(answers) || !self.context.follows(Protocol::BELONGINGS));
         let code = if is_soon { Code::Again } else { Code::Depend };
