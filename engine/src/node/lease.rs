@@ -82,7 +82,7 @@ impl Node {
             return;
         }
         self.lease.due_ms = now.mono_ms + SIGN_MS;
-        if !self.state.uses_watchdogs() {
+        if !self.uses_watchdogs() {
             return;
         }
         let committed = self.commit.committed();

@@ -15,6 +15,7 @@
 //! What must never happen here: the node applies an entry without quorum, hands out work that a majority does not have
 //! on disk, or answers a request before a majority has the answer on disk.
 
+mod cached;
 mod commit;
 mod corosync;
 mod file;
@@ -39,6 +40,7 @@ use belay_proto::entry::{Departure, Entry};
 use belay_proto::history::Severity;
 use belay_proto::ring::{RingId, RingMessage, RoundId};
 use belay_proto::{Index, NodeId, RequestId, ServiceName, Term, Timestamp};
+use cached::Cached;
 use commit::Commit;
 use corosync::CorosyncDone;
 use file::ConfigFile;
@@ -64,6 +66,7 @@ const TICK_STEP_MS: u64 = 300;
 pub struct Node {
     identity: Identity,
     state: State,
+    cached: Cached,
     sync: Sync,
     commit: Commit,
     proposals: Proposals,
@@ -135,6 +138,7 @@ impl Node {
             promised_on_disk: promised,
             commit: Commit::new(persisted),
             proposals: Proposals::default(),
+            cached: Cached::default(),
             sync: Sync::Out,
             waiters: BTreeSet::new(),
             waiting: WaitingRequests::default(),
@@ -229,7 +233,7 @@ impl Node {
                 self.store_works(now);
             }
             Event::PersistFailed { reason } => self.persist_failed(now, reason),
-            Event::Submit { id, by, request } => self.submit(now, id, by, request),
+            Event::Submit { id, by, request } => self.receive(now, id, by, request),
             Event::Report(what) => self.report(now, what),
             Event::ConfigFile { version, text } => self.file_changed(version, text),
             Event::ConfigFileRefused(refusal) => self.file_refused(refusal),
@@ -312,6 +316,7 @@ impl Node {
 
     fn apply(&mut self, now: Now, entry: &Entry) {
         let events = self.state.apply(entry);
+        self.cached = Cached::default();
         if self.state.time() > self.clock(now) {
             self.anchor = (now.mono_ms, self.state.time());
         }
@@ -338,8 +343,8 @@ impl Node {
         }
     }
 
-    /// Gives drivers the changes to their work, and clients the answers that are committed.
-    fn hand_out(&mut self) {
+    /// Gives clients the answers that are committed.
+    fn answer_waiters(&mut self) {
         let committed = self.commit.committed();
         let answered: Vec<(RequestId, Verdict)> = self
             .waiters
@@ -355,6 +360,14 @@ impl Node {
             self.actions.push(Action::Reply { id, verdict });
         }
         self.answer_forgotten();
+    }
+
+    /// Gives drivers the changes to their work, and clients their answers.
+    fn hand_out(&mut self) {
+        if !self.waiters.is_empty() {
+            self.answer_waiters();
+        }
+        let committed = self.commit.committed();
         // After taking over a snapshot, nothing counts as committed until a majority has this term's view. A list made
         // now would lack the work that drivers are doing, and they would begin it again when it returns.
         if committed < self.opened && !mutant::is(Mutant::FormerTermCounts) {

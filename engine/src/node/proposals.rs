@@ -39,6 +39,12 @@ impl Proposals {
         self.unconfirmed.iter().any(end)
     }
 
+    /// How many requests are proposed and not committed.
+    pub(super) fn requests_under_way(&self) -> usize {
+        let all = self.unconfirmed.iter().chain(self.uncommitted.iter().map(|(_, what)| what));
+        all.filter(|what| matches!(what, What::Request { .. })).count()
+    }
+
     /// The ring delivered one of this host's proposals, as this entry.
     pub(super) fn delivered(&mut self, index: Index, what: &What) {
         // The ring keeps the order of each sender, so this is the first proposal, unless it is a duplicate.
@@ -261,8 +267,9 @@ impl Node {
             self.probe_store(now);
         }
         self.give_sign(now);
-        let mut wake = self.waiting.due_ms().map_or(self.heartbeat_due_ms, |due| due.min(self.heartbeat_due_ms));
-        if self.state.uses_watchdogs() {
+        let refusal = self.waiting.due_ms().filter(|_| !self.quorate);
+        let mut wake = refusal.map_or(self.heartbeat_due_ms, |due| due.min(self.heartbeat_due_ms));
+        if self.uses_watchdogs() {
             wake = wake.min(self.lease.due_ms());
         }
         if self.quorate

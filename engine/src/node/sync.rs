@@ -202,7 +202,7 @@ impl Node {
             round: id,
             boot: self.identity.boot.clone(),
             incarnation: self.identity.incarnation,
-            progress: self.state.progress(),
+            progress: self.snapshot().1,
             quorate_round: self.lost_round.or_else(|| self.state.quorate_round()),
             promised: self.promised,
             outlived: self.state.outlived(self.identity.node),
@@ -293,7 +293,7 @@ impl Node {
     }
 
     fn send_snapshot(&mut self, round: RoundId) {
-        let text = self.state.snapshot();
+        let (text, _) = self.snapshot();
         let mut pieces = Vec::new();
         let mut rest = text.as_str();
         while !rest.is_empty() {
@@ -323,7 +323,7 @@ impl Node {
             return;
         }
         let text: String = awaiting.parts.values().map(String::as_str).collect();
-        match State::restore(&text) {
+        match self.state.restore_other(&text) {
             Ok(state) => self.take_over(now, state),
             Err(error) => self.cannot_read_state(&error),
         }
@@ -336,7 +336,7 @@ impl Node {
         if state.diverged(self.state.term(), last) {
             self.lost_round = last;
         }
-        self.state = state;
+        self.replace_state(state);
         self.assigned.iter_mut().for_each(Assignments::of_another_state);
         // If this host is in the last view without having applied it, the next round trusts its clock, so set it now.
         // The clock of another host counts only if no member goes on, as after a power failure. Setting it back to the

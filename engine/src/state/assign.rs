@@ -76,6 +76,14 @@ impl State {
         changed
     }
 
+    /// See [`crate::node::Node::inconsistency`].
+    pub(crate) fn inconsistency(&self, me: NodeId, assigned: Option<&Assignments>) -> Option<&'static str> {
+        if !self.services.sets_are_right() {
+            return Some("a service is in the wrong set");
+        }
+        self.assign_all_services(me, &mut assigned?.services.clone()).then_some("a change of a service went untold")
+    }
+
     fn assign_all_services(&self, me: NodeId, services: &mut BTreeMap<ServiceName, Assigned>) -> bool {
         let mut changed = false;
         let mut known = services.iter_mut();

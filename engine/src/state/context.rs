@@ -58,6 +58,12 @@ impl Context {
         text.clone_into(&mut self.config_text);
     }
 
+    /// Shares the configuration of another state.
+    pub(super) fn configure_as(&mut self, other: &Self) {
+        (self.rules, self.config) = (other.rules.clone(), other.config.clone());
+        self.config_text.clone_from(&other.config_text);
+    }
+
     /// The configuration in force.
     pub(super) fn config(&self) -> Option<&Arc<Validated>> {
         self.config.as_ref()

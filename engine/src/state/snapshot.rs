@@ -58,6 +58,15 @@ impl State {
     /// If the text is damaged, has a protocol that this build does not know, or contains a configuration that this build
     /// cannot accept.
     pub fn restore(text: &str) -> Result<Self, SnapshotError> {
+        Self::new().restore_other(text)
+    }
+
+    /// The same. If the snapshot has the configuration of this state, that is not read again.
+    ///
+    /// # Errors
+    ///
+    /// As for [`State::restore`].
+    pub fn restore_other(&self, text: &str) -> Result<Self, SnapshotError> {
         let malformed = |e: serde_json::Error| SnapshotError::Malformed(e.to_string());
         let read = serde_json::from_str::<In<Self>>(text);
         let protocol = match &read {
@@ -71,7 +80,9 @@ impl State {
         let mut state = read.map_err(malformed)?.state;
         state.context.protocol = protocol;
         let text = std::mem::take(&mut state.context.config_text);
-        if !text.is_empty() {
+        if text == self.context.config_text {
+            state.context.configure_as(&self.context);
+        } else if !text.is_empty() {
             let reading = belay_config::read("cluster.conf", &text);
             let refusal = reading.refusal().unwrap_or_default();
             state.context.configure(&text, reading.cluster.ok_or(SnapshotError::Config(refusal))?);
@@ -118,7 +129,13 @@ impl State {
     /// The position of this state, to compare it with other members.
     #[must_use]
     pub fn progress(&self) -> Progress {
-        Progress { term: self.term, index: self.context.index, hash: hash::of(self.snapshot().as_bytes()) }
+        self.snapshot_with_progress().1
+    }
+
+    pub(crate) fn snapshot_with_progress(&self) -> (String, Progress) {
+        let text = self.snapshot();
+        let progress = Progress { term: self.term, index: self.context.index, hash: hash::of(text.as_bytes()) };
+        (text, progress)
     }
 }
 

@@ -53,8 +53,8 @@ pub(crate) enum DaemonEvent {
     Timer { generation: u64 },
     Report,
     Config,
-    ServiceExecutor(ServiceExecutorEvent),
-    Fence(FenceExecutorEvent),
+    ServiceExecutor(Box<ServiceExecutorEvent>),
+    Fence(Box<FenceExecutorEvent>),
 }
 
 #[derive(Debug)]
@@ -157,6 +157,12 @@ pub(crate) struct Host {
     /// It shut down in order and is off.
     pub(crate) off_in_order: bool,
     pub(crate) dies_after_actions: Option<u32>,
+}
+
+impl Host {
+    pub(crate) fn boot_id(&self) -> String {
+        format!("boot-{}-{}", self.id, self.boots)
+    }
 }
 
 /// A simulated cluster.
@@ -382,8 +388,8 @@ impl Sim {
                     self.node_event(host, Event::ConfigFile { version, text });
                 }
             }
-            DaemonEvent::ServiceExecutor(event) => self.service_executor_event(host, event),
-            DaemonEvent::Fence(event) => self.fence_event(host, event),
+            DaemonEvent::ServiceExecutor(event) => self.service_executor_event(host, *event),
+            DaemonEvent::Fence(event) => self.fence_event(host, *event),
         }
     }
 

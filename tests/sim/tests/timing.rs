@@ -272,3 +272,14 @@ fn the_other_hosts_start_all_vms_when_one_libvirt_does_not_answer_within_seconds
     assert_eq!(vms, [3, 3, 0]);
     assert!(took_ms < 12_000, "after {took_ms} ms");
 }
+
+#[test]
+fn each_of_more_requests_at_once_than_the_state_keeps_answers_gets_its_answer() {
+    let mut sim = cluster(3, &["a"]);
+    for number in 0..1500 {
+        submit(&mut sim, 1 + number % 3, &format!("r{number}"), ServiceRequest::Unfreeze { service: a() }.into());
+    }
+    for number in 0..1500 {
+        assert_ne!(answer(&mut sim, &format!("r{number}")), Code::Again);
+    }
+}

@@ -325,7 +325,7 @@ fn a_client_whose_request_was_in_a_lost_history_is_told_to_repeat_it() {
     host.step(Event::Submit { id: id.clone(), by: "root".into(), request: request.into() });
     host.deliver();
     assert!(host.node.state().knows_request(&id));
-    host.node.state = before;
+    host.node.replace_state(before);
     host.meets_a_peer_that_is_ahead();
     host.step(Event::RingQuorum { ring: ring(3), quorate: true });
     let told = host.deliver().into_iter().find_map(|action| match action {

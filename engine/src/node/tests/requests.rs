@@ -61,7 +61,7 @@ fn a_waiting_request_that_another_member_carried_out_is_not_refused() {
     host.step(Event::RingQuorum { ring: ring(1), quorate: false });
     host.deliver();
     host.step(disable_a("r"));
-    host.node.state = carried_out;
+    host.node.replace_state(carried_out);
     host.now_ms = 3000;
     assert!(!replies(&host.step(Event::Timer)).contains(&Code::Quorum));
 }

@@ -54,7 +54,7 @@ impl Sim {
         let event = AgentEvent::Carried { name: name.to_owned(), part, carried };
         if let Some(agent) = self.agent_listens(host) {
             let said = ServiceExecutorEvent::Said { agent, what: NoticeKind::Event(event) };
-            self.daemon_after(host, 0, DaemonEvent::ServiceExecutor(said));
+            self.daemon_after(host, 0, DaemonEvent::ServiceExecutor(Box::new(said)));
         }
     }
 

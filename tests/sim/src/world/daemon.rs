@@ -27,7 +27,15 @@ impl Sim {
         let now = self.now_of(host);
         let Some(daemon) = self.daemon_mut(host) else { return };
         let was_quorate = daemon.node.quorate();
+        let before = daemon.node.state().index();
         let actions = daemon.node.step(now, event);
+        // The first work of a term follows its view in a later step.
+        let assigns = |action: &Action| matches!(action, Action::Assign(_) | Action::Quorate(true));
+        if (daemon.node.state().index() != before || actions.iter().any(assigns))
+            && let Some(what) = daemon.node.inconsistency()
+        {
+            self.report_violation("the engine", format!("node{host}: {what}"));
+        }
         self.steps += 1;
         self.carry_out(host, was_quorate, actions);
         self.committed(host);
@@ -132,7 +140,9 @@ impl Sim {
                 Action::Log(_, text) => self.trace.note(self.now, host, || text),
             }
         }
-        self.write(host, Write::Records(records));
+        if !records.is_empty() {
+            self.write(host, Write::Records(records));
+        }
     }
 
     pub(crate) fn dies_at_this_action(&mut self, host: NodeId) -> bool {
@@ -221,7 +231,7 @@ impl Sim {
         let (version, conf) = h.conf.clone();
         let state = h.disk.load();
         h.incarnations += 1;
-        let boot: BootId = match format!("boot-{host}-{}", h.boots).parse() {
+        let boot: BootId = match h.boot_id().parse() {
             Ok(boot) => boot,
             Err(error) => return self.report_violation("the simulator", error.to_string()),
         };

@@ -70,7 +70,12 @@ impl Disk {
     }
 
     fn replace_by(&mut self, snapshot: &str) -> Result<(), String> {
-        self.base = State::restore(snapshot).map_err(|e| format!("a snapshot that cannot be read: {e}"))?;
+        self.base = self
+            .replayed
+            .as_ref()
+            .unwrap_or(&self.base)
+            .restore_other(snapshot)
+            .map_err(|e| format!("a snapshot that cannot be read: {e}"))?;
         self.roll_back(0);
         Ok(())
     }

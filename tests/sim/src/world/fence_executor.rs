@@ -75,7 +75,7 @@ impl Sim {
     }
 
     fn fence_after(&mut self, host: NodeId, delay: u64, event: FenceExecutorEvent) {
-        self.daemon_after(host, delay, DaemonEvent::Fence(event));
+        self.daemon_after(host, delay, DaemonEvent::Fence(Box::new(event)));
     }
 
     pub(crate) fn fence_event(&mut self, host: NodeId, event: FenceExecutorEvent) {

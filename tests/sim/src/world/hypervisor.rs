@@ -147,7 +147,11 @@ impl Sim {
         let domains = hanging.map(|name| (name.clone(), "/vms".to_owned())).collect();
         if let Some(agent) = self.agent_listens(host) {
             let what = NoticeKind::Event(AgentEvent::StorageHangs { domains });
-            self.daemon_after(host, 0, DaemonEvent::ServiceExecutor(ServiceExecutorEvent::Said { agent, what }));
+            self.daemon_after(
+                host,
+                0,
+                DaemonEvent::ServiceExecutor(Box::new(ServiceExecutorEvent::Said { agent, what })),
+            );
         }
     }
 
@@ -505,7 +509,10 @@ impl Sim {
             self.daemon_after(
                 host,
                 delay,
-                DaemonEvent::ServiceExecutor(ServiceExecutorEvent::Said { agent, what: NoticeKind::Event(event) }),
+                DaemonEvent::ServiceExecutor(Box::new(ServiceExecutorEvent::Said {
+                    agent,
+                    what: NoticeKind::Event(event),
+                })),
             );
         }
     }

@@ -100,7 +100,7 @@ impl Sim {
     }
 
     fn service_executor_after(&mut self, host: NodeId, delay: u64, event: ServiceExecutorEvent) {
-        self.daemon_after(host, delay, DaemonEvent::ServiceExecutor(event));
+        self.daemon_after(host, delay, DaemonEvent::ServiceExecutor(Box::new(event)));
     }
 
     pub(crate) fn executor_starts(&mut self, host: NodeId) {
@@ -278,7 +278,7 @@ impl Sim {
     /// Replies after `delay`, unless the daemon has gone or another reply came first.
     pub(crate) fn reply(&mut self, host: NodeId, delay: u64, caller: &Caller, reply: Reply) {
         let Caller { run_id, call, .. } = *caller;
-        let what = DaemonEvent::ServiceExecutor(ServiceExecutorEvent::Replied { call, reply });
+        let what = DaemonEvent::ServiceExecutor(Box::new(ServiceExecutorEvent::Replied { call, reply }));
         self.after(delay, SimEvent::Daemon { host, run_id, what });
     }
 
