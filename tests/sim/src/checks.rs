@@ -9,3 +9,4 @@ pub(crate) mod executors;
 pub(crate) mod facts;
 pub(crate) mod modes;
 pub(crate) mod placement;
+pub(crate) mod released;

@@ -128,6 +128,9 @@ struct Totals {
 
 impl Totals {
     fn add(&mut self, report: Report) {
+        if report.excused {
+            println!("seed {} ends early, at a known fault of the released protocol", report.seed);
+        }
         self.seeds += 1;
         self.steps += report.steps;
         self.simulated_ms += report.simulated_ms;

@@ -5,6 +5,7 @@ use crate::chaos::extras::Extra;
 use crate::chaos::faults::Fault;
 use crate::chaos::lasting::{self, Broken, LastingFaults};
 use crate::checks::placement::must_wait;
+use crate::checks::released::ENTRIES_LOST;
 use crate::cut::Cut;
 use crate::rng::Rng;
 use crate::shape::Shape;
@@ -96,6 +97,8 @@ pub struct Report {
     pub decisions: u64,
     /// The invariant that broke, if one did.
     pub failure: Option<Failure>,
+    /// The run ended early, at a known fault of the released protocol.
+    pub excused: bool,
     /// The newest lines of the trace, or all of them with `keep_all`.
     pub trace: String,
 }
@@ -203,6 +206,7 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
             sim.stays_converged(STAYS_CONVERGED_MS);
         }
     }
+    let excused = sim.facts.violation.take_if(|(invariant, _)| invariant == ENTRIES_LOST).is_some();
     let failure = sim.facts.violation.clone();
     Report {
         seed,
@@ -219,6 +223,7 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
         hash: sim.trace.hash(),
         decisions: sim.trace.decisions(),
         failure: failure.map(|(invariant, what)| Failure { invariant, what, after_faults: !in_chaos }),
+        excused,
         trace: sim.trace.tail(),
     }
 }

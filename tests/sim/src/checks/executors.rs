@@ -203,6 +203,7 @@ impl Sim {
         let Some(away) = since.map(|since| state.time().since(since)) else { return };
         if let Some(grace) = state.config().map(|config| config.fence_daemon.daemon_grace)
             && away < grace
+            && !self.has_lost_its_grace(host, victim, grace)
             && !self.is_to_be_fenced_on_request(victim)
             && !self.hosts.get(&victim).is_some_and(|h| h.gave_up)
         {

@@ -64,6 +64,10 @@ pub(crate) struct Facts {
     pub(crate) late_requests: u32,
     /// The last committed entry of each term (S5).
     pub(crate) last_committed: BTreeMap<Term, Index>,
+    /// The terms of the released protocol in which hosts had not joined yet.
+    pub(crate) terms_of_too_few: BTreeSet<Term>,
+    /// The boots of hosts that the cluster has proven down.
+    pub(crate) fenced_boots: BTreeSet<String>,
     /// The members of the newest view, and how far the cluster's clock is ahead of simulated time.
     pub(crate) last_members: BTreeSet<(NodeId, Incarnation)>,
     pub(crate) clock_ahead: i64,
@@ -192,6 +196,8 @@ impl Sim {
 
     /// Runs the checks of an entry that a member has just applied.
     pub(crate) fn applied(&mut self, host: NodeId, quorate: bool, record: &PersistRecord) {
+        self.excuse_lost_entries(host, record);
+        self.note_fenced_boots(host);
         let Some(daemon) = self.daemon(host) else { return };
         let opens_term = matches!(record.entry.what, What::View(_));
         if !quorate && !daemon.node.quorate() {
@@ -230,7 +236,10 @@ impl Sim {
 
     /// A guard of the engine prevents a wrong decision, but the engine must not make one.
     fn check_guards(&mut self, host: NodeId, record: &PersistRecord) {
-        let Some(event) = record.events.iter().find(|event| event.kind == EventKind::Guard) else { return };
+        let mut guards = record.events.iter().filter(|event| event.kind == EventKind::Guard);
+        let Some(event) = guards.find(|event| !self.guard_ignores_answer(host, record.entry.from, event)) else {
+            return;
+        };
         let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
         let of_service = event.service.as_ref().and_then(|service| state.service(service)?.tripped.as_ref());
         let of_host = event.node.and_then(|node| state.node(node)?.refused.as_ref());
@@ -304,6 +313,9 @@ impl Sim {
         let term = daemon.node.state().term();
         let chain = daemon.chains.get(&committed).copied();
         daemon.chains.retain(|index, _| *index >= committed);
+        if self.counts_too_few_hosts(host) {
+            self.facts.terms_of_too_few.insert(term);
+        }
         let last_committed = self.facts.last_committed.entry(term).or_default();
         *last_committed = committed.max(*last_committed);
         let Some(chain) = chain else { return };

@@ -6,7 +6,7 @@
 use crate::sim::{Daemon, Host, Sim};
 use crate::world::hypervisor::Origin;
 use belay_driver::fence::{Purpose, Run};
-use belay_engine::state::membership::record::NodeRecord;
+use belay_engine::state::membership::record::{NodeRecord, Standing};
 use belay_proto::NodeId;
 
 /// Whether a run uses such a device.
@@ -29,10 +29,23 @@ impl Sim {
         self.facts.proven_off(host);
     }
 
+    /// Notes the boots that a member counts as ended.
+    pub(crate) fn note_fenced_boots(&mut self, host: NodeId) {
+        let Some(daemon) = self.hosts.get(&host).and_then(|h| h.daemon.as_ref()) else { return };
+        let cut_off = self.hosts.values().filter(|h| h.is_cut_off).filter_map(|h| daemon.node.state().node(h.id));
+        let boots = cut_off.filter(|node| node.ended).filter_map(|node| node.boot.as_ref());
+        self.facts.fenced_boots.extend(boots.map(ToString::to_string));
+    }
+
     /// The host's port is open again. No VM may run there that ran when it was closed (S1).
     pub(crate) fn open_storage(&mut self, host: NodeId) {
         let Some(h) = self.hosts.get_mut(&host) else { return };
         h.is_cut_off = false;
+        // Belay has not relied on the fencing of this boot. What an administrator started in it is a copy like any other.
+        if !self.facts.fenced_boots.contains(&h.boot_id()) {
+            let copies = h.hypervisor.domains.values_mut().filter(|copy| copy.by_hand && copy.origin == Origin::Exempt);
+            copies.for_each(|copy| copy.origin = Origin::Other);
+        }
         let left = h.hypervisor.domains.iter().find(|(_, domain)| domain.origin == Origin::Exempt);
         let left = left.map(|(name, _)| name.clone());
         self.trace.fault(self.now, &format!("node{host} has access to its storage"));
@@ -64,7 +77,7 @@ impl Sim {
         Some(format!("node{host} takes services, and is cut off from its storage"))
     }
 
-    /// Administrators restart the hosts that an alarm names.
+    /// Administrators restart the hosts that an alarm names, and those that they had fenced and that still run.
     pub(crate) fn restart_hosts_without_storage(&mut self) {
         if !self.shape.switch {
             return;
@@ -72,7 +85,11 @@ impl Sim {
         let state = |h: &Host| h.daemon.as_ref().filter(|daemon| daemon.node.quorate()).map(|d| d.node.state().clone());
         let Some(state) = self.hosts.values().find_map(state) else { return };
         for host in self.ids() {
-            if state.node(host).is_some_and(|node| node.in_view() && node.storage.waits_for_help()) {
+            let Some(node) = state.node(host) else { continue };
+            let same_run = |daemon: &Daemon| Some(daemon.node.identity().incarnation) == node.incarnation;
+            let runs_on = self.daemon(host).is_some_and(|daemon| daemon.node.quorate() && same_run(daemon));
+            if node.in_view() && node.storage.waits_for_help() || runs_on && matches!(node.standing, Standing::Down(_))
+            {
                 self.power_off(host, "is restarted, because it is cut off from its storage");
                 self.power_on(host);
             }

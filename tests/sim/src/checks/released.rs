@@ -1,0 +1,54 @@
+//! The faults of the released protocol. While it is in force, the engine has to decide as the release does, so the checks
+//! excuse exactly these.
+
+use crate::sim::Sim;
+use belay_engine::node::PersistRecord;
+use belay_engine::state::State;
+use belay_proto::entry::{ClusterRequest, Request, What};
+use belay_proto::history::HistoryEvent;
+use belay_proto::{Code, NodeId, Protocol, Span};
+
+/// In place of an invariant: the run ends, because no check holds after the loss of entries.
+pub(crate) const ENTRIES_LOST: &str = "a known fault of the release";
+
+impl Sim {
+    fn state_with_old_rules(&self, host: NodeId) -> Option<&State> {
+        self.daemon(host).map(|daemon| daemon.node.state()).filter(|state| state.protocol() < Protocol::ELECTORATE)
+    }
+
+    /// A request to fence a host ends its grace, also if the request fails.
+    pub(crate) fn has_lost_its_grace(&self, host: NodeId, victim: NodeId, grace: Span) -> bool {
+        let Some(state) = self.state_with_old_rules(host) else { return false };
+        let fence = Request::Cluster(ClusterRequest::Fence { node: victim });
+        self.facts.requests.iter().filter(|(_, asked)| asked.request == fence).any(|(id, asked)| {
+            let failed = state.answer_to(id).is_some_and(|(verdict, _)| verdict.code != Code::Success);
+            failed && self.now.saturating_sub(asked.answered_ms) < grace.0
+        })
+    }
+
+    /// A guard does not believe the answer of a host that is to be fenced on request, and freezes the service.
+    pub(crate) fn guard_ignores_answer(&self, host: NodeId, from: NodeId, event: &HistoryEvent) -> bool {
+        self.state_with_old_rules(host).is_some_and(|state| state.victims().any(|(victim, _)| victim == from))
+            && event.text.contains(&format!("node{from} has not said whether it has it"))
+    }
+
+    /// Only hosts that have joined have votes, and some have not.
+    pub(crate) fn counts_too_few_hosts(&self, host: NodeId) -> bool {
+        let is_new = |state: &State, id: &NodeId| state.node(*id).is_none_or(|node| node.boot.is_none());
+        self.state_with_old_rules(host).is_some_and(|state| self.hosts.keys().any(|id| is_new(state, id)))
+    }
+
+    /// Ends the run if a term begins without committed entries, and a majority of too few hosts has committed them or opens it.
+    pub(crate) fn excuse_lost_entries(&mut self, host: NodeId, record: &PersistRecord) {
+        let What::View(view) = &record.entry.what else { return };
+        let lost = self.facts.last_committed.range(..record.term).filter(|(_, last)| **last >= record.index);
+        let by_few: Vec<bool> = lost.map(|(term, _)| self.facts.terms_of_too_few.contains(term)).collect();
+        let few_open = self.counts_too_few_hosts(host) && view.members.len() * 2 <= self.hosts.len();
+        if !by_few.is_empty() && (few_open || !by_few.contains(&false)) {
+            self.report_violation(
+                ENTRIES_LOST,
+                "hosts that have not joined have no votes, and entries are lost".into(),
+            );
+        }
+    }
+}
