@@ -2,14 +2,32 @@
 
 use belayd::settings::Settings;
 use belayd::shell;
+use belayd::store::Store;
 use clap::Parser;
 use std::process::ExitCode;
 
 /// From sysexits.h. After this status systemd does not restart the daemon: the administrator must change the file first.
 const EX_CONFIG: u8 = 78;
 
+fn undo_conversion(settings: &Settings) -> ExitCode {
+    match Store::undo_conversion(&settings.state_dir) {
+        Ok(undone) => {
+            println!("The old store is back, and the converted one is kept as {}.", undone.display());
+            println!("Do this on every upgraded host, then install the older version.");
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("belayd: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
 fn main() -> ExitCode {
     let settings = Settings::parse();
+    if settings.undo_conversion {
+        return undo_conversion(&settings);
+    }
     shell::journal::set_up(settings.log);
     let runtime = match tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build() {
         Ok(runtime) => runtime,

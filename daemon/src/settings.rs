@@ -65,6 +65,10 @@ pub struct Settings {
     /// Where to log [default: the journal under systemd, otherwise stderr].
     #[arg(long, value_enum)]
     pub log: Option<LogTo>,
+    /// Put back the store that the older version wrote, and exit. Changes since the upgrade are lost. Stop belayd on all
+    /// hosts first.
+    #[arg(long)]
+    pub undo_conversion: bool,
 }
 
 /// How members are connected.

@@ -247,3 +247,44 @@ async fn with_the_handle_a_full_disk_delays_the_answer_and_is_reported_in_its_he
     assert_eq!(second.await, Ok(Index(acknowledged + 2)));
     health.wait_for(|health| *health == Health::Writing).await.unwrap();
 }
+
+const FIRST_RELEASE: &[u8] = include_bytes!("../../tests/data/stores/788ae96/node1/belay.db");
+
+/// Opens a store of the first release, and checks the copy that is kept of it.
+fn converted(dir: &Path) -> belayd::store::Loaded {
+    let (_, loaded) = Store::open(dir).unwrap();
+    let kept = rusqlite::Connection::open(dir.join("belay.db.layout-1")).unwrap();
+    let counts = "SELECT (SELECT count(*) FROM entries), (SELECT count(*) FROM events)";
+    assert_eq!(kept.query_row(counts, [], |row| row.try_into()), Ok((26, 34)));
+    loaded
+}
+
+#[test]
+fn a_conversion_that_is_killed_at_any_moment_is_completed_by_the_next_daemon() {
+    for round in 0..60 {
+        let dir = TempDir::new().unwrap();
+        std::fs::write(dir.path().join("belay.db"), FIRST_RELEASE).unwrap();
+        run_and_kill(dir.path(), Duration::from_millis(round), false);
+        assert!(converted(dir.path()).snapshot.unwrap().index >= Index(26), "round {round}");
+    }
+}
+
+#[test]
+fn a_conversion_on_a_disk_that_becomes_full_at_any_step_is_completed_when_there_is_room() {
+    let mut failures = 0;
+    for pages in 0..40 {
+        let disk = SmallDisk::new();
+        std::fs::write(disk.path().join("belay.db"), FIRST_RELEASE).unwrap();
+        disk.fill();
+        let ballast = std::fs::OpenOptions::new().write(true).open(disk.path().join("ballast")).unwrap();
+        ballast.set_len(ballast.metadata().unwrap().len() - pages * 4096).unwrap();
+        drop(ballast);
+        if let Err(error) = Store::open(disk.path()) {
+            assert!(error.passes(), "{pages} pages: {error}");
+            failures += 1;
+        }
+        disk.make_room();
+        assert!(converted(disk.path()).snapshot.unwrap().json.contains("new memory"), "{pages} pages");
+    }
+    assert!(failures > 10, "{failures}");
+}

@@ -6,13 +6,13 @@ use crate::ring::corosync::{self, CorosyncSettings};
 use crate::ring::local::{self, LocalSettings};
 use crate::settings::{RingKind, Settings};
 use crate::shell::this_host::ThisHost;
-use crate::store::{Identity as StoreIdentity, Loaded, Store};
+use crate::store::{Identity as StoreIdentity, Loaded, SnapshotSource, Store, StoreError};
 use anyhow::{Context, Result, bail};
 use belay_config::{Severity, Validated, model as config};
 use belay_engine::node::{Event, FileRefusal, Identity};
 use belay_engine::state::State;
 use belay_files::OpenError;
-use belay_proto::{BootId, Software, Term};
+use belay_proto::{BootId, Index, Software, Term};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -28,13 +28,15 @@ pub(super) struct Host {
     pub(super) store: Store,
     pub(super) state: State,
     pub(super) lost_state: bool,
+    /// Why this host takes no part, if a newer version wrote its store.
+    pub(super) newer_store: Option<String>,
     pub(super) promised: Term,
 }
 
 pub(super) fn prepare(settings: &Settings) -> Result<Host> {
     let file = read_config(&settings.config);
     let boot = boot_id(settings)?;
-    let (mut store, loaded, state) = Store::open_or_replace(&settings.state_dir, replay)?;
+    let (mut store, loaded, state) = open_store(&settings.state_dir, file.as_ref().ok())?;
     let this_host = ThisHost::new(settings.node.clone(), loaded.identity.clone());
     let start = choose(file, state.config(), &this_host)?;
     store.claim(&StoreIdentity { cluster: start.config.name.clone(), node: start.node.id })?;
@@ -48,8 +50,25 @@ pub(super) fn prepare(settings: &Settings) -> Result<Host> {
         store,
         state,
         lost_state: loaded.lost,
+        newer_store: loaded.newer.map(|error| error.to_string()),
         promised: loaded.promised,
     })
+}
+
+fn open_store(dir: &Path, file: Option<&ConfigText>) -> Result<(Store, Loaded, State)> {
+    let (mut store, loaded, mut state) = match Store::open_or_replace(dir, file.map(|file| file.text.as_str()), replay)
+    {
+        Err(error @ StoreError::OldConfig { .. }) => bail!(BadConfiguration(error.to_string())),
+        opened => opened?,
+    };
+    if let Some(error) = &loaded.newer {
+        tracing::error!("{error}");
+    }
+    if loaded.lost && loaded.last() == Index(0) {
+        state = State::after_loss();
+        store.put_snapshot(state.index(), state.term(), &state.snapshot(), SnapshotSource::Peer)?;
+    }
+    Ok((store, loaded, state))
 }
 
 /// The configuration with which the daemon starts.

@@ -151,6 +151,7 @@ pub async fn run(settings: Settings) -> Result<()> {
     };
     tracing::info!("belayd {} runs as {} (node {})", host.identity.software.version, host.name, host.identity.node);
     let node = Node::new(host.identity, host.state, now()).having_promised(host.promised);
+    let node = host.newer_store.into_iter().fold(node, Node::having_a_newer_store);
     let watchdog = Watchdog::new(settings.watchdog.clone());
     let token = (settings.ring == RingKind::Corosync).then(TokenMeter::default);
     let reserves = (settings.ring == RingKind::Corosync).then(|| Reserves::watch(corosync::broken_reserves));

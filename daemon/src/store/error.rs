@@ -30,14 +30,28 @@ pub enum StoreError {
         detail: String,
     },
     /// A later Belay wrote the file.
-    #[error("{file} was written by a newer Belay (layout {found}, this one knows {known})", file = file.display())]
+    #[error("{file} was written by a newer Belay ({format}) and is left unchanged: install {version} or a later one", file = file.display())]
     Newer {
         /// The file.
         file: PathBuf,
-        /// Its layout.
-        found: u32,
-        /// The layout of this build.
-        known: u32,
+        /// What is newer.
+        format: String,
+        /// The version that can read it.
+        version: String,
+    },
+    /// An old store cannot be converted before the administrator corrects `cluster.conf`.
+    #[error("{file} is not converted, because {detail}; correct cluster.conf on all hosts, and start belayd again", file = file.display())]
+    OldConfig {
+        /// The file.
+        file: PathBuf,
+        /// The first error.
+        detail: String,
+    },
+    /// There is no conversion to take back.
+    #[error("{file} does not exist, so there is no conversion to undo: check --state-dir", file = file.display())]
+    NotKept {
+        /// The file that a conversion keeps.
+        file: PathBuf,
     },
     /// The file is damaged.
     #[error("{file} is damaged: {detail}", file = file.display())]
@@ -110,7 +124,7 @@ impl StoreError {
 
     /// Whether the file itself is the problem, so that an empty one would work.
     pub(super) fn is_about_the_file(&self) -> bool {
-        matches!(self, Self::Foreign { .. } | Self::Newer { .. } | Self::Damaged { .. } | Self::Refused { .. })
+        matches!(self, Self::Foreign { .. } | Self::Damaged { .. } | Self::Refused { .. })
     }
 
     /// Translates an error of SQLite.

@@ -80,20 +80,32 @@ pub(super) fn read(
     // Ordered by id, because a host that was away writes older events late. A client that reads page by page must not
     // miss them.
     let rest = format!("WHERE {} ORDER BY idx DESC, part DESC LIMIT ?", conditions.join(" AND "));
-    let mut events = select(conn, file, &rest, params_from_iter(values), wants_more)?;
+    let mut events = select(
+        conn,
+        file,
+        &format!("SELECT {EVENT_COLUMNS} FROM events {rest}"),
+        params_from_iter(values),
+        wants_more,
+    )?;
     events.reverse();
     Ok(events)
+}
+
+/// All events in the order in which they were written. The first layout lacks a column.
+pub(super) fn of_first_layout(conn: &Connection, file: &Path) -> Result<Vec<HistoryEvent>, StoreError> {
+    let columns = EVENT_COLUMNS.replace("state", "NULL");
+    select(conn, file, &format!("SELECT {columns} FROM events ORDER BY seq"), [], &mut |_| true)
 }
 
 fn select(
     conn: &Connection,
     file: &Path,
-    rest: &str,
+    query: &str,
     with: impl Params,
     wants_more: &mut dyn FnMut(&HistoryEvent) -> bool,
 ) -> Result<Vec<HistoryEvent>, StoreError> {
     let failed = |e: rusqlite::Error| StoreError::from_sqlite(file, &e);
-    let mut statement = conn.prepare_cached(&format!("SELECT {EVENT_COLUMNS} FROM events {rest}")).map_err(failed)?;
+    let mut statement = conn.prepare_cached(query).map_err(failed)?;
     let rows = statement.query_map(with, RawEvent::read).map_err(failed)?;
     let mut events = Vec::new();
     for row in rows {

@@ -2,8 +2,8 @@
 
 use super::error::StoreError;
 use super::row::{ENTRY_COLUMNS, RawEntry, SnapshotRow, StoredEntry, checksum, number};
-use super::{Store, WriteError};
-use belay_proto::{Incarnation, Index, NodeId, Term};
+use super::{Store, WriteError, newer};
+use belay_proto::{Incarnation, Index, NodeId, Software, Term};
 use rusqlite::{Connection, OptionalExtension, Transaction};
 use std::fmt;
 use std::path::Path;
@@ -25,6 +25,8 @@ pub struct Loaded {
     pub promised: Term,
     /// Whether the last store could not be read, and this host has not learned the cluster's state since.
     pub lost: bool,
+    /// Set if only a newer version can read the store. The rest is empty then, and the daemon must take no part.
+    pub newer: Option<StoreError>,
     /// The number of this run of the daemon. It is already on disk, and higher than all before, even if the clock went
     /// back.
     pub incarnation: Incarnation,
@@ -95,26 +97,26 @@ impl Store {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_micros());
         let before = meta_number(&self.conn, &self.file, "incarnation")?.unwrap_or(0);
         let next = u64::try_from(now).unwrap_or(u64::MAX).max(before.saturating_add(1));
-        self.commit(|tx| put_meta(tx, "incarnation", &next.to_string()))?;
+        self.commit(|tx| {
+            put_meta(tx, newer::VERSION, &Software::this_build().version)?;
+            put_meta(tx, "incarnation", &next.to_string())
+        })?;
         Ok(Incarnation(next))
     }
 }
 
 /// Reads everything. A gap in the entries or a damaged row is an error.
 pub(super) fn load(conn: &Connection, file: &Path) -> Result<Loaded, StoreError> {
-    let snapshot = read_snapshot(conn, file)?;
-    let entries = read_entries(conn, file)?;
-    let mut last = snapshot.as_ref().map(|s| s.index).unwrap_or_default();
-    for entry in &entries {
-        if entry.index != last.next() {
-            return Err(damaged(file, format!("entry {} is missing, the next one is {}", last.next(), entry.index)));
-        }
-        last = entry.index;
+    let (snapshot, rows) = read_rows(conn, file)?;
+    for json in snapshot.iter().map(|row| &row.json).chain(rows.iter().map(|row| &row.text)) {
+        newer::check_text(conn, file, json)?;
     }
+    let parse = |row: &RawEntry| row.parse().map_err(|e| damaged(file, format!("entry {}: {e}", row.index)));
+    let entries = rows.iter().map(parse).collect::<Result<_, _>>()?;
     let identity = read_identity(conn, file)?;
     let promised = Term(meta_number(conn, file, "promised")?.unwrap_or(0));
     let lost = meta(conn, file, LOST)?.is_some();
-    Ok(Loaded { identity, snapshot, entries, promised, lost, incarnation: Incarnation::default() })
+    Ok(Loaded { identity, snapshot, entries, promised, lost, ..Loaded::default() })
 }
 
 fn read_snapshot(conn: &Connection, file: &Path) -> Result<Option<SnapshotRow>, StoreError> {
@@ -132,16 +134,24 @@ fn read_snapshot(conn: &Connection, file: &Path) -> Result<Option<SnapshotRow>, 
     Ok(Some(SnapshotRow { index: Index(positive(index)?), term: Term(positive(term)?), json }))
 }
 
-fn read_entries(conn: &Connection, file: &Path) -> Result<Vec<StoredEntry>, StoreError> {
+/// The snapshot and the entries as texts, which are complete and undamaged.
+pub(super) fn read_rows(conn: &Connection, file: &Path) -> Result<(Option<SnapshotRow>, Vec<RawEntry>), StoreError> {
+    let snapshot = read_snapshot(conn, file)?;
     let mut statement =
         conn.prepare(&format!("SELECT {ENTRY_COLUMNS} FROM entries ORDER BY idx")).map_err(|e| unreadable(file, &e))?;
     let rows = statement.query_map([], RawEntry::read).map_err(|e| unreadable(file, &e))?;
-    rows.map(|row| {
-        let raw = row.map_err(|e| unreadable(file, &e))?;
-        let index = raw.index;
-        raw.check().map_err(|e| damaged(file, format!("entry {index}: {e}")))
-    })
-    .collect()
+    let rows: Vec<RawEntry> = rows.collect::<Result<_, _>>().map_err(|e| unreadable(file, &e))?;
+    let mut last = snapshot.as_ref().map(|s| s.index).unwrap_or_default();
+    for row in &rows {
+        last = last.next();
+        if !row.is_whole() {
+            return Err(damaged(file, format!("entry {}: its checksum is wrong", row.index)));
+        }
+        if number(row.index) != Ok(last.0) {
+            return Err(damaged(file, format!("entry {last} is missing, the next one is {}", row.index)));
+        }
+    }
+    Ok((snapshot, rows))
 }
 
 fn read_identity(conn: &Connection, file: &Path) -> Result<Option<Identity>, StoreError> {
@@ -151,7 +161,7 @@ fn read_identity(conn: &Connection, file: &Path) -> Result<Option<Identity>, Sto
     Ok(Some(Identity { cluster, node: NodeId(node) }))
 }
 
-fn meta(conn: &Connection, file: &Path, key: &str) -> Result<Option<String>, StoreError> {
+pub(super) fn meta(conn: &Connection, file: &Path, key: &str) -> Result<Option<String>, StoreError> {
     conn.query_row("SELECT value FROM meta WHERE key = ?", [key], |row| row.get(0))
         .optional()
         .map_err(|e| unreadable(file, &e))
@@ -177,7 +187,7 @@ fn damaged(file: &Path, detail: String) -> StoreError {
 }
 
 /// A missing table or a column of another type counts as damage.
-fn unreadable(file: &Path, error: &rusqlite::Error) -> StoreError {
+pub(super) fn unreadable(file: &Path, error: &rusqlite::Error) -> StoreError {
     match StoreError::from_sqlite(file, error) {
         StoreError::Refused { file, detail } => StoreError::Damaged { file, detail },
         other => other,

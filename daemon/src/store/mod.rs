@@ -5,14 +5,18 @@
 //! batch. A restarted daemon continues from the last snapshot and the entries after it ([`Loaded`]).
 //!
 //! [`Store::open`] refuses a file that is damaged, of another program, or of a newer layout, and does not change it. The
-//! daemon uses [`Store::open_or_replace`], which sets such a file aside. On a full disk, `append` writes nothing and returns an error that [passes](StoreError::passes): the same call works when
+//! daemon uses [`Store::open_or_replace`], which sets a damaged file aside. On a full disk, `append` writes nothing and returns an error that [passes](StoreError::passes): the same call works when
 //! there is room. [`StoreHandle`] tries again on a thread of its own.
 
+mod convert;
 mod error;
+#[cfg(test)]
+mod format_tests;
 mod handle;
 mod history;
 mod incomplete;
 mod load;
+mod newer;
 mod open;
 mod reader;
 mod row;
@@ -30,6 +34,7 @@ pub use open::FILE_NAME;
 pub use reader::{HistoryReader, QuerySlot};
 pub use row::{Record, SnapshotRow, StoredEntry};
 
+use belay_engine::state::State;
 use belay_proto::history::HistoryEvent;
 use belay_proto::{Index, Term};
 use nix::fcntl::Flock;
@@ -70,18 +75,28 @@ impl Store {
     /// # Errors
     /// When another daemon uses the directory, or the file is damaged, of another program, or of a newer layout.
     pub fn open(dir: &Path) -> Result<(Self, Loaded), StoreError> {
-        Self::open_locked(dir, open::lock(dir)?).map_err(|(error, _)| error)
+        let opened = Self::open_locked(dir, open::lock(dir)?, None, |_| Ok(State::new()));
+        opened.map(|(store, loaded, _)| (store, loaded)).map_err(|(error, _)| error)
     }
 
     /// Opens the store in a directory that this process has locked. An error returns the lock.
-    fn open_locked(dir: &Path, lock: Flock<File>) -> Result<(Self, Loaded), (StoreError, Flock<File>)> {
+    fn open_locked(
+        dir: &Path,
+        lock: Flock<File>,
+        config: Option<&str>,
+        read: impl Fn(&Loaded) -> Result<State, String>,
+    ) -> Result<(Self, Loaded, State), (StoreError, Flock<File>)> {
         let opened = open::open(dir).and_then(|(conn, file)| {
+            convert::convert(&conn, &file, config)?;
             let loaded = load::load(&conn, &file)?;
+            let state = read(&loaded).map_err(|detail| StoreError::Damaged { file: file.clone(), detail })?;
+            // A view can put a newer protocol into force although this build can read every entry.
+            newer::check_protocol(&conn, &file, state.protocol())?;
             // Nothing may be written before the whole file was read and checked.
             open::accept(&conn, &file)?;
-            Ok((conn, file, loaded))
+            Ok((conn, file, loaded, state))
         });
-        let (conn, file, mut loaded) = match opened {
+        let (conn, file, mut loaded, state) = match opened {
             Ok(opened) => opened,
             Err(error) => return Err((error, lock)),
         };
@@ -92,7 +107,7 @@ impl Store {
             Ok((marked, incarnation)) => (loaded.lost, loaded.incarnation) = (lost || marked, incarnation),
             Err(error) => return Err((error, store.close())),
         }
-        Ok((store, loaded))
+        Ok((store, loaded, state))
     }
 
     /// The daemon before this one may have acknowledged entries that are not in the file. Then this host has lost its state,

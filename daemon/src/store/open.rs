@@ -2,7 +2,7 @@
 //! layout. A file that fails a check is not changed, so the program that wrote it can still read it.
 
 use super::error::StoreError;
-use super::schema::{APPLICATION_ID, CREATE, LAYOUT, UPGRADE};
+use super::schema::{APPLICATION_ID, CREATE, LAYOUT};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use rusqlite::config::DbConfig;
@@ -62,11 +62,8 @@ pub(super) fn open(dir: &Path) -> Result<(Connection, PathBuf), StoreError> {
         create_layout(&conn).map_err(failed)?;
         sync_directory(dir)?;
     }
+    super::newer::check_layout(&conn, &file)?;
     check_whole(&conn, &file)?;
-    if layout(&conn).map_err(failed)? < LAYOUT {
-        let upgrade = format!("BEGIN EXCLUSIVE; PRAGMA user_version = {LAYOUT}; {UPGRADE} COMMIT;");
-        conn.execute_batch(&upgrade).map_err(failed)?;
-    }
     // With these settings, a commit returns only when its data is on disk (design S5).
     conn.pragma_update(None, "journal_mode", "WAL").map_err(failed)?;
     conn.pragma_update(None, "synchronous", "FULL").map_err(failed)?;
@@ -118,21 +115,18 @@ fn check_header(file: &Path, header: &[u8]) -> Result<(), StoreError> {
     if application != APPLICATION_ID {
         return Err(foreign("it is a SQLite file of another program"));
     }
-    if layout > LAYOUT {
-        return Err(StoreError::Newer { file: file.to_owned(), found: layout, known: LAYOUT });
-    }
     if layout == 0 {
         return Err(foreign("it has no layout number"));
     }
     Ok(())
 }
 
-fn layout(conn: &Connection) -> rusqlite::Result<u32> {
+pub(super) fn layout(conn: &Connection) -> rusqlite::Result<u32> {
     conn.query_row("PRAGMA user_version", [], |row| row.get(0))
 }
 
 /// Creates an empty file that only root can read. SQLite gives its log the same mode.
-fn create_empty(file: &Path) -> Result<(), StoreError> {
+pub(super) fn create_empty(file: &Path) -> Result<(), StoreError> {
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(file).map(|_| ()).map_err(|e| {
         let (file, detail) = (file.to_owned(), e.to_string());
         if e.kind() == std::io::ErrorKind::StorageFull {

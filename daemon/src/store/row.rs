@@ -138,7 +138,7 @@ pub(super) struct RawEntry {
     pub(super) index: i64,
     term: i64,
     hash: String,
-    text: String,
+    pub(super) text: String,
     sum: String,
 }
 
@@ -149,11 +149,11 @@ impl RawEntry {
         Ok(Self { index: row.get(0)?, term: row.get(1)?, hash: row.get(2)?, text: row.get(3)?, sum: row.get(4)? })
     }
 
-    pub(super) fn check(self) -> Result<StoredEntry, String> {
-        let sum = checksum(&[&self.index.to_string(), &self.term.to_string(), &self.hash, &self.text]);
-        if sum != self.sum {
-            return Err("its checksum is wrong".to_owned());
-        }
+    pub(super) fn is_whole(&self) -> bool {
+        self.sum == checksum(&[&self.index.to_string(), &self.term.to_string(), &self.hash, &self.text])
+    }
+
+    pub(super) fn parse(&self) -> Result<StoredEntry, String> {
         Ok(StoredEntry {
             index: Index(number(self.index)?),
             term: Term(number(self.term)?),

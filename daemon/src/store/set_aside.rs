@@ -1,4 +1,4 @@
-//! Replaces a store that this build cannot read by an empty one, and keeps its files under new names.
+//! Replaces a damaged store by an empty one, and keeps its files under new names.
 //!
 //! A daemon that refused to start would get its healthy host fenced. The other members have the cluster's state. Until
 //! this host has learned it from them, it must not vote ([`Loaded::lost`]): it may have confirmed entries that only one
@@ -6,7 +6,8 @@
 
 use super::error::StoreError;
 use super::load::Loaded;
-use super::{FILE_NAME, Store, open};
+use super::{FILE_NAME, Store, newer, open};
+use belay_engine::state::State;
 use belay_proto::Index;
 use std::fs;
 use std::io;
@@ -17,14 +18,15 @@ const SUFFIXES: [&str; 3] = ["", "-wal", "-shm"];
 
 impl Store {
     /// Opens the store as [`Store::open`] does, and lets `read` restore the state from it. If the file is damaged or
-    /// `read` fails, sets it aside and begins an empty store.
+    /// `read` fails, sets it aside and begins an empty store. `config` is the text of a valid `cluster.conf`, for a conversion.
     ///
     /// # Errors
     /// When another daemon uses the directory, or the disk is full or fails.
-    pub fn open_or_replace<T>(
+    pub fn open_or_replace(
         dir: &Path,
-        read: impl Fn(&Loaded) -> Result<T, String>,
-    ) -> Result<(Self, Loaded, T), StoreError> {
+        config: Option<&str>,
+        read: impl Fn(&Loaded) -> Result<State, String>,
+    ) -> Result<(Self, Loaded, State), StoreError> {
         let mut lock = open::lock(dir)?;
         if !dir.join(FILE_NAME).exists() && dir.join(format!("{FILE_NAME}-wal")).exists() {
             // The last daemon was killed while it set the store aside. SQLite must not use the rest for the new one.
@@ -32,30 +34,27 @@ impl Store {
         }
         let mut replaced = false;
         loop {
-            let why = match Self::open_locked(dir, lock) {
-                Ok((mut store, mut loaded)) => match read(&loaded) {
-                    Ok(value) => {
-                        // The first daemon after the damage may have died before it noted this.
-                        if loaded.last() == Index(0) && !free_name(dir, 1).1 {
-                            store.note_lost()?;
-                            loaded.lost = true;
-                        }
-                        return Ok((store, loaded, value));
+            let why = match Self::open_locked(dir, lock, config, &read) {
+                Ok((mut store, mut loaded, state)) => {
+                    newer::remove_stand_in(dir);
+                    // The first daemon after the damage may have died before it noted this.
+                    if loaded.last() == Index(0) && !free_name(dir, 1).1 {
+                        store.note_lost()?;
+                        loaded.lost = true;
                     }
-                    Err(why) => {
-                        lock = store.close();
-                        format!("the state in {} cannot be read: {why}", dir.join(FILE_NAME).display())
-                    }
-                },
+                    return Ok((store, loaded, state));
+                }
+                Err((error @ StoreError::Newer { .. }, lock)) => {
+                    let (store, loaded) = Self::stand_in(dir, lock)?;
+                    return Ok((store, Loaded { newer: Some(error), ..loaded }, State::new()));
+                }
                 Err((error, released)) if error.is_about_the_file() && !replaced => {
                     lock = released;
                     error.to_string()
                 }
                 Err((error, _)) => return Err(error),
             };
-            if std::mem::replace(&mut replaced, true) {
-                return Err(StoreError::Refused { file: dir.join(FILE_NAME), detail: why });
-            }
+            replaced = true;
             let kept = set_aside(dir)?;
             tracing::error!(
                 "{why}. The file is kept as {}. belayd begins an empty store, and learns the cluster's state from the \

@@ -47,12 +47,12 @@ fn all(last: u32) -> HistoryFilter {
 }
 
 /// The bytes of the database and its log, which a refusal must not change. (An empty log may appear.)
-fn bytes(dir: &TempDir) -> Vec<Vec<u8>> {
+pub(super) fn bytes(dir: &TempDir) -> Vec<Vec<u8>> {
     ["belay.db", "belay.db-wal"].map(|name| fs::read(dir.path().join(name)).unwrap_or_default()).into()
 }
 
 /// Changes a closed store with SQL.
-fn tamper(dir: &TempDir, sql: &str) {
+pub(super) fn tamper(dir: &TempDir, sql: &str) {
     Connection::open(dir.path().join(FILE_NAME)).unwrap().execute_batch(sql).unwrap();
 }
 
@@ -490,9 +490,9 @@ proptest! {
     }
 }
 
-/// Opens the store as the daemon does, with a state that is the number of entries.
+/// Opens the store as the daemon does.
 fn restart(dir: &TempDir) -> (Store, Loaded) {
-    let (store, loaded, _) = Store::open_or_replace(dir.path(), |loaded| Ok(loaded.entries.len())).unwrap();
+    let (store, loaded, _) = Store::open_or_replace(dir.path(), None, |_| Ok(State::new())).unwrap();
     (store, loaded)
 }
 
@@ -509,11 +509,10 @@ fn set_aside(dir: &TempDir) -> Vec<(String, Vec<u8>)> {
 
 #[test]
 fn a_store_that_cannot_be_read_is_kept_under_a_new_name_and_an_empty_one_begins() {
-    let damages: [fn(&TempDir); 4] = [
+    let damages: [fn(&TempDir); 3] = [
         |dir| std::fs::write(dir.path().join(FILE_NAME), "no database").unwrap(),
         |dir| std::fs::OpenOptions::new().write(true).open(dir.path().join(FILE_NAME)).unwrap().set_len(9000).unwrap(),
         |dir| tamper(dir, "UPDATE entries SET entry = 'x'"),
-        |dir| tamper(dir, "PRAGMA user_version = 99"),
     ];
     for (number, damage) in damages.into_iter().enumerate() {
         let dir = filled();
@@ -533,12 +532,13 @@ fn a_store_that_cannot_be_read_is_kept_under_a_new_name_and_an_empty_one_begins(
 }
 
 #[test]
-fn a_store_whose_snapshot_is_of_another_version_is_set_aside_too() {
+fn a_store_whose_state_cannot_be_restored_is_set_aside_too() {
     let dir = filled();
-    let newer =
-        |loaded: &Loaded| if loaded.last() == Index(0) { Ok(()) } else { Err("snapshot of version 9".to_owned()) };
-    let (_, loaded, ()) = Store::open_or_replace(dir.path(), newer).unwrap();
-    assert!(loaded.lost && set_aside(&dir).len() == 1);
+    let before = bytes(&dir);
+    let read =
+        |loaded: &Loaded| if loaded.last() == Index(0) { Ok(State::new()) } else { Err("no snapshot".to_owned()) };
+    let (_, loaded, _) = Store::open_or_replace(dir.path(), None, read).unwrap();
+    assert!(loaded.lost && set_aside(&dir)[0].1 == before[0]);
 }
 
 #[test]

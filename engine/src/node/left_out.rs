@@ -35,6 +35,7 @@ impl Node {
         }
         let why = match &self.unreadable_state {
             Some(error) => format!("cannot read the cluster's state ({error})"),
+            None if self.newer_store.is_some() => "cannot read its store".to_owned(),
             None => format!("does not know protocol {protocol}, which the cluster uses"),
         };
         let text = format!(

@@ -20,6 +20,9 @@ impl Node {
 
     /// Whether this host may help to make the present view quorate.
     pub(super) fn may_vote(&self) -> bool {
+        if self.hosts_to_upgrade().next().is_some() {
+            return false;
+        }
         if !self.lost_state || mutant::is(Mutant::LostStateVotes) {
             return true;
         }
@@ -35,8 +38,7 @@ impl Node {
     /// A view is quorate, so its state is the cluster's.
     pub(super) fn found_state(&mut self) {
         if std::mem::take(&mut self.lost_state) && self.state.config().is_none() {
-            let text = "no host has the cluster's state any more, so it begins again with cluster.conf: services that \
-                        were disabled or frozen are not so now";
+            let text = "no host has the cluster's state any more, so it begins again with cluster.conf";
             self.log(Severity::Critical, text);
         }
     }

@@ -22,6 +22,7 @@ mod file;
 mod lease;
 mod left_out;
 mod lost_state;
+mod other_versions;
 mod proposals;
 mod ring_stop;
 mod step;
@@ -96,6 +97,8 @@ pub struct Node {
     unsaved: bool,
     /// Whether this host has lost its state and has not learned it again.
     lost_state: bool,
+    /// What to do about a store that only a newer version can read.
+    newer_store: Option<String>,
     /// Why this build cannot read the state of the present members.
     unreadable_state: Option<String>,
     /// The highest term that this host promised to help open, and the one on its disk.
@@ -155,6 +158,7 @@ impl Node {
             lost_round: None,
             unsaved: false,
             lost_state: false,
+            newer_store: None,
             unreadable_state: None,
             leaving: None,
             may_leave_ms: None,
@@ -423,8 +427,14 @@ impl Node {
     pub fn status(&self, now: Now) -> Status {
         let state = &self.state;
         let mut alarms = state.alarms();
-        alarms
-            .splice(0..0, self.lost_state_alarm().or_else(|| self.votes_alarm()).into_iter().chain(self.file_alarm()));
+        alarms.splice(
+            0..0,
+            self.upgrade_alarm()
+                .or_else(|| self.lost_state_alarm())
+                .or_else(|| self.votes_alarm())
+                .into_iter()
+                .chain(self.file_alarm()),
+        );
         if let Some(reason) = self.disk_trouble.as_ref().filter(|_| self.in_memory.is_none()) {
             alarms.insert(0, format!("this host cannot write its store, so it acknowledges nothing: {reason}"));
         }
@@ -432,6 +442,7 @@ impl Node {
             alarms.insert(0, why);
         }
         alarms.extend(self.unable_to_read_alarms(now));
+        alarms.splice(0..0, self.newer_store.clone());
         let present: Vec<NodeId> = self.sync.members().to_vec();
         let mut members = state.member_statuses(self.identity.node);
         for member in &mut members {

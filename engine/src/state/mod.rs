@@ -33,10 +33,12 @@ pub mod delays;
 mod electorate;
 mod explain;
 pub mod fencing;
+pub mod first_format;
 pub mod guard;
 pub mod hanging_storage;
 mod journal;
 mod limits;
+mod loss;
 pub mod membership;
 mod moves;
 mod overview;
@@ -89,6 +91,8 @@ pub struct State {
     rounds: BTreeMap<Term, RoundId>,
     #[serde(default, skip_serializing_if = "FormerElectorates::is_empty")]
     former_electorates: FormerElectorates,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    loss: Option<loss::Loss>,
     context: Context,
     membership: Membership,
     fencing: Fencing,
@@ -180,6 +184,7 @@ impl State {
         }
 
         self.keep_former_electorate(electorate);
+        self.review_loss(&entry.what);
 
         // What is due now, and what follows from all this.
         self.arm_when_due();
@@ -546,7 +551,7 @@ belay_proto::since! {
     struct State {
         FIRST: term, chain, rounds, context, membership, fencing, services, definitions, requests, corosync, checks;
         BELONGINGS: belongings;
-        ELECTORATE: former_electorates;
+        ELECTORATE: former_electorates, loss;
         NEXT: #[cfg(feature = "next-protocol")] greeted;
     }
 }

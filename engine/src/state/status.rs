@@ -100,6 +100,7 @@ impl State {
     #[must_use]
     pub fn alarms(&self) -> Vec<String> {
         let mut alarms: Vec<String> = self.context.switch_alarms().collect();
+        alarms.extend(self.loss_alarms());
         alarms.extend(self.guard_alarms());
         for (name, record) in self.services.iter() {
             for (node, copy) in &record.extra_copies {

@@ -1,6 +1,7 @@
 //! Tests of one node with events given by hand: quorum, promises, and a peer's history that replaces its own.
 
 mod file;
+mod first_release;
 mod left_out;
 mod names;
 mod requests;

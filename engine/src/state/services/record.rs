@@ -107,6 +107,9 @@ pub struct ServiceRecord {
     /// Set if a guard froze it: the promise that a decision would have broken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tripped: Option<Tripped>,
+    /// The cluster had lost its state when it made this record.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub state_lost: bool,
     /// The previous owner.
     pub last_owner: Option<NodeId>,
     /// The host on which it ran last. No host had this before protocol 4.
@@ -257,5 +260,6 @@ belay_proto::since! {
             search, request, queue, extra_copies, suspects, lost_end, waiting, trouble, unanswered, size, started_with,
             home, misplaced, moves, failback_targets, chain;
         BELONGINGS: ran_on, by_hand_on, moments_on, saved_on, resumes;
+        ELECTORATE: state_lost;
     }
 }

@@ -26,6 +26,9 @@ const JOINING_HOST_TIMEOUT: Span = Span::seconds(5);
 impl Overview<'_> {
     /// What must be known before a service may start on any host.
     pub(super) fn must_wait(self, record: &ServiceRecord) -> Option<Place> {
+        if record.is_unknown() {
+            return Some(wait(Code::Failure, crate::state::loss::UNKNOWN.to_owned()));
+        }
         for (id, node) in self.membership.iter() {
             if let Some(reason) = self.other_half(id, node) {
                 return Some(wait(Code::Fencing, reason));

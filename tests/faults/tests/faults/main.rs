@@ -12,5 +12,6 @@ mod guests;
 mod hypervisor;
 mod killed_in_the_middle;
 mod requests;
+mod stores;
 mod watchdogs;
 mod whole_cluster;

@@ -1,0 +1,125 @@
+//! Converts a store of the first release, and takes that back.
+//!
+//! First a complete copy of the old store is on disk. Then one transaction changes the store itself. So after a kill, a power cut
+//! or a full disk, the store is either the old one or the converted one.
+
+use super::row::checksum;
+use super::schema::{LAYOUT, UPGRADE};
+use super::{FILE_NAME, Store, StoreError, history, load, open};
+use belay_engine::state::State;
+use belay_engine::state::first_format::ConversionError;
+use rusqlite::{Connection, params};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The store as the first release left it.
+pub(super) const KEPT: &str = "belay.db.layout-1";
+/// The converted store, after the administrator went back.
+pub(super) const UNDONE: &str = "belay.db.undone";
+/// A copy that is being written.
+pub(super) const UNFINISHED: &str = "belay.db.unfinished";
+
+/// The number of the layout does not tell: the second release raised it, and then set the file aside.
+const IS_FIRST_FORMAT: &str = r#"SELECT EXISTS (SELECT 1 FROM entries WHERE entry GLOB '{"version":1,*')
+    OR EXISTS (SELECT 1 FROM snapshot WHERE state GLOB '{"version":1,*')"#;
+const HAS_NEW_COLUMN: &str = "SELECT count(*) FROM pragma_table_info('events') WHERE name = 'state'";
+
+/// Converts the store if it is old. `config` is the text of `cluster.conf`, if that is valid.
+pub(super) fn convert(conn: &Connection, file: &Path, config: Option<&str>) -> Result<(), StoreError> {
+    let failed = |error| load::unreadable(file, &error);
+    let holds = |question| conn.query_row(question, [], |row| row.get::<_, bool>(0)).map_err(failed);
+    let state = holds(IS_FIRST_FORMAT)?.then(|| old_state(conn, file, config)).transpose()?;
+    if state.is_none() && open::layout(conn).map_err(failed)? == LAYOUT {
+        return Ok(());
+    }
+    let kept = keep(conn, file, KEPT, 1)?;
+    let failed = |error| StoreError::from_sqlite(file, &error);
+    let tx = conn.unchecked_transaction().map_err(failed)?;
+    if !holds(HAS_NEW_COLUMN)? {
+        tx.execute_batch(UPGRADE).map_err(failed)?;
+    }
+    if let Some(state) = state {
+        let (index, term, json) = (state.index().0.to_string(), state.term().0.to_string(), state.snapshot());
+        let row = params![index, term, json, checksum(&[&index, &term, &json])];
+        tx.execute("REPLACE INTO snapshot (only, idx, term, state, sum) VALUES (1, ?, ?, ?, ?)", row)
+            .map_err(failed)?;
+        tx.execute("DELETE FROM entries", []).map_err(failed)?;
+    }
+    tx.pragma_update(None, "user_version", LAYOUT).map_err(failed)?;
+    tx.commit().map_err(failed)?;
+    tracing::info!("{} is converted. The old store is kept as {}", file.display(), kept.display());
+    // The first release looks for the layout in the file itself, and not in SQLite's log.
+    conn.execute_batch("PRAGMA wal_checkpoint").map_err(failed)
+}
+
+fn old_state(conn: &Connection, file: &Path, config: Option<&str>) -> Result<State, StoreError> {
+    let (snapshot, entries) = load::read_rows(conn, file)?;
+    let entries: Vec<String> = entries.into_iter().map(|entry| entry.text).collect();
+    let history = history::of_first_layout(conn, file)?;
+    let snapshot = snapshot.as_ref().map(|row| row.json.as_str());
+    State::from_first_format(snapshot, &entries, &history, config).map_err(|error| {
+        let (file, detail) = (file.to_owned(), error.to_string());
+        match error {
+            ConversionError::Config(_) => StoreError::OldConfig { file, detail },
+            _ => StoreError::Damaged { file, detail },
+        }
+    })
+}
+
+/// Copies the store with the contents of SQLite's log into one file, which gets its name when it is complete.
+fn keep(conn: &Connection, file: &Path, name: &str, layout: u32) -> Result<PathBuf, StoreError> {
+    let (unfinished, kept) = (file.with_file_name(UNFINISHED), file.with_file_name(name));
+    remove(file, UNFINISHED, &["-journal", ""])?;
+    open::create_empty(&unfinished)?;
+    let copied = conn.execute("VACUUM INTO CAST(? AS TEXT)", [unfinished.as_os_str().as_encoded_bytes()]);
+    if let Err(error) = copied.and_then(|_| Connection::open(&unfinished)?.pragma_update(None, "user_version", layout))
+    {
+        remove(file, UNFINISHED, &["-journal", ""])?;
+        return Err(StoreError::from_sqlite(&unfinished, &error));
+    }
+    File::open(&unfinished).and_then(|copy| copy.sync_all()).map_err(|error| disk(&unfinished, &error))?;
+    rename(&unfinished, &kept)?;
+    Ok(kept)
+}
+
+impl Store {
+    /// Puts back the store that the conversion kept. Returns where the converted one is now.
+    ///
+    /// # Errors
+    /// When a daemon runs, no store was kept, or the disk is full or fails.
+    pub fn undo_conversion(dir: &Path) -> Result<PathBuf, StoreError> {
+        if !dir.join(KEPT).exists() {
+            return Err(StoreError::NotKept { file: dir.join(KEPT) });
+        }
+        let _lock = open::lock(dir)?;
+        let (conn, file) = open::open(dir)?;
+        let failed = |error| StoreError::from_sqlite(&file, &error);
+        let undone = keep(&conn, &file, UNDONE, open::layout(&conn).map_err(failed)?)?;
+        // This moves SQLite's log into the file and deletes it. Otherwise SQLite would apply it to the old store.
+        open::accept(&conn, &file)?;
+        conn.pragma_update(None, "journal_mode", "DELETE").map_err(failed)?;
+        drop(conn);
+        open::sync_directory(dir)?;
+        rename(&dir.join(KEPT), &dir.join(FILE_NAME))?;
+        Ok(undone)
+    }
+}
+
+fn remove(beside: &Path, name: &str, suffixes: &[&str]) -> Result<(), StoreError> {
+    for file in suffixes.iter().map(|suffix| beside.with_file_name(format!("{name}{suffix}"))) {
+        if let Some(error) = fs::remove_file(&file).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+            return Err(disk(&file, &error));
+        }
+    }
+    Ok(())
+}
+
+fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
+    fs::rename(from, to).map_err(|error| disk(to, &error))?;
+    to.parent().map_or(Ok(()), open::sync_directory)
+}
+
+fn disk(file: &Path, error: &io::Error) -> StoreError {
+    StoreError::Disk { file: file.to_owned(), detail: error.to_string() }
+}

@@ -1,0 +1,49 @@
+//! A host with a converted store, beside one that still has the first release.
+
+use super::*;
+use serde_json::json;
+
+/// Each of two hosts would be quorate alone, and fence the other.
+fn converted() -> TestHost {
+    let peer = r#"<clusternode name="two" nodeid="2"/></clusternodes><cman two_node="1" expected_votes="1"/>"#;
+    let conf = CONF.replace("</clusternodes>", peer);
+    let online = |boot| json!({ "standing": "Online", "since": 1, "boot": boot, "ready": true, "unverified": false });
+    let snapshot = json!({ "version": 1, "state": {
+        "index": 9, "term": 1, "time": 1, "rounds": {}, "config_text": conf, "locked": false, "recent": [],
+        "nodes": { "1": online("boot"), "2": online("other") }, "services": {},
+    }});
+    let state = State::from_first_format(Some(&snapshot.to_string()), &[], &[], None).unwrap();
+    let mut host = TestHost::blank();
+    host.node = Node::new(host.node.identity.clone(), state, Now { mono_ms: 0, wall: Timestamp(1000) });
+    host
+}
+
+fn ten_minutes_with(members: &[NodeId], hosts: &[NodeId]) -> TestHost {
+    let mut host = converted();
+    host.step(Event::RingView { ring: ring(1), members: members.to_vec(), hosts: hosts.to_vec() });
+    host.step(Event::RingQuorum { ring: ring(1), quorate: true });
+    for _ in 0..600 {
+        host.deliver();
+        host.now_ms += 1000;
+        host.step(Event::Timer);
+    }
+    host
+}
+
+#[test]
+fn nothing_is_decided_while_a_living_host_has_the_first_release() {
+    // Its daemon answers nothing, or is stopped.
+    for members in [&[ME, PEER][..], &[ME]] {
+        let host = ten_minutes_with(members, &[ME, PEER]);
+        assert_eq!((host.node.quorate(), host.node.state().index()), (false, Index(9)));
+        let alarms = host.node.status(Now { mono_ms: host.now_ms, wall: Timestamp(1000) }).alarms;
+        assert!(alarms[0].contains("upgrade it and start belayd on two"), "{alarms:?}");
+    }
+}
+
+#[test]
+fn a_host_that_is_lost_during_the_upgrade_needs_proof_as_always() {
+    let host = ten_minutes_with(&[ME], &[ME]);
+    assert!(host.node.quorate() && host.node.state().victims().any(|(id, _)| id == PEER));
+    assert_eq!(host.node.state().protocol(), Protocol::FIRST);
+}

@@ -1,0 +1,115 @@
+//! What the entries and events of the first release say about hosts.
+
+use super::stored::{Entry, Request, SetMode, Stored, View, What};
+use crate::state::membership::record::{Drain, NodeRecord, Standing};
+use belay_proto::entry::Departure;
+use belay_proto::history::{EventKind, HistoryEvent, Severity};
+use belay_proto::{NodeId, NodeMode, Term};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+pub(super) fn departure(stops_vms: bool) -> Departure {
+    if stops_vms { Departure::Stop } else { Departure::Keep }
+}
+
+impl Stored {
+    fn host(&mut self, id: NodeId) -> &mut NodeRecord {
+        self.nodes.entry(id).or_insert_with(|| NodeRecord::new(self.time))
+    }
+
+    pub(super) fn hosts_that_may_run(&self) -> BTreeSet<NodeId> {
+        let may = |host: &NodeRecord| host.in_view() || matches!(host.standing, Standing::Lost { .. });
+        self.nodes.iter().filter(|(_, host)| may(host)).map(|(id, _)| *id).collect()
+    }
+
+    /// Only the members that arrive. Each of the others has an event.
+    pub(super) fn follow_view(&mut self, view: &View) {
+        self.term = view.term.max(Term(self.term.0.saturating_add(1)));
+        self.rounds.insert(self.term, view.round);
+        for member in &view.members {
+            let time = self.time;
+            let host = self.host(member.node);
+            if host.in_view() && host.incarnation == Some(member.incarnation) && !member.diverged {
+                continue;
+            }
+            (host.standing, host.since, host.ended) = (Standing::Online, time, false);
+            (host.incarnation, host.refused) = (Some(member.incarnation), None);
+            host.running.clear();
+            if host.boot.replace(member.boot.clone()).is_some_and(|former| former != member.boot) {
+                self.release(member.node);
+            }
+        }
+    }
+
+    pub(super) fn follow_host(&mut self, id: NodeId, entry: &Entry, event: &HistoryEvent) -> serde_json::Result<()> {
+        if let (EventKind::Request, What::Request { request: Request { set_mode: Some(asked), .. }, .. }) =
+            (event.kind, &entry.what)
+        {
+            self.set_mode(id, asked, event);
+        }
+        let standing = match proof(event) {
+            Some(how) => Some(Standing::Down(serde_json::from_value(json!({ "how": how, "event": event.id }))?)),
+            None => standing(id, entry, event),
+        };
+        let Some(standing) = standing else { return Ok(()) };
+        let is_down = matches!(standing, Standing::Down(_));
+        let host = self.host(id);
+        (host.standing, host.since, host.last_event) = (standing, event.time, Some(event.id));
+        host.unverified = false;
+        if is_down {
+            host.ended = true;
+            self.release(id);
+        }
+        Ok(())
+    }
+
+    fn set_mode(&mut self, id: NodeId, asked: &SetMode, event: &HistoryEvent) {
+        let host = self.host(id);
+        (host.mode, host.mode_reason, host.mode_event) = (asked.mode, asked.reason.trim().to_owned(), Some(event.id));
+        let drain = Drain { request: None, cause: event.id, deadline: event.time, empty: false, blocked: None };
+        host.drain = (asked.mode != NodeMode::Active).then_some(drain);
+        for service in self.services.values_mut() {
+            service.home = match asked.mode {
+                NodeMode::Maintenance if service.phase.owner() == Some(id) => service.home.or(Some(id)),
+                NodeMode::Standby if service.home == Some(id) => None,
+                _ => service.home,
+            };
+        }
+    }
+
+    fn release(&mut self, host: NodeId) {
+        self.services.values_mut().for_each(|service| super::services::no_copy_on(service, host));
+    }
+}
+
+/// How the event proves that its host is down. A failure quotes the fence agent, and is an error.
+fn proof(event: &HistoryEvent) -> Option<&'static str> {
+    let text = Some(&event.text).filter(|_| event.kind == EventKind::Fence)?;
+    match event.severity {
+        Severity::Notice if text.contains(" is fenced: ") => Some("Confirmed"),
+        Severity::Warning if text.ends_with(" is off: fencing is overridden") => Some("Acknowledged"),
+        Severity::Warning if text.ends_with(" is taken to be off, as clean_start says") => Some("CleanStart"),
+        _ => None,
+    }
+}
+
+fn standing(id: NodeId, entry: &Entry, event: &HistoryEvent) -> Option<Standing> {
+    let host_alive = matches!(&entry.what, What::View(view) if view.hosts.contains(&id));
+    let endings = [
+        (" left; no VM runs there", Standing::Left { stopped: true }),
+        (" left; its VMs keep running there without supervision", Standing::Left { stopped: false }),
+        (" is gone, the host is alive", Standing::Lost { host_alive: true }),
+        (" does not answer, though it is in the ring", Standing::Lost { host_alive: true }),
+        (" is lost; its VMs may still run", Standing::Lost { host_alive: false }),
+        (" since it was last seen; nothing is known of it", Standing::Lost { host_alive }),
+        (" is leaving; its VMs are stopped and started elsewhere first", Standing::Leaving { how: departure(true) }),
+        (" is leaving; its VMs keep running there", Standing::Leaving { how: departure(false) }),
+        (" answers again", Standing::Online),
+    ];
+    match event.kind {
+        EventKind::Member => endings.into_iter().find(|(end, _)| event.text.ends_with(end)).map(|(_, found)| found),
+        // A guard may have taken a proof back.
+        EventKind::Guard => Some(Standing::Lost { host_alive: true }),
+        _ => None,
+    }
+}

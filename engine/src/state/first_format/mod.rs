@@ -1,0 +1,196 @@
+//! Converts the state that the first release stored, before there were protocols.
+//!
+//! Today's rules would draw other conclusions from its entries: another host for a start, another epoch, and then the outcome
+//! would not count. So nothing is decided again. The conversion begins with the snapshot and follows the stored events, which
+//! say what that release concluded. Their texts cannot change any more.
+
+mod hosts;
+mod services;
+mod stored;
+#[cfg(test)]
+mod tests;
+
+use super::State;
+use super::membership::record::{NodeRecord, Standing};
+use super::services::record::ServiceRecord;
+use super::snapshot::SnapshotError;
+use crate::life::Phase;
+use belay_config::Validated;
+use belay_proto::control::Disarmed;
+use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
+use belay_proto::{Index, NodeId, Protocol, Software};
+use serde_json::json;
+use stored::{Entry, Request, Stored, What};
+
+/// Stands for the first release in the record of a host, until a newer daemon joins there.
+const BEFORE_PROTOCOLS: Protocol = Protocol(1);
+
+/// Why a state of the first release cannot be converted.
+#[derive(Debug, thiserror::Error)]
+pub enum ConversionError {
+    /// The first release did not write this text.
+    #[error("its snapshot or an entry is malformed: {0}")]
+    Malformed(#[from] serde_json::Error),
+    /// The history begins too late.
+    #[error("its history lacks the events of entry {0}")]
+    History(Index),
+    /// The first release did not write this event.
+    #[error("its event {0} is not understood")]
+    Event(EventId),
+    /// Neither the stored configuration nor the file is valid for this build.
+    #[error("this version refuses its configuration: {0}")]
+    Config(String),
+    /// The result is no valid state.
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+}
+
+impl State {
+    /// The state after a snapshot and the entries that follow it, with the same term and index. `history` has all events in the
+    /// order in which they were written. `file` replaces a stored configuration that this build refuses.
+    ///
+    /// # Errors
+    /// If a part is damaged or missing.
+    pub fn from_first_format(
+        snapshot: Option<&str>,
+        entries: &[String],
+        history: &[HistoryEvent],
+        file: Option<&str>,
+    ) -> Result<Self, ConversionError> {
+        let mut stored = snapshot.map(Stored::read).transpose()?.unwrap_or_default();
+        stored.file = file.and_then(|text| read_config(text).ok());
+        let first = EventId { index: stored.index.next(), part: 0 };
+        if !entries.is_empty() && history.iter().all(|event| event.id > first) {
+            return Err(ConversionError::History(first.index));
+        }
+        let mut events = of_last_history(history, first).into_iter().peekable();
+        for text in entries {
+            let entry: Entry = serde_json::from_str(text)?;
+            (stored.index, stored.time) = (stored.index.next(), stored.time.max(entry.time));
+            let caused = std::iter::from_fn(|| events.next_if(|event| event.id.index == stored.index));
+            let caused: Vec<&HistoryEvent> = caused.filter(|event| event.time == stored.time).collect();
+            stored.follow(&entry, &caused)?;
+        }
+        stored.into_state(file)
+    }
+
+    /// Whether this host had the first release when it was last seen, and could be fenced if it stayed away.
+    pub(crate) fn awaits_upgrade_of(&self, host: NodeId) -> bool {
+        self.node(host).is_some_and(|record| {
+            let is_old = record.software.as_ref().is_some_and(|software| software.newest == BEFORE_PROTOCOLS);
+            is_old && (record.in_view() || self.is_waited_for(host))
+        })
+    }
+}
+
+/// The events from `first` on, without those of a history that the host gave up for a peer's and then wrote again.
+fn of_last_history(history: &[HistoryEvent], first: EventId) -> Vec<&HistoryEvent> {
+    let mut kept: Vec<&HistoryEvent> = Vec::new();
+    for event in history.iter().filter(|event| event.id >= first) {
+        kept.truncate(kept.partition_point(|earlier| earlier.id < event.id));
+        kept.push(event);
+    }
+    kept
+}
+
+fn read_config(text: &str) -> Result<Validated, ConversionError> {
+    let reading = belay_config::read("cluster.conf", text);
+    let refusal = reading.refusal().unwrap_or_else(|| "use new functions only after the upgrade".to_owned());
+    reading.cluster.filter(|_| reading.protocol <= Protocol::FIRST).ok_or(ConversionError::Config(refusal))
+}
+
+impl Stored {
+    fn follow(&mut self, entry: &Entry, events: &[&HistoryEvent]) -> Result<(), ConversionError> {
+        if matches!(entry.what, What::View(_)) && !events.iter().any(|event| event.kind == EventKind::Quorum) {
+            return Err(ConversionError::History(self.index));
+        }
+        self.follow_report(entry);
+        for (at, event) in events.iter().enumerate() {
+            let unknown = ConversionError::Event(event.id);
+            match (&event.service, event.node) {
+                (Some(name), _) => {
+                    self.follow_service(name, entry, event, events.get(at + 1).copied()).ok_or(unknown)?
+                }
+                (None, Some(host)) => self.follow_host(host, entry, event)?,
+                (None, None) => self.follow_cluster(entry, event),
+            }
+            let record = event.service.as_ref().and_then(|name| self.services.get_mut(name));
+            let chain = record.filter(|_| !services::is_refusal(event)).map(|record| &mut record.chain);
+            self.recent.remember(event, chain);
+        }
+        self.end_entry();
+        Ok(())
+    }
+
+    /// A request that was refused or repeated has no event.
+    fn follow_cluster(&mut self, entry: &Entry, event: &HistoryEvent) {
+        match (&entry.what, event.kind, event.severity) {
+            (What::View(view), EventKind::Quorum, _) => self.follow_view(view),
+            (What::Config { text }, EventKind::Config, Severity::Notice) => {
+                self.config_text.clone_from(text);
+                if let Ok(config) = read_config(text) {
+                    self.configure_hosts(&config);
+                }
+            }
+            (What::Request { by, request: Request { disarm: Some(asked), .. } }, _, Severity::Critical) => {
+                let (until, reason) = (self.time + asked.span, asked.reason.trim().to_owned());
+                self.disarmed = Some(Disarmed { until, reason, by: by.clone() });
+            }
+            (_, EventKind::Request, Severity::Warning) => self.locked = true,
+            (_, EventKind::Request, _) if event.text.ends_with(" unlocked the services") => self.locked = false,
+            (_, EventKind::Request, _) => self.disarmed = None,
+            _ => {}
+        }
+    }
+
+    fn configure_hosts(&mut self, config: &Validated) {
+        self.nodes.retain(|id, host| config.nodes.contains_key(id) || host.in_view());
+        for id in config.nodes.keys() {
+            self.nodes.entry(*id).or_insert_with(|| NodeRecord::new(self.time));
+        }
+    }
+
+    /// Takes the administrator's corrected file. Nothing is known of the services that only the file has.
+    fn replace_config(&mut self, text: &str) -> Result<(), ConversionError> {
+        let config = read_config(text)?;
+        text.clone_into(&mut self.config_text);
+        for id in config.nodes.keys() {
+            self.nodes.entry(*id).or_insert_with(|| NodeRecord::new(self.time));
+        }
+        self.services.retain(|name, _| config.services.contains_key(name));
+        let unknown = ServiceRecord { unanswered: self.hosts_that_may_run(), ..ServiceRecord::new(Phase::Disabled) };
+        for name in config.services.keys() {
+            self.services.entry(name.clone()).or_insert_with(|| unknown.clone());
+        }
+        Ok(())
+    }
+
+    /// Goes through a snapshot of the first protocol, which every later build reads. Lost hosts become victims again in the
+    /// next view.
+    fn into_state(mut self, file: Option<&str>) -> Result<State, ConversionError> {
+        if let Some(refusal) = read_config(&self.config_text).err().filter(|_| !self.config_text.is_empty()) {
+            self.replace_config(file.ok_or(refusal)?)?;
+        }
+        self.ask_again();
+        let software = Software { version: "0.1.0".to_owned(), oldest: BEFORE_PROTOCOLS, newest: BEFORE_PROTOCOLS };
+        for host in self.nodes.values_mut() {
+            host.software = host.boot.is_some().then(|| software.clone());
+            host.ready = false;
+            host.available &= host.standing == Standing::Online;
+            host.drain.iter_mut().for_each(|drain| drain.request = None);
+        }
+        let snapshot = json!({ "protocol": Protocol::FIRST, "state": {
+            "term": self.term, "chain": 0, "rounds": self.rounds, "requests": {},
+            "context": {
+                "index": self.index, "time": self.time, "config_text": self.config_text, "configured": self.index,
+                "locked": self.locked, "disarmed": self.disarmed, "journal": self.recent,
+            },
+            "membership": { "nodes": self.nodes, "inquiry": 0 },
+            "fencing": { "victims": {}, "switch_ons": {}, "attempts": {} },
+            "services": { "records": self.services, "retired": 0 },
+        }});
+        let mut state = State::restore(&snapshot.to_string())?;
+        state.checks.begin(&state.context);
+        Ok(state)
+    }
+}
