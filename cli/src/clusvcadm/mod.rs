@@ -51,7 +51,9 @@ fn ask_for(options: &Options, socket: &Path, console: &mut Console) -> Result<u8
         return Err(Failure::new(1, format!("'{}' is offline", target.name)));
     }
     let service = names::shown_as(&status, &options.group);
-    let group = service.as_ref().map_or_else(|| full_name(&options.group), ServiceName::shown);
+    // A name that no service has is repeated as it was typed.
+    let known = service.as_ref().filter(|service| names::service(&status, service).is_some());
+    let group = known.map_or_else(|| full_name(&options.group), ServiceName::shown);
     console.print_now(&progress(options.action, &group, target))?;
     let Some(request) = service.and_then(|service| request(options, service, target)) else {
         // An invalid name is reported like an unknown one.
