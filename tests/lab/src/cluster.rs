@@ -4,7 +4,7 @@
 use crate::clustat::Report;
 use crate::host::Host;
 use crate::lab::{BMC_ADDRESS, Lab, repository, target};
-use crate::{Guest, Watch, bmc, command, disk, guest, until};
+use crate::{Guest, Watch, bmc, command, disk, guest, released, until};
 use anyhow::{Context, Result, bail, ensure};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -29,6 +29,14 @@ impl Cluster {
     /// # Errors
     /// When the lab, the installation or a unit fails.
     pub fn boot(hosts: &[(&str, FenceAction)], vms: &[Guest]) -> Result<Self> {
+        Self::boot_with("debug", hosts, vms)
+    }
+
+    /// The same with the packages of another build, such as [`released::BUILD`].
+    ///
+    /// # Errors
+    /// As [`Cluster::boot`].
+    pub fn boot_with(build: &'static str, hosts: &[(&str, FenceAction)], vms: &[Guest]) -> Result<Self> {
         let names: Vec<&str> = hosts.iter().map(|&(name, _)| name).collect();
         let lab = Lab::create_hosts(&names)?;
         for (number, vm) in vms.iter().enumerate() {
@@ -37,7 +45,7 @@ impl Cluster {
         let text = configuration(hosts, vms)?;
         for name in names {
             let text = text.clone();
-            lab.with_disk(name, move |root| set_up(root, "debug", &text))?;
+            lab.with_disk(name, move |root| set_up(root, build, &text))?;
         }
         let watch = Watch::start(&lab)?;
         let cluster = Self { lab, watch, vms: vms.iter().map(|vm| vm.name.to_owned()).collect() };
@@ -166,24 +174,37 @@ impl Cluster {
 /// The folder with Belay's packages of a build.
 #[must_use]
 pub fn packages(build: &str) -> PathBuf {
-    target().join("package").join(build).join("deb")
+    if build == released::BUILD { released::folder() } else { target().join("package").join(build) }.join("deb")
 }
 
-/// Installs Belay's packages on a host's disk. Tests use the `debug` build of `cargo test`. This packages the build if it
-/// is newer than the packages, but compiles nothing, since a test must not wait for a compiler.
+/// Packages a build if it is newer than its packages, and returns their folder. This compiles nothing, since a test must not wait
+/// for a compiler.
 ///
 /// # Errors
-/// When that build (`debug` or `release`) is missing.
-pub fn install(root: &Path, build: &str) -> Result<()> {
-    let limit = Duration::from_secs(60);
-    let earlier = root.join("usr/local/sbin/belayd");
-    ensure!(!earlier.exists(), "`make install` put a Belay on this machine, which the hosts would run: remove it");
+/// When that build (`debug`, `release` or [`released::BUILD`]) is missing.
+pub fn make_packages(build: &str) -> Result<PathBuf> {
+    if build == released::BUILD {
+        return released::file("deb");
+    }
     let packages = packages(build);
     // Several labs may start at the same time.
     let mut make = Command::new("flock");
     make.arg(target()).args(["make", "--silent", "--directory"]).arg(repository());
     make.arg(format!("PROFILE={build}")).arg(format!("BUILT={}", target().display())).arg(&packages);
-    command::must(&mut make, 10 * limit).context("no packages; build belayd, belay and its agent first")?;
+    let made = command::must(&mut make, Duration::from_secs(600));
+    made.context("no packages; build belayd, belay and its agent first")?;
+    Ok(packages)
+}
+
+/// Installs Belay's packages on a host's disk. Tests use the `debug` build of `cargo test`.
+///
+/// # Errors
+/// As [`make_packages`].
+pub fn install(root: &Path, build: &str) -> Result<()> {
+    let limit = Duration::from_secs(60);
+    let earlier = root.join("usr/local/sbin/belayd");
+    ensure!(!earlier.exists(), "`make install` put a Belay on this machine, which the hosts would run: remove it");
+    let packages = make_packages(build)?;
     let within = format!("--root={}", root.display());
     let mut dpkg = Command::new("dpkg");
     dpkg.args([&within, "--no-triggers", "--force-unsafe-io", "--recursive", "--install"]).arg(&packages);

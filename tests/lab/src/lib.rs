@@ -27,6 +27,7 @@ pub mod lab;
 pub mod linux;
 pub mod netns;
 pub mod power;
+pub mod released;
 pub mod scenes;
 pub mod storage;
 pub mod thread;

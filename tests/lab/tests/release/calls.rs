@@ -1,0 +1,116 @@
+//! The calls of `tests/release/calls.txt` get the answers that the last release gave. With `RECORD=1` in the environment, the test
+//! first asks a cluster of the release, and writes its answers to that file.
+
+use crate::answers::{Answer, Kind};
+use crate::{HOSTS, NEW, PATIENCE, must, steps};
+use anyhow::{Context, Result, ensure};
+use belay_lab::cluster::Cluster;
+use belay_lab::guest::SHARED;
+use belay_lab::lab::repository;
+use belay_lab::{Guest, Host, released, until};
+use std::fmt::Write as _;
+use std::fs;
+
+const FILE: &str = "tests/release/calls.txt";
+
+/// Where this build's `belay` is while that of the release has its place.
+const NEW_CLIENT: &str = "/opt/new";
+
+const VMS: [&str; 3] = ["web1", "web2", "db1"];
+
+struct Call {
+    /// The comments before it, and its own line.
+    head: String,
+    kind: Kind,
+    command: String,
+    answer: Answer,
+}
+
+#[test]
+fn calls_get_the_answers_of_the_release_also_with_its_client() {
+    let mut calls = read().unwrap();
+    if std::env::var_os("RECORD").is_some() {
+        record(&boot(released::BUILD).unwrap(), &mut calls).unwrap();
+    }
+    let cluster = boot(NEW).unwrap();
+    cluster.lab.share(&released::file("belay").unwrap()).unwrap();
+    let exchange = format!("mkdir {NEW_CLIENT} && mv /usr/bin/belay {NEW_CLIENT} && install {SHARED}/belay /usr/bin");
+    must(&cluster.lab.hosts()[0], &exchange).unwrap();
+    compare(&cluster, &calls).context("with the client of the release").unwrap();
+    drop(cluster);
+    compare(&boot(NEW).unwrap(), &calls).unwrap();
+}
+
+fn boot(build: &'static str) -> Result<Cluster> {
+    let cluster = Cluster::boot_with(build, &HOSTS, &[])?;
+    for (number, vm) in (1..).zip(VMS) {
+        cluster.lab.add_guest(Guest::new(vm), number)?;
+        cluster.watch.migrating(vm);
+    }
+    install_varlink(&cluster, &cluster.lab.hosts()[0])?;
+    steps::settled(&cluster)?;
+    Ok(cluster)
+}
+
+pub(crate) fn install_varlink(cluster: &Cluster, host: &Host) -> Result<()> {
+    cluster.lab.share(&repository().join("tests/release/varlink"))?;
+    must(host, &format!("install {SHARED}/varlink /usr/local/bin")).map(drop)
+}
+
+fn read() -> Result<Vec<Call>> {
+    let (mut calls, mut head) = (Vec::<Call>::new(), String::new());
+    for (number, line) in (1..).zip(fs::read_to_string(repository().join(FILE))?.lines()) {
+        let place = || format!("{FILE}:{number}");
+        if let Some(part) = line.strip_prefix("  ") {
+            calls.last_mut().with_context(place)?.answer.read_line(part).with_context(place)?;
+            continue;
+        }
+        writeln!(head, "{line}")?;
+        if !line.is_empty() && !line.starts_with('#') {
+            let (kind, command) = line.split_once("$ ").with_context(place)?;
+            let (head, kind) = (std::mem::take(&mut head), Kind::named(kind).with_context(place)?);
+            calls.push(Call { head, kind, command: command.to_owned(), answer: Answer::default() });
+        }
+    }
+    ensure!(!calls.is_empty(), "{FILE} has no calls");
+    Ok(calls)
+}
+
+fn ask(cluster: &Cluster, call: &Call) -> Result<Answer> {
+    // A guest that is still booting ignores the power button, and its stop would take 10 s longer.
+    for vm in VMS {
+        let starts = cluster.watch.history(vm).iter().filter(|copy| !copy.incoming).count();
+        until(&format!("{vm} boots"), PATIENCE, || cluster.lab.boots(vm).ok().filter(|&boots| boots >= starts))?;
+    }
+    let host = &cluster.lab.hosts()[0];
+    let run = |path: &str| host.run_within(&format!("set -o pipefail; PATH={path}; {}", call.command), PATIENCE);
+    let mut output = run("$PATH")?;
+    // Commands that simulate, or show the effects of a change, run the engine on the daemon's state. An older engine refuses that
+    // state and changes nothing. Later calls need the change.
+    if !output.ok() && output.stderr.contains("which this build does not know") {
+        output = run(&format!("{NEW_CLIENT}:$PATH"))?;
+    }
+    eprintln!("{:5.1} s  {}  {}", output.took.as_secs_f64(), call.command, output.stderr.trim_end());
+    Ok(Answer::of(call.kind, &output))
+}
+
+fn record(cluster: &Cluster, calls: &mut [Call]) -> Result<()> {
+    let mut text = String::new();
+    for call in calls {
+        call.answer = ask(cluster, call)?;
+        write!(text, "{}{}", call.head, call.answer)?;
+    }
+    Ok(fs::write(repository().join(FILE), text)?)
+}
+
+fn compare(cluster: &Cluster, calls: &[Call]) -> Result<()> {
+    let mut differences = String::new();
+    for call in calls {
+        let answer = ask(cluster, call)?;
+        if !answer.is_equivalent(call.kind, &call.answer) {
+            write!(differences, "\n$ {}\nthe release:\n{}now:\n{answer}", call.command, call.answer)?;
+        }
+    }
+    ensure!(differences.is_empty(), "answers differ from {FILE}:\n{differences}");
+    cluster.check_guests()
+}

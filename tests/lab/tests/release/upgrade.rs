@@ -1,0 +1,117 @@
+//! Three hosts are upgraded from the last release by packages, one after the other. Each scene builds on the one before it.
+
+use crate::steps::{COUNTER, DISABLED, FROZEN, KEPT, LINUX, all_works, install, migrate, protocol, settled, writes};
+use crate::{HOSTS, NEW, PATIENCE, must};
+use anyhow::{Context, Result, ensure};
+use belay_lab::cluster::Cluster;
+use belay_lab::guest::SHARED;
+use belay_lab::scenes::Scene;
+use belay_lab::{Guest, released, until};
+use belay_proto::Software;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+const SCENES: &[Scene] = &[
+    ("the release starts the VMs", release_starts_vms),
+    ("the first host is upgraded", first_host),
+    ("a host loses power, and an old and a new host recover its VM", power_cut),
+    ("the second host is upgraded", second_host),
+    ("the first host returns to the release, and is upgraded again", way_back),
+    ("the last host is upgraded", last_host),
+    ("VMs that the release started keep their TPMs and UEFI variables", belongings),
+];
+
+#[test]
+fn a_cluster_of_the_release_is_upgraded_host_by_host_while_its_vms_run() {
+    let cluster = Cluster::boot_with(released::BUILD, &HOSTS, &[Guest::new(COUNTER)]).unwrap();
+    cluster.play(SCENES).unwrap();
+}
+
+fn release_starts_vms(cluster: &Cluster) -> Result<()> {
+    settled(cluster)?;
+    let host = cluster.host("h1")?;
+    let guests = LINUX.map(Guest::linux).into_iter().chain([KEPT, FROZEN, DISABLED].map(Guest::new));
+    for (number, guest) in (10..).zip(guests) {
+        cluster.lab.add_guest(guest, number)?;
+        let vm = guest.name;
+        let from = if vm == KEPT { format!("--file {SHARED}/{vm}.xml") } else { format!("path={SHARED}") };
+        must(host, &format!("belay vm add {vm} {from} autostart=0 migration_uri=qemu+tcp://%s/system --yes"))?;
+        // With autostart, a disabled VM would start if the cluster lost its state.
+        must(host, &format!("belay enable vm:{vm} --to h1 && belay vm set {vm} autostart= --yes"))?;
+    }
+    writes(cluster, &[DISABLED])?;
+    must(host, &format!("belay disable vm:{DISABLED} && belay freeze vm:{FROZEN}"))?;
+    writes(cluster, &LINUX)
+}
+
+fn first_host(cluster: &Cluster) -> Result<()> {
+    let host = cluster.host("h1")?;
+    install(cluster, host, NEW)?;
+    all_works(cluster)?;
+    migrate(cluster, host, LINUX[0], "h2")
+}
+
+fn power_cut(cluster: &Cluster) -> Result<()> {
+    let (new, old, lost) = (cluster.host("h1")?, cluster.host("h2")?, cluster.host("h3")?);
+    if cluster.host_of(COUNTER)?.name != lost.name {
+        migrate(cluster, new, COUNTER, &lost.name)?;
+    }
+    ensure!(cluster.fenced() == 0, "a host was fenced");
+    lost.power_cut()?;
+    cluster.settled(&[new, old], PATIENCE)?;
+    writes(cluster, &[COUNTER, KEPT])?;
+    lost.power_on()?;
+    lost.wait_booted(PATIENCE)?;
+    all_works(cluster)
+}
+
+fn second_host(cluster: &Cluster) -> Result<()> {
+    install(cluster, cluster.host("h2")?, NEW)?;
+    all_works(cluster)
+}
+
+fn way_back(cluster: &Cluster) -> Result<()> {
+    let host = cluster.host("h1")?;
+    install(cluster, host, released::BUILD)?;
+    all_works(cluster)?;
+    install(cluster, host, NEW)
+}
+
+fn last_host(cluster: &Cluster) -> Result<()> {
+    install(cluster, cluster.host("h3")?, NEW)?;
+    let newest = Software::this_build().newest;
+    for host in cluster.lab.hosts() {
+        let in_force = || protocol(cluster, host).ok().filter(|protocol| *protocol == newest);
+        until(&format!("protocol {newest} is in force on {}", host.name), PATIENCE, in_force)?;
+        let status = must(host, "belay status")?;
+        ensure!(!status.contains("Belay is older"), "{status}");
+    }
+    all_works(cluster)?;
+    // Only the power cut has ended it.
+    ensure!(cluster.lab.boots(COUNTER)? == 2, "{COUNTER} was started again");
+    Ok(())
+}
+
+/// libvirt deletes the TPM of a transient domain when the domain ends. [`Cluster::play`] compares what the guests find at each boot.
+fn belongings(cluster: &Cluster) -> Result<()> {
+    let ([killed, moved], other) = (LINUX, cluster.host("h3")?);
+    let second_copy = other.run_within(&format!("virsh create {SHARED}/{killed}.xml"), PATIENCE)?;
+    ensure!(second_copy.stderr.contains("belay migrate"), "libvirt's hook does not protect it: {second_copy:?}");
+
+    kill(Pid::from_raw(cluster.watch.running(killed).context("it does not run")?.pid), Signal::SIGKILL)?;
+    must(other, &format!("belay relocate vm:{moved} --to {}", other.name))?;
+    for vm in LINUX {
+        until(&format!("{vm} boots again"), PATIENCE, || cluster.lab.boots(vm).ok().filter(|&boots| boots > 1))?;
+    }
+    writes(cluster, &LINUX)?;
+    ensure!(cluster.host_of(moved)?.name == other.name, "{moved} has not moved");
+    for vm in LINUX {
+        let boots = cluster.lab.history(vm)?;
+        let has_both = boots.iter().all(|boot| boot.tpm > Some(0) && boot.uefi > Some(0));
+        ensure!(boots.len() == 2 && has_both, "{vm} must boot twice, with a key and a variable: {boots:?}");
+    }
+    for host in ["h1", "h2"] {
+        ensure!(cluster.lab.bmc(host).iter().all(|call| !call.request.starts_with("set")), "{host} was fenced");
+    }
+    Ok(())
+}
