@@ -16,6 +16,7 @@
 //! A host arms its watchdog only with such a proof. If the hosts are too slow for one, after a power failure for example, their
 //! watchdogs would reset all of them, again and again.
 
+use super::sync::Sync;
 use super::{Action, Node, Now};
 use crate::mutant::{self, Mutant};
 use crate::state::fencing::watchdog::FED_WITHIN;
@@ -76,13 +77,18 @@ impl Node {
         record.is_some_and(|record| record.watchdog.wanted || record.watchdog.asked > self.commit.committed())
     }
 
+    /// The state of a host that is left out may not show that its watchdog is armed.
+    pub(super) fn gives_signs(&mut self) -> bool {
+        matches!(self.sync, Sync::LeftOut(_)) || self.uses_watchdogs()
+    }
+
     /// Says that this host is alive, if any member needs that.
     pub(super) fn give_sign(&mut self, now: Now) {
         if now.mono_ms < self.lease.due_ms {
             return;
         }
         self.lease.due_ms = now.mono_ms + SIGN_MS;
-        if !self.uses_watchdogs() {
+        if !self.gives_signs() {
             return;
         }
         let committed = self.commit.committed();
@@ -115,7 +121,9 @@ impl Node {
         repeated.sort_unstable_by(|one, other| other.cmp(one));
         let nodes: Vec<NodeId> = repeated.iter().map(|(_, node)| *node).collect();
         let deciding = self.deciding();
-        let majority = (1..=nodes.len()).find(|count| self.enough_of(&deciding, &nodes[..*count]));
+        // Without a state, this host cannot know that it is a majority alone.
+        let least = if deciding.is_empty() { 2 } else { 1 };
+        let majority = (least..=nodes.len()).find(|count| self.enough_of(&deciding, &nodes[..*count]));
         let proven = majority.and_then(|count| repeated.get(count - 1)).map_or(0, |(at, _)| *at);
         let proven = if mutant::is(Mutant::FedWithoutProof) { now.mono_ms } else { proven };
         if proven > self.lease.proven_ms {

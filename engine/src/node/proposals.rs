@@ -269,7 +269,7 @@ impl Node {
         self.give_sign(now);
         let refusal = self.waiting.due_ms().filter(|_| !self.quorate);
         let mut wake = refusal.map_or(self.heartbeat_due_ms, |due| due.min(self.heartbeat_due_ms));
-        if self.uses_watchdogs() {
+        if self.gives_signs() {
             wake = wake.min(self.lease.due_ms());
         }
         if self.quorate
