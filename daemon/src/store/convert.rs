@@ -34,7 +34,7 @@ pub(super) fn convert(conn: &Connection, file: &Path, config: Option<&str>) -> R
         return Ok(());
     }
     let kept = keep(conn, file, KEPT, 1)?;
-    let failed = |error| StoreError::from_sqlite(file, &error);
+    let failed = |error| not_written(file, &error);
     let tx = conn.unchecked_transaction().map_err(failed)?;
     if !holds(HAS_NEW_COLUMN)? {
         tx.execute_batch(UPGRADE).map_err(failed)?;
@@ -46,11 +46,15 @@ pub(super) fn convert(conn: &Connection, file: &Path, config: Option<&str>) -> R
             .map_err(failed)?;
         tx.execute("DELETE FROM entries", []).map_err(failed)?;
     }
+    if file.with_file_name(UNDONE).exists() {
+        // This host may have acknowledged entries since the first conversion, so it must not vote with the old ones.
+        tx.execute("REPLACE INTO meta (key, value) VALUES (?, 'yes')", [load::LOST]).map_err(failed)?;
+    }
     tx.pragma_update(None, "user_version", LAYOUT).map_err(failed)?;
     tx.commit().map_err(failed)?;
     tracing::info!("{} is converted. The old store is kept as {}", file.display(), kept.display());
     // The first release looks for the layout in the file itself, and not in SQLite's log.
-    conn.execute_batch("PRAGMA wal_checkpoint").map_err(failed)
+    conn.execute_batch("PRAGMA wal_checkpoint(FULL)").map_err(failed)
 }
 
 fn old_state(conn: &Connection, file: &Path, config: Option<&str>) -> Result<State, StoreError> {
@@ -76,7 +80,7 @@ fn keep(conn: &Connection, file: &Path, name: &str, layout: u32) -> Result<PathB
     if let Err(error) = copied.and_then(|_| Connection::open(&unfinished)?.pragma_update(None, "user_version", layout))
     {
         remove(file, UNFINISHED, &["-journal", ""])?;
-        return Err(StoreError::from_sqlite(&unfinished, &error));
+        return Err(not_written(&unfinished, &error));
     }
     File::open(&unfinished).and_then(|copy| copy.sync_all()).map_err(|error| disk(&unfinished, &error))?;
     rename(&unfinished, &kept)?;
@@ -118,6 +122,14 @@ fn remove(beside: &Path, name: &str, suffixes: &[&str]) -> Result<(), StoreError
 fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
     fs::rename(from, to).map_err(|error| disk(to, &error))?;
     to.parent().map_or(Ok(()), open::sync_directory)
+}
+
+/// The old store was read whole, so no error of a write may set it aside.
+fn not_written(file: &Path, error: &rusqlite::Error) -> StoreError {
+    match StoreError::from_sqlite(file, error) {
+        passing if passing.passes() => passing,
+        _ => StoreError::Disk { file: file.to_owned(), detail: error.to_string() },
+    }
 }
 
 fn disk(file: &Path, error: &io::Error) -> StoreError {

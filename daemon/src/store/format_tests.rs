@@ -97,7 +97,9 @@ fn the_way_back_restores_the_old_store_and_the_next_upgrade_converts_what_it_has
     let add = |table| format!("INSERT INTO {table} SELECT * FROM later.{table} WHERE idx > 24;");
     let file = later.path().join(FILE_NAME);
     tamper(&dir, &format!("ATTACH '{}' AS later; {}{}", file.display(), add("entries"), add("events")));
-    assert!(start(&dir).2.locked());
+    let (_, loaded, state) = start(&dir);
+    assert!(state.locked());
+    assert!(loaded.lost, "it has forgotten its last promise");
     assert_eq!(contents(&dir, KEPT), contents(&later, FILE_NAME));
 }
 

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The key of the note that this host lost its state.
-const LOST: &str = "lost";
+pub(super) const LOST: &str = "lost";
 
 /// The data from which a restarted daemon continues.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
