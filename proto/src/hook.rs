@@ -30,8 +30,8 @@ pub const ALIVE: &str = "alive";
 pub const TEST: &str = "belay-hook-test";
 /// The hook's answer about [`TEST`].
 pub const WORKS: &str = "Belay's hook works.";
-/// Its answer if it cannot read its files.
-pub const BLIND: &str = "Belay's hook cannot read its files.";
+/// Its answer if it cannot use its files.
+pub const BLIND: &str = "Belay's hook cannot use its files.";
 
 /// The file of a VM in one of these folders. `None` for a name that means a folder. The hook lets such a VM start.
 #[must_use]

@@ -97,6 +97,9 @@ impl Places {
         let written = self.files.allow(&vm, start, &why);
         if written.is_err() {
             self.unwritten.insert(vm, (start, why));
+        } else {
+            // A retry would bring an older answer back.
+            self.unwritten.remove(&vm);
         }
         self.note(written);
     }

@@ -32,8 +32,8 @@ fn of(said: &str, is_installed: bool) -> Option<Finding> {
     if said.contains(WORKS) {
         None
     } else if said.contains(BLIND) {
-        let text = "libvirt's hook cannot read /run/belay/vms, so virsh start could start a second copy of a VM: see what SELinux or \
-                    AppArmor denies in the kernel's log";
+        let text = "libvirt's hook cannot read or write in /run/belay, so virsh may start a second copy of a VM, or migrate none: \
+                    see what SELinux or AppArmor denies in the kernel's log";
         Some(finding(text.to_owned()))
     } else if said.contains(HOOK) {
         let text =
