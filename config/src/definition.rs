@@ -12,7 +12,7 @@ use roxmltree::{ExpandedName, Node, TextPos};
 use std::fmt;
 
 pub use cpu::{GuestCpu, with_cpu_of, with_early_cpu_check};
-pub use disks::{known_disks, ready_block_jobs, with_file, with_known_disks, without_chains};
+pub use disks::{ReadyJobs, known_disks, ready_block_jobs, with_file, with_known_disks, without_chains};
 pub use needs::{DiskImages, Image, NeededFile, Needs};
 pub use part::{Part, deepest_part};
 

@@ -28,6 +28,9 @@ pub struct Belongings {
     /// What the cluster carries from host to host.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub carried: BTreeMap<Part, Carried>,
+    /// The last files that the cluster got of the parts whose present files it could not get.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub older: BTreeMap<Part, PackedFiles>,
 }
 
 /// What libvirt keeps of a VM on the host that runs it, and the cluster carries to the next one.

@@ -39,6 +39,9 @@ pub struct DiskFacts {
     /// The file that may replace the present one at any moment, because a block job is ready to switch to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub becomes: Option<String>,
+    /// The format of that file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub becomes_format: Option<String>,
     /// An administrator chose the present file for the next start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub chosen: bool,
@@ -81,5 +84,5 @@ impl Since for KnownDisks {
 
 crate::since! {
     struct KnownDisk { BELONGINGS: target, was, now, element, format, facts; }
-    struct DiskFacts { BELONGINGS: storage, becomes, chosen; }
+    struct DiskFacts { BELONGINGS: storage, becomes, becomes_format, chosen; }
 }

@@ -30,7 +30,7 @@ pub(crate) struct Emulator {
     pub(crate) name: String,
     pub(crate) uuid: String,
     /// libvirt had not started its guest yet when it last wrote about the domain. If that start was interrupted, libvirt ends the
-    /// process.
+    /// process, unless the guest began to run in the last moment.
     pub(crate) starts: bool,
     pub(crate) process: Arc<Process>,
 }
@@ -82,7 +82,7 @@ impl Emulators {
         let process = Process::open(pid).ok()?;
         let (name, uuid) = identity(&fs::read(format!("/proc/{pid}/cmdline")).ok()?)?;
         let named_so = file.file_stem().is_some_and(|stem| stem.to_str() == Some(&*in_file_name(&name)));
-        let status = fs::read_to_string(file.with_extension("xml")).unwrap_or_default();
+        let status = fs::read_to_string(file.with_file_name(format!("{name}.xml"))).unwrap_or_default();
         let starts = domain_status(&status).is_some_and(|tag| tag.contains("reason='starting up'"));
         (named_so && !process.is_dead()).then(|| Emulator { name, uuid, starts, process: Arc::new(process) })
     }

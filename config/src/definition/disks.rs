@@ -102,12 +102,16 @@ pub fn with_known_disks(text: &str, known: &[KnownDisk]) -> Option<String> {
 
 /// The definition without the chains of images that it names below those disks whose images name the next one themselves. libvirt
 /// writes a chain at each snapshot. After a block job, or with another file, that list is old, and a start with it destroys the
-/// images. `None` if nothing changes.
+/// images. An empty chain stays: it forbids libvirt to believe the image. `None` if nothing changes.
 #[must_use]
 pub fn without_chains(text: &str, names_its_own: impl Fn(&Disk) -> bool) -> Option<String> {
     let document = parse_xml(text).ok()?;
     let disks = children(child(document.root_element(), "devices")?, "disk");
-    let chain = |node| child(node, "backingStore").filter(|_| names_its_own(&disk(node))).map(|chain| chain.range());
+    let chain = |node| {
+        child(node, "backingStore")
+            .filter(|chain| chain.first_element_child().is_some() && names_its_own(&disk(node)))
+            .map(|chain| chain.range())
+    };
     let mut chains: Vec<Range<usize>> = disks.filter_map(chain).collect();
     chains.sort_by_key(|place| Reverse(place.start));
     let mut new = text.to_owned();
@@ -115,18 +119,18 @@ pub fn without_chains(text: &str, names_its_own: impl Fn(&Disk) -> bool) -> Opti
     (!chains.is_empty()).then_some(new)
 }
 
-/// A `<disk>` with another file (`file /vms/web1.qcow2`) in this format.
+/// A `<disk>` with another file (`file /vms/web1.qcow2`) or device (`block /dev/vg/web1`) in this format.
 #[must_use]
 pub fn with_file(element: &str, file: &str, format: Option<&str>) -> Option<String> {
     let document = parse_xml(element).ok()?;
     let place = |tag, key: &str| Some(child(document.root_element(), tag)?.attribute_node(key)?.range_value());
-    let file = file
-        .strip_prefix("file ")?
-        .replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('\'', "&#39;")
-        .replace('"', "&#34;");
-    let mut edits = vec![(place("source", "file")?, file.as_str())];
+    let (kind, file) = file.split_once(' ')?;
+    let file = file.replace('&', "&amp;").replace('<', "&lt;").replace('\'', "&#39;").replace('"', "&#34;");
+    let source = child(document.root_element(), "source")?;
+    let path = source.attribute_node("file").or_else(|| source.attribute_node("dev"))?;
+    let key = if kind == "block" { "dev" } else { "file" };
+    let mut edits = vec![(path.range_qname(), key), (path.range_value(), file.as_str())];
+    edits.extend(document.root_element().attribute_node("type").map(|old| (old.range_value(), kind)));
     if let Some(format) = format {
         edits.push((place("driver", "type")?, format));
     }
@@ -138,18 +142,21 @@ pub fn with_file(element: &str, file: &str, format: Option<&str>) -> Option<Stri
     Some(new)
 }
 
-/// The files to which block jobs are ready to switch the disks of a running domain, by the disks' names.
+/// The files to which block jobs are ready to switch disks, with their formats, by the disks' names.
+pub type ReadyJobs = BTreeMap<String, (String, Option<String>)>;
+
+/// Those of a running domain.
 #[must_use]
-pub fn ready_block_jobs(running: &str) -> BTreeMap<String, String> {
+pub fn ready_block_jobs(running: &str) -> ReadyJobs {
     let Ok(document) = parse_xml(running) else { return BTreeMap::new() };
     let devices = child(document.root_element(), "devices").into_iter();
     let ready = devices.flat_map(|devices| children(devices, "disk")).filter_map(|node| {
         // It says `pivot` while libvirt switches.
         let mirror =
             child(node, "mirror").filter(|mirror| matches!(mirror.attribute("ready"), Some("yes" | "pivot")))?;
-        // libvirt writes the file in two ways.
-        let file = mirror.attribute("file").or_else(|| child(mirror, "source")?.attribute("file"));
-        Some((disk(node).target, file.unwrap_or("another image").to_owned()))
+        let file = child(mirror, "source").and_then(|source| source.attribute("file").or(source.attribute("dev")));
+        let format = child(mirror, "format").and_then(|format| format.attribute("type")).map(str::to_owned);
+        Some((disk(node).target, (file.unwrap_or("another image").to_owned(), format)))
     });
     ready.collect()
 }
@@ -230,6 +237,13 @@ mod tests {
     }
 
     #[test]
+    fn an_administrator_can_choose_a_device_instead_of_a_file_and_back() {
+        let device = with_file(&file("vda", "/a"), "block /dev/vg/a", None).unwrap();
+        assert!(device.starts_with("<disk type='block'>") && device.contains("<source dev='/dev/vg/a'/>"), "{device}");
+        assert_eq!(with_file(&device, "file /a", None), Some(file("vda", "/a")));
+    }
+
+    #[test]
     fn an_optional_disk_that_was_missing_comes_back() {
         let cd = file("sda", "/cd.iso").replace("<source ", "<source startupPolicy='optional' ");
         let own = domain(&[file("vda", "/a"), cd]);
@@ -239,12 +253,15 @@ mod tests {
     #[test]
     fn a_block_job_that_can_switch_at_any_moment_is_found() {
         let disk = |ready: &str| {
-            let mirror =
-                format!("<mirror type='file' file='/a' job='active-commit'{ready}><source file='/a'/></mirror>");
+            let mirror = format!(
+                "<mirror type='file' file='/a' job='active-commit'{ready}><format type='raw'/><source file='/a'/></mirror>"
+            );
             domain(&[file("vda", "/a.snap").replace("<target", &format!("{mirror}<target"))])
         };
         assert_eq!(ready_block_jobs(&disk("")), BTreeMap::new());
-        assert_eq!(ready_block_jobs(&disk(" ready='yes'")), BTreeMap::from([("vda".to_owned(), "/a".to_owned())]));
+        let (ready, becomes) = (disk(" ready='yes'"), ("/a".to_owned(), Some("raw".to_owned())));
+        assert_eq!(ready_block_jobs(&ready)["vda"], becomes);
+        assert_eq!(ready_block_jobs(&ready.replace("file='/a'", "dev='/a'"))["vda"], becomes);
     }
 
     #[test]
@@ -261,6 +278,7 @@ mod tests {
         let both = domain([chain, chain]);
         assert_eq!(without_chains(&both, |disk| disk.target == "vda"), Some(domain(["", chain])));
         assert_eq!(without_chains(&both, |_| false), None);
+        assert_eq!(without_chains(&domain(["<backingStore/>", ""]), |_| true), None);
         let restored = with_file(&disk("vda", chain), "file /restored", None).unwrap();
         assert_eq!(restored, disk("vda", "").replace("'/vda'", "'/restored'"));
     }

@@ -17,7 +17,7 @@ use super::work::AssignedBelongings;
 use crate::life::Phase;
 use belay_config::Cluster;
 use belay_config::model::Service;
-use belay_proto::belongings::{Belongings, Carried, Part};
+use belay_proto::belongings::{Belongings, Carried, PackedFiles, Part};
 use belay_proto::history::Severity;
 use belay_proto::{NodeId, OwnershipEpoch, Protocol, ServiceName};
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,9 @@ const MAX_BYTES: usize = 64 * 1024 * 1024;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct AllBelongings {
     parts: BTreeMap<ServiceName, BTreeMap<Part, Carried>>,
+    /// The last files of TPMs and variables whose present ones are only on their host. Its disk may have failed for good.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    older: BTreeMap<ServiceName, BTreeMap<Part, PackedFiles>>,
     /// The VMs whose snapshots or checkpoints libvirt does not take on their present host, and its reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     refused: BTreeMap<ServiceName, String>,
@@ -51,7 +54,8 @@ impl AllBelongings {
 
     /// Replaces a part, and returns the former one. If all parts have more bytes than this, the new one stays on its host.
     fn set(&mut self, name: &ServiceName, part: Part, carried: Option<Carried>, at_most: usize) -> Option<Carried> {
-        let others = self.bytes() - self.parts.get(name).and_then(|parts| parts.get(&part)).map_or(0, bytes);
+        let older = self.older.get(name).and_then(|older| older.get(&part)).map_or(0, |files| files.text().len());
+        let others = self.bytes() - older - self.parts.get(name).and_then(|parts| parts.get(&part)).map_or(0, bytes);
         let carried = carried.map(|mut carried| {
             if others + bytes(&carried) > at_most {
                 let mib = at_most >> 20;
@@ -64,6 +68,15 @@ impl AllBelongings {
             Some(carried) => parts.insert(part, carried),
             None => parts.remove(&part),
         };
+        let older = self.older.entry(name.clone()).or_default();
+        if part.precedes_start() && parts.get(&part).is_some_and(|present| present.files.is_err()) {
+            older.extend(former.as_ref().and_then(|former| Some((part, former.files.clone().ok()?))));
+        } else {
+            older.remove(&part);
+        }
+        if older.is_empty() {
+            self.older.remove(name);
+        }
         if parts.is_empty() {
             self.parts.remove(name);
         }
@@ -71,12 +84,14 @@ impl AllBelongings {
     }
 
     fn bytes(&self) -> usize {
-        self.parts.values().flat_map(BTreeMap::values).map(bytes).sum()
+        let older = self.older.values().flat_map(BTreeMap::values).map(|files| files.text().len());
+        self.parts.values().flat_map(BTreeMap::values).map(bytes).chain(older).sum()
     }
 
     /// Drops those of VMs that were removed.
     pub(super) fn drop_unused(&mut self, config: &Cluster) {
         self.parts.retain(|name, _| config.services.contains_key(name));
+        self.older.retain(|name, _| config.services.contains_key(name));
         self.refused.retain(|name, _| config.services.contains_key(name));
     }
 }
@@ -102,7 +117,8 @@ impl State {
         let ran_on = record.ran_on.filter(|_| !ran_here).map(|host| self.context.node_name(host));
         let resumes = record.resumes || record.saved_on == Some(me);
         let (disks, carried) = (self.definitions.disks(name), self.belongings.of(name));
-        Belongings { ran_here, resumes, ran_on, disks, carried, ..Belongings::default() }
+        let older = self.belongings.older.get(name).cloned().unwrap_or_default();
+        Belongings { ran_here, resumes, ran_on, disks, carried, older, ..Belongings::default() }
     }
 
     /// A host reports what a VM has now.
@@ -204,7 +220,7 @@ fn only_there(carried: &Carried) -> Option<&str> {
 }
 
 belay_proto::since! {
-    struct AllBelongings { BELONGINGS: parts, refused; }
+    struct AllBelongings { BELONGINGS: parts, older, refused; }
 }
 
 #[cfg(test)]

@@ -97,6 +97,18 @@ fn what_cannot_follow_is_an_alarm_until_it_can() {
 }
 
 #[test]
+fn the_cluster_keeps_its_copy_of_a_tpm_that_the_host_cannot_read_any_more() {
+    let mut cluster = Cluster::new().started_on(ONE);
+    reports(&mut cluster, ONE, Part::Tpm, Some(part("keys")));
+    for why in ["its storage does not answer", "it cannot be read"] {
+        reports(&mut cluster, ONE, Part::Tpm, Some(Carried { files: Err(why.to_owned()), storage: None }));
+    }
+    cluster.ask(ServiceRequest::Relocate { service: a(), target: Some(TWO) });
+    cluster.ends(ONE, WorkOutcome::Stopped);
+    assert_eq!(starts_with(&cluster, TWO).unwrap().older[&Part::Tpm].text(), "keys");
+}
+
+#[test]
 fn a_vm_that_is_off_when_it_is_added_keeps_the_tpm_of_the_host_where_it_was_added() {
     let mut cluster = Cluster::new();
     let text = cluster.state.config_text().replace("config_version=\"1\"", "config_version=\"2\"");

@@ -2,11 +2,11 @@
 //! state into a file at once.
 
 use super::places::definition_in;
-use belay_config::definition::{Disk, VmDefinition, ready_block_jobs};
+use belay_config::definition::{Disk, ReadyJobs, VmDefinition, ready_block_jobs};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
-pub(super) struct SeenDisks(BTreeMap<String, (Vec<Disk>, BTreeMap<String, String>)>);
+pub(super) struct SeenDisks(BTreeMap<String, (Vec<Disk>, ReadyJobs)>);
 
 impl SeenDisks {
     /// Whether a domain has other disks than before, or another block job. `status` is none if it does not run any more.

@@ -15,6 +15,7 @@
 
 mod disks;
 mod files;
+mod links;
 mod moments;
 mod places;
 mod restore;
@@ -27,13 +28,13 @@ use belay_proto::agent::AgentEvent;
 use belay_proto::belongings::{Carried, Part};
 use disks::SeenDisks;
 use files::{Files, MAX_BYTES, pack};
+use links::open;
 pub(crate) use moments::{Differences, Moment};
-use nix::fcntl::OFlag;
 use places::{Change, Folders, create_folder, state_of_tpm};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError, mpsc};
 use std::time::{Duration, Instant};
@@ -120,7 +121,8 @@ impl Belongings {
     }
 
     fn watch(&self, path: &Path, quiet: Duration) {
-        if let Some(Err(error)) = self.watch.get().map(|watch| watch.add(path, quiet))
+        if let Some(Err(error)) =
+            self.watch.get().map(|watch| links::resolve(path).and_then(|_| watch.add(path, quiet)))
             && error.kind() != ErrorKind::NotFound
         {
             crate::log!("warning: changes of {} are not noticed: {error}", path.display());
@@ -351,18 +353,6 @@ fn content(file: File) -> io::Result<Vec<u8>> {
         return Err(io::Error::other("it is too large"));
     }
     Ok(content)
-}
-
-/// Opens a file that the user of an emulator can replace. That user could replace it by a link to a file that only root may read,
-/// which the guest would then get on the next host.
-fn open(path: &Path) -> io::Result<File> {
-    let link = path.symlink_metadata()?;
-    if link.is_symlink() && link.uid() != 0 {
-        return Err(io::Error::other("it is a link that root did not make"));
-    }
-    let follow = if link.is_symlink() { OFlag::empty() } else { OFlag::O_NOFOLLOW };
-    let file = File::options().read(true).custom_flags((follow | OFlag::O_NONBLOCK).bits()).open(path)?;
-    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is no file")) }
 }
 
 /// Reads all files in a folder; none if there is no folder.

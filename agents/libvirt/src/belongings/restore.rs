@@ -8,16 +8,21 @@ use super::places::{create_folder, state_of_tpm};
 use super::{Belongings, lock};
 use crate::same_storage;
 use belay_config::definition::VmDefinition;
-use belay_proto::belongings::{self, Carried, Part};
+use belay_proto::belongings::{self, Carried, PackedFiles, Part};
+use belay_proto::text::word;
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// What the cluster's files replace gets this at the end of its name. It can be newer than what the cluster has, if this host
 /// failed in that moment.
 const REPLACED: &str = ".replaced";
+/// With a file that has this at the end of its name, an administrator accepts an older state.
+const USE_OLDER: &str = ".use-older";
+const CONSENT_LASTS: Duration = Duration::from_secs(3600);
 
 impl Belongings {
     /// Puts the files in place that the domain had last, unless they are there.
@@ -40,10 +45,12 @@ impl Belongings {
             match (had.carried.get(&part), &had.ran_on) {
                 _ if had.ran_here && exists() => {}
                 (Some(carried), _) if is_here(carried) && exists() => {}
-                (Some(carried), from) => self.put(domain, part, &place, carried).map_err(|why| {
-                    let from = from.as_deref().unwrap_or("the host that had it");
-                    format!("its {} cannot be brought here from {from}: {why}", part.words())
-                })?,
+                (Some(carried), from) => files_for(&place, carried, had.older.get(&part))
+                    .and_then(|files| self.put(domain, part, &place, files))
+                    .map_err(|why| {
+                        let from = from.as_deref().unwrap_or("the host that had it");
+                        format!("its {} cannot be brought here from {from}: {why}", part.words())
+                    })?,
                 // It has not run yet, or not with such a part.
                 (None, _) => lock(&self.known(&domain.name)).new_tpm |= part == Part::Tpm && !exists(),
             }
@@ -51,8 +58,8 @@ impl Belongings {
         Ok(())
     }
 
-    fn put(&self, domain: &VmDefinition, part: Part, place: &Path, carried: &Carried) -> Result<(), String> {
-        let files = unpack(carried.files.as_ref().map_err(Clone::clone)?)?;
+    fn put(&self, domain: &VmDefinition, part: Part, place: &Path, files: &PackedFiles) -> Result<(), String> {
+        let files = unpack(files)?;
         let (name, content) = files.into_iter().next().ok_or("the cluster's copy of it is empty")?;
         // The ending depends on the firmware.
         let own = place.with_file_name(&name);
@@ -65,7 +72,8 @@ impl Belongings {
                 if super::open(&file).and_then(super::content)? == content {
                     return Ok(());
                 }
-                set_aside(place)?;
+                // A folder that the definition names may have other files of the administrator.
+                set_aside(if place.parent() == Some(&self.folders.tpms) { place } else { &file })?;
             }
             match &domain.tpm {
                 Some(tpm) if part == Part::Tpm && !tpm.in_file => {
@@ -81,6 +89,27 @@ impl Belongings {
         };
         replace().map_err(|error: io::Error| format!("{}: {error}", place.display()))
     }
+}
+
+/// The newest files, or older ones if an administrator accepts them.
+fn files_for<'a>(
+    place: &Path,
+    carried: &'a Carried,
+    older: Option<&'a PackedFiles>,
+) -> Result<&'a PackedFiles, String> {
+    let (Err(why), Some(older)) = (&carried.files, older) else { return carried.files.as_ref().map_err(Clone::clone) };
+    if is_older_accepted(place) {
+        return Ok(older);
+    }
+    let consent = word(&with_end(place, USE_OLDER).display().to_string());
+    Err(format!("{why}. To start with an older state and lose the changes since, run on one host: touch {consent}"))
+}
+
+/// The consent expires, so that it does not count for a later failure.
+fn is_older_accepted(place: &Path) -> bool {
+    let is_recent =
+        |file: &fs::Metadata| file.modified().is_ok_and(|at| at.elapsed().unwrap_or_default() < CONSENT_LASTS);
+    with_end(place, USE_OLDER).symlink_metadata().is_ok_and(|file| file.uid() == 0 && is_recent(&file))
 }
 
 /// Keeps what lies there under another name.
@@ -223,6 +252,31 @@ mod tests {
         assert_eq!(host.read(&tpm()), None);
         had.carried.remove(&Part::Tpm);
         assert_eq!(host.restore(&had), Ok(()), "it had none, so libvirt creates one");
+    }
+
+    #[test]
+    fn a_domain_starts_with_an_older_tpm_only_if_an_administrator_accepts_that() {
+        let (host, mut had) = (Host::new(), from_node1());
+        let unreadable = Carried { files: Err("it cannot be read".to_owned()), storage: None };
+        had.older.extend(had.carried.insert(Part::Tpm, unreadable).and_then(|old| Some((Part::Tpm, old.files.ok()?))));
+        let consent = format!("swtpm/{UUID}.use-older");
+        assert!(host.restore(&had).is_err_and(|why| why.ends_with(&consent)));
+        host.write(&consent, "");
+        assert_eq!((host.restore(&had), host.read(&tpm()).as_deref()), (Ok(()), Some("keys")));
+    }
+
+    #[test]
+    fn other_files_in_the_folder_that_a_definition_names_for_its_tpm_stay() {
+        let host = Host::new();
+        host.write("web1/tpm2-00.permall", "old keys");
+        host.write("web1/disk", "data");
+        let source = format!("<source type='dir' path='{}'/>", host.path("web1").display());
+        let xml = format!(
+            "<domain><name>web1</name><devices><tpm><backend type='emulator'>{source}</backend></tpm></devices></domain>"
+        );
+        assert_eq!(host.belongings.restore(&VmDefinition::read(&xml).expect("a definition"), &from_node1()), Ok(()));
+        assert_eq!(host.read("web1/tpm2-00.permall").as_deref(), Some("keys"));
+        assert_eq!(host.read("web1/disk").as_deref(), Some("data"));
     }
 
     #[test]

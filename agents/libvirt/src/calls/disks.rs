@@ -20,7 +20,8 @@ pub(super) fn facts(paths: &Paths, running: &str) -> BTreeMap<String, DiskFacts>
     let mut jobs = ready_block_jobs(running);
     let facts = |disk: &Disk| {
         let storage = image(disk).and_then(|path| same_storage::identity(paths, path));
-        DiskFacts { storage, becomes: jobs.remove(&disk.target), chosen: false }
+        let (becomes, format) = jobs.remove(&disk.target).unzip();
+        DiskFacts { storage, becomes, becomes_format: format.flatten(), chosen: false }
     };
     let disks = definition.disks.iter().map(|disk| disk.target.clone());
     disks.zip(definition.disks.iter().map(facts)).filter(|(_, facts)| *facts != DiskFacts::default()).collect()
@@ -44,14 +45,16 @@ pub(super) fn on_other_storage(paths: &Paths, definition: &VmDefinition, known: 
     definition.disks.iter().filter_map(other).collect()
 }
 
-/// Refuses a start on a host where the domain did not run last, if the disks are not those that it had there, or if they may not
-/// be the newest ones.
+/// Refuses a start if the disks are not those that the domain had last, or if they may not be the newest ones.
 pub(super) fn check(paths: &Paths, definition: &VmDefinition, had: &Belongings) -> Result<(), Fault> {
     let known: &[KnownDisk] = &had.disks;
-    if known.is_empty() {
-        // It has never run.
-        return Ok(());
+    if had.ran_here {
+        // libvirt here knows the newest images. But the host may have booted without its storage since.
+        return on_other_storage(paths, definition, known).pop().map_or(Ok(()), |why| Err(failed(why)));
     }
+    // A guest can write the header of an image into a raw disk.
+    let own = definition.disks.iter().filter_map(|disk| Some(disk.source.as_ref()?.name.clone()));
+    let beside: Vec<String> = own.chain(had.beside.iter().cloned()).collect();
     for (disk, path) in definition.disks.iter().filter_map(|disk| Some((disk, image(disk)?))) {
         let facts = facts_of(disk, known).cloned().unwrap_or_default();
         if facts.chosen {
@@ -69,13 +72,22 @@ pub(super) fn check(paths: &Paths, definition: &VmDefinition, had: &Belongings) 
             )))
         };
         if let Some(other) = &facts.becomes {
-            return doubt(&word(other), "its host was lost while a block job replaced one by the other");
+            let format = facts.becomes_format.as_ref().map(|format| format!(" --format {format}")).unwrap_or_default();
+            return doubt(
+                &format!("{}{format}", word(other)),
+                "its host was lost while a block job replaced one by the other",
+            );
         }
-        let (own, all, beside) = (path.to_owned(), paths.clone(), had.beside.clone());
+        let (own, all, beside) = (path.to_owned(), paths.clone(), beside.clone());
         match paths.within_time(path, move || newest_image(&all, &own, &beside)) {
             None => return Err(failed(format!("the storage of {} does not answer", path.display()))),
             Some(Some(newer)) => {
                 let why = format!("{} is based on {} and was written later", newer.display(), path.display());
+                if known.is_empty() {
+                    // The cluster has not seen it run, so it has no disks among which an administrator could choose.
+                    let next = "name that image in the VM's definition, or move it out of the folder";
+                    return Err(failed(format!("{why}, and a start would ruin it: {next}")));
+                }
                 return doubt(&format!("{} --format qcow2", word(&newer.display().to_string())), &why);
             }
             Some(None) => {}
@@ -193,13 +205,20 @@ mod tests {
     }
 
     fn checked_beside(disk: &Path, facts: DiskFacts, others: &[&Path]) -> Result<(), String> {
+        let beside = others.iter().map(|path| path.display().to_string()).collect();
+        checked_with(disk, &Belongings { beside, ..had(disk, facts) })
+    }
+
+    fn had(disk: &Path, facts: DiskFacts) -> Belongings {
         let source = Some(format!("file {}", disk.display()));
         let target = "vda".to_owned();
         let known = KnownDisk { target, was: source.clone(), now: source, element: None, format: None, facts };
+        Belongings { disks: vec![known].into(), ..Belongings::default() }
+    }
+
+    fn checked_with(disk: &Path, had: &Belongings) -> Result<(), String> {
         let definition = VmDefinition::read(&domain(disk)).expect("a definition");
-        let beside = others.iter().map(|path| path.display().to_string()).collect();
-        let had = Belongings { disks: vec![known].into(), beside, ..Belongings::default() };
-        check(&Paths::default(), &definition, &had).map_err(|fault| fault.message)
+        check(&Paths::default(), &definition, had).map_err(|fault| fault.message)
     }
 
     #[test]
@@ -221,8 +240,30 @@ mod tests {
             "the guest of another VM wrote that"
         );
         assert_eq!(checked(&other, DiskFacts::default()), Ok(()));
-        let facts = DiskFacts { becomes: Some(base.display().to_string()), ..DiskFacts::default() };
-        assert!(checked(&other, facts).is_err_and(|error| error.contains("a block job")));
+        let facts = DiskFacts {
+            becomes: Some(base.display().to_string()),
+            becomes_format: Some("raw".to_owned()),
+            ..DiskFacts::default()
+        };
+        assert!(
+            checked(&other, facts)
+                .is_err_and(|error| error.contains("a block job") && error.contains("/a --format raw"))
+        );
+        assert!(
+            checked_with(&base, &Belongings::default()).is_err_and(|error| error.contains("would ruin it")),
+            "its first start"
+        );
+    }
+
+    #[test]
+    fn the_host_that_ran_a_domain_last_does_not_start_it_from_other_storage() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let disk = create(folder.path(), "a", None);
+        let storage = same_storage::identity(&Paths::default(), &disk);
+        let had = Belongings { ran_here: true, ..had(&disk, DiskFacts { storage, ..DiskFacts::default() }) };
+        assert_eq!(checked_with(&disk, &had), Ok(()));
+        fs::remove_file(folder.path().join(".belay-storage")).expect("the marker");
+        assert!(checked_with(&disk, &had).is_err_and(|error| error.contains("mount that storage here")));
     }
 
     #[test]

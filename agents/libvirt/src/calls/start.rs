@@ -44,9 +44,7 @@ pub(super) fn start(handler: &CallHandler, open_call: &Arc<OpenCall>, vm: &Vm<'_
         open_call.check()?;
         let Some(active) = handler.active(&connection, open_call, name)? else {
             refuse_unknown_process(handler, name)?;
-            if !vm.belongings.ran_here {
-                disks::check(&handler.paths, &definition, vm.belongings)?;
-            }
+            disks::check(&handler.paths, &definition, vm.belongings)?;
             let patient = begun.elapsed() < RELEASE_WITHIN;
             if let Some(belongings) = &handler.domains.belongings {
                 belongings.restore(&definition, vm.belongings).map_err(failed)?;

@@ -6,6 +6,7 @@ use crate::console::{Console, Failure};
 use belay_proto::ServiceName;
 use belay_proto::entry::ClusterRequest;
 use std::io;
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 /// The format is not read from the file: a guest could have written one there that names files of the host.
@@ -15,9 +16,9 @@ pub(super) fn use_disk(
     (target, file, format): (String, &Path, Option<String>),
     console: &mut Console,
 ) -> Result<u8, Failure> {
-    let checked = std::path::absolute(file).and_then(|path| match path.metadata()?.is_file() {
-        true => Ok(path),
-        false => Err(io::Error::other("this is no file")),
+    let checked = std::path::absolute(file).and_then(|path| match path.metadata()?.file_type() {
+        kind if kind.is_file() || kind.is_block_device() => Ok(path),
+        _ => Err(io::Error::other("this is no file and no block device")),
     });
     let path = checked.map_err(|error| {
         let text = format!("belay: {}: {}; run this on a host that has the file", file.display(), describe(&error));

@@ -79,12 +79,13 @@ impl State {
             let reason = format!("the cluster knows no disk {target} of it, but these: {}", targets.join(", "));
             return self.answer(id, Code::Invalid, reason);
         };
-        let now = Some(format!("file {file}"));
+        let is_device = file.starts_with("/dev/") && !file.starts_with("/dev/shm/");
+        let now = format!("{} {file}", if is_device { "block" } else { "file" });
         // This is also the way to use storage that was restored from a backup.
         let facts = DiskFacts { chosen: true, ..DiskFacts::default() };
-        let element = present.element.as_ref().and_then(|element| with_file(element, &format!("file {file}"), format));
+        let element = present.element.as_ref().and_then(|element| with_file(element, &now, format));
         let (element, format) = (element.map(DefinitionText::from), format.map(str::to_owned));
-        let chosen = KnownDisk { now, element, format, facts, ..present.clone() };
+        let chosen = KnownDisk { now: Some(now), element, format, facts, ..present.clone() };
         let disks: Vec<KnownDisk> =
             known.iter().map(|disk| if disk.target == target { chosen.clone() } else { disk.clone() }).collect();
         let disks = KnownDisks::from(disks);

@@ -1,7 +1,7 @@
 //! Snapshots that an administrator makes with `virsh`, without a word to Belay.
 
 use crate::{PATIENCE, add, remove, settled, writes};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::{Guest, Host, until};
@@ -31,22 +31,45 @@ pub(crate) fn follow_snapshots(cluster: &Cluster) -> Result<()> {
     eprintln!("   the cluster keeps the definition");
     host.must(&format!("belay vm define {VM} {SHARED}/{VM}.xml --yes"))?;
     let host = snapshot(cluster, "second")?;
-    let other = cluster.lab.hosts().iter().find(|other| other.name != host.name);
-    let other = other.context("there is no other host")?;
-    let moved = host.run_within(&format!("belay relocate vm:{VM} --to {}", other.name), PATIENCE)?;
-    ensure!(moved.ok(), "{}{}", moved.stdout, moved.stderr);
-    runs_with(cluster, host, "second")?;
+    let host = relocate(cluster, host, "second")?;
+
+    eprintln!("   its images are merged, and copied to another file");
+    host.must(&format!("virsh blockpull {VM} vda --wait"))?;
+    host.must(&format!("virsh blockcopy {VM} vda {SHARED}/{VM}.copy --transient-job --wait --pivot"))?;
+    is_known(host, "copy")?;
+    writes(cluster, VM)?;
+    let host = relocate(cluster, host, "copy")?;
+
+    eprintln!("   an administrator chooses another image");
+    let other = next_to(cluster, host);
+    host.run_within(&format!("belay disable vm:{VM}"), PATIENCE)?;
+    host.must(&format!("qemu-img create -q -f qcow2 -F qcow2 -b {SHARED}/{VM}.copy {SHARED}/{VM}.third"))?;
+    host.must(&format!("belay vm use-disk {VM} vda {SHARED}/{VM}.third --format qcow2"))?;
+    other.run_within(&format!("belay enable vm:{VM} --to {}", other.name), PATIENCE)?;
+    runs_with(cluster, host, "third")?;
     remove(cluster, VM)
+}
+
+fn next_to<'a>(cluster: &'a Cluster, host: &Host) -> &'a Host {
+    &cluster.lab.hosts()[(host.number + 1) % cluster.lab.hosts().len()]
+}
+
+fn relocate<'a>(cluster: &'a Cluster, from: &Host, image: &str) -> Result<&'a Host> {
+    let moved = from.run_within(&format!("belay relocate vm:{VM} --to {}", next_to(cluster, from).name), PATIENCE)?;
+    ensure!(moved.ok(), "{}{}", moved.stdout, moved.stderr);
+    runs_with(cluster, from, image)
+}
+
+fn is_known(host: &Host, image: &str) -> Result<()> {
+    let known = format!("belay events --last 200 | grep -F {VM}.{image}");
+    until("the cluster knows the new file", PATIENCE, || host.run(&known).ok()?.ok().then_some(())).map(drop)
 }
 
 /// Makes an external snapshot, and lets the guest write to it.
 fn snapshot<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a Host> {
     let (host, start) = (cluster.host_of(VM)?, Instant::now());
     host.must(&format!("virsh snapshot-create-as {VM} {name} --disk-only"))?;
-    until("the cluster knows the new file", PATIENCE, || {
-        let known = format!("belay events --last 200 | grep -F {VM}.{name}");
-        host.run(&known).ok()?.ok().then_some(())
-    })?;
+    is_known(host, name)?;
     eprintln!("   the cluster knows the snapshot after {:.2} s", start.elapsed().as_secs_f64());
     writes(cluster, VM)?;
     Ok(host)
