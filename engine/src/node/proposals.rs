@@ -111,7 +111,9 @@ impl Node {
     /// A new quorate view: proposals on their way may be lost, so send them again.
     pub(super) fn repropose(&mut self, now: Now) {
         // The new view asks for another inventory. A VM that has started since is missing from an old one.
-        self.proposals.unconfirmed.retain(|what| !matches!(what, What::Inventory { .. }));
+        // It also asks corosync again, which may have been restarted since it refused its file.
+        let is_old = |what: &What| matches!(what, What::Inventory { .. } | What::CorosyncRead { trouble: Some(_), .. });
+        self.proposals.unconfirmed.retain(|what| !is_old(what));
         let waiting: Vec<What> = self.proposals.unconfirmed.iter().cloned().collect();
         if mutant::is(Mutant::ProposalsLost) {
             return;

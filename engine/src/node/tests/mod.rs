@@ -465,6 +465,17 @@ fn a_store_that_works_again_before_it_is_marked_as_incomplete_does_not_stay_mark
 }
 
 #[test]
+fn a_refusal_of_corosync_that_was_not_delivered_raises_no_alarm_in_the_next_view() {
+    let mut host = TestHost::quorate();
+    host.step(Event::Report(What::CorosyncRead { text: 1, trouble: Some("refused".into()) }));
+    host.sent.clear();
+    host.step(Event::RingView { ring: ring(2), members: vec![ME], hosts: vec![ME] });
+    host.step(Event::RingQuorum { ring: ring(2), quorate: true });
+    host.deliver();
+    assert!(host.node.quorate() && !host.node.state().alarms().concat().contains("refused"));
+}
+
+#[test]
 fn an_inventory_that_was_not_delivered_is_not_repeated_in_the_next_view() {
     let mut host = TestHost::quorate();
     let inventory = What::Inventory { kind: "vm".into(), boot: "boot".parse().unwrap(), running: vec![] };
