@@ -29,6 +29,8 @@ pub(super) struct BelongingsReports {
     due: BTreeSet<ServiceName>,
     /// The VMs whose snapshots libvirt has to learn.
     lacking: BTreeSet<ServiceName>,
+    /// The VMs that migrate away, and whose checkpoints libvirt knew before.
+    leaving: BTreeSet<ServiceName>,
     /// The VM of the open call, and its epoch.
     asked: Option<(ServiceName, OwnershipEpoch)>,
     /// libvirt refused these, with the reason that the cluster knows. The next regular check tries them again.
@@ -44,6 +46,7 @@ impl BelongingsReports {
             reported: BTreeMap::new(),
             due: BTreeSet::new(),
             lacking: BTreeSet::new(),
+            leaving: BTreeSet::new(),
             asked: None,
             refused: BTreeMap::new(),
         }
@@ -52,12 +55,17 @@ impl BelongingsReports {
     /// Takes the host's new list of services.
     pub(super) fn assign(&mut self, assignments: Arc<Assignments>) {
         let before = std::mem::replace(&mut self.assignments, assignments);
+        self.leaving.retain(|name| self.assignments.services.get(name).is_some_and(migrates));
         for (name, assigned) in &self.assignments.services {
             if assigned.belongings.is_none() || name.kind() != self.kind || before.services.get(name) == Some(assigned)
             {
                 continue;
             }
             self.due.insert(name.clone());
+            let had = before.services.get(name).and_then(|before| before.belongings.as_ref());
+            if migrates(assigned) && had.is_some_and(|had| had.has_moments) {
+                self.leaving.insert(name.clone());
+            }
             if lacks_moments(assigned) {
                 self.lacking.insert(name.clone());
             }
@@ -78,7 +86,8 @@ impl BelongingsReports {
             let Some(assigned) = self.assignments.services.get(&name) else { continue };
             let (Some(own), Some(present)) = (&assigned.belongings, self.present.get(&name)) else { continue };
             for (part, carried) in present {
-                if !counts(assigned, own, *part, carried.as_ref()) {
+                let is_last = *part == Part::Checkpoints && carried.is_some() && self.leaving.contains(&name);
+                if !is_last && !counts(assigned, own, *part, carried.as_ref()) {
                     continue;
                 }
                 let (key, report) = ((name.clone(), *part), (assigned.epoch, carried.clone()));
@@ -147,8 +156,12 @@ fn counts(assigned: &Assigned, own: &AssignedBelongings, part: Part, carried: Op
         carried.is_some()
     } else {
         // A migration hides them, and a host that has just got the VM does not have them yet.
-        own.has_moments && assigned.state != ServiceState::Migrating
+        own.has_moments && !migrates(assigned)
     }
+}
+
+fn migrates(assigned: &Assigned) -> bool {
+    assigned.state == ServiceState::Migrating
 }
 
 /// Whether the VM runs here, and libvirt must learn its snapshots and checkpoints.

@@ -131,18 +131,20 @@ impl State {
         carried: Option<&Carried>,
     ) {
         let has_moments = self.belongings.has_moments(vm);
-        let counts = |record: &ServiceRecord| {
+        let has_it = |record: &&ServiceRecord| record.epoch == epoch && record.kept_on() == Some(from);
+        let Some(record) = self.services.get(vm).filter(has_it) else { return };
+        let migrates = matches!(record.phase, Phase::Migrating { .. });
+        let counts = match part {
+            Part::Tpm | Part::Variables => true,
+            // A backup may have made one just before. The source deletes the whole list when the VM has left.
+            Part::Checkpoints if migrates => carried.is_some(),
             // libvirt migrates no VM with snapshots, so it has no list of them meanwhile, and none on a new host.
-            let migrates = matches!(record.phase, Phase::Migrating { .. });
-            let knows_them = knows_moments(record, from, has_moments);
-            record.epoch == epoch
-                && record.kept_on() == Some(from)
-                && (part.precedes_start() || knows_them && !migrates)
+            Part::Checkpoints | Part::Snapshots => !migrates && knows_moments(record, from, has_moments),
         };
-        if !self.services.get(vm).is_some_and(counts) {
+        if !counts {
             return;
         }
-        if !part.precedes_start() {
+        if !part.precedes_start() && !migrates {
             self.services.change(vm, |record| record.moments_on = Some(from));
         }
         let former = self.belongings.set(vm, part, carried.cloned(), MAX_BYTES);

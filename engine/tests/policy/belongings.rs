@@ -86,6 +86,18 @@ fn snapshots_count_on_a_new_host_only_when_libvirt_there_knows_them() {
 }
 
 #[test]
+fn a_checkpoint_that_is_reported_when_the_migration_has_begun_follows_the_vm() {
+    let mut cluster = Cluster::new().started_on(ONE);
+    cluster.ask(ServiceRequest::Migrate { service: a(), target: TWO });
+    reports(&mut cluster, ONE, Part::Checkpoints, Some(part("monday")));
+    reports(&mut cluster, ONE, Part::Checkpoints, None);
+    cluster.ends(ONE, WorkOutcome::MigrateEnded { ok: true, reason: String::new() });
+    cluster.ends(ONE, WorkOutcome::Looked { running: false }).ends(TWO, WorkOutcome::Looked { running: true });
+    let own = told(&cluster, TWO).unwrap();
+    assert_eq!((own.carried.get(&Part::Checkpoints), own.has_moments), (Some(&part("monday")), false));
+}
+
+#[test]
 fn what_cannot_follow_is_an_alarm_until_it_can() {
     let mut cluster = Cluster::new().started_on(ONE);
     let too_large = Carried { files: Err("it is too large".to_owned()), storage: None };

@@ -53,6 +53,10 @@ pub(super) fn migrate(
     if persistent.map_err(|error| handler.fault(&connection, &error))? {
         flags |= virt_sys::VIR_MIGRATE_PERSIST_DEST | virt_sys::VIR_MIGRATE_UNDEFINE_SOURCE;
     }
+    if let Some(belongings) = &handler.domains.belongings {
+        // libvirt deletes the checkpoints here when the domain has left, perhaps before their change is noticed.
+        belongings.tell_lists(name);
+    }
     if let Some(known) = target.snapshots {
         put_back::forget_snapshots(handler, &connection, open_call, (name, &active.domain), known)?;
     }

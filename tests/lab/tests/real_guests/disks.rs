@@ -1,6 +1,6 @@
 //! Snapshots that an administrator makes with `virsh`, without a word to Belay.
 
-use crate::{PATIENCE, add, remove, settled, writes};
+use crate::{PATIENCE, add, migrate, remove, settled, writes};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
@@ -48,6 +48,15 @@ pub(crate) fn follow_snapshots(cluster: &Cluster) -> Result<()> {
     other.run_within(&format!("belay enable vm:{VM} --to {}", other.name), PATIENCE)?;
     runs_with(cluster, host, "third")?;
     remove(cluster, VM)
+}
+
+pub(crate) fn migrates_after_checkpoints(cluster: &Cluster) -> Result<()> {
+    let vm = "backup1";
+    add(cluster, Guest::new(vm))?;
+    cluster.host_of(vm)?.must(&format!("virsh checkpoint-create-as {vm} c1 && virsh checkpoint-create-as {vm} c2"))?;
+    let host = migrate(cluster, vm)?;
+    until("libvirt knows the last one", PATIENCE, || host.must(&format!("virsh checkpoint-info {vm} c2")).ok())?;
+    remove(cluster, vm)
 }
 
 fn next_to<'a>(cluster: &'a Cluster, host: &Host) -> &'a Host {

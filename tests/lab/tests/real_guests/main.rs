@@ -20,6 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(400);
 
 const SCENES: &[Scene] = &[
     ("a guest keeps what it wrote to its snapshots", disks::follow_snapshots),
+    ("a VM migrates right after a backup has made a checkpoint", disks::migrates_after_checkpoints),
     ("virsh migrates a VM, which is adopted where it arrives", virsh::migrates),
     ("virsh is killed while it migrates a VM", virsh::loses_virsh),
     ("a QEMU is killed while virsh migrates its VM", virsh::loses_qemu),
