@@ -171,9 +171,13 @@ pub(crate) fn must_wait(state: &State, name: &ServiceName, healthy: impl Fn(&Nod
     let able = hosts().filter(there).any(|id| violated_rule(state, name, id).is_none());
     let has_reason = state.service(name).is_some_and(|record| record.waiting.is_some());
     let unheard = |id: NodeId| !healthy(&id) && state.node(id).is_some_and(|node| node.unverified);
-    // With two hosts, one whose daemon was stopped may be quorate by itself.
+    // With two hosts, one whose daemon was stopped or never seen may be quorate by itself. Belay fences neither.
     let two_node = state.config().is_some_and(|config| config.two_node);
-    let left = |id: &NodeId| state.node(*id).is_some_and(|node| node.standing == Standing::Left { stopped: false });
+    let left = |id: &NodeId| {
+        state
+            .node(*id)
+            .is_some_and(|node| matches!(node.standing, Standing::Left { stopped: false } | Standing::Unknown))
+    };
     let suspects = state.service(name).into_iter().flat_map(|record| &record.suspects).copied();
     let doubted = suspects.chain(hosts().filter(|id| two_node && left(id))).any(|id| !healthy(&id));
     has_reason && (dependency_is_down(state, name) || !able || doubted || hosts().any(unheard))
