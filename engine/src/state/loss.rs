@@ -17,7 +17,8 @@ const FILES_ARRIVE: Span = Span::seconds(10);
 const SHOWN: Span = Span::seconds(24 * 3600);
 
 /// Why such a service waits.
-pub(super) const UNKNOWN: &str = "its state was lost, and it may have been disabled: enable or disable it";
+pub(super) const UNKNOWN: &str = "its state was lost, and it may have been disabled: check that its definition \
+                                  names its newest disks, then enable or disable it";
 
 /// That the state was lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +71,7 @@ impl State {
 
 fn loss_alarm_text() -> &'static str {
     "no host could read its store, so the cluster began again with cluster.conf. Lost: which services were disabled, stopped or \
-     frozen, maintenance and standby, the lock, disarming, the stored definitions, TPM states and UEFI variables of VMs, and the \
+     frozen, maintenance and standby, the lock, disarming, the stored definitions, present disk files, TPM states and UEFI variables of VMs, and the \
      history. Set again what you need"
 }
 

@@ -85,7 +85,7 @@ pub(super) fn check(paths: &Paths, definition: &VmDefinition, had: &Belongings) 
                 let why = format!("{} is based on {} and was written later", newer.display(), path.display());
                 if known.is_empty() {
                     // The cluster has not seen it run, so it has no disks among which an administrator could choose.
-                    let next = "name that image in the VM's definition, or move it out of the folder";
+                    let next = "name that image in the VM's definition. Only if the VM has not written to it, move it out of the folder";
                     return Err(failed(format!("{why}, and a start would ruin it: {next}")));
                 }
                 return doubt(&format!("{} --format qcow2", word(&newer.display().to_string())), &why);

@@ -70,10 +70,20 @@ impl State {
             return self.answer(id, Code::Invalid, format!("{file} is no path from the root folder"));
         }
         if let Phase::Started { owner } | Phase::Starting { owner } = service.phase {
-            let reason = format!("it runs on {}, with the disks that it has there", self.context.node_name(owner));
+            let reason = format!(
+                "it runs on {}, with the disks that it has there: disable it first",
+                self.context.node_name(owner)
+            );
             return self.answer(id, Code::Running, reason);
         }
         let known = self.definitions.disks(vm);
+        if known.is_empty() {
+            return self.answer(
+                id,
+                Code::Invalid,
+                "the cluster has not seen its disks yet: name the file in its definition",
+            );
+        }
         let Some(present) = known.iter().find(|disk| disk.target == target) else {
             let targets: Vec<&str> = known.iter().map(|disk| disk.target.as_str()).collect();
             let reason = format!("the cluster knows no disk {target} of it, but these: {}", targets.join(", "));
