@@ -144,7 +144,7 @@ impl Template {
         let (mut store, _) = Store::open(dir.path()).unwrap();
         store.claim(&Identity { cluster: "c".into(), node: NodeId(1) }).unwrap();
         store.append(&(1..=4).map(record).collect::<Vec<_>>()).unwrap();
-        store.put_snapshot(Index(3), Term(1), "{\"version\":1,\"state\":{}}", SnapshotSource::Own).unwrap();
+        store.put_snapshot(Index(3), Term(1), "{\"protocol\":3,\"state\":{}}", SnapshotSource::Own).unwrap();
         store.promise(Term(2)).unwrap();
         store.append(&(5..=8).map(record).collect::<Vec<_>>()).unwrap();
         let open = (fs::read(&db).unwrap(), fs::read(dir.path().join(format!("{FILE_NAME}-wal"))).unwrap());
