@@ -45,7 +45,7 @@ pub(crate) fn upgrade(cluster: &Cluster) -> Result<()> {
     }
     has_alarm(last, "Belay", false)?;
     install(first, "belayd")?;
-    has_alarm(first, "does not know protocol", true)?;
+    has_alarm(first, "written by a newer Belay", true)?;
     has_alarm(last, "Belay on h1 cannot take part", true)?;
     install(first, "belayd-next")?;
     settled(cluster)?;
