@@ -101,9 +101,16 @@ pub(crate) fn writes(cluster: &Cluster, vms: &[&str]) -> Result<()> {
     let written = |vm: &str| cluster.lab.history(vm).ok()?.last().map(|boot| boot.counter + boot.writes);
     let before: Vec<u32> = vms.iter().map(|vm| written(vm).unwrap_or(0)).collect();
     for (vm, before) in vms.iter().zip(before) {
-        until(&format!("{vm} writes to its disk"), PATIENCE, || written(vm).filter(|&now| now > before + 1))?;
+        until(&format!("{vm} writes to its disk"), PATIENCE, || written(vm).filter(|&now| now > before + 1))
+            .with_context(|| last_words(cluster, vm))?;
     }
     Ok(())
+}
+
+/// Why a guest may stand still: what libvirt says of it, and what it wrote to its serial ports.
+fn last_words(cluster: &Cluster, vm: &str) -> String {
+    let look = format!("virsh domstate --reason {vm}; tail --bytes=3000 {SHARED}/{vm}.serial {SHARED}/{vm}.console");
+    cluster.host_of(vm).and_then(|host| host.run(&look)).map_or_else(|error| error.to_string(), |said| said.stdout)
 }
 
 /// The protocol in force, as the state of a host names it.
