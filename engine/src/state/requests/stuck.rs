@@ -3,10 +3,11 @@
 
 use crate::life::{MigrationStage, Phase};
 use crate::state::State;
+use crate::state::context::Context;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::Policy;
-use belay_proto::{Code, NodeId, Span, Timestamp};
+use belay_proto::{Code, NodeId, Protocol, Span, Timestamp};
 
 impl State {
     /// Answers the requests whose work cannot end.
@@ -22,7 +23,7 @@ impl State {
     pub(in crate::state) fn stuck_due(&self) -> Option<Timestamp> {
         let silent = |id: NodeId| self.membership.get(id).is_some_and(|node| node.cannot_report().is_some());
         let asked = self.services.under_review().filter(|(_, record)| record.has_requests());
-        let stuck = asked.filter(|(_, record)| record.phase.hosts().into_iter().flatten().any(silent));
+        let stuck = asked.filter(|(_, record)| record.awaited_hosts(&self.context).any(silent));
         let due = stuck.filter_map(|(name, record)| record.work_due(self.context.policy(name)?));
         due.filter(|due| *due > self.context.time).min()
     }
@@ -46,7 +47,7 @@ impl ManagedService<'_> {
             return self.overview().cannot_say(self.record);
         }
         let due = self.record.work_due(self.context.policy(self.name)?)?;
-        let mut hosts = self.record.phase.hosts().into_iter().flatten().filter(|_| due <= self.context.time);
+        let mut hosts = self.record.awaited_hosts(self.context).filter(|_| due <= self.context.time);
         hosts.find_map(|host| {
             let reason = self.membership.get(host)?.cannot_report()?;
             Some(format!("{} cannot say whether it runs there: {reason}", self.place(host)))
@@ -58,6 +59,12 @@ impl ServiceRecord {
     /// Whether an administrator waits for it.
     fn has_requests(&self) -> bool {
         self.request.is_some() || !self.queue.is_empty()
+    }
+
+    /// The hosts that must report before its present work can end. A start also waits for hosts that may have a copy.
+    fn awaited_hosts(&self, context: &Context) -> impl Iterator<Item = NodeId> {
+        let starts = matches!(self.phase, Phase::Starting { .. }) && context.follows(Protocol::ELECTORATE);
+        self.phase.hosts().into_iter().flatten().chain(self.suspects.iter().copied().filter(move |_| starts))
     }
 
     /// When the time for its present work is over.
