@@ -43,7 +43,9 @@ impl State {
         for member in &joining {
             let (event, proof) = self.membership.arrive(&mut self.context, member);
             if let Some(proof) = proof {
-                self.fencing.end_for_new_boot(member.node);
+                if self.fencing.end_for_new_boot(member.node) {
+                    self.membership.delay_unfencing(&self.context, member.node);
+                }
                 self.release(member.node, &proof);
             } else {
                 self.avert_fencing(member.node, event);

@@ -182,9 +182,9 @@ impl Fencing {
         self.switch_ons.remove(&node);
     }
 
-    /// A host is in the view with a new boot id.
-    pub(super) fn end_for_new_boot(&mut self, node: NodeId) {
-        self.victims.remove(&node);
+    /// A host is in the view with a new boot id. Returns whether an attempt to fence it had begun.
+    pub(super) fn end_for_new_boot(&mut self, node: NodeId) -> bool {
+        self.victims.remove(&node).is_some_and(|victim| self.attempts(node) >= victim.first_attempt)
     }
 
     /// The cluster is disarmed. The agent of an attempt may still run and confirm, which remains a valid proof.

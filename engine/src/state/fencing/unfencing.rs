@@ -36,6 +36,7 @@ impl State {
     pub(in crate::state) fn avert_fencing(&mut self, node: NodeId, event: EventId) {
         if self.fencing.cancel(&mut self.context, node, event) {
             self.membership.doubt_storage(&mut self.context, node);
+            self.membership.delay_unfencing(&self.context, node);
         }
     }
 

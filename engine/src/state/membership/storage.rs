@@ -19,11 +19,14 @@ use crate::state::journal::node_event;
 use crate::state::work::{SwitchOnWork, Work, WorkKind};
 use belay_config::model::Node;
 use belay_proto::history::{EventId, EventKind, Severity};
-use belay_proto::{NodeId, RequestId, Span, Timestamp};
+use belay_proto::{NodeId, Protocol, RequestId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The pause after a failed attempt. A switch may need a moment to start, and an administrator to correct a password.
 const AGAIN_AFTER: Span = Span::seconds(20);
+
+/// The time in which a member ends an agent that still fences a host, and the device completes the agent's last command.
+const FENCING_ENDS_WITHIN: Span = Span::seconds(5);
 
 /// What is known of a host's access to its storage.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -207,6 +210,14 @@ impl Membership {
             let name = context.node_name(node);
             let text = format!("{name} {}", record.storage.words(&name).unwrap_or_default());
             context.note(node_event(EventKind::Fence, Severity::Warning, node, text), record.last_event);
+        }
+    }
+
+    /// A host is back while a member fences it. If it opened its storage at once, that member's agent could close it afterwards.
+    pub(in crate::state) fn delay_unfencing(&mut self, context: &Context, node: NodeId) {
+        let Some(storage) = self.nodes.get_mut(&node).map(|record| &mut record.storage) else { return };
+        if storage.needed && storage.access == Access::Unknown && context.follows(Protocol::ELECTORATE) {
+            storage.access = Access::Waits { not_before: context.time + FENCING_ENDS_WITHIN };
         }
     }
 
