@@ -92,8 +92,9 @@ impl Shell {
     /// Tells libvirt's hook that this daemon answers, and whether this host has quorum.
     pub(super) fn tell_quorum(&mut self) {
         if let Some(places) = &mut self.places {
-            // A pulse may be late.
-            places.alive(2 * self.systemd.pulse(), self.may_act.load(Ordering::SeqCst));
+            // A pulse may be late. The cluster would not find a VM that migrates to a host that is left out.
+            let pulses = if self.node.is_left_out() { 0 } else { 2 };
+            places.alive(pulses * self.systemd.pulse(), self.may_act.load(Ordering::SeqCst));
         }
     }
 

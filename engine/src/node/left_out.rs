@@ -26,6 +26,12 @@ impl Round {
 }
 
 impl Node {
+    /// Whether this host cannot follow the others. They do not ask it for a VM that they miss.
+    #[must_use]
+    pub fn is_left_out(&self) -> bool {
+        matches!(self.sync, Sync::LeftOut(_)) || self.newer_store.is_some()
+    }
+
     /// The others go on without this host.
     pub(super) fn left_out(&mut self, mut round: Round, protocol: Protocol, winner: NodeId) {
         if winner == self.identity.node && self.unreadable_state.take().is_some() {

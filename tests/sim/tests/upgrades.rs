@@ -20,7 +20,11 @@ const THREE: NodeId = NodeId(3);
 
 /// Three hosts with the older build, which run two VMs.
 fn cluster() -> Sim {
-    let mut sim = Sim::new(Shape::new(3, &["a", "b"]), 1);
+    cluster_of(Shape::new(3, &["a", "b"]))
+}
+
+fn cluster_of(shape: Shape) -> Sim {
+    let mut sim = Sim::new(shape, 1);
     sim.begin_with(Build::Older);
     sim.power_on_all();
     sim.settle(400_000);
@@ -91,6 +95,30 @@ fn a_host_that_gets_the_older_build_again_says_so_stops_acting_and_is_not_fenced
     sim.settle(400_000);
     assert_eq!(sim.violation(), None, "{}", sim.trace.tail());
     assert_eq!((sim.places("a"), sim.places("b")), places);
+}
+
+#[test]
+fn one_of_two_hosts_that_cannot_follow_is_not_fenced_when_the_other_daemon_restarts() {
+    for reboots in [false, true] {
+        let mut sim = cluster_of(Shape { two_node: true, ..Shape::new(2, &["a", "b"]) });
+        [ONE, TWO].into_iter().for_each(|host| upgrade(&mut sim, host));
+        sim.install_build(TWO, Build::Older);
+        sim.run_for(60_000);
+        if reboots {
+            sim.power_off(TWO, "loses power");
+            sim.power_on(TWO);
+            sim.run_for(120_000);
+        }
+        let before = (sim.places("b"), sim.begun("b"));
+        sim.kill_daemon(ONE);
+        for _ in 0..100 {
+            assert!(sim.run_for(1000), "{}", sim.trace.tail());
+            assert!(sim.view_of(ONE).is_none_or(|(state, _)| state.victims().count() == 0), "{}", sim.trace.tail());
+        }
+        assert_eq!((sim.places("b"), sim.begun("b")), before);
+        upgrade(&mut sim, TWO);
+        assert!(sim.settle(400_000), "{}", sim.trace.tail());
+    }
 }
 
 /// With two nodes, a newer host may have been quorate alone before it takes over the state of an older one.

@@ -27,7 +27,7 @@ fn a_host_that_does_not_know_the_protocol_of_the_others_takes_no_part_and_says_w
     host.hear(PEER, RingMessage::Hello(hello));
     host.step(Event::RingQuorum { ring: ring(3), quorate: true });
     host.deliver();
-    assert!(!host.node.quorate());
+    assert!(!host.node.quorate() && host.node.is_left_out());
     let status = host.node.status(Now { mono_ms: 0, wall: Timestamp(1000) });
     assert!(status.alarms[0].contains("does not know protocol 9"), "{:?}", status.alarms);
 }

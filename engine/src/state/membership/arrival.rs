@@ -6,9 +6,9 @@ use crate::state::context::Context;
 use crate::state::fencing::proof::FencedProof;
 use crate::state::hanging_storage::HangingStorage;
 use crate::state::journal::node_event;
-use belay_proto::NodeId;
 use belay_proto::entry::{Departure, Member, View};
 use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::{NodeId, Protocol};
 
 impl Membership {
     /// Takes a new view. Returns the members of the last view that are not in it.
@@ -124,17 +124,26 @@ impl Membership {
     }
 
     /// With `two_node`, a state that no running daemon held may be old: the other host may have returned and gone on
-    /// alone since it was proven down. So absent hosts must be proven down again.
+    /// alone since it was proven down. So absent hosts must be proven down again. A host that answers but cannot follow is not
+    /// fenced, and may run any service.
     pub(in crate::state) fn expire_proofs(&mut self, context: &mut Context, view: &View) {
         let absent = |id: NodeId| !view.members.iter().any(|member| member.node == id);
         let proven = |record: &NodeRecord| matches!(record.standing, Standing::Down(_) | Standing::Left { .. });
         let nodes: Vec<NodeId> =
             self.iter().filter(|(id, record)| absent(*id) && proven(record)).map(|(id, _)| id).collect();
         for node in nodes {
-            let host_alive = view.hosts.contains(&node);
+            let left_out = view.cannot_follow.iter().find(|member| member.node == node);
+            let same_boot = |member: &Member| self.get(node).is_some_and(|its| its.boot.as_ref() == Some(&member.boot));
+            let clean_start = context.cluster().is_some_and(|config| config.fence_daemon.clean_start);
+            let standing = match left_out.filter(|_| context.follows(Protocol::ELECTORATE)) {
+                Some(member) if same_boot(member) => Standing::Left { stopped: false },
+                // It may have started services since it booted, so its new boot id must prove nothing in the next view.
+                Some(_) if !clean_start => Standing::Unknown,
+                _ => Standing::Lost { host_alive: view.hosts.contains(&node) },
+            };
             let name = context.node_name(node);
             let text = format!("{name} may have returned since it was last seen, so it does not count as down");
-            self.set_standing(context, node, Standing::Lost { host_alive }, Severity::Warning, text);
+            self.set_standing(context, node, standing, Severity::Warning, text);
         }
     }
 

@@ -47,6 +47,8 @@ pub(crate) fn upgrade(cluster: &Cluster) -> Result<()> {
     install(first, "belayd")?;
     has_alarm(first, "written by a newer Belay", true)?;
     has_alarm(last, "Belay on h1 cannot take part", true)?;
+    let arrival = first.run(&format!("belay-libvirt-hook {} migrate", cluster.vms()[0]))?;
+    ensure!(arrival.stderr.contains("takes no part"), "the cluster would lose sight of a VM there: {arrival:?}");
     install(first, "belayd-next")?;
     settled(cluster)?;
     ensure!(cluster.processes()? == before, "a VM was moved or started again");
