@@ -98,9 +98,15 @@ pub(super) fn keep(folder: &Path, version: u64, text: &str) -> io::Result<()> {
     if read(&file) == text {
         return Ok(());
     }
+    // After a loss of the cluster's state the numbers begin again, and the file may be the only copy of the lost text.
+    let mut former = (1..=u32::MAX).map(|number| file.with_extension(format!("former-{number}")));
+    if let Some(former) = former.find(|name| !name.exists()).filter(|_| file.exists()) {
+        fs::hard_link(&file, former)?;
+    }
     replace_text(&file, text, None)?;
     let mut versions: Vec<u64> =
         fs::read_dir(folder)?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect();
+    versions.retain(|other| *other <= version);
     versions.sort_unstable();
     let oldest = versions.len().saturating_sub(KEPT);
     versions.iter().take(oldest).try_for_each(|version| fs::remove_file(folder.join(version.to_string())))
@@ -155,6 +161,17 @@ mod tests {
         replace(&path, 3, &text(3), "old", folder.path()).unwrap();
         assert_eq!(read(&path), text(3));
         assert!(!folder.path().join("edited").exists());
+    }
+
+    #[test]
+    fn a_number_that_is_used_again_costs_no_text() {
+        let folder = tempfile::tempdir().unwrap();
+        (2..=KEPT as u64 + 1).for_each(|version| keep(folder.path(), version, "lost").unwrap());
+        [1, 2].into_iter().for_each(|version| keep(folder.path(), version, "new").unwrap());
+        assert_eq!(
+            ["1", "2", "2.former-1", "3"].map(|name| read(&folder.path().join(name))),
+            ["new", "new", "lost", "lost"]
+        );
     }
 
     #[test]

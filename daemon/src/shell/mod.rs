@@ -107,6 +107,8 @@ pub async fn run(settings: Settings) -> Result<()> {
     let seen_file = Stamp::of(&settings.config);
     let host = boot::prepare(&settings)?;
     let listener = control::bind(&settings.socket)?;
+    // Not the state directory, if that has a newer store.
+    let store_dir = host.store.file().with_file_name("");
     let store = Arc::new(StoreHandle::spawn(host.store)?);
     let ring = boot::join_ring(&settings, &host.identity, &host.config).await?;
     let may_act = Arc::new(AtomicBool::new(false));
@@ -130,7 +132,7 @@ pub async fn run(settings: Settings) -> Result<()> {
     let serving = control::spawn(listener, query)?;
     let (persisted, written) = mpsc::unbounded_channel();
     let marked = persisted.clone();
-    let marks = store::marker(settings.state_dir.clone(), move || drop(marked.send(Event::MarkedIncomplete)));
+    let marks = store::marker(store_dir, move || drop(marked.send(Event::MarkedIncomplete)));
     let recorder = Recorder::new(Arc::clone(&store)).await;
     let (announce, announcements) = mpsc::unbounded_channel();
     // A daemon that was started by hand must not delay the shutdown of a developer's machine.

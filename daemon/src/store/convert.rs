@@ -99,7 +99,10 @@ impl Store {
         let _lock = open::lock(dir)?;
         let (conn, file) = open::open(dir)?;
         let failed = |error| StoreError::from_sqlite(&file, &error);
-        let undone = keep(&conn, &file, UNDONE, open::layout(&conn).map_err(failed)?)?;
+        let mut names =
+            std::iter::once(UNDONE.to_owned()).chain((2..=u32::MAX).map(|again| format!("{UNDONE}-{again}")));
+        let free = names.find(|name| !dir.join(name).exists()).unwrap_or_default();
+        let undone = keep(&conn, &file, &free, open::layout(&conn).map_err(failed)?)?;
         // This moves SQLite's log into the file and deletes it. Otherwise SQLite would apply it to the old store.
         open::accept(&conn, &file)?;
         conn.pragma_update(None, "journal_mode", "DELETE").map_err(failed)?;

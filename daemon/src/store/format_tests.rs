@@ -91,7 +91,7 @@ fn the_way_back_restores_the_old_store_and_the_next_upgrade_converts_what_it_has
     write_to_log(&dir, "UPDATE meta SET value = '9' WHERE key = 'promised'");
     let converted = contents(&dir, FILE_NAME);
     Store::undo_conversion(dir.path()).unwrap();
-    assert_eq!((contents(&dir, FILE_NAME), contents(&dir, UNDONE)), (before, converted));
+    assert_eq!((contents(&dir, FILE_NAME), contents(&dir, UNDONE)), (before, converted.clone()));
 
     let later = old_store();
     let add = |table| format!("INSERT INTO {table} SELECT * FROM later.{table} WHERE idx > 24;");
@@ -101,6 +101,8 @@ fn the_way_back_restores_the_old_store_and_the_next_upgrade_converts_what_it_has
     assert!(state.locked());
     assert!(loaded.lost, "it has forgotten its last promise");
     assert_eq!(contents(&dir, KEPT), contents(&later, FILE_NAME));
+    assert!(Store::undo_conversion(dir.path()).unwrap().ends_with("belay.db.undone-2"));
+    assert_eq!(contents(&dir, UNDONE), converted);
 }
 
 #[test]

@@ -20,6 +20,11 @@ pub(super) fn is_marked(dir: &Path) -> bool {
     }
 }
 
+/// Whether the directory ever had a complete store.
+pub(super) fn had_store(dir: &Path) -> bool {
+    dir.join(NAME).exists()
+}
+
 /// Removes the mark, and creates the file if it is missing.
 pub(super) fn remove_mark(dir: &Path) -> io::Result<()> {
     OpenOptions::new().write(true).create(true).truncate(false).open(dir.join(NAME))?;

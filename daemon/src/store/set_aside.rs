@@ -6,7 +6,7 @@
 
 use super::error::StoreError;
 use super::load::Loaded;
-use super::{FILE_NAME, Store, newer, open};
+use super::{FILE_NAME, Store, incomplete, newer, open};
 use belay_engine::state::State;
 use belay_proto::Index;
 use std::fs;
@@ -32,6 +32,9 @@ impl Store {
             // The last daemon was killed while it set the store aside. SQLite must not use the rest for the new one.
             set_aside(dir)?;
         }
+        if was_emptied(dir) {
+            report("the store has 0 bytes", &set_aside(dir)?);
+        }
         let mut replaced = false;
         loop {
             let why = match Self::open_locked(dir, lock, config, &read) {
@@ -55,14 +58,23 @@ impl Store {
                 Err((error, _)) => return Err(error),
             };
             replaced = true;
-            let kept = set_aside(dir)?;
-            tracing::error!(
-                "{why}. The file is kept as {}. belayd begins an empty store, and learns the cluster's state from the \
-                 other members",
-                kept.display()
-            );
+            report(&why, &set_aside(dir)?);
         }
     }
+}
+
+/// Whether a repair of the file system, or a failed copy, has left an empty file. SQLite would take it for a new store. After an
+/// earlier damage, an empty store counts as lost anyway, and a full disk must not add a file at each start.
+fn was_emptied(dir: &Path) -> bool {
+    let is_empty = fs::metadata(dir.join(FILE_NAME)).is_ok_and(|file| file.len() == 0);
+    is_empty && incomplete::had_store(dir) && free_name(dir, 1).1
+}
+
+fn report(why: &str, kept: &Path) {
+    tracing::error!(
+        "{why}. The file is kept as {}. belayd begins an empty store, and learns the cluster's state from the other members",
+        kept.display()
+    );
 }
 
 /// The first free name for a store's files, counted from `number`, and whether it is the first of all.

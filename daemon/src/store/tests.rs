@@ -509,7 +509,8 @@ fn set_aside(dir: &TempDir) -> Vec<(String, Vec<u8>)> {
 
 #[test]
 fn a_store_that_cannot_be_read_is_kept_under_a_new_name_and_an_empty_one_begins() {
-    let damages: [fn(&TempDir); 3] = [
+    let damages: [fn(&TempDir); 4] = [
+        |dir| std::fs::write(dir.path().join(FILE_NAME), "").unwrap(),
         |dir| std::fs::write(dir.path().join(FILE_NAME), "no database").unwrap(),
         |dir| std::fs::OpenOptions::new().write(true).open(dir.path().join(FILE_NAME)).unwrap().set_len(9000).unwrap(),
         |dir| tamper(dir, "UPDATE entries SET entry = 'x'"),
