@@ -103,6 +103,8 @@ fn in_file_name(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io::Read;
+    use std::process::{Command, Stdio};
 
     const UUID: &str = "11111111-2222-3333-4444-555555555555";
 
@@ -114,6 +116,23 @@ mod tests {
         let emulators = Emulators::of(&format!("qemu:///embed?root={}", dir.path().display()));
         assert!(emulators.find("web1", UUID).is_none() && emulators.all_but(&BTreeSet::new()).is_empty());
         Ok(())
+    }
+
+    #[test]
+    fn a_process_still_starts_until_libvirt_notes_that_its_guest_runs() -> std::io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let run = dir.path().join("run/qemu");
+        fs::create_dir_all(&run)?;
+        let arguments = ["-c", "echo; read _", "qemu", "-name", "guest=web1", "-uuid", UUID];
+        let mut qemu = Command::new("sh").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        qemu.stdout.as_mut().map(|output| output.read_exact(&mut [0])).transpose()?;
+        fs::write(run.join("web1.pid"), qemu.id().to_string())?;
+        let emulators = Emulators::of(&format!("qemu:///embed?root={}", dir.path().display()));
+        for (state, starts) in [("'paused' reason='starting up'", true), ("'running' reason='booted'", false)] {
+            fs::write(run.join("web1.xml"), format!("<!-- -->\n<domstatus state={state} pid='0'>"))?;
+            assert_eq!(emulators.named("web1").map(|found| found.starts), Some(starts));
+        }
+        qemu.wait().map(drop)
     }
 
     #[test]

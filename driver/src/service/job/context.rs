@@ -132,7 +132,7 @@ impl JobState {
             Ok(list) => match list.domains.into_iter().find(|domain| domain.name == self.task.id.service.name()) {
                 // Its end says where it runs.
                 Some(Domain { state: DomainState::Incoming | DomainState::Outgoing, .. }) => {
-                    Presence::Unknown("a migration is under way".to_owned())
+                    Presence::Unknown("a start or a migration is under way".to_owned())
                 }
                 Some(Domain { state: DomainState::Halted, .. }) => Presence::Halted,
                 Some(domain) => Presence::Running(domain.pid),

@@ -72,6 +72,18 @@ fn a_start_without_an_answer_is_retried_only_after_a_look() {
 }
 
 #[test]
+fn a_process_whose_guest_does_not_run_yet_is_no_start() {
+    let mut host = Host::new();
+    host.list(vec![start("web1", 1)]);
+    host.expect("define web1", defined());
+    host.expect("start web1 with quorum", fails(FaultKind::Deadline));
+    let Reply::List(Ok(mut paused)) = seen(&["web1"]) else { unreachable!() };
+    paused.domains[0].state = belay_proto::agent::DomainState::Incoming;
+    host.expect("list", Reply::List(Ok(paused)));
+    assert!(host.reported().iter().all(|report| !report.contains("Started")));
+}
+
+#[test]
 fn an_answer_of_the_wrong_type_leaves_the_result_unknown() {
     let mut host = Host::new();
     host.list(vec![start("web1", 1)]);
