@@ -142,6 +142,8 @@ pub(super) fn members(status: &Status, console: &Console) -> String {
 
 pub(super) fn state_word(member: &MemberStatus) -> (&'static str, Paint) {
     match member.state {
+        // Without quorum, the state is that of the last quorate view.
+        MemberState::Online if !member.online => ("absent", Paint::Attention),
         MemberState::Online => ("online", Paint::Good),
         MemberState::Unknown => ("unknown", Paint::Attention),
         MemberState::Lost => ("LOST", Paint::Bad),
