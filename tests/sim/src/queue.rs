@@ -45,6 +45,18 @@ impl<T> Queue<T> {
         self.wheel[slot].push_back(event);
     }
 
+    /// Adds events to the present millisecond, before the first one that must follow them.
+    pub(crate) fn insert_now(&mut self, events: Vec<T>, must_follow: impl Fn(&T) -> bool) {
+        let mut due = Vec::new();
+        while !self.wheel[slot_of(self.now)].is_empty() || self.later.keys().next().is_some_and(|key| key.0 == self.now)
+        {
+            due.extend(self.pop().map(|(_, event)| event));
+        }
+        let place = due.iter().position(must_follow).unwrap_or(due.len());
+        due.splice(place..place, events);
+        due.into_iter().for_each(|event| self.push(self.now, event));
+    }
+
     /// The last event of a millisecond in the wheel, unless it is the first one too: a run that pauses at that time does so
     /// after its first event.
     pub(crate) fn last_of_several(&mut self, at: u64) -> Option<&mut T> {

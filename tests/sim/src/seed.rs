@@ -289,13 +289,14 @@ impl Sim {
         true
     }
 
-    /// Where each VM runs, without the VMs that wait to be moved.
+    /// Where each VM runs, without the VMs that wait to be moved, or for a broken host to say how their migration ended.
     fn all_places(&self) -> BTreeMap<String, Vec<u32>> {
         let state = self.hosts.values().find_map(|h| h.daemon.as_ref()).map(|daemon| daemon.node.state());
+        let migrates = |record: &ServiceRecord| matches!(record.phase, Phase::Migrating { .. });
         let rests = |name: &str| {
             let record = service_of(name).ok().and_then(|service| state?.service(&service));
             let known = !service_of(name).is_ok_and(|service| self.unknown.contains(&service));
-            known && record.is_none_or(|record| record.moves == Moves::default())
+            known && record.is_none_or(|record| record.moves == Moves::default() && !migrates(record))
         };
         let resting = self.shape.vms.iter().filter(|vm| rests(&vm.name));
         resting.map(|vm| (vm.name.clone(), self.places(&vm.name))).collect()
@@ -325,7 +326,8 @@ impl Sim {
                     h.daemon.as_ref().map(|d| (d.inbox.len(), d.outgoing.len(), d.attached, d.frozen.is_some())),
                 )
             });
-            return Some(format!("node{id} is not quorate: {ring:?} {:?}", node.status(self.now_of(*id)).phase));
+            let status = node.status(self.now_of(*id));
+            return Some(format!("node{id} is not quorate: {ring:?} {:?} {:?}", status.phase, status.alarms));
         }
         let (first, rest) = states.split_first()?;
         let state = first.1.state();
@@ -424,6 +426,10 @@ impl Sim {
                 Phase::Stopped { wanted: Wanted::Now } if must_wait(state, &service, |id| self.is_usable(*id)) => None,
                 // No host can find out how a migration ended before libvirt answers.
                 Phase::Migrating { from, to, .. } if !self.is_usable(*from) || !self.is_usable(*to) => None,
+                // An administrator stopped the daemon that has to do it, and the request has its answer.
+                Phase::Stopping { owner, .. } if self.is_unwatched(*owner) => None,
+                // With two hosts, the other one may have started it, and cannot say so.
+                Phase::Starting { .. } if record.suspects.iter().any(|id| !self.is_usable(*id)) => None,
                 _ => about("is on its way"),
             }
         })

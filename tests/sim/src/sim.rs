@@ -282,6 +282,14 @@ impl Sim {
         self.queue.push(self.now + delay, event);
     }
 
+    /// The events that a host or its daemon missed while it hung happen now, before its newer ones.
+    pub(crate) fn catch_up(&mut self, thawed: NodeId, missed: Vec<SimEvent>) {
+        self.queue.insert_now(missed, |event| match event {
+            SimEvent::Host { host, .. } | SimEvent::Daemon { host, .. } => *host == thawed,
+            SimEvent::World(_) => false,
+        });
+    }
+
     /// Replaces the timer of a daemon. Each step of a node does so, mostly with the same time.
     pub(crate) fn set_timer(&mut self, host: NodeId, delay: u64) {
         let Some(daemon) = self.daemon_mut(host) else { return };

@@ -175,7 +175,7 @@ impl Sim {
 
     /// The daemon of the host left in order and its services run on, as after `systemctl stop belayd`. No daemon sees one
     /// of them die.
-    fn is_unwatched(&self, host: NodeId) -> bool {
+    pub(crate) fn is_unwatched(&self, host: NodeId) -> bool {
         let mut states = self.hosts.values().filter_map(|h| Some(h.daemon.as_ref()?.node.state()));
         let left = Some(&Standing::Left { stopped: false });
         self.broken.get(&host) == Some(&Broken::Daemon)

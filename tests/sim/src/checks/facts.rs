@@ -68,6 +68,8 @@ pub(crate) struct Facts {
     pub(crate) terms_of_too_few: BTreeSet<Term>,
     /// The boots of hosts that the cluster has proven down.
     pub(crate) fenced_boots: BTreeSet<String>,
+    /// The hosts that the released protocol has let open their storage before a fence agent closed it.
+    pub(crate) unfenced_too_early: BTreeSet<NodeId>,
     /// The members of the newest view, and how far the cluster's clock is ahead of simulated time.
     pub(crate) last_members: BTreeSet<(NodeId, Incarnation)>,
     pub(crate) clock_ahead: i64,
@@ -360,6 +362,10 @@ impl Sim {
 
     /// Updates what the other members may rely on after an executor's report.
     pub(crate) fn note_report(&mut self, host: NodeId, what: &What) {
+        // A guest that died during its start has failed to start. The next try is no restart.
+        if let What::Outcome { service, outcome: WorkOutcome::StartFailed { .. }, .. } = what {
+            self.facts.restarts_in_place.remove(service);
+        }
         let free = match what {
             What::Outcome {
                 service,

@@ -4,6 +4,7 @@
 use crate::sim::Sim;
 use belay_engine::node::PersistRecord;
 use belay_engine::state::State;
+use belay_engine::state::membership::record::NodeRecord;
 use belay_proto::entry::{ClusterRequest, Request, What};
 use belay_proto::history::HistoryEvent;
 use belay_proto::{Code, NodeId, Protocol, Span};
@@ -30,6 +31,16 @@ impl Sim {
     pub(crate) fn guard_ignores_answer(&self, host: NodeId, from: NodeId, event: &HistoryEvent) -> bool {
         self.state_with_old_rules(host).is_some_and(|state| state.victims().any(|(victim, _)| victim == from))
             && event.text.contains(&format!("node{from} has not said whether it has it"))
+    }
+
+    /// A host that returns while a member fences it opens its storage at once, and the agent closes it afterwards.
+    pub(crate) fn excuse_early_unfencing(&mut self, host: NodeId) {
+        let is_member = self.daemon(host).is_some_and(|daemon| daemon.node.quorate());
+        if is_member
+            && self.state_with_old_rules(host).and_then(|state| state.node(host)).is_some_and(NodeRecord::in_view)
+        {
+            self.facts.unfenced_too_early.insert(host);
+        }
     }
 
     /// Only hosts that have joined have votes, and some have not.

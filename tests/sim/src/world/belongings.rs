@@ -158,8 +158,11 @@ impl Sim {
     pub(crate) fn belongings_not_converged(&self, state: &State) -> Option<String> {
         self.shape.vms.iter().find_map(|vm| {
             let service = service_of(&vm.name).ok()?;
-            let owner = state.service(&service)?.phase.owner()?;
-            let here = self.places(&vm.name) == [owner.0] && !self.broken.contains_key(&owner);
+            let phase = &state.service(&service)?.phase;
+            let owner = phase.owner()?;
+            // A migration hides the snapshots until both hosts have said how it ended.
+            let healthy = phase.hosts().iter().flatten().chain([&owner]).all(|host| !self.broken.contains_key(host));
+            let here = self.places(&vm.name) == [owner.0] && healthy;
             let known =
                 state.assignments(owner, state.index()).services.remove(&service).filter(|_| here)?.belongings?;
             PARTS.into_iter().find_map(|part| {

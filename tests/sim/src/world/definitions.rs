@@ -178,7 +178,8 @@ impl Sim {
                 // Only that host may list its snapshots.
                 let lists =
                     self.has_snapshots(*host, &vm.name) && record.moments_on.is_none_or(|newest| newest == *host);
-                defines && !lists && record.ran_on != Some(*host) && !self.broken.contains_key(host)
+                let has_it = record.ran_on == Some(*host) || record.phase.may_run_on(*host);
+                defines && !lists && !has_it && !self.broken.contains_key(host)
             };
             if let Some(host) = self.hosts.keys().find(|host| defined(host)) {
                 return Some(format!("libvirt on node{host} still defines {service}"));

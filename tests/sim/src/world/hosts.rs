@@ -138,9 +138,7 @@ impl Sim {
     pub(crate) fn thaw(&mut self, host: NodeId) {
         let Some(waiting) = self.hosts.get_mut(&host).and_then(|h| h.frozen.take()) else { return };
         self.trace.fault(self.now, &format!("node{host} thaws"));
-        for event in waiting {
-            self.after(0, event);
-        }
+        self.catch_up(host, waiting);
         self.connectivity_changed();
     }
 
@@ -162,9 +160,7 @@ impl Sim {
             later.splice(0..0, waiting);
             return;
         }
-        for event in waiting {
-            self.after(0, event);
-        }
+        self.catch_up(host, waiting);
     }
 
     /// Kills a guest's process.

@@ -443,6 +443,10 @@ impl Sim {
         let length = self.rng.range(50, 3000);
         for id in self.group_of(host).map(|group| group.hosts.clone()).unwrap_or_default() {
             let delay = self.rng.range(0, 20);
+            // Corosync says nothing about a ring that the host has left.
+            if self.hosts.get(&id).and_then(|h| h.verdict).is_some_and(|(present, _)| present != ring) {
+                continue;
+            }
             self.send_quorum(id, delay, ring, false);
             self.send_quorum(id, delay + length, ring, true);
         }

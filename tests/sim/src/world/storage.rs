@@ -23,6 +23,7 @@ impl Sim {
     pub(crate) fn cut_off(&mut self, host: NodeId) {
         self.trace.fault(self.now, &format!("node{host} is cut off from its storage"));
         self.exempt_from_single_copy(host);
+        self.excuse_early_unfencing(host);
         if let Some(h) = self.hosts.get_mut(&host) {
             h.is_cut_off = true;
         }
@@ -41,6 +42,7 @@ impl Sim {
     pub(crate) fn open_storage(&mut self, host: NodeId) {
         let Some(h) = self.hosts.get_mut(&host) else { return };
         h.is_cut_off = false;
+        self.facts.unfenced_too_early.remove(&host);
         // Belay has not relied on the fencing of this boot. What an administrator started in it is a copy like any other.
         if !self.facts.fenced_boots.contains(&h.boot_id()) {
             let copies = h.hypervisor.domains.values_mut().filter(|copy| copy.by_hand && copy.origin == Origin::Exempt);
@@ -73,7 +75,7 @@ impl Sim {
             let state = h.daemon.as_ref().map(|daemon| daemon.node.state());
             h.is_cut_off && state.and_then(|state| state.node(h.id)).is_some_and(NodeRecord::takes_services)
         };
-        let host = self.hosts.values().find(serves)?.id;
+        let host = self.hosts.values().filter(|h| !self.facts.unfenced_too_early.contains(&h.id)).find(serves)?.id;
         Some(format!("node{host} takes services, and is cut off from its storage"))
     }
 
