@@ -15,6 +15,9 @@ use std::process::Command;
 /// The kernel and its initial RAM disk, below [`SHARED`].
 const FILES: [&str; 2] = ["vmlinuz", "initrd"];
 
+/// The kernel logs only errors, and skips work that is slow on an emulated processor. Its check of the timer can fail on a busy machine.
+const KERNEL_OPTIONS: &str = "console=ttyS0 quiet no_timer_check mitigations=off cryptomgr.notests=1 init_on_alloc=0";
+
 /// Makes the file system on its disk, which leaves the counter's sector free because of its small blocks. It must run in the
 /// lab's thread.
 ///
@@ -35,14 +38,16 @@ pub fn prepare(disk: &Path) -> Result<()> {
 #[must_use]
 pub fn definition(name: &str, number: usize) -> String {
     let [kernel, initrd] = FILES;
+    // The small firmware boots faster with a TPM. Newer systems have only the large one.
+    let size = if Path::new("/usr/share/OVMF/OVMF_CODE.fd").exists() { "" } else { "_4M" };
     format!(
         "<domain type='qemu'>\n  <name>{name}</name>\n  <uuid>be1a0000-0000-4000-8000-{number:012x}</uuid>\n  \
          <memory unit='MiB'>256</memory>\n  <vcpu>1</vcpu>\n  \
          <os>\n    <type arch='x86_64' machine='q35'>hvm</type>\n    \
-         <loader readonly='yes' type='pflash'>/usr/share/OVMF/OVMF_CODE_4M.fd</loader>\n    \
-         <nvram template='/usr/share/OVMF/OVMF_VARS_4M.fd'>/var/lib/libvirt/qemu/nvram/{name}_VARS.fd</nvram>\n    \
+         <loader readonly='yes' type='pflash'>/usr/share/OVMF/OVMF_CODE{size}.fd</loader>\n    \
+         <nvram template='/usr/share/OVMF/OVMF_VARS{size}.fd'>/var/lib/libvirt/qemu/nvram/{name}_VARS.fd</nvram>\n    \
          <kernel>{SHARED}/{kernel}</kernel>\n    <initrd>{SHARED}/{initrd}</initrd>\n    \
-         <cmdline>console=ttyS0</cmdline>\n  </os>\n  \
+         <cmdline>{KERNEL_OPTIONS}</cmdline>\n  </os>\n  \
          <features><acpi/><tcg><tb-cache unit='MiB'>128</tb-cache></tcg></features>\n  \
          <on_poweroff>destroy</on_poweroff>\n  <on_reboot>restart</on_reboot>\n  <on_crash>destroy</on_crash>\n  \
          <pm><suspend-to-mem enabled='yes'/></pm>\n  \

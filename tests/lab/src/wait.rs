@@ -3,8 +3,10 @@
 use anyhow::{Result, bail};
 use std::time::{Duration, Instant};
 
-/// The pause between two checks of a condition.
-const PAUSE: Duration = Duration::from_millis(20);
+/// The pause between two checks of a condition is three times as long as a check, within these limits. A check that starts programs
+/// would otherwise take a whole core from the hosts that it waits for.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 
 /// Repeats `condition` until it returns a value, and returns that and the time it took.
 ///
@@ -13,12 +15,13 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub fn until<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Option<T>) -> Result<(T, Duration)> {
     let start = Instant::now();
     loop {
+        let check = Instant::now();
         if let Some(found) = condition() {
             return Ok((found, start.elapsed()));
         }
         if start.elapsed() > limit {
             bail!("waited {:.1} s in vain: {what}", limit.as_secs_f64());
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep((check.elapsed() * 3).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));
     }
 }
