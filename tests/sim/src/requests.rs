@@ -151,7 +151,7 @@ impl Sim {
     }
 }
 
-fn is_about_power(request: &Request) -> bool {
+pub(crate) fn is_about_power(request: &Request) -> bool {
     matches!(request, Request::Cluster(ClusterRequest::AcknowledgeFence { .. } | ClusterRequest::Fence { .. }))
 }
 

@@ -150,7 +150,7 @@ impl Sim {
                 && Some(daemon.node.state().quorate_round())
                     == fence_executor.daemon.as_ref().map(|daemon| daemon.node.state().quorate_round())
         });
-        if same && answers && !self.is_to_be_fenced_on_request(host, victim) {
+        if same && answers && !self.is_to_be_fenced_on_request(victim) {
             self.report_violation("S11", format!("node{host} fences node{victim}, a member that answers"));
         }
     }
@@ -183,13 +183,9 @@ impl Sim {
         }
     }
 
-    fn is_to_be_fenced_on_request(&self, host: NodeId, victim: NodeId) -> bool {
+    fn is_to_be_fenced_on_request(&self, victim: NodeId) -> bool {
         let wanted = Request::Cluster(ClusterRequest::Fence { node: victim });
-        // With two hosts, the history with the answer may have lost. A duplicate of the request is then a new request.
-        let state = self.daemon(host).filter(|_| self.shape.two_node).map(|daemon| daemon.node.state());
-        let is_open_again = |id| state.is_some_and(|state| state.knows_request(id) && state.answer_to(id).is_none());
-        let mut asked = self.facts.requests.iter().filter(|(_, asked)| asked.request == wanted);
-        asked.any(|(id, asked)| asked.answer.is_none() || is_open_again(id))
+        self.facts.requests.values().any(|asked| asked.request == wanted && asked.answer.is_none())
     }
 
     /// One member at a time fences a host. The daemon of a living host has its grace first, and so has a host that announced
@@ -208,7 +204,7 @@ impl Sim {
         if let Some(grace) = state.config().map(|config| config.fence_daemon.daemon_grace)
             && away < grace
             && !self.has_lost_its_grace(host, victim, grace)
-            && !self.is_to_be_fenced_on_request(host, victim)
+            && !self.is_to_be_fenced_on_request(victim)
             && state.node(victim).is_none_or(|node| node.hanging_storage.gives_up().is_none())
         {
             let what = format!("node{victim} lives and its daemon is away for {away} only, but node{host} fences it");

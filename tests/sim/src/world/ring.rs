@@ -5,6 +5,7 @@
 //! hosts of a group cannot reach each other, the group orders nothing until it forms anew, and its last messages may
 //! have reached one side only. The quorum service reports on a channel of its own, early or late.
 
+use crate::requests::is_about_power;
 use crate::sim::{Daemon, DaemonEvent, Host, Sim, SimEvent, WorldEvent};
 use belay_engine::node::Event;
 use belay_engine::state::work::{Work, WorkKind};
@@ -338,6 +339,14 @@ impl Sim {
 
     /// Proposes a message again, as a node does when it cannot know whether a change of membership lost it.
     pub(crate) fn duplicates(&mut self, host: NodeId, message: RingMessage) {
+        // A node repeats no request that it has answered. In another history, this one would fence a host a second time.
+        if let RingMessage::Entry(Entry { what: What::Request { id, request, .. }, .. }) = &message
+            && is_about_power(request)
+            && self.facts.requests.get(id).is_none_or(|asked| asked.at.is_empty())
+            && self.daemon(host).is_some_and(|daemon| !daemon.node.state().knows_request(id))
+        {
+            return;
+        }
         let Some(daemon) = self.daemon_mut(host).filter(|daemon| daemon.attached) else { return };
         // A request has an effect if the history that had it lost against another one.
         let asks = matches!(&message, RingMessage::Entry(Entry { what: What::Request { .. }, .. }));
