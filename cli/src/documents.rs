@@ -123,6 +123,8 @@ mod tests {
         let page = fs::read_to_string(root().join("docs/status.md")).unwrap();
         let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
         let mut rows: Vec<String> = rows.map(str::to_lowercase).collect();
+        // Only a host without quorum shows it, in place of `online`.
+        words.push("absent".to_owned());
         words.sort();
         rows.sort();
         assert_eq!(rows, words);
