@@ -103,6 +103,9 @@ fn heading(status: &Status, names: &BTreeMap<NodeId, &str>, colour: bool) -> Str
         String::new()
     };
     let _ = writeln!(out, "As seen by {node}{phase}{heard}");
+    if !status.quorate {
+        let _ = writeln!(out, "The states below are the last that this host knew. Other hosts may know more.");
+    }
     if let Some(warning) = warning::disarmed(status) {
         let _ = writeln!(out, "{}", paint(&warning, Paint::Bad, colour));
     }
@@ -142,9 +145,9 @@ pub(super) fn members(status: &Status, console: &Console) -> String {
 
 pub(super) fn state_word(member: &MemberStatus) -> (&'static str, Paint) {
     match member.state {
-        // Without quorum, the state is that of the last quorate view.
-        MemberState::Online if !member.online => ("absent", Paint::Attention),
-        MemberState::Online => ("online", Paint::Good),
+        // Without quorum, the state is that of the last quorate view, and only `online` is current.
+        _ if member.online => ("online", Paint::Good),
+        MemberState::Online => ("absent", Paint::Attention),
         MemberState::Unknown => ("unknown", Paint::Attention),
         MemberState::Lost => ("LOST", Paint::Bad),
         MemberState::Down => ("down", Paint::Attention),

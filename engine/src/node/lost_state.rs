@@ -54,7 +54,7 @@ impl Node {
         Some(format!(
             "this host lost its copy of the cluster's state, and does not vote until it has learned it from a majority \
              of other hosts, or from all of them; absent: {}. Start them, or remove those that will not return from \
-             cluster.conf and restart belayd",
+             cluster.conf, increase its config_version, and restart belayd",
             if absent.is_empty() { "none".to_owned() } else { absent.join(", ") }
         ))
     }

@@ -29,8 +29,8 @@ impl Node {
         let names: Vec<String> = self.hosts_to_upgrade().map(|id| self.state.node_name(id)).collect();
         (!names.is_empty() && !self.quorate).then(|| {
             format!(
-                "this version cannot work with the first release of Belay: upgrade it and start belayd on {}. Until then VMs \
-                 keep running, and nothing is started or fenced",
+                "this version cannot work with the first release of Belay: install this version and start belayd on {}. \
+                 Until then VMs keep running, and nothing is started or fenced",
                 names.join(", ")
             )
         })

@@ -37,7 +37,7 @@ fn nothing_is_decided_while_a_living_host_has_the_first_release() {
         let host = ten_minutes_with(members, &[ME, PEER]);
         assert_eq!((host.node.quorate(), host.node.state().index()), (false, Index(9)));
         let alarms = host.node.status(Now { mono_ms: host.now_ms, wall: Timestamp(1000) }).alarms;
-        assert!(alarms[0].contains("upgrade it and start belayd on two"), "{alarms:?}");
+        assert!(alarms[0].contains("install this version and start belayd on two"), "{alarms:?}");
     }
 }
 
