@@ -43,8 +43,6 @@ impl Connection {
         let node = patiently("cpg_local_get", || cpg::local_get(&cpg))?;
         let limit = patiently("cpg_max_atomic_msgsize_get", || cpg::max_atomic_msgsize_get(&cpg))?;
         let (quorum, _) = patiently("quorum_initialize", || quorum::initialize(&arrivals::quorum_callbacks(), 0))?;
-        // Sends the present state first, and then each change.
-        patiently("quorum_trackstart", || quorum::trackstart(&quorum, TrackFlags::Changes))?;
         let cfg = patiently("corosync_cfg_initialize", || cfg::initialize(&arrivals::stop_callbacks()))?;
         patiently("corosync_cfg_trackstart", || cfg::track_start(&cfg, cfg::TrackFlags::None))?;
         let descriptors = [
@@ -53,6 +51,10 @@ impl Connection {
             patiently("corosync_cfg_fd_get", || cfg::fd_get(&cfg))?,
         ];
         patiently("cpg_join", || cpg::join(&cpg, group))?;
+        // Sends the present state first, and then each change. While corosync installs a ring, that state has the ring before, and
+        // the group may have announced the new one before this connection existed. The daemon would then keep the old ring, and
+        // ignore the other members. So this follows the join, which corosync refuses until it has installed the ring.
+        patiently("quorum_trackstart", || quorum::trackstart(&quorum, TrackFlags::Changes))?;
         let (node, limit) = (NodeId(u32::from(node)), usize::try_from(limit).unwrap_or(usize::MAX));
         Ok(Self { group: group.to_owned(), node, limit, cpg, quorum, cfg, descriptors })
     }

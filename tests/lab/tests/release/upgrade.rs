@@ -10,6 +10,7 @@ use belay_lab::{Guest, released, until};
 use belay_proto::Software;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use std::time::Duration;
 
 const SCENES: &[Scene] = &[
     ("the release starts the VMs", release_starts_vms),
@@ -62,6 +63,11 @@ fn power_cut(cluster: &Cluster) -> Result<()> {
     writes(cluster, &[COUNTER, KEPT])?;
     lost.power_on()?;
     lost.wait_booted(PATIENCE)?;
+    // The daemon of the release does not join if it has connected while corosync installed the ring.
+    until("corosync has a quorum", PATIENCE, || lost.must("corosync-quorumtool | grep 'Quorate: *Yes'").ok())?;
+    if cluster.settled(&[new, old, lost], Duration::from_secs(30)).is_err() {
+        must(lost, "systemctl restart belayd")?;
+    }
     all_works(cluster)
 }
 
