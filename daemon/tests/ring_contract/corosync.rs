@@ -2,7 +2,7 @@
 
 use crate::contract;
 use crate::member::Member;
-use crate::process::{Report, RingKind, Role, now_ns};
+use crate::process::{Instruction, Report, RingKind, Role, now_ns};
 use crate::site::Site;
 use crate::stream;
 use belay_lab::netns::{Corosync, Lab};
@@ -10,6 +10,7 @@ use nix::sys::signal::Signal;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 /// One lab at a time: with more corosync processes on two cores, some would look silent.
 static ALONE: Mutex<()> = Mutex::new(());
@@ -201,4 +202,33 @@ fn the_ring_is_down_until_corosync_runs() {
     });
     site.start_corosync(1);
     member.wait_view(&[1], 0);
+}
+
+/// corosync announces a new ring to the groups, and then waits for the quorum device before it has installed the ring.
+#[test]
+fn a_member_that_connects_while_corosync_installs_a_ring_gets_that_ring() {
+    let ring_of = |member: &Member, all: &[u32]| {
+        member.wait(&format!("a ring of {all:?}"), |reports| {
+            let latest = reports.iter().rev().find_map(|(_, report)| match report {
+                Report::View { ring, hosts, .. } => Some((*ring, hosts)),
+                _ => None,
+            });
+            latest.filter(|(_, hosts)| *hosts == all).map(|(ring, _)| ring)
+        })
+    };
+    let site = Hosts::new();
+    let mut first = site.start(1);
+    let ring = ring_of(&first, &[1, 2, 3]);
+    first.wait_quorum(true);
+    first.instruct(&Instruction::AnswerAsDevice { ring });
+    // Its answer shows that it has carried out the instruction before.
+    first.quorate();
+    site.kill_corosync(3);
+    let ring = ring_of(&first, &[1, 2]);
+    let late = site.start(2);
+    // It connects meanwhile, and reports nothing before corosync accepts its join.
+    std::thread::sleep(Duration::from_millis(500));
+    first.instruct(&Instruction::AnswerAsDevice { ring });
+    assert!(ring_of(&late, &[1, 2]) >= ring);
+    late.wait_quorum(true);
 }

@@ -6,6 +6,7 @@ use belayd::ring::local::{self, LocalSettings};
 use belayd::ring::{Ring, RingEvent};
 use nix::sys::signal::Signal;
 use nix::time::{ClockId, clock_gettime};
+use rust_corosync::votequorum;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::io::{BufRead, Write};
@@ -41,6 +42,8 @@ pub(crate) enum Instruction {
     Leave,
     /// Stop or continue to read events from the ring.
     PauseReading(bool),
+    /// Answer corosync about this ring, as a quorum device without a vote.
+    AnswerAsDevice { ring: (u32, u64) },
 }
 
 /// A report to the test.
@@ -147,6 +150,18 @@ fn open(role: &Role) -> Result<Box<dyn Ring>, String> {
     }
 }
 
+fn answer_as_device((node, seq): (u32, u64)) {
+    let callbacks = votequorum::Callbacks {
+        quorum_notification_fn: None,
+        nodelist_notification_fn: None,
+        expectedvotes_notification_fn: None,
+    };
+    let handle = votequorum::initialize(&callbacks).expect("corosync runs");
+    // On a busy machine the ring may have changed again. corosync then waits for the device until its timeout, or not at all.
+    let _ = votequorum::qdevice_register(&handle, "test");
+    let _ = votequorum::qdevice_poll(&handle, "test", false, &votequorum::RingId { nodeid: node.into(), seq });
+}
+
 async fn live(role: Role, mut instructions: mpsc::UnboundedReceiver<Instruction>) {
     let mut ring = match open(&role) {
         Ok(ring) => ring,
@@ -171,6 +186,7 @@ async fn live(role: Role, mut instructions: mpsc::UnboundedReceiver<Instruction>
                 }
                 Some(Instruction::AskQuorate) => send_report(&Report::Quorate(ring.quorum_probe()())),
                 Some(Instruction::PauseReading(pause)) => paused = pause,
+                Some(Instruction::AnswerAsDevice { ring }) => answer_as_device(ring),
                 Some(Instruction::Leave) => {
                     ring.leave().await;
                     send_report(&Report::Left);
