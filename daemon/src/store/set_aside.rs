@@ -28,12 +28,11 @@ impl Store {
         read: impl Fn(&Loaded) -> Result<State, String>,
     ) -> Result<(Self, Loaded, State), StoreError> {
         let mut lock = open::lock(dir)?;
-        if !dir.join(FILE_NAME).exists() && dir.join(format!("{FILE_NAME}-wal")).exists() {
-            // The last daemon was killed while it set the store aside. SQLite must not use the rest for the new one.
-            set_aside(dir)?;
-        }
         if was_emptied(dir) {
             report("the store has 0 bytes", &set_aside(dir)?);
+        } else if !dir.join(FILE_NAME).exists() && has_log(dir) {
+            // The last daemon was killed while it set the store aside. SQLite must not use the rest for the new one.
+            set_aside(dir)?;
         }
         let mut replaced = false;
         loop {
@@ -63,11 +62,17 @@ impl Store {
     }
 }
 
-/// Whether a repair of the file system, or a failed copy, has left an empty file. SQLite would take it for a new store. After an
-/// earlier damage, an empty store counts as lost anyway, and a full disk must not add a file at each start.
+/// Whether a repair of the file system, or a failed copy, has left an empty file. SQLite would take it for a new store, and delete
+/// its log.
 fn was_emptied(dir: &Path) -> bool {
     let is_empty = fs::metadata(dir.join(FILE_NAME)).is_ok_and(|file| file.len() == 0);
-    is_empty && incomplete::had_store(dir) && free_name(dir, 1).1
+    // After an earlier damage an empty store counts as lost anyway, and a full disk must not add a file at each start.
+    let (_, is_first_damage) = free_name(dir, 1);
+    is_empty && (has_log(dir) || is_first_damage && incomplete::had_store(dir))
+}
+
+fn has_log(dir: &Path) -> bool {
+    dir.join(format!("{FILE_NAME}-wal")).exists()
 }
 
 fn report(why: &str, kept: &Path) {

@@ -580,3 +580,13 @@ fn a_daemon_killed_while_it_set_a_store_aside_leaves_no_log_for_the_next_one() {
     assert_eq!((loaded.last(), loaded.lost), (Index(0), true));
     assert!(set_aside(&dir).contains(&(format!("{FILE_NAME}.unreadable-2-wal"), b"the log".to_vec())));
 }
+
+#[test]
+fn the_log_of_an_emptied_store_is_kept_also_after_an_earlier_damage() {
+    let dir = filled();
+    for (suffix, text) in [("", ""), ("-wal", "the log"), (".unreadable-1", "earlier")] {
+        std::fs::write(dir.path().join(format!("{FILE_NAME}{suffix}")), text).unwrap();
+    }
+    assert!(restart(&dir).1.lost);
+    assert!(set_aside(&dir).contains(&(format!("{FILE_NAME}.unreadable-2-wal"), b"the log".to_vec())));
+}
