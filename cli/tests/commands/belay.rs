@@ -44,6 +44,16 @@ fn an_old_status_and_one_without_quorum_say_so() {
 }
 
 #[test]
+fn without_quorum_only_members_that_answer_are_online() {
+    let mut status = alpha();
+    status.quorate = false;
+    (status.members[1].online, status.members[2].online) = (false, true);
+    let world = TestCluster::new(Script::new(status));
+    let shown = run(world.socket(), 80, "belay status").to_string();
+    assert!(shown.contains("node2.example.com  absent") && shown.contains("node3.example.com  online"), "{shown}");
+}
+
+#[test]
 fn the_status_as_json_is_the_daemons_reply() {
     let world = TestCluster::new(Script::new(alpha()));
     let said = run(world.socket(), 80, "belay status --json");

@@ -47,6 +47,9 @@ pub(crate) fn upgrade(cluster: &Cluster) -> Result<()> {
     install(first, "belayd")?;
     has_alarm(first, "written by a newer Belay", true)?;
     has_alarm(last, "Belay on h1 cannot take part", true)?;
+    // The file may still be that of the last daemon, which refuses arrivals too.
+    first.must("rm /run/belay/alive")?;
+    until("belayd tells the hook again", PATIENCE, || first.must("test -s /run/belay/alive").ok())?;
     let arrival = first.run(&format!("belay-libvirt-hook {} migrate", cluster.vms()[0]))?;
     ensure!(arrival.stderr.contains("takes no part"), "the cluster would lose sight of a VM there: {arrival:?}");
     install(first, "belayd-next")?;

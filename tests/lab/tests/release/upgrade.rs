@@ -79,6 +79,7 @@ fn second_host(cluster: &Cluster) -> Result<()> {
 fn way_back(cluster: &Cluster) -> Result<()> {
     let host = cluster.host("h1")?;
     install(cluster, host, released::BUILD)?;
+    must(host, "test ! -L /etc/libvirt/hooks/qemu.d/belay")?;
     all_works(cluster)?;
     install(cluster, host, NEW)
 }
