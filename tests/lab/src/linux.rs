@@ -38,7 +38,7 @@ pub fn prepare(disk: &Path) -> Result<()> {
 #[must_use]
 pub fn definition(name: &str, number: usize) -> String {
     let [kernel, initrd] = FILES;
-    // The small firmware boots faster with a TPM. Newer systems have only the large one.
+    // The small firmware boots faster with a TPM.
     let size = if Path::new("/usr/share/OVMF/OVMF_CODE.fd").exists() { "" } else { "_4M" };
     format!(
         "<domain type='qemu'>\n  <name>{name}</name>\n  <uuid>be1a0000-0000-4000-8000-{number:012x}</uuid>\n  \

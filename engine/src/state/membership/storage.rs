@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 /// The pause after a failed attempt. A switch may need a moment to start, and an administrator to correct a password.
 const AGAIN_AFTER: Span = Span::seconds(20);
 
-/// The time in which a member ends an agent that still fences a host, and the device completes the agent's last command.
+/// A member kills a fence agent a second after the victim's return. The rest is a margin for the agent's last command.
 const FENCING_ENDS_WITHIN: Span = Span::seconds(5);
 
 /// What is known of a host's access to its storage.
