@@ -23,11 +23,13 @@ impl Protocol {
     pub const ELECTORATE: Self = Self(5);
     /// Stricter proof that a host is down, and the shutdown of a whole cluster.
     pub const POWER: Self = Self(6);
+    /// The cluster remembers fence methods that did not switch their host off.
+    pub const WIRING: Self = Self(7);
     /// The newest one of the last release.
     pub const RELEASED: Self = Self::FIRST;
     /// Only builds for tests know it.
     #[cfg(feature = "next-protocol")]
-    pub const NEXT: Self = Self(7);
+    pub const NEXT: Self = Self(8);
 }
 
 impl fmt::Display for Protocol {
@@ -55,7 +57,7 @@ impl Software {
         #[cfg(feature = "next-protocol")]
         let (version, newest) = (version + "+next", Protocol::NEXT);
         #[cfg(not(feature = "next-protocol"))]
-        let newest = Protocol::POWER;
+        let newest = Protocol::WIRING;
         Self { version, oldest: Protocol::FIRST, newest }
     }
 

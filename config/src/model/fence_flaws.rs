@@ -2,9 +2,9 @@
 //!
 //! The reader accepts them, because a configuration in force must stay readable. A change that adds one is refused.
 
-use super::{Cluster, Device, FenceDevice, FenceEffect, Node, ReservationKey};
+use super::{Cluster, Device, FenceDevice, FenceEffect, Method, Node, ReservationKey};
 use belay_proto::NodeId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
@@ -114,6 +114,20 @@ impl Cluster {
              device key_value=\"hash\"",
             node.name
         ))
+    }
+
+    /// What a method switches, for comparisons. It stays the same with another password or timeout.
+    #[must_use]
+    pub fn outlets_of(&self, node: &Node, method: &Method) -> BTreeSet<Outlet> {
+        method.devices.iter().flat_map(|used| self.outlets(node, used)).collect()
+    }
+
+    /// Whether a method switches a machine off, and not only its storage.
+    #[must_use]
+    pub fn cuts_power(&self, node: &Node, method: &Method) -> bool {
+        method.devices.iter().filter(|used| !node.opens_with(&used.fence_device)).any(|used| {
+            self.fence_devices.get(&used.fence_device).is_some_and(|device| device.effect() == FenceEffect::Power)
+        })
     }
 
     fn only_conditions(&self, devices: &[Device]) -> bool {

@@ -117,8 +117,9 @@ impl State {
         }
         let rest: Vec<NodeId> = self.membership.online().into_iter().filter(|other| *other != id).collect();
         let methods = &self.context.cluster()?.nodes.get(&id)?.methods;
+        let has_method = methods.iter().any(|method| !self.is_wrong(id, method));
         let can_be_proven_down =
-            record.watchdog.timeout.is_some() || !methods.is_empty() && self.unusable(id, methods).is_none();
+            record.watchdog.timeout.is_some() || has_method && self.unusable(id, methods).is_none();
         if !self.decide(&rest) || !can_be_proven_down {
             return None;
         }

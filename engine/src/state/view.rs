@@ -43,7 +43,7 @@ impl State {
         for member in &joining {
             let (event, proof) = self.membership.arrive(&mut self.context, member);
             if let Some(proof) = proof {
-                if self.fencing.end_for_new_boot(member.node) {
+                if self.fencing.end_for_new_boot(&self.context, member.node) {
                     self.membership.delay_unfencing(&self.context, member.node);
                 }
                 self.release(member.node, &proof);
@@ -97,7 +97,8 @@ impl State {
             |phase: &Phase| matches!(phase, Phase::Seeking { .. } | Phase::Failed { why: Failure::MovedAway, .. });
         // A host that leaves before it has said what it runs may run anything.
         let said = self.membership.get(node).is_some_and(|record| record.ready);
-        let empty = said && self.services.on(node).all(|(_, record)| has_left(&record.phase));
+        let empty =
+            said && self.services.on(node).all(|(_, record)| has_left(&record.phase)) && !self.ends_extra_copy(node);
         self.membership.depart(&mut self.context, node, host_alive, empty);
         let runs_on = self.membership.standing(node) == Some(&Standing::Left { stopped: false });
         let event = self.membership.last_event(node).filter(|_| runs_on);

@@ -1,7 +1,7 @@
 //! Who fences a lost host, and when.
 
 use crate::cluster::{Cluster, ONE, THREE, TWO, a};
-use belay_engine::state::work::WorkKind;
+use belay_engine::state::work::{FenceWork, WorkKind};
 use belay_proto::NodeId;
 use belay_proto::entry::{ClusterRequest, FenceOutcome, ServiceRequest, SignOfLife, What, WorkOutcome};
 
@@ -91,14 +91,18 @@ fn takes(cluster: &mut Cluster, from: &str, to: &str) -> bool {
     cluster.state.config().unwrap().version > old
 }
 
-/// The reasons why methods of a victim are not used.
-fn refusals(cluster: &Cluster, victim: NodeId) -> String {
+fn fence_work(cluster: &Cluster, victim: NodeId) -> FenceWork {
     let work = [ONE, TWO, THREE].into_iter().flat_map(|by| cluster.state.assignments(by, cluster.state.index()).work);
-    let mut doubts = work.filter_map(|work| match work.what {
-        WorkKind::Fence(fence) if fence.victim == victim => Some(fence.doubts),
+    let mut fences = work.filter_map(|work| match work.what {
+        WorkKind::Fence(fence) if fence.victim == victim => Some(fence),
         _ => None,
     });
-    doubts.next().unwrap().refused.into_values().collect()
+    fences.next().unwrap()
+}
+
+/// The reasons why methods of a victim are not used.
+fn refusals(cluster: &Cluster, victim: NodeId) -> String {
+    fence_work(cluster, victim).doubts.refused.into_values().collect()
 }
 
 #[test]
@@ -138,6 +142,73 @@ fn a_method_that_its_host_outlived_proves_nothing_until_it_is_corrected() {
     assert!(refusals(cluster.pass(5), FOUR).contains("node4 still answered"));
     assert!(takes(&mut cluster, "port='4'", "port='9'"));
     assert_eq!(refusals(&cluster, FOUR), "");
+}
+
+#[test]
+fn a_wrong_method_stays_unused_after_its_host_has_returned_and_with_a_new_password() {
+    let mut cluster = two_victims();
+    cluster
+        .apply(ONE, What::SignOfLife { victim: FOUR, attempt: 1, sign: SignOfLife::Outlived { method: "m".into() } });
+    cluster.view(&[ONE, TWO, THREE, FOUR]);
+    let is_barred = |cluster: &Cluster| cluster.state.alarms().join("\n").contains("does not fence node4 by method m");
+    let status = cluster.state.member_statuses(ONE).remove(3);
+    assert!(status.unprotected.unwrap().contains("may switch another machine"));
+    assert!(takes(&mut cluster, "agent=", "passwd='new' agent=") && is_barred(&cluster));
+    assert!(takes(&mut cluster, "port='4'", "port='4,14'") && is_barred(&cluster));
+    assert!(takes(&mut cluster, "name='m'", "name='m2'") && is_barred(&cluster));
+    assert!(takes(&mut cluster, "port='4,14'", "port='9'") && !is_barred(&cluster));
+}
+
+#[test]
+fn a_host_that_an_administrator_reboots_keeps_its_wrong_method() {
+    for (seconds, stays) in [(10, false), (600, true)] {
+        let mut cluster = two_victims();
+        let sign = SignOfLife::Outlived { method: "m".into() };
+        cluster.apply(ONE, What::SignOfLife { victim: FOUR, attempt: 1, sign });
+        cluster.pass(seconds).reborn(&[ONE, TWO, THREE, FOUR]);
+        assert_eq!(cluster.state.alarms().concat().contains("does not fence node4"), stays);
+    }
+}
+
+#[test]
+fn a_test_tries_a_wrong_method_first_and_clears_only_the_one_that_works() {
+    for (works, stays) in [("m", true), ("spare", false)] {
+        let mut cluster = two_victims();
+        let spare = "port='4'/></method><method name='spare'><device name='d' port='14'/>";
+        assert!(takes(&mut cluster, "port='4'/>", spare));
+        let sign = SignOfLife::Outlived { method: "spare".into() };
+        cluster.apply(ONE, What::SignOfLife { victim: FOUR, attempt: 1, sign });
+        cluster.view(&[ONE, TWO, THREE, FOUR]);
+        cluster.fenced(FIVE, 1).ask(ClusterRequest::Fence { node: FOUR });
+        let work = fence_work(&cluster, FOUR);
+        assert!(work.methods[0].name == "spare" && work.doubts.refused.is_empty(), "{work:?}");
+        let outcome = FenceOutcome::Confirmed { method: works.into(), switch_on: Vec::new() };
+        cluster.apply(ONE, What::FenceOutcome { victim: FOUR, attempt: work.attempt, outcome });
+        cluster.view(&[ONE, TWO, THREE]);
+        assert_eq!(cluster.state.alarms().concat().contains("does not fence node4 by method spare"), stays);
+    }
+}
+
+#[test]
+fn a_host_that_belay_switches_off_is_not_lost_instead_of_another_one() {
+    let mut cluster = two_victims();
+    cluster.view(&[ONE, TWO, THREE, FOUR, FIVE]);
+    for node in [FOUR, FIVE] {
+        cluster.ask(ClusterRequest::Fence { node });
+    }
+    cluster.view(&[ONE, TWO, THREE, FOUR]);
+    assert!(!cluster.state.alarms().concat().contains("does not fence"), "{:?}", cluster.state.alarms());
+}
+
+#[test]
+fn a_host_with_another_outlet_counts_as_never_fenced() {
+    let mut cluster = two_victims();
+    let outcome = FenceOutcome::Confirmed { method: "m".into(), switch_on: Vec::new() };
+    cluster.apply(ONE, What::FenceOutcome { victim: FOUR, attempt: 1, outcome });
+    let was_fenced = |cluster: &Cluster| cluster.state.member_statuses(ONE)[3].fenced.is_some();
+    assert!(takes(&mut cluster, "agent=", "passwd='new' agent=") && was_fenced(&cluster));
+    assert!(takes(&mut cluster, "port='2'", "port='8'") && was_fenced(&cluster));
+    assert!(takes(&mut cluster, "port='4'", "port='9'") && !was_fenced(&cluster));
 }
 
 #[test]

@@ -17,7 +17,10 @@ impl Fencing {
         let Some(config) = context.cluster() else { return Doubts::default() };
         let Some((node, victim)) = config.nodes.get(&id).zip(self.victim(id)) else { return Doubts::default() };
         let old_key = membership.get(id).is_some_and(|record| record.storage.has_old_key());
-        let refused = |(at, method)| Some((at, refusal(config, node, victim, old_key, method)?));
+        let refused = |(at, method): (usize, &Method)| {
+            let why = refusal(config, node, victim, old_key, method).or_else(|| self.bars(context, id, &method.name));
+            Some((at, why?))
+        };
         Doubts {
             refused: methods.iter().enumerate().filter_map(refused).collect(),
             storage_devices: node.unfence.iter().map(|used| used.fence_device.clone()).collect(),
@@ -75,6 +78,7 @@ impl State {
     /// Before a new configuration is in force: hosts register their new keys, and corrected devices count again.
     pub(in crate::state) fn review_fence_devices(&mut self, new: &Cluster) {
         let Some(old) = self.comparable_config() else { return };
+        self.follow_outlets(&old, new);
         for (was, node) in old.nodes.values().filter_map(|was| Some((was, new.nodes.get(&was.id)?))) {
             let keys = old.registered_keys(was);
             if !keys.is_empty() && new.registered_keys(node).iter().any(|key| !keys.contains(key)) {

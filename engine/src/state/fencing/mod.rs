@@ -16,6 +16,7 @@ mod switch_on;
 mod unfencing;
 pub mod victim;
 pub mod watchdog;
+mod wrong_devices;
 
 use super::context::Context;
 use super::journal::node_event;
@@ -35,6 +36,7 @@ use std::collections::BTreeMap;
 pub use switch_on::SWITCH_ON_ATTEMPTS;
 use victim::SwitchOn;
 pub use victim::{Attempt, Victim};
+use wrong_devices::{Evidence, WrongDevices};
 
 /// The pause after a failed attempt (`override_time` in the original).
 const RETRY_AFTER: Span = Span::seconds(3);
@@ -56,6 +58,8 @@ pub(crate) struct Fencing {
     /// The requests of lock managers that wait for the end of a host.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     awaited: BTreeMap<RequestId, Awaited>,
+    #[serde(default, skip_serializing_if = "WrongDevices::is_empty")]
+    wrong_devices: WrongDevices,
 }
 
 impl Fencing {
@@ -184,8 +188,10 @@ impl Fencing {
     }
 
     /// A host is in the view with a new boot id. Returns whether an attempt to fence it had begun.
-    pub(super) fn end_for_new_boot(&mut self, node: NodeId) -> bool {
-        self.victims.remove(&node).is_some_and(|victim| self.attempts(node) >= victim.first_attempt)
+    pub(super) fn end_for_new_boot(&mut self, context: &Context, node: NodeId) -> bool {
+        let Some(victim) = self.victims.remove(&node) else { return false };
+        self.wrong_devices.note_new_boot(context, node, &victim);
+        self.attempts(node) >= victim.first_attempt
     }
 
     /// The cluster is disarmed. The agent of an attempt may still run and confirm, which remains a valid proof.
@@ -382,6 +388,7 @@ impl Fencing {
             let config = context.cluster()?;
             let only_ask = attempt.by != me && !both;
             let mut methods = config.nodes.get(node).map(|n| n.methods.clone()).unwrap_or_default();
+            methods.sort_by_key(|method| !self.tests(*node, &method.name));
             if only_ask {
                 // A device of several hosts is left to the member that fences, and so is one that says "off" too early.
                 let users =
@@ -523,5 +530,5 @@ fn methods_words(context: &Context, membership: &Membership, node: NodeId) -> Op
 }
 
 belay_proto::since! {
-    struct Fencing { FIRST: victims, switch_ons, asked, attempts, awaited; }
+    struct Fencing { FIRST: victims, switch_ons, asked, attempts, awaited; WIRING: wrong_devices; }
 }

@@ -9,16 +9,17 @@
 //! What must never happen here: the services of a host that runs start elsewhere, because a device that belongs to another
 //! machine says "off". So a host that answered before counts as down only after it has left the ring too.
 
-use super::Fencing;
 use super::victim::Victim;
+use super::{Evidence, Fencing};
 use crate::mutant::{self, Mutant};
 use crate::state::State;
 use crate::state::journal::node_event;
-use crate::state::membership::record::Standing;
+use crate::state::membership::record::{NodeRecord, Standing};
 use belay_proto::entry::FenceOutcome;
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::{Code, NodeId, Protocol, RequestId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// How long a host may stay in the ring after its devices have said that it is off. Corosync notices a loss much sooner.
 const LEAVES_RING_WITHIN: Span = Span::seconds(30);
@@ -29,6 +30,9 @@ pub(crate) struct FenceRequest {
     request: RequestId,
     /// The report that it is off, while it is still in the ring.
     off: Option<ReportedOff>,
+    /// The wrong methods that it tries again, before the others.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    tests: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -43,6 +47,11 @@ impl Fencing {
     /// Whether an administrator asked to fence the host, and its end is open.
     pub(in crate::state) fn is_asked_for(&self, node: NodeId) -> bool {
         self.asked.contains_key(&node)
+    }
+
+    /// Whether that request tries this wrong method again.
+    pub(super) fn tests(&self, node: NodeId, method: &str) -> bool {
+        self.asked.get(&node).is_some_and(|asked| asked.tests.contains(method))
     }
 
     /// When the next host must have left the ring.
@@ -72,7 +81,11 @@ impl State {
         let first_attempt = self.fencing.attempts(node).saturating_add(1);
         let victim = self.fencing.victims.entry(node).or_insert_with(|| Victim::new(now, first_attempt, event));
         (victim.not_before, victim.last_failure, victim.no_method) = (now, None, false);
-        self.fencing.asked.insert(node, FenceRequest { request: id.clone(), off: None });
+        // The ring shows whether a method switches this host off, unless the host resets itself anyway.
+        let in_ring = self.view().is_some_and(|view| view.hosts.contains(&node));
+        let shows = in_ring && self.node(node).is_some_and(|record| !record.watchdog.wanted);
+        let tests = if shows { self.fencing.wrong_devices.of(node) } else { BTreeSet::new() };
+        self.fencing.asked.insert(node, FenceRequest { request: id.clone(), off: None, tests });
     }
 
     fn refuses_to_fence(&self, node: NodeId) -> Option<(Code, String)> {
@@ -124,11 +137,9 @@ impl State {
 
     /// Whether the devices only cut the host off from its storage, so that it stays in the ring.
     fn keeps_power(&self, node: NodeId, outcome: &FenceOutcome) -> bool {
-        let (FenceOutcome::Confirmed { method, .. } | FenceOutcome::FoundOff { method }) = outcome else {
-            return false;
-        };
+        let Some(method) = method_of(outcome) else { return false };
         self.context.cluster().and_then(|config| config.nodes.get(&node)).is_some_and(|node| {
-            let used = node.methods.iter().find(|known| known.name == *method);
+            let used = node.methods.iter().find(|known| known.name == method);
             used.is_some_and(|method| method.devices.iter().all(|device| node.opens_with(&device.fence_device)))
         })
     }
@@ -154,8 +165,11 @@ impl State {
         let (code, text) = match (standing, failure.or(disarmed)) {
             (Some(Standing::Down(proof)), _) => (Code::Success, format!("{name} {}", proof.verb())),
             (Some(Standing::Lost { host_alive: true }), None) if asked.off.is_some() => {
-                if asked.off.is_some_and(|off| off.until > self.context.time) {
+                if asked.off.as_ref().is_some_and(|off| off.until > self.context.time) {
                     return;
+                }
+                if let Some(method) = asked.off.as_ref().and_then(|off| method_of(&off.outcome)) {
+                    self.fencing.wrong_devices.add(&self.context, node, method, Evidence::Answered);
                 }
                 let text = format!(
                     "the fence device says that {name} is off, but {name} still answers: correct the address or the port of the \
@@ -170,12 +184,8 @@ impl State {
             }
             (_, Some(failure)) => (Code::Failure, failure),
             // The ring changes when the device switches another member off.
-            (Some(Standing::Online), None) if self.hit_another_host(node) => {
-                let text = format!(
-                    "{name} still runs, and another host is lost instead: the fence device may belong to that one. Stop all \
-                     fencing at once with: belay disarm --for 1h --reason devices"
-                );
-                (Code::Failure, text)
+            (Some(Standing::Online), None) if !self.lost_instead_of(node).is_empty() => {
+                (Code::Failure, self.hit_another_host(node))
             }
             _ => (Code::Again, format!("{name} came back before it was fenced")),
         };
@@ -193,12 +203,37 @@ impl State {
         self.answer(&asked.request, code, text);
     }
 
-    /// Whether the view that brings this host back with its old boot has lost another one.
-    fn hit_another_host(&self, node: NodeId) -> bool {
+    /// The hosts that were lost in the view that brings this host back with its old boot.
+    fn lost_instead_of(&self, node: NodeId) -> Vec<NodeId> {
         let (now, lost) = (self.context.time, Standing::Lost { host_alive: false });
-        self.context.follows(Protocol::POWER)
-            && self.membership.get(node).is_some_and(|record| record.ended_at != Some(now))
-            && self.membership.iter().any(|(_, other)| other.standing == lost && other.since == now)
+        let ran_on = self.context.follows(Protocol::POWER)
+            && self.membership.get(node).is_some_and(|record| record.ended_at != Some(now));
+        let others = self.membership.iter().filter(|(_, other)| ran_on && other.standing == lost && other.since == now);
+        // Belay has switched it off itself, or it said that it would leave.
+        let is_explained = |id: NodeId, other: &NodeRecord| {
+            let tried = self.fencing.victim(id).is_some_and(|victim| self.fencing.attempts(id) >= victim.first_attempt);
+            self.context.follows(Protocol::WIRING) && (tried || other.announced.is_some())
+        };
+        others.filter(|(id, other)| !is_explained(*id, other)).map(|(id, _)| id).collect()
+    }
+
+    /// Keeps Belay from fencing the lost host, whose device would switch this one off. Returns the answer to the request.
+    fn hit_another_host(&mut self, node: NodeId) -> String {
+        let (name, lost) = (self.context.node_name(node), self.lost_instead_of(node));
+        let what =
+            format!("{name} still runs, and another host is lost instead: the fence device may belong to that one");
+        if !self.context.follows(Protocol::WIRING) {
+            return format!("{what}. Stop all fencing at once with: belay disarm --for 1h --reason devices");
+        }
+        for hit in &lost {
+            self.note_hit(node, *hit);
+        }
+        let acks: Vec<String> =
+            lost.iter().map(|hit| format!("belay ack-fence {}", self.context.node_name(*hit))).collect();
+        format!(
+            "{what}. Belay uses the devices of neither now. Make sure that the lost host is off, then: {}",
+            acks.join("; ")
+        )
     }
 
     /// The hosts that a view without them proves down: their devices have said that they are off before.
@@ -208,7 +243,15 @@ impl State {
     }
 }
 
+/// The method whose devices say "off".
+fn method_of(outcome: &FenceOutcome) -> Option<&str> {
+    match outcome {
+        FenceOutcome::Confirmed { method, .. } | FenceOutcome::FoundOff { method } => Some(method),
+        _ => None,
+    }
+}
+
 belay_proto::since! {
-    struct FenceRequest { FIRST: request, off; }
+    struct FenceRequest { FIRST: request, off; WIRING: tests; }
     struct ReportedOff { FIRST: from, attempt, outcome, until; }
 }

@@ -66,22 +66,33 @@ impl State {
                     .to_owned(),
             );
         }
-        if methods.iter().all(|method| self.needs_crash(method)) {
+        if methods.iter().all(|method| self.needs_crash(config, method)) {
             return Some("fence_kdump proves only a crash of its kernel: add a method that cuts its power".to_owned());
+        }
+        if methods.iter().all(|method| self.needs_crash(config, method) || self.is_wrong(node, method)) {
+            return Some(format!(
+                "its fence devices may switch another machine; correct them, then: belay fence test {name}"
+            ));
         }
         if let Some(problem) = self.unusable(node, methods) {
             let DeviceProblem { device, reason, .. } = problem;
             return Some(format!("no member could fence it: device {device}: {reason}"));
         }
-        record.fenced.is_none().then(|| format!("it was never fenced so far; test that with: belay fence test {name}"))
+        record
+            .fenced
+            .is_none()
+            .then(|| format!("it was never fenced so far with these devices; test that with: belay fence test {name}"))
     }
 
     /// The first problem, if no other member could use any method.
     pub(in crate::state) fn unusable(&self, node: NodeId, methods: &[Method]) -> Option<&DeviceProblem> {
+        let config = self.context.cluster()?;
         let mut first = None;
         for (_, member) in self.membership.iter().filter(|(id, record)| *id != node && record.in_view()) {
             let report = member.devices.as_ref()?;
-            for method in methods.iter().filter(|method| !self.needs_crash(method)) {
+            for method in
+                methods.iter().filter(|method| !self.needs_crash(config, method) && !self.is_wrong(node, method))
+            {
                 let uses = |problem: &&DeviceProblem| method.devices.iter().any(|d| d.fence_device == problem.device);
                 let mut problems =
                     report.problems.iter().filter(|problem| problem.node == node && self.counts(problem));
@@ -92,10 +103,9 @@ impl State {
     }
 
     /// Whether a method works only for a host whose kernel has crashed.
-    fn needs_crash(&self, method: &Method) -> bool {
-        let config = self.context.cluster().filter(|_| self.context.follows(Protocol::POWER));
-        let mut devices = method.devices.iter().filter_map(|used| config?.fence_devices.get(&used.fence_device));
-        devices.any(|device| device.effect() == FenceEffect::Dumps)
+    pub(super) fn needs_crash(&self, config: &Cluster, method: &Method) -> bool {
+        let mut devices = method.devices.iter().filter_map(|used| config.fence_devices.get(&used.fence_device));
+        self.context.follows(Protocol::POWER) && devices.any(|device| device.effect() == FenceEffect::Dumps)
     }
 
     /// Whether it is a problem that a device says "off", or does not answer. An absent host may be off. A device that cuts hosts off
@@ -116,10 +126,10 @@ impl State {
                 alike.push(self.context.node_name(id));
             }
         }
-        members.into_iter().map(|((node, device, reason), members)| {
+        self.wrong_device_alarms().chain(members.into_iter().map(|((node, device, reason), members)| {
             let name = self.context.node_name(node);
             format!("{} could not fence {name} with the device {device}: {reason}", members.join(", "))
-        })
+        }))
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::super::context::Context;
 use super::super::journal::node_event;
-use super::Fencing;
+use super::{Evidence, Fencing};
 use belay_proto::NodeId;
 use belay_proto::entry::SignOfLife;
 use belay_proto::history::{EventKind, Severity};
@@ -32,6 +32,7 @@ impl Fencing {
             }
             SignOfLife::Outlived { method } | SignOfLife::StayedInRing { method } => {
                 victim.outlived.insert(method.clone());
+                self.wrong_devices.add(context, node, method, Evidence::Answered);
                 let text = format!(
                     "{name} still answers {by}, although method {method} says that it is off: look whether another \
                      machine has lost its power"

@@ -267,6 +267,13 @@ impl Membership {
         }
     }
 
+    /// A host has other fence devices than those that fenced it.
+    pub(super) fn forget_fenced(&mut self, node: NodeId) {
+        if let Some(record) = self.nodes.get_mut(&node) {
+            record.fenced = None;
+        }
+    }
+
     /// A member reports all services of a kind that it runs. Returns whether the report is about its present boot.
     pub(super) fn note_inventory(
         &mut self,

@@ -9,7 +9,7 @@ use crate::state::State;
 use crate::state::journal::Cause;
 use crate::state::membership::record::{NodeRecord, Standing};
 use crate::state::overview::Overview;
-use crate::state::services::record::{MoveWait, ServiceRecord};
+use crate::state::services::record::{ExtraCopy, MoveWait, ServiceRecord};
 use belay_config::model::OnShutdown;
 use belay_proto::entry::Departure;
 use belay_proto::{NodeId, Protocol, ServiceName, Span, Timestamp};
@@ -71,7 +71,14 @@ impl State {
         let others = || self.membership.iter().filter(|(id, node)| *id != me && node.in_view());
         let quorate = self.decide(&others().map(|(id, _)| id).collect::<Vec<_>>());
         let said = self.membership.get(me).is_some_and(|node| node.ready || node.unresponsive.is_some());
-        said && is_empty(me) && (quorate || others().all(|(id, node)| departure(node).is_none() || is_empty(id)))
+        let others_are_empty = || others().all(|(id, node)| departure(node).is_none() || is_empty(id));
+        said && is_empty(me) && !self.ends_extra_copy(me) && (quorate || others_are_empty())
+    }
+
+    /// Whether a host has a second copy of a service, and Belay is about to end that.
+    pub(in crate::state) fn ends_extra_copy(&self, host: NodeId) -> bool {
+        let mut copies = self.services.under_review().filter_map(|(_, record)| record.extra_copies.get(&host));
+        self.context.follows(Protocol::WIRING) && copies.any(|copy| *copy != ExtraCopy::Tolerated)
     }
 }
 

@@ -86,3 +86,23 @@ pub(crate) fn of_another_machine(cluster: &Cluster) -> Result<()> {
     cluster.configure(witness, &format!("s,{method},,; s,{device},,"))?;
     bring_back(cluster, &[host])
 }
+
+/// The test of h3 switches h2 off. To fence h2 would then switch h3 off.
+pub(crate) fn swapped(cluster: &Cluster) -> Result<()> {
+    let (witness, hit, meant) = (cluster.host("h1")?, cluster.host("h2")?, cluster.host("h3")?);
+    let vms = vms_of(cluster, &[hit])?;
+    let [two, three] = [hit, meant].map(|host| format!("ipport=\"{}\"", bmc::port(host.number)));
+    let swap = format!("s/{two}/SWAP/; s/{three}/{two}/; s/SWAP/{three}/");
+    cluster.configure(witness, &swap)?;
+    let leader = meant.leader()?;
+    causes(witness, "could not fence h2", || {
+        let answer = witness.must("! belay fence h3 --yes")?;
+        ensure!(answer.contains("belay ack-fence h2"), "{answer}");
+        Ok(())
+    })?;
+    ensure!(hit.leader()?.is_none() && meant.leader()? == leader, "not only h2 was switched off");
+    let corrected = Instant::now();
+    cluster.configure(witness, &swap)?;
+    run_elsewhere(cluster, &vms, &[hit], corrected)?;
+    bring_back(cluster, &[hit])
+}

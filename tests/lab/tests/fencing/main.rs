@@ -34,6 +34,7 @@ fn run_all_scenes(cluster: &Cluster) -> Result<()> {
         ("the password of a BMC has changed", devices::wrong_password),
         ("a BMC says too early that its host is off", devices::too_early),
         ("a fence device belongs to another machine", devices::of_another_machine),
+        ("two hosts have each other's BMC", devices::swapped),
         ("a host has two power supplies", devices::two_supplies),
         ("the network of a host flaps", networks::flapping),
         ("a host can send and not receive", networks::one_way),

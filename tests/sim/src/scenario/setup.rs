@@ -42,7 +42,7 @@ enum Kind {
 pub struct Environment {
     /// The fence agent of every device.
     pub agent: String,
-    /// Further attributes of every fence device.
+    /// Further attributes of every fence device. `{name}` stands for its name.
     pub device: String,
     /// The directory with the VM definitions.
     pub path: String,
@@ -52,7 +52,12 @@ pub struct Environment {
 
 impl Default for Environment {
     fn default() -> Self {
-        Self { agent: "fence_sim".into(), device: String::new(), path: "/vms".into(), stop_timeout: "5".into() }
+        Self {
+            agent: "fence_sim".into(),
+            device: " ip=\"{name}\"".into(),
+            path: "/vms".into(),
+            stop_timeout: "5".into(),
+        }
     }
 }
 
@@ -199,7 +204,8 @@ impl Setup {
             let _ = writeln!(
                 text,
                 "    <fencedevice name=\"{device}\" agent=\"{}\"{}/>",
-                environment.agent, environment.device
+                environment.agent,
+                environment.device.replace("{name}", device)
             );
         }
         let rm = self.of(Kind::Rm).next().map(Element::plain).unwrap_or_default();
