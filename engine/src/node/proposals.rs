@@ -7,13 +7,16 @@ use super::{Action, HEARTBEAT_MS, Identity, Node, Now, STORE_PROBE_MS, TICK_STEP
 use crate::mutant::{self, Mutant};
 use crate::state::membership::record::{NodeRecord, Standing};
 use belay_proto::control::Verdict;
-use belay_proto::entry::{Entry, GoneReason, Request, Seen, SignOfLife, What, WorkOutcome};
+use belay_proto::entry::{ClusterRequest, Entry, GoneReason, Request, Seen, SignOfLife, What, WorkOutcome};
 use belay_proto::ring::{RingMessage, RoundId};
 use belay_proto::{Code, Index, OwnershipEpoch, Protocol, RequestId, ServiceName, Since};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The oldest proposals beyond this number are dropped. Drivers report again what the state still lacks.
 const UNCONFIRMED_MAX: usize = 20_000;
+
+/// A request about the power of hosts that the ring has not delivered in this time is not proposed again.
+const POWER_REQUESTS_LAST_MS: u64 = 60_000;
 
 /// Proposals that the ring has not delivered yet.
 #[derive(Debug, Default)]
@@ -22,6 +25,8 @@ pub(super) struct Proposals {
     /// Those that were delivered, and that a majority may not have yet. They are lost if another history wins.
     uncommitted: VecDeque<(Index, What)>,
     rounds_opened: u64,
+    /// When this host proposed each such request among the unconfirmed ones.
+    about_power: BTreeMap<RequestId, u64>,
 }
 
 impl Proposals {
@@ -54,10 +59,21 @@ impl Proposals {
 
     /// The ring delivered one of this host's proposals, as this entry.
     pub(super) fn delivered(&mut self, index: Index, what: &What) {
+        if let What::Request { id, .. } = what {
+            self.about_power.remove(id);
+        }
         // The ring keeps the order of each sender, so this is the first proposal, unless it is a duplicate.
         if let Some(position) = self.unconfirmed.iter().position(|waiting| waiting == what) {
             self.uncommitted.extend(self.unconfirmed.remove(position).map(|what| (index, what)));
         }
+    }
+
+    /// The power failure may be over by now, and a host that was off may run again. [`Node::answer_forgotten`] tells the clients.
+    fn drop_late_requests(&mut self, now: Now) {
+        let is_late = |at: &u64| now.mono_ms.saturating_sub(*at) > POWER_REQUESTS_LAST_MS;
+        let asked = &self.about_power;
+        self.unconfirmed.retain(|what| !matches!(what, What::Request { id, .. } if asked.get(id).is_some_and(is_late)));
+        self.about_power.retain(|_, at| !is_late(at));
     }
 
     /// A majority has all entries up to this one.
@@ -75,6 +91,15 @@ impl Proposals {
         again.append(&mut self.unconfirmed);
         self.unconfirmed = again;
     }
+}
+
+/// Whether a request switches hosts off, or says that one is off.
+fn is_about_power(request: &Request) -> bool {
+    let Request::Cluster(request) = request else { return false };
+    matches!(
+        request,
+        ClusterRequest::ShutDown {} | ClusterRequest::Fence { .. } | ClusterRequest::AcknowledgeFence { .. }
+    )
 }
 
 /// The answer to a request that members with an older build of Belay could not read.
@@ -121,6 +146,7 @@ impl Node {
         // It also asks corosync again, which may have been restarted since it refused its file.
         let is_old = |what: &What| matches!(what, What::Inventory { .. } | What::CorosyncRead { trouble: Some(_), .. });
         self.proposals.unconfirmed.retain(|what| !is_old(what));
+        self.proposals.drop_late_requests(now);
         let waiting: Vec<What> = self.proposals.unconfirmed.iter().cloned().collect();
         if mutant::is(Mutant::ProposalsLost) {
             return;
@@ -194,6 +220,9 @@ impl Node {
             *service = self.state.called(service);
         }
         self.waiters.insert(id.clone());
+        if is_about_power(&request) {
+            self.proposals.about_power.insert(id.clone(), now.mono_ms);
+        }
         self.propose(now, What::Request { id, by, request });
     }
 
@@ -216,7 +245,8 @@ impl Node {
         let forgotten: Vec<RequestId> = unknown.into_iter().filter(|id| !on_its_way.contains(*id)).cloned().collect();
         for id in forgotten {
             self.waiters.remove(&id);
-            let reason = "the cluster lost it when two separated sides met again; repeat it".to_owned();
+            let reason =
+                "the cluster lost it when two separated sides met again; repeat it if it still applies".to_owned();
             self.actions.push(Action::Reply { id, verdict: Verdict { code: Code::Again, reason, owner: None } });
         }
     }
