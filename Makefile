@@ -79,7 +79,7 @@ help:
 	@echo 'make test           installs what is missing and runs every test'
 	@echo 'make fresh          the demo on minimal systems of Debian 12 and 13, with nothing installed before'
 	@echo 'make distributions  the packages on Debian 13, with virtqemud, and with rpm (CI does not run it)'
-	@echo 'make machines       emulated machines with watchdogs, GFS2 and SCSI reservations (slow; CI does not run it)'
+	@echo 'make machines       emulated machines with watchdogs, AppArmor, GFS2 and SCSI reservations (slow; CI does not run it)'
 	@echo 'make lint           formatting, clippy, licences'
 	@echo 'make bench          the engine and the way from a death to a replacement, against the budget'
 	@echo 'make bench-peers    Belay and Pacemaker on the same hosts, about an hour; writes docs/benchmarks.md'
@@ -127,7 +127,7 @@ distributions:
 	$(CARGO) test --locked --package belay-lab --test new_user -- --ignored --test-threads=1
 
 # The namespaces keep all packets inside, and end everything with the test.
-machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused gfs2 reservations
+machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused apparmor gfs2 reservations
 machines:
 	@packaging/install-prerequisites test
 	@$(if $(filter debug,$(PROFILE)),$(CARGO) build --locked --workspace --bins,$(MAKE) --no-print-directory build)
@@ -208,7 +208,7 @@ install: $(addprefix $(BUILT)/$(PROFILE)/,$(INSTALLED))
 	    echo '.so man8/belay-rhcs-compat.8' | install -m 0644 /dev/stdin $(DESTDIR)$(MANDIR)/man8/$$name.8 || exit; \
 	done
 	for name in $(OLD_SERVICES); do ln -sf belayd.service $(DESTDIR)$(UNITDIR)/$$name.service; done
-	for unit in belayd.service belay-notify.service belay-metrics@.service; do \
+	for unit in belayd.service belay-notify.service belay-shutdown.service belay-metrics@.service; do \
 	    sed -e 's|@SBINDIR@|$(SBINDIR)|g' -e 's|@BINDIR@|$(BINDIR)|g' -e 's|@LIBEXECDIR@|$(LIBEXECDIR)|g' \
 	        -e 's|@DOCDIR@|$(DOCDIR)|g' systemd/$$unit.in > $(DESTDIR)$(UNITDIR)/$$unit && \
 	    chmod 0644 $(DESTDIR)$(UNITDIR)/$$unit || exit; \

@@ -25,7 +25,7 @@ each host switches itself off. The VMs start again when the hosts do.
 
 Examples:
   belay shutdown
-  belay shutdown --yes || systemctl poweroff -i     # for a UPS program
+  systemctl start belay-shutdown     # for a UPS program
 
 Exit status: 0 all VMs have ended, 237 the hosts go off but something is left,
 247 no quorum, 124 the cluster stands still.")]
@@ -57,7 +57,7 @@ pub(super) fn run(socket: &Path, options: &Shutdown, console: &mut Console) -> R
     };
     let submitted = submit_and_watch(client, socket, request, Timeouts::from_environment(), &mut watcher, console);
     let Submitted::Verdict(verdict) = submitted.map_err(refused)? else {
-        let text = format!("belay: the cluster stands still or has no quorum, and shuts down when it goes on\n{ALONE}");
+        let text = format!("belay: the cluster stands still or has no quorum, and may still shut down\n{ALONE}");
         return Err(Failure::new(TIMEOUT_STATUS, text));
     };
     let reason = &verdict.reason;

@@ -40,7 +40,7 @@ pub(crate) fn whole_cluster(cluster: &Cluster) -> Result<()> {
     let host = cluster.host("h1")?;
     let before = places(cluster)?;
     // The host may be off before the command has ended.
-    host.must("systemd-run --unit=ups belay shutdown --yes")?;
+    host.must("systemctl start --no-block belay-shutdown")?;
     cluster.lab.hosts().iter().try_for_each(goes_off)?;
     power_returns(cluster)?;
     until("all VMs are where they were", PATIENCE, || places_now(cluster).filter(|now| *now == before))?;

@@ -7,7 +7,8 @@ use std::path::Path;
 const KERNEL: &str = "/sys/fs/selinux";
 /// The type that `packaging/selinux/belay.cil` gives to `/run/belay`.
 const TYPE: &str = ":belay_var_run_t:";
-const LOAD: &str = "semodule --install /usr/share/selinux/packages/belay.cil && restorecon -R /run/belay";
+const LOAD: &str = "semodule --install /usr/share/selinux/packages/belay.cil && \
+                    restorecon -Ri /run/belay /usr/lib/systemd /usr/local/lib/systemd";
 
 /// The kernel's folder with the settings of a policy that is enforced.
 pub(super) struct Enforced<'a>(&'a Path);
