@@ -136,6 +136,8 @@ pub(super) fn undefine(
 }
 
 /// Deletes the definition, and keeps the variables of the firmware and the state of the TPM.
+///
+/// libvirt logs "unsupported flags" at this, because it passes them on when it counts checkpoints. The call succeeds.
 fn forget(domain: &Domain, with: u32) -> Result<(), Error> {
     let keep = virt_sys::VIR_DOMAIN_UNDEFINE_KEEP_NVRAM | with;
     match domain.undefine_flags(keep | virt_sys::VIR_DOMAIN_UNDEFINE_KEEP_TPM) {

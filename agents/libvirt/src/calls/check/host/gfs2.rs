@@ -27,19 +27,28 @@ fn of(mounts: &str, dlm_conf: &str, is_unread: bool, helper: &Path) -> Option<Fi
         (fields.next()? == "gfs2").then(|| folder.replace("\\040", " "))
     };
     let folder = mounts.lines().find_map(mount)?;
-    let asks_belay = |line: &str| {
-        let mut words = line.split_whitespace();
-        words.next() == Some("fence_all")
-            && words.next().is_some_and(|agent| Path::new(agent).file_name().is_some_and(|name| name == HELPER))
-    };
-    let problem = if dlm_conf.lines().any(asks_belay) {
+    let problem = if turns_fencing_off(dlm_conf) {
+        format!("does not wait for any fencing: remove 'enable_fencing' from {DLM_CONF}, then")
+    } else if asks_belay(dlm_conf) {
         is_unread
             .then(|| format!("may not wait for Belay's fencing, because {DLM_CONF} has changed since its start:"))?
     } else {
-        format!("does not wait for Belay's fencing: write 'fence_all {}' into {DLM_CONF}, then", helper.display())
+        let line = format!("fence_all {}", helper.display());
+        format!("does not wait for Belay's fencing: write '{line}' into {DLM_CONF} as its first line, then")
     };
     let text = format!("{folder} has GFS2, and its lock manager {problem} reboot this host");
     Some(Finding::new(FindingKind::LockManager, text))
+}
+
+/// `dlm_controld` ignores indented lines, takes the first agent that it finds, and looks for it only in `PATH`.
+fn asks_belay(dlm_conf: &str) -> bool {
+    let first = dlm_conf.lines().find(|line| line.starts_with("fence_all") || line.starts_with("device"));
+    let agent = first.and_then(|line| line.strip_prefix("fence_all")?.split_whitespace().next()).map(Path::new);
+    agent.is_some_and(|agent| agent.is_absolute() && agent.ends_with(HELPER))
+}
+
+fn turns_fencing_off(dlm_conf: &str) -> bool {
+    dlm_conf.lines().filter_map(|line| line.strip_prefix("enable_fencing=")).any(|value| value.trim() == "0")
 }
 
 #[cfg(test)]
@@ -52,8 +61,16 @@ mod tests {
         let helper = Path::new("/usr/libexec/belay/dlm-fence");
         let found = |mounts, conf| of(mounts, conf, false, helper).map(|finding| finding.text);
         assert!(found(gfs2, "").is_some_and(|text| text.starts_with("/my vms has GFS2")));
-        assert!(found(gfs2, "fence_all dlm_stonith\n").is_some());
-        assert!(found(gfs2, "# fence_all /usr/libexec/belay/dlm-fence\n").is_some());
+        for ignored in [
+            "# fence_all /usr/libexec/belay/dlm-fence\n",
+            "  fence_all /usr/libexec/belay/dlm-fence\n",
+            "fence_all dlm-fence\n",
+            "fence_all dlm_stonith\nfence_all /usr/libexec/belay/dlm-fence\n",
+            "device pdu fence_apc\nconnect pdu node=1\n\nfence_all /usr/libexec/belay/dlm-fence\n",
+            "fence_all /usr/libexec/belay/dlm-fence\nenable_fencing=0\n",
+        ] {
+            assert!(found(gfs2, ignored).is_some(), "{ignored}");
+        }
         assert_eq!(found(gfs2, "log_debug=1\nfence_all /usr/libexec/belay/dlm-fence\n"), None);
         let unread = of(gfs2, "fence_all /usr/libexec/belay/dlm-fence\n", true, helper);
         assert!(unread.is_some_and(|finding| finding.text.ends_with("since its start: reboot this host")));
