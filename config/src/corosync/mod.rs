@@ -17,6 +17,8 @@ pub const FIRST_PORT: u32 = 5405;
 
 /// libknet 1.27 refuses a shorter time, and corosync 3.1.8 then does not start. `corosync -t` does not find that.
 const SHORTEST_PING_TIMEOUT_MS: u32 = 200;
+/// libknet looks at its links every 200 ms. With the shortest time, a look that comes late takes a healthy link down.
+const SAFE_PING_TIMEOUT_MS: u32 = 250;
 
 /// The size of corosync's packets: every network that can carry IPv6 takes it. Otherwise libknet tries packets as large as
 /// the host's card allows, and can block the whole ring while the network refuses them.
@@ -46,7 +48,7 @@ pub fn is_example(text: &str) -> bool {
 /// The text of `corosync.conf`, the same on every host.
 #[must_use]
 pub fn write(cluster: &Cluster, encrypted: bool) -> String {
-    write_for(Protocol::POWER, cluster, encrypted)
+    write_for(Protocol::WIRING, cluster, encrypted)
 }
 
 /// The text that all members of this protocol write. Corosync reads a new file only when all hosts have the same.
@@ -97,10 +99,11 @@ pub fn write_for(protocol: Protocol, cluster: &Cluster, encrypted: bool) -> Stri
 /// Two links get corosync's defaults. They are written out, because up to 3.1.10 a reload derives them from the former token.
 fn link_settings(protocol: Protocol, token_ms: u32, second_link: bool) -> String {
     let (interval, timeout) = if second_link { (token_ms / 4, token_ms / 2) } else { (token_ms / 5, token_ms) };
+    let least = if protocol < Protocol::WIRING { SHORTEST_PING_TIMEOUT_MS } else { SAFE_PING_TIMEOUT_MS };
     let link = |number: u8| {
         format!(
             "  interface {{\n    linknumber: {number}\n    knet_ping_interval: {interval}\n    knet_ping_timeout: {}\n  }}\n",
-            timeout.max(SHORTEST_PING_TIMEOUT_MS)
+            timeout.max(least)
         )
     };
     // The text of older members is of no use if corosync does not start with it.

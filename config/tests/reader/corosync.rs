@@ -169,6 +169,7 @@ fn each_link_has_a_ping_timeout_that_libknet_takes() {
         [timeouts(Protocol::POWER, PAIR, "3000"), timeouts(Protocol::POWER, PAIR, "500")],
         ["1500 1500", "250 250"]
     );
+    assert_eq!(timeouts(Protocol::WIRING, PAIR, "399"), "250 250");
 }
 
 #[test]
