@@ -1,6 +1,7 @@
 //! `belay shutdown`.
 
 use crate::support::{Script, TestCluster, alpha, run, run_answering, verdict};
+use belay_proto::control::Status;
 use belay_proto::{ClusterRequest, Code};
 
 #[test]
@@ -28,4 +29,12 @@ fn a_shutdown_that_is_not_complete_fails_and_says_what_is_left() {
         assert_eq!(output.status, status);
         assert!(output.to_string().contains(text), "{output}");
     }
+}
+
+#[test]
+fn a_shutdown_does_not_wait_for_a_ring_that_stands_still() {
+    let world = TestCluster::new(Script { hangs: true, ..Script::new(Status { age_ms: 60_000, ..alpha() }) });
+    let output = run(world.socket(), 80, "belay shutdown --yes");
+    assert_eq!(output.status, 124);
+    assert!(output.to_string().contains("systemctl poweroff"), "{output}");
 }

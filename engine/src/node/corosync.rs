@@ -54,9 +54,15 @@ impl Node {
         if !quorate && !was_denied {
             known.denied = Some((ring, now.mono_ms));
         }
-        known.doubted = quorate && has_device && self.ring_quorum == Some((ring, false));
-        if !known.doubted {
+        let doubted = quorate && has_device && self.ring_quorum == Some((ring, false));
+        let was_doubted = std::mem::replace(&mut known.doubted, doubted);
+        if !doubted {
             self.ring_quorum_says(now, ring, quorate);
+        } else if !was_doubted {
+            self.log(
+                Severity::Notice,
+                "corosync has quorum after it had none in the same ring: belayd waits whether that lasts",
+            );
         }
     }
 

@@ -188,3 +188,15 @@ fn a_saved_vm_stays_off_and_its_memory_is_loaded_only_if_it_has_not_run_since() 
     enable(&mut cluster, Some(TWO));
     assert!(!starts_with(&cluster, TWO).unwrap().resumes, "the disks are newer");
 }
+
+#[test]
+fn a_vm_with_a_tpm_starts_on_its_old_host_if_that_boots_before_another_start() {
+    let mut cluster = Cluster::new().started_on(THREE);
+    reports(&mut cluster, THREE, Part::Tpm, Some(part("keys")));
+    cluster.reborn(&[ONE, TWO, THREE]);
+    for node in [THREE, ONE, TWO] {
+        let boot = format!("reborn{node}").parse().unwrap();
+        cluster.apply(node, What::Inventory { kind: "vm".into(), boot, running: Vec::new() });
+    }
+    assert!(starts_with(&cluster, THREE).is_some(), "{}", cluster.does());
+}

@@ -1,6 +1,7 @@
 //! A quorum that may be false, and a ring that stands still.
 
-use super::{Event, ME, TestHost, ring};
+use super::{Action, Event, ME, TestHost, ring};
+use belay_proto::entry::{Departure, What};
 
 const DEVICE: &str = "<qdevice host='arbiter'/>";
 
@@ -60,4 +61,19 @@ fn a_silent_ring_is_the_first_alarm_until_it_delivers_again() {
     assert!(alarms(&host).starts_with("corosync has delivered nothing for 6 s"), "{}", alarms(&host));
     host.deliver();
     assert!(!alarms(&host).contains("delivered nothing"));
+}
+
+#[test]
+fn a_host_that_shuts_down_while_the_ring_stands_still_stops_its_vm_by_itself() {
+    let mut host = TestHost::quorate();
+    host.step(Event::Report(What::Inventory { kind: "vm".into(), boot: "boot".parse().unwrap(), running: vec![] }));
+    host.deliver();
+    assert_eq!(host.node.left_here(), ["vm:a"]);
+    host.step(Event::Leave { how: Departure::ShutDown });
+    let mut stops_at = |at_ms| {
+        host.now_ms = at_ms;
+        host.step(Event::Timer).iter().any(|action| matches!(action, Action::StopAlone(_)))
+    };
+    assert!(!stops_at(39_000), "corosync may wait for a quorum device");
+    assert!(stops_at(46_000));
 }
