@@ -270,13 +270,13 @@ impl Sim {
 
     /// Checks that a converged cluster moves no VM (L2).
     pub fn stays_converged(&mut self, for_ms: u64) -> bool {
-        let (requests, places) = (self.facts.late_requests, self.all_places());
+        let (causes, places) = (self.facts.late_causes, self.all_places());
         let begun = |sim: &Self| places.keys().map(|name| sim.begun(name)).sum::<u64>();
         let starts = begun(self);
         if !self.run_for(for_ms) {
             return false;
         }
-        if self.facts.late_requests != requests {
+        if self.facts.late_causes != causes {
             return true;
         }
         let stayed = places.iter().all(|(name, before)| self.places(name) == *before);

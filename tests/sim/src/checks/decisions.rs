@@ -196,7 +196,9 @@ impl Sim {
             })
         };
         let other = if owner == from { to } else { from };
-        let left = self.runs_for_long(other, change.service) && (owner == to || !there(self, owner));
+        // With `two_node`, a host that was cut off goes by an old answer of the other one, which has gone on alone.
+        let is_cut_off = self.shape.two_node && !self.hosts.get(&owner).is_some_and(|host| host.powered);
+        let left = self.runs_for_long(other, change.service) && (owner == to || !there(self, owner) && !is_cut_off);
         if left {
             let what = format!("the migration of {} is closed on node{owner}; it runs on node{other}", change.service);
             self.report_violation("S10", what);

@@ -136,7 +136,8 @@ impl Sim {
             self.report_violation("S11", format!("node{host} fences itself"));
         }
         // The port of a host that is off may be closed. A fence device for the power would have said that the host is off.
-        if self.hosts.get(&victim).is_some_and(|h| h.off_in_order) && !self.shape.switch {
+        let is_off = self.hosts.get(&victim).is_some_and(|h| h.off_in_order);
+        if is_off && !self.shape.switch && !self.is_to_be_fenced_on_request(victim) {
             self.report_violation("S14", format!("node{host} fences node{victim}, which was shut down in order"));
         }
         self.check_fencing_member(host, victim);

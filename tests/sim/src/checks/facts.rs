@@ -60,8 +60,10 @@ pub(crate) struct Facts {
     pub(crate) applied: BTreeSet<(Index, u64)>,
     /// The hash of the history up to each committed entry (S4).
     pub(crate) committed: BTreeMap<Index, u64>,
-    /// How many requests arrived a second time.
-    pub(crate) late_requests: u32,
+    /// How many requests arrived a second time, and how many guests went on: both may move a VM after the faults.
+    pub(crate) late_causes: u32,
+    /// When a fence device last switched each host off.
+    pub(crate) fenced_at: BTreeMap<NodeId, u64>,
     /// The last committed entry of each term (S5).
     pub(crate) last_committed: BTreeMap<Term, Index>,
     /// The terms of the released protocol in which hosts had not joined yet.

@@ -90,6 +90,7 @@ impl Sim {
             }
             FenceExecutorEvent::PowersOff { run, victim } if fence_executor.runs.contains(&run) => {
                 self.power_off(victim, "is fenced");
+                self.facts.fenced_at.insert(victim, self.now);
                 self.facts.proven_off(victim);
                 self.fence_after(host, 0, FenceExecutorEvent::Ends { run, how: succeeded("") });
             }

@@ -11,6 +11,13 @@ impl Sim {
     pub(crate) fn world_event(&mut self, event: WorldEvent) {
         match event {
             WorldEvent::FormRing(host) => self.reform(host),
+            // No real host is back in the ring before corosync has missed it. Only its next daemon could show the boot.
+            WorldEvent::PowerOn(host)
+                if self.broken.get(&host) == Some(&Broken::Daemon)
+                    && self.facts.fenced_at.get(&host).is_some_and(|at| self.now < at + 3000) =>
+            {
+                self.after(3000, SimEvent::World(WorldEvent::PowerOn(host)));
+            }
             WorldEvent::PowerOn(host) => self.power_on(host),
             // Faults that were planned before the faults ended do not happen any more.
             WorldEvent::PowerOff(..) | WorldEvent::Split(..) | WorldEvent::Submit(..) | WorldEvent::StartByHand(..)

@@ -351,7 +351,7 @@ impl Sim {
         // A request has an effect if the history that had it lost against another one.
         let asks = matches!(&message, RingMessage::Entry(Entry { what: What::Request { .. }, .. }));
         daemon.outgoing.push_back(message);
-        self.facts.late_requests += u32::from(asks);
+        self.facts.late_causes += u32::from(asks);
         self.daemon_after(host, 0, DaemonEvent::Order);
     }
 

@@ -118,6 +118,7 @@ impl Sim {
     fn resume_guest(&mut self, host: NodeId, name: &str) {
         let Some(h) = self.hosts.get_mut(&host) else { return };
         if h.hypervisor.still.remove(name).is_some() {
+            self.facts.late_causes += 1;
             self.send_agent_event(host, AgentEvent::Resumed { name: name.to_owned() });
         }
     }
