@@ -351,6 +351,8 @@ pub enum WorkOutcome {
     },
     /// The host stopped the domain.
     Stopped,
+    /// The host stopped the domain by force, because its guest did not shut down.
+    Killed,
     /// The host did not have to stop the domain: it did not run here, or had left by a migration. It may run on another
     /// host.
     NothingToStop,

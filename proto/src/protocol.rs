@@ -23,7 +23,7 @@ impl Protocol {
     pub const ELECTORATE: Self = Self(5);
     /// Stricter proof that a host is down, and the shutdown of a whole cluster.
     pub const POWER: Self = Self(6);
-    /// The cluster remembers fence methods that did not switch their host off.
+    /// The cluster remembers fence methods that did not switch their host off, and learns of guests that were killed.
     pub const WIRING: Self = Self(7);
     /// The newest one of the last release.
     pub const RELEASED: Self = Self::FIRST;

@@ -47,6 +47,8 @@ pub(super) fn run(socket: &Path, options: &Shutdown, console: &mut Console) -> R
         confirm(&status, console)?;
     }
     let (client, _) = super::connect(socket)?;
+    // The journal of a UPS program gets the progress too.
+    console.hints = true;
     let (request, mut show) = (ClusterRequest::ShutDown {}.into(), progress(socket, left));
     let mut worked = Instant::now();
     let mut watcher = |console: &mut Console| {

@@ -45,7 +45,7 @@ impl Proposals {
     pub(super) fn stops(&self) -> BTreeMap<(ServiceName, OwnershipEpoch), bool> {
         let stops = self.unconfirmed.iter().filter_map(|what| {
             let What::Outcome { service, epoch, outcome } = what else { return None };
-            let gone = matches!(outcome, WorkOutcome::Stopped | WorkOutcome::NothingToStop);
+            let gone = matches!(outcome, WorkOutcome::Stopped | WorkOutcome::Killed | WorkOutcome::NothingToStop);
             (gone || matches!(outcome, WorkOutcome::StopFailed { .. })).then(|| ((service.clone(), *epoch), gone))
         });
         stops.collect()

@@ -41,6 +41,9 @@ pub(crate) struct Shutdown {
     boots: BTreeMap<NodeId, BootId>,
     /// The entry in which the last service stopped, or the time was over.
     stopped: Option<Index>,
+    /// The services whose guests did not shut down.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) killed: BTreeSet<ServiceName>,
 }
 
 /// Whether a shutdown waits for a service. A frozen one stays untouched (design S7), and a failed one needs an administrator.
@@ -56,7 +59,8 @@ impl State {
         let text = format!("{by} shuts the cluster down: first all VMs, then all hosts");
         self.context.note(event(EventKind::Request, Severity::Warning, text), None);
         let (by, since, requests) = (by.to_owned(), self.context.time, vec![id.clone()]);
-        self.context.shutdown = Some(Shutdown { by, since, requests, boots: self.boots(), stopped: None });
+        let (boots, killed) = (self.boots(), BTreeSet::new());
+        self.context.shutdown = Some(Shutdown { by, since, requests, boots, stopped: None, killed });
     }
 
     pub(super) fn cancel_shutdown(&mut self, id: &RequestId, by: &str) {
@@ -212,10 +216,15 @@ impl State {
                 rest.push(format!("VMs are left on {name}: {}", left.words()));
             }
         }
+        let killed = self.context.shutdown.iter().flat_map(|shutdown| &shutdown.killed).map(ServiceName::as_str);
+        let killed = match killed.collect::<Vec<_>>().join(", ") {
+            none if none.is_empty() => none,
+            names => format!("; these did not shut down, and were switched off: {names}"),
+        };
         if rest.is_empty() {
-            return (Code::Success, "all VMs have ended, and the hosts switch themselves off".to_owned());
+            return (Code::Success, format!("all VMs have ended, and the hosts switch themselves off{killed}"));
         }
-        (Code::Warning, format!("the hosts switch themselves off, but {}", rest.join("; ")))
+        (Code::Warning, format!("the hosts switch themselves off, but {}{killed}", rest.join("; ")))
     }
 
     /// When a shutdown needs a decision.
@@ -264,5 +273,5 @@ impl State {
 }
 
 belay_proto::since! {
-    struct Shutdown { POWER: by, since, requests, boots, stopped; }
+    struct Shutdown { POWER: by, since, requests, boots, stopped; WIRING: killed; }
 }

@@ -28,6 +28,7 @@ crate::since! {
         FIRST: Started, StartFailed { reason }, Stopped, NothingToStop, StopFailed { reason },
             MigrateEnded { ok, reason }, Looked { running }, StrayStopped;
         BELONGINGS: Received { ran };
+        WIRING: Killed;
     }
     enum Seen {
         FIRST: Gone { why }, Running, Paused { why }, Resumed, Rebooted, IoError { detail }, Unknown { reason };
@@ -50,6 +51,11 @@ impl What {
         if let Self::Checked { found: Some(found), .. } = &mut self {
             // The round of checks would not end without the report.
             found.retain(|found| found.since() <= protocol);
+        }
+        if let Self::Outcome { outcome: outcome @ WorkOutcome::Killed, .. } = &mut self
+            && protocol < Protocol::WIRING
+        {
+            *outcome = WorkOutcome::Stopped;
         }
         if protocol < Protocol::BELONGINGS {
             match &mut self {

@@ -167,7 +167,8 @@ pub(super) fn stop_outcome(reply: Reply) -> Result<WorkOutcome, Fault> {
     match reply.answer() {
         Err(_) if mutant::is(Mutant::DeadAgentIsStopped) => Ok(WorkOutcome::Stopped),
         Err(fault) => Err(fault),
-        Ok(Answer::Stopped { .. }) => Ok(WorkOutcome::Stopped),
+        Ok(Answer::Stopped { destroyed: false }) => Ok(WorkOutcome::Stopped),
+        Ok(Answer::Stopped { destroyed: true }) => Ok(WorkOutcome::Killed),
         Ok(Answer::NothingToStop) => Ok(WorkOutcome::NothingToStop),
         Ok(other) => Err(unexpected_answer(&other)),
     }

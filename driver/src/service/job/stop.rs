@@ -1,5 +1,5 @@
-//! Stops a domain. The outcome is `Stopped` only if an agent ended it. A domain that is gone for another reason may run
-//! on another host, so it has an outcome of its own.
+//! Stops a domain. The outcome is `Stopped` or `Killed` only if an agent ended it. A domain that is gone for another reason
+//! may run on another host, so it has an outcome of its own.
 
 use super::context::{JobContext, JobState, WAITING, stop_outcome};
 use super::{Backoff, DROPPED, Input, JobEnd, Presence};

@@ -372,6 +372,7 @@ fn running_after(outcome: &WorkOutcome) -> Option<bool> {
         WorkOutcome::Started => Some(true),
         WorkOutcome::StartFailed { .. }
         | WorkOutcome::Stopped
+        | WorkOutcome::Killed
         | WorkOutcome::NothingToStop
         | WorkOutcome::Received { .. }
         | WorkOutcome::StrayStopped => Some(false),

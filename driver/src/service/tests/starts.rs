@@ -150,7 +150,7 @@ fn a_pause_between_retries_ends_when_the_agent_is_back() {
         host.up();
     }
     host.expect("stop web1 in 10000", ok(Answer::Stopped { destroyed: true }));
-    assert_eq!(host.reported(), ["web1 1 Stopped"]);
+    assert_eq!(host.reported(), ["web1 1 Killed"]);
 }
 
 #[test]

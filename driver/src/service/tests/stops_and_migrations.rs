@@ -12,7 +12,7 @@ fn a_retried_stop_gives_the_guest_the_rest_of_its_time() {
     host.expect("list", seen(&["web1"]));
     host.wait(Duration::from_millis(200));
     host.expect("stop web1 in 2800", ok(Answer::Stopped { destroyed: true }));
-    assert_eq!(host.reported(), ["web1 1 Stopped"]);
+    assert_eq!(host.reported(), ["web1 1 Killed"]);
 }
 
 #[test]

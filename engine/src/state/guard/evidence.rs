@@ -72,6 +72,7 @@ impl<'a> Evidence<'a> {
                     outcome,
                     WorkOutcome::StartFailed { .. }
                         | WorkOutcome::Stopped
+                        | WorkOutcome::Killed
                         | WorkOutcome::NothingToStop
                         | WorkOutcome::StrayStopped
                         | WorkOutcome::Looked { running: false }

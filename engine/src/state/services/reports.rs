@@ -9,7 +9,7 @@ use crate::life::{AfterStop, Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
 use belay_proto::entry::{GoneReason, Seen, WorkOutcome};
-use belay_proto::history::Severity;
+use belay_proto::history::{EventKind, Severity};
 use belay_proto::{Code, NodeId, OwnershipEpoch, Protocol};
 
 /// Begins the text about a service whose hypervisor does not answer.
@@ -25,6 +25,10 @@ impl ManagedService<'_> {
         match outcome {
             WorkOutcome::Started if is_owner => self.started(from),
             WorkOutcome::StartFailed { reason } if is_owner => self.start_failed(from, reason),
+            WorkOutcome::Killed if is_owner => {
+                self.note_killed(from);
+                self.apply_outcome(from, epoch, &WorkOutcome::Stopped);
+            }
             // Its host shuts down, and had no quorum for a while. That is no death.
             WorkOutcome::Stopped if self.was_stopped_alone(from) => {
                 self.begin_stop(AfterStop::Start { prefer: None, avoid: Some(from) });
@@ -37,6 +41,15 @@ impl ManagedService<'_> {
             WorkOutcome::Received { ran } => self.received(from, *ran),
             WorkOutcome::StrayStopped => self.extra_copy_gone(from),
             _ => {}
+        }
+    }
+
+    /// The administrator may want to check its file systems.
+    fn note_killed(&mut self, owner: NodeId) {
+        let text = format!("was switched off on {}, because its guest did not shut down", self.place(owner));
+        self.note(EventKind::Service, Severity::Warning, text, Cause::Before);
+        if let Some(shutdown) = &mut self.context.shutdown {
+            shutdown.killed.insert(self.name.clone());
         }
     }
 

@@ -374,6 +374,7 @@ impl Sim {
                 outcome:
                     WorkOutcome::StartFailed { .. }
                     | WorkOutcome::Stopped
+                    | WorkOutcome::Killed
                     | WorkOutcome::NothingToStop
                     | WorkOutcome::StrayStopped
                     | WorkOutcome::Received { .. }
