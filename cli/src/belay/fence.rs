@@ -1,13 +1,14 @@
 //! `belay fence` and `belay fence test`: fence a host on purpose, and show that its fence devices work.
 
-use super::maintenance;
 use super::options::{Fence, FenceTest, Host};
 use super::request::{TIMEOUT_STATUS, progress, report};
-use super::{ask, no_member, refused};
+use super::{ask, maintenance, no_member, refused, simulate};
 use crate::client::Client;
 use crate::console::{Console, Failure};
 use crate::names::find_member;
 use crate::submit::{Submitted, Timeouts, submit_and_watch};
+use belay_config::Cluster;
+use belay_config::corosync::quorum_device;
 use belay_proto::control::{MemberStatus, Status};
 use belay_proto::entry::{ClusterRequest, Request};
 use belay_proto::{Code, NodeId, NodeMode, ServiceState, Span};
@@ -75,6 +76,12 @@ fn fence_now(
             console.print_result(&verdict, |verdict, _| format!("{} after {}\n", verdict.reason, rounded(began)))?;
             Ok(0)
         }
+        Submitted::Verdict(verdict) if verdict.code == Code::Failure => {
+            console.print_result(&verdict, |_, _| String::new())?;
+            let (name, reason) = (&member.name, &verdict.reason);
+            let text = format!("belay: fence {name}: Failure ({reason}); see why with: belay why {name}");
+            Err(Failure::new(verdict.code.exit_status(), text))
+        }
         Submitted::Verdict(verdict) => report(&format!("fence {}", member.name), &verdict, false, status, console),
         Submitted::TimedOut(_) => {
             Err(Failure::new(TIMEOUT_STATUS, "belay: the cluster did not answer; see: belay status"))
@@ -131,12 +138,33 @@ pub(super) fn test(socket: &Path, test: &FenceTest, console: &mut Console) -> Re
     }
     for member in members {
         let (_, status) = ask(socket, console)?;
+        if let Some(config) = simulate::copy(socket)?.config() {
+            keeps_quorum(config, &status, member)?;
+        }
         if !test.yes && !agrees_to_test(member, console)? {
             continue;
         }
         test_one(socket, member, &status, test.wait, console)?;
     }
     Ok(0)
+}
+
+/// Without quorum, the others could neither confirm that the host is off nor switch it on again.
+fn keeps_quorum(config: &Cluster, status: &Status, member: &MemberStatus) -> Result<(), Failure> {
+    let others = status.members.iter().filter(|other| other.online && other.id != member.id);
+    let votes: u32 = others.filter_map(|other| config.nodes.get(&other.id)).map(|node| node.votes).sum();
+    if votes + u32::from(quorum_device(config).is_some()) >= config.quorum() {
+        return Ok(());
+    }
+    let absent = status.members.iter().filter(|other| other.configured && !other.online);
+    let advice = match absent.map(|other| other.name.as_str()).collect::<Vec<_>>().join(", ") {
+        none if none.is_empty() => "add a host, or see two_node in cluster.conf".to_owned(),
+        names => format!("first start {names}"),
+    };
+    Err(Failure::new(
+        1,
+        format!("belay: {} is not tested, because the others have no quorum without it: {advice}", member.name),
+    ))
 }
 
 fn agrees_to_test(member: &MemberStatus, console: &mut Console) -> Result<bool, Failure> {

@@ -220,19 +220,21 @@ impl State {
     /// Keeps Belay from fencing the lost host, whose device would switch this one off. Returns the answer to the request.
     fn hit_another_host(&mut self, node: NodeId) -> String {
         let (name, lost) = (self.context.node_name(node), self.lost_instead_of(node));
-        let what =
-            format!("{name} still runs, and another host is lost instead: the fence device may belong to that one");
         if !self.context.follows(Protocol::WIRING) {
-            return format!("{what}. Stop all fencing at once with: belay disarm --for 1h --reason devices");
+            return format!(
+                "{name} still runs, and another host is lost instead: the fence device may belong to that one. Stop all \
+                 fencing at once with: belay disarm --for 1h --reason devices"
+            );
         }
         for hit in &lost {
             self.note_hit(node, *hit);
         }
-        let acks: Vec<String> =
-            lost.iter().map(|hit| format!("belay ack-fence {}", self.context.node_name(*hit))).collect();
+        let lost: Vec<String> = lost.iter().map(|hit| self.context.node_name(*hit)).collect();
+        let acks: Vec<String> = lost.iter().map(|hit| format!("belay ack-fence {hit}")).collect();
+        let (lost, acks) = (lost.join(", "), acks.join("; "));
         format!(
-            "{what}. Belay uses the devices of neither now. Make sure that the lost host is off, then: {}",
-            acks.join("; ")
+            "{name} still runs, and {lost} is lost instead: the fence device may belong to that host. Belay uses the devices of \
+             neither now. Make sure that {lost} is off, and run: {acks}. Then switch it on yourself"
         )
     }
 

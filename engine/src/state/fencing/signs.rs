@@ -4,9 +4,9 @@
 use super::super::context::Context;
 use super::super::journal::node_event;
 use super::{Evidence, Fencing};
-use belay_proto::NodeId;
 use belay_proto::entry::SignOfLife;
 use belay_proto::history::{EventKind, Severity};
+use belay_proto::{NodeId, Protocol};
 
 impl Fencing {
     /// A member that fences a host has seen such a sign.
@@ -19,6 +19,10 @@ impl Fencing {
         attempt: u32,
         sign: &SignOfLife,
     ) {
+        // The administrator knows that it answers.
+        if matches!(sign, SignOfLife::Links { .. }) && self.is_asked_for(node) && context.follows(Protocol::WIRING) {
+            return;
+        }
         let Some(victim) = self.victims.get_mut(&node).filter(|victim| attempt >= victim.first_attempt) else { return };
         let (name, by) = (context.node_name(node), context.node_name(from));
         let (severity, text) = match sign {

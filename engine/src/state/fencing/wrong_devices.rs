@@ -76,7 +76,7 @@ impl WrongDevices {
                 context.node_name(*meant)
             ),
         };
-        Some(format!("{why}; correct the cables or cluster.conf, and when {name} runs: belay fence test {name}"))
+        Some(format!("{why}; correct the cables or cluster.conf, switch all hosts on, then: belay fence test {name}"))
     }
 }
 
