@@ -25,7 +25,7 @@ pub fn large_packets_lost(host: &str, address: IpAddr) -> Option<String> {
     (answers(SMALL) && (0..TRIES).all(|_| !answers(mtu) && answers(SMALL))).then(|| {
         format!(
             "packets of {mtu} bytes do not reach {host} at {address}, and small ones do: set the same MTU on all hosts and on the \
-             switches between them"
+             switches between them. Begin with the switches, or change all hosts at once: a host that is left behind is fenced"
         )
     })
 }

@@ -202,7 +202,7 @@ impl Shell {
         }
         let has_vms = status.services.iter().any(|service| service.owner == Some(status.node));
         let waits_for = match leaving.stage {
-            Stage::Waits if has_vms => own_detail(status),
+            Stage::Waits if has_vms && !own_detail(status).is_empty() => own_detail(status),
             Stage::Out => OTHERS_DELAY,
             Stage::Waits | Stage::Ready | Stage::Overdue => return,
         };

@@ -129,7 +129,8 @@ impl State {
             let down = record.down_since.map(|since| self.context.time.since(since)).filter(|down| *down >= LONG_DOWN);
             if let Some(down) = down.filter(|_| !matches!(record.phase, Phase::Failed { .. })) {
                 let reason = self.waits_for(name, record).unwrap_or_else(|| record.phase.shown().to_string());
-                alarms.push(format!("{name} has been down for {down}: {reason}"));
+                let place = record.phase.owner().map(|owner| format!(" on {}", self.context.node_name(owner)));
+                alarms.push(format!("{name} has been down for {down}{}: {reason}", place.unwrap_or_default()));
             }
             match record.phase {
                 Phase::Failed { at, why: Failure::MovedAway } => {
