@@ -66,14 +66,17 @@ impl Watch {
         let (seen, stop) = (Arc::new(Mutex::new(Seen::default())), Arc::new(AtomicBool::new(false)));
         let (notes, done, handle) = (Arc::clone(&seen), Arc::clone(&stop), lab.thread().handle());
         let thread = std::thread::Builder::new().name("lab-watch".to_owned()).spawn(move || {
-            let mut host_namespaces = BTreeMap::new();
+            // By process, because the kernel gives the number of an old namespace to the next host that boots.
+            let mut hosts = BTreeMap::new();
             let mut others = BTreeMap::new();
             while !done.load(Ordering::Relaxed) {
-                let found = look(&mut others, |namespace| {
-                    if !host_namespaces.contains_key(&namespace) {
-                        host_namespaces = handle.ask(|machines| Ok(machines.host_namespaces())).unwrap_or_default();
+                let found = look(&mut others, |pid, namespace| {
+                    if let Some(host) = hosts.get(&(pid, namespace)) {
+                        return Some(String::clone(host));
                     }
-                    host_namespaces.get(&namespace).cloned()
+                    let host = handle.ask(|machines| Ok(machines.host_namespaces())).ok()?.remove(&namespace)?;
+                    hosts.insert((pid, namespace), host.clone());
+                    Some(host)
                 });
                 note(&mut lock(&notes), found);
                 std::thread::sleep(PERIOD);
@@ -165,7 +168,7 @@ struct Found {
     incoming: bool,
 }
 
-fn look(others: &mut BTreeMap<i32, Instant>, mut host_of: impl FnMut(u64) -> Option<String>) -> Vec<Found> {
+fn look(others: &mut BTreeMap<i32, Instant>, mut host_of: impl FnMut(i32, u64) -> Option<String>) -> Vec<Found> {
     let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
     let pids: BTreeSet<i32> =
         processes.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
@@ -177,7 +180,7 @@ fn look(others: &mut BTreeMap<i32, Instant>, mut host_of: impl FnMut(u64) -> Opt
         }
         match qemu(pid) {
             Kind::Guest { vm, incoming } => {
-                if let Some(host) = pid_namespace(pid).ok().and_then(&mut host_of) {
+                if let Some(host) = pid_namespace(pid).ok().and_then(|namespace| host_of(pid, namespace)) {
                     found.push(Found { vm, host, pid, incoming });
                 }
             }

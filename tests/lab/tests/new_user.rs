@@ -76,6 +76,19 @@ fn three_commands_protect_a_vm_on_debian_13() {
     lab.power_on().unwrap();
     check(&lab).unwrap();
     daily_work(&lab, "libvirtd").unwrap();
+    shortest_token(&lab).unwrap();
+}
+
+/// The libknet of Debian 13 refuses ping timeouts that `corosync -t` accepts.
+fn shortest_token(lab: &Lab) -> Result<()> {
+    let host = lab.host("node1")?;
+    lab.hosts().iter().try_for_each(|host| host.must("systemctl stop belayd corosync").map(drop))?;
+    host.must("sed -i 's|<clusternodes>|<totem token=\"127\"/>&|' /etc/cluster/cluster.conf")?;
+    host.must("belay config corosync --yes && grep 'token: 127' /etc/corosync/corosync.conf")?;
+    host.must("systemctl start corosync && corosync-cfgtool -s && systemctl stop corosync")?;
+    host.must("sed -i 's/knet_ping_timeout: .*/knet_ping_timeout: 127/' /etc/corosync/corosync.conf && corosync -t")?;
+    anyhow::ensure!(!host.run("systemctl start corosync")?.ok(), "this corosync starts with any timeout");
+    Ok(())
 }
 
 /// node1 has no libvirtd. The others have one that is disabled, and whose start would stop the modular daemons.
