@@ -96,7 +96,7 @@ pub(crate) fn swapped(cluster: &Cluster) -> Result<()> {
     cluster.configure(witness, &swap)?;
     let leader = meant.leader()?;
     causes(witness, "could not fence h2", || {
-        let answer = witness.must("! belay fence h3 --yes")?;
+        let answer = witness.must("! belay fence h3 --yes 2>&1")?;
         ensure!(answer.contains("belay ack-fence h2"), "{answer}");
         Ok(())
     })?;

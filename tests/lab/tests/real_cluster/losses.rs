@@ -36,7 +36,7 @@ pub(crate) fn power_cut(cluster: &Cluster) -> Result<()> {
     took("survivors agree", cluster.settled(&survivors, seconds(30))?);
     only_these_booted_once_more(cluster, &its_vms, &boots)?;
     ensure!(victim.leader()?.is_none(), "fencing with action=off must leave the host off");
-    let refusal = cluster.host("h1")?.must("! belay fence test h3 --yes")?;
+    let refusal = cluster.host("h1")?.must("! belay fence test h3 --yes 2>&1")?;
     ensure!(refusal.contains("no quorum without it: first start h2"), "{refusal}");
 
     victim.power_on()?;
