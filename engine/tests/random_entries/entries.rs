@@ -198,6 +198,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             WorkKind::Start(vm) if bad => (vm, WorkOutcome::StartFailed { reason: self.text() }),
             WorkKind::Start(vm) => (vm, WorkOutcome::Started),
             WorkKind::Stop(vm) if bad => (vm, WorkOutcome::StopFailed { reason: self.text() }),
+            WorkKind::Stop(vm) if self.dice.once_in(5) => (vm, WorkOutcome::Killed),
             WorkKind::Stop(vm) => (vm, WorkOutcome::Stopped),
             WorkKind::Migrate { service: vm, .. } => (vm, WorkOutcome::MigrateEnded { ok: !bad, reason: self.text() }),
             WorkKind::Look(vm) if bad => (vm, WorkOutcome::Received { ran: self.dice.once_in(2) }),
@@ -617,7 +618,7 @@ pub(crate) fn kind(what: &What) -> &'static str {
         What::Outcome { outcome, .. } => match outcome {
             WorkOutcome::Started => "started",
             WorkOutcome::StartFailed { .. } => "start failed",
-            WorkOutcome::Stopped => "stopped",
+            WorkOutcome::Stopped | WorkOutcome::Killed => "stopped",
             WorkOutcome::NothingToStop => "nothing to stop",
             WorkOutcome::StopFailed { .. } => "stop failed",
             WorkOutcome::MigrateEnded { .. } => "migrate ended",

@@ -79,6 +79,7 @@ impl State {
     pub(in crate::state) fn review_fence_devices(&mut self, new: &Cluster) {
         let Some(old) = self.comparable_config() else { return };
         self.follow_outlets(&old, new);
+        self.forget_outdated_tests(&old, new);
         for (was, node) in old.nodes.values().filter_map(|was| Some((was, new.nodes.get(&was.id)?))) {
             let keys = old.registered_keys(was);
             if !keys.is_empty() && new.registered_keys(node).iter().any(|key| !keys.contains(key)) {

@@ -84,6 +84,22 @@ impl State {
             .then(|| format!("it was never fenced so far with these devices; test that with: belay fence test {name}"))
     }
 
+    /// Before a new configuration is in force: a host with another outlet counts as never fenced.
+    pub(super) fn forget_outdated_tests(&mut self, old: &Cluster, new: &Cluster) {
+        if !self.context.follows(Protocol::WIRING) {
+            return;
+        }
+        // The first method is the one that a test tries.
+        let first = |config: &Cluster, node: &Node| {
+            let method = node.methods.iter().find(|method| !self.needs_crash(config, method))?;
+            Some(config.outlets_of(node, method))
+        };
+        let changed = |node: &&Node| old.nodes.get(&node.id).is_some_and(|was| first(old, was) != first(new, node));
+        for node in new.nodes.values().filter(changed).map(|node| node.id).collect::<Vec<_>>() {
+            self.membership.forget_fenced(node);
+        }
+    }
+
     /// The first problem, if no other member could use any method.
     pub(in crate::state) fn unusable(&self, node: NodeId, methods: &[Method]) -> Option<&DeviceProblem> {
         let config = self.context.cluster()?;
@@ -103,7 +119,7 @@ impl State {
     }
 
     /// Whether a method works only for a host whose kernel has crashed.
-    pub(super) fn needs_crash(&self, config: &Cluster, method: &Method) -> bool {
+    fn needs_crash(&self, config: &Cluster, method: &Method) -> bool {
         let mut devices = method.devices.iter().filter_map(|used| config.fence_devices.get(&used.fence_device));
         self.context.follows(Protocol::POWER) && devices.any(|device| device.effect() == FenceEffect::Dumps)
     }

@@ -5,7 +5,7 @@
 
 use super::{Context, Fencing, Victim};
 use crate::state::State;
-use belay_config::model::{Cluster, Method, Node};
+use belay_config::model::{Cluster, Method};
 use belay_proto::{BootId, NodeId, Protocol, Span};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -130,18 +130,6 @@ impl State {
                     self.fencing.wrong_devices.add(&self.context, id, &method.name, evidence.clone());
                 }
             }
-        }
-        if !self.context.follows(Protocol::WIRING) {
-            return;
-        }
-        // The first method is the one that a test tries.
-        let first = |config: &Cluster, node: &Node| {
-            let method = node.methods.iter().find(|method| !self.needs_crash(config, method))?;
-            Some(config.outlets_of(node, method))
-        };
-        let changed = |node: &&Node| old.nodes.get(&node.id).is_some_and(|was| first(old, was) != first(new, node));
-        for node in new.nodes.values().filter(changed).map(|node| node.id).collect::<Vec<_>>() {
-            self.membership.forget_fenced(node);
         }
     }
 
