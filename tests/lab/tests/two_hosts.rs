@@ -49,8 +49,10 @@ fn check(cluster: &Cluster) -> Result<()> {
     eprintln!("── a third machine decides");
     ask_third_machine(cluster, first, second, third)?;
     let survivor = separated(cluster, first, second, Some(third))?;
-    eprintln!("   {} survives", survivor.name);
     returned(cluster, first, second)?;
+    let loser = if survivor.name == first.name { second } else { first };
+    let raced = loser.run("journalctl --boot=-1 --unit=belayd | grep 'waits whether that lasts'")?.ok();
+    eprintln!("   {} survives; corosync called the other one quorate too: {raced}", survivor.name);
     let votes = |host: &Host| host.must("corosync-quorumtool -s").unwrap_or_default();
     let counts = || pair.iter().all(|host| votes(host).matches("A,V,NMW").count() == 2).then_some(());
     until("both hosts have the vote of the third machine", PATIENCE, counts).with_context(|| votes(first))?;
