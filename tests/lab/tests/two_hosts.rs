@@ -162,6 +162,8 @@ fn power_cut(cluster: &Cluster, first: &Host, second: &Host) -> Result<()> {
     }
     cluster.settled(&[first, second], PATIENCE)?;
     let cut = Instant::now();
+    // A container that ends closes its connections, which tells the third machine at once. A real host cannot.
+    second.cut_link()?;
     second.power_cut()?;
     let copy = |vm: &String| cluster.watch.running(vm).filter(|copy| copy.host == first.name);
     let (started, _) = until("all VMs run on the other host", PATIENCE, || {
@@ -169,5 +171,6 @@ fn power_cut(cluster: &Cluster, first: &Host, second: &Host) -> Result<()> {
     })?;
     let last = started.into_iter().max().context("there are no VMs")?;
     eprintln!("   the last VM runs after {:.2} s", (last - cut).as_secs_f64());
+    second.heal_link()?;
     returned(cluster, first, second)
 }
