@@ -250,6 +250,7 @@ impl Sim {
             }
             self.send_unanswered_again();
             self.repeat_lost_mode_requests();
+            self.acknowledge_hosts_without_devices();
             self.switch_on_hosts_left_off();
             self.restart_hosts_without_storage();
             self.settle_definitions();

@@ -5,7 +5,7 @@ use crate::sim::{HostEvent, Sim, SimEvent, WorldEvent};
 use crate::upgrades::Build;
 use belay_engine::node::Event;
 use belay_proto::NodeId;
-use belay_proto::entry::{Departure, GoneReason};
+use belay_proto::entry::{ClusterRequest, Departure, GoneReason};
 
 impl Sim {
     pub(crate) fn world_event(&mut self, event: WorldEvent) {
@@ -252,6 +252,21 @@ impl Sim {
             if !quorate.into_iter().any(cares) {
                 self.power_on(host);
             }
+        }
+    }
+
+    /// A host was lost just when another one was fenced on request, so the cluster uses the devices of neither. The
+    /// administrator follows the answer to that request.
+    pub(crate) fn acknowledge_hosts_without_devices(&mut self) {
+        let quorate = self.hosts.values().filter_map(|h| Some((h.id, h.daemon.as_ref()?)));
+        let waiting = quorate.filter(|(_, daemon)| daemon.node.quorate()).find_map(|(id, daemon)| {
+            let is_refused = |why: &String| why.contains("each other's devices");
+            let mut victims = daemon.node.state().victims();
+            Some((id, victims.find(|(_, victim)| victim.last_failure.as_ref().is_some_and(is_refused))?.0))
+        });
+        if let Some((through, node)) = waiting {
+            self.power_off(node, "is switched off by hand");
+            self.ask_with_new_id(through, &ClusterRequest::AcknowledgeFence { node }.into());
         }
     }
 
