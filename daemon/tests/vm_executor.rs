@@ -195,7 +195,7 @@ async fn stopped_is_reported_only_when_the_agent_has_said_so() {
         let mut test = Scripted::new();
         assert_eq!(test.start(1).await, "vm:web1 1 Started");
         test.order("stop", fault);
-        assert_eq!(test.stop(2).await, "vm:web1 2 Stopped", "{fault}");
+        assert_eq!(test.stop(2).await, "vm:web1 2 Killed", "{fault}");
         assert!(!test.runs(), "{fault}");
         test.host.silent_for(Duration::from_millis(300)).await;
     }
@@ -211,8 +211,8 @@ async fn a_stop_waits_for_the_start_before_it_and_then_stops_what_that_started()
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let said = test.stop(2).await;
-    let last = if said.contains("Stopped") { said } else { test.host.report().await };
-    assert_eq!(last, "vm:web1 2 Stopped");
+    let last = if said.contains("Killed") { said } else { test.host.report().await };
+    assert_eq!(last, "vm:web1 2 Killed");
     assert!(!test.runs());
 }
 
@@ -272,7 +272,7 @@ async fn a_migration_is_given_up_when_its_time_is_over_or_other_work_waits() {
         assert_eq!(test.host.report().await, "vm:web1 2 MigrateEnded { ok: false, reason: \"scripted failed\" }");
         assert!(test.calls("cancel_migration") >= 1);
         if !time_is_over {
-            assert_eq!(test.host.report().await, "vm:web1 3 Stopped");
+            assert_eq!(test.host.report().await, "vm:web1 3 Killed");
         }
     }
 }

@@ -148,7 +148,7 @@ async fn a_guest_that_does_not_shut_down_is_destroyed_after_its_time() {
     test.host.state("web1", 2, ServiceState::Stopping, true);
     let asked = Instant::now();
     test.host.work(vec![WorkKind::Stop(work_on(&test.web1, 2))]);
-    assert_eq!(test.host.report().await, "vm:web1 2 Stopped");
+    assert_eq!(test.host.report().await, "vm:web1 2 Killed");
     assert!(asked.elapsed() >= Duration::from_secs(2), "{:?}", asked.elapsed());
     assert!(test.root.emulators().is_empty());
     test.host.silent_for(Duration::from_secs(2)).await;
