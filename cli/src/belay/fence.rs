@@ -7,8 +7,7 @@ use crate::client::Client;
 use crate::console::{Console, Failure};
 use crate::names::find_member;
 use crate::submit::{Submitted, Timeouts, submit_and_watch};
-use belay_config::Cluster;
-use belay_config::corosync::quorum_device;
+use belay_engine::state::State;
 use belay_proto::control::{MemberStatus, Status};
 use belay_proto::entry::{ClusterRequest, Request};
 use belay_proto::{Code, NodeId, NodeMode, ServiceState, Span};
@@ -138,9 +137,7 @@ pub(super) fn test(socket: &Path, test: &FenceTest, console: &mut Console) -> Re
     }
     for member in members {
         let (_, status) = ask(socket, console)?;
-        if let Some(config) = simulate::copy(socket)?.config() {
-            keeps_quorum(config, &status, member)?;
-        }
+        keeps_quorum(&simulate::copy(socket)?, &status, member)?;
         if !test.yes && !agrees_to_test(member, console)? {
             continue;
         }
@@ -150,10 +147,9 @@ pub(super) fn test(socket: &Path, test: &FenceTest, console: &mut Console) -> Re
 }
 
 /// Without quorum, the others could neither confirm that the host is off nor switch it on again.
-fn keeps_quorum(config: &Cluster, status: &Status, member: &MemberStatus) -> Result<(), Failure> {
+fn keeps_quorum(state: &State, status: &Status, member: &MemberStatus) -> Result<(), Failure> {
     let others = status.members.iter().filter(|other| other.online && other.id != member.id);
-    let votes: u32 = others.filter_map(|other| config.nodes.get(&other.id)).map(|node| node.votes).sum();
-    if votes + u32::from(quorum_device(config).is_some()) >= config.quorum() {
+    if state.decide(&others.map(|other| other.id).collect::<Vec<_>>()) {
         return Ok(());
     }
     let absent = status.members.iter().filter(|other| other.configured && !other.online);

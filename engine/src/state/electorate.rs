@@ -107,7 +107,8 @@ impl State {
     }
 
     /// Whether these hosts are a majority.
-    pub(super) fn decide(&self, hosts: &[NodeId]) -> bool {
+    #[must_use]
+    pub fn decide(&self, hosts: &[NodeId]) -> bool {
         self.electorates().iter().all(|electorate| electorate.decides(hosts))
     }
 
