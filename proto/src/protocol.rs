@@ -25,11 +25,13 @@ impl Protocol {
     pub const POWER: Self = Self(6);
     /// The cluster remembers fence methods that did not switch their host off, and learns of guests that were killed.
     pub const WIRING: Self = Self(7);
+    /// Large texts travel in parts, and hosts renew their secrets together.
+    pub const TRUST: Self = Self(8);
     /// The newest one of the last release.
     pub const RELEASED: Self = Self::FIRST;
     /// Only builds for tests know it.
     #[cfg(feature = "next-protocol")]
-    pub const NEXT: Self = Self(8);
+    pub const NEXT: Self = Self(9);
 }
 
 impl fmt::Display for Protocol {
@@ -57,7 +59,7 @@ impl Software {
         #[cfg(feature = "next-protocol")]
         let (version, newest) = (version + "+next", Protocol::NEXT);
         #[cfg(not(feature = "next-protocol"))]
-        let newest = Protocol::WIRING;
+        let newest = Protocol::TRUST;
         Self { version, oldest: Protocol::FIRST, newest }
     }
 
