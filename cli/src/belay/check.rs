@@ -17,7 +17,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-/// A host could not be fenced, or never was.
+/// A host could not be fenced, never was, or cannot be checked.
 const UNPROTECTED_STATUS: u8 = 3;
 
 pub(super) fn run(socket: &Path, check: &Check, console: &mut Console) -> Result<u8, Failure> {
@@ -48,15 +48,41 @@ pub(super) fn run(socket: &Path, check: &Check, console: &mut Console) -> Result
 /// Prints the hosts whose VMs might not be recovered.
 fn protected(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let (_, status) = super::connect(socket)?;
-    let exposed: Vec<&MemberStatus> = status.members.iter().filter(|member| member.unprotected.is_some()).collect();
-    console.print_result(&exposed, |exposed, _| {
-        if exposed.is_empty() {
-            return "Each host can be fenced.\n".to_owned();
+    let hosts: Vec<&MemberStatus> = status.members.iter().filter(|member| member.configured).collect();
+    if hosts.is_empty() {
+        let text = "belay: no host can be checked, because no configuration is in force yet; see: belay status";
+        return Err(Failure::new(UNPROTECTED_STATUS, text));
+    }
+    let doubted = hosts.iter().filter_map(|host| {
+        let reason = host.unprotected.as_deref().or_else(|| unjudged(host, hosts.len(), status.quorate))?;
+        Some(MemberStatus { unprotected: Some(reason.to_owned()), ..(*host).clone() })
+    });
+    let doubted: Vec<MemberStatus> = doubted.collect();
+    console.print_result(&doubted, |doubted, _| {
+        if doubted.is_empty() {
+            return "Each host is protected: its fence device or its watchdog can prove that it is off.\n".to_owned();
         }
-        let reason = |member: &MemberStatus| member.unprotected.clone().unwrap_or_default();
-        exposed.iter().map(|member| format!("{} is UNPROTECTED: {}\n", member.name, reason(member))).collect()
+        let line = |host: &MemberStatus| {
+            let verdict = if host.online && status.quorate { "is UNPROTECTED" } else { "may be UNPROTECTED" };
+            format!("{} {verdict}: {}\n", host.name, host.unprotected.as_deref().unwrap_or_default())
+        };
+        doubted.iter().map(line).collect()
     })?;
-    Ok(if exposed.is_empty() { 0 } else { UNPROTECTED_STATUS })
+    Ok(if doubted.is_empty() { 0 } else { UNPROTECTED_STATUS })
+}
+
+/// Why a host does not count as protected although the daemon has no objection. The daemon judges only the online hosts of a
+/// cluster with several, and without quorum its judgement is old.
+fn unjudged(host: &MemberStatus, hosts: usize, quorate: bool) -> Option<&'static str> {
+    if hosts == 1 {
+        Some("it is the only host, so no other one can fence it or start its VMs: see belay invite --help")
+    } else if !host.online {
+        Some("it is not in the cluster, so its fence devices are not checked: check again when it is back")
+    } else if !quorate {
+        Some("no host is fenced or checked without quorum: start the other hosts")
+    } else {
+        None
+    }
 }
 
 /// Simulates each loss, and prints the services that would have no host.

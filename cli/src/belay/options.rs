@@ -247,7 +247,8 @@ Examples:
   belay check --protected                         check that fencing would work
 
 Exit status: 0 valid, perhaps with warnings; 1 invalid; with --survives, 3 if a
-service would have no host; with --protected, 3 if a host is unprotected.")]
+service would have no host; with --protected, 3 if a host is unprotected or
+not in the cluster.")]
     Check(Check),
     /// Find what is wrong with the hosts and between them, and how to solve it
     #[command(after_help = super::doctor::EXAMPLES)]

@@ -326,15 +326,33 @@ fn fence_node_has_the_exit_statuses_of_the_cluster_suite() {
 
 #[test]
 fn hosts_that_could_not_be_fenced_are_marked_and_found_by_scripts() {
-    let world = TestCluster::new(Script::new(alpha()));
-    assert_eq!(run(world.socket(), 80, "belay check --protected").status, 0);
     let mut status = alpha();
+    status.members.truncate(2);
+    let world = TestCluster::new(Script::new(status.clone()));
+    assert_eq!(run(world.socket(), 80, "belay check --protected").status, 0);
     status.members[1].unprotected = Some("no member could fence it: device bmc2: no answer".into());
     let world = TestCluster::new(Script::new(status));
     let said = run(world.socket(), 80, "belay check --protected");
     let text = "node2.example.com is UNPROTECTED: no member could fence it: device bmc2: no answer\n";
     assert_eq!((said.status, said.out.as_str()), (3, text));
     assert!(run(world.socket(), 80, "belay status").out.contains("UNPROTECTED: no member could fence it"));
+}
+
+#[test]
+fn a_host_that_the_daemon_does_not_judge_does_not_count_as_protected() {
+    let check = |hosts: usize, quorate: bool| {
+        let mut status = alpha();
+        status.members.truncate(hosts);
+        status.quorate = quorate;
+        let world = TestCluster::new(Script::new(status));
+        let said = run(world.socket(), 200, "belay check --protected");
+        assert_eq!(said.status, 3, "{}", said.out);
+        said.out + &said.err
+    };
+    assert!(check(3, true).starts_with("node3.example.com may be UNPROTECTED: it is not in the cluster"));
+    assert!(check(2, false).starts_with("node1.example.com may be UNPROTECTED: no host is fenced or checked without"));
+    assert!(check(1, true).starts_with("node1.example.com is UNPROTECTED: it is the only host"));
+    assert!(check(0, false).contains("no configuration is in force yet"));
 }
 
 #[test]
