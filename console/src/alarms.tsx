@@ -3,13 +3,17 @@
 import { useState } from "preact/hooks";
 import { type Action, whyNot } from "./action";
 import type { Cluster } from "./cluster";
+import { consoleOf } from "./other-consoles";
 import { Alert, Button, type Tone } from "./patternfly";
+import { untested } from "./protection";
 import { clock, short, unquoted, word } from "./words";
 
 interface Alarm {
   tone: Tone;
   text: string;
   actions: Action[];
+  /** The host whose console can do what this one cannot. */
+  from?: string;
 }
 
 /** The commands that alarms name, with what the page makes of them. Others stay text. */
@@ -79,22 +83,30 @@ export function AlarmList({ cluster, act }: { cluster: Cluster; act: (action: Ac
     // The time in this one stands still while nothing happens.
     if (!text.startsWith("the cluster is disarmed")) alarms.push({ tone: "warning", text, actions: actionsOf(text, services) });
   }
+  const notice = status.quorate && untested(status.members);
+  if (notice) alarms.push({ tone: "info", text: notice.text, actions: notice.action ? [notice.action] : [], from: notice.from });
   const shown = all ? alarms : alarms.slice(0, SHOWN);
   return (
     <div class="alarms" role="region" aria-label="What needs you" aria-live="polite">
-      {shown.map(({ tone, text, actions }) => (
+      {shown.map(({ tone, text, actions, from }) => (
         <Alert
           // A number in the text may change while a button has the focus.
           key={text.replace(/\d+/g, "")}
           tone={tone}
           title={text}
           actions={
-            actions.length > 0 &&
-            actions.map((action) => (
-              <Button key={action.title} kind="link" disabledBecause={whyNot(cluster, action)} onClick={() => act(action)}>
-                {action.title}
-              </Button>
-            ))
+            from ? (
+              <a href={consoleOf(from)} target="_top">
+                Open the console of {from}
+              </a>
+            ) : (
+              actions.length > 0 &&
+              actions.map((action) => (
+                <Button key={action.title} kind="link" disabledBecause={whyNot(cluster, action)} onClick={() => act(action)}>
+                  {action.title}
+                </Button>
+              ))
+            )
           }
         />
       ))}

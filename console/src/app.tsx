@@ -6,12 +6,13 @@ import { type Cluster, useCluster } from "./cluster";
 import { ClusterPage } from "./cluster-page";
 import { ConfigurationPage } from "./configuration-page";
 import { FailoverPage } from "./failover-page";
+import { FRESH_MS, healthOf } from "./health";
 import { NoDaemon } from "./no-daemon";
-import { Icon, type Tone } from "./patternfly";
+import { Icon } from "./patternfly";
 import { useSurvival } from "./simulation";
 import { VmPage } from "./vm-page";
 import { WhatIfPage } from "./what-if-page";
-import { count, list, short, span, urgencyOfHost, urgencyOfService, wordOfService } from "./words";
+import { count, span, wordOfService } from "./words";
 
 const PAGES = [
   { path: "", title: "Cluster" },
@@ -65,28 +66,13 @@ export function App({ cluster }: { cluster: Cluster }) {
   );
 }
 
-/** The age up to which a status is current. */
-const FRESH_MS = 5000;
-
 /** One sentence about the whole cluster, and whose view it is. */
 function Health({ cluster }: { cluster: Cluster }) {
-  const { members, services, alarms, quorate, cluster: name, age_ms } = cluster.status!;
-  const bad = [
-    ...members.filter((host) => urgencyOfHost(host) > 1).map((host) => host.name),
-    ...services.filter((service) => urgencyOfService(service) > 1).map((service) => short(service.name)),
-  ];
+  const { members, services, quorate, cluster: name, age_ms } = cluster.status!;
   const silent = age_ms > FRESH_MS;
   const old = Date.now() - cluster.seen + (quorate && !silent ? 0 : age_ms);
   const running = services.filter((service) => wordOfService(service) === "started").length;
-  const [tone, words]: [Tone, string] = cluster.away
-    ? ["danger", "No contact with belayd"]
-    : !quorate || silent
-      ? ["danger", quorate ? "The cluster stands still" : "No quorum"]
-      : alarms.length > 0
-        ? ["warning", `${count(alarms.length, "problem")} for you`]
-        : bad.length > 0
-          ? ["warning", `${list(bad, 3)} ${bad.length === 1 ? "is" : "are"} down`]
-          : ["success", "All is well"];
+  const [tone, words] = healthOf(cluster.status!, Boolean(cluster.away));
   const me = members.find((member) => member.local)?.name;
   return (
     <div class="health">

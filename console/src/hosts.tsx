@@ -7,6 +7,7 @@ import type { Cluster } from "./cluster";
 import type { Member } from "./interface";
 import { Menu } from "./menu";
 import { Button, Card, Dialog, DialogBody, Input, Label, NextButtons, Select } from "./patternfly";
+import { fenceTest, isUntested } from "./protection";
 import { TONES, count, gib, urgencyOfHost, wordOfHost } from "./words";
 
 const SHOWN = 8;
@@ -72,15 +73,7 @@ function Host(props: HostProps) {
       : { title: `Put ${name} back into service`, words: [mode, "--off", name], simulated: `${mode} --off ${name}` },
     { title: `Why is ${name} ${state}?`, words: ["why", name], reads: true },
   ];
-  // The test would end with the host on which it runs.
-  if (host.online && !host.local) {
-    choices.push({
-      title: `Test how ${name} is fenced`,
-      words: ["fence", "test", name, "--yes"],
-      danger: true,
-      explanation: <p>Its VMs move to other hosts. Then this cuts its power, and waits until it is back.</p>,
-    });
-  }
+  if (host.online && !host.local) choices.push(fenceTest([name]));
   if (host.state === "lost" || host.state === "unknown") choices.push(acknowledge(name));
   return (
     <li class="host">
@@ -101,7 +94,7 @@ function Host(props: HostProps) {
         </svg>
       )}
       {host.detail && <p class="note">{host.detail}</p>}
-      {host.unprotected && (
+      {host.unprotected && !isUntested(host) && (
         <p class="note" title="If this host fails, its VMs may wait for you">
           Not protected: {host.unprotected}
         </p>

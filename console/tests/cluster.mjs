@@ -131,6 +131,8 @@ await second.keyboard.press("Enter");
 await second.getByText("done; it runs on node3").waitFor();
 await second.keyboard.press("Escape");
 await inspect(second, "cluster");
+assert.equal(await second.getByText("Not protected: it was never fenced").count(), 0);
+assert.equal(await second.getByRole("heading", { name: "All is well" }).count(), 0);
 
 console.log("── what if");
 await go(second, "What if");

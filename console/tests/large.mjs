@@ -43,8 +43,8 @@ const members = Array.from({ length: HOSTS }, (_, at) => ({
   mode: "active",
   since: now,
   detail: "",
-  fenced: now,
-  unprotected: null,
+  fenced: at < 3 ? null : now,
+  unprotected: at < 3 ? `it was never fenced so far with these devices; test that with: belay fence test host${at + 1}` : null,
   memory_mib: 512_000,
   used_mib: 400_000,
 }));
@@ -108,6 +108,9 @@ try {
   const page = await openPage(browser, `http://127.0.0.1:${PORT}`);
   await page.getByRole("heading", { name: "2000 VMs" }).waitFor();
   await inspect(page, "large");
+  assert.equal(await page.getByText("never fenced").count(), 1);
+  await page.getByText("host1, host2 and host3 were never fenced").waitFor();
+  await page.getByRole("button", { name: "Test how host2 and host3 are fenced" }).waitFor();
 
   await page.evaluate(() => {
     window.longest = 0;

@@ -1,0 +1,47 @@
+/** Hosts that were never fenced: one sentence for all of them, and the next step. */
+
+import type { Action } from "./action";
+import type { Member } from "./interface";
+import { list } from "./words";
+
+/** How the daemon begins its reason if a host lacks nothing but a test. */
+export const NEVER_FENCED = "it was never fenced";
+
+export const isUntested = (host: Member) => host.unprotected?.startsWith(NEVER_FENCED) ?? false;
+
+/** The command would end with the host on which it runs, so `hosts` must be other ones. */
+export function fenceTest(hosts: string[]): Action {
+  const several = hosts.length > 1;
+  return {
+    title: `Test how ${list(hosts)} ${several ? "are" : "is"} fenced`,
+    words: ["fence", "test", ...hosts, "--yes"],
+    danger: true,
+    explanation: (
+      <p>
+        {several ? "One host after the other: its" : "Its"} VMs move to other hosts. Then this cuts its power, and waits until it is back.
+      </p>
+    ),
+  };
+}
+
+export interface Untested {
+  text: string;
+  /** The test of the hosts that this host can test. */
+  action?: Action;
+  /** Otherwise a host whose console can test this one. */
+  from?: string;
+}
+
+export function untested(members: Member[]): Untested | undefined {
+  const hosts = members.filter(isUntested);
+  if (hosts.length === 0) return undefined;
+  const names = list(hosts.map((host) => host.name));
+  const fact = `${names} ${hosts.length === 1 ? "was" : "were"} never fenced`;
+  // The test ends a maintenance, and an administrator may be working on that host.
+  const active = hosts.filter((host) => host.mode === "active");
+  const others = active.filter((host) => !host.local).map((host) => host.name);
+  const text = `${fact}, so it is not known whether a failover works.`;
+  if (others.length > 0) return { text, action: fenceTest(others) };
+  const from = active.length > 0 && members.find((host) => host.online && !host.local)?.name;
+  return from ? { text: `${fact}, and only another host can test that.`, from } : { text };
+}

@@ -1,0 +1,58 @@
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import test from "node:test";
+import { healthOf } from "../src/health";
+import type { Member, Status } from "../src/interface";
+import { NEVER_FENCED, untested } from "../src/protection";
+
+const NEVER = { unprotected: `${NEVER_FENCED} so far with these devices; test that with: belay fence test node1` };
+const NO_DEVICE = { unprotected: "it has no fence device and no watchdog that could prove it off" };
+
+/** Online hosts. The console runs on the first one. */
+const hosts = (...changes: Partial<Member>[]) =>
+  changes.map(
+    (change, at) =>
+      ({ id: at + 1, name: `node${at + 1}`, online: true, local: at === 0, state: "online", mode: "active", unprotected: null, ...change }) as Member,
+  );
+
+const health = (members: Member[], change: Partial<Status> = {}) =>
+  healthOf({ members, services: [], alarms: [], quorate: true, age_ms: 0, ...change } as Status, false);
+
+test("all is well only if each host is protected", () => {
+  assert.deepEqual(health(hosts({}, {}, {})), ["success", "All is well"]);
+  assert.deepEqual(health(hosts(NEVER, NEVER, NEVER)), ["info", "Fencing needs a test"]);
+  assert.deepEqual(health(hosts(NEVER, NO_DEVICE, {})), ["warning", "node2 is not protected"]);
+  assert.deepEqual(health(hosts(NO_DEVICE, NO_DEVICE)), ["warning", "node1 and node2 are not protected"]);
+});
+
+test("what has failed comes before what may fail", () => {
+  const members = hosts(NO_DEVICE, NEVER, { online: false, state: "down" });
+  assert.equal(health(members)[1], "node3 is down");
+  assert.equal(health(members, { alarms: ["the services are locked"] })[1], "1 problem for you");
+  assert.equal(health(members, { age_ms: 6000 })[1], "The cluster stands still");
+  assert.equal(health(members, { quorate: false })[1], "No quorum");
+});
+
+test("hosts that were never fenced are one sentence, and one button tests the other hosts", () => {
+  const notice = untested(hosts(NEVER, NEVER, NEVER));
+  assert.equal(notice?.text, "node1, node2 and node3 were never fenced, so it is not known whether a failover works.");
+  assert.equal(notice?.action?.title, "Test how node2 and node3 are fenced");
+  assert.deepEqual(notice?.action?.words, ["fence", "test", "node2", "node3", "--yes"]);
+  assert.equal(notice?.from, undefined);
+  assert.equal(untested(hosts({}, NO_DEVICE)), undefined);
+});
+
+test("the console's own host is tested from another one", () => {
+  const notice = untested(hosts(NEVER, { online: false, state: "down" }, {}));
+  assert.deepEqual(notice, { text: "node1 was never fenced, and only another host can test that.", from: "node3" });
+});
+
+test("the button leaves a host in maintenance alone", () => {
+  const resting = { ...NEVER, mode: "maintenance" } as const;
+  assert.deepEqual(untested(hosts({}, resting, NEVER))?.action?.words, ["fence", "test", "node3", "--yes"]);
+  assert.deepEqual(Object.keys(untested(hosts({}, resting))!), ["text"]);
+});
+
+test("the daemon still words its reason as the console expects", () => {
+  assert.ok(readFileSync("../engine/src/state/fencing/protection.rs", "utf8").includes(`"${NEVER_FENCED} `));
+});
