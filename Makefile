@@ -71,7 +71,7 @@ MINIMISE ?=
 # The page for Cockpit. The packages that build it come from the npm registry.
 CONSOLE := console/dist/belay.js
 
-.PHONY: book console help demo test fresh fresh-12 fresh-13 distributions machines lint shellcheck bench bench-peers sim fuzz build install deb rpm clean
+.PHONY: book pages console help demo test fresh fresh-12 fresh-13 distributions machines lint shellcheck bench bench-peers sim fuzz build install deb rpm clean
 
 help:
 	@echo 'make demo           three hosts on this machine, real VMs, and a failover to watch (Ctrl-C ends it)'
@@ -87,7 +87,8 @@ help:
 	@echo 'make sim SEED=42    one of them; with TRACE=1 line by line'
 	@echo 'make sim SCENARIO=FILE    one scenario of tests/data/scenarios, with all that happens in it'
 	@echo 'make fuzz           any bytes for everything that reads bytes from outside (SECONDS=60, TARGET=words)'
-	@echo 'make book           the documents as web pages, in target/book'
+	@echo 'make book           the book for administrators as web pages, in target/book'
+	@echo 'make pages          rewrites the pages of docs/ that follow from the code'
 	@echo 'make console        the page for Cockpit, in console/dist'
 	@echo 'make build          a release build'
 	@echo 'make install        puts the release build in place (PREFIX=$(PREFIX), DESTDIR=)'
@@ -169,14 +170,18 @@ fuzz:
 	@packaging/install-prerequisites fuzz
 	@tests/fuzz/run $(if $(INPUT),$(if $(MINIMISE),minimise,replay) '$(TARGET)' '$(INPUT)','$(SECONDS)' '$(TARGET)')
 
-# The pages of docs/, and one with the help texts of all commands.
+# The tests that compare these pages with the code write them instead.
+pages:
+	BELAY_REWRITE_PAGES=1 $(CARGO) test --quiet --locked --workspace --exclude belay-sim --exclude belay-lab --lib generated_page
+
+# The pages of docs/ for administrators, and one with the help texts of all commands.
 book: PAGES := $(BUILT)/book-pages
 book:
 	@command -v mdbook > /dev/null || { echo 'Building mdbook (once, some minutes)'; \
 	    cd / && $(CARGO) install --quiet --locked --no-default-features --features search mdbook; }
-	@rm -rf $(PAGES) && mkdir -p $(BUILT) && cp -r docs $(PAGES)
+	@rm -rf $(PAGES) && mkdir -p $(BUILT) && cp -r docs $(PAGES) && rm -r $(PAGES)/developers
 	@$(CARGO) run --quiet --locked --package belay-cli --example all-commands > $(PAGES)/all-commands.md
-	@sed -i 's|^- .Commands and files.*|&\n  - [All options](all-commands.md)|' $(PAGES)/SUMMARY.md
+	@sed -i 's|^- .Commands.(commands.md)|&\n  - [All options](all-commands.md)|' $(PAGES)/SUMMARY.md
 	@mdbook build --dest-dir $(abspath $(BUILT)/book) $(PAGES)
 	@echo 'Open $(BUILT)/book/index.html'
 
@@ -242,11 +247,12 @@ install: $(addprefix $(BUILT)/$(PROFILE)/,$(INSTALLED))
 	if [ -e $(CONSOLE) ]; then \
 	    install -D -m 0644 --target-directory=$(DESTDIR)$(SHAREDIR)/cockpit/belay console/dist/*; \
 	fi
-	install -d $(DESTDIR)$(DOCDIR)/docs/decisions $(DESTDIR)$(DOCDIR)/docs/pictures $(DESTDIR)$(DOCDIR)/agents
+	install -d $(DESTDIR)$(DOCDIR)/docs/developers/decisions $(DESTDIR)$(DOCDIR)/docs/pictures $(DESTDIR)$(DOCDIR)/agents
 	install -m 0644 *.md LICENSE-MIT LICENSE-APACHE $(DESTDIR)$(DOCDIR)
 	install -m 0644 docs/*.md $(DESTDIR)$(DOCDIR)/docs
 	install -m 0644 docs/pictures/* $(DESTDIR)$(DOCDIR)/docs/pictures
-	install -m 0644 docs/decisions/*.md $(DESTDIR)$(DOCDIR)/docs/decisions
+	install -m 0644 docs/developers/*.md $(DESTDIR)$(DOCDIR)/docs/developers
+	install -m 0644 docs/developers/decisions/*.md $(DESTDIR)$(DOCDIR)/docs/developers/decisions
 	install -m 0644 agents/PROTOCOL.md $(DESTDIR)$(DOCDIR)/agents
 	@if [ -z '$(DESTDIR)' ] && [ -d /run/systemd/system ]; then \
 	    systemd-sysusers && systemd-tmpfiles --create belay.conf && systemctl daemon-reload && \

@@ -1,5 +1,5 @@
-//! Benchmarks for the numbers in `docs/budget.md`: the engine with thousands of VMs, the commands against a real
-//! daemon, and the time from a VM's death to its replacement.
+//! Benchmarks for the numbers in `docs/developers/budget.md`: the engine with thousands of VMs, the commands
+//! against a real daemon, and the time from a VM's death to its replacement.
 //!
 //! A benchmark never fails because a machine is slow. It prints its measurements beside the budget, and how much the
 //! machine's speed varied. It fails only if the measured operation did not succeed.

@@ -1,8 +1,8 @@
 //! Which protocol brought each part of a value that travels between hosts or is stored.
 //!
 //! A build cannot read a variant that came after it, and ignores such a field. So a member sends and stores nothing that is newer
-//! than the protocol in force (`docs/decisions/010-one-protocol-in-force.md`). [`since!`](crate::since!) lists the parts of a
-//! type.
+//! than the protocol in force (`docs/developers/decisions/010-one-protocol-in-force.md`).
+//! [`since!`](crate::since!) lists the parts of a type.
 
 use crate::{
     BootId, DefinitionText, Incarnation, Index, NodeId, OwnershipEpoch, Protocol, RequestId, Span, Term, Timestamp,

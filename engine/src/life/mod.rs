@@ -1,8 +1,8 @@
 //! The life of a service: what follows when something happens to it.
 //!
 //! [`next`] is all of it: a phase and an event give the next phase, and the reason in words. It reads no state and
-//! changes none. The work of the hosts follows from the phase ([`Phase::task`]). `docs/life-of-a-service.md` shows every
-//! event in every phase; a test writes that page from this function.
+//! changes none. The work of the hosts follows from the phase ([`Phase::task`]).
+//! `docs/developers/life-of-a-service.md` shows every event in every phase; `make pages` writes it from this function.
 
 mod phase;
 pub(crate) mod recovery;

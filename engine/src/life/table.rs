@@ -1,4 +1,4 @@
-//! Writes `docs/life-of-a-service.md`: every event in every phase, as [`next`] answers.
+//! Writes `docs/developers/life-of-a-service.md`: every event in every phase, as [`next`] answers.
 
 use super::recovery::Decision;
 use super::{AfterStop, Event, Failure, MigrationStage, Phase, Wanted, next};
@@ -117,8 +117,8 @@ fn page() -> String {
     }
     let drawing: String = arrows.into_iter().collect();
     format!(
-        "# The life of a service\n\n`engine/src/life/mod.rs` decides what follows when something happens to a service. A test \
-         writes this page from that\nfunction.\n\n```mermaid\nstateDiagram-v2\n{drawing}```\n\nThe drawing leaves out what \
+        "# The life of a service\n\n`engine/src/life/mod.rs` decides what follows when something happens to a service.\
+         \n\n```mermaid\nstateDiagram-v2\n{drawing}```\n\nThe drawing leaves out what \
          administrators do without Belay: in most phases, Belay manages a service where it finds it.\n\n## Every event in every \
          phase\n\nAn event that is not listed for a phase changes nothing there.\n{rows}"
     )
@@ -140,7 +140,6 @@ fn drawn(phase: &Phase) -> &'static str {
 }
 
 #[test]
-fn the_page_about_the_life_of_a_service_is_what_the_engine_does() {
-    let found = page();
-    assert_eq!(include_str!("../../../docs/life-of-a-service.md"), found, "the page must be:\n{found}");
+fn the_generated_page_about_the_life_of_a_service_is_what_the_engine_does() {
+    belay_tidy::generated_page("docs/developers/life-of-a-service.md", &page());
 }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! What must never happen here: hosts open a term, and none of them knows an entry that a majority had on disk
-//! (`docs/decisions/018-every-two-majorities-share-a-host.md`).
+//! (`docs/developers/decisions/018-every-two-majorities-share-a-host.md`).
 
 use super::State;
 use crate::mutant::{self, Mutant};

@@ -1,5 +1,5 @@
 //! Every request in every phase. The results are in `requests.table`. If you change it so that Belay differs from the
-//! original, add the reason to docs/departures.md.
+//! original, add the reason to docs/developers/departures.md.
 
 use crate::cluster::{Cluster, ONE, THREE, TWO, a};
 use belay_proto::entry::{ClusterRequest, GoneReason, NodeMode, Request, Seen, ServiceRequest, What, WorkOutcome};

@@ -59,7 +59,7 @@ fn an_installation_contains_all_files_with_their_final_paths() {
         "usr/share/belay/dashboard.json",
         "usr/share/cluster/cluster.rng",
         "usr/share/doc/belay/README.md",
-        "usr/share/doc/belay/docs/decisions/002-licences.md",
+        "usr/share/doc/belay/docs/developers/decisions/002-licences.md",
         "etc/ufw/applications.d/belay",
         // Links, which must lead to a file also below another root:
         "usr/sbin/clustat",

@@ -93,3 +93,25 @@ pub fn refuse(rule: &str, broken: &[String]) {
         panic!("{rule}:\n{list}");
     }
 }
+
+/// Fails if the page at `path` is not `text` below a line that says where it comes from. `make pages` writes it instead.
+///
+/// # Panics
+/// With the first line that differs, and the command that rewrites the page.
+#[track_caller]
+#[allow(clippy::panic)]
+pub fn generated_page(path: &str, text: &str) {
+    let source = std::panic::Location::caller().file();
+    let wanted = format!("<!-- `make pages` writes this page from {source}. Change it there. -->\n\n{text}");
+    let file = root().join(path);
+    if std::env::var_os("BELAY_REWRITE_PAGES").is_some() {
+        return fs::write(&file, wanted).unwrap_or_else(|error| panic!("cannot write {path}: {error}"));
+    }
+    let found = fs::read_to_string(&file).unwrap_or_default();
+    if found != wanted {
+        let same = found.lines().zip(wanted.lines()).take_while(|(found, wanted)| found == wanted).count();
+        let line = |text: &str| text.lines().nth(same).unwrap_or("(the end)").to_owned();
+        let (found, wanted) = (line(&found), line(&wanted));
+        panic!("{path}:{} is out of date. Run: make pages\n  page: {found}\n  code: {wanted}", same + 1);
+    }
+}

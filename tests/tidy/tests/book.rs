@@ -1,11 +1,17 @@
-//! Rules about the book: it has every page, its links stay in it, and it explains every alarm.
+//! Rules about the book for administrators and the folder for developers: each lists its pages, the book's links stay in it,
+//! and it explains every alarm.
 
 use belay_tidy::{File, files, refuse};
 use std::collections::BTreeSet;
-use std::path::Path;
+
+const DEVELOPERS: &str = "docs/developers/";
+
+/// Functions that word an alarm, although their names do not say so.
+const ALSO_ALARMS: [&str; 2] = ["moved_away", "ignored_edit"];
 
 fn pages() -> Vec<File> {
-    files().into_iter().filter(|file| file.path.starts_with("docs/") && file.is(".md")).collect()
+    let in_book = |file: &File| file.path.starts_with("docs/") && !file.path.starts_with(DEVELOPERS) && file.is(".md");
+    files().into_iter().filter(in_book).collect()
 }
 
 #[test]
@@ -13,21 +19,38 @@ fn the_book_lists_every_page_once_and_its_links_stay_in_it() {
     let pages = pages();
     let summary = &pages.iter().find(|page| page.path == "docs/SUMMARY.md").unwrap().text;
     let mut broken = Vec::new();
-    for page in pages.iter().filter(|page| page.path != "docs/SUMMARY.md") {
+    for page in &pages {
         let listed = summary.matches(&format!("({})", &page.path["docs/".len()..])).count();
-        if listed != 1 {
+        if listed != 1 && page.path != "docs/SUMMARY.md" {
             broken.push(format!("docs/SUMMARY.md lists {} {listed} times", page.path));
         }
-        let depth = Path::new(&page.path).components().count() - 2;
-        let outside = format!("]({}", "../".repeat(depth + 1));
-        broken.extend(page.lines().filter(|(_, line)| line.contains(&outside)).map(|(number, _)| {
-            format!("{}:{number}: the book has no files outside of docs/; name the file without a link", page.path)
+        let leaves = |line: &str| line.contains("](../") || line.contains("](developers/");
+        broken.extend(page.lines().filter(|(_, line)| leaves(line)).map(|(number, _)| {
+            format!("{}:{number}: the book does not contain that file; name it without a link", page.path)
         }));
     }
     refuse("the pages in docs/ are one book", &broken);
 }
 
-/// The alarms are the texts in functions with `alarm` in their names. Each phrase in the first column of the page is a part of
+#[test]
+fn the_folder_for_developers_lists_its_pages() {
+    let files = files();
+    let index = &files.iter().find(|file| file.path == format!("{DEVELOPERS}README.md")).unwrap().text;
+    let pages = files.iter().filter_map(|file| file.path.strip_prefix(DEVELOPERS));
+    // The decisions have an index of their own.
+    let pages = pages.filter(|name| *name != "README.md" && !name.contains('/'));
+    let broken: Vec<String> = pages.filter(|name| !index.contains(&format!("({name})"))).map(str::to_owned).collect();
+    refuse("docs/developers/README.md lists every page of its folder", &broken);
+}
+
+/// Whether the text of a function, from its name on, contains alarms.
+fn words_alarms(function: &str) -> bool {
+    let name = function.split('(').next().unwrap_or_default();
+    let adds_one = function.contains("alarms.insert(") || function.contains("round.trouble = ");
+    name.contains("alarm") || ALSO_ALARMS.contains(&name) || adds_one
+}
+
+/// The alarms are the texts in the functions that [`words_alarms`] finds. Each phrase in the first column of the page is a part of
 /// one, with `…` for what changes.
 #[test]
 fn the_book_explains_every_alarm_and_no_others() {
@@ -45,8 +68,7 @@ fn the_book_explains_every_alarm_and_no_others() {
         let lines = file.text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
         let code = lines.map(|line| line.strip_suffix('\\').map_or_else(|| format!("{line}\n"), str::to_owned));
         let code: String = code.collect();
-        let alarms =
-            code.split("fn ").filter(|function| function.split('(').next().is_some_and(|name| name.contains("alarm")));
+        let alarms = code.split("fn ").filter(|function| words_alarms(function));
         texts.extend(
             alarms.flat_map(|function| function.split('"').skip(1).step_by(2).map(str::to_owned).collect::<Vec<_>>()),
         );

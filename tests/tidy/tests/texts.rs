@@ -43,6 +43,29 @@ fn links_between_documents_work() {
     refuse("links must have a target", &broken);
 }
 
+/// Messages, units, alerts, manual pages and comments name pages by their paths.
+#[test]
+fn pages_that_other_files_name_exist() {
+    let part_of_path = |c: char| c.is_ascii_alphanumeric() || "-_/.#".contains(c);
+    let mut broken = Vec::new();
+    for file in files().iter().filter(|file| !file.is(".json")) {
+        for (number, line) in file.lines() {
+            // Manual pages escape hyphens.
+            let line = line.replace("\\-", "-");
+            let named = line.match_indices("docs/").filter_map(|(at, _)| line[at..].split(|c| !part_of_path(c)).next());
+            for name in named.map(|name| name.trim_end_matches('.')) {
+                let (path, anchor) = name.split_once('#').unwrap_or((name, ""));
+                let there = root().join(path);
+                let is_page = there.extension().is_some_and(|ending| ending == "md");
+                if is_page && !(there.exists() && (anchor.is_empty() || has_heading(&there, anchor))) {
+                    broken.push(format!("{}:{number}: {name}", file.path));
+                }
+            }
+        }
+    }
+    refuse("a page that a file names exists", &broken);
+}
+
 fn has_heading(file: &Path, anchor: &str) -> bool {
     let text = std::fs::read_to_string(file).unwrap_or_default();
     let slug = |heading: &str| -> String {
@@ -56,16 +79,16 @@ fn has_heading(file: &Path, anchor: &str) -> bool {
 #[test]
 fn every_decision_is_numbered_once_and_listed() {
     let files = files();
-    let index = files.iter().find(|file| file.path == "docs/decisions/README.md").unwrap();
+    let index = files.iter().find(|file| file.path == "docs/developers/decisions/README.md").unwrap();
     let records: Vec<&str> = files
         .iter()
-        .filter_map(|file| file.path.strip_prefix("docs/decisions/"))
+        .filter_map(|file| file.path.strip_prefix("docs/developers/decisions/"))
         .filter(|name| *name != "README.md")
         .collect();
     let mut broken = Vec::new();
     for (at, name) in records.iter().enumerate() {
         if !index.text.contains(&format!("({name})")) {
-            broken.push(format!("{name} is not in docs/decisions/README.md"));
+            broken.push(format!("{name} is not in docs/developers/decisions/README.md"));
         }
         if !name.starts_with(&format!("{:03}-", at + 1)) {
             broken.push(format!("{name} should have number {:03}", at + 1));

@@ -1,7 +1,7 @@
 //! The local ring: one daemon, or several on one machine, without corosync.
 //!
 //! All members connect to a [`sequencer`], which puts their messages in one order and notices who is gone.
-//! `docs/decisions/003-local-ring-has-a-sequencer.md` says why.
+//! `docs/developers/decisions/003-local-ring-has-a-sequencer.md` says why.
 
 mod connection;
 mod sequencer;
