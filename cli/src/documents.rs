@@ -1,4 +1,4 @@
-//! The commands in the documents: the book's page with all of them, and a test that the program accepts those that the
+//! The commands in the documents: the book's pages with all of them, and a test that the program accepts those that the
 //! other pages name.
 
 use clap::Command;
@@ -21,8 +21,15 @@ fn add(page: &mut String, command: &mut Command) {
     let name = command.get_bin_name().unwrap_or("belay").to_owned();
     // Writing to a String cannot fail.
     let _ = write!(page, "\n## {name}\n\n```text\n{}```\n", command.render_long_help());
-    command.get_subcommands_mut().filter(|command| command.get_name() != "help").for_each(|command| add(page, command));
+    command.get_subcommands_mut().filter(|command| is_shown(command)).for_each(|command| add(page, command));
 }
+
+fn is_shown(command: &Command) -> bool {
+    command.get_name() != "help" && !command.is_hide_set()
+}
+
+#[cfg(test)]
+mod overview;
 
 #[cfg(test)]
 mod tests {
@@ -30,13 +37,10 @@ mod tests {
     use crate::console::Console;
     use belay_proto::ServiceState;
     use belay_proto::control::MemberState;
+    use belay_tidy::root;
     use clap::error::ErrorKind;
     use std::fs;
-    use std::path::{Path, PathBuf};
-
-    fn root() -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-    }
+    use std::path::Path;
 
     /// The commands of a line, without prompts, comments and redirections.
     fn commands(line: &str) -> Vec<Vec<String>> {
@@ -95,13 +99,16 @@ mod tests {
 
     #[test]
     fn the_program_accepts_every_command_in_the_documents_and_help_texts() {
-        let pages = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
-        let pages = pages.chain([root().join("README.md")]).filter(|path| path.extension().is_some_and(|e| e == "md"));
+        // The generated page has placeholders for arguments.
+        let pages = belay_tidy::files().into_iter().filter(|file| {
+            file.is(".md")
+                && file.path != "docs/commands.md"
+                && (file.path.starts_with("docs/") || file.path == "README.md")
+        });
         let mut belay = crate::belay::command_line();
         let mut broken = Vec::new();
-        for path in pages {
-            let found = wrong(&mut belay, &fs::read_to_string(&path).unwrap());
-            broken.extend(found.into_iter().map(|found| format!("{}: {found}", path.file_name().unwrap().display())));
+        for page in pages {
+            broken.extend(wrong(&mut belay, &page.text).into_iter().map(|found| format!("{}: {found}", page.path)));
         }
         broken.extend(wrong(&mut belay, &all_commands()).into_iter().map(|found| format!("--help: {found}")));
         assert!(broken.is_empty(), "{}", broken.join("\n"));

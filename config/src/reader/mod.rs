@@ -17,6 +17,8 @@ mod members;
 mod names;
 mod network;
 mod notifications;
+#[cfg(test)]
+mod pages;
 mod placement;
 mod policy;
 #[cfg(feature = "process-kind")]

@@ -25,7 +25,7 @@ const VALUES: [(&str, &str, &[&str]); 11] = [
 ];
 
 /// The kind of an attribute's values: `name`, `host`, or one of [`VALUES`]. None if the reader accepts any text.
-fn values(element: &str, attribute: &str) -> Option<&'static str> {
+pub(super) fn values(element: &str, attribute: &str) -> Option<&'static str> {
     Some(match attribute {
         "name" if matches!(element, "clusternode" | "altname") => "host",
         "address" | "host" => "host",

@@ -1,0 +1,87 @@
+//! Writes `docs/commands.md`: one row for each command of the command line.
+
+use super::is_shown;
+use clap::{Arg, Command};
+use std::fmt::Write;
+
+const INTRODUCTION: &str = "\
+# Commands
+
+`--help` after a command, or its manual page (`man belay-vm-add`), shows all options, examples and exit statuses. `--json` prints
+the result [for scripts](json.md). All users can look, the group `belay` can also act on VMs and hosts, and root can also change the
+configuration ([security](security.md)). The commands of the Cluster Suite have [their own page](old-commands.md).
+";
+
+/// The sections: a heading, the pages that explain its commands, and these commands. All others come last, under [`OTHERS`].
+const SECTIONS: [(&str, &str, &[&str]); 6] = [
+    (
+        "Set up",
+        "[Your first cluster](first-cluster.md), [Add, replace or remove a host](replace-host.md)",
+        &["init", "invite", "join", "leave", "import"],
+    ),
+    (
+        "Look",
+        "[Status words](status.md), [Check hosts and VMs](doctor.md), [Monitoring](monitoring.md)",
+        &["status", "top", "events", "why", "doctor", "check", "simulate", "notify", "metrics", "report"],
+    ),
+    (
+        "Start, stop and move VMs",
+        "[Protect VMs](protect.md)",
+        &["enable", "disable", "stop", "restart", "migrate", "relocate", "freeze", "unfreeze", "lock", "unlock"],
+    ),
+    ("Protect VMs", "[Protect VMs](protect.md), [Definitions of VMs](configuration.md#definitions-of-vms)", &["vm"]),
+    (
+        "Work on hosts",
+        "[Planned work](reboots.md), [Fencing](fencing.md), [Power failures](power-failure.md)",
+        &["maintenance", "standby", "disarm", "arm", "shutdown", "fence", "ack-fence"],
+    ),
+    (
+        "Configure",
+        "[Change the configuration](configuration.md), [Timing](timing.md)",
+        &["config", "node", "fence-device", "domain", "rule", "timing"],
+    ),
+];
+
+const OTHERS: &str = "Other commands";
+
+/// An argument as the row shows it. None for an option that may be left out.
+fn argument(argument: &Arg) -> Option<String> {
+    let value = argument.get_value_names()?.first()?.replace('|', "\\|");
+    let more = if matches!(argument.get_action(), clap::ArgAction::Append) { "…" } else { "" };
+    match (argument.get_long(), argument.is_required_set()) {
+        (Some(long), true) => Some(format!(" --{long} {value}")),
+        (Some(_), false) => None,
+        (None, true) => Some(format!(" {value}{more}")),
+        (None, false) => Some(format!(" [{value}{more}]")),
+    }
+}
+
+fn add_rows(page: &mut String, before: &str, command: &Command) {
+    let name = format!("{before} {}", command.get_name());
+    if !command.is_subcommand_required_set() {
+        let arguments: String = command.get_arguments().filter_map(argument).collect();
+        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        let _ = writeln!(page, "| `{name}{arguments}` | {} |", about.replace('<', "&lt;"));
+    }
+    command.get_subcommands().filter(|command| is_shown(command)).for_each(|command| add_rows(page, &name, command));
+}
+
+#[test]
+fn the_generated_page_of_commands_has_each_command() {
+    let mut belay = crate::belay::command_line();
+    belay.build();
+    let mut page = INTRODUCTION.to_owned();
+    for (heading, pages, names) in SECTIONS {
+        let _ = write!(page, "\n## {heading}\n\nSee {pages}.\n\n| command | what it does |\n|---|---|\n");
+        for name in names {
+            let command = belay.find_subcommand(name).unwrap_or_else(|| panic!("belay {name} does not exist"));
+            add_rows(&mut page, "belay", command);
+        }
+    }
+    let _ = write!(page, "\n## {OTHERS}\n\n| command | what it does |\n|---|---|\n");
+    let placed = |command: &Command| SECTIONS.iter().any(|(_, _, names)| names.contains(&command.get_name()));
+    for command in belay.get_subcommands().filter(|command| is_shown(command) && !placed(command)) {
+        add_rows(&mut page, "belay", command);
+    }
+    belay_tidy::generated_page("docs/commands.md", &page);
+}
