@@ -1,9 +1,20 @@
-//! The warnings about a disarmed cluster and about an old status, for all commands.
+//! The warnings about a disarmed cluster, an old status and a password on the command line, for all commands.
 
 use crate::times::rough;
 use belay_engine::node::Node;
 use belay_proto::Span;
 use belay_proto::control::Status;
+
+/// For commands that take settings of fence devices. All users of a host can read the arguments of its processes.
+pub(crate) fn visible_password<'a>(arguments: impl Iterator<Item = &'a str>) -> Option<String> {
+    let mut settings = arguments.flat_map(|argument| argument.split(',')).filter_map(|setting| setting.split_once('='));
+    let (name, _) =
+        settings.find(|(name, value)| !value.is_empty() && !name.starts_with('-') && belay_config::is_secret(name))?;
+    Some(format!(
+        "warning: other users of this host can read {name} on the command line. This asks for it instead: belay fence-device set \
+         DEVICE {name}"
+    ))
+}
 
 /// The age of a status that is not current.
 pub(crate) fn age(status: &Status) -> Option<Span> {

@@ -5,6 +5,7 @@
 //! secret value, byte for byte, which keeps all positions.
 
 use std::fmt;
+use std::ops::Range;
 
 /// Parts of the names of secret attributes. `community` is SNMP's password, `_kg` IPMI's key, and anyone who knows the
 /// address of a webhook can use it. The list may hide a harmless value, but must not miss a password.
@@ -44,8 +45,9 @@ impl fmt::Debug for Masked<'_> {
 /// hides the rest of the line.
 #[must_use]
 pub fn mask(text: &str) -> String {
+    let text = mask_uris(text);
     let mut shown = String::with_capacity(text.len());
-    let mut rest = text;
+    let mut rest = text.as_str();
     let mut element = "";
     while let Some(at) = rest.find(is_name) {
         let length = rest[at..].find(|c| !is_name(c)).unwrap_or(rest.len() - at);
@@ -66,6 +68,30 @@ pub fn mask(text: &str) -> String {
         }
     }
     rest.chars().for_each(|c| push_visible(&mut shown, c));
+    shown
+}
+
+/// The positions of the passwords in URIs: `qemu+ssh://root:PASSWORD@node2/system`. People do not escape a `/` or `@` in
+/// one, so it reaches to the last `@` of the word.
+pub(crate) fn uri_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
+    let mut end_of_last = 0;
+    text.match_indices("://").filter_map(move |(at, separator)| {
+        let start = at + separator.len();
+        if start < end_of_last {
+            return None;
+        }
+        let rest = text[start..].split(|c: char| c.is_whitespace() || matches!(c, '"' | '<' | '>')).next()?;
+        end_of_last = start + rest.len();
+        let (user, password) = rest.rsplit_once('@')?.0.split_once(':')?;
+        let from = start + user.len() + 1;
+        (!user.contains(['/', '['])).then_some(from..from + password.len())
+    })
+}
+
+/// Returns the text with the passwords in URIs overwritten in place.
+pub(crate) fn mask_uris(text: &str) -> String {
+    let mut shown = text.to_owned();
+    uri_passwords(text).for_each(|password| shown.replace_range(password.clone(), &"*".repeat(password.len())));
     shown
 }
 
@@ -144,6 +170,11 @@ mod tests {
             ("<d passwd = 's3' />", "<d passwd = **** />"),
             (r#"<!-- passwd="old" -->"#, r#"<!-- passwd=***** -->"#),
             (r#"<d passwd_script="/bin/p"/>"#, r#"<d passwd_script="/bin/p"/>"#),
+            (
+                r#"<rm uri="qemu+ssh://root:s3/c@t@%s:22/system"/>"#,
+                r#"<rm uri="qemu+ssh://root:******@%s:22/system"/>"#,
+            ),
+            ("to http://:pä@a and ssh://root@b:22/c", "to http://:***@a and ssh://root@b:22/c"),
             ("a passwd is a word", "a passwd is a word"),
             (r#"<totem token="1000"/><d token="s3"/>"#, r#"<totem token="1000"/><d token=****/>"#),
         ] {
@@ -173,7 +204,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn masking_keeps_every_position(text in r#"(?s)([ -~\n]|passwd ?=|["'äß<>]){0,60}"#) {
+        fn masking_keeps_every_position(text in r#"(?s)([ -~\n]|passwd ?=|://|["'äß<>]){0,60}"#) {
             let shown = mask(&text);
             prop_assert_eq!(shown.len(), text.len());
             let lines = |t: &str| t.match_indices('\n').map(|(at, _)| at).collect::<Vec<_>>();

@@ -8,7 +8,7 @@
 use crate::edit::{EditError, escaped};
 use crate::limits::parse_xml;
 use crate::model::Cluster;
-use crate::secret::is_secret_of;
+use crate::secret::{is_secret_of, mask_uris, uri_passwords};
 use roxmltree::Node;
 use std::collections::BTreeSet;
 
@@ -60,14 +60,16 @@ pub fn definition_without_secrets(text: &str) -> Result<String, EditError> {
     cleared(text, &TEXTS)
 }
 
-/// The values of all attributes of a configuration or definition that must never be shown. None if it is not XML.
+/// The values of all attributes of a configuration or definition that must never be shown, and the passwords in its URIs. None if it is not XML.
 #[must_use]
 pub fn secrets(text: &str) -> BTreeSet<String> {
     let Ok(document) = parse_xml(text) else { return BTreeSet::new() };
     let secret = |element: Node<'_, '_>| {
         let name = element.tag_name().name().to_owned();
         let secret = element.attributes().filter(move |attribute| is_secret_of(&name, attribute.name()));
-        secret.map(|attribute| attribute.value().to_owned()).collect::<Vec<_>>()
+        let values = element.attributes().map(|attribute| attribute.value());
+        let in_uris = values.flat_map(|value| uri_passwords(value).map(|password| value[password].to_owned()));
+        secret.map(|attribute| attribute.value().to_owned()).chain(in_uris).collect::<Vec<_>>()
     };
     document.descendants().filter(Node::is_element).flat_map(secret).collect()
 }
@@ -79,6 +81,17 @@ fn cleared(text: &str, texts: &[&str]) -> Result<String, EditError> {
     Ok(out)
 }
 
+/// A URI can have a password after the user, and others among its parameters. Other values stay as they are.
+fn cleared_uri(value: &str) -> String {
+    let value = mask_uris(value);
+    let Some((uri, query)) = value.split_once('?').filter(|(uri, _)| uri.contains("://")) else { return value };
+    let cleared = |parameter: &str| match parameter.split_once('=') {
+        Some((name, _)) if is_secret_of("", name) => format!("{name}={HIDDEN}"),
+        _ => parameter.to_owned(),
+    };
+    format!("{uri}?{}", query.split('&').map(cleared).collect::<Vec<_>>().join("&"))
+}
+
 /// Elements of other namespaces are left out. libvirt passes them on to QEMU.
 fn write(element: Node<'_, '_>, texts: &[&str], out: &mut String) {
     let name = element.tag_name().name();
@@ -88,7 +101,7 @@ fn write(element: Node<'_, '_>, texts: &[&str], out: &mut String) {
         let hidden = is_secret_of(name, attribute.name())
             || attribute.name() == "query"
             || fencing && !CHECKED.contains(&attribute.name());
-        let value = if hidden { HIDDEN.to_owned() } else { escaped(attribute.value()) };
+        let value = if hidden { HIDDEN.to_owned() } else { escaped(&cleared_uri(attribute.value())) };
         out.push_str(&format!(" {}=\"{value}\"", attribute.name()));
     }
     out.push('>');
@@ -118,6 +131,15 @@ mod tests {
         assert_eq!((&after.name, after.version, &after.services), (&before.name, before.version, &before.services));
         assert_eq!((after.nodes.len(), after.totem), (before.nodes.len(), before.totem));
     }
+
+    #[test]
+    fn passwords_in_uris_are_removed() {
+        let text = r#"<rm migration_uri="qemu+ssh://root:s3cret@%s/system?no_tty=1&amp;password=s3cret"/>"#;
+        let cleared = r#"<rm migration_uri="qemu+ssh://root:******@%s/system?no_tty=1&amp;password=***"></rm>"#;
+        assert_eq!(without_secrets(text).unwrap(), cleared);
+        assert_eq!(secrets(text), BTreeSet::from(["s3cret".to_owned()]));
+    }
+
     #[test]
     fn a_definition_keeps_its_hardware_and_no_password() {
         let text = "<domain xmlns:qemu='http://libvirt.org/schemas/domain/qemu/1.0'><name>web1</name>

@@ -19,7 +19,7 @@ use std::fs::{self, DirBuilder, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::thread;
 
 /// How many seconds each program may take.
@@ -89,6 +89,10 @@ pub(super) fn run(socket: &Path, options: &ReportOptions, console: &mut Console)
         tar.args(["--create", "--gzip", "--directory"]).arg(&folder).arg(&name).stdout(file).status()
     });
     let _ = fs::remove_dir_all(&folder);
+    if !written.as_ref().is_ok_and(ExitStatus::success) {
+        // It would keep the next attempt from using this name.
+        let _ = fs::remove_file(&archive);
+    }
     if !written.map_err(failed)?.success() {
         return Err(Failure::new(1, format!("belay: tar could not write {}", archive.display())));
     }

@@ -165,6 +165,9 @@ fn change(
     arguments: &Arguments,
     console: &mut Console,
 ) -> Result<(), Failure> {
+    if let Some(warning) = crate::warning::visible_password(operands.iter().copied()).filter(|_| console.hints) {
+        console.print_error(&warning);
+    }
     let text = read(file)?;
     let cluster = cluster(&text)?;
     let mut edits = edits(command, operands, arguments, &cluster)?;
