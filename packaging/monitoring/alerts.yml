@@ -3,7 +3,8 @@ groups:
   - name: belay
     rules:
       - alert: BelayDown
-        expr: belay_up == 0
+        # An endpoint that is gone has no belay_up. Prometheus knows it by its job's name, or by what it said before.
+        expr: belay_up == 0 or up{job=~"belay.*"} == 0 or (up == 0 and last_over_time(belay_up[7d]))
         for: 1m
         labels: { severity: critical }
         annotations:

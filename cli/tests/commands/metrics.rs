@@ -69,3 +69,11 @@ fn the_documents_list_every_metric_and_alerts_and_the_dashboard_use_no_other() {
         assert!(alerts.contains(&format!("monitoring.md#{}\n", alert.to_lowercase())), "{alert} has no link");
     }
 }
+
+#[test]
+fn prometheus_alerts_when_the_daemon_or_the_endpoint_is_gone() {
+    let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/commands/alerts-test.yml");
+    let output = std::process::Command::new("promtool").args(["test", "rules"]).arg(cases).output();
+    let output = output.expect("promtool; install it with: packaging/install-prerequisites test");
+    assert!(output.status.success(), "{}", crate::support::said(&output));
+}
