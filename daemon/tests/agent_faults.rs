@@ -96,7 +96,14 @@ async fn answers_may_arrive_in_any_order() {
     ready(&agent).await;
     let name = || "web1".to_owned();
     let cancel = agent.call(CallKind::CancelMigration { name: name() }, SOON);
-    let migrate = CallKind::Migrate { name: name(), to: "there".into(), live: true, tunnelled: false, snapshots: None };
+    let migrate = CallKind::Migrate {
+        name: name(),
+        to: "there".into(),
+        live: true,
+        tunnelled: false,
+        tls_name: None,
+        snapshots: None,
+    };
     let (first, second) = tokio::join!(cancel, agent.call(migrate, SOON));
     assert_eq!((first, second), (Ok(Answer::Cancelled), Ok(Answer::Migrated)));
 }

@@ -70,6 +70,9 @@ pub enum CallKind {
         live: bool,
         /// Whether to tunnel the data through libvirt's own connection.
         tunnelled: bool,
+        /// If QEMU is to encrypt the memory: the name in the target's certificate.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        tls_name: Option<String>,
         /// The list of its snapshots that the cluster has. libvirt migrates no domain with snapshots, so it forgets them first. Their
         /// data stays in the disks.
         #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,8 +1,8 @@
-//! What a host says about its `corosync.conf`.
+//! What a host says about its `corosync.conf` and its keys.
 
 use serde::{Deserialize, Serialize};
 
-/// The `corosync.conf` of a host, and the key beside it.
+/// The `corosync.conf` of a host, and its keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CorosyncFile {
     /// A hash of the text.
@@ -19,8 +19,11 @@ pub struct CorosyncFile {
     /// Why Belay cannot write the file that it should be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
+    /// Whether QEMU has Belay's certificates, and so can encrypt a migration.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub migration_keys: bool,
 }
 
 crate::since! {
-    struct CorosyncFile { FIRST: text, key, encrypted, by_hand, trouble; }
+    struct CorosyncFile { FIRST: text, key, encrypted, by_hand, trouble; TRUST: migration_keys; }
 }

@@ -20,6 +20,7 @@ pub mod hook;
 pub mod ids;
 pub mod name;
 pub mod protocol;
+pub mod renewal;
 pub mod request;
 pub mod ring;
 pub mod service;

@@ -3,6 +3,7 @@
 use crate::definition::DefinitionText;
 use crate::ids::NodeId;
 use crate::name::ServiceName;
+use crate::renewal::Progress;
 use crate::time::Span;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -174,6 +175,15 @@ pub enum ClusterRequest {
     ShutDown {},
     /// Take that back.
     CancelShutdown {},
+    /// All hosts replace corosync's key and Belay's certificates (`belay renew`). The answer comes before they have done so.
+    Renew {},
+    /// The host that receives this request says how far it is with a renewal.
+    ReportRenewal {
+        /// The renewal.
+        round: u64,
+        /// It replaces what the host said before.
+        progress: Progress,
+    },
 }
 
 /// serde's own reader of untagged enums does not say what is wrong.
@@ -299,6 +309,8 @@ impl ClusterRequest {
             Self::Configure { .. } => "change the configuration",
             Self::ShutDown {} => "shut down",
             Self::CancelShutdown {} => "cancel",
+            Self::Renew {} => "renew the secrets",
+            Self::ReportRenewal { .. } => "report on the renewal",
             Self::WriteCorosync {} => "write corosync.conf",
             Self::Define { .. } => "define",
             Self::RevertDefinition { .. } => "revert the definition of",
@@ -356,6 +368,7 @@ crate::since! {
             WriteCorosync {};
         BELONGINGS: UseDisk { vm, target, file, format };
         POWER: ShutDown {}, CancelShutdown {};
+        TRUST: Renew {}, ReportRenewal { round, progress };
     }
     enum NodeMode { FIRST: Active, Maintenance, Standby; }
 }

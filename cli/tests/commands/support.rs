@@ -229,6 +229,7 @@ fn answer(
         ControlQuery::Definition { answer, .. } => drop(answer.send(Some(script.definition.clone()))),
         ControlQuery::Domain { answer, .. } => drop(answer.send(Ok(script.domain.clone()))),
         ControlQuery::Validate { answer, .. } => drop(answer.send(Ok(script.objections.clone()))),
+        ControlQuery::Renewal(answer) => drop(answer.send(Default::default())),
         ControlQuery::Checks(answer) => drop(answer.send(script.checks.clone())),
         ControlQuery::Snapshot(answer) => drop(answer.send(script.snapshot.clone())),
         ControlQuery::Events { parameters, answer } => {

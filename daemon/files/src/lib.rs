@@ -5,6 +5,7 @@
 //! root. This crate opens only regular files, never waits, and reports which other users can change a file.
 
 mod address;
+pub mod migration_keys;
 mod packets;
 mod replace;
 mod watchdog;
@@ -21,7 +22,7 @@ use std::path::{Component, Path, PathBuf};
 
 pub use address::{addresses, is_own, reachable};
 pub use packets::large_packets_lost;
-pub use replace::replace_text;
+pub use replace::{keep, replace_text};
 pub use watchdog::UnfitWatchdog;
 
 /// The most symbolic links in one path, as in the kernel.

@@ -3,7 +3,23 @@
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+/// Gives a file a second name, so that another one can take its place. Returns that name: `NAME.old1`, or the next free one.
+///
+/// # Errors
+/// When the folder cannot be written.
+pub fn keep(path: &Path) -> io::Result<PathBuf> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let mut number = 1;
+    loop {
+        let kept = path.with_file_name(format!("{name}.old{number}"));
+        match fs::hard_link(path, &kept) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
+            linked => return linked.map(|()| kept),
+        }
+    }
+}
 
 /// Writes a file so that a power cut leaves the old or the new one, with the owner and mode of the old one.
 ///

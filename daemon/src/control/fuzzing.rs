@@ -56,6 +56,7 @@ fn reply_to(query: ControlQuery) {
         ControlQuery::Submit { answer, .. } => {
             drop(answer.send(Verdict { code: Code::NoService, reason: String::new(), owner: None }));
         }
+        ControlQuery::Renewal(answer) => drop(answer.send(Default::default())),
         ControlQuery::Checks(answer) => drop(answer.send(Default::default())),
         ControlQuery::Why { answer, .. } => drop(answer.send(None)),
         ControlQuery::Definition { answer, .. } => drop(answer.send(None)),

@@ -69,6 +69,10 @@ pub(super) async fn answer(call: &Call, slot: &Slot, backend: &Backend) -> Resul
         (INTERFACE_NAME, "Validate") => backend.validate(parameters, slot).await,
         (INTERFACE_NAME, "Why") => backend.why(parameters, slot).await,
         (INTERFACE_NAME, "Checks") => Ok(once(&backend.ask_one_by_one(slot, ControlQuery::Checks).await?)),
+        (INTERFACE_NAME, "Renewal") => {
+            only_operators(slot)?;
+            Ok(once(&backend.ask(ControlQuery::Renewal).await?))
+        }
         (INTERFACE_NAME, "Events") => backend.events(parameters, call.more, slot).await,
         (SERVICE_INTERFACE_NAME | INTERFACE_NAME, _) => {
             Err(ServiceError::MethodNotFound { method: call.method.clone() }.into())
@@ -269,8 +273,18 @@ fn only_root(slot: &Slot) -> Result<(), CallError> {
 
 /// A configuration names fence agents, and definitions name emulators. All hosts run both as root.
 fn gives_rights_of_root(request: &Request) -> bool {
-    use ClusterRequest::{Configure, Define, RevertDefinition, UseDisk};
-    matches!(request, Request::Cluster(Configure { .. } | Define { .. } | RevertDefinition { .. } | UseDisk { .. }))
+    use ClusterRequest::{Configure, Define, Renew, ReportRenewal, RevertDefinition, UseDisk};
+    matches!(
+        request,
+        Request::Cluster(
+            Renew {}
+                | ReportRenewal { .. }
+                | Configure { .. }
+                | Define { .. }
+                | RevertDefinition { .. }
+                | UseDisk { .. }
+        )
+    )
 }
 
 /// Refuses texts of the client that must not appear in the history or on other users' terminals.

@@ -66,6 +66,8 @@ pub enum ControlQuery {
     },
     /// Whether the VMs can run on each host, as the hosts last found out.
     Checks(oneshot::Sender<ChecksReply>),
+    /// The last renewal of secrets.
+    Renewal(oneshot::Sender<belay_proto::renewal::RenewalReply>),
     /// The whole state, as [`belay_engine::state::State::snapshot`] writes it. The server removes the passwords.
     Snapshot(oneshot::Sender<String>),
     /// The definition of a VM that the cluster keeps.
@@ -107,6 +109,7 @@ impl ControlQuery {
             Self::Submit { .. } => false,
             Self::Why { answer, .. } => answer.is_closed(),
             Self::Checks(answer) => answer.is_closed(),
+            Self::Renewal(answer) => answer.is_closed(),
             Self::Snapshot(answer) => answer.is_closed(),
             Self::Definition { answer, .. } => answer.is_closed(),
             Self::Domain { answer, .. } => answer.is_closed(),

@@ -9,9 +9,9 @@ use crate::settings::RingKind;
 use belay_config::{Validated, corosync};
 use belay_engine::node::Event;
 use belay_engine::state::corosync::CorosyncWork;
-use belay_files::{addresses, is_own, replace_text};
+use belay_files::{addresses, is_own, keep, migration_keys, replace_text};
 use belay_proto::entry::What;
-use belay_proto::{CorosyncFile, NodeId, hash};
+use belay_proto::{CorosyncFile, NodeId, Protocol, hash};
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -22,6 +22,8 @@ use tokio::task::spawn_blocking;
 
 const FILE: &str = "/etc/corosync/corosync.conf";
 const KEY: &str = "/etc/corosync/authkey";
+/// It writes certificates, which the restrictions of `belayd` forbid.
+const RENEWAL: &str = "belay-renew.service";
 
 /// Corosync's programs answer within milliseconds, or wait for a ring that has failed.
 const TIMEOUT_SECONDS: &str = "10";
@@ -39,12 +41,12 @@ static WORKING: Mutex<()> = Mutex::new(());
 #[derive(Default)]
 pub(super) struct CorosyncConf {
     work: CorosyncWork,
-    seen: [Option<Stamp>; 2],
+    seen: [Option<Stamp>; 4],
     since: Option<Instant>,
 }
 
-fn stamps() -> [Option<Stamp>; 2] {
-    [FILE, KEY].map(|path| Stamp::of(Path::new(path)))
+fn stamps() -> [Option<Stamp>; 4] {
+    [FILE, KEY, migration_keys::FOLDER, migration_keys::QEMU_CONF].map(|path| Stamp::of(Path::new(path)))
 }
 
 impl Shell {
@@ -53,17 +55,23 @@ impl Shell {
         if self.settings.ring != RingKind::Corosync {
             return;
         }
+        let renew = work.renew.is_some() && work.renew != self.corosync.work.renew;
         self.corosync = CorosyncConf { work: work.clone(), seen: stamps(), since: Some(Instant::now()) };
         let state = self.node.state();
         let me = self.node.identity().node;
         let (Some(config), known) = (state.config().cloned(), state.corosync_file(me).cloned()) else { return };
         let (reports, folder) = (self.persisted.clone(), self.settings.state_dir.clone());
+        let tells_keys = state.protocol() >= Protocol::TRUST;
         spawn_blocking(move || {
+            if renew && let Err(error) = run(&["systemctl", "restart", "--no-block", RENEWAL]) {
+                tracing::error!("the secrets of this host cannot be renewed: {error}");
+            }
             let _one_at_a_time = WORKING.lock();
             let own = config.nodes.get(&me).map(corosync::address);
-            let file = maintain(Path::new(FILE), &work, &config, |old, new| {
+            let mut file = maintain(Path::new(FILE), &work, &config, |old, new| {
                 keeps_hosts(old, new, &config, me).and_then(|()| check(new, own, &folder))
             });
+            file.migration_keys = tells_keys && migration_keys::usable();
             // Both fail only when the main loop has ended.
             if known.as_ref() != Some(&file) {
                 let _ = reports.send(Event::Report(What::CorosyncFile(file)));
@@ -129,13 +137,18 @@ fn maintain(
         encrypted: corosync::is_encrypted(&present),
         by_hand: by_hand.then(|| corosync::differences(config, &present)),
         trouble,
+        migration_keys: false,
     }
 }
 
 /// Replaces the file. The one of an administrator is kept beside it.
 fn write(path: &Path, text: &str, by_hand: bool) -> io::Result<()> {
     if by_hand {
-        fs::copy(path, path.with_extension("conf.by-hand"))?;
+        let kept = path.with_extension("conf.by-hand");
+        if kept.exists() {
+            keep(&kept)?;
+        }
+        replace_text(&kept, &String::from_utf8_lossy(&fs::read(path)?), Some(&fs::metadata(path)?))?;
     }
     replace_text(path, text, fs::metadata(path).ok().as_ref())?;
     tracing::info!("{} is written from cluster.conf", path.display());

@@ -309,6 +309,9 @@ impl Shell {
             ControlQuery::Snapshot(answer) => {
                 let _ = answer.send(self.node.state().snapshot());
             }
+            ControlQuery::Renewal(answer) => {
+                let _ = answer.send(self.node.state().renewal());
+            }
             ControlQuery::Checks(answer) => {
                 let _ = answer.send(self.node.state().check_results());
             }

@@ -11,6 +11,7 @@ use belay_proto::control::{
 };
 use belay_proto::entry::{ClusterRequest, Request, ServiceRequest};
 use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::renewal::{Progress, Renewal, RenewalReply, RenewalStep};
 use belay_proto::{Code, DefinitionText, Index, NodeId, NodeMode, ServiceState, Span, Timestamp};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -110,11 +111,18 @@ fn replies_match_the_declared_types() {
     let finding = Finding::new(FindingKind::OtherManager, "it is defined twice").fixed_by("virsh undefine {name}");
     let findings = vec![CheckReport { finding, vms: vec!["web1".into()], hosts: vec![NodeId(1)] }];
     let unprotected = vec![Unprotected { service: "vm:web1".parse().unwrap(), only: None, reason: "no bridge".into() }];
+    let renewal = Renewal { hosts: [(NodeId(2), progress())].into(), ..Renewal::default() };
+    replies("Renewal", &RenewalReply { renewal, runs: false, trouble: Some("a full disk".into()) }).unwrap();
     replies("Checks", &ChecksReply { waiting_for: vec![NodeId(2)], findings, unprotected }).unwrap();
     replies("Snapshot", &SnapshotReply { snapshot: "a state".into() }).unwrap();
     for owner in [None, Some(NodeId(1))] {
         replies("Submit", &Verdict { code: Code::Success, reason: String::new(), owner }).unwrap();
     }
+}
+
+fn progress() -> Progress {
+    let text = || Some("text".to_owned());
+    Progress { step: RenewalStep::Ready, public_key: text(), parcels: vec!["sealed".into()], trouble: text() }
 }
 
 fn requests() -> Vec<Request> {
@@ -159,6 +167,8 @@ fn requests() -> Vec<Request> {
         ClusterRequest::WriteCorosync {}.into(),
         ClusterRequest::ShutDown {}.into(),
         ClusterRequest::CancelShutdown {}.into(),
+        ClusterRequest::Renew {}.into(),
+        ClusterRequest::ReportRenewal { round: 1, progress: progress() }.into(),
     ]
 }
 

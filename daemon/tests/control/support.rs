@@ -112,6 +112,7 @@ impl Backend {
                     drop(answer.send(verdict));
                 }
             }
+            ControlQuery::Renewal(answer) => drop(answer.send(Default::default())),
             ControlQuery::Checks(answer) => drop(answer.send(Default::default())),
             ControlQuery::Why { service, answer } => {
                 let status = self.status.lock().unwrap();

@@ -153,8 +153,9 @@ impl State {
             Task::Start => Some(WorkKind::Start(work()?)),
             Task::Stop => Some(WorkKind::Stop(work()?)),
             Task::Migrate(to) => {
-                let to_address = self.context.node_address(to);
-                Some(WorkKind::Migrate { service: work()?, to, to_name: self.context.node_name(to), to_address })
+                let (to_name, to_address) = (self.context.node_name(to), self.context.node_address(to));
+                let encrypted = self.encrypts_migrations([me, to]);
+                Some(WorkKind::Migrate { service: work()?, to, to_name, to_address, encrypted })
             }
             Task::Look => Some(WorkKind::Look(work()?)),
         }

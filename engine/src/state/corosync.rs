@@ -54,6 +54,8 @@ pub struct CorosyncWork {
     pub read: Option<u64>,
     /// Stop corosync, because this host was removed from the cluster.
     pub stop: bool,
+    /// Start the program that renews the secrets of this host, for this round.
+    pub renew: Option<u64>,
 }
 
 impl State {
@@ -80,7 +82,7 @@ impl State {
         let first = self.corosync_members().next() == Some(me);
         let replace = self.corosync.hosts.get(&me).is_some_and(|host| host.replace);
         let read = text.as_ref().filter(|_| first).and_then(|text| self.readable(text));
-        CorosyncWork { text, replace, read, stop: false }
+        CorosyncWork { text, replace, read, stop: false, renew: self.renewal_to_start(me) }
     }
 
     /// The members that are in the configuration, ascending.
@@ -106,6 +108,18 @@ impl State {
         let keys: BTreeSet<Option<u64>> =
             self.corosync_members().map(|id| self.corosync.hosts.get(&id).and_then(|host| host.file.key)).collect();
         keys.len() == 1 && !keys.contains(&None)
+    }
+
+    /// Whether corosync has yet to use another key than this one on all members.
+    pub(super) fn corosync_awaits_other_key(&self, old: Option<u64>) -> bool {
+        let mut hosts = self.corosync_members().filter_map(|id| self.corosync.hosts.get(&id));
+        let awaits = |host: &Host| host.file.key == old || host.unread;
+        !self.common_key() || hosts.any(awaits)
+    }
+
+    /// Whether QEMU can encrypt a migration between these hosts.
+    pub(super) fn encrypts_migrations(&self, hosts: [NodeId; 2]) -> bool {
+        hosts.iter().all(|id| self.corosync_file(*id).is_some_and(|file| file.migration_keys))
     }
 
     /// The hash of the text, if corosync has to read it and can do so now.
@@ -249,7 +263,7 @@ impl State {
     fn key_alarm(&self) -> Option<String> {
         let ours = self.corosync.hosts.values().all(|host| host.file.by_hand.is_none());
         let wanted = self.context.cluster()?.totem.secauth || self.corosync.encrypted;
-        if !wanted || !ours || self.corosync.hosts.is_empty() || self.common_key() {
+        if !wanted || !ours || self.corosync.hosts.is_empty() || self.common_key() || self.renewal_runs() {
             return None;
         }
         let keys: Vec<(NodeId, Option<u64>)> =

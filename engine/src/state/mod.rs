@@ -44,6 +44,7 @@ pub mod membership;
 mod moves;
 mod overview;
 mod protocol;
+mod renewal;
 mod requests;
 pub mod services;
 mod shutdown;
@@ -108,6 +109,8 @@ pub struct State {
     corosync: Corosync,
     #[serde(default)]
     checks: Checks,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    renewal: Option<renewal::LastRenewal>,
     /// The runs of daemons whose greeting has arrived.
     #[cfg(feature = "next-protocol")]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -559,6 +562,7 @@ belay_proto::since! {
         FIRST: term, chain, rounds, context, membership, fencing, services, definitions, requests, corosync, checks;
         BELONGINGS: belongings;
         ELECTORATE: former_electorates, loss;
+        TRUST: renewal;
         NEXT: #[cfg(feature = "next-protocol")] greeted;
     }
 }

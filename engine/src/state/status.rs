@@ -113,6 +113,7 @@ impl State {
         alarms.extend(self.storage_alarms());
         alarms.extend(self.membership.alarms(&self.context));
         alarms.extend(self.corosync_alarms());
+        alarms.extend(self.renewal_alarm());
         for (id, record) in self.membership.missing(&self.context).filter(|(id, _)| !self.fencing.has_alarm(*id)) {
             let (name, detail) = (self.context.node_name(id), self.member_detail(id, record));
             let detail = if detail.is_empty() { "start belayd there".to_owned() } else { detail };

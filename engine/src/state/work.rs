@@ -38,6 +38,8 @@ pub enum WorkKind {
         to_name: String,
         /// Where the other hosts reach it.
         to_address: String,
+        /// Whether both hosts can encrypt the VM's memory.
+        encrypted: bool,
     },
     /// Look whether the domain runs here. Report `Looked`.
     Look(ServiceWork),

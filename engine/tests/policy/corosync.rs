@@ -4,6 +4,7 @@ use crate::cluster::{Cluster, ONE, THREE, TWO};
 use belay_config::corosync::is_encrypted;
 use belay_engine::state::corosync::CorosyncWork;
 use belay_proto::entry::{ClusterRequest, What};
+use belay_proto::renewal::{Progress, RenewalStep};
 use belay_proto::{Code, CorosyncFile, NodeId, RequestId, hash};
 use std::collections::BTreeMap;
 
@@ -37,6 +38,7 @@ impl Files {
             encrypted: is_encrypted(text),
             by_hand: self.by_hand.then(|| vec!["it is old".to_owned()]),
             trouble: None,
+            migration_keys: false,
         };
         if self.cluster.state.corosync_file(id) != Some(&file) {
             self.cluster.apply(id, What::CorosyncFile(file));
@@ -195,4 +197,73 @@ fn corosync_forgets_a_removed_host_after_it_has_left_the_ring() {
     assert!(
         files.cluster.state.node(THREE).is_none() && files.cluster.state.alarms().iter().all(|a| !a.contains("node 3"))
     );
+}
+
+/// Hosts that encrypt, and have begun to renew their secrets.
+fn renewing() -> Files {
+    let mut files = Files::new();
+    files.keys = [ONE, TWO, THREE].map(|id| (id, 7)).into();
+    files.settle(&[ONE, TWO, THREE]);
+    assert_eq!(files.ask(ClusterRequest::Renew {}), Code::Success);
+    files
+}
+
+impl Files {
+    /// Hosts report a step, and the test learns which one all have reached.
+    fn step(&mut self, hosts: &[NodeId], step: RenewalStep, trouble: Option<&str>) -> RenewalStep {
+        let round = self.cluster.state.renewal().renewal.round;
+        for host in hosts {
+            let progress = Progress { step, trouble: trouble.map(str::to_owned), ..Progress::default() };
+            self.cluster.ask_on(*host, ClusterRequest::ReportRenewal { round, progress });
+        }
+        self.cluster.state.renewal().renewal.reached
+    }
+}
+
+#[test]
+fn a_renewal_ends_when_corosync_uses_the_new_key_on_all_hosts() {
+    let mut files = renewing();
+    assert_eq!(files.cluster.state.corosync_work(TWO).renew, Some(1));
+    assert_eq!(files.step(&[ONE, TWO], RenewalStep::Uses, None), RenewalStep::Asked);
+    assert_eq!(files.ask(ClusterRequest::Renew {}), Code::Success);
+    assert_eq!(files.cluster.state.corosync_work(TWO).renew, None, "a second request begins nothing");
+    assert_eq!(files.step(&[THREE], RenewalStep::Uses, None), RenewalStep::Uses);
+    let before = files.read;
+    files.keys.insert(ONE, 8);
+    files.settle(&[ONE, TWO, THREE]);
+    assert!(files.read == before && !files.alarm("authkey"));
+    files.keys.extend([(TWO, 8), (THREE, 8)]);
+    assert_eq!(files.step(&[ONE, TWO, THREE], RenewalStep::Done, None), RenewalStep::Done);
+    assert!(files.cluster.state.renewal().runs);
+    files.settle(&[ONE, TWO, THREE]);
+    assert!(files.read == before + 1 && !files.cluster.state.renewal().runs && !files.alarm("renewal"));
+}
+
+#[test]
+fn no_host_drops_old_secrets_after_another_one_has_given_up() {
+    let mut files = renewing();
+    files.step(&[ONE, TWO, THREE], RenewalStep::Trusts, None);
+    files.step(&[ONE], RenewalStep::Uses, Some("node3 did not go on"));
+    assert_eq!(files.step(&[TWO, THREE], RenewalStep::Uses, None), RenewalStep::Trusts);
+    assert!(files.alarm("did not finish, so old ones may still count (on node1: node3 did not go on)"));
+    assert_eq!(files.ask(ClusterRequest::Renew {}), Code::Success);
+    let late = ClusterRequest::ReportRenewal { round: 1, progress: Progress::default() };
+    assert_eq!(files.ask(late), Code::Invalid);
+    assert!(!files.alarm("renewal"));
+    files.cluster.pass(601);
+    assert!(files.alarm("the hosts were interrupted"));
+}
+
+#[test]
+fn a_renewal_locks_no_host_out() {
+    let mut files = Files::new();
+    files.cluster.view(&[ONE, TWO]);
+    assert_eq!(files.ask(ClusterRequest::Renew {}), Code::Again);
+
+    let mut files = renewing();
+    let fourth =
+        |text: &str| text.replace("</clusternodes>", "<clusternode name=\"node4\" nodeid=\"4\"/></clusternodes>");
+    assert_eq!(files.configure(fourth), Code::Success);
+    assert_eq!(files.step(&[ONE, TWO, THREE], RenewalStep::Uses, None), RenewalStep::Asked);
+    assert!(files.alarm("a host was added or removed"));
 }

@@ -13,6 +13,7 @@ use belay_proto::disks::{DiskFacts, KnownDisk};
 use belay_proto::entry::{
     Departure, DeviceProblem, Entry, FenceOutcome, GoneReason, Member, Seen, SignOfLife, View, What, WorkOutcome,
 };
+use belay_proto::renewal::{Progress, RenewalStep};
 use belay_proto::ring::{RingId, RoundId};
 use belay_proto::{
     BootId, ClusterRequest, CorosyncFile, Delays, HostFacts, Incarnation, Index, NodeId, NodeMode, OwnershipEpoch,
@@ -325,6 +326,13 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             }
             19 if node == NodeId(1) => ClusterRequest::ShutDown {}.into(),
             19 if node == NodeId(2) => ClusterRequest::CancelShutdown {}.into(),
+            19 if self.dice.once_in(2) => ClusterRequest::Renew {}.into(),
+            19 if self.dice.once_in(2) => {
+                let step = [RenewalStep::Ready, RenewalStep::Uses, RenewalStep::Done][self.dice.below(3)];
+                let trouble = self.dice.once_in(4).then(|| "a full disk".to_owned());
+                ClusterRequest::ReportRenewal { round: 1, progress: Progress { step, trouble, ..Progress::default() } }
+                    .into()
+            }
             19 => ClusterRequest::WriteCorosync {}.into(),
             20 => ClusterRequest::CheckVms {}.into(),
             21 => ClusterRequest::Fence { node }.into(),
@@ -482,7 +490,14 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         }
         let by_hand = if self.dice.once_in(3) { Some(vec![self.text()]) } else { None };
         let key = [Some(1), None, Some(2)][self.dice.below(3)];
-        What::CorosyncFile(CorosyncFile { text, key, encrypted: self.dice.once_in(2), by_hand, trouble })
+        What::CorosyncFile(CorosyncFile {
+            text,
+            key,
+            encrypted: self.dice.once_in(2),
+            by_hand,
+            trouble,
+            migration_keys: false,
+        })
     }
 
     fn fence_outcome(&mut self) -> What {

@@ -18,6 +18,8 @@ pub(super) struct Target<'a> {
     pub(super) to: &'a str,
     pub(super) live: bool,
     pub(super) tunnelled: bool,
+    /// If QEMU is to encrypt the memory: the name in the target's certificate.
+    pub(super) tls_name: Option<&'a str>,
     /// Those that the cluster has.
     pub(super) snapshots: Option<&'a Carried>,
 }
@@ -49,6 +51,9 @@ pub(super) fn migrate(
     if target.tunnelled {
         flags |= virt_sys::VIR_MIGRATE_TUNNELLED;
     }
+    if target.tls_name.is_some() {
+        flags |= virt_sys::VIR_MIGRATE_TLS;
+    }
     let persistent = open_call.in_libvirt("reading the domain", || active.domain.is_persistent())?;
     if persistent.map_err(|error| handler.fault(&connection, &error))? {
         flags |= virt_sys::VIR_MIGRATE_PERSIST_DEST | virt_sys::VIR_MIGRATE_UNDEFINE_SOURCE;
@@ -78,7 +83,7 @@ pub(super) fn migrate(
 /// data goes there too.
 fn parameters(target: &Target<'_>) -> MigrateParameters {
     let uri = address_in(target.to).filter(|_| !target.tunnelled).map(|host| format!("tcp://{host}"));
-    MigrateParameters { uri, ..MigrateParameters::default() }
+    MigrateParameters { uri, tls_destination: target.tls_name.map(str::to_owned), ..MigrateParameters::default() }
 }
 
 /// The address in a URI, as it is written there. None if the URI has a name.
@@ -119,14 +124,20 @@ mod tests {
 
     #[test]
     fn the_data_goes_to_the_address_that_the_uri_names() {
-        let uri = |to| parameters(&Target { to, live: true, tunnelled: false, snapshots: None }).uri;
+        let uri = |to| parameters(&Target { to, live: true, tunnelled: false, tls_name: None, snapshots: None }).uri;
         assert_eq!(uri("qemu+tls://192.0.2.12/system").as_deref(), Some("tcp://192.0.2.12"));
         assert_eq!(uri("qemu+ssh://root@192.0.2.12:2222/system").as_deref(), Some("tcp://192.0.2.12"));
         assert_eq!(uri("qemu+tls://[2001:db8::12]:16514/system").as_deref(), Some("tcp://[2001:db8::12]"));
         assert_eq!(uri("qemu+tls://node2/system"), None);
         assert_eq!(
-            parameters(&Target { to: "qemu+tls://192.0.2.12/system", live: true, tunnelled: true, snapshots: None })
-                .uri,
+            parameters(&Target {
+                to: "qemu+tls://192.0.2.12/system",
+                live: true,
+                tunnelled: true,
+                tls_name: None,
+                snapshots: None
+            })
+            .uri,
             None
         );
     }

@@ -44,9 +44,10 @@ impl CallHandler {
             }
             CallKind::Stop { name, grace_ms, destroy } => stop::stop(self, open_call, name, *grace_ms, *destroy),
             CallKind::Resume { name } => standstill::resume(self, open_call, name),
-            CallKind::Migrate { name, to, live, tunnelled, snapshots } => {
+            CallKind::Migrate { name, to, live, tunnelled, tls_name, snapshots } => {
                 let (live, tunnelled, snapshots) = (*live, *tunnelled, snapshots.as_ref());
-                migrate::migrate(self, open_call, name, &migrate::Target { to, live, tunnelled, snapshots })
+                let target = migrate::Target { to, live, tunnelled, tls_name: tls_name.as_deref(), snapshots };
+                migrate::migrate(self, open_call, name, &target)
             }
             CallKind::CancelMigration { name } => migrate::cancel(self, open_call, name),
             CallKind::PutBack { name, carried } => put_back::put_back(self, open_call, name, carried),

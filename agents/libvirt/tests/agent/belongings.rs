@@ -165,7 +165,14 @@ fn a_domain_with_a_snapshot_migrates_when_the_cluster_knows_the_snapshot() {
     let snapshots = carried(&mut source, Part::Snapshots);
     let mut migrate = |snapshots| {
         let to = there.uri();
-        source.call(CallKind::Migrate { name: "web1".into(), to, live: true, tunnelled: false, snapshots })
+        source.call(CallKind::Migrate {
+            name: "web1".into(),
+            to,
+            live: true,
+            tunnelled: false,
+            tls_name: None,
+            snapshots,
+        })
     };
     let refused = migrate(None).expect_err("libvirt refuses it");
     assert!(refused.message.contains("1 snapshots"), "{refused}");

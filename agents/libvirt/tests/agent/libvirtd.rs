@@ -270,7 +270,14 @@ fn a_migrated_guest_is_not_reported_dead_and_a_failed_migration_leaves_it_runnin
     let xml = hypervisor.definition("web1", Guest::Idle);
     for (live, tunnelled) in [(true, false), (false, true)] {
         let pid = source.start_domain("web1", &xml);
-        let move_to = |to: String| CallKind::Migrate { name: "web1".into(), to, live, tunnelled, snapshots: None };
+        let move_to = |to: String| CallKind::Migrate {
+            name: "web1".into(),
+            to,
+            live,
+            tunnelled,
+            tls_name: None,
+            snapshots: None,
+        };
         let nowhere = format!("qemu+unix:///system?socket={}/nowhere", hypervisor.dir().display());
         assert_eq!(source.call(move_to(nowhere)).expect_err("there is no libvirtd").kind, FaultKind::Failed);
         assert_eq!(source.list()[0].pid, Some(pid), "it stays where it runs");

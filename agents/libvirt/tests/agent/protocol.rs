@@ -110,6 +110,7 @@ fn a_call_that_the_hypervisor_lacks_is_unsupported() {
         to: "test:///default".into(),
         live: true,
         tunnelled: false,
+        tls_name: None,
         snapshots: None,
     };
     assert_eq!(agent.call(migrate).expect_err("a fake migration").kind, FaultKind::Unsupported);

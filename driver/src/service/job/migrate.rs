@@ -103,6 +103,8 @@ impl Migrate {
             to: target_uri(vm, &state.task.to),
             live: vm.migrate == Migration::Live,
             tunnelled: vm.tunnelled,
+            // A tunnel goes through libvirt's own connection.
+            tls_name: (state.task.encrypted && !vm.tunnelled).then(|| state.task.to.name.clone()),
             snapshots: state.task.belongings.carried.get(&Part::Snapshots).cloned(),
         };
         state.call_agent_with_quorum(context, what, limit + context.settings.slack);

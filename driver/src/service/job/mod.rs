@@ -73,6 +73,8 @@ pub(super) struct Task {
     pub(super) belongings: Belongings,
     /// The target, for a migration.
     pub(super) to: Target,
+    /// Whether both hosts of a migration can encrypt it.
+    pub(super) encrypted: bool,
     /// Whether the state says that this domain migrates away from this host.
     pub(super) migrates: bool,
 }
@@ -103,6 +105,7 @@ impl Task {
         let migrates = services.get(&vm.name).is_some_and(|known| known.mine && known.state == ServiceState::Migrating);
         Some(Self {
             id,
+            encrypted: matches!(work.what, WorkKind::Migrate { encrypted: true, .. }),
             service: vm.service.clone(),
             definition: vm.definition.clone(),
             belongings: vm.belongings.clone(),

@@ -58,7 +58,7 @@ proptest! {
                             1 => WorkKind::Stop(work),
                             2 => WorkKind::Look(work),
                             3 => WorkKind::StopStray(work),
-                            _ => WorkKind::Migrate { service: work, to: NodeId(2), to_name: "node2".into(), to_address: "node2".into() },
+                            _ => WorkKind::Migrate { service: work, to: NodeId(2), encrypted: false, to_name: "node2".into(), to_address: "node2".into() },
                         });
                     }
                     // Work that returns to the list counts as new.

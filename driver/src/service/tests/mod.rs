@@ -176,6 +176,7 @@ fn migration(name: &str, epoch: u64) -> WorkKind {
         to: NodeId(2),
         to_name: "node2".into(),
         to_address: "node2".into(),
+        encrypted: false,
     }
 }
 

@@ -41,6 +41,8 @@ impl State {
             ClusterRequest::ShutDown {} => self.shut_down(id, by),
             ClusterRequest::CancelShutdown {} => self.cancel_shutdown(id, by),
             ClusterRequest::WriteCorosync {} => self.write_corosync(id, by),
+            ClusterRequest::Renew {} => self.renew(id, by),
+            ClusterRequest::ReportRenewal { round, progress } => self.note_renewal(id, via, *round, progress),
         }
     }
 

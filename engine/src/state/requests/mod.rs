@@ -54,6 +54,7 @@ impl Requests {
                 definitions.clear();
             }
             Request::Cluster(ClusterRequest::Define { text, .. }) => *text = DefinitionText::default(),
+            Request::Cluster(ClusterRequest::ReportRenewal { progress, .. }) => progress.parcels.clear(),
             _ => {}
         }
         let received = RequestRecord {

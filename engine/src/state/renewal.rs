@@ -1,0 +1,151 @@
+//! The renewal of secrets (`belay renew`). A program on each host does the work. The state keeps the hosts in step.
+//!
+//! What must never happen here: one host drops the old secrets while another one has given up, and keeps using them. So
+//! the log decides which came first, the last report of a step or the first trouble.
+
+use super::State;
+use super::journal::event;
+use belay_proto::history::{EventKind, Severity};
+use belay_proto::renewal::{Progress, Renewal, RenewalReply, RenewalStep};
+use belay_proto::text::clean;
+use belay_proto::{Code, NodeId, RequestId, Span, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// The hosts need seconds, and each of them gives up earlier. This ends a renewal that none of them works on any more.
+const LIMIT: Span = Span::seconds(600);
+
+/// The last renewal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct LastRenewal {
+    shared: Renewal,
+    begun: Timestamp,
+    /// The hash of the key that corosync used before.
+    old_key: Option<u64>,
+}
+
+impl LastRenewal {
+    fn is_late(&self, time: Timestamp) -> bool {
+        time.since(self.begun) > LIMIT
+    }
+
+    fn has_trouble(&self) -> bool {
+        self.shared.hosts.values().any(|host| host.trouble.is_some())
+    }
+}
+
+impl State {
+    /// The last renewal, for the programs that take part.
+    #[must_use]
+    pub fn renewal(&self) -> RenewalReply {
+        let renewal = self.renewal.as_ref().map(|last| last.shared.clone()).unwrap_or_default();
+        RenewalReply { renewal, runs: self.renewal_runs(), trouble: self.renewal_trouble() }
+    }
+
+    /// Whether hosts still take steps, or corosync has yet to use the new key.
+    pub(super) fn renewal_runs(&self) -> bool {
+        let Some(last) = self.renewal.as_ref().filter(|last| !last.is_late(self.context.time)) else { return false };
+        match last.shared.reached {
+            RenewalStep::Done => last.shared.with_key && self.corosync_awaits_other_key(last.old_key),
+            _ => !last.has_trouble(),
+        }
+    }
+
+    fn renewal_trouble(&self) -> Option<String> {
+        let last = self.renewal.as_ref().filter(|last| last.shared.reached < RenewalStep::Done)?;
+        // The host that is furthest behind has the cause. The others only waited for it.
+        let troubled = last.shared.hosts.iter().filter_map(|(id, host)| Some((host.step, *id, host.trouble.as_ref()?)));
+        match troubled.min() {
+            Some((_, id, trouble)) => Some(format!("on {}: {trouble}", self.context.node_name(id))),
+            None => last.is_late(self.context.time).then(|| "the hosts were interrupted".to_owned()),
+        }
+    }
+
+    pub(super) fn renewal_alarm(&self) -> Option<String> {
+        self.renewal_trouble().map(|trouble| {
+            format!(
+                "the renewal of secrets did not finish, so old ones may still count ({trouble}); run again: belay renew"
+            )
+        })
+    }
+
+    /// The round for which this host has to start its program.
+    pub(super) fn renewal_to_start(&self, me: NodeId) -> Option<u64> {
+        let Renewal { round, hosts, .. } = &self.renewal.as_ref().filter(|_| self.renewal_runs())?.shared;
+        (hosts.get(&me)?.step == RenewalStep::Asked).then_some(*round)
+    }
+
+    /// An administrator wants new secrets. A renewal that runs already gives them.
+    pub(super) fn renew(&mut self, id: &RequestId, by: &str) {
+        if self.renewal_runs() {
+            return self.answer(id, Code::Success, "");
+        }
+        let nodes: Vec<NodeId> =
+            self.context.cluster().iter().flat_map(|config| config.nodes.keys().copied()).collect();
+        if let Some(absent) = nodes.iter().find(|node| !self.membership.is_present(**node)) {
+            let name = self.context.node_name(*absent);
+            let text = format!(
+                "{name} is not online, and could not join again with the old secrets. Start it, or remove it: belay node \
+                 remove {name}"
+            );
+            return self.answer(id, Code::Again, text);
+        }
+        if let Some(stranger) =
+            self.membership.view().iter().flat_map(|view| &view.hosts).find(|id| !nodes.contains(id))
+        {
+            let text =
+                format!("node {stranger} is no member, but its corosync is in the ring: switch that host off first");
+            return self.answer(id, Code::Again, text);
+        }
+        let Some(files) = nodes.iter().map(|node| self.corosync_file(*node)).collect::<Option<Vec<_>>>() else {
+            return self.answer(id, Code::Again, "not all hosts have reported their corosync.conf");
+        };
+        let shared = Renewal {
+            round: self.renewal.as_ref().map_or(0, |last| last.shared.round).saturating_add(1),
+            with_key: files.iter().all(|file| file.by_hand.is_none()),
+            reached: RenewalStep::Asked,
+            hosts: nodes.iter().map(|node| (*node, Progress::default())).collect(),
+        };
+        let old_key = files.first().and_then(|file| file.key);
+        self.renewal = Some(LastRenewal { shared, begun: self.context.time, old_key });
+        self.context.note(event(EventKind::Config, Severity::Notice, format!("{by} asked for new secrets")), None);
+        self.review_corosync();
+        self.answer(id, Code::Success, "");
+    }
+
+    /// The program on a host has taken a step, or gives up.
+    pub(super) fn note_renewal(&mut self, id: &RequestId, from: NodeId, round: u64, progress: &Progress) {
+        let (time, was_troubled) = (self.context.time, self.renewal_trouble().is_some());
+        let config = self.context.cluster();
+        let takes_part = |last: &&mut LastRenewal| {
+            last.shared.round == round
+                && last.shared.reached < RenewalStep::Done
+                && last.shared.hosts.contains_key(&from)
+        };
+        let Some(last) = self.renewal.as_mut().filter(takes_part) else {
+            return self.answer(id, Code::Invalid, "this host takes part in no such renewal");
+        };
+        let mut progress = Progress { trouble: progress.trouble.as_deref().map(clean), ..progress.clone() };
+        // An added host would be locked out, and a removed one must get no new secret.
+        if last.shared.reached < RenewalStep::Uses
+            && config.is_none_or(|config| !config.nodes.keys().eq(last.shared.hosts.keys()))
+        {
+            progress.trouble = Some("a host was added or removed meanwhile".to_owned());
+        }
+        last.shared.hosts.insert(from, progress);
+        let common = last.shared.hosts.values().map(|host| host.step).min().unwrap_or_default();
+        if common == RenewalStep::Done || !(was_troubled || last.has_trouble() || last.is_late(time)) {
+            last.shared.reached = last.shared.reached.max(common);
+        }
+        if common == RenewalStep::Done {
+            self.context
+                .note(event(EventKind::Config, Severity::Notice, "all hosts have new secrets".to_owned()), None);
+        } else if let Some(text) = self.renewal_alarm().filter(|_| !was_troubled) {
+            self.context.note(event(EventKind::Config, Severity::Error, text), None);
+        }
+        self.answer(id, Code::Success, "");
+    }
+}
+
+belay_proto::since! {
+    struct LastRenewal { TRUST: shared, begun, old_key; }
+}
