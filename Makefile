@@ -213,7 +213,7 @@ install: $(addprefix $(BUILT)/$(PROFILE)/,$(INSTALLED))
 	    echo '.so man8/belay-rhcs-compat.8' | install -m 0644 /dev/stdin $(DESTDIR)$(MANDIR)/man8/$$name.8 || exit; \
 	done
 	for name in $(OLD_SERVICES); do ln -sf belayd.service $(DESTDIR)$(UNITDIR)/$$name.service; done
-	for unit in belayd.service belay-notify.service belay-shutdown.service belay-metrics@.service; do \
+	for unit in belayd.service belay-notify.service belay-renew.service belay-shutdown.service belay-metrics@.service; do \
 	    sed -e 's|@SBINDIR@|$(SBINDIR)|g' -e 's|@BINDIR@|$(BINDIR)|g' -e 's|@LIBEXECDIR@|$(LIBEXECDIR)|g' \
 	        -e 's|@DOCDIR@|$(DOCDIR)|g' systemd/$$unit.in > $(DESTDIR)$(UNITDIR)/$$unit && \
 	    chmod 0644 $(DESTDIR)$(UNITDIR)/$$unit || exit; \

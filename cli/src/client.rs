@@ -48,7 +48,9 @@ pub enum ClientError {
 /// The kernel's text for an error, without the number that Rust adds.
 #[must_use]
 pub fn describe(error: &io::Error) -> String {
-    error.raw_os_error().map_or_else(|| error.to_string(), |number| Errno::from_raw(number).desc().to_owned())
+    // An error about a temporary file has its number only in the text, before the name of that file.
+    let text = || error.to_string().split(" (os error ").next().unwrap_or_default().to_owned();
+    error.raw_os_error().map_or_else(text, |number| Errno::from_raw(number).desc().to_owned())
 }
 
 /// What to do if the socket does not answer.

@@ -63,6 +63,11 @@ pub(crate) fn run(arguments: &[OsString], console: &mut Console) -> Result<u8, F
             return Err(Failure::new(2, text.trim_end()));
         }
     };
+    if matches!(options.command, Command::FenceDevice { .. } | Command::Node { .. })
+        && let Some(warning) = warning::visible_password(arguments.iter().filter_map(|argument| argument.to_str()))
+    {
+        console.print_error(&warning);
+    }
     console.json = options.json.then(Json::default);
     let status = carry_out(options, &matches, console)?;
     console.finish_json()?;
@@ -76,6 +81,7 @@ fn carry_out(options: Options, matches: &ArgMatches, console: &mut Console) -> R
         Command::Invite(options) => setup::invite::run(&socket, &options, console),
         Command::Join(options) => setup::join::run(&socket, &options, console),
         Command::Leave(options) => setup::leave::run(&socket, &options, console),
+        Command::Renew(options) => setup::renew::run(&socket, &options, console),
         Command::Status => status::run(&socket, console),
         Command::Top => top::run(&socket, console),
         Command::Events(events) => events::run(&socket, &events, console),

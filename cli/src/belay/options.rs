@@ -6,7 +6,7 @@ use super::import::ImportCommand;
 use super::metrics::{METRICS_HELP, MetricsOptions};
 use super::notify::{NOTIFY_HELP, NotifyOptions};
 use super::report::{REPORT_HELP, ReportOptions};
-use super::setup::{Init, Invite, Join, Leave};
+use super::setup::{Init, Invite, Join, Leave, Renew};
 use super::shutdown::Shutdown;
 use super::timing::TimingCommand;
 use super::vm::VmCommand;
@@ -76,7 +76,7 @@ New hardware with the name of a lost member takes its place.
 
 Examples:
   belay join node1
-  belay join 192.0.2.11 --code K7QM-3XRP-9VDT --no-bmc --yes")]
+  belay join 192.0.2.11 --no-bmc --yes < file-with-the-code")]
     Join(Join),
     /// Take this host out of its cluster
     #[command(after_help = "\
@@ -86,6 +86,15 @@ one: belay node remove HOST
 Example:
   belay leave")]
     Leave(Leave),
+    /// Give all hosts new keys and certificates, and list the passwords to change
+    #[command(after_help = "\
+A former member keeps corosync's key, the certificates and all passwords of the
+cluster. Remove it and take it off the network first. All other hosts must be
+online. VMs run on, and can migrate meanwhile.
+
+Example:
+  belay node remove node3 && belay renew")]
+    Renew(Renew),
     /// Show members, services and problems
     #[command(
         after_help = "Examples:\n  belay status\n  belay status --json | jq '.services[] | select(.state == \"failed\")'"

@@ -17,7 +17,7 @@ const SECTIONS: [(&str, &str, &[&str]); 6] = [
     (
         "Set up",
         "[Your first cluster](first-cluster.md), [Add, replace or remove a host](replace-host.md)",
-        &["init", "invite", "join", "leave", "import"],
+        &["init", "invite", "join", "leave", "renew", "import"],
     ),
     (
         "Look",

@@ -83,7 +83,13 @@ impl Host {
             assert_eq!(entry.unwrap().metadata().unwrap().permissions().mode() & 0o077, 0);
         }
         for (name, mode) in [
-            ("pki/CA/private/cakey.pem", 0o600),
+            ("pki/belay/private/libvirt-authority.pem", 0o600),
+            ("pki/belay/private/qemu-authority.pem", 0o600),
+            ("pki/belay/private", 0o700),
+            ("pki/qemu/server-key.pem", 0o640),
+            ("pki/qemu/client-key.pem", 0o640),
+            ("pki/qemu", 0o755),
+            ("pki", 0o755),
             ("pki/libvirt/private/serverkey.pem", 0o600),
             ("pki/libvirt/private/clientkey.pem", 0o600),
             ("pki/libvirt/private", 0o700),
@@ -97,6 +103,8 @@ impl Host {
     }
 }
 
+const EXAMPLE: &str =
+    "totem {\n version: 2\n}\nnodelist {\n node {\n  name: node1\n  nodeid: 1\n  ring0_addr: 127.0.0.1\n }\n}\n";
 const INIT: &str = "belay init --yes --no-bmc --address 192.0.2.11";
 
 #[test]
@@ -114,6 +122,39 @@ fn init_shows_no_key_to_other_users_and_can_be_repeated_after_an_interruption() 
 }
 
 #[test]
+fn init_keeps_the_mode_of_folders_and_the_files_that_it_replaces() {
+    let host = Host::new("node1");
+    host.put("corosync/corosync.conf", EXAMPLE);
+    let ended = host.run(&format!("umask 077; {INIT}"));
+    assert!(ended.err.contains("systemctl"), "{ended:?}");
+    host.assert_private();
+    assert_eq!(fs::read_to_string(host.path("etc/corosync/corosync.conf.old1")).unwrap(), EXAMPLE);
+    fs::set_permissions(host.path("etc/pki"), fs::Permissions::from_mode(0o751)).unwrap();
+    host.run(INIT);
+    assert_eq!(fs::metadata(host.path("etc/pki")).unwrap().permissions().mode() & 0o777, 0o751);
+}
+
+/// Each run has room for one more file, until the command gets through.
+#[test]
+fn a_full_disk_shows_no_key_to_other_users_and_init_goes_on_when_there_is_room() {
+    let host = Host::new("node1");
+    let script = format!(
+        r#"mkdir /etc/pki && mount -t tmpfs -o size=4k,mode=755 none /etc/pki
+        for pages in $(seq 2 40); do
+          {INIT} 2>"$HOST/said" || true
+          find /etc/pki -type f -perm -004 -exec grep -l 'PRIVATE KEY' {{}} + || true
+          grep -q 'No space left' "$HOST/said" || break
+          echo full; mount -o remount,size=$((pages * 4))k /etc/pki
+        done
+        cp -a /etc/pki "$HOST/pki" && umount /etc/pki && rmdir /etc/pki && mv "$HOST/pki" /etc/ && cat "$HOST/said" >&2"#
+    );
+    let ended = host.run(&script);
+    assert!(ended.out.lines().count() > 5 && ended.out.lines().all(|line| line == "full"), "{ended:?}");
+    assert!(ended.err.contains("systemctl"), "{ended:?}");
+    host.assert_private();
+}
+
+#[test]
 fn init_changes_nothing_on_a_host_with_the_key_of_a_companys_authority() {
     let host = Host::new("node1");
     host.put("pki/CA/private/cakey.pem", "the key of a company");
@@ -127,22 +168,34 @@ fn init_changes_nothing_on_a_host_with_the_key_of_a_companys_authority() {
 }
 
 /// The member runs in the same network, with files of its own. Its first openssl runs when it has read what the new host says,
-/// and before it answers: there the test kills the first `join`.
+/// and before it answers: there the test kills the first `join`. The second one loses what it got. Then `invite` is repeated.
 const JOIN: &str = r#"
 export HOST MEMBER DAEMON
-unshare --mount sh -e -c '
-  mount --bind "$MEMBER/etc" /etc
-  export BELAY_CONFIG="$DAEMON/cluster.conf" BELAY_STATE_DIR="$DAEMON/state" BELAY_SOCKET="$DAEMON/control.sock"
-  exec belay invite --hosts 1' >"$HOST/screen" 2>&1 &
-invite=$!
-until grep -q 'Its code' "$HOST/screen"; do sleep 0.1; done
-BELAY_CODE=$(sed -n 's/^Its code.*:  //p' "$HOST/screen"); export BELAY_CODE
+invite() {
+  : >"$HOST/screen"
+  unshare --mount sh -e -c '
+    mount --bind "$MEMBER/etc" /etc
+    export BELAY_CONFIG="$DAEMON/cluster.conf" BELAY_STATE_DIR="$DAEMON/state" BELAY_SOCKET="$DAEMON/control.sock"
+    exec belay invite --hosts 1 --for 2d' >"$HOST/screen" 2>&1 &
+  invite=$!
+  until grep -q 'Its code' "$HOST/screen"; do sleep 0.1; done
+  code=$(sed -n 's/^Its code.*:  //p' "$HOST/screen")
+}
+invite
 join="belay join 192.0.2.11 --yes --no-bmc --address 192.0.2.12"
-sh -c "echo \$\$ >'$HOST/interrupt'; exec $join" || echo interrupted
-until grep -q 'could not join' "$HOST/screen"; do sleep 0.1; done
-$join || true
-kill $invite
+for _ in $(seq 30); do bash -c ': </dev/tcp/192.0.2.11/5409'; done
+BELAY_CODE=$code sh -c "echo \$\$ >'$HOST/interrupt'; exec $join" || echo interrupted
+until grep -q 'could not join\|and starts' "$HOST/screen"; do sleep 0.1; done
+for _ in 1 2; do
+  echo "$code" | $join || true
+  rm /etc/cluster/cluster.conf
+done
+hostname node4; echo "$code" | $join || true; hostname node3
+kill $invite; wait $invite || true
 cat "$HOST/screen"
+invite
+$join --code "$code" || true
+kill $invite
 "#;
 
 #[test]
@@ -156,7 +209,10 @@ fn join_shows_no_key_to_other_users_and_can_be_repeated_after_an_interruption() 
         &format!("MEMBER={} DAEMON={}\nexport HOST", member.folder.path().display(), daemon.display()),
     );
     let joined = host.run(&script);
-    assert!(joined.out.contains("interrupted") && joined.err.contains("systemctl"), "{joined:?}");
+    assert!(joined.out.contains("interrupted") && joined.out.contains("for one host and 1h:"), "{joined:?}");
+    for (text, times) in [("belay: systemctl", 3), ("this code was used for node3", 1), ("can read --code", 1)] {
+        assert_eq!(joined.err.matches(text).count(), times, "{text}: {joined:?}");
+    }
     host.assert_private();
     let authority = |host: &Host| fs::read_to_string(host.path("etc/pki/CA/cacert.pem")).unwrap();
     assert_eq!(authority(&host), authority(&member));

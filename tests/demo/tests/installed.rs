@@ -49,6 +49,7 @@ fn an_installation_contains_all_files_with_their_final_paths() {
         "usr/libexec/belay/belay-agent-libvirt",
         "usr/lib/systemd/system/belayd.service",
         "usr/lib/systemd/system/belay-notify.service",
+        "usr/lib/systemd/system/belay-renew.service",
         "usr/lib/systemd/system/belay-shutdown.service",
         "usr/lib/systemd/system/belay-metrics.socket",
         "usr/lib/systemd/system/belay-metrics@.service",
@@ -101,7 +102,13 @@ fn systemd_accepts_the_units() {
         fs::write(&unit, text).unwrap();
         unit
     };
-    for name in ["belay-notify.service", "belay-shutdown.service", "belay-metrics.socket", "belayd.service"] {
+    for name in [
+        "belay-notify.service",
+        "belay-renew.service",
+        "belay-shutdown.service",
+        "belay-metrics.socket",
+        "belayd.service",
+    ] {
         assert_eq!(verify(&unit(name)), (true, String::new()));
     }
 

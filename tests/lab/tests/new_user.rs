@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
+const RESTART_LIBVIRT: &str = "for d in libvirtd virtqemud; do systemctl try-restart $d 2>/dev/null || true; done";
+
 /// What the user typed, and how long it took.
 struct Session {
     lines: usize,
@@ -67,6 +69,39 @@ fn three_commands_protect_a_vm_on_plain_debian() {
     let lab = installed("host");
     lab.power_on().unwrap();
     check(&lab).unwrap();
+}
+
+/// The member has added the second host, which fails before it has the cluster's files. Both commands are then repeated.
+#[test]
+fn a_join_that_broke_can_be_repeated_and_no_host_is_switched_off() {
+    let lab = installed("host");
+    lab.power_on().unwrap();
+    let [first, second, _] = lab.hosts() else { unreachable!() };
+    let options = |host: &Host| {
+        let [_, bmc, user, password] = answers(host);
+        host.must(&format!("echo '{password}' >/root/bmc")).unwrap();
+        format!("--yes --bmc {bmc} --bmc-user {user} --bmc-password-file /root/bmc")
+    };
+    assert!(first.run_within(&format!("belay init {}", options(first)), PATIENCE).unwrap().ok());
+    let join = || {
+        let invite = "systemctl stop invite; rm -f /root/screen; systemd-run --quiet --collect --unit=invite \
+                      --property=StandardOutput=file:/root/screen --property=StandardError=inherit belay invite";
+        first.must(&format!("set +e; {invite}")).unwrap();
+        let (code, _) = until("the first host shows a code", PATIENCE, || code(first, &[])).unwrap();
+        second.run_within(&format!("echo {code} | belay join 10.77.0.11 {} 2>&1", options(second)), PATIENCE).unwrap()
+    };
+    let leader = second.leader().unwrap();
+    second.must("mkdir -p /etc/pki && touch /etc/pki/belay").unwrap();
+    let broken = join();
+    assert!(!broken.ok() && broken.stdout.contains("cannot write /etc/pki/belay"), "{}", broken.stdout);
+    second.must("rm /etc/pki/belay").unwrap();
+    // Longer than the cluster waits before it fences a host that is missing.
+    std::thread::sleep(Duration::from_secs(15));
+    eprintln!("{}", first.must("belay status; belay events").unwrap());
+    let joined = join();
+    assert!(joined.ok(), "{}", joined.stdout);
+    assert!(first.must("belay status").unwrap().contains("2 of 2 members online"));
+    assert_eq!(second.leader().unwrap(), leader);
 }
 
 #[test]
@@ -195,7 +230,11 @@ fn check(lab: &Lab) -> Result<()> {
     let (lines, took) = (user.lines, user.began.elapsed());
     eprintln!("{}", first.must("cat /root/screen; clustat")?);
 
-    eprintln!("── the VM migrates while it runs");
+    eprintln!("── the VM migrates while it runs, and libvirt insists that its memory is encrypted");
+    for host in lab.hosts() {
+        host.must(&format!("echo 'migrate_tls_force = 1' >>/etc/libvirt/qemu.conf && {RESTART_LIBVIRT}"))?;
+    }
+    all_hosts_work(first)?;
     watch.migrating("web1");
     user.types(first, "belay migrate web1 --to node2", &[])?;
     until("web1 runs on node2 only", PATIENCE, || watch.running("web1").filter(|copy| copy.host == "node2"))?;
@@ -212,20 +251,82 @@ fn check(lab: &Lab) -> Result<()> {
     eprintln!("── a host leaves and joins again");
     second.power_on()?;
     until("node2 is back", PATIENCE, || first.run("clustat -m node2").ok()?.ok().then_some(()))?;
+    third.must("cp -a /etc/pki /root/pki && cp /etc/corosync/authkey /root/")?;
     user.types(third, "belay leave", &["y"])?;
     until("two hosts are left", PATIENCE, || {
         first.run("corosync-quorumtool -s").ok()?.stdout.contains("2Node").then_some(())
     })?;
+    renewal(lab, &watch)?;
     joins(third, first, &mut codes, &mut user)?;
 
     eprintln!("── new hardware replaces a host");
     second.must("systemctl disable --now belayd corosync")?;
-    second
-        .must("rm -rf /etc/cluster/cluster.conf /etc/corosync/authkey /var/lib/belay /etc/pki/CA /etc/pki/libvirt")?;
+    second.must("rm -rf /etc/cluster/cluster.conf /etc/corosync/authkey /var/lib/belay /etc/pki")?;
     joins(second, first, &mut codes, &mut user)?;
     let status = first.must("belay status")?;
     assert!(status.contains("3 of 3 members online") && !status.contains("standby"), "{status}");
     assert_eq!(watch.most(), 1);
     assert!(watch.violations().is_empty(), "{:?}", watch.violations());
+    Ok(())
+}
+
+/// Waits until libvirt answers on each host, so that a VM can migrate there.
+fn all_hosts_work(host: &Host) -> Result<()> {
+    let ask = || host.run_within("belay vm check", PATIENCE).ok()?.ok().then_some(());
+    until("all hosts can run the VM", PATIENCE, ask).map(drop)
+}
+
+/// The third host has left, and has kept its secrets in `/root`. The others replace theirs.
+fn renewal(lab: &Lab, watch: &Watch) -> Result<()> {
+    let [first, second, third] = lab.hosts() else { anyhow::bail!("this needs three hosts") };
+    // Whether libvirt on the first host accepts a client's certificate. The client trusts each server.
+    let accepts = |host: &Host, certificate: &str, key: &str| -> Result<bool> {
+        let authority = first.must("cat /etc/pki/CA/cacert.pem")?;
+        host.must(&format!(
+            "mkdir -p /root/try && cd /root/try && echo '{authority}' >cacert.pem && cp {certificate} clientcert.pem && \
+             cp {key} clientkey.pem && cat $(dirname {certificate})/ca-cert.pem /root/pki/CA/cacert.pem >>cacert.pem 2>&1 || true"
+        ))?;
+        Ok(host.run("virsh --connect 'qemu+tls://10.77.0.11/system?pkipath=/root/try' hostname")?.ok())
+    };
+    let former = || accepts(third, "/root/pki/libvirt/clientcert.pem", "/root/pki/libvirt/private/clientkey.pem");
+    anyhow::ensure!(former()?, "the test cannot connect even with a valid certificate");
+    let qemu = accepts(second, "/etc/pki/qemu/client-cert.pem", "/etc/pki/qemu/client-key.pem")?;
+    anyhow::ensure!(!qemu, "libvirt must not accept a key that QEMU can read");
+    let migrate = || -> Result<()> {
+        let (before, _) = until("web1 runs", PATIENCE, || watch.running("web1"))?;
+        let to = if before.host == first.name { second } else { first };
+        watch.migrating("web1");
+        first.must(&format!("belay migrate web1 --to {} 2>&1", to.name))?;
+        until("web1 has migrated", PATIENCE, || watch.running("web1").filter(|copy| copy.host == to.name))?;
+        watch.migrated("web1");
+        Ok(())
+    };
+    let ring = || first.must("corosync-quorumtool -s | grep 'Ring ID'");
+    let key = |host: &Host, folder: &str| host.must(&format!("sha256sum <{folder}/authkey"));
+    let (boots, ring_before) = (lab.boots("web1")?, ring()?);
+
+    eprintln!("── a renewal fails halfway on one host, and VMs still migrate");
+    second.must("mount --bind -o ro /etc/pki/libvirt /etc/pki/libvirt")?;
+    let failed = first.run_within("belay renew --yes 2>&1", PATIENCE)?;
+    eprint!("{}", failed.stdout);
+    anyhow::ensure!(!failed.ok() && failed.stdout.contains("on node2: cannot write /etc/pki/libvirt/"));
+    anyhow::ensure!(first.must("belay status")?.contains("the renewal of secrets did not finish"));
+    migrate()?;
+    migrate()?;
+    second.must("umount /etc/pki/libvirt")?;
+
+    eprintln!("── the next one locks the former member out, and interrupts nothing");
+    let began = Instant::now();
+    let renewed = second.run_within("belay renew --yes 2>&1", PATIENCE)?;
+    eprintln!("{}   after {:.1} s", renewed.stdout, began.elapsed().as_secs_f64());
+    anyhow::ensure!(renewed.ok() && renewed.stdout.contains("belay fence-device set bmc-node1 passwd"));
+    anyhow::ensure!(!former()?, "the former member still controls libvirt");
+    anyhow::ensure!(key(first, "/etc/corosync")? == key(second, "/etc/corosync")?);
+    anyhow::ensure!(key(first, "/etc/corosync")? != key(third, "/root")?);
+    anyhow::ensure!(ring()? == ring_before && !first.must("belay status")?.contains("renewal"));
+    migrate()?;
+    migrate()?;
+    anyhow::ensure!(lab.boots("web1")? == boots);
+    // The host that joins next has only the new key, so corosync must use it.
     Ok(())
 }

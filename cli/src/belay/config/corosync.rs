@@ -14,9 +14,9 @@ use belay_files::{addresses, is_own, reachable, replace_text};
 use belay_proto::control::Status;
 use belay_proto::entry::ClusterRequest;
 use belay_proto::{Code, NodeId};
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -200,9 +200,14 @@ pub(in crate::belay) fn new_key() -> io::Result<[u8; KEY_BYTES]> {
 
 /// Creates the key, unless there is one.
 fn create_key(path: &Path) -> io::Result<bool> {
-    let key = new_key()?;
-    match OpenOptions::new().write(true).create_new(true).mode(0o400).open(path) {
-        Ok(mut file) => file.write_all(&key).and_then(|()| file.sync_all()).map(|()| true),
+    // A full disk must not leave a part of it, which would count as the key from then on.
+    let private = std::fs::Permissions::from_mode(0o400);
+    let mut file =
+        tempfile::Builder::new().permissions(private).tempfile_in(path.parent().unwrap_or(Path::new("/")))?;
+    file.write_all(&new_key()?)?;
+    file.as_file().sync_all()?;
+    match file.persist_noclobber(path).map_err(|failed| failed.error) {
+        Ok(_) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
         Err(error) => Err(error),
     }

@@ -2,50 +2,59 @@
 
 use crate::client::describe;
 use crate::console::Failure;
-use std::fs::{self, DirBuilder, Permissions};
+use nix::unistd::Gid;
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 /// Writes a file with this mode in one step, and the folders above it. Only this user can read what an interruption leaves.
 pub(super) fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), Failure> {
+    write_for(None, path, content, mode)
+}
+
+/// The same for a file that belongs to another group.
+pub(super) fn write_for(group: Option<Gid>, path: &Path, content: &[u8], mode: u32) -> Result<(), Failure> {
     let written = || -> io::Result<()> {
         let folder = path.parent().unwrap_or(Path::new("/"));
         create(folder)?;
         let mut file = tempfile::Builder::new().prefix(".belay-").tempfile_in(folder)?;
         file.write_all(content)?;
+        fchown(file.as_file(), None, group.map(Gid::as_raw))?;
         file.as_file().set_permissions(Permissions::from_mode(mode))?;
         file.as_file().sync_all()?;
         file.persist(path)?;
-        Ok(())
+        File::open(folder)?.sync_all()
     };
-    written().map_err(|error| Failure::new(1, format!("belay: cannot write {}: {}", path.display(), describe(&error))))
+    written().map_err(|error| unwritten(path, &error))
 }
 
-/// Creates a folder. Only root can look into one for keys, and every user into those above it.
-fn create(folder: &Path) -> io::Result<()> {
-    let mut builder = DirBuilder::new();
-    builder.recursive(true).mode(0o755);
-    if folder.ends_with("private") {
-        folder.parent().map_or(Ok(()), |above| builder.create(above))?;
-        builder.mode(0o700);
+/// Puts a file or folder in the place of another one, so that a power cut does not take it back.
+pub(super) fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
+    let renamed = fs::rename(from, to).and_then(|()| File::open(to.parent().unwrap_or(Path::new("/")))?.sync_all());
+    renamed.map_err(|error| unwritten(to, &error))
+}
+
+pub(super) fn unwritten(path: &Path, error: &io::Error) -> Failure {
+    Failure::new(1, format!("belay: cannot write {}: {}", path.display(), describe(error)))
+}
+
+/// Creates the folders that are missing. Only root can look into one for keys. All users can look into the others, whatever
+/// the umask is: other programs keep their certificates in `/etc/pki`, too.
+pub(super) fn create(folder: &Path) -> io::Result<()> {
+    let missing: Vec<&Path> =
+        folder.ancestors().take_while(|above| above.parent().is_some() && !above.exists()).collect();
+    for new in missing.into_iter().rev() {
+        let mode = if new.ends_with("private") { 0o700 } else { 0o755 };
+        DirBuilder::new().mode(mode).create(new)?;
+        fs::set_permissions(new, Permissions::from_mode(mode))?;
     }
-    builder.create(folder)
+    Ok(())
 }
 
 /// Gives a file a second name, so that another one can take its place.
 pub(super) fn keep(path: &Path) -> Result<PathBuf, Failure> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let mut number = 1;
-    loop {
-        let kept = path.with_file_name(format!("{name}.old{number}"));
-        match fs::hard_link(path, &kept) {
-            Ok(()) => return Ok(kept),
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
-            Err(error) => {
-                let text = format!("belay: cannot keep {} as {}: {}", path.display(), kept.display(), describe(&error));
-                return Err(Failure::new(1, text));
-            }
-        }
-    }
+    belay_files::keep(path).map_err(|error| {
+        Failure::new(1, format!("belay: cannot keep a copy of {}: {}", path.display(), describe(&error)))
+    })
 }

@@ -33,9 +33,15 @@ pub(in crate::belay) fn run(socket: &Path, options: &Init, console: &mut Console
     let key = new_key().map_err(|error| Failure::new(1, format!("belay: no key can be made: {error}")))?;
     let given = Certificates::of_this_host().given(&host.address);
     given.as_ref().map_or(Ok(()), Given::check)?;
-    let authority = given.is_none().then(Authority::new).transpose()?;
-    let membership =
-        Membership { text: &text, cluster: &cluster, corosync_key: Some(&key), authority: authority.as_ref() };
+    let authority = given.is_none().then(Authority::first).transpose()?;
+    let qemu = Authority::unique()?;
+    let membership = Membership {
+        text: &text,
+        cluster: &cluster,
+        corosync_key: Some(&key),
+        authority: authority.as_ref(),
+        qemu_authority: Some(&qemu),
+    };
     prepare(&membership, console)?;
     begin(&cluster, socket, console)?;
     if silent {

@@ -2,13 +2,14 @@
 //!
 //! The port is open only while this command runs, so the daemon never listens on the network.
 
-use super::certificates::{Authority, Certificates, Given, conflict, needed};
-use super::channel::{Channel, ChannelError};
+use super::certificates::{Authority, Certificates, Given, QemuCertificates, conflict, needed};
+use super::channel::Channel;
 use super::code::Code;
+use super::door::{Door, Visit};
 use super::host::HostFacts;
 use super::init::edits;
 use super::options::{Invite, PORT};
-use super::{failed, valid};
+use super::{begun, failed, renew, valid};
 use crate::belay::config::Approval;
 use crate::belay::config::change::{self, Change, Outcome};
 use crate::belay::config::corosync::{corosync_conf, present};
@@ -18,21 +19,25 @@ use crate::belay::doctor::quorum::sentences;
 use crate::client::describe;
 use crate::console::{Console, Failure};
 use crate::names;
+use crate::submit::new_id;
 use belay_config::edit::{self, Edit, Subject};
 use belay_config::{Cluster, corosync};
 use belay_proto::control::{MemberState, MemberStatus, Status};
-use belay_proto::{Span, Timestamp};
+use belay_proto::{RequestId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::net::{TcpListener, TcpStream};
+use std::net::{IpAddr, TcpListener};
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// More than a person needs.
-const WRONG_CODES_MAX: usize = 20;
+/// A host that answers in the member's place has this long to guess the code.
+const VALID_MAX: Span = Span::seconds(3600);
+/// More would push the code off the screen.
+const WRONG_CODES_SHOWN: usize = 10;
+/// How often the command asks whether the new member is online.
+const LOOK_EVERY: Duration = Duration::from_millis(300);
 /// A new member needs some seconds to start.
 const ONLINE_WITHIN: Duration = Duration::from_secs(180);
 /// Above this difference, the times in logs and events confuse.
@@ -52,6 +57,8 @@ pub(super) struct Application {
     /// The certificates for libvirt that an administrator gave it.
     #[serde(default)]
     pub(super) certificates: Option<Given>,
+    #[serde(default)]
+    pub(super) boot: Option<String>,
 }
 
 /// The member's answer.
@@ -64,6 +71,8 @@ pub(super) enum Reply {
         configuration: String,
         corosync_key: Option<Vec<u8>>,
         authority: Option<Authority>,
+        #[serde(default)]
+        qemu_authority: Option<Authority>,
         warnings: Vec<String>,
     },
 }
@@ -78,26 +87,27 @@ pub(in crate::belay) fn run(socket: &Path, options: &Invite, console: &mut Conso
     let in_use = |error: io::Error| {
         Failure::new(1, format!("belay: cannot wait on port {}: {}; try --port", options.port, describe(&error)))
     };
-    let listener = listener.map_err(in_use)?;
-    listener.set_nonblocking(true).map_err(|error| failed("wait for hosts", &error))?;
+    let mut door = listener.and_then(Door::new).map_err(in_use)?;
     let address = own_address(socket, &status)?;
-    let mut added = BTreeSet::new();
+    let span = options.span.min(VALID_MAX);
+    if span < options.span {
+        console.print_error(&format!("warning: a code is valid for {VALID_MAX} at most, not for {}", options.span));
+    }
     for _ in 0..options.hosts.unwrap_or(usize::MAX) {
         let code = Code::new().map_err(|error| failed("make a code", &error))?;
         let port = if options.port == PORT { String::new() } else { format!(" --port {}", options.port) };
         console.print_now(&format!(
-            "\nTo add a host, run there:  belay join {address}{port}\nIts code, for one host and {}:  {code}\n",
-            options.span
+            "\nTo add a host, run there:  belay join {address}{port}\nIts code, for one host and {span}:  {code}\n"
         ))?;
         if console.hints {
             console.print_error("Waiting for the host. Ctrl-C ends this; belay invite shows a new code.");
         }
-        let until = Instant::now() + Duration::from_millis(options.span.0);
-        let Some(name) = admit(&listener, &code, until, &mut added, socket, console)? else {
+        let until = Instant::now() + Duration::from(span);
+        let mut invitation = Invitation { socket, code, until, added: None, started: false, stand_in: new_id()? };
+        if !invitation.wait(&mut door, console)? {
             console.print("The code is no longer valid. belay invite shows a new one.\n")?;
             return Ok(u8::from(options.hosts.is_some()));
-        };
-        await_online(&name, socket, console)?;
+        }
     }
     Ok(0)
 }
@@ -110,68 +120,115 @@ fn own_address(socket: &Path, status: &Status) -> Result<String, Failure> {
     Ok(own.map(belay_config::corosync::address).unwrap_or_default().to_owned())
 }
 
-/// Waits until a host has joined with this code, and returns its name.
-fn admit(
-    listener: &TcpListener,
-    code: &Code,
+/// One code, and the host that uses it.
+struct Invitation<'a> {
+    socket: &'a Path,
+    code: Code,
     until: Instant,
-    added: &mut BTreeSet<String>,
-    socket: &Path,
-    console: &mut Console,
-) -> Result<Option<String>, Failure> {
-    let mut wrong = 0;
-    while Instant::now() < until && wrong < WRONG_CODES_MAX {
-        let (stream, from) = match listener.accept() {
-            Ok(connection) => connection,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                sleep(Duration::from_millis(100));
-                continue;
-            }
-            Err(error) => return Err(failed("wait for hosts", &error)),
-        };
-        match serve(stream, code, added, socket, console) {
-            Ok(Ok(name)) => return Ok(Some(name)),
-            Ok(Err(refusal)) => console.print_error(&format!("{} was refused: {refusal}", from.ip())),
-            Err(error) => {
-                wrong += 1;
-                console.print_error(&format!("{} could not join: {error}", from.ip()));
-            }
-        }
-    }
-    Ok(None)
+    /// The host that is in the configuration now. Only that one can use the code again.
+    added: Option<String>,
+    /// Whether the cluster's files were sent to it.
+    started: bool,
+    /// For the boot id, which a host with an older version does not send.
+    stand_in: RequestId,
 }
 
-/// Serves one host: its name, or why it was refused.
-fn serve(
-    stream: TcpStream,
-    code: &Code,
-    added: &mut BTreeSet<String>,
-    socket: &Path,
-    console: &mut Console,
-) -> Result<Result<String, String>, ChannelError> {
-    stream.set_nonblocking(false)?;
-    let mut channel = Channel::answer(stream, code)?;
-    let application: Application = channel.receive()?;
-    let answer = add(&application, added, socket, console).and_then(|configuration| {
+impl Invitation<'_> {
+    /// Waits until a host has joined, and returns whether one has got the cluster's files. The member cannot know that they
+    /// arrived, so the host can come again until it is online.
+    fn wait(&mut self, door: &mut Door, console: &mut Console) -> Result<bool, Failure> {
+        let (mut looked, mut wrong) = (Instant::now(), 0);
+        while Instant::now() < self.until {
+            match door.next(&self.code) {
+                Some(Visit { from, result: Ok((channel, application)) }) => {
+                    self.serve(from, channel, &application, console)?
+                }
+                Some(Visit { from, result: Err(error) }) if wrong < WRONG_CODES_SHOWN => {
+                    wrong += 1;
+                    let last =
+                        if wrong == WRONG_CODES_SHOWN { ". Further attempts that fail are not shown" } else { "" };
+                    console.print_error(&format!("{from} could not join: {error}{last}"));
+                }
+                Some(_) => {}
+                None => sleep(Duration::from_millis(20)),
+            }
+            if let Some(name) = self.added.as_ref().filter(|_| looked.elapsed() > LOOK_EVERY) {
+                looked = Instant::now();
+                if self.greet(name, console)? {
+                    return Ok(true);
+                }
+            }
+        }
+        if let Some(name) = &self.added {
+            console.print_error(&format!(
+                "{name} is in cluster.conf, but not online. Run belay join there again, or see why there: journalctl --unit \
+                 corosync --unit belayd. To take it out: belay node remove {name}"
+            ));
+        }
+        Ok(self.started)
+    }
+
+    /// Says so if the host is online.
+    fn greet(&self, name: &str, console: &mut Console) -> Result<bool, Failure> {
+        let is_online = |status: &Status| names::member(status, name).is_some_and(|member| member.online);
+        if !connect(self.socket).is_ok_and(|(_, status)| is_online(&status)) {
+            return Ok(false);
+        }
+        begun::set(name, None)?;
+        let (_, text) = Versions::new(self.socket.to_owned()).text_or_in_force(None)?;
+        console.print(&format!("{name} is a member. {}\n", sentences(&*valid("cluster.conf", &text)?)))?;
+        Ok(true)
+    }
+
+    /// Answers a host that knows the code.
+    fn serve(
+        &mut self,
+        from: IpAddr,
+        mut channel: Channel,
+        application: &Application,
+        console: &mut Console,
+    ) -> Result<(), Failure> {
+        let name = &application.host.name;
+        let reply = self
+            .welcome(application, console)
+            .unwrap_or_else(|failure| Reply::Refused(failure.to_string().trim_start_matches("belay: ").to_owned()));
+        match (channel.send(&reply), reply) {
+            (_, Reply::Refused(reason)) => console.print_error(&format!("{from} was refused: {reason}")),
+            (Err(error), _) => {
+                console.print_error(&format!(
+                    "{name} could not join: {error}. Run belay join there again, with the same code"
+                ));
+            }
+            (Ok(()), _) => {
+                (self.started, self.until) = (true, Instant::now() + ONLINE_WITHIN);
+                console.print_now(&format!("{name} has the cluster's files, and starts.\n"))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn welcome(&mut self, application: &Application, console: &mut Console) -> Result<Reply, Failure> {
+        if let Some(other) = self.added.as_ref().filter(|added| **added != application.host.name) {
+            return Err(Failure::new(
+                1,
+                format!("this code was used for {other}. The next one appears when that host is online"),
+            ));
+        }
+        if renew::last(self.socket).is_ok_and(|last| last.runs) {
+            return Err(Failure::new(1, "the hosts renew their secrets. Try again in a minute"));
+        }
+        let boot = application.boot.as_deref().unwrap_or(self.stand_in.as_str());
+        let configuration = add(application, boot, self.socket, console)?;
+        self.added = Some(application.host.name.clone());
         let key = corosync_conf().with_file_name("authkey");
         let read = || fs::read(&key).map_err(|error| failed(&format!("read {}", key.display()), &error));
-        let corosync_key = corosync::is_encrypted(&present()).then(read).transpose()?;
-        let warnings = clocks((console.now)(), application.time).into_iter().collect();
         Ok(Reply::Welcome {
             configuration,
-            corosync_key,
+            corosync_key: corosync::is_encrypted(&present()).then(read).transpose()?,
             authority: Certificates::of_this_host().authority(),
-            warnings,
+            qemu_authority: QemuCertificates::of_this_host().authority(),
+            warnings: clocks((console.now)(), application.time).into_iter().collect(),
         })
-    });
-    match answer {
-        Ok(welcome) => channel.send(&welcome).map(|()| Ok(application.host.name)),
-        Err(failure) => {
-            let text = failure.to_string();
-            let text = text.strip_prefix("belay: ").unwrap_or(&text).to_owned();
-            channel.send(&Reply::Refused(text.clone()))?;
-            Ok(Err(text))
-        }
     }
 }
 
@@ -182,14 +239,8 @@ fn clocks(here: Timestamp, there: Timestamp) -> Option<String> {
     })
 }
 
-/// Adds a host to the configuration, and returns the new text. `added` has the names of the hosts that this command has added:
-/// if one of them was interrupted and comes again, it has no old machine.
-fn add(
-    application: &Application,
-    added: &mut BTreeSet<String>,
-    socket: &Path,
-    console: &mut Console,
-) -> Result<String, Failure> {
+/// Adds a host to the configuration, and returns the new text.
+fn add(application: &Application, boot: &str, socket: &Path, console: &mut Console) -> Result<String, Failure> {
     let host = &application.host;
     let (_, status) = connect(socket)?;
     let versions = Versions::new(socket.to_owned());
@@ -202,7 +253,7 @@ fn add(
     {
         return Err(Failure::new(1, conflict));
     }
-    let is_begun = |member: &MemberStatus| member.state == MemberState::Unknown && added.contains(&host.name);
+    let is_begun = |member: &MemberStatus| member.state == MemberState::Unknown && begun::has(&host.name, boot);
     let edits = match names::member(&status, &host.name).filter(|member| member.configured) {
         None => edits(&cluster, host),
         Some(member) if is_begun(member) => replace(&cluster, host),
@@ -221,17 +272,16 @@ fn add(
         }
     };
     let text = edit::apply(&old, &edits).map_err(|error| Failure::new(1, error.to_string()))?;
-    if text == old {
+    begun::set(&host.name, Some(boot))?;
+    // Without the new host, the cluster may have no quorum for a change.
+    if belay_config::read("cluster.conf", &text).cluster.as_deref() == Some(&cluster) {
         return Ok(old);
     }
     let change = Change::new("cluster.conf", text, replaces);
     let approval = Approval { yes: true, dry_run: false };
     match console.quietly(|console| change::make(&versions, change, approval, console))? {
         Outcome::Invalid => Err(Failure::new(1, "the configuration has an error; see it with: belay check")),
-        _ => {
-            added.insert(host.name.clone());
-            versions.text_or_in_force(None).map(|(_, text)| text)
-        }
+        _ => versions.text_or_in_force(None).map(|(_, text)| text),
     }
 }
 
@@ -260,22 +310,4 @@ fn replace(cluster: &Cluster, host: &HostFacts) -> Vec<Edit> {
         edits.extend([Edit::AddFenceDevice(device), Edit::AddMethod(host.name.clone(), method)]);
     }
     edits
-}
-
-fn await_online(name: &str, socket: &Path, console: &mut Console) -> Result<(), Failure> {
-    console.print_now(&format!("{name} has the cluster's files, and starts.\n"))?;
-    let until = Instant::now() + ONLINE_WITHIN;
-    while Instant::now() < until {
-        if let Ok((_, status)) = connect(socket)
-            && names::member(&status, name).is_some_and(|member| member.online)
-        {
-            let (_, text) = Versions::new(socket.to_owned()).text_or_in_force(None)?;
-            let cluster = valid("cluster.conf", &text)?;
-            console.print(&format!("{name} is a member. {}\n", sentences(&cluster)))?;
-            return Ok(());
-        }
-        sleep(Duration::from_millis(300));
-    }
-    console.print_error(&format!("{name} is not online yet. See why there: journalctl --unit corosync --unit belayd"));
-    Ok(())
 }

@@ -7,7 +7,7 @@ use super::host::HostFacts;
 use super::invite::{Application, Reply};
 use super::options::Join;
 use super::services::{Membership, prepare};
-use super::{begin, unfinished, valid};
+use super::{begin, begun, unfinished, valid};
 use crate::client::describe;
 use crate::console::{Console, Failure};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -19,16 +19,22 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const TRIES: usize = 3;
 
 pub(in crate::belay) fn run(socket: &Path, options: &Join, console: &mut Console) -> Result<u8, Failure> {
+    if options.code.is_some() {
+        console.print_error(
+            "warning: all users of this host can read --code, and could join in its place. Leave it out: the command reads \
+             the code from $BELAY_CODE, the terminal or standard input",
+        );
+    }
     if let Some(cluster) = unfinished(socket)? {
         return begin(&cluster, socket, console);
     }
     let host = HostFacts::ask(&options.host, &options.member, console)?;
     let given = Certificates::of_this_host().given(&host.address);
     let reply = apply(options, &host, given.as_ref(), console)?;
-    let (configuration, corosync_key, authority, warnings) = match reply {
+    let (configuration, corosync_key, authority, qemu_authority, warnings) = match reply {
         Reply::Refused(reason) => return Err(Failure::new(1, format!("belay: {} says: {reason}", options.member))),
-        Reply::Welcome { configuration, corosync_key, authority, warnings } => {
-            (configuration, corosync_key, authority, warnings)
+        Reply::Welcome { configuration, corosync_key, authority, qemu_authority, warnings } => {
+            (configuration, corosync_key, authority, qemu_authority, warnings)
         }
     };
     for warning in warnings {
@@ -44,6 +50,7 @@ pub(in crate::belay) fn run(socket: &Path, options: &Join, console: &mut Console
         cluster: &cluster,
         corosync_key: corosync_key.as_deref(),
         authority: authority.as_ref().filter(|_| given.is_none()),
+        qemu_authority: qemu_authority.as_ref(),
     };
     prepare(&membership, console)?;
     begin(&cluster, socket, console)
@@ -56,16 +63,21 @@ fn apply(
     certificates: Option<&Given>,
     console: &mut Console,
 ) -> Result<Reply, Failure> {
-    // Other users can read arguments, but not the environment.
     let given = options.code.clone().or_else(|| std::env::var("BELAY_CODE").ok());
-    for tried in 1.. {
+    let mut tried = 0;
+    loop {
+        tried += 1;
         let code: Code = match &given {
             Some(code) => code.parse()?,
             None => console.ask_for(&format!("The code that {} shows: ", options.member), false)?.parse()?,
         };
         let stream = connect(&options.member, options.port)?;
-        let application =
-            Application { host: host.clone(), time: (console.now)(), certificates: certificates.cloned() };
+        let application = Application {
+            host: host.clone(),
+            time: (console.now)(),
+            certificates: certificates.cloned(),
+            boot: begun::boot_id(),
+        };
         let answered = Channel::call(stream, &code).and_then(|mut channel| {
             channel.send(&application)?;
             channel.receive()
@@ -74,10 +86,13 @@ fn apply(
             Err(error @ ChannelError::Code) if given.is_none() && tried < TRIES => {
                 console.print_error(&format!("{error}. Try again."));
             }
+            Err(error @ ChannelError::Broken(_)) => {
+                let text = format!("belay: {}: {error}. Run the same command again", options.member);
+                return Err(Failure::new(1, text));
+            }
             other => return other.map_err(|error| Failure::new(1, format!("belay: {}: {error}", options.member))),
         }
     }
-    unreachable!()
 }
 
 fn connect(member: &str, port: u16) -> Result<TcpStream, Failure> {

@@ -52,12 +52,20 @@ pub(in crate::belay) fn run(socket: &Path, options: &Leave, console: &mut Consol
         .map_err(|error| failed("let libvirt start the VMs again", &error))?;
     let aside = state_dir().with_extension("left");
     if state_dir().exists() {
-        let _ = fs::remove_dir_all(&aside);
+        keep_earlier(&aside).map_err(|error| failed(&format!("move {}", aside.display()), &error))?;
         fs::rename(state_dir(), &aside).map_err(|error| failed(&format!("move {}", state_dir().display()), &error))?;
     }
     put_aside(&aside)?;
     console.print(&format!("This host is in no cluster now. Its old files are in {}.\n", aside.display()))?;
+    console.print("If you do not trust this host any more, run on a member: belay renew\n")?;
     Ok(0)
+}
+
+/// The folder of an earlier cluster can have the last copy of a definition, or of a TPM.
+fn keep_earlier(aside: &Path) -> io::Result<()> {
+    let free =
+        (1..u32::MAX).map(|number| aside.with_extension(format!("left.old{number}"))).find(|name| !name.exists());
+    free.filter(|_| aside.exists()).map_or(Ok(()), |free| fs::rename(aside, free))
 }
 
 /// Removes what makes libvirt's hook refuse to start the VMs of a cluster.

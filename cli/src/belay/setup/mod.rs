@@ -1,4 +1,5 @@
-//! Makes hosts members of a cluster, and takes them out: `belay init`, `invite`, `join` and `leave`.
+//! Makes hosts members of a cluster, and takes them out: `belay init`, `invite`, `join` and `leave`. `belay renew`
+//! then replaces the secrets that a former member knows.
 //!
 //! ```text
 //!   first host                                   next host
@@ -10,9 +11,11 @@
 //!     │ ── cluster.conf, key, authority ─────────► writes the files, starts corosync and belayd
 //! ```
 
+mod begun;
 mod certificates;
 mod channel;
 mod code;
+mod door;
 mod files;
 mod host;
 pub(super) mod init;
@@ -21,6 +24,7 @@ pub(super) mod join;
 pub(super) mod leave;
 mod libvirt;
 mod options;
+pub(super) mod renew;
 mod services;
 
 use super::checks::WAIT;
@@ -31,7 +35,7 @@ use crate::client::describe;
 use crate::console::{Console, Failure};
 use belay_config::corosync::{is_example, is_ours};
 use belay_config::{Cluster, Validated};
-pub(super) use options::{Init, Invite, Join, Leave};
+pub(super) use options::{Init, Invite, Join, Leave, Renew};
 pub(crate) use services::systemctl;
 use std::io;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The command lines of `belay init`, `invite`, `join` and `leave`. The comments are also the `--help` texts.
+//! The command lines of `belay init`, `invite`, `join`, `leave` and `renew`. The comments are also the `--help` texts.
 
 use belay_proto::Span;
 use clap::Args;
@@ -20,7 +20,8 @@ pub(in crate::belay) struct Init {
 pub(in crate::belay) struct Join {
     /// A member of the cluster, on which belay init or belay invite shows a code
     pub(super) member: String,
-    /// The code [default: $BELAY_CODE, or the command asks for it]
+    /// The code. All users of this host can see it here, so leave this out: the command reads it from $BELAY_CODE, the
+    /// terminal or standard input
     #[arg(long)]
     pub(super) code: Option<String>,
     /// The port of belay invite
@@ -55,7 +56,7 @@ pub(super) struct HostArgs {
 
 #[derive(Debug, Args)]
 pub(in crate::belay) struct Invite {
-    /// How long each code is valid
+    /// How long each code is valid, at most 1h
     #[arg(long = "for", value_name = "SPAN", default_value = "10m")]
     pub(super) span: Span,
     /// The TCP port to wait on
@@ -74,4 +75,14 @@ pub(in crate::belay) struct Leave {
     /// Wait at most this long until the VMs have left this host
     #[arg(long, value_name = "SPAN", default_value = "30m")]
     pub(super) wait: Span,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::belay) struct Renew {
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub(super) yes: bool,
+    /// For belay-renew.service: do the part of this host
+    #[arg(long, hide = true)]
+    pub(super) this_host: bool,
 }

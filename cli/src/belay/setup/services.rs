@@ -1,6 +1,6 @@
 //! Writes the files of a member, and starts what it needs.
 
-use super::certificates::{Authority, Certificates, needed};
+use super::certificates::{Authority, Certificates, Holder, QemuCertificates, needed};
 use super::files::{keep, write};
 use super::host;
 use super::libvirt::Libvirt;
@@ -24,6 +24,7 @@ pub(super) struct Membership<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) corosync_key: Option<&'a [u8]>,
     pub(super) authority: Option<&'a Authority>,
+    pub(super) qemu_authority: Option<&'a Authority>,
 }
 
 /// Writes the files that make this host a member. `cluster.conf` is the last one: without it, the command begins anew.
@@ -32,6 +33,11 @@ pub(super) fn prepare(membership: &Membership<'_>, console: &mut Console) -> Res
     refuse_here(&text, None)?;
     if let Some(authority) = membership.authority {
         Certificates::of_this_host().store(authority)?;
+    }
+    // Those of an earlier cluster would make migrations fail.
+    let _ = std::fs::remove_file(QemuCertificates::of_this_host().remove()?);
+    if let Some(authority) = membership.qemu_authority {
+        QemuCertificates::of_this_host().store(authority)?;
     }
     let corosync_conf = corosync_conf();
     let key = corosync_conf.with_file_name("authkey");
@@ -42,6 +48,9 @@ pub(super) fn prepare(membership: &Membership<'_>, console: &mut Console) -> Res
     }
     if let Some(content) = membership.corosync_key {
         write(&key, content, 0o400)?;
+    }
+    if corosync_conf.exists() && !corosync::is_ours(&present()) {
+        keep(&corosync_conf)?;
     }
     write(&corosync_conf, text.as_bytes(), 0o644)?;
     write(&cluster_conf(), membership.text.as_bytes(), 0o640)
@@ -55,10 +64,13 @@ pub(super) fn start(cluster: &Cluster, socket: &Path, console: &mut Console) -> 
         .ok_or_else(|| Failure::new(1, format!("belay: the cluster {} has no host {name}", cluster.name)))?;
     let certificates = Certificates::of_this_host();
     let authority = certificates.authority();
-    if let Some(authority) = &authority {
-        certificates.certify(authority, &name, corosync::address(own))?;
+    let (qemu, holder) =
+        (QemuCertificates::of_this_host(), Holder { name: &own.name, address: corosync::address(own) });
+    if let Some(authority) = qemu.authority() {
+        qemu.create(&authority, holder)?;
     }
-    if authority.is_some() {
+    if let Some(authority) = &authority {
+        certificates.certify(authority, holder)?;
         accept_migrations()?;
     } else if needed(cluster) && certificates.given(corosync::address(own)).is_some() {
         // Everyone with a certificate of that authority would get the rights of root.
@@ -81,11 +93,28 @@ fn accept_migrations() -> Result<(), Failure> {
     let listener = libvirt().listener;
     let (socket, tls) = (format!("{listener}.socket"), format!("{listener}-tls.socket"));
     if systemctl(&["is-active", "--quiet", &tls]).is_ok() {
-        return Ok(());
+        return reload_certificates();
     }
     systemctl(&["enable", "--quiet", &tls])?;
     systemctl(&["stop", &format!("{listener}.service"), &socket])?;
     systemctl(&["start", &tls])
+}
+
+/// Lets libvirt read its certificates again. A daemon that does not run reads them at its start.
+pub(super) fn reload_certificates() -> Result<(), Failure> {
+    let listener = libvirt().listener;
+    let service = format!("{listener}.service");
+    let is_active = |unit: &str| systemctl(&["is-active", "--quiet", unit]).is_ok();
+    if !is_active(&format!("{listener}-tls.socket")) || !is_active(&service) {
+        return Ok(());
+    }
+    let mut reload = Command::new("timeout");
+    reload.args(["20", "virt-admin", "--connect", &format!("{listener}:///system"), "server-update-tls", listener]);
+    if reload.stdin(Stdio::null()).output().is_ok_and(|output| output.status.success()) {
+        return Ok(());
+    }
+    // Its socket for administrators may be disabled. VMs do not notice a restart, but a migration would fail.
+    systemctl(&["try-restart", &service])
 }
 
 pub(super) fn refuse_migrations() -> Result<(), Failure> {
@@ -142,7 +171,8 @@ pub(super) fn wait(socket: &Path, console: &mut Console) -> Result<Status, Failu
 /// last one: without it, `belay leave` cannot be repeated after an interruption.
 pub(super) fn put_aside(into: &Path) -> Result<(), Failure> {
     let corosync_conf = corosync_conf();
-    let files = [corosync_conf.with_file_name("authkey"), corosync_conf, cluster_conf()];
+    let qemu = QemuCertificates::of_this_host().remove()?;
+    let files = [qemu, corosync_conf.with_file_name("authkey"), corosync_conf, cluster_conf()];
     for file in Certificates::of_this_host().ours().into_iter().chain(files).filter(|file| file.exists()) {
         let content = std::fs::read(&file);
         let failed = |error| Failure::new(1, format!("belay: cannot move {}: {}", file.display(), describe(&error)));

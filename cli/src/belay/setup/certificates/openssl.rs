@@ -45,10 +45,14 @@ impl Workshop {
 }
 
 /// The distinguished name of the authority that signed a certificate.
-pub(super) fn issuer(certificate: &Path) -> Option<String> {
+pub(super) fn issuer(certificate: &str) -> Option<String> {
     let mut command = Command::new("openssl");
-    command.args(["x509", "-noout", "-issuer", "-nameopt", "RFC2253", "-in"]).arg(certificate);
-    Some(said(&mut command).ok()?.trim().strip_prefix("issuer=")?.trim().to_owned())
+    command.args(["x509", "-noout", "-issuer", "-nameopt", "RFC2253"]);
+    let mut openssl = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
+    // openssl reads only the first certificate.
+    let _ = openssl.stdin.take()?.write_all(certificate.as_bytes());
+    let said = openssl.wait_with_output().ok()?.stdout;
+    Some(String::from_utf8_lossy(&said).trim().strip_prefix("issuer=")?.trim().to_owned())
 }
 
 /// Whether a key is that of a certificate. openssl must not ask for the password of an encrypted one.

@@ -1,6 +1,8 @@
 use super::*;
 use std::process::{Command, Stdio};
 
+const NODE1: Holder<'_> = Holder { name: "node1", address: "192.0.2.11" };
+
 /// The certificates of a host, in a folder of the test.
 struct Host {
     certificates: Certificates,
@@ -16,7 +18,7 @@ impl Host {
     /// An administrator gives it certificates of a company's authority.
     fn given_by(authority: &Authority, address: &str) -> Self {
         let host = Self::new();
-        host.certificates.certify(authority, "node1", address).expect("certificates");
+        host.certificates.certify(authority, Holder { name: "node1", address }).expect("certificates");
         host.write(AUTHORITY.certificate, &authority.certificate);
         host
     }
@@ -33,18 +35,14 @@ impl Host {
 
 /// An authority with the name of a company.
 fn company() -> Authority {
-    let work = Workshop::open("Company", "").expect("a folder");
-    work.openssl(&format!("req -new {NEW_KEY} -keyout key -out request")).expect("a key");
-    work.openssl(&format!("ca -selfsign {VALID} -extensions authority -keyfile key -in request -out certificate"))
-        .expect("a certificate");
-    Authority { certificate: work.read("certificate").expect("text"), key: work.read("key").expect("text") }
+    Authority::named("Company").expect("an authority")
 }
 
 #[test]
 fn the_hosts_of_one_authority_trust_each_other() {
-    let new = || Authority::new().expect("an authority");
+    let new = || Authority::first().expect("an authority");
     let (authority, other) = (new(), new());
-    let (certificate, key) = authority.sign("node1", "192.0.2.11").expect("a certificate");
+    let (certificate, key) = authority.sign(NODE1, None).expect("a certificate");
     assert!(key.contains("PRIVATE KEY") && !certificate.contains("PRIVATE"));
     let folder = tempfile::tempdir().expect("a folder");
     let trusts = |authority: &Authority| {
@@ -63,9 +61,9 @@ fn the_hosts_of_one_authority_trust_each_other() {
 fn belay_replaces_its_own_certificates_and_those_of_nobody_else() {
     let host = Host::new();
     for _ in 0..2 {
-        let authority = Authority::new().expect("an authority");
+        let authority = Authority::first().expect("an authority");
         host.certificates.store(&authority).expect("stored");
-        host.certificates.certify(&authority, "node1", "192.0.2.11").expect("certified");
+        host.certificates.certify(&authority, NODE1).expect("certified");
         assert_eq!(host.certificates.ours().len(), 6);
         assert!(host.certificates.given("192.0.2.11").is_none());
     }
@@ -73,23 +71,24 @@ fn belay_replaces_its_own_certificates_and_those_of_nobody_else() {
     // The key alone comes first: its certificate is still one of Belay.
     for (name, text) in [(AUTHORITY.key, &company.key), (AUTHORITY.certificate, &company.certificate)] {
         host.write(name, text);
-        assert!(host.certificates.authority().is_none(), "the key of a company must not go to other hosts");
-        let refused = host.certificates.store(&Authority::new().expect("an authority")).expect_err("a refusal");
+        let passed_on = host.certificates.authority().map(|authority| authority.key);
+        assert_ne!(passed_on.as_ref(), Some(&company.key), "the key of a company must not go to other hosts");
+        let refused = host.certificates.store(&Authority::first().expect("an authority")).expect_err("a refusal");
         assert!(refused.to_string().contains("Belay did not make"), "{refused}");
-        assert_eq!(host.certificates.ours().len(), 4);
+        assert_eq!(host.certificates.ours().len(), 5);
         assert_eq!(fs::read_to_string(host.folder.path().join(name)).expect("a file"), *text);
     }
 }
 
 #[test]
 fn a_host_that_also_trusts_another_authority_can_still_invite() {
-    let (host, authority) = (Host::new(), Authority::new().expect("an authority"));
+    let (host, authority) = (Host::new(), Authority::first().expect("an authority"));
     host.certificates.store(&authority).expect("stored");
-    host.certificates.certify(&authority, "node1", "192.0.2.11").expect("certified");
+    host.certificates.certify(&authority, NODE1).expect("certified");
     host.write(AUTHORITY.certificate, &format!("{}{}", authority.certificate, company().certificate));
     assert_eq!(host.certificates.authority().map(|authority| authority.key), Some(authority.key));
     assert_eq!(conflict(&host.certificates, "node2", None), None);
-    assert!(host.certificates.store(&Authority::new().expect("an authority")).is_err());
+    assert!(host.certificates.store(&Authority::first().expect("an authority")).is_err());
 }
 
 #[test]
@@ -112,7 +111,7 @@ fn an_administrators_certificates_are_used_if_vms_can_migrate_with_them() {
 fn a_host_joins_only_if_both_sides_trust_each_other() {
     let (company, address) = (company(), "192.0.2.11");
     let ours = Host::new();
-    ours.certificates.store(&Authority::new().expect("an authority")).expect("stored");
+    ours.certificates.store(&Authority::first().expect("an authority")).expect("stored");
     let [one, two] = [(); 2].map(|()| Host::given_by(&company, address));
     let other = Host::given_by(&self::company(), address);
     let joins = |member: &Host, host: &Host| {
@@ -121,4 +120,37 @@ fn a_host_joins_only_if_both_sides_trust_each_other() {
     let nothing = Host::new();
     assert!(joins(&ours, &nothing) && joins(&one, &two) && joins(&nothing, &nothing));
     assert!(!joins(&ours, &one) && !joins(&one, &nothing) && !joins(&one, &other));
+}
+
+#[test]
+fn a_renewal_keeps_a_trusted_pair_at_each_step_and_the_authorities_of_an_administrator() {
+    // As an older version has set it up.
+    let (host, old, company) = (Host::new(), Authority::first().expect("an authority"), company());
+    host.write(AUTHORITY.certificate, &format!("{}# Ours\n{}", old.certificate, company.certificate.trim_end()));
+    host.write(AUTHORITY.key, &old.key);
+    let certificates = &host.certificates;
+    certificates.certify(&old, NODE1).expect("certified");
+    let former = Host::given_by(&old, "192.0.2.13");
+    let trusts = |other: &Host| {
+        let [trusted, client] =
+            [(&host, AUTHORITY), (other, CLIENT)].map(|(of, pair)| of.folder.path().join(pair.certificate));
+        openssl::refusal(&trusted, &["-purpose", "sslclient"], &client).is_none()
+    };
+    let (key, new) = (certificates.read(SERVER.key), Authority::unique().expect("an authority"));
+    let steps: [&dyn Fn() -> Result<(), Failure>; 6] = [
+        &|| certificates.trust(Trust::Also, &new),
+        &|| certificates.trust(Trust::NoLonger, &new),
+        &|| certificates.trust(Trust::Also, &new),
+        &|| certificates.sign_with(&new),
+        &|| certificates.certify(&new, NODE1),
+        &|| certificates.trust(Trust::Only, &new),
+    ];
+    for step in steps {
+        assert!(trusts(&former));
+        step().expect("a step");
+        assert!(trusts(&host) && certificates.is_ours(SERVER) && certificates.authority().is_some());
+    }
+    assert!(!trusts(&former) && trusts(&Host::given_by(&company, "192.0.2.14")));
+    assert_eq!(certificates.authority().map(|authority| authority.key), Some(new.key.clone()));
+    assert_eq!((certificates.read(SERVER.key), certificates.read(AUTHORITY.key)), (key, None));
 }
