@@ -5,9 +5,11 @@ mod difference;
 mod disks;
 mod needs;
 mod part;
+mod values;
 
 use crate::limits::{XmlError, parse_xml};
 use belay_proto::Size;
+use belay_proto::value::{bytes_per, visible};
 use roxmltree::{ExpandedName, Node, TextPos};
 use std::fmt;
 
@@ -15,6 +17,7 @@ pub use cpu::{GuestCpu, with_cpu_of, with_early_cpu_check};
 pub use disks::{ReadyJobs, known_disks, ready_block_jobs, with_file, with_known_disks, without_chains};
 pub use needs::{DiskImages, Image, NeededFile, Needs};
 pub use part::{Part, deepest_part};
+pub use values::objections;
 
 /// What a definition says. Everything that it leaves to libvirt is `None`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -172,7 +175,7 @@ impl VmDefinition {
         let name_node = child(domain, "name").ok_or_else(|| DefinitionError::NoName { at: at(domain) })?;
         let name = text(name_node);
         if let Some(wanted) = wanted.filter(|wanted| *wanted != name) {
-            let (found, wanted) = (name.chars().take(80).collect(), wanted.to_owned());
+            let (found, wanted) = (visible(&name.chars().take(80).collect::<String>()), visible(wanted));
             return Err(DefinitionError::WrongName { found, wanted, at: at(name_node) });
         }
         let os = |tag| child(domain, "os").and_then(|os| child(os, tag));
@@ -335,28 +338,12 @@ fn number(text: &str) -> Option<u32> {
 fn size(domain: Node<'_, '_>) -> Option<Size> {
     let memory = child(domain, "memory")?;
     let amount: u64 = text(memory).trim().parse().ok()?;
-    let bytes = amount.checked_mul(unit(memory.attribute("unit").unwrap_or("KiB"))?)?;
+    let bytes = amount.checked_mul(bytes_per(memory.attribute("unit").unwrap_or("KiB"))?)?;
     let vcpus = match child(domain, "vcpu") {
         Some(vcpu) => text(vcpu).trim().parse().ok()?,
         None => 1,
     };
     Some(Size { memory_mib: bytes.div_ceil(1024 * 1024), vcpus })
-}
-
-/// Bytes per unit. Single letters and units with an `i` are powers of 1024.
-fn unit(name: &str) -> Option<u64> {
-    Some(match name.to_ascii_lowercase().as_str() {
-        "b" | "bytes" => 1,
-        "kb" => 1000,
-        "k" | "kib" => 1 << 10,
-        "mb" => 1_000_000,
-        "m" | "mib" => 1 << 20,
-        "gb" => 1_000_000_000,
-        "g" | "gib" => 1 << 30,
-        "tb" => 1_000_000_000_000,
-        "t" | "tib" => 1 << 40,
-        _ => return None,
-    })
 }
 
 /// A UUID as libvirt prints it. libvirt reads it with or without dashes.

@@ -40,6 +40,8 @@ pub struct Diagnostic {
     pub severity: Severity,
     /// The message, in one line.
     pub message: String,
+    /// Whether it is a warning only because a file in force must stay readable. A new file is refused for it.
+    pub mistake: bool,
     /// The advice.
     pub help: Option<String>,
     /// The file, as the caller named it.
@@ -68,6 +70,7 @@ mod tests {
         let finding = Diagnostic {
             severity: Severity::Warning,
             message: "unknown attribute 'nme'".to_owned(),
+            mistake: false,
             help: Some("did you mean 'name'?".to_owned()),
             file: "cluster.conf".into(),
             span: 3..6,

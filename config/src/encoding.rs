@@ -1,12 +1,16 @@
-//! Turns the bytes of a `cluster.conf` into text. Files of old clusters are not always UTF-8.
+//! Turns the bytes of a file that people write into text. Files of old clusters and from Windows are not always UTF-8.
 
+use belay_proto::text::is_printable;
 use std::borrow::Cow;
 
 const MARK: char = '\u{feff}';
 
+/// The bytes 0x80 to 0x9f of Windows-1252. All others are those of ISO-8859-1.
+const WINDOWS: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
+
 /// The bytes are not text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this byte is not {encoding} text")]
+#[error("line {} is not {encoding} text: save the file as UTF-8", 1 + readable.bytes().take(*at).filter(|byte| *byte == b'\n').count())]
 pub struct NotText {
     /// The encoding that the file has or claims to have.
     pub encoding: &'static str,
@@ -16,7 +20,7 @@ pub struct NotText {
     pub(crate) at: usize,
 }
 
-/// Returns the text of a file in UTF-8, UTF-16, or ISO-8859-1 if its first line declares that.
+/// Returns the text of a file in UTF-8, UTF-16, or in ISO-8859-1 or Windows-1252 if its first line declares that.
 ///
 /// The text has no byte order mark and declares no other encoding than UTF-8, so it can be written to a file as it is.
 /// All characters keep their line and column.
@@ -28,7 +32,14 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     let text = match bytes {
         [0xff, 0xfe, ..] | [b'<', 0, ..] => Cow::Owned(utf16(bytes, u16::from_le_bytes)?),
         [0xfe, 0xff, ..] | [0, b'<', ..] => Cow::Owned(utf16(bytes, u16::from_be_bytes)?),
-        _ if is_latin1(bytes) => Cow::Owned(bytes.iter().copied().map(char::from).collect()),
+        _ if declares(bytes, &["iso-8859-1", "iso_8859-1", "latin1", "latin-1"]) => {
+            Cow::Owned(bytes.iter().copied().map(char::from).collect())
+        }
+        // Editors save UTF-8 and leave the first line as it is.
+        _ if declares(bytes, &["windows-1252", "cp1252"]) && std::str::from_utf8(bytes).is_err() => {
+            let special = |byte: u8| WINDOWS.chars().nth(byte.checked_sub(0x80)?.into());
+            Cow::Owned(bytes.iter().map(|byte| special(*byte).unwrap_or(char::from(*byte))).collect())
+        }
         _ => Cow::Borrowed(std::str::from_utf8(bytes).map_err(|error| NotText {
             encoding: "UTF-8",
             readable: String::from_utf8_lossy(bytes).into_owned(),
@@ -51,6 +62,37 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     })
 }
 
+/// Why a file has no password.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoPassword {
+    /// The encoding is not known.
+    #[error(transparent)]
+    NotText(#[from] NotText),
+    /// The file has several lines with text.
+    #[error("it has {0} lines with text: write only the password into it")]
+    Lines(usize),
+    /// The line has a control character or an invisible one.
+    #[error("it has an invisible character: type the password again, and save the file as UTF-8")]
+    Invisible,
+}
+
+/// Returns the password in a file, without the byte order mark, line ends and empty lines that editors add. Blanks stay.
+///
+/// # Errors
+///
+/// If the file has more than one line of text.
+pub fn password(bytes: &[u8]) -> Result<String, NoPassword> {
+    let text = decode(bytes)?;
+    let lines: Vec<&str> = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty()).collect();
+    match lines[..] {
+        [line] if line.chars().all(|c| c == '\t' || is_printable(c)) => Ok(line.to_owned()),
+        // Some devices have none.
+        [] => Ok(String::new()),
+        [_] => Err(NoPassword::Invisible),
+        _ => Err(NoPassword::Lines(lines.len())),
+    }
+}
+
 fn utf16(bytes: &[u8], number: fn([u8; 2]) -> u16) -> Result<String, NotText> {
     let units = bytes.chunks(2).map(|pair| match pair {
         [first, second] => number([*first, *second]),
@@ -70,10 +112,9 @@ fn utf16(bytes: &[u8], number: fn([u8; 2]) -> u16) -> Result<String, NotText> {
     }
 }
 
-fn is_latin1(bytes: &[u8]) -> bool {
-    let line = &bytes[..bytes.len().min(200)];
-    let name = declared(&String::from_utf8_lossy(line)).map(|(_, name)| name.to_ascii_lowercase());
-    name.is_some_and(|name| matches!(name.as_str(), "iso-8859-1" | "iso_8859-1" | "latin1" | "latin-1"))
+fn declares(bytes: &[u8], names: &[&str]) -> bool {
+    let line = String::from_utf8_lossy(&bytes[..bytes.len().min(200)]);
+    declared(&line).is_some_and(|(_, name)| names.iter().any(|known| known.eq_ignore_ascii_case(name)))
 }
 
 /// The encoding that the first line declares, and its position.

@@ -2,6 +2,7 @@
 //!
 //! Use it for every XML text from outside: the configuration, definitions of VMs, and metadata of fence agents.
 
+use crate::pasted::{self, Pasted};
 use crate::scan;
 use roxmltree::{Document, ParsingOptions};
 use std::ops::Range;
@@ -26,7 +27,10 @@ pub enum XmlError {
         /// Its position: from `<` to the end of the name.
         span: Range<usize>,
     },
-    /// The text is not XML.
+    /// The text is not XML, because an editor or the clipboard has added something.
+    #[error(transparent)]
+    Pasted(#[from] Pasted),
+    /// The text is not XML for another reason.
     #[error(transparent)]
     Syntax(#[from] roxmltree::Error),
 }
@@ -45,5 +49,6 @@ pub fn parse_xml(text: &str) -> Result<Document<'_>, XmlError> {
         }
     }
     let options = ParsingOptions { nodes_limit: NODES_MAX, ..ParsingOptions::default() };
-    Ok(Document::parse_with_options(text, options)?)
+    Document::parse_with_options(text, options)
+        .map_err(|error| pasted::find(text, &error).map_or(XmlError::Syntax(error), XmlError::Pasted))
 }

@@ -26,6 +26,7 @@ pub mod service;
 pub mod since;
 pub mod text;
 pub mod time;
+pub mod value;
 
 pub use code::Code;
 pub use corosync::CorosyncFile;

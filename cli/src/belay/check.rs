@@ -1,6 +1,7 @@
 //! `belay check`: checks a `cluster.conf` before a daemon uses it. With `--survives`, checks that all services have a
 //! host after the loss of any host.
 
+use super::config::versions::Versions;
 use super::config::{cluster_conf, corosync};
 use super::options::Check;
 use super::simulate;
@@ -25,7 +26,7 @@ pub(super) fn run(socket: &Path, check: &Check, console: &mut Console) -> Result
         return protected(socket, console);
     }
     let Some(hosts) = check.survives else {
-        return read(&check.file.clone().unwrap_or_else(cluster_conf), console);
+        return read(socket, &check.file.clone().unwrap_or_else(cluster_conf), console);
     };
     let rehearsal = match &check.file {
         None => {
@@ -35,7 +36,7 @@ pub(super) fn run(socket: &Path, check: &Check, console: &mut Console) -> Result
             rehearsal
         }
         Some(file) => {
-            let status = read(file, console)?;
+            let status = read(socket, file, console)?;
             if status != 0 {
                 return Ok(status);
             }
@@ -134,8 +135,13 @@ pub(crate) fn print_findings(reading: &Reading, console: &mut Console) -> Result
     Ok(())
 }
 
+/// Makes errors of the mistakes that the configuration in force does not have. Without a daemon, each file counts as new.
+pub(crate) fn refuse_new_mistakes(reading: &mut Reading, socket: &Path) {
+    reading.refuse_new_mistakes(|| Some(Versions::new(socket.to_owned()).text_or_in_force(None).ok()?.1));
+}
+
 /// Reads a file and prints all findings.
-fn read(file: &Path, console: &mut Console) -> Result<u8, Failure> {
+fn read(socket: &Path, file: &Path, console: &mut Console) -> Result<u8, Failure> {
     let name = file.display().to_string();
     let (opened, bytes) = open(file)?;
     let mut reading = read_bytes(&name, &bytes);
@@ -144,6 +150,7 @@ fn read(file: &Path, console: &mut Console) -> Result<u8, Failure> {
         reading.compare_with_agents(&text, &agents);
         reading.check_fencing(&text, None);
     }
+    refuse_new_mistakes(&mut reading, socket);
     print_findings(&reading, console)?;
     let exposed = match &reading.cluster {
         Some(cluster) => exposure::warnings(file, &opened, cluster)

@@ -1,6 +1,6 @@
 //! `ccs_config_validate`: checks a file.
 
-use crate::belay::check::{open, print_findings};
+use crate::belay::check::{open, print_findings, refuse_new_mistakes};
 use crate::belay::config::cluster_conf;
 use crate::belay::config::versions::Versions;
 use crate::console::{Console, Failure};
@@ -47,6 +47,7 @@ pub(crate) fn run(arguments: &[String], console: &mut Console) -> Result<u8, Fai
     let bytes = bytes.map_err(|error| Failure::new(UNREADABLE, format!("Unable to get the configuration\n{error}")))?;
     let mut reading = read_bytes(&file.display().to_string(), &bytes);
     reading.check_fencing(&belay_config::decode(&bytes).unwrap_or_default(), None);
+    refuse_new_mistakes(&mut reading, &default_socket());
     let Some(cluster) = &reading.cluster else {
         print_findings(&reading, console)?;
         console.print("Configuration fails to validate\n")?;

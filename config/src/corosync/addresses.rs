@@ -2,6 +2,7 @@
 
 use super::difference::Written;
 use belay_proto::NodeId;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// Returns all addresses of a name on this host.
@@ -64,21 +65,31 @@ pub fn links(corosync_conf: &str) -> Vec<Link> {
 /// Why corosync would not start with the addresses of this file, or would not reach a host.
 #[must_use]
 pub fn unusable(corosync_conf: &str, resolve: Resolver<'_>) -> Option<String> {
-    let links = links(corosync_conf);
-    let links: Vec<(&Link, Option<IpAddr>)> = links.iter().map(|link| (link, link.ip(resolve))).collect();
-    links.iter().enumerate().find_map(|(at, (link, ip))| {
-        let (host, address) = (link.host(), &link.address);
+    conflicts(&links(corosync_conf), resolve).into_iter().next().map(|(_, why)| why)
+}
+
+/// Each reason why addresses cannot be used, with the links that it is about.
+pub(crate) fn conflicts<'l>(links: &'l [Link], resolve: Resolver<'_>) -> Vec<(Vec<&'l Link>, String)> {
+    let (mut owners, mut firsts, mut found) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    for link in links {
+        let (host, address, ip) = (link.host(), &link.address, link.ip(resolve));
+        let same = ip.map_or_else(|| address.to_ascii_lowercase(), |ip| ip.to_string());
+        let owner = *owners.entry((link.number, same)).or_insert(link);
         if ip.is_some_and(|ip| ip.is_unspecified() || ip.is_multicast()) {
-            return Some(format!("{address} cannot be the address of a host: write the one of {host}"));
-        }
-        let mut neighbours = links.iter().take(at).filter(|(other, _)| other.number == link.number);
-        neighbours.find_map(|(other, other_ip)| {
-            let (both, first) = (ip.zip(*other_ip), other.host());
-            if other.address.eq_ignore_ascii_case(address) || both.is_some_and(|(a, b)| a == b) {
-                return Some(format!("{first} and {host} have the same address, {address}: give each its own"));
+            found.push((vec![link], format!("{address} cannot be the address of a host: write the one of {host}")));
+        } else if !std::ptr::eq(owner, link) {
+            let why = format!("{} and {host} have the same address, {address}: give each its own", owner.host());
+            found.push((vec![owner, link], why));
+        } else if let Some(own) = ip {
+            let (first, others) = *firsts.entry(link.number).or_insert((link, own));
+            if own.is_ipv4() != others.is_ipv4() {
+                let why = format!(
+                    "{} is {others} and {host} is {own}: use only IPv4 or only IPv6 in one network",
+                    first.host()
+                );
+                found.push((vec![link], why));
             }
-            let (own, others) = both.filter(|(a, b)| a.is_ipv4() != b.is_ipv4())?;
-            Some(format!("{first} is {others} and {host} is {own}: use only IPv4 or only IPv6 in one network"))
-        })
-    })
+        }
+    }
+    found
 }

@@ -8,6 +8,7 @@ use crate::model::{Cluster, Node};
 use belay_proto::Protocol;
 use std::fmt::Write;
 
+pub(crate) use addresses::conflicts;
 pub use addresses::{Link, Resolver, links, unusable};
 pub use difference::differences;
 pub use take_over::{keeping, losses};
@@ -43,6 +44,18 @@ pub fn is_encrypted(text: &str) -> bool {
 #[must_use]
 pub fn is_example(text: &str) -> bool {
     difference::Written::read(text).is_example()
+}
+
+/// A `corosync.conf` with asterisks in place of the value of `key`, its only secret. Keeps all lines.
+#[must_use]
+pub fn mask(text: &str) -> String {
+    let shown = |line: &str| match line.split_once(':') {
+        Some((name, value)) if name.trim_start_matches(|c: char| c == '#' || c.is_whitespace()).trim_end() == "key" => {
+            format!("{name}: ***{}", &value[value.trim_end().len()..])
+        }
+        _ => line.to_owned(),
+    };
+    text.split_inclusive('\n').map(shown).collect()
 }
 
 /// The text of `corosync.conf`, the same on every host.

@@ -10,7 +10,7 @@ use super::survivor;
 use super::values::{OldMeaning, Value, Values};
 use super::xml::{self, Xml};
 use crate::model::{Device, FenceDaemon, FenceDevice, Method, WatchdogUse};
-use belay_proto::Span;
+use belay_proto::{Span, value};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Actions that do not stop a node.
@@ -23,6 +23,9 @@ const GONE: [(&str, &str); 3] = [
     ("fence_pcmk", "it let Pacemaker fence; write the agent that talks to the device itself"),
     ("fence_gnbd", "GNBD is gone; write the agent of a device that switches the power off"),
 ];
+
+/// The parameters for which the agents of the package fence-agents accept only a whole number of seconds.
+const SECONDS: [&str; 5] = ["delay", "login_timeout", "power_timeout", "power_wait", "shell_timeout"];
 
 /// A killed daemon restarts within a second or two, on a busy host within some more.
 const SHORTEST_GRACE: Span = Span::seconds(5);
@@ -100,10 +103,28 @@ pub(super) fn arguments(element: Xml<'_>, without: &[&str], findings: &mut Findi
                     .help("debug output holds passwords; to see it, run the agent by hand with --verbose");
             }
         } else if !without.contains(&name) {
+            if let Some(advice) = unreadable(name, value) {
+                findings
+                    .warning(attribute.range(), format!("the fence agent may not read {name}={}", quoted(value)))
+                    .help(advice);
+            }
             arguments.push((name.to_owned(), value.to_owned()));
         }
     }
     arguments
+}
+
+/// What to write instead of a value that would fail only when a host must be fenced. Agents differ, so it is no error.
+fn unreadable(name: &str, written: &str) -> Option<String> {
+    let text = written.trim().trim_matches('"');
+    match name.replace('-', "_").as_str() {
+        _ if text.is_empty() => None,
+        "ip" | "ipaddr" => value::host(text.trim_matches(['[', ']'])).err().map(|cause| cause.to_string()),
+        name if SECONDS.contains(&name) && text.parse::<u64>().is_err() => {
+            Some("write whole seconds, without a unit".to_owned())
+        }
+        _ => None,
+    }
 }
 
 /// `clusternode/fence/method` in document order, without those that cannot fence.

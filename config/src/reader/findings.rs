@@ -3,7 +3,7 @@
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::source::Source;
 use crate::suggest;
-use belay_proto::Protocol;
+use belay_proto::{Protocol, value};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -60,6 +60,15 @@ impl<'s> Findings<'s> {
         self.push(Severity::Warning, at, message.into())
     }
 
+    /// Adds an error that older versions of Belay did not report. It stays a warning until [`crate::Reading::refuse_new_mistakes`].
+    pub(super) fn mistake(&mut self, at: Range<usize>, message: impl Into<String>) -> Finding<'_> {
+        // The hints about thousands of VMs must not hide it.
+        if self.kept.len() >= 2 * FINDINGS_MAX {
+            return self.warning(at, message);
+        }
+        self.keep(Severity::Warning, true, at, message.into())
+    }
+
     /// Adds a warning for the first of several places with the same message, and counts the others.
     pub(super) fn once(&mut self, at: Range<usize>, message: String) -> Finding<'_> {
         if let Some(count) = self.counts.get_mut(&message) {
@@ -102,8 +111,12 @@ impl<'s> Findings<'s> {
             self.dropped += 1;
             return Finding(None);
         }
+        self.keep(severity, false, span, message)
+    }
+
+    fn keep(&mut self, severity: Severity, mistake: bool, span: Range<usize>, message: String) -> Finding<'_> {
         let file = self.source.file().clone();
-        self.kept.push(Diagnostic { severity, message, help: None, file, span, line: 0, column: 0 });
+        self.kept.push(Diagnostic { severity, message, mistake, help: None, file, span, line: 0, column: 0 });
         Finding(self.kept.last_mut())
     }
 
@@ -112,10 +125,7 @@ impl<'s> Findings<'s> {
         if self.dropped > 0 {
             let end = self.source.len();
             let message = format!("{} more findings are not listed", self.dropped);
-            self.dropped = 0;
-            let file = self.source.file().clone();
-            let severity = Severity::Warning;
-            self.kept.push(Diagnostic { severity, message, help: None, file, span: end..end, line: 0, column: 0 });
+            self.keep(Severity::Warning, false, end..end, message);
         }
         for finding in &mut self.kept {
             match self.counts.get(&finding.message) {
@@ -141,10 +151,11 @@ impl<'s> Findings<'s> {
     }
 }
 
-/// Quotes a value for a message, on one line and with limited length.
+/// Quotes a value for a message, on one line and with limited length. Shows the characters that a reader would miss.
 pub(super) fn quoted(value: &str) -> String {
     const LONGEST: usize = 60;
-    let mut text: String = value.chars().take(LONGEST).map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect();
+    let begin = value::visible(&value.chars().take(LONGEST).collect::<String>());
+    let mut text = begin.replace(char::is_control, "\u{fffd}");
     if value.chars().nth(LONGEST).is_some() {
         text.push('…');
     }

@@ -2,8 +2,9 @@
 
 use super::findings::quoted;
 use super::members::Members;
-use super::values::{OldMeaning, Values, switch};
+use super::values::{OldMeaning, Values};
 use crate::model::{Definition, Migration, Vm};
+use belay_proto::value::switch;
 use std::ops::Range;
 
 /// `@xmlfile` and `@path`.
@@ -40,19 +41,24 @@ pub(super) fn define(values: &mut Values<'_, '_, '_>, definition: &Definition) -
     define
 }
 
-/// Warns of a relative path, because it depends on belayd's working directory.
+/// Warns of a relative path, because it depends on belayd's working directory, and of a list that is read as one path.
 fn absolute(values: &mut Values<'_, '_, '_>, name: &str, path: &str, at: Range<usize>) {
     if !path.starts_with('/') {
         values
             .findings()
             .warning(at, format!("{name} {} does not begin with '/'", quoted(path)))
             .help("write the whole path; what it is relative to differs from host to host");
+    } else if path.ends_with(' ') || [",/", ";", " /"].iter().any(|between| path.contains(between)) {
+        values
+            .findings()
+            .warning(at, format!("{name} {} is read as one path, with its blanks, commas and semicolons", quoted(path)))
+            .help("write nothing after a path, and only a colon between two folders");
     }
 }
 
 /// `@hypervisor`, `@hypervisor_uri` and `@use_virsh`. Belay supports only libvirt.
 pub(super) fn hypervisor(values: &mut Values<'_, '_, '_>, vm: &mut Vm) {
-    if let Some(value) = values.text("use_virsh").filter(|value| switch(value.value) != Some(true)) {
+    if let Some(value) = values.text("use_virsh").filter(|value| !switch(value.value).is_ok_and(|on| on.value)) {
         values.findings().warning(
             value.at,
             format!("use_virsh={} is ignored: VMs are run through libvirt only", quoted(value.value)),
@@ -123,6 +129,15 @@ pub(super) fn migration(values: &mut Values<'_, '_, '_>, vm: &mut Vm, members: &
                 mapping.at.clone(),
                 format!("migration_mapping names {}, which is not a node", quoted(member)),
             );
+        }
+        if target.contains([' ', ';']) {
+            values
+                .findings()
+                .warning(
+                    mapping.at.clone(),
+                    format!("migration_mapping has the target {}, which is no host", quoted(target)),
+                )
+                .help("write member:target without blanks, and commas between the pairs");
         }
         vm.migration_mapping.insert(member.to_owned(), target.to_owned());
     }

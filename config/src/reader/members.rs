@@ -86,7 +86,8 @@ pub(super) fn read(
         let name = name(*element, &mut lines, findings);
         let id = id(*element, name.as_deref(), &mut lines, findings);
         let votes = votes(*element, findings);
-        let (memory_mib, cpus) = (sizes::memory(*element, findings), sizes::processors(*element, "cpus", findings));
+        let (memory_mib, cpus) =
+            (sizes::memory(*element, sizes::OF_HOSTS, findings), sizes::processors(*element, "cpus", findings));
         let (address, altname) = (network::address(*element, findings), network::altname(*element, findings));
         let methods = fencing::methods(*element, name.as_deref().unwrap_or("?"), devices, findings);
         let unfence = unfencing::devices(*element, devices, findings);

@@ -81,9 +81,9 @@ pub fn read_bytes(file_name: &str, bytes: &[u8]) -> Reading {
         Err(error) => {
             let source = Source::new(file_name, &error.readable);
             let mut findings = Findings::new(&source);
-            findings.error(error.at..error.at, error.to_string()).help(
-                "convert the file, for example: iconv -f ISO-8859-1 -t UTF-8; or name its encoding in the first line: \
-                 <?xml version=\"1.0\" encoding=\"ISO-8859-1\"?>",
+            findings.error(error.at..error.at, format!("this byte is not {} text", error.encoding)).help(
+                "convert the file, for example: iconv -f WINDOWS-1252 -t UTF-8; or name its encoding in the first line: \
+                 <?xml version=\"1.0\" encoding=\"windows-1252\"?>",
             );
             let diagnostics = findings.finish(&error.readable);
             Reading { cluster: None, diagnostics, protocol: Protocol::FIRST, source }
@@ -146,6 +146,7 @@ fn cluster(root: Xml<'_>, findings: &mut Findings<'_>) -> Cluster {
         notifications: notifications::read(parts.notifications, findings),
     };
     cluster.fence_daemon.survivor = survivor::read(parts.fence_daemon, &cluster, findings);
+    network::conflicts(&cluster, &parts.nodes, findings);
     rules::check(&Rules { cluster: &cluster, places: &places, elements: &elements }, whole, findings);
     if disabled(&parts.rm, findings) {
         cluster.services.clear();

@@ -5,7 +5,10 @@ use super::members::Members;
 use super::schema;
 use super::values::{OldMeaning, Value, Values};
 use super::xml::{self, Xml};
-use crate::model::{PROFILES, Totem};
+use crate::corosync;
+use crate::model::{Cluster, PROFILES, Totem};
+use belay_proto::value;
+use std::collections::BTreeMap;
 
 /// Corosync refuses a shorter token, because it could not repeat it often enough.
 const SHORTEST_TOKEN_MS: u32 = 127;
@@ -70,7 +73,14 @@ pub(super) fn qdevice(element: Option<Xml<'_>>, two_node: bool, findings: &mut F
 
 /// `clusternode/@address`.
 pub(super) fn address(node: Xml<'_>, findings: &mut Findings<'_>) -> Option<String> {
-    let value = Values::of(node, findings).find("address")?;
+    let values = Values::of(node, findings);
+    let Some(value) = values.find("address") else {
+        // Corosync takes the name instead.
+        if let Some(name) = values.find("name").filter(|name| is_host(name.value) && name.value.contains(['.', ':'])) {
+            host(&name, findings);
+        }
+        return None;
+    };
     host(&value, findings)
 }
 
@@ -83,15 +93,16 @@ pub(super) fn altname(node: Xml<'_>, findings: &mut Findings<'_>) -> Option<Stri
 
 fn host(value: &Value<'_>, findings: &mut Findings<'_>) -> Option<String> {
     let valid = is_host(value.value);
-    if !valid {
-        findings
-            .error(value.at.clone(), format!("{} is neither a host name nor an IP address", quoted(value.value)))
-            .help("write a name that all hosts can resolve, or an IP address");
+    if let Err(cause) = value::host(value.value) {
+        let (at, message) =
+            (value.at.clone(), format!("{} is neither a host name nor an IP address", quoted(value.value)));
+        let finding = if valid { findings.mistake(at, message) } else { findings.error(at, message) };
+        finding.help(cause.to_string());
     }
     valid.then(|| value.value.to_owned())
 }
 
-/// Whether corosync can read the text as an address.
+/// Whether the text can stand in `corosync.conf` as an address.
 pub(super) fn is_host(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:%".contains(c))
 }
@@ -103,5 +114,21 @@ pub(super) fn second_link(members: &Members, at: Xml<'_>, findings: &mut Finding
         findings
             .warning(xml::tag(at), format!("the second network is not used: {} has no altname", quoted(&node.name)))
             .help("write <altname name=\"…\"/> in each clusternode, or in none");
+    }
+}
+
+/// Reports addresses with which corosync would not start, or would not reach a host.
+pub(super) fn conflicts(cluster: &Cluster, lists: &[Xml<'_>], findings: &mut Findings<'_>) {
+    let nodes = lists.iter().flat_map(|list| xml::children(*list, "clusternode"));
+    let nodes: BTreeMap<_, _> = nodes.map(|node| (node.attribute("name"), node)).collect();
+    let links = corosync::links(&corosync::write(cluster, false));
+    // Each host resolves the names itself.
+    for (links, why) in corosync::conflicts(&links, &|_| Vec::new()) {
+        for link in links {
+            let Some(node) = nodes.get(&link.name.as_deref()) else { continue };
+            let element = xml::children(*node, "altname").find(|_| link.number > 0).unwrap_or(*node);
+            let at = Values::of(element, findings).at("address").unwrap_or_else(|| xml::tag(element));
+            findings.mistake(at, why.clone());
+        }
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn read(
     };
     restarts(&mut values, &mut policy);
     timeouts(element, &mut policy, findings);
-    policy.memory_mib = sizes::memory(element, findings);
+    policy.memory_mib = sizes::memory(element, sizes::OF_VMS, findings);
     policy.vcpus = sizes::processors(element, "vcpus", findings);
     policy
 }

@@ -7,6 +7,9 @@
 use super::findings::{Findings, quoted};
 use super::tables::{ELEMENTS, Rule};
 use super::xml::{self, Xml};
+use crate::secret::is_secret_of;
+use belay_proto::value::{described, misleading};
+use roxmltree::Attribute;
 
 /// Reports each attribute, child element and text of an element that the reader does not use.
 pub(super) fn check(element: Xml<'_>, findings: &mut Findings<'_>) {
@@ -40,6 +43,7 @@ fn attributes(element: Xml<'_>, rule: &Rule, findings: &mut Findings<'_>) {
         let name = attribute.name();
         let plain = attribute.namespace().is_none();
         if plain && (rule.any_attribute || rule.read.contains(&name) || rule.quiet.contains(&name)) {
+            characters(rule, attribute, findings);
             continue;
         }
         let unused = rule.unused.iter().find(|(unused, _)| plain && *unused == name);
@@ -62,6 +66,26 @@ fn attributes(element: Xml<'_>, rule: &Rule, findings: &mut Findings<'_>) {
             None => drop(findings.once(attribute.range(), message)),
         }
     }
+}
+
+/// Warns of a value that is another one than it seems to be. Such a VM is never found, and such a password never works.
+fn characters(rule: &Rule, attribute: Attribute<'_, '_>, findings: &mut Findings<'_>) {
+    let (name, value) = (attribute.name(), attribute.value());
+    // The two bytes of a letter in UTF-8, read as ISO-8859-1.
+    let twice_encoded = value.split('Ã').skip(1).any(|rest| rest.starts_with(|c| matches!(c, '\u{80}'..='\u{bf}')));
+    let (found, help) = match misleading(value) {
+        _ if twice_encoded => {
+            ("a letter in a wrong encoding".to_owned(), "compare the file's encoding with its first line")
+        }
+        Some(c) => (described(c), "it may come from a web page or a word processor: type the value again"),
+        None => return,
+    };
+    let message = if is_secret_of(rule.name, name) {
+        format!("{name} has a character that is invisible, or looks like another one")
+    } else {
+        format!("{name}={} has {found}", quoted(value))
+    };
+    findings.warning(attribute.range(), message).help(help);
 }
 
 fn child_element(child: Xml<'_>, parent: &Rule, findings: &mut Findings<'_>) {

@@ -5,6 +5,8 @@
 use super::findings::{Findings, quoted};
 use super::values::Values;
 use super::xml::Xml;
+use belay_proto::value::{ValueError, mebibytes};
+use std::ops::Range;
 
 /// An exbibyte, in MiB.
 const MOST_MEMORY_MIB: u64 = 1 << 40;
@@ -12,64 +14,38 @@ const MOST_MEMORY_MIB: u64 = 1 << 40;
 /// More processors than libvirt or Linux supports.
 const MOST_PROCESSORS: u32 = 65_536;
 
+/// The likely memory of a VM, in MiB. Another number without a unit may be meant as GiB, or as KiB like in libvirt.
+pub(super) const OF_VMS: Range<u64> = 256..1 << 19;
+
+/// The same for a host.
+pub(super) const OF_HOSTS: Range<u64> = 2049..1 << 23;
+
 /// `@memory` in MiB.
-pub(super) fn memory(element: Xml<'_>, findings: &mut Findings<'_>) -> Option<u64> {
+pub(super) fn memory(element: Xml<'_>, likely: Range<u64>, findings: &mut Findings<'_>) -> Option<u64> {
     let mut values = Values::of(element, findings);
     let value = values.text("memory")?;
-    let mib = mebibytes(value.value).filter(|mib| (1..=MOST_MEMORY_MIB).contains(mib));
-    if mib.is_none() {
-        values
-            .findings()
-            .error(value.at, format!("memory={} is not an amount of memory", quoted(value.value)))
-            .help("write mebibytes (2048), or a whole number with M, G or T (512M, 2G)");
-    }
-    mib
+    let written = format!("memory={}", quoted(value.value));
+    let cause = match mebibytes(value.value) {
+        Ok(read) if (1..=MOST_MEMORY_MIB).contains(&read.value) => {
+            let mib = read.value;
+            if !read.usual {
+                values.unusual("memory", &value, format_args!("{mib} MiB"));
+            } else if !likely.contains(&mib) && value.value.trim().parse::<u64>().is_ok() {
+                let other = if mib < likely.start { format!("{mib}G") } else { format!("{}M", mib.div_ceil(1024)) };
+                findings
+                    .warning(value.at, format!("{written} is read as {mib} MiB"))
+                    .help(format!("write the unit: {other}, or {mib}M if that is meant"));
+            }
+            return Some(mib);
+        }
+        Ok(_) => ValueError::Other("write an amount from 1M to 1048576T"),
+        Err(cause) => cause,
+    };
+    findings.error(value.at, format!("{written} is not an amount of memory")).help(cause.to_string());
+    None
 }
 
 /// `@cpus` or `@vcpus`.
 pub(super) fn processors(element: Xml<'_>, name: &'static str, findings: &mut Findings<'_>) -> Option<u32> {
     Values::of(element, findings).number(name, 1..=MOST_PROCESSORS)
-}
-
-/// Reads an amount in MiB, or with M, G or T.
-fn mebibytes(text: &str) -> Option<u64> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let each = match unit.trim_start().to_ascii_lowercase().as_str() {
-        "" | "m" | "mib" => 1,
-        "g" | "gib" => 1 << 10,
-        "t" | "tib" => 1 << 20,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(each)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    #[test]
-    fn memory_counts_mebibytes_unless_it_has_a_unit() {
-        for (text, mib) in
-            [("2048", 2048), ("512M", 512), ("2G", 2048), (" 2 GiB ", 2048), ("1t", 1 << 20), ("3mib", 3), ("0", 0)]
-        {
-            assert_eq!(mebibytes(text), Some(mib), "{text}");
-        }
-    }
-
-    #[test]
-    fn an_invalid_amount_is_refused() {
-        for text in ["", "G", "-1", "+1", "1.5G", "1K", "2GB", "2 G G", "18446744073709551615T", "1e3", "٣"] {
-            assert_eq!(mebibytes(text), None, "{text}");
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn any_text_is_an_amount_or_none(text in ".{0,20}|[0-9]{1,25}[MGTmgt]?") {
-            let _ = mebibytes(&text);
-        }
-    }
 }

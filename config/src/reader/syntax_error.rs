@@ -81,7 +81,7 @@ fn value_before(text: &str) -> Option<usize> {
     text[..quote].trim_end().ends_with('=').then_some(quote)
 }
 
-fn not_xml(reason: &str) -> String {
+pub(super) fn not_xml(reason: &str) -> String {
     format!("not well-formed XML: {reason}")
 }
 

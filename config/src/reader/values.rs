@@ -2,7 +2,8 @@
 
 use super::findings::{Findings, quoted};
 use super::xml::{self, Xml};
-use belay_proto::Span;
+use belay_proto::value::{self, ValueError};
+use belay_proto::{Protocol, Span};
 use std::fmt::Display;
 use std::ops::{Range, RangeInclusive};
 use std::str::FromStr;
@@ -99,10 +100,11 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
             Some(number) => Some(number),
             None => {
                 let (low, high) = (bounds.start(), bounds.end());
-                self.findings.error(
-                    value.at,
-                    format!("{name}={} is not a whole number from {low} to {high}", quoted(value.value)),
-                );
+                let message = format!("{name}={} is not a whole number from {low} to {high}", quoted(value.value));
+                let finding = self.findings.error(value.at, message);
+                if value.value.trim().parse::<i128>().is_err() {
+                    finding.help("write only digits: no unit, no fraction, and no mark between thousands");
+                }
                 None
             }
         }
@@ -111,15 +113,37 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
     /// A duration; none if the attribute is missing, or invalid, which is an error.
     pub(super) fn span(&mut self, name: &str) -> Option<Span> {
         let value = self.text(name)?;
-        match value.value.parse::<Span>() {
-            Ok(span) => Some(span),
-            Err(_) => {
-                self.findings
-                    .error(value.at, format!("{name}={} is not a length of time", quoted(value.value)))
-                    .help("write seconds (90), or numbers with s, m, h, d, w or y (10m, 1h30m)");
-                None
+        let written = format!("{name}={}", quoted(value.value));
+        let cause = match value::duration(value.value) {
+            // Watchdogs and fence agents would round a fraction.
+            Ok(read) if !read.value.0.is_multiple_of(1000) => ValueError::Other("write whole seconds"),
+            Ok(read) => {
+                let thousands = value.value.trim().parse::<u64>().is_ok_and(|n| n > 0 && n.is_multiple_of(1000));
+                if !read.usual {
+                    self.unusual(name, &value, read.value);
+                } else if thousands && name != "restart_expire_time" {
+                    self.findings
+                        .warning(value.at, format!("{written} is read as {}", read.value))
+                        .help("a number without a unit counts seconds, not milliseconds: write the unit");
+                }
+                return Some(read.value);
             }
-        }
+            Err(cause @ ValueError::NoLastUnit(Some(sum))) => {
+                self.findings.mistake(value.at, format!("{written} is read as {sum}")).help(cause.to_string());
+                return Some(sum);
+            }
+            Err(cause) => cause,
+        };
+        self.findings.error(value.at, format!("{written} is not a length of time")).help(cause.to_string());
+        None
+    }
+
+    /// Says how an unusual spelling was understood. Members with an older protocol refuse it.
+    pub(super) fn unusual(&mut self, name: &str, value: &Value<'_>, understood: impl Display) {
+        self.findings.needs(Protocol::TRUST);
+        self.findings
+            .info(value.at.clone(), format!("{name}={} is read as {understood}", quoted(value.value)))
+            .help("write it in that way while a host has an older version of Belay");
     }
 
     /// A switch: on or off.
@@ -127,12 +151,18 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
         let Some(value) = self.text(name) else {
             return default;
         };
-        let Some(on) = switch(value.value) else {
-            self.findings
-                .error(value.at, format!("{name}={} is neither on nor off", quoted(value.value)))
-                .help("write 1 or 0");
-            return default;
+        let read = match value::switch(value.value) {
+            Ok(read) => read,
+            Err(cause) => {
+                let message = format!("{name}={} is neither on nor off", quoted(value.value));
+                self.findings.error(value.at, message).help(cause.to_string());
+                return default;
+            }
         };
+        let on = read.value;
+        if !read.usual {
+            self.unusual(name, &value, u8::from(on));
+        }
         let before = match old {
             OldMeaning::Integer => integer(value.value).is_some_and(|number| number != 0),
             OldMeaning::OffIfNo => !value.value.trim().eq_ignore_ascii_case("no") && integer(value.value) != Some(0),
@@ -151,13 +181,4 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
 
 fn integer(text: &str) -> Option<i64> {
     text.trim().parse().ok()
-}
-
-/// Reads a switch; none if the text is neither on nor off.
-pub(super) fn switch(text: &str) -> Option<bool> {
-    match text.trim().to_ascii_lowercase().as_str() {
-        "yes" | "true" | "on" => Some(true),
-        "no" | "false" | "off" => Some(false),
-        other => integer(other).map(|number| number != 0),
-    }
 }

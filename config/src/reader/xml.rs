@@ -18,6 +18,10 @@ pub(super) fn parse<'t>(text: &'t str, source: &Source, findings: &mut Findings<
             findings.error(span, format!("{} has too many attributes or namespaces to be read", quoted(&element)));
             None
         }
+        Err(XmlError::Pasted(pasted)) => {
+            findings.error(pasted.span, syntax_error::not_xml(&pasted.cause)).help(pasted.help);
+            None
+        }
         Err(XmlError::Syntax(error)) => {
             syntax_error::report(&error, text, source, findings);
             None

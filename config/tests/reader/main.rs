@@ -45,6 +45,8 @@ mod syntax_error;
 #[cfg(test)]
 mod unknown;
 #[cfg(test)]
+mod values;
+#[cfg(test)]
 mod vms;
 #[cfg(test)]
 mod written;

@@ -18,7 +18,7 @@ fn a_vm_with_any_name_of_libvirt_is_managed_once_no_member_has_an_older_build() 
     let long = "x".repeat(69);
     for name in ["Home Assistant", "Bob's \"PC\" & more", "..", "a\tb", "a\u{a0}b", long.as_str()] {
         let text = with_rm(&element(name, ""));
-        assert_eq!(said(&text), Vec::<String>::new(), "{name:?}");
+        assert_eq!(said(&text).len(), usize::from(name.contains('\u{a0}')), "only that blank misleads: {name:?}");
         assert_eq!(model(&text).services.into_keys().collect::<Vec<_>>(), [vm(name)]);
         assert_eq!(read("f", &text).protocol, Protocol::BELONGINGS, "older builds refuse it: {name:?}");
     }

@@ -154,7 +154,7 @@ fn restarts_are_counted_within_a_window() {
                 "error: restart_expire_time='-1' is not a length of time",
             ],
         ),
-        ("restart_expire_time='10 minutes'", vec!["error: restart_expire_time='10 minutes' is not a length of time"]),
+        ("restart_expire_time='10 months'", vec!["error: restart_expire_time='10 months' is not a length of time"]),
     ] {
         assert_eq!(said(&vm(attributes)), findings, "{attributes}");
     }

@@ -77,6 +77,7 @@ pub(crate) fn read(file: &Path) -> Result<String, Failure> {
 
 /// Prints the findings about a text, except warnings about `before` too. Returns its version; none if it has errors.
 pub(crate) fn check(
+    versions: &Versions,
     name: &str,
     text: &str,
     before: Option<&str>,
@@ -87,6 +88,7 @@ pub(crate) fn check(
     reading.compare_with_agents(text, &agents);
     let old = before.and_then(|text| belay_config::read(name, text).cluster);
     reading.check_fencing(text, old.as_deref());
+    findings::refuse_new_mistakes(&mut reading, &versions.socket);
     let known = before.map(|text| {
         let mut reading = belay_config::read(name, text);
         reading.compare_with_agents(text, &agents);
@@ -117,7 +119,7 @@ pub(crate) fn make(
     console: &mut Console,
 ) -> Result<Outcome, Failure> {
     let before = versions.text(change.replaces)?;
-    match check(&change.name, &change.text, Some(&before), console)? {
+    match check(versions, &change.name, &change.text, Some(&before), console)? {
         Some(_) => make_checked(versions, change, approval, console),
         None => Ok(Outcome::Invalid),
     }

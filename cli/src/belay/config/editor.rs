@@ -46,7 +46,7 @@ fn edit(
             console.print("Nothing was edited.\n")?;
             return Ok(Outcome::Unchanged);
         }
-        if change::check("cluster.conf", &text, None, console)?.is_some() {
+        if change::check(versions, "cluster.conf", &text, None, console)?.is_some() {
             let change = Change::new("your text", text, replaces);
             return change::make_checked(versions, change, approval, console);
         }

@@ -82,7 +82,7 @@ fn diff(versions: &Versions, version: Option<u64>, with: Option<u64>, console: &
 /// Puts the text of a file into force.
 fn apply(versions: &Versions, file: &Path, approval: Approval, console: &mut Console) -> Result<Outcome, Failure> {
     let text = change::read(file)?;
-    let Some(own) = change::check(&file.display().to_string(), &text, None, console)? else {
+    let Some(own) = change::check(versions, &file.display().to_string(), &text, None, console)? else {
         return Ok(Outcome::Invalid);
     };
     let replaces = versions.base(own, &text)?;

@@ -26,7 +26,7 @@ pub(crate) fn take_over(cluster: &Cluster) -> Result<()> {
     on_all(&format!("grep 'ring0_addr: 10.77.0.11' {CONF} && grep 'ring0_addr: h2' {CONF}"))?;
     on_all("sed --in-place 's/^10.77.0.99 /10.77.0.11 /' /etc/hosts")?;
     let copied = hosts[0].run("belay node set h2 address=10.77.0.11 --yes")?;
-    ensure!(!copied.ok() && copied.stderr.contains("the same address"), "{copied:?}");
+    ensure!(!copied.ok() && copied.stdout.contains("the same address"), "{copied:?}");
     hosts[0].must(&format!("corosync-keygen -l && cp {KEY} /srv/vm/"))?;
     for host in &hosts[1..] {
         host.must(&format!("install --mode=400 /srv/vm/authkey {KEY}"))?;

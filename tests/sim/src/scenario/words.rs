@@ -137,24 +137,10 @@ impl<'a> Words<'a> {
     }
 }
 
-/// Reads a time as in `cluster.conf`, and also `500ms` and `1.5s`.
+/// Reads a time as the commands do.
 pub(crate) fn milliseconds(text: &str) -> Result<u64, LineError> {
-    let plain = |text: &str| text.parse::<u64>().ok();
-    let read = match text.strip_suffix("ms") {
-        Some(number) => plain(number),
-        None => match text.strip_suffix('s').and_then(|number| number.split_once('.')) {
-            Some((whole, part)) if part.len() <= 3 => {
-                let thousandths = plain(&format!("{part:0<3}"));
-                plain(whole)
-                    .and_then(|whole| whole.checked_mul(1000))
-                    .zip(thousandths)
-                    .and_then(|(ms, part)| ms.checked_add(part))
-            }
-            _ => text.parse::<Span>().ok().map(|span| span.0),
-        },
-    };
-    match read {
-        Some(ms) => Ok(ms),
+    match text.parse::<Span>().ok() {
+        Some(span) => Ok(span.0),
         None => line_error(format!("'{text}' is no length of time"), "write 5s, 500ms, 1.5s, 10m or 1h30m"),
     }
 }
