@@ -158,6 +158,7 @@ impl Vm {
                 console.print("Nothing was edited.\n")?;
                 return Ok(0);
             }
+            VmDefinition::read_of(self.vm.name(), &text).map_err(|error| Failure::new(1, format!("belay: {error}")))?;
             objections::check(&self.socket, self.vm.name(), &text, console)?;
             self.define(text.into(), version, console)
         });

@@ -11,16 +11,21 @@ pub(super) fn check(socket: &Path, name: &str, definition: &str, console: &mut C
     let parameters = ValidateParameters { name: name.to_owned(), definition: definition.into() };
     let asked =
         Client::connect(socket).and_then(|mut client| client.call("Validate", &parameters, Some(REPLY_TIMEOUT)));
-    // Without libvirt, the hosts check the definition later.
-    let Objections { refused, notes } = asked.unwrap_or_default();
-    for note in notes {
+    let own = belay_config::definition::objections(definition);
+    let Objections { refused, notes } = asked.unwrap_or_else(|error| {
+        let note = format!("libvirt on this host has not checked the definition ({error}); the hosts do so later");
+        Objections { refused: None, notes: vec![note] }
+    });
+    for note in own.notes.iter().chain(&notes) {
         console.print_error(&format!("Note: {note}"));
     }
-    match refused {
-        None => Ok(()),
-        Some(reason) => {
-            let text = format!("belay: libvirt refuses this definition of {name}: {reason}. Correct it, and try again");
-            Err(Failure::new(1, text))
-        }
+    let reasons: Vec<String> = refused.into_iter().chain(own.refused).collect();
+    if reasons.is_empty() {
+        return Ok(());
     }
+    let reasons = reasons.join("; ");
+    Err(Failure::new(
+        1,
+        format!("belay: libvirt refuses this definition of {name}: {reasons}. Correct it, and try again"),
+    ))
 }

@@ -88,12 +88,12 @@ fn read_file(path: &Path, writers: DefinitionWriters) -> Result<String, String> 
             }
         })?,
     };
-    let mut text = String::new();
-    file.take(MAX_BYTES + 1).read_to_string(&mut text).map_err(text_of)?;
-    if text.len() as u64 > MAX_BYTES {
+    let mut bytes = Vec::new();
+    file.take(MAX_BYTES + 1).read_to_end(&mut bytes).map_err(text_of)?;
+    if bytes.len() as u64 > MAX_BYTES {
         return Err("larger than 4 MiB".to_owned());
     }
-    Ok(text)
+    belay_config::decode(&bytes).map(String::from).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -128,6 +128,22 @@ mod tests {
         assert_eq!(definitions().read("web1", &vm).await.unwrap(), "without suffix");
         let vm = in_file(&folder("b/web1.xml"));
         assert_eq!(definitions().read("web1", &vm).await.unwrap(), "from b");
+    }
+
+    #[tokio::test]
+    async fn a_definition_is_read_in_each_encoding_that_the_commands_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("web1.xml");
+        let vm = in_file(file.to_str().unwrap());
+        let utf16 = "\u{feff}<a>Büro</a>".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [b"<?xml version='1.0' encoding='ISO-8859-1'?><a>B\xfcro</a>".to_vec(), utf16] {
+            fs::write(&file, bytes).unwrap();
+            let text = definitions().read("web1", &vm).await.unwrap();
+            assert!(text.ends_with("<a>Büro</a>") && text.starts_with('<') && !text.contains("8859"), "{text}");
+        }
+        fs::write(&file, b"<a>\nB\xfcro</a>").unwrap();
+        let error = definitions().read("web1", &vm).await.unwrap_err().to_string();
+        assert!(error.contains("line 2 is not UTF-8 text"), "{error}");
     }
 
     #[tokio::test]
