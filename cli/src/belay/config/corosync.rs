@@ -2,14 +2,14 @@
 
 use super::change::{self, Change, Outcome, confirmed, read};
 use super::cluster_conf;
-use super::difference::{Named, difference};
+use super::difference::{Named, masked_difference};
 use super::options::Approval;
 use super::versions::Versions;
 use crate::belay::{connect, refused, request};
 use crate::client::describe;
 use crate::console::{Console, Failure};
 use crate::submit::{Submitted, Timeouts, submit};
-use belay_config::{Cluster, corosync, edit};
+use belay_config::{Cluster, corosync, decode, edit};
 use belay_files::{addresses, is_own, reachable, replace_text};
 use belay_proto::control::Status;
 use belay_proto::entry::ClusterRequest;
@@ -33,7 +33,9 @@ pub(in crate::belay) fn corosync_conf() -> PathBuf {
 
 /// The text of this host's `corosync.conf`; empty without one.
 pub(in crate::belay) fn present() -> String {
-    std::fs::read(corosync_conf()).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+    let bytes = std::fs::read(corosync_conf()).unwrap_or_default();
+    // Corosync accepts any bytes in a comment.
+    decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned()
 }
 
 /// How this host's `corosync.conf` differs from a configuration, if an administrator wrote it.
@@ -187,7 +189,8 @@ pub(in crate::belay) fn refuse_here(text: &str, me: Option<NodeId>) -> Result<()
 
 fn show(old: &str, new: &str, console: &mut Console) -> Result<(), Failure> {
     let name = corosync_conf().display().to_string();
-    console.print(&difference(Named(&name, old), Named("from cluster.conf", new), console.colour))?;
+    let (old, new) = (Named(&name, old), Named("from cluster.conf", new));
+    console.print(&masked_difference(old, new, corosync::mask, console.colour))?;
     Ok(())
 }
 

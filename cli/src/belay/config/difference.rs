@@ -18,6 +18,11 @@ pub(in crate::belay) struct Named<'a>(pub(in crate::belay) &'a str, pub(in crate
 ///
 /// A line whose password changes is part of it, so the original texts are compared, and the masked ones are printed.
 pub(in crate::belay) fn difference(old: Named<'_>, new: Named<'_>, colour: bool) -> String {
+    masked_difference(old, new, mask, colour)
+}
+
+/// The same for texts that are not XML. `mask` hides their secrets, and keeps all lines.
+pub(super) fn masked_difference(old: Named<'_>, new: Named<'_>, mask: fn(&str) -> String, colour: bool) -> String {
     let (old_lines, new_lines) = (lines(old.1), lines(new.1));
     let diff = TextDiff::from_slices(&old_lines, &new_lines);
     let (old_shown, new_shown) = (mask(old.1), mask(new.1));
