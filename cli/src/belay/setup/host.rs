@@ -98,8 +98,10 @@ fn own_address(towards: &str) -> Option<IpAddr> {
 }
 
 fn address_of_this_host(address: &str) -> Result<(), Failure> {
-    let parsed = address.parse::<IpAddr>().map_err(|_| {
-        Failure::new(2, format!("belay: '{address}' is not an IP address; list those of this host with: ip address"))
+    let parsed = belay_proto::value::ip(address).map_err(|cause| {
+        let text =
+            format!("belay: '{address}' is not an IP address: {cause}; list those of this host with: ip address");
+        Failure::new(2, text)
     })?;
     if UdpSocket::bind((parsed, 0)).is_err() || parsed.is_loopback() {
         let text = format!("belay: {address} is no address of this host that others can reach; see: ip address");
@@ -130,9 +132,10 @@ fn bmc(name: &str, arguments: &HostArgs, console: &mut Console) -> Result<Option
             None => ask("  user", None, arguments.yes, console)?,
         };
         let password = match &arguments.bmc_password_file {
-            Some(file) => fs::read_to_string(file).map(|text| text.trim_end_matches(['\r', '\n']).to_owned()).map_err(
-                |error| Failure::new(1, format!("belay: cannot read {}: {}", file.display(), describe(&error))),
-            )?,
+            Some(file) => fs::read(file)
+                .map_err(|error| describe(&error))
+                .and_then(|bytes| belay_config::password(&bytes).map_err(|error| error.to_string()))
+                .map_err(|cause| Failure::new(1, format!("belay: cannot read {}: {cause}", file.display())))?,
             None if arguments.yes => return Err(Failure::new(2, "belay: --bmc needs --bmc-password-file with --yes")),
             None => console.ask_for("  password: ", true)?,
         };
