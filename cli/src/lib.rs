@@ -54,6 +54,9 @@ pub fn main() -> ExitCode {
 pub fn run(arguments: &[OsString], console: &mut Console) -> Result<u8, Failure> {
     let called = arguments.first().map(Path::new).and_then(Path::file_name).and_then(|name| name.to_str());
     let rest = || arguments.iter().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect::<Vec<_>>();
+    if let Some(note) = submit::environment_note() {
+        console.print_error(&note);
+    }
     match called {
         Some("clustat") => clustat::run(&rest(), &default_socket(), console),
         Some("clusvcadm") => clusvcadm::run(&rest(), &default_socket(), console),

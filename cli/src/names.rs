@@ -2,6 +2,7 @@
 
 use belay_config::nearest;
 use belay_proto::control::{MemberStatus, ServiceStatus, Status};
+use belay_proto::value::visible;
 use belay_proto::{NodeId, ServiceName};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,7 +72,9 @@ pub(crate) fn find_member<'a>(status: &'a Status, name: &str) -> Result<&'a Memb
         .ok_or_else(|| {
             let names: Vec<&str> = all().map(|member| member.name.as_str()).collect();
             let shorts = names.iter().filter_map(|name| name.split('.').next());
-            match meant(name, names.iter().copied().chain(shorts)) {
+            let near = meant(name, names.iter().copied().chain(shorts));
+            let name = visible(name);
+            match near {
                 Some(near) => format!("there is no member {name}; did you mean {near}?"),
                 None => format!("there is no member {name}; the members are: {}", names.join(", ")),
             }
@@ -120,7 +123,8 @@ pub(crate) fn find_service(status: &Status, text: &str) -> Result<ServiceName, S
         Some(name) => Err(format!("service {exact} does not exist; did you mean {name}?")),
         None => {
             let names = status.services.iter().flat_map(|service| [service.name.as_str(), service.name.name()]);
-            Err(match meant(text, names) {
+            let (near, text) = (meant(text, names).map(visible), visible(text));
+            Err(match near {
                 Some(near) => format!("service {text} does not exist; did you mean {near}?"),
                 None => format!("service {text} does not exist; list the services with: belay status"),
             })

@@ -36,6 +36,15 @@ impl Timeouts {
     }
 }
 
+/// Says so if the environment has a time that is ignored, or that has an unusual spelling.
+pub(crate) fn environment_note() -> Option<String> {
+    let text = std::env::var(RECONNECT_VARIABLE).ok().filter(|text| !text.is_empty())?;
+    match belay_proto::value::duration(&text) {
+        Ok(read) => (!read.usual).then(|| format!("Note: {RECONNECT_VARIABLE}='{text}' is read as {}", read.value)),
+        Err(cause) => Some(format!("Note: {RECONNECT_VARIABLE}='{text}' is ignored: {cause}")),
+    }
+}
+
 /// The result of [`submit`].
 pub(crate) enum Submitted {
     /// The cluster answered.

@@ -63,6 +63,7 @@ pub(crate) fn run(arguments: &[OsString], console: &mut Console) -> Result<u8, F
             return Err(Failure::new(2, text.trim_end()));
         }
     };
+    options::tell_unusual_spans(&matches, console);
     console.json = options.json.then(Json::default);
     let status = carry_out(options, &matches, console)?;
     console.finish_json()?;

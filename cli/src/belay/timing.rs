@@ -72,7 +72,8 @@ fn edits(token: &str, socket: &Path) -> Result<Vec<Edit>, Failure> {
         "recommended" => recommended(&simulate::copy(socket)?).ok_or_else(|| {
             Failure::new(1, "belay: not all hosts have reported their delays yet: see belay timing".to_owned())
         })?,
-        _ => token.parse().map_err(|_| {
+        // Unlike other times, this one counts milliseconds if it has no unit.
+        _ => token.parse().ok().or_else(|| token.parse::<Span>().ok()?.0.try_into().ok()).ok_or_else(|| {
             let text =
                 format!("belay: '{token}' is no time: write fast, normal, patient, recommended, or milliseconds");
             Failure::new(2, text)

@@ -64,7 +64,9 @@ pub(super) fn parse(arguments: &[String]) -> Parsed {
             Found::Flag('x') if parsed.every.is_some() => return Parsed::Exclusive,
             Found::Flag('x') => parsed.format = Format::Xml,
             Found::Flag('f' | 'l') => {}
-            Found::Value('i', seconds) => parsed.every = Some(seconds.parse().unwrap_or(1).max(1)),
+            Found::Value('i', seconds) => {
+                parsed.every = Some(seconds.parse::<belay_proto::Span>().map_or(1, |span| span.0 / 1000).max(1));
+            }
             Found::Value('m', name) => parsed.subject = Subject::Member(name),
             Found::Value('s', name) => parsed.subject = Subject::Service(name),
             other => return Parsed::Usage(complaint("clustat", &other)),
@@ -96,7 +98,7 @@ mod tests {
 
     #[test]
     fn an_interval_that_is_none_is_one_second() {
-        for (line, seconds) in [("-i 5", 5), ("-i 0", 1), ("-i -3", 1), ("-i often", 1)] {
+        for (line, seconds) in [("-i 5", 5), ("-i 1m", 60), ("-i 0", 1), ("-i -3", 1), ("-i often", 1)] {
             assert_eq!(every(line), Some(seconds), "{line}");
         }
     }

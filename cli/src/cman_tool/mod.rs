@@ -116,9 +116,8 @@ fn cluster_status(socket: &Path) -> Result<Status, Failure> {
 
 fn wait(arguments: &Arguments, socket: &Path) -> Result<u8, Failure> {
     let began = Instant::now();
-    let seconds =
-        arguments.value('t').map(|text| text.parse().map_err(|_| failed(format!("'{text}' is no number of seconds"))));
-    let limit = seconds.transpose()?.map(Duration::from_secs);
+    let limit = arguments.value('t').map(str::parse::<belay_proto::Span>).transpose();
+    let limit = limit.map_err(|error| failed(error.to_string()))?.map(Duration::from);
     loop {
         let member = |status: &Status| status.members.iter().any(|member| member.local && member.online);
         if cluster_status(socket).is_ok_and(|status| member(&status) && (status.quorate || !arguments.has('q'))) {

@@ -25,5 +25,6 @@ mod simulate;
 mod support;
 mod timing;
 mod total_loss;
+mod values;
 mod vm;
 mod vm_check;
