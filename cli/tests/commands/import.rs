@@ -1,6 +1,6 @@
 //! `belay import`.
 
-use crate::support::{binary, run, said};
+use crate::support::{CommandOutput, binary, run, said};
 use std::path::Path;
 
 #[test]
@@ -32,4 +32,86 @@ fn the_addresses_of_corosync_are_taken_over() {
         "{found}"
     );
     assert!(!found.err.contains("not taken over"), "{found}");
+}
+
+/// Imports a cluster of the hosts `a` and `B` with these parts, saved as PowerShell saves it.
+fn imported(resources: &str, rest: &str) -> CommandOutput {
+    let folder = tempfile::tempdir().unwrap();
+    let cib = format!(
+        "\u{feff}<cib><configuration><nodes><node id='1' uname='a'/><node id='2' uname='B'/></nodes>\r\n\
+         <resources>{resources}</resources>{rest}</configuration></cib>"
+    );
+    let file = folder.path().join("cib.xml");
+    std::fs::write(&file, cib.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+    run(Path::new("/nowhere"), 80, &format!("belay import pacemaker {}", file.display()))
+}
+
+fn set(kind: &str, pairs: &[(&str, &str)]) -> String {
+    let pairs = pairs.iter().map(|(name, value)| format!("<nvpair id='{name}' name='{name}' value='{value}'/>"));
+    format!("<{kind} id='set'>{}</{kind}>", pairs.collect::<String>())
+}
+
+fn vm(name: &str, inner: &str) -> String {
+    let config = set("instance_attributes", &[("config", &format!("/nowhere/{name}.xml"))]);
+    format!("<primitive id='{name}' type='VirtualDomain'>{config}{inner}</primitive>")
+}
+
+#[track_caller]
+fn has(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part} is not in:\n{text}");
+    }
+}
+
+#[test]
+fn a_host_map_is_read_as_pacemaker_reads_it_and_its_mistakes_are_named() {
+    let pdu = |map: &str| {
+        let parameters = set("instance_attributes", &[("pcmk_host_map", map), ("password", "lrm://")]);
+        imported(&format!("<primitive id='pdu' class='stonith' type='fence_apc'>{parameters}</primitive>"), "")
+    };
+    has(&pdu("a=1;b=2,3").out, &["port=\"1\"", "port=\"2,3\""]);
+    has(&pdu("A:Outlet\\ 1 B:2;").out, &["port=\"Outlet 1\"", "port=\"2\""]);
+    has(&pdu("a:1;b;c:3").err, &["'b' in pcmk_host_map", "'c' is not a host", "cibsecret get pdu password"]);
+}
+
+#[test]
+fn times_and_switches_are_read_in_each_of_pacemakers_spellings() {
+    let policy =
+        [("allow-migrate", "Y"), ("is-managed", "off"), ("migration-threshold", "3"), ("failure-timeout", "PT1H30M")];
+    let operations = "<operations><op name='start' timeout='90500ms'/><op name='stop' timeout='2 MIN'/></operations>";
+    let defaults = format!("<op_defaults>{}</op_defaults>", set("meta_attributes", &[("timeout", "1hr")]));
+    let said = imported(&vm("web", &(set("meta_attributes", &policy) + operations)), &defaults);
+    has(&said.out, &["autostart=\"0\" max_restarts=\"2\" restart_expire_time=\"1h30m\">"]);
+    has(&said.out, &["\"start\" timeout=\"1m31s\"", "\"stop\" timeout=\"2m\"", "\"migrate\" timeout=\"1h\""]);
+}
+
+#[test]
+fn of_several_values_the_one_counts_that_pacemaker_takes() {
+    let threshold = |count| set("meta_attributes", &[("migration-threshold", count)]);
+    let by_rule = threshold("9").replace("<nvpair", "<rule/><nvpair");
+    let first = vm("first", &[by_rule, threshold("3").replace("'set'", "'shared'"), threshold("5")].concat());
+    let scored = vm("scored", &(threshold("3") + &threshold("7").replace("id='set'", "score='1'")));
+    let said = imported(&[first, scored, vm("same", "<meta_attributes id-ref='shared'/>")].concat(), "");
+    let restarts: Vec<_> = said.out.split("max_restarts=\"").skip(1).map(|rest| &rest[..1]).collect();
+    assert_eq!(restarts, ["2", "6", "2"], "{said}");
+    has(&said.err, &["depend on a rule"]);
+}
+
+#[test]
+fn no_setting_is_dropped_without_a_word() {
+    let web = set("meta_attributes", &[("allow-migrate", "false")])
+        + "<operations><op id='o' name='stop' timeout='soon' on-fail='block'/></operations>";
+    let properties = [("stonith-enabled", "false"), ("no-quorum-policy", "ignore"), ("maintenance-mode", "no")];
+    let rest = format!(
+        "<crm_config>{}</crm_config><alerts><alert id='mail'/></alerts><constraints>\
+         <rsc_location id='gone' rsc='web' node='c' score='9223372036854775807'/>\
+         <rsc_colocation id='rack' rsc='web' with-rsc='db' score='INFINITY' node-attribute='rack'/>\
+         <rsc_order id='optional' first='db' then='web' score='0'/></constraints>",
+        set("cluster_property_set", &properties)
+    );
+    let said = imported(&(vm("web", &web) + &vm("db", "")), &rest);
+    has(&said.err, &["web: allow-migrate is off", "db: allow-migrate is off", "'soon'", "on-fail", "stonith-enabled"]);
+    has(&said.err, &["no-quorum-policy", ": mail:", ": gone:", ": rack:", ": optional:"]);
+    has(&said.out, &["on_shutdown=\"stop\""]);
+    assert!(!said.err.contains("maintenance-mode") && !said.out.contains("affinity") && !said.out.contains("depend"));
 }

@@ -1,7 +1,10 @@
 //! Reads the configuration of Pacemaker, its "cluster information base".
 
+use belay_proto::{Span, value};
 use roxmltree::Node;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 pub(super) type Element<'a> = Node<'a, 'a>;
 pub(super) type Settings<'a> = BTreeMap<&'a str, &'a str>;
@@ -19,7 +22,7 @@ impl<'a> Cib<'a> {
 
     /// The settings of the whole cluster.
     pub(super) fn properties(self) -> Settings<'a> {
-        self.all("crm_config").flat_map(|config| settings(config, "cluster_property_set")).collect()
+        self.all("crm_config").flat_map(|config| self.settings(config, "cluster_property_set")).collect()
     }
 
     /// The resource, after the template that has the rest of it.
@@ -41,19 +44,53 @@ impl<'a> Cib<'a> {
 
     /// Its parameters for the agent.
     pub(super) fn parameters(self, resource: Element<'a>) -> Settings<'a> {
-        self.with_template(resource).flat_map(|element| settings(element, "instance_attributes")).collect()
+        self.with_template(resource).flat_map(|element| self.settings(element, "instance_attributes")).collect()
     }
 
     /// What Pacemaker does with it. A group passes its settings on.
     pub(super) fn policy(self, resource: Element<'a>) -> Settings<'a> {
         let above = self.all("rsc_defaults").chain(resource.parent_element());
-        above.chain(self.with_template(resource)).flat_map(|element| settings(element, "meta_attributes")).collect()
+        above
+            .chain(self.with_template(resource))
+            .flat_map(|element| self.settings(element, "meta_attributes"))
+            .collect()
+    }
+
+    /// The settings in an element's sets of this kind, without sets that have a rule. Of several values, Pacemaker takes the
+    /// first one in the set with the highest score.
+    pub(super) fn settings(self, element: Element<'a>, kind: &str) -> Settings<'a> {
+        let sets = element.children().filter(|child| child.has_tag_name(kind)).map(|set| self.resolved(set));
+        let mut sets: Vec<_> = sets.filter(|set| !has_rule(*set)).collect();
+        sets.sort_by_key(|set| (id(*set) != "cib-bootstrap-options", Reverse(set.attribute("score").map_or(0, score))));
+        let pairs = sets.iter().flat_map(Element::children).map(|pair| self.resolved(pair));
+        pairs.rev().filter_map(|pair| Some((pair.attribute("name")?, pair.attribute("value")?))).collect()
+    }
+
+    /// The element that this one refers to, or else this one.
+    pub(super) fn resolved(self, element: Element<'a>) -> Element<'a> {
+        let find = |other| self.all(element.tag_name().name()).find(|found| id(*found) == other);
+        element.attribute("id-ref").and_then(find).unwrap_or(element)
     }
 }
 
-fn settings<'a>(element: Element<'a>, set: &'static str) -> impl Iterator<Item = (&'a str, &'a str)> {
-    let pairs = element.children().filter(move |child| child.has_tag_name(set)).flat_map(|set| set.children());
-    pairs.filter_map(|pair| Some((pair.attribute("name")?, pair.attribute("value")?)))
+pub(super) fn has_rule(element: Element<'_>) -> bool {
+    element.children().any(|child| child.has_tag_name("rule"))
+}
+
+/// A switch; none if it is not set, or invalid, which Pacemaker ignores too.
+pub(super) fn switch(settings: &Settings<'_>, name: &str) -> Option<bool> {
+    Some(value::switch(settings.get(name)?).ok()?.value)
+}
+
+/// A time, rounded up to the whole seconds of `cluster.conf`. Pacemaker ignores case, and knows `PT1H30M` of ISO 8601.
+pub(super) fn span(text: &str) -> Option<Span> {
+    let span: Span = if text.starts_with('P') {
+        let days = jiff::SpanRelativeTo::days_are_24_hours();
+        Duration::try_from(text.parse::<jiff::Span>().ok()?.to_duration(days).ok()?).ok()?.into()
+    } else {
+        text.to_ascii_lowercase().parse().ok()?
+    };
+    Some(Span::seconds(span.0.div_ceil(1000)))
 }
 
 pub(super) fn id(element: Element<'_>) -> &str {
@@ -64,6 +101,6 @@ pub(super) fn score(text: &str) -> i64 {
     match text.trim_start_matches('+') {
         "INFINITY" => INFINITY,
         "-INFINITY" => -INFINITY,
-        number => number.parse().unwrap_or(0),
+        number => number.trim().parse().unwrap_or(0).clamp(-INFINITY, INFINITY),
     }
 }

@@ -1,13 +1,14 @@
 //! Pacemaker's constraints: locations become failover domains, colocations affinity rules, and orders `depend`.
 
-use super::cib::{Cib, INFINITY, id, score};
+use super::cib::{Cib, INFINITY, id, score, switch};
 use super::element;
 use super::pacemaker::Vm;
 use belay_config::edit::listed;
+use belay_proto::value;
 
 /// A failover domain without its name: its settings and hosts. None if all hosts are equal.
 pub(super) fn domain(cib: Cib<'_>, vm: &Vm<'_>, hosts: &[&str]) -> Option<(Vec<&'static str>, Vec<String>)> {
-    let opt_in = cib.properties().get("symmetric-cluster").is_some_and(|value| value.eq_ignore_ascii_case("false"));
+    let opt_in = switch(&cib.properties(), "symmetric-cluster") == Some(false);
     let score_on = |host: &str| {
         let locations =
             cib.all("rsc_location").filter(|l| l.attribute("node") == Some(host) && vm.has(l.attribute("rsc")));
@@ -42,10 +43,12 @@ pub(super) fn rules(cib: Cib<'_>, vms: &[Vm<'_>], left_out: &mut Vec<String>) ->
     let mut rules: Vec<_> = groups.filter(|(_, members, _)| members.len() > 1).collect();
     for colocation in cib.all("rsc_colocation") {
         let [one, other] = ["rsc", "with-rsc"].map(|name| members(vms, colocation.attribute(name)));
-        let score = colocation.attribute("score").map_or(INFINITY, score);
+        let score = colocation.attribute("score").map_or(0, score);
         // An anti-affinity rule would also keep the VMs of one group apart.
         if one.is_empty() || other.is_empty() || score < 0 && one.len() + other.len() > 2 {
             left_out.push(format!("{}: only a colocation of two VMs has an equivalent", id(colocation)));
+        } else if colocation.attribute("node-attribute").is_some_and(|name| name != "#uname") {
+            left_out.push(format!("{}: Belay compares hosts, and not their attributes", id(colocation)));
         } else if score != 0 {
             rules.push((colocation.attribute("id"), [one, other].concat(), score));
         }
@@ -65,11 +68,17 @@ pub(super) fn depends<'a>(cib: Cib<'_>, vms: &'a [Vm<'_>], left_out: &mut Vec<St
     let mut depends: Vec<_> = groups.flat_map(|vms| vms.windows(2).map(|w| (w[1], w[0])).collect::<Vec<_>>()).collect();
     for order in cib.all("rsc_order") {
         let is = |name, usual| order.attribute(name).is_none_or(|value| value == usual);
-        let usual = is("kind", "Mandatory") && is("first-action", "start") && is("then-action", "start");
+        // Before there was `kind`, a score of 0 made an order optional.
+        let optional = !order.has_attribute("kind") && order.attribute("score").map(score) == Some(0);
+        let usual = !optional && is("kind", "Mandatory") && is("first-action", "start") && is("then-action", "start");
         let [first, then] = ["first", "then"].map(|name| members(vms, order.attribute(name)));
         match (first.last(), then.first()) {
             (Some(first), Some(then)) if usual && depends.iter().all(|(vm, _)| vm != then) => {
-                depends.push((then, first))
+                depends.push((then, first));
+                if order.attribute("symmetrical").is_some_and(|text| value::switch(text).is_ok_and(|on| !on.value)) {
+                    let advice = "to keep it running, write depend_mode=\"soft\"";
+                    left_out.push(format!("{}: symmetrical: {then} stops when {first} stops; {advice}", id(order)));
+                }
             }
             _ => left_out.push(format!("{}: a VM can only wait for the start of one other VM", id(order))),
         }

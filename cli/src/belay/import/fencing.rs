@@ -1,33 +1,61 @@
 //! Fence devices and methods from Pacemaker's stonith resources.
 
-use super::cib::{Cib, Element, id};
+use super::cib::{Cib, Element, Settings, id};
 use super::element;
+use belay_proto::value::visible;
 use std::collections::BTreeMap;
 
-/// The hosts that a device can fence, with their ports.
-type Hosts<'a> = BTreeMap<&'a str, Option<&'a str>>;
+/// The hosts that a device can fence, in lower case, with their ports.
+type Hosts = BTreeMap<String, Option<String>>;
 
 /// The `fencedevice` elements, and for each device its hosts.
-pub(super) fn devices<'a>(cib: Cib<'a>, left_out: &mut Vec<String>) -> (Vec<String>, BTreeMap<&'a str, Hosts<'a>>) {
+pub(super) fn devices<'a>(
+    cib: Cib<'a>,
+    nodes: &[&str],
+    left_out: &mut Vec<String>,
+) -> (Vec<String>, BTreeMap<&'a str, Hosts>) {
     let (mut elements, mut devices) = (Vec::new(), BTreeMap::new());
     for resource in cib.all("primitive").filter(|resource| cib.fences(*resource)) {
         let (name, agent) = (id(resource), cib.agent(resource));
-        if !agent.starts_with("fence_") || agent == "fence_sbd" {
+        if !agent.starts_with("fence_") || matches!(agent, "fence_sbd" | "fence_watchdog") {
             left_out.push(format!("{name}: Belay needs a fence agent or the host's watchdog, and not {agent}"));
             continue;
         }
+        if cib.policy(resource).get("target-role").is_some_and(|role| role.eq_ignore_ascii_case("stopped")) {
+            left_out.push(format!("{name}: target-role: it is disabled in Pacemaker, and Belay would use it"));
+        }
         let mut parameters = cib.parameters(resource);
-        let hosts = hosts(&mut parameters);
+        let hosts = hosts(&mut parameters, |entry| {
+            left_out.push(format!("{name}: '{entry}' in pcmk_host_map is not host:port"))
+        });
+        let unknown = hosts.keys().filter(|host| !nodes.iter().any(|node| node.eq_ignore_ascii_case(host)));
+        left_out.extend(unknown.map(|host| format!("{name}: '{}' is not a host of the cluster", visible(host))));
+        let hidden = parameters.iter().filter(|(_, value)| **value == "lrm://");
+        left_out.extend(
+            hidden.map(|(key, _)| {
+                format!("{name}: {key}: replace lrm:// with the output of: cibsecret get {name} {key}")
+            }),
+        );
         if hosts.is_empty() {
             left_out.push(format!("{name} does not say which hosts it can fence: write it into their <fence>"));
         }
         devices.insert(name, hosts);
-        if parameters.remove("pcmk_reboot_action").or(cib.properties().get("stonith-action").copied()) == Some("off") {
+        let properties = cib.properties();
+        let usual = properties.get("fencing-action").or(properties.get("stonith-action")).copied();
+        if [parameters.remove("pcmk_reboot_action"), usual]
+            .iter()
+            .any(|action| matches!(action, Some("off" | "poweroff")))
+        {
             parameters.insert("action", "off");
         }
         let (own, passed): (Vec<_>, Vec<_>) = parameters.into_iter().partition(|(key, _)| key.starts_with("pcmk_"));
-        left_out
-            .extend(own.iter().map(|(key, _)| format!("{name}: {key}: Belay has delays and time limits of its own")));
+        left_out.extend(own.iter().map(|(key, _)| {
+            if key.contains("delay") || key.ends_with("timeout") {
+                format!("{name}: {key}: Belay has delays and time limits of its own")
+            } else {
+                format!("{name}: {key} has no equivalent")
+            }
+        }));
         elements.push(element("fencedevice", &[vec![("name", name), ("agent", agent)], passed].concat(), &[]));
     }
     let unclear = cib.all("fencing-level").filter(|level| level.attribute("target").is_none());
@@ -35,32 +63,46 @@ pub(super) fn devices<'a>(cib: Cib<'a>, left_out: &mut Vec<String>) -> (Vec<Stri
     (elements, devices)
 }
 
-fn hosts<'a>(parameters: &mut BTreeMap<&'a str, &'a str>) -> Hosts<'a> {
+/// Takes the hosts out of the parameters. `malformed` gets each entry that Pacemaker ignores too.
+fn hosts(parameters: &mut Settings<'_>, mut malformed: impl FnMut(&str)) -> Hosts {
     let blank = |c: char| c == ';' || c.is_whitespace();
     let list = parameters.remove("pcmk_host_list").unwrap_or_default();
     let list: Vec<&str> = list.split(|c| c == ',' || blank(c)).filter(|host| !host.is_empty()).collect();
     // Pacemaker sends the host's name as the port. A device that only one host has, such as a BMC, does not need that.
     let shared = list.len() > 1 && !parameters.contains_key("port") && !parameters.contains_key("plug");
-    let map = parameters.remove("pcmk_host_map").unwrap_or_default().split(blank);
-    let map = map.filter_map(|pair| pair.split_once(':')).map(|(host, port)| (host, Some(port)));
-    list.into_iter().map(|host| (host, shared.then_some(host))).chain(map).collect()
+    let mut hosts: Hosts =
+        list.iter().map(|host| (host.to_ascii_lowercase(), shared.then(|| (*host).to_owned()))).collect();
+    // A port can have a blank after a backslash.
+    let mut before = ' ';
+    let ends_entry = |c: char| std::mem::replace(&mut before, c) != '\\' && blank(c);
+    for entry in
+        parameters.remove("pcmk_host_map").unwrap_or_default().split(ends_entry).filter(|entry| !entry.is_empty())
+    {
+        match entry.split_once([':', '=']).filter(|(host, port)| !host.is_empty() && !port.is_empty()) {
+            Some((host, port)) => drop(hosts.insert(host.to_ascii_lowercase(), Some(port.replace('\\', "")))),
+            None => malformed(entry),
+        }
+    }
+    hosts
 }
 
 /// The `method` elements of a host. Without a fencing level for it, each of its devices is enough.
-pub(super) fn methods(cib: Cib<'_>, devices: &BTreeMap<&str, Hosts<'_>>, host: &str) -> Vec<String> {
+pub(super) fn methods(cib: Cib<'_>, devices: &BTreeMap<&str, Hosts>, host: &str) -> Vec<String> {
+    let host = host.to_ascii_lowercase();
+    let is_for_host = |level: &Element<'_>| level.attribute("target").map(|target| target.eq_ignore_ascii_case(&host));
     let method = |name: &str, uses: &[&str]| {
         let uses = uses.iter().map(|device| {
-            let port = devices.get(device).and_then(|hosts| *hosts.get(host)?).map(|port| ("port", port));
+            let port = devices.get(device).and_then(|hosts| hosts.get(&host)?.as_deref()).map(|port| ("port", port));
             element("device", &[("name", *device)].into_iter().chain(port).collect::<Vec<_>>(), &[])
         });
         element("method", &[("name", name)], &uses.collect::<Vec<_>>())
     };
     let mut levels: Vec<Element<'_>> = cib.all("fencing-level").collect();
-    if levels.iter().all(|level| level.attribute("target").is_some_and(|target| target != host)) {
-        let able = devices.iter().filter(|(_, hosts)| hosts.contains_key(host));
+    if levels.iter().all(|level| is_for_host(level) == Some(false)) {
+        let able = devices.iter().filter(|(_, hosts)| hosts.contains_key(&host));
         return able.map(|(device, _)| method(device, &[device])).collect();
     }
-    levels.retain(|level| level.attribute("target") == Some(host));
+    levels.retain(|level| is_for_host(level) == Some(true));
     levels.sort_by_key(|level| level.attribute("index").and_then(|index| index.parse::<u32>().ok()));
     let level = |level: &Element<'_>| {
         let uses = level.attribute("devices").unwrap_or_default().split(',').map(str::trim);

@@ -4,6 +4,7 @@ mod cib;
 mod constraints;
 mod fencing;
 mod pacemaker;
+mod rest;
 
 use super::config::corosync::{present, with_present_addresses};
 use crate::client::describe;
@@ -34,11 +35,13 @@ Exit status: 0 Belay accepts the new file, 1 it has an error.")]
 pub(super) fn run(command: &ImportCommand, console: &mut Console) -> Result<u8, Failure> {
     let ImportCommand::Pacemaker { file } = command;
     let failed = |error: &str| Failure::new(1, format!("belay: cannot import {}: {error}", file.display()));
-    let text = std::fs::read_to_string(file).map_err(|error| failed(&describe(&error)))?;
+    let bytes = std::fs::read(file).map_err(|error| failed(&describe(&error)))?;
+    let text = belay_config::decode(&bytes).map_err(|error| failed(&error.to_string()))?;
     let (conf, mut left_out) = pacemaker::import(&text).map_err(|error| failed(&error))?;
     let (conf, present) = (with_present_addresses(&conf)?, present());
     let mut reading = belay_config::read("cluster.conf", &conf);
     reading.check_fencing(&conf, None);
+    reading.refuse_new_mistakes(|| None);
     if corosync::links(&present).is_empty() {
         left_out.push("the addresses of the hosts: this machine does not have the cluster's corosync.conf".to_owned());
     } else if let Some(cluster) = &reading.cluster {
