@@ -68,6 +68,7 @@ pub(crate) fn run(arguments: &[OsString], console: &mut Console) -> Result<u8, F
     {
         console.print_error(&warning);
     }
+    options::tell_unusual_spans(&matches, console);
     console.json = options.json.then(Json::default);
     let status = carry_out(options, &matches, console)?;
     console.finish_json()?;
