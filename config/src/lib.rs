@@ -23,7 +23,7 @@ pub use diagnostic::{Diagnostic, Severity};
 pub use encoding::{NotText, decode};
 pub use limits::{XmlError, parse_xml};
 pub use model::{Cluster, Validated};
-pub use reader::{FenceAgent, MAX_BYTES, read, read_bytes, relax_ng};
+pub use reader::{FenceAgent, MAX_BYTES, TooLarge, read, read_bytes, relax_ng};
 pub use reading::Reading;
 pub use secret::{is_secret, mask};
 pub use suggest::nearest;

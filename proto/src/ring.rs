@@ -95,6 +95,17 @@ pub enum RingMessage {
     },
     /// A log entry, for the members of a quorate view to apply.
     Entry(Entry),
+    /// A part of an entry that is too large for one message. Members apply the entry when its last part arrives.
+    EntryPart {
+        /// The round. In any other round the message has no effect.
+        round: RoundId,
+        /// The number of this part, from 0.
+        part: u32,
+        /// The number of parts.
+        parts: u32,
+        /// A piece of the entry's JSON.
+        data: String,
+    },
     /// The sender keeps all entries up to `index`. Members also send it as a heartbeat.
     Persisted {
         /// The round.
@@ -198,7 +209,11 @@ impl RingMessage {
     /// The first protocol with this kind of message.
     #[must_use]
     pub fn protocol(&self) -> Protocol {
-        if let Self::Entry(entry) = self { entry.protocol } else { Protocol::FIRST }
+        match self {
+            Self::Entry(entry) => entry.protocol,
+            Self::EntryPart { .. } => Protocol::TRUST,
+            _ => Protocol::FIRST,
+        }
     }
 
     /// Encodes the message: its protocol in two bytes, then JSON.
@@ -234,6 +249,7 @@ crate::since! {
     enum RingMessage {
         FIRST: Sync { round, ring, hosts, without }, Hello(hello), Snapshot(part), Quorate { round, term, time },
             QuorumLost { round }, Entry(entry), Persisted { round, index, on_disk }, Alive { sign, heard };
+        TRUST: EntryPart { round, part, parts, data };
     }
     struct LifeSign { FIRST: boot, at_ms; }
     struct Hello { FIRST: round, boot, incarnation, progress, quorate_round, promised, outlived, protocol, software; }

@@ -49,6 +49,11 @@ use xml::Xml;
 /// The largest accepted file, in bytes. A cluster of a thousand VMs needs 0.2 MB.
 pub const MAX_BYTES: usize = 8 * 1024 * 1024;
 
+/// A file exceeds [`MAX_BYTES`]. Programs stop reading there, so they do not know its size.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the file is larger than 8 MiB, the limit for cluster.conf: shorten it, for example its comments")]
+pub struct TooLarge;
+
 /// The limit of RHCS, which used the name in its lockspaces.
 const LONGEST_NAME: usize = 15;
 
@@ -56,7 +61,7 @@ const LONGEST_NAME: usize = 15;
 #[must_use]
 pub fn read(file_name: &str, text: &str) -> Reading {
     if text.len() > MAX_BYTES {
-        return too_large(file_name, text.len());
+        return too_large(file_name);
     }
     let source = Source::new(file_name, text);
     let mut findings = Findings::new(&source);
@@ -74,7 +79,7 @@ pub fn read(file_name: &str, text: &str) -> Reading {
 #[must_use]
 pub fn read_bytes(file_name: &str, bytes: &[u8]) -> Reading {
     if bytes.len() > MAX_BYTES {
-        return too_large(file_name, bytes.len());
+        return too_large(file_name);
     }
     match decode(bytes) {
         Ok(text) => read(file_name, &text),
@@ -92,12 +97,10 @@ pub fn read_bytes(file_name: &str, bytes: &[u8]) -> Reading {
 }
 
 /// The result for a file that exceeds [`MAX_BYTES`].
-fn too_large(file_name: &str, bytes: usize) -> Reading {
+fn too_large(file_name: &str) -> Reading {
     let source = Source::new(file_name, "");
     let mut findings = Findings::new(&source);
-    findings
-        .error(0..0, format!("the file has {bytes} bytes; no more than {MAX_BYTES} are read"))
-        .help("is this really a cluster.conf?");
+    findings.error(0..0, TooLarge.to_string()).help("is this really a cluster.conf?");
     let diagnostics = findings.finish("");
     Reading { cluster: None, diagnostics, protocol: Protocol::FIRST, source }
 }

@@ -5,7 +5,8 @@ use std::fmt::Write;
 #[test]
 fn a_file_that_is_too_large_is_not_parsed() {
     let text = " ".repeat(MAX_BYTES + 1);
-    let expected = format!("1:1: error: the file has {} bytes; no more than {MAX_BYTES} are read", MAX_BYTES + 1);
+    let expected =
+        "1:1: error: the file is larger than 8 MiB, the limit for cluster.conf: shorten it, for example its comments";
     assert_eq!(found(&text), [expected]);
     assert!(read_bytes("f", text.as_bytes()).cluster.is_none());
 }

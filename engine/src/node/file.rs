@@ -1,5 +1,6 @@
 //! This host's `cluster.conf`: offers it to the cluster, and tells the administrator if it has no effect.
 
+use super::large::too_large_for_older_members;
 use super::{Action, Node, Now};
 use crate::state::config::{FileRefusal, contradiction};
 use belay_config::Validated;
@@ -10,9 +11,6 @@ use belay_proto::{DefinitionText, Index, ServiceName, Term};
 /// What to do with an edited file.
 const EDITED_HINT: &str =
     "see belay config diff, then put it into force with belay config apply, or take it back with belay config revert";
-
-/// The longest text, written as JSON, that a message between hosts can carry.
-const TEXT_MAX: usize = 1_000_000;
 
 /// What the node knows about the file.
 #[derive(Debug, Default)]
@@ -51,15 +49,6 @@ impl Node {
         if let Some(refusal) = in_force.zip(config.as_ref()).and_then(|(old, new)| contradiction(old, new)) {
             return self.file_refused(refusal);
         }
-        let length = serde_json::to_vec(&text).map_or(0, |json| json.len());
-        if length > TEXT_MAX {
-            return self.file_refused(FileRefusal {
-                problem: "cluster.conf is too long for a message between hosts".to_owned(),
-                detail: format!(
-                    "it takes {length} bytes there, and {TEXT_MAX} fit: shorten it, for example its comments"
-                ),
-            });
-        }
         let kept = self.file.kept;
         self.file = ConfigFile { version, text, config, kept, ..ConfigFile::default() };
     }
@@ -77,7 +66,13 @@ impl Node {
         }
         let newer = self.state.config().is_none_or(|config| self.file.version > config.version);
         let first = self.file.offered_in.replace(self.state.term()).is_none();
-        if newer {
+        if newer && let Some(detail) = too_large_for_older_members(&self.file.text, self.state.protocol()) {
+            self.file_refused(FileRefusal { problem: "cluster.conf is too large".to_owned(), detail });
+            // Otherwise the file would come into force by itself after the upgrade, and undo the changes made since.
+            if self.state.config().is_some() {
+                (self.file.version, self.file.text) = (0, String::new());
+            }
+        } else if newer {
             let text = self.file.text.clone();
             self.send(now, What::Config { text });
         } else if first && let Some(text) = self.ignored_edit().or_else(|| self.outdated_file()) {

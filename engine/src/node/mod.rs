@@ -19,6 +19,7 @@ mod cached;
 mod commit;
 mod corosync;
 mod file;
+mod large;
 mod lease;
 mod leaving;
 mod left_out;
@@ -46,6 +47,7 @@ use cached::Cached;
 use commit::Commit;
 use corosync::CorosyncDone;
 use file::ConfigFile;
+pub use large::too_large;
 use lease::Lease;
 use leaving::HostShutdown;
 use proposals::Proposals;
@@ -306,6 +308,9 @@ impl Node {
             RingMessage::Quorate { round, term, time } => self.became_quorate(now, from, (round, term), time),
             RingMessage::QuorumLost { round } => self.lost_quorum(now, round),
             RingMessage::Entry(entry) => self.entry(now, from, &entry),
+            RingMessage::EntryPart { round, part, parts, data } => {
+                self.entry_part(now, from, round, (part, parts), &data)
+            }
             RingMessage::Persisted { round, index, on_disk } => self.peer_persisted(from, round, index, on_disk),
             RingMessage::Sync { .. } | RingMessage::Hello(_) | RingMessage::Snapshot(_) | RingMessage::Alive { .. } => {
             }

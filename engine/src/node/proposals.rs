@@ -3,12 +3,12 @@
 //! A proposal may be lost with its ring. Each is kept, in order, until the ring delivers it, and is proposed again in
 //! every new quorate view. Duplicates do no harm: requests have ids, and reports have epochs.
 
-use super::{Action, HEARTBEAT_MS, Identity, Node, Now, STORE_PROBE_MS, TICK_STEP_MS};
+use super::{Action, HEARTBEAT_MS, Identity, Node, Now, STORE_PROBE_MS, TICK_STEP_MS, too_large};
 use crate::mutant::{self, Mutant};
 use crate::state::membership::record::{NodeRecord, Standing};
 use belay_proto::control::Verdict;
 use belay_proto::entry::{ClusterRequest, Entry, GoneReason, Request, Seen, SignOfLife, What, WorkOutcome};
-use belay_proto::ring::{RingMessage, RoundId};
+use belay_proto::ring::RoundId;
 use belay_proto::{Code, Index, OwnershipEpoch, Protocol, RequestId, ServiceName, Since};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -136,8 +136,7 @@ impl Node {
         if what.since() > self.state.protocol() {
             return;
         }
-        let entry = Entry::new(self.identity.node, self.clock(now), what);
-        self.actions.push(Action::Propose(RingMessage::Entry(entry)));
+        self.send_entry(Entry::new(self.identity.node, self.clock(now), what));
     }
 
     /// A new quorate view: proposals on their way may be lost, so send them again.
@@ -197,6 +196,12 @@ impl Node {
     pub(super) fn submit(&mut self, now: Now, id: RequestId, by: String, mut request: Request) {
         if self.state.knows_request(&id) && !mutant::is(Mutant::RepeatedRequestRunsAgain) {
             self.waiters.insert(id);
+            return;
+        }
+        // The next quorate view may have a newer protocol.
+        let protocol = if self.quorate { self.state.protocol() } else { Protocol::TRUST };
+        if let Some(reason) = too_large(&request, protocol) {
+            self.actions.push(Action::Reply { id, verdict: Verdict { code: Code::Invalid, reason, owner: None } });
             return;
         }
         if !self.quorate {

@@ -4,6 +4,7 @@
 //! wins. The others take the winner's snapshot, and messages wait meanwhile. Each round has its own id, so that late
 //! answers to an earlier round have no effect.
 
+use super::large::{PartialEntry, parts};
 use super::{Action, Node, Now, SILENT_AFTER_MS, survivor};
 use crate::mutant::{self, Mutant};
 use crate::state::work::Assignments;
@@ -14,11 +15,6 @@ use belay_proto::history::Severity;
 use belay_proto::ring::{Hello, Progress, RingId, RingMessage, RoundId, SnapshotPart};
 use belay_proto::{NodeId, Protocol, Term, Timestamp};
 use std::collections::BTreeMap;
-
-/// The size of one part of a snapshot, in bytes. Corosync messages have at most 1 MiB.
-const PART_BYTES: usize = 256 * 1024;
-/// The maximum number of parts. A state of 256 MiB is damaged.
-const PARTS_MAX: u32 = 1024;
 
 /// How long the member with the lowest id waits for the answers of all others. Each further member waits a little longer.
 const HELLO_TIMEOUT_MS: u64 = 4000;
@@ -52,6 +48,8 @@ pub(super) struct Round {
     pub(super) hellos: BTreeMap<NodeId, Hello>,
     /// The snapshot that this host waits for, if it is behind.
     pub(super) awaiting: Option<Awaiting>,
+    /// The large entries that members are sending.
+    pub(super) partial_entries: BTreeMap<NodeId, PartialEntry>,
     /// When each member was last heard, on the monotonic clock.
     pub(super) heard: BTreeMap<NodeId, u64>,
     /// Why this host cannot take part.
@@ -75,6 +73,7 @@ impl Round {
             opened_ms: now.mono_ms,
             hellos: BTreeMap::new(),
             awaiting: None,
+            partial_entries: BTreeMap::new(),
             heard: ring_members.iter().map(|id| (*id, now.mono_ms)).collect(),
             trouble: None,
             quorate_proposed: false,
@@ -293,27 +292,15 @@ impl Node {
     }
 
     fn send_snapshot(&mut self, round: RoundId) {
-        let (text, _) = self.snapshot();
-        let mut pieces = Vec::new();
-        let mut rest = text.as_str();
-        while !rest.is_empty() {
-            let mut cut = rest.len().min(PART_BYTES);
-            while !rest.is_char_boundary(cut) {
-                cut -= 1;
-            }
-            let (piece, after) = rest.split_at(cut);
-            pieces.push(piece.to_owned());
-            rest = after;
-        }
-        let parts = u32::try_from(pieces.len()).unwrap_or(u32::MAX);
-        for (part, data) in (0..).zip(pieces) {
-            self.actions.push(Action::Propose(RingMessage::Snapshot(SnapshotPart { round, part, parts, data })));
-        }
+        let message =
+            |(part, parts, data)| Action::Propose(RingMessage::Snapshot(SnapshotPart { round, part, parts, data }));
+        let messages: Vec<Action> = parts(&self.snapshot().0).map(message).collect();
+        self.actions.extend(messages);
     }
 
     pub(super) fn snapshot_part(&mut self, now: Now, part: SnapshotPart) {
         let Some(round) = self.sync.joined_mut() else { return };
-        if round.id != Some(part.round) || part.parts > PARTS_MAX {
+        if round.id != Some(part.round) {
             return;
         }
         let Some(awaiting) = &mut round.awaiting else { return };
@@ -322,7 +309,7 @@ impl Node {
         if awaiting.parts.len() < parts {
             return;
         }
-        let text: String = awaiting.parts.values().map(String::as_str).collect();
+        let text: String = std::mem::take(&mut awaiting.parts).into_values().collect();
         match self.state.restore_other(&text) {
             Ok(state) => self.take_over(now, state),
             Err(error) => self.cannot_read_state(&error),

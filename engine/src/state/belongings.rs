@@ -23,7 +23,7 @@ use belay_proto::{NodeId, OwnershipEpoch, Protocol, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// How much the cluster carries for all VMs, in bytes. Members that join get the whole state, and a member accepts 256 MiB.
+/// How much the cluster carries for all VMs, in bytes. Members that join get the whole state.
 const MAX_BYTES: usize = 64 * 1024 * 1024;
 
 /// The parts of all VMs that have any.

@@ -78,12 +78,3 @@ fn a_host_keeps_the_configuration_once_it_is_committed_and_replaces_an_older_fil
     host.step(Event::Persisted { history, index });
     assert_eq!(keeps(&host.deliver()), Some((2, true)));
 }
-
-#[test]
-fn a_file_that_no_message_can_carry_is_an_alarm() {
-    let mut host = TestHost::quorate();
-    let text = format!("{CONF}<!--{}-->", "x".repeat(1_000_000));
-    host.step(Event::ConfigFile { version: 2, text });
-    let status = host.node.status(Now { mono_ms: 0, wall: Timestamp(1000) });
-    assert!(status.alarms[0].contains("too long for a message"), "{:?}", status.alarms);
-}

@@ -3,6 +3,7 @@
 mod corosync;
 mod file;
 mod first_release;
+mod large;
 mod left_out;
 mod names;
 mod requests;
