@@ -6,7 +6,7 @@
 //! * Members of the same view deliver the same messages in the same order.
 //! * They deliver a change of the view at the same place in that order.
 //! * A message of a member that died is delivered to all other members or to none.
-//! * The messages of one sender arrive once, and in the order in which it proposed them.
+//! * The messages of one sender arrive once, and in the order in which it proposed them. Only urgent ones may arrive earlier.
 
 pub mod corosync;
 pub mod local;
@@ -86,6 +86,12 @@ pub trait Ring: Send {
     /// # Errors
     /// When the ring is down or the message is too large.
     fn propose(&self, bytes: Vec<u8>) -> Result<(), RingError>;
+
+    /// Like [`Ring::propose`], but the message passes those of this member that are not sent yet.
+    ///
+    /// # Errors
+    /// When the ring is down or the message is too large.
+    fn propose_urgent(&self, bytes: Vec<u8>) -> Result<(), RingError>;
 
     /// A function that tells whether this host is quorate at this moment. Executors call it right before they act,
     /// because this process may have been frozen since the last event.

@@ -29,16 +29,42 @@ pub(super) struct RingShared {
 struct Outbox {
     /// Why the ring is down, `None` while it is up.
     down: Option<String>,
-    proposals: VecDeque<Vec<u8>>,
+    proposals: Unsent,
     leaving: bool,
     /// The ring waits for this before it ends.
     released: bool,
     stop: bool,
 }
 
+/// Messages in the order in which they are to be sent.
+#[derive(Debug, Default)]
+pub(super) struct Unsent {
+    urgent: VecDeque<Vec<u8>>,
+    others: VecDeque<Vec<u8>>,
+}
+
+impl Unsent {
+    pub(super) fn append(&mut self, mut later: Self) {
+        self.urgent.append(&mut later.urgent);
+        self.others.append(&mut later.others);
+    }
+
+    pub(super) fn front(&self) -> Option<&Vec<u8>> {
+        self.urgent.front().or(self.others.front())
+    }
+}
+
+impl Iterator for Unsent {
+    type Item = Vec<u8>;
+
+    fn next(&mut self) -> Option<Vec<u8>> {
+        self.urgent.pop_front().or_else(|| self.others.pop_front())
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct TakenProposals {
-    pub(super) proposals: VecDeque<Vec<u8>>,
+    pub(super) proposals: Unsent,
     /// These proposals are the last: the member leaves once they are sent.
     pub(super) leaving: bool,
     /// The ring may end.
@@ -59,7 +85,7 @@ impl RingShared {
         let shared = Self {
             outbox: Mutex::new(Outbox {
                 down,
-                proposals: VecDeque::new(),
+                proposals: Unsent::default(),
                 leaving: false,
                 released: false,
                 stop: false,
@@ -84,13 +110,14 @@ impl RingShared {
         let _ = (&self.wake).write(&[0]);
     }
 
-    pub(super) fn propose(&self, bytes: Vec<u8>) -> Result<(), RingError> {
+    pub(super) fn propose(&self, bytes: Vec<u8>, urgent: bool) -> Result<(), RingError> {
         let mut outbox = self.outbox();
         if let Some(reason) = &outbox.down {
             return Err(RingError::Down(reason.clone()));
         }
-        outbox.proposals.push_back(bytes);
-        let first = outbox.proposals.len() == 1;
+        let first = outbox.proposals.front().is_none();
+        let queue = if urgent { &mut outbox.proposals.urgent } else { &mut outbox.proposals.others };
+        queue.push_back(bytes);
         drop(outbox);
         if first {
             self.wake_thread();
@@ -140,7 +167,7 @@ impl RingShared {
     pub(super) fn set_down(&self, reason: &str) -> bool {
         self.set_quorate(false);
         let mut outbox = self.outbox();
-        outbox.proposals.clear();
+        outbox.proposals = Unsent::default();
         outbox.down.replace(reason.to_owned()).is_none()
     }
 
@@ -226,12 +253,24 @@ mod tests {
     #[test]
     fn unsent_proposals_are_dropped_when_the_ring_goes_down() {
         let (shared, _wake) = RingShared::new(Duration::from_secs(1)).unwrap();
-        assert!(matches!(shared.propose(vec![1]), Err(RingError::Down(_))));
+        assert!(matches!(shared.propose(vec![1], false), Err(RingError::Down(_))));
         shared.set_up();
-        shared.propose(vec![2]).unwrap();
+        shared.propose(vec![2], false).unwrap();
         shared.set_down("frozen");
         shared.set_up();
-        assert!(shared.take_proposals().proposals.is_empty());
+        assert!(shared.take_proposals().proposals.front().is_none());
+    }
+
+    #[test]
+    fn urgent_messages_pass_the_unsent_ones_and_keep_their_own_order() {
+        let (shared, _wake) = RingShared::new(Duration::from_secs(1)).unwrap();
+        shared.set_up();
+        let mut unsent = Unsent::default();
+        for (message, urgent) in [(3, false), (1, true), (4, false), (2, true)] {
+            shared.propose(vec![message], urgent).unwrap();
+            unsent.append(shared.take_proposals().proposals);
+        }
+        assert_eq!(unsent.flatten().collect::<Vec<_>>(), [1, 2, 3, 4]);
     }
 
     #[test]
@@ -242,14 +281,14 @@ mod tests {
         let daemon = std::thread::spawn({
             let shared = std::sync::Arc::clone(&shared);
             move || {
-                (0..10_000).for_each(|_| shared.propose(vec![1]).unwrap());
+                (0..10_000).for_each(|_| shared.propose(vec![1], false).unwrap());
                 shared.leave();
             }
         });
         let mut count = 0;
         loop {
             let TakenProposals { proposals, leaving, .. } = shared.take_proposals();
-            count += proposals.len();
+            count += proposals.count();
             if leaving {
                 break;
             }

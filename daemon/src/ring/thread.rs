@@ -66,6 +66,14 @@ impl RingThread {
         Ok(Self { shared, limit, events, ended: false })
     }
 
+    fn queue(&self, bytes: Vec<u8>, urgent: bool) -> Result<(), RingError> {
+        let limit = self.limit.load(Ordering::Relaxed);
+        if bytes.len() > limit {
+            return Err(RingError::TooLarge { size: bytes.len(), limit });
+        }
+        self.shared.propose(bytes, urgent)
+    }
+
     /// Does not wait for the thread, which may be inside a call to a frozen corosync.
     fn stop(&mut self) {
         self.shared.stop();
@@ -97,11 +105,11 @@ impl Ring for RingThread {
     }
 
     fn propose(&self, bytes: Vec<u8>) -> Result<(), RingError> {
-        let limit = self.limit.load(Ordering::Relaxed);
-        if bytes.len() > limit {
-            return Err(RingError::TooLarge { size: bytes.len(), limit });
-        }
-        self.shared.propose(bytes)
+        self.queue(bytes, false)
+    }
+
+    fn propose_urgent(&self, bytes: Vec<u8>) -> Result<(), RingError> {
+        self.queue(bytes, true)
     }
 
     fn quorum_probe(&self) -> QuorumProbe {

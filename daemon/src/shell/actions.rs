@@ -1,6 +1,7 @@
 //! Carries out the node's actions.
 
 use super::{Shell, journal};
+use crate::ring::RingError;
 use crate::store::{Pending, Record, SnapshotSource};
 use belay_engine::node::{Action, Event, History, PersistRecord};
 use belay_proto::Index;
@@ -11,6 +12,9 @@ use tokio::time::Instant;
 
 /// The store gets a snapshot after this many entries, so that the daemon replays only a few when it starts.
 const SNAPSHOT_EVERY: u64 = 512;
+
+/// A configuration counts as one entry for each of these bytes. Otherwise the log could hold gigabytes of them.
+const BYTES_LIKE_AN_ENTRY: u64 = 64 * 1024;
 
 impl Shell {
     pub(super) fn carry_out(&mut self, actions: Vec<Action>) {
@@ -66,7 +70,10 @@ impl Shell {
                     let in_ms = mono_ms.saturating_sub(super::now().mono_ms);
                     self.wake = Instant::now() + Duration::from_millis(in_ms);
                 }
-                Action::KeepConfig { version, text, replace_file } => self.keep_config(version, text, replace_file),
+                Action::KeepConfig { version, text, replace_file } => {
+                    self.since_snapshot += text.len() as u64 / BYTES_LIKE_AN_ENTRY;
+                    self.keep_config(version, text, replace_file);
+                }
                 Action::MaintainCorosync(work) => self.maintain_corosync(work),
                 Action::KeepDefinition { vm, version, text } => self.keep_definition(vm, version, text),
                 Action::GiveUp => super::reset::give_up(),
@@ -95,9 +102,16 @@ impl Shell {
     }
 
     fn propose(&self, message: &RingMessage) {
-        if let Err(error) = self.ring.propose(message.encode()) {
+        // A large snapshot takes seconds. If signs of life waited behind it, the watchdog would reset this host. Each sign has
+        // its own time, so its place in the order does not matter.
+        let urgent = matches!(message, RingMessage::Alive { .. });
+        match if urgent { self.ring.propose_urgent(message.encode()) } else { self.ring.propose(message.encode()) } {
+            Ok(()) => {}
             // The node proposes again in the next view.
-            tracing::debug!("a message was not proposed: {error}");
+            Err(error @ RingError::Down(_)) => tracing::debug!("a message was not proposed: {error}"),
+            Err(error @ RingError::TooLarge { .. }) => {
+                tracing::error!("a message was not proposed: {error}; upgrade Belay on all hosts");
+            }
         }
     }
 

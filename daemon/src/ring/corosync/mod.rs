@@ -14,11 +14,11 @@ mod connection;
 mod stats;
 mod view_tracker;
 
+use super::shared::Unsent;
 use super::thread::{Ending, LEAVE_WITHIN, RingThread, RingWorker};
 use belay_proto::NodeId;
 use connection::{Connection, Sent};
 pub use stats::{Broken, Links, TokenMeter, broken_reserves, links};
-use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -104,7 +104,7 @@ fn connect(settings: &CorosyncSettings, worker: &mut RingWorker) -> Ending {
 
 fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTracker) -> Result<Ending, Ending> {
     let lost = |reason| Ending::Down(format!("corosync is gone ({reason})"));
-    let mut unsent = VecDeque::new();
+    let mut unsent = Unsent::default();
     let mut leaving = None;
     let mut times_read = Instant::now();
     while !worker.stopping() {
@@ -119,12 +119,12 @@ fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTrac
             return Ok(Ending::Left);
         }
         let taken = worker.shared.take_proposals();
-        unsent.extend(taken.proposals);
+        unsent.append(taken.proposals);
         if taken.released {
             connection.release().map_err(lost)?;
         }
         let pause = send(connection, &mut unsent).map_err(lost)?;
-        if taken.leaving && unsent.is_empty() && leaving.is_none() {
+        if taken.leaving && unsent.front().is_none() && leaving.is_none() {
             connection.leave().map_err(lost)?;
             leaving = Some(now);
         }
@@ -142,11 +142,11 @@ fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTrac
 }
 
 /// Sends messages until corosync is busy, or until it is time to read. Returns when to call again.
-fn send(connection: &Connection, unsent: &mut VecDeque<Vec<u8>>) -> Result<Duration, String> {
+fn send(connection: &Connection, unsent: &mut Unsent) -> Result<Duration, String> {
     for _ in 0..SEND_AT_ONCE {
         let Some(message) = unsent.front() else { return Ok(READ_EVERY) };
         match connection.send(message)? {
-            Sent::Yes => drop(unsent.pop_front()),
+            Sent::Yes => drop(unsent.next()),
             Sent::Later => return Ok(SEND_AGAIN),
         }
     }
