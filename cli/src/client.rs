@@ -40,6 +40,9 @@ pub enum ClientError {
     /// The daemon refused the call.
     #[error(transparent)]
     Refused(#[from] ControlError),
+    /// The daemon is older than this command.
+    #[error("the daemon is older than this command, and cannot do this: upgrade Belay there, and restart belayd")]
+    UnknownMethod,
     /// The reply or error is unknown to this build.
     #[error("this command does not understand the daemon's answer ({0}): check that both have the same version")]
     Unexpected(String),
@@ -204,6 +207,9 @@ impl Client {
         let Some(name) = reply.error else {
             return Ok((T::deserialize(reply.parameters).map_err(strange)?, reply.continues));
         };
+        if name == "org.varlink.service.MethodNotFound" {
+            return Err(ClientError::UnknownMethod);
+        }
         let parameters =
             if reply.parameters.is_null() { Value::Object(serde_json::Map::new()) } else { reply.parameters };
         let known = serde_json::json!({ "error": name, "parameters": parameters });

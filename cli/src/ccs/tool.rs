@@ -127,7 +127,8 @@ fn cluster(text: &str) -> Result<Cluster, Failure> {
 fn update(file: PathBuf, console: &mut Console) -> Result<(), Failure> {
     let versions = Versions::new(default_socket());
     let before = versions.in_force()?;
-    let own = cluster(&read(&file)?)?.version;
+    let text = read(&file)?;
+    let own = cluster(&text)?.version;
     if own <= before {
         // Another administrator may have raised the version to the same number.
         let text = format!(
@@ -136,7 +137,7 @@ fn update(file: PathBuf, console: &mut Console) -> Result<(), Failure> {
         );
         return Err(failed(text));
     }
-    apply_quietly(&versions, &file, console)?;
+    apply_quietly(&versions, &file, text, console)?;
     let after = versions.in_force()?;
     console.print(&format!("Config file updated from version {before} to {after}\n\nUpdate complete.\n"))
 }

@@ -4,9 +4,8 @@
 mod layout;
 
 use crate::belay;
-use crate::belay::config::change::read;
 use crate::belay::config::versions::Versions;
-use crate::belay::config::{apply_quietly, cluster_conf};
+use crate::belay::config::{apply_quietly, host_file};
 use crate::client::Client;
 use crate::console::{Console, Failure};
 use crate::corosync::{self, Ring};
@@ -102,7 +101,10 @@ struct Seen {
 impl Seen {
     /// Either of `belayd` and corosync may be down.
     fn now(socket: &Path) -> Result<Self, Failure> {
-        let (status, conf) = (cluster_status(socket)?, corosync::configuration());
+        let status = cluster_status(socket)?;
+        let in_force = Versions::new(socket.to_owned()).text(status.config_version).ok();
+        let conf = in_force.and_then(|text| belay_config::read("cluster.conf", &text).cluster.as_deref().cloned());
+        let conf = conf.or_else(corosync::configuration);
         let ring = Ring::ask().or_else(|| Some(Ring::of_daemon(&status, conf.as_ref()?)));
         let ring = ring.ok_or_else(|| failed("corosync and cluster.conf cannot be read: try as root"))?;
         Ok(Self { status, ring, conf: conf.unwrap_or_default() })
@@ -179,19 +181,20 @@ fn kill(arguments: &Arguments, socket: &Path, console: &mut Console) -> Result<u
 
 /// Silent on success, as scripts expect. `wanted` is the version that older releases of the command needed.
 fn reload(socket: &Path, wanted: Option<u64>, console: &mut Console) -> Result<u8, Failure> {
-    let (versions, file) = (Versions::new(socket.to_owned()), cluster_conf());
+    let versions = Versions::new(socket.to_owned());
     let in_force = versions.in_force()?;
     if wanted == Some(in_force) {
         // `ccs_tool update` has put it into force already.
         return Ok(0);
     }
-    let cluster = belay_config::read("cluster.conf", &read(&file)?).cluster;
+    let (file, text) = host_file::cluster_conf(socket)?;
+    let cluster = belay_config::read("cluster.conf", &text).cluster;
     let Some(cluster) = cluster else {
         return Err(failed("Not reloading, configuration is not valid\nSee all errors with: belay check"));
     };
     if cluster.version <= in_force {
         return Err(failed("Not reloading, config version older or equal the running config"));
     }
-    apply_quietly(&versions, &file, console)?;
+    apply_quietly(&versions, &file, text, console)?;
     Ok(0)
 }

@@ -90,7 +90,8 @@ impl Hosts {
         daemon.wait().unwrap();
     }
 
-    fn path(&self, host: u32, name: &str) -> PathBuf {
+    /// A file in the folder of a host.
+    pub(crate) fn path(&self, host: u32, name: &str) -> PathBuf {
         self.folder.path().join(format!("node{host}")).join(name)
     }
 

@@ -8,7 +8,7 @@ use belay_proto::control::{
 };
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity, SubjectState};
 use belay_proto::{Code, Index, NodeId, OwnershipEpoch, ServiceState, Term, Timestamp};
-use belayd::control::{ControlQuery, bind, serve};
+use belayd::control::{ControlQuery, HostFiles, bind, serve};
 use jiff::tz::TimeZone;
 use std::cell::RefCell;
 use std::io::{self, Write};
@@ -179,10 +179,11 @@ impl Daemon {
         let submitted = Arc::new(Mutex::new(Vec::new()));
         let (feed, _) = broadcast::channel(64);
         let (recorded, events) = (submitted.clone(), feed.clone());
+        let files = HostFiles { state_dir: socket.with_file_name(""), ..HostFiles::default() };
         runtime.spawn(serve(listener, queries));
         runtime.spawn(async move {
             while let Some(query) = asked.recv().await {
-                answer(query, &script, &recorded, &events);
+                answer(query, &script, &files, &recorded, &events);
             }
         });
         Self { runtime: Some(runtime), socket: socket.to_owned(), submitted, feed }
@@ -201,6 +202,7 @@ impl Drop for Daemon {
 fn answer(
     query: ControlQuery,
     script: &Script,
+    files: &HostFiles,
     submitted: &Mutex<Vec<SubmitParameters>>,
     feed: &broadcast::Sender<Arc<HistoryEvent>>,
 ) {
@@ -230,6 +232,8 @@ fn answer(
         ControlQuery::Domain { answer, .. } => drop(answer.send(Ok(script.domain.clone()))),
         ControlQuery::Validate { answer, .. } => drop(answer.send(Ok(script.objections.clone()))),
         ControlQuery::Checks(answer) => drop(answer.send(script.checks.clone())),
+        ControlQuery::Files(answer) => drop(answer.send(files.clone())),
+        ControlQuery::Reload { .. } => {}
         ControlQuery::Snapshot(answer) => drop(answer.send(script.snapshot.clone())),
         ControlQuery::Events { parameters, answer } => {
             let filter = parameters.filter();

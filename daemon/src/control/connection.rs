@@ -7,7 +7,7 @@ use super::message::{Call, CallError, error, reply};
 use super::methods::{Answer, Backend, answer};
 use super::settings::Settings;
 use super::slots::Slot;
-use belay_proto::control::EventsReply;
+use belay_proto::control::{EventsReply, Rights};
 use belay_proto::history::{EventFilter, HistoryEvent};
 use std::io;
 use std::sync::Arc;
@@ -82,7 +82,11 @@ struct Connection<'a> {
 
 impl<'a> Connection<'a> {
     fn new(stream: UnixStream, slot: &'a Slot, settings: &'a Settings) -> Self {
-        let limit = if slot.peer.operator { settings.message_bytes } else { settings.message_bytes_of_others };
+        let limit = match slot.peer.rights() {
+            Rights::Configure => settings.submit_bytes_of_root,
+            Rights::Operate => settings.message_bytes,
+            Rights::Read => settings.message_bytes_of_others,
+        };
         let chunk = vec![0; CHUNK_BYTES].into_boxed_slice();
         Self { stream, frames: Frames::new(limit), chunk, half_closed: false, settings, slot }
     }
@@ -91,6 +95,10 @@ impl<'a> Connection<'a> {
         loop {
             let message = self.next_message().await?;
             let call: Call = serde_json::from_slice(&message).map_err(Ending::NoCall)?;
+            // Other calls pass their texts on to the agent, which takes only shorter lines.
+            if message.len() > self.settings.message_bytes && call.method != "io.belay.Cluster.Submit" {
+                return Err(TooLong { limit: self.settings.message_bytes }.into());
+            }
             drop(message);
             self.slot.is_active();
             let result = tokio::select! {

@@ -61,6 +61,7 @@ fn reply_to(query: ControlQuery) {
         ControlQuery::Definition { answer, .. } => drop(answer.send(None)),
         ControlQuery::Domain { answer, .. } => drop(answer.send(Ok(DomainDefinition::default()))),
         ControlQuery::Validate { answer, .. } => drop(answer.send(Ok(Objections::default()))),
+        ControlQuery::Files(_) | ControlQuery::Reload { .. } => {}
         ControlQuery::Snapshot(answer) => drop(answer.send(String::new())),
         ControlQuery::Events { answer, .. } => drop(answer.send(Ok((Vec::new(), broadcast::channel(1).1)))),
     }

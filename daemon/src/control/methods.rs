@@ -5,11 +5,12 @@
 
 use super::message::{Call, CallError, ServiceError, reply};
 use super::slots::{RateLimit, Slot};
-use super::{Busy, ControlQuery, EventFeed};
+use super::{Busy, ControlQuery, EventFeed, HostFiles};
 use belay_engine::state::State;
 use belay_proto::control::{
-    ControlError, DefinitionParameters, DomainParameters, EventsParameters, EventsReply, INTERFACE, INTERFACE_NAME,
-    Rights, SnapshotReply, Status, SubmitParameters, ValidateParameters, Verdict, WhyParameters,
+    ControlError, DefinitionParameters, DomainParameters, EventsParameters, EventsReply, FileParameters, INTERFACE,
+    INTERFACE_NAME, ReloadParameters, Rights, SnapshotReply, Status, SubmitParameters, TextParameters,
+    ValidateParameters, Verdict, VersionsParameters, WhyParameters,
 };
 use belay_proto::history::{EventFilter, EventId};
 use belay_proto::text::{self, MAX_REASON_BYTES, TextError};
@@ -24,6 +25,8 @@ use tokio::time::{Instant, timeout};
 
 const SERVICE_INTERFACE_NAME: &str = "org.varlink.service";
 const SERVICE_INTERFACE: &str = include_str!("org.varlink.service.varlink");
+
+const READ_DEFINITIONS: &str = "read definitions of VMs, because they can contain passwords";
 
 /// The greatest age of the status that users other than operators get.
 const STATUS_AGE: Duration = Duration::from_millis(100);
@@ -67,6 +70,21 @@ pub(super) async fn answer(call: &Call, slot: &Slot, backend: &Backend) -> Resul
         (INTERFACE_NAME, "Definition") => backend.definition(parameters, slot).await,
         (INTERFACE_NAME, "Domain") => backend.domain(parameters, slot).await,
         (INTERFACE_NAME, "Validate") => backend.validate(parameters, slot).await,
+        (INTERFACE_NAME, "Versions") => {
+            let VersionsParameters { vm } =
+                if parameters.is_null() { VersionsParameters { vm: None } } else { all(parameters, "vm")? };
+            backend.read_files(slot, move |files| files.versions(vm.as_ref())).await
+        }
+        (INTERFACE_NAME, "Text") => {
+            field::<Option<ServiceName>>(parameters, "vm")?;
+            let TextParameters { vm, version } = all(parameters, "version")?;
+            backend.read_files(slot, move |files| files.text(vm.as_ref(), version)).await
+        }
+        (INTERFACE_NAME, "File") => {
+            let FileParameters { file } = all(parameters, "file")?;
+            backend.read_files(slot, move |files| files.file(file)).await
+        }
+        (INTERFACE_NAME, "Reload") => backend.reload(parameters, slot).await,
         (INTERFACE_NAME, "Why") => backend.why(parameters, slot).await,
         (INTERFACE_NAME, "Checks") => Ok(once(&backend.ask_one_by_one(slot, ControlQuery::Checks).await?)),
         (INTERFACE_NAME, "Events") => backend.events(parameters, call.more, slot).await,
@@ -171,7 +189,7 @@ impl Backend {
     }
 
     async fn definition(&self, parameters: &Value, slot: &Slot) -> Result<Answer, CallError> {
-        only_root(slot)?;
+        only_root(slot, READ_DEFINITIONS)?;
         let DefinitionParameters { vm } = all(parameters, "vm")?;
         let name = vm.to_string();
         let found = self.ask(|answer| ControlQuery::Definition { vm, answer }).await?;
@@ -179,17 +197,36 @@ impl Backend {
     }
 
     async fn domain(&self, parameters: &Value, slot: &Slot) -> Result<Answer, CallError> {
-        only_root(slot)?;
+        only_root(slot, READ_DEFINITIONS)?;
         let DomainParameters { name } = all(parameters, "name")?;
         let found = self.ask(|answer| ControlQuery::Domain { name, answer }).await?;
         found.map(|domain| once(&domain)).map_err(|fault| CallError::unavailable(&fault.message))
     }
 
     async fn validate(&self, parameters: &Value, slot: &Slot) -> Result<Answer, CallError> {
-        only_root(slot)?;
+        only_root(slot, READ_DEFINITIONS)?;
         let parameters: ValidateParameters = all(parameters, "definition")?;
         let found = self.ask(|answer| ControlQuery::Validate { parameters, answer }).await?;
         found.map(|objections| once(&objections)).map_err(|fault| CallError::unavailable(&fault.message))
+    }
+
+    /// Reads and encodes on another thread, because a disk may be slow and a text may be long.
+    async fn read_files<T: serde::Serialize>(
+        &self,
+        slot: &Slot,
+        read: impl FnOnce(HostFiles) -> Result<T, CallError> + Send + 'static,
+    ) -> Result<Answer, CallError> {
+        only_root(slot, "read the configuration and the definitions of VMs, which can contain passwords: try as root")?;
+        let files = self.ask(ControlQuery::Files).await?;
+        let answer = spawn_blocking(move || read(files).map(|found| once(&found))).await;
+        answer.map_err(|_| CallError::unavailable("the daemon is stopping: try again when it is back"))?
+    }
+
+    async fn reload(&self, parameters: &Value, slot: &Slot) -> Result<Answer, CallError> {
+        only_root(slot, "change the configuration")?;
+        let ReloadParameters { revert } = all(parameters, "revert")?;
+        let done = self.ask(|answer| ControlQuery::Reload { revert, answer }).await?;
+        done.map(|reply| once(&reply)).map_err(|reason| CallError::unavailable(&reason))
     }
 
     async fn events(&self, parameters: &Value, more: bool, slot: &Slot) -> Result<Answer, CallError> {
@@ -259,18 +296,23 @@ fn only_operators(slot: &Slot) -> Result<(), ControlError> {
     if slot.peer.operator { Ok(()) } else { Err(ControlError::PermissionDenied {}) }
 }
 
-/// Definitions of VMs can contain passwords.
-fn only_root(slot: &Slot) -> Result<(), CallError> {
+fn only_root(slot: &Slot, action: &str) -> Result<(), CallError> {
     if slot.peer.rights() == Rights::Configure {
         return Ok(());
     }
-    Err(CallError::unavailable("only root may read definitions of VMs, because they can contain passwords"))
+    Err(CallError::unavailable(&format!("only root may {action}")))
 }
 
-/// A configuration names fence agents, and definitions name emulators. All hosts run both as root.
+/// A configuration names fence agents, and definitions name emulators. All hosts run both as root. `corosync.conf` decides who
+/// is a member.
 fn gives_rights_of_root(request: &Request) -> bool {
-    use ClusterRequest::{Configure, Define, RevertDefinition, UseDisk};
-    matches!(request, Request::Cluster(Configure { .. } | Define { .. } | RevertDefinition { .. } | UseDisk { .. }))
+    use ClusterRequest::{Configure, Define, RevertDefinition, UseDisk, WriteCorosync};
+    matches!(
+        request,
+        Request::Cluster(
+            Configure { .. } | Define { .. } | RevertDefinition { .. } | UseDisk { .. } | WriteCorosync {}
+        )
+    )
 }
 
 /// Refuses texts of the client that must not appear in the history or on other users' terminals.

@@ -10,6 +10,7 @@
 //! the answer. If none comes in time, it tells the client.
 
 mod connection;
+mod files;
 mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -22,6 +23,7 @@ mod server;
 mod settings;
 mod slots;
 
+pub use files::HostFiles;
 pub use listener::{ControlListenError, ControlListener, bind};
 pub use server::{serve, serve_with, spawn};
 pub use settings::Settings;
@@ -29,7 +31,8 @@ pub use settings::Settings;
 use belay_proto::ServiceName;
 use belay_proto::agent::{DomainDefinition, Fault, Objections};
 use belay_proto::control::{
-    ChecksReply, DefinitionReply, EventsParameters, Status, SubmitParameters, ValidateParameters, Verdict, WhyReply,
+    ChecksReply, DefinitionReply, EventsParameters, ReloadReply, Status, SubmitParameters, ValidateParameters, Verdict,
+    WhyReply,
 };
 use belay_proto::history::HistoryEvent;
 use std::sync::Arc;
@@ -66,7 +69,7 @@ pub enum ControlQuery {
     },
     /// Whether the VMs can run on each host, as the hosts last found out.
     Checks(oneshot::Sender<ChecksReply>),
-    /// The whole state, as [`belay_engine::state::State::snapshot`] writes it. The server removes the passwords.
+    /// The state, as [`belay_engine::state::State::snapshot_for_simulation`] writes it. The server removes the passwords.
     Snapshot(oneshot::Sender<String>),
     /// The definition of a VM that the cluster keeps.
     Definition {
@@ -89,6 +92,15 @@ pub enum ControlQuery {
         /// Takes the answer.
         answer: oneshot::Sender<Result<Objections, Fault>>,
     },
+    /// Where this host's files are.
+    Files(oneshot::Sender<HostFiles>),
+    /// Read `cluster.conf` again.
+    Reload {
+        /// First replace it with the configuration in force.
+        revert: bool,
+        /// Takes the answer, or why the file was not replaced.
+        answer: oneshot::Sender<Result<ReloadReply, String>>,
+    },
     /// The newest events of the history, and a feed of all that follow.
     Events {
         /// Selects events of the history. The server itself filters the feed.
@@ -104,7 +116,8 @@ impl ControlQuery {
     pub fn is_abandoned(&self) -> bool {
         match self {
             Self::Status(answer) => answer.is_closed(),
-            Self::Submit { .. } => false,
+            Self::Submit { .. } | Self::Reload { .. } => false,
+            Self::Files(answer) => answer.is_closed(),
             Self::Why { answer, .. } => answer.is_closed(),
             Self::Checks(answer) => answer.is_closed(),
             Self::Snapshot(answer) => answer.is_closed(),

@@ -1,6 +1,6 @@
 //! The server's limits. The daemon uses the defaults; tests use shorter ones.
 
-use belay_proto::control::MAX_MESSAGE_BYTES;
+use belay_proto::control::{MAX_MESSAGE_BYTES, MAX_SUBMIT_BYTES};
 use std::time::Duration;
 
 /// The limits.
@@ -16,6 +16,8 @@ pub struct Settings {
     pub connections_of_one_other: usize,
     /// The longest message of an operator, in bytes.
     pub message_bytes: usize,
+    /// The longest `Submit` of root, which may contain a whole configuration.
+    pub submit_bytes_of_root: usize,
     /// The longest message of another user. Their calls are short, and this limits the daemon's memory for them.
     pub message_bytes_of_others: usize,
     /// The most bytes of unread replies of users other than operators. Above it, the slowest client loses its
@@ -37,6 +39,7 @@ impl Default for Settings {
             connections_of_others: 48,
             connections_of_one_other: 16,
             message_bytes: MAX_MESSAGE_BYTES,
+            submit_bytes_of_root: MAX_SUBMIT_BYTES,
             message_bytes_of_others: 16 * 1024,
             reply_bytes_of_others: 16 * 1024 * 1024,
             idle: Duration::from_secs(30),

@@ -3,17 +3,19 @@
 //! Every configuration that was in force is kept in the state directory, so that an administrator can compare versions and
 //! return to one.
 
-use super::{Shell, boot};
+use super::{Shell, boot, corosync_conf};
+use crate::control::HostFiles;
 use belay_config::edit::{self, Edit};
 use belay_engine::node::{Event, FileRefusal};
 use belay_files::replace_text;
-use belay_proto::control::KEPT_CONFIGURATIONS;
+use belay_proto::control::{KEPT_CONFIGURATIONS, ReloadReply};
 use std::borrow::Cow;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Mutex;
+use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 /// How many of them are kept.
@@ -47,12 +49,59 @@ impl Shell {
         }
     }
 
+    /// Reads the file again, or replaces it with the configuration in force.
+    pub(super) fn reload_for_client(&mut self, revert: bool, answer: oneshot::Sender<Result<ReloadReply, String>>) {
+        let (path, version) = (self.settings.config.clone(), self.node.state().config().map_or(0, |it| it.version));
+        let reply = ReloadReply { path: path.display().to_string(), version };
+        if !revert {
+            // The client may have closed its connection, here and below.
+            let _ = answer.send(Ok(reply));
+            return self.reload();
+        }
+        // Only a committed text is kept there. Another one must not reach the file, from where it would be offered again.
+        let kept = self.settings.state_dir.join(KEPT_CONFIGURATIONS).join(version.to_string());
+        let written = self.persisted.clone();
+        spawn_blocking(move || {
+            let _one_at_a_time = WRITING.lock();
+            let reverted = || -> Result<ReloadReply, String> {
+                let text = fs::read_to_string(&kept).map_err(|error| {
+                    format!("cannot read {}: {error}; try again when the cluster is quorate", kept.display())
+                })?;
+                // An administrator may have linked it to another place.
+                let place = path.canonicalize().unwrap_or_else(|_| path.clone());
+                replace_text(&place, &text, fs::metadata(&place).ok().as_ref())
+                    .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+                // Fails only when the main loop has ended.
+                let _ = written.send(Event::ConfigFile { version, text });
+                Ok(reply)
+            };
+            let _ = answer.send(reverted());
+        });
+    }
+
+    pub(super) fn files(&self) -> HostFiles {
+        let state = self.node.state();
+        let (text, configured) = state.config_in_force();
+        let committed = state.config().filter(|_| configured <= self.node.committed());
+        // Clients have other working directories.
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        HostFiles {
+            state_dir: absolute(&self.settings.state_dir),
+            cluster_conf: absolute(&self.settings.config),
+            corosync_conf: corosync_conf::FILE.into(),
+            protocol: state.protocol(),
+            in_force: committed.map(|config| (config.version, text.to_owned())),
+        }
+    }
+
     /// Notices when an administrator edits the file.
     pub(super) fn look_at_config(&mut self) {
         let stamp = Stamp::of(&self.settings.config);
         if stamp != self.seen_file {
             self.seen_file = stamp;
-            let edited = read(&self.settings.config) != self.node.config_file();
+            // The main loop must not read a file of any size.
+            let too_large = stamp.is_some_and(|Stamp(_, bytes, ..)| bytes > belay_config::MAX_BYTES as u64);
+            let edited = too_large || read(&self.settings.config) != self.node.config_file();
             self.step(Event::ConfigFileEdited(edited));
         }
     }

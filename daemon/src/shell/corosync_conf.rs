@@ -20,7 +20,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 
-const FILE: &str = "/etc/corosync/corosync.conf";
+pub(super) const FILE: &str = "/etc/corosync/corosync.conf";
 const KEY: &str = "/etc/corosync/authkey";
 
 /// Corosync's programs answer within milliseconds, or wait for a ring that has failed.

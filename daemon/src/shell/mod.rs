@@ -307,7 +307,7 @@ impl Shell {
                 let _ = answer.send(self.node.status(now()));
             }
             ControlQuery::Snapshot(answer) => {
-                let _ = answer.send(self.node.state().snapshot());
+                let _ = answer.send(self.node.state().snapshot_for_simulation());
             }
             ControlQuery::Checks(answer) => {
                 let _ = answer.send(self.node.state().check_results());
@@ -318,6 +318,10 @@ impl Shell {
             ControlQuery::Definition { vm, answer } => {
                 let _ = answer.send(self.node.definition(&vm));
             }
+            ControlQuery::Files(answer) => {
+                let _ = answer.send(self.files());
+            }
+            ControlQuery::Reload { revert, answer } => self.reload_for_client(revert, answer),
             ControlQuery::Domain { name, answer } => self.vms.read_domain(name, answer),
             ControlQuery::Validate { parameters, answer } => self.vms.validate(parameters, answer),
             ControlQuery::Events { parameters, answer } => self.recorder.feed(&parameters, answer),

@@ -88,7 +88,7 @@ fn peak_memory_kib() -> u64 {
 
 #[tokio::test]
 async fn a_message_of_a_hundred_megabytes_is_refused_and_does_not_fill_the_memory() {
-    let server = Server::start();
+    let server = Server::with(Settings { submit_bytes_of_root: MAX_MESSAGE_BYTES, ..Settings::default() });
     server.serves().await;
     let before = peak_memory_kib();
     let mut client = server.connect().await;

@@ -6,12 +6,12 @@ use belay_proto::agent::{DomainDefinition, Objections};
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::control::{
     CheckReport, ChecksReply, ControlError, DefinitionParameters, DefinitionReply, DomainParameters, EventsParameters,
-    EventsReply, FoundDefinition, INTERFACE, MemberState, Phase, SnapshotReply, SubmitParameters, Unprotected,
-    ValidateParameters, Verdict, WhyParameters, WhyReply,
+    EventsReply, FileReply, FoundDefinition, INTERFACE, KeptVersion, MemberState, Phase, ReloadReply, SnapshotReply,
+    SubmitParameters, TextReply, Unprotected, ValidateParameters, Verdict, VersionsReply, WhyParameters, WhyReply,
 };
 use belay_proto::entry::{ClusterRequest, Request, ServiceRequest};
 use belay_proto::history::{EventId, EventKind, Severity};
-use belay_proto::{Code, DefinitionText, Index, NodeId, NodeMode, ServiceState, Span, Timestamp};
+use belay_proto::{Code, DefinitionText, Index, NodeId, NodeMode, Protocol, ServiceState, Span, Timestamp};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -105,6 +105,11 @@ fn replies_match_the_declared_types() {
     let text: DefinitionText = "<domain/>".into();
     let found = vec![FoundDefinition { node: NodeId(1), text: text.clone(), reverted: false }];
     replies("Definition", &DefinitionReply { version: 1, text: Some(text), found }).unwrap();
+    let (versions, edited) = (vec![KeptVersion { version: 1, time: Timestamp(1) }], Some(Timestamp(2)));
+    replies("Versions", &VersionsReply { folder: "/f".into(), versions, edited, protocol: Protocol::TRUST }).unwrap();
+    replies("Text", &TextReply { text: Some("<cluster/>".into()) }).unwrap();
+    replies("File", &FileReply { path: "/f".into(), text: None }).unwrap();
+    replies("Reload", &ReloadReply { path: "/f".into(), version: 1 }).unwrap();
     replies("Domain", &DomainDefinition::default()).unwrap();
     replies("Validate", &Objections { refused: Some("no".into()), notes: vec!["a typo".into()] }).unwrap();
     let finding = Finding::new(FindingKind::OtherManager, "it is defined twice").fixed_by("virsh undefine {name}");

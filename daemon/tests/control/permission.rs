@@ -50,9 +50,11 @@ async fn a_member_of_the_operators_group_may_change_things() {
 #[tokio::test]
 async fn only_root_may_read_and_change_what_gives_the_rights_of_root() {
     let server = Server::with(settings());
-    for request in
-        [r#"{"configure":{"text":"","replaces":1}}"#, r#"{"define":{"vm":"vm:web1","text":"","replaces":1}}"#]
-    {
+    for request in [
+        r#"{"configure":{"text":"","replaces":1}}"#,
+        r#"{"define":{"vm":"vm:web1","text":"","replaces":1}}"#,
+        r#"{"write_corosync":{}}"#,
+    ] {
         let submit = call("io.belay.Cluster.Submit", &format!(r#"{{"id":"a","request":{request}}}"#));
         let denied = as_other_user(&server.socket, GROUP.1, &submit).await;
         assert_eq!(denied["parameters"]["code"], "permission", "{denied}");
@@ -60,6 +62,10 @@ async fn only_root_may_read_and_change_what_gives_the_rights_of_root() {
     assert!(server.backend.submitted.lock().unwrap().is_empty());
     for (method, parameters) in [
         ("Definition", r#"{"vm":"vm:web1"}"#),
+        ("Versions", "{}"),
+        ("Text", r#"{"version":1}"#),
+        ("File", r#"{"file":"cluster_conf"}"#),
+        ("Reload", r#"{"revert":true}"#),
         ("Domain", r#"{"name":"web1"}"#),
         ("Validate", r#"{"name":"web1","definition":""}"#),
     ] {
@@ -98,4 +104,17 @@ async fn one_user_cannot_take_the_connections_of_all_others() {
     open(server.folder.path());
     let refused_client = as_other_user(&server.socket, "", &call("io.belay.Cluster.Status", "{}")).await;
     assert!(refused_client["parameters"]["reason"].as_str().unwrap().contains("too many connections"));
+}
+
+#[tokio::test]
+async fn only_a_request_of_root_may_be_longer_than_other_calls() {
+    let server = Server::with(Settings { message_bytes: 1000, message_bytes_of_others: 500, ..settings() });
+    let request = format!(r#"{{"id":"a","request":{{"configure":{{"text":"{}","replaces":1}}}}}}"#, "y".repeat(2000));
+    for (groups, limit) in [("", "longer than 500 bytes"), (GROUP.1, "longer than 1000 bytes")] {
+        let refused = as_other_user(&server.socket, groups, &call("io.belay.Cluster.Submit", &request)).await;
+        assert!(refused["parameters"]["reason"].as_str().unwrap().contains(limit), "{refused}");
+    }
+    let mut root = server.connect().await;
+    assert_eq!(root.call("io.belay.Cluster.Submit", &request).await["parameters"]["code"], "success");
+    assert_eq!(root.call("io.belay.Cluster.Status", &request).await["error"], "io.belay.Cluster.InvalidMessage");
 }

@@ -125,6 +125,7 @@ impl Backend {
             ControlQuery::Definition { answer, .. } => drop(answer.send(None)),
             ControlQuery::Domain { answer, .. } => drop(answer.send(Ok(DomainDefinition::default()))),
             ControlQuery::Validate { answer, .. } => drop(answer.send(Ok(Objections::default()))),
+            ControlQuery::Files(_) | ControlQuery::Reload { .. } => {}
             ControlQuery::Snapshot(answer) => drop(answer.send("a state".into())),
             ControlQuery::Events { answer, .. } => {
                 drop(answer.send(Ok((vec![event(1, "vm:web1")], self.feed.subscribe()))));

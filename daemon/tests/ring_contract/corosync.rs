@@ -20,14 +20,14 @@ const TOKEN_MS: u32 = 1000;
 /// How many lines of each corosync's log a failed test shows.
 const LAST_WORDS: usize = 40;
 
-struct Hosts {
+pub(crate) struct Hosts {
     corosyncs: RefCell<BTreeMap<u32, Corosync>>,
-    lab: Lab,
+    pub(crate) lab: Lab,
     _alone: MutexGuard<'static, ()>,
 }
 
 impl Hosts {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
         let hosts = Self {
             corosyncs: RefCell::default(),

@@ -9,6 +9,7 @@
 
 mod contract;
 mod corosync;
+mod large_texts;
 mod local;
 mod member;
 mod process;

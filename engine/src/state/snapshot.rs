@@ -51,6 +51,13 @@ impl State {
         text.unwrap_or_default()
     }
 
+    /// The same without the definitions and belongings of VMs. A simulation does not need them, and in a large cluster they
+    /// take seconds to write.
+    #[must_use]
+    pub fn snapshot_for_simulation(&self) -> String {
+        Self { definitions: Definitions::default(), belongings: AllBelongings::default(), ..self.clone() }.snapshot()
+    }
+
     /// Reads a text that [`State::snapshot`] wrote.
     ///
     /// # Errors

@@ -1,16 +1,17 @@
 //! The way of each change into force: check, difference, effects, question, request.
 
-use super::cluster_conf;
 use super::difference::{Named, difference};
+use super::host_file;
 use super::options::Approval;
 use super::versions::Versions;
 use crate::belay::{ask, check as findings, connect, exposure, fence_agents, refused, request, simulate};
 use crate::console::{Console, Failure};
 use crate::submit::{Submitted, Timeouts, submit};
 use belay_config::edit::{self, Edit};
-use belay_config::{Severity, decode};
+use belay_config::{MAX_BYTES, Severity, TooLarge, decode};
+use belay_engine::node::too_large;
 use belay_proto::control::Status;
-use belay_proto::entry::ClusterRequest;
+use belay_proto::entry::{ClusterRequest, Request};
 use belay_proto::{Code, DefinitionText, ServiceName};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -70,6 +71,9 @@ impl Outcome {
 /// Reads a configuration, in any encoding that the daemon reads.
 pub(crate) fn read(file: &Path) -> Result<String, Failure> {
     let (_, bytes) = findings::open(file)?;
+    if bytes.len() > MAX_BYTES {
+        return Err(Failure::new(1, format!("belay: cannot read {}: {TooLarge}", file.display())));
+    }
     let text = decode(&bytes);
     text.map(std::borrow::Cow::into_owned)
         .map_err(|error| Failure::new(1, format!("belay: cannot read {}: {error}", file.display())))
@@ -152,17 +156,22 @@ pub(crate) fn make_checked(
         }
         return Ok(Outcome::Unchanged);
     }
-    super::corosync::refuse_change(&old, &text)?;
-    let other_edit = read(&cluster_conf()).is_ok_and(|edited| edited != old && edited != text);
+    let other_edit =
+        host_file::cluster_conf(&versions.socket).ok().filter(|(_, edited)| *edited != old && *edited != text);
     let (version, text) = raised(text, present)?;
+    let texts = definitions.iter().map(|(vm, definition)| (vm.clone(), definition.text.clone())).collect();
+    let request = ClusterRequest::Configure { text: text.clone(), replaces, definitions: texts }.into();
+    if let Some(reason) = too_large(&request, versions.kept()?.protocol) {
+        return Err(Failure::new(1, format!("belay: {reason}. Nothing was changed")));
+    }
+    super::corosync::refuse_change(&old, &text)?;
     let (before, after) = (format!("version {present}"), format!("version {version}"));
     console.print(&difference(Named(&before, &old), Named(&after, &text), console.colour))?;
     if status.quorate {
         let running = definitions.iter().filter(|(_, definition)| definition.runs_here).map(|(vm, _)| vm);
         console.print_plain(&simulate::configure(&versions.socket, &text, running, status.node)?)?;
     }
-    if other_edit {
-        let file = cluster_conf();
+    if let Some((file, _)) = other_edit {
         console
             .print_error(&format!("{} has other edits, which will be replaced: see belay config diff", file.display()));
     }
@@ -173,16 +182,14 @@ pub(crate) fn make_checked(
         console.print("Nothing was changed.\n")?;
         return Ok(Outcome::Declined);
     }
-    let definitions = definitions.into_iter().map(|(vm, definition)| (vm, definition.text)).collect();
-    let request = ClusterRequest::Configure { text, replaces, definitions };
     send(versions, version, request, console)
 }
 
 /// Sends the request, and reports which hosts use the new version.
-fn send(versions: &Versions, version: u64, request: ClusterRequest, console: &mut Console) -> Result<Outcome, Failure> {
+fn send(versions: &Versions, version: u64, request: Request, console: &mut Console) -> Result<Outcome, Failure> {
     // The daemon closes a connection that was silent while the administrator read.
     let (client, status) = connect(&versions.socket)?;
-    let submitted = submit(client, &versions.socket, request.into(), Timeouts::from_environment(), console);
+    let submitted = submit(client, &versions.socket, request, Timeouts::from_environment(), console);
     let verdict = match submitted.map_err(refused)? {
         Submitted::Verdict(verdict) => verdict,
         Submitted::TimedOut(id) => {

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The environment variable with the path of this host's `corosync.conf`.
-const FILE_VARIABLE: &str = "BELAY_COROSYNC_CONF";
+pub(super) const FILE_VARIABLE: &str = "BELAY_COROSYNC_CONF";
 
 /// Corosync's own tool creates keys of this length.
 const KEY_BYTES: usize = 256;
@@ -53,8 +53,8 @@ pub(super) fn run(versions: &Versions, approval: Approval, console: &mut Console
 /// Belay writes the file on all hosts from now on.
 fn take_over(versions: &Versions, status: &Status, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
     let text = versions.text(status.config_version)?;
-    let old = present();
-    let kept = with_present_addresses(&text)?;
+    let old = super::host_file::corosync_conf(&versions.socket)?;
+    let kept = with_addresses_of(&old, &text)?;
     let cluster = valid(&kept)?;
     refuse_losses(&cluster, &old)?;
     if kept != text {
@@ -136,9 +136,12 @@ fn valid(text: &str) -> Result<Cluster, Failure> {
 
 /// A configuration with the addresses and the quorum device of this host's hand-written `corosync.conf`.
 pub(in crate::belay) fn with_present_addresses(text: &str) -> Result<String, Failure> {
-    let present = present();
-    let cluster = belay_config::read("cluster.conf", text).cluster.filter(|_| !corosync::is_ours(&present));
-    let edits = cluster.map(|cluster| corosync::keeping(&cluster, &present, &addresses)).unwrap_or_default();
+    with_addresses_of(&present(), text)
+}
+
+fn with_addresses_of(present: &str, text: &str) -> Result<String, Failure> {
+    let cluster = belay_config::read("cluster.conf", text).cluster.filter(|_| !corosync::is_ours(present));
+    let edits = cluster.map(|cluster| corosync::keeping(&cluster, present, &addresses)).unwrap_or_default();
     edit::apply(text, &edits).map_err(|error| Failure::new(1, format!("belay: {error}")))
 }
 
@@ -221,8 +224,8 @@ fn copy_to(host: &str) -> String {
     format!("  tar -cP {} {}{key} | ssh {host} 'tar -xP && {START}'\n", conf.display(), file.display())
 }
 
-pub(super) fn steps_to_add(host: &str) -> String {
-    let by_hand = match present() {
+pub(super) fn steps_to_add(host: &str, socket: &Path) -> String {
+    let by_hand = match super::host_file::corosync_conf(socket).unwrap_or_default() {
         text if corosync::is_ours(&text) => "",
         _ => "corosync.conf was written by hand: add the host there, on all hosts, and run corosync-cfgtool -R.\n",
     };

@@ -6,6 +6,10 @@ use belay_proto::text::clean;
 use similar::udiff::UnifiedHunkHeader;
 use similar::{ChangeTag, TextDiff};
 use std::fmt::Write;
+use std::time::Duration;
+
+/// The shortest diff of two long texts with little in common takes hours to find. After this time a longer one is shown.
+const SEARCH_AT_MOST: Duration = Duration::from_secs(2);
 
 /// The unchanged lines around a change.
 const CONTEXT: usize = 3;
@@ -19,7 +23,7 @@ pub(in crate::belay) struct Named<'a>(pub(in crate::belay) &'a str, pub(in crate
 /// A line whose password changes is part of it, so the original texts are compared, and the masked ones are printed.
 pub(in crate::belay) fn difference(old: Named<'_>, new: Named<'_>, colour: bool) -> String {
     let (old_lines, new_lines) = (lines(old.1), lines(new.1));
-    let diff = TextDiff::from_slices(&old_lines, &new_lines);
+    let diff = TextDiff::configure().timeout(SEARCH_AT_MOST).diff_slices(&old_lines, &new_lines);
     let (old_shown, new_shown) = (mask(old.1), mask(new.1));
     let (old_shown, new_shown) = (lines(&old_shown), lines(&new_shown));
     let mut out = String::new();

@@ -8,13 +8,15 @@ use crate::console::{Console, Failure};
 use crate::submit::new_id;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub(super) fn run(versions: &Versions, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
     let (version, old) = versions.text_or_in_force(None)?;
     // The editor's own copies have passwords too, so the folder is private. It outlives a restart of the host.
-    let folder = versions.folder.join(format!("edit-{}", new_id()?));
+    // The daemon may be another host's, and then its folder is not here.
+    let parent = versions.kept().ok().map(|kept| PathBuf::from(kept.folder)).filter(|folder| folder.is_dir());
+    let folder = parent.unwrap_or_else(|| "/var/tmp".into()).join(format!("edit-{}", new_id()?));
     let failed = |error: std::io::Error| Failure::new(1, format!("belay: cannot write a copy: {}", describe(&error)));
     DirBuilder::new().mode(0o700).create(&folder).map_err(failed)?;
     let file = folder.join("cluster.conf");

@@ -9,7 +9,6 @@ use belay_proto::text::clean;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::UNIX_EPOCH;
 
 pub(super) fn run(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
     // Without a daemon, the history is still worth reading.
@@ -22,8 +21,6 @@ pub(super) fn run(versions: &Versions, console: &mut Console) -> Result<u8, Fail
             (Some(before), Some(cluster)) => changes(before, cluster),
             _ => String::new(),
         };
-        let millis = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let time = Timestamp(u64::try_from(millis).unwrap_or(u64::MAX));
         history.push(PastVersion { version, time, in_force: in_force == Some(version), changed });
         before = cluster;
     }

@@ -32,7 +32,7 @@ pub(in crate::belay) fn change_node(
         NodeCommand::Set { name, settings, approval } => (set(&Subject::Node(name), settings), approval, String::new()),
         NodeCommand::Add { name, settings, fence, approval } => {
             let methods = fence.iter().map(|text| method(text)).collect::<Result<_, _>>()?;
-            let steps = corosync::steps_to_add(&name);
+            let steps = corosync::steps_to_add(&name, &versions.socket);
             (add_node(&cluster, name, methods, settings), approval, steps)
         }
         NodeCommand::Remove { name, approval } => {

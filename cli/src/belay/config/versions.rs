@@ -1,37 +1,67 @@
-//! The configurations that were in force. The daemon keeps them in its state directory, and only root can read them.
+//! The configurations and definitions that were in force. Only root can read them.
+//!
+//! The daemon hands them out, so commands need not know its state directory, and work with the socket of another host. Commands
+//! read the directory only if no daemon runs, or if it is too old.
 
-use crate::client::{Client, describe};
+use crate::belay::refused;
+use crate::client::{Client, ClientError, describe};
 use crate::console::Failure;
-use belay_proto::control::{DEFAULT_STATE_DIR, KEPT_CONFIGURATIONS, KEPT_DEFINITIONS, folder_of_vm};
+use belay_proto::control::{
+    DEFAULT_STATE_DIR, KEPT_CONFIGURATIONS, KEPT_DEFINITIONS, KeptVersion, TextParameters, TextReply,
+    VersionsParameters, VersionsReply, folder_of_vm,
+};
+use belay_proto::{Protocol, ServiceName, Timestamp};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// The environment variable with the path of the daemon's state directory.
 const STATE_VARIABLE: &str = "BELAY_STATE_DIR";
 
-/// How long the daemon may take to write a version after it came into force.
+/// How long the daemon may take to commit and write a version after it came into force.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(5);
 
-/// The configurations of a cluster.
+/// The configurations of a cluster, or the definitions of a VM.
 pub(crate) struct Versions {
     /// The daemon's socket.
     pub(in crate::belay) socket: PathBuf,
-    /// Only root can enter it.
+    /// Where they are if no daemon says so. Only root can enter it.
     pub(in crate::belay) folder: PathBuf,
+    vm: Option<String>,
+}
+
+/// Calls a method for this host's files. `None` if the command must use the files itself. A daemon that fails or refuses is an
+/// error: it may be another host's, and then the files here are the wrong ones.
+pub(super) fn ask_daemon<T: DeserializeOwned>(
+    socket: &Path,
+    method: &str,
+    parameters: &impl Serialize,
+) -> Result<Option<T>, Failure> {
+    match Client::connect(socket).and_then(|mut client| client.call_verbatim(method, parameters)) {
+        Ok(reply) => Ok(Some(reply)),
+        Err(ClientError::Unreachable { .. } | ClientError::UnknownMethod) => Ok(None),
+        Err(error) => Err(refused(error)),
+    }
 }
 
 impl Versions {
     pub(crate) fn new(socket: PathBuf) -> Self {
-        Self { socket, folder: state_dir().join(KEPT_CONFIGURATIONS) }
+        Self { socket, folder: state_dir().join(KEPT_CONFIGURATIONS), vm: None }
     }
 
     /// The definitions of a VM that were in force.
     pub(in crate::belay) fn of_vm(name: &str, socket: PathBuf) -> Self {
-        Self { socket, folder: state_dir().join(KEPT_DEFINITIONS).join(folder_of_vm(name)) }
+        Self { socket, folder: state_dir().join(KEPT_DEFINITIONS).join(folder_of_vm(name)), vm: Some(name.to_owned()) }
+    }
+
+    fn vm(&self) -> Result<Option<ServiceName>, Failure> {
+        let vm = self.vm.as_deref().map(ServiceName::vm).transpose();
+        vm.map_err(|error| Failure::new(1, format!("belay: {error}")))
     }
 
     /// The number of the version in force.
@@ -53,30 +83,36 @@ impl Versions {
 
     /// The text of a version.
     pub(crate) fn text(&self, version: u64) -> Result<String, Failure> {
-        let path = self.folder.join(version.to_string());
-        let read = || fs::read_to_string(&path);
-        let text = match read() {
-            Err(error) if error.kind() == io::ErrorKind::NotFound && self.in_force().is_ok_and(|it| it == version) => {
-                let pause = Duration::from_millis(100);
-                let times = WRITTEN_WITHIN.as_millis() / pause.as_millis();
-                (0..times)
-                    .find_map(|_| {
-                        thread::sleep(pause);
-                        read().ok()
-                    })
-                    .ok_or(error)
+        let mut text = self.text_if_kept(version)?;
+        if text.is_none() && self.vm.is_none() && self.in_force().is_ok_and(|in_force| in_force == version) {
+            let until = Instant::now() + WRITTEN_WITHIN;
+            while text.is_none() && Instant::now() < until {
+                thread::sleep(Duration::from_millis(100));
+                text = self.text_if_kept(version)?;
             }
-            other => other,
-        };
-        text.map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => {
-                let text = format!(
-                    "belay: this host has no configuration of version {version}; list them with: belay config history"
-                );
-                Failure::new(1, text)
-            }
-            _ => self.unreadable(&error),
+        }
+        text.ok_or_else(|| {
+            let (what, command) = match &self.vm {
+                Some(vm) => ("definition", format!("vm history {}", belay_proto::text::word(vm))),
+                None => ("configuration", "config history".to_owned()),
+            };
+            Failure::new(
+                1,
+                format!("belay: this host has no {what} of version {version}; list them with: belay {command}"),
+            )
         })
+    }
+
+    fn text_if_kept(&self, version: u64) -> Result<Option<String>, Failure> {
+        if let Some(TextReply { text }) = ask_daemon(&self.socket, "Text", &TextParameters { vm: self.vm()?, version })?
+        {
+            return Ok(text);
+        }
+        match fs::read_to_string(self.folder.join(version.to_string())) {
+            Ok(text) => Ok(Some(text)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(self.unreadable(&error)),
+        }
     }
 
     /// The version that the author of a text changed. `own` is the version in the text.
@@ -99,25 +135,46 @@ impl Versions {
         Failure::new(1, format!("belay: cannot read {}: {}{hint}", self.folder.display(), describe(error)))
     }
 
-    /// All versions that this host has, oldest first, and the time when each came into force.
-    pub(in crate::belay) fn all(&self) -> Result<Vec<(u64, SystemTime)>, Failure> {
+    /// What the daemon's host keeps.
+    pub(in crate::belay) fn kept(&self) -> Result<VersionsReply, Failure> {
+        if let Some(kept) = ask_daemon(&self.socket, "Versions", &VersionsParameters { vm: self.vm()? })? {
+            return Ok(kept);
+        }
         let failed = |error| self.unreadable(&error);
-        let mut all = Vec::new();
+        let mut versions = Vec::new();
         for entry in fs::read_dir(&self.folder).map_err(failed)? {
             let entry = entry.map_err(failed)?;
             if let Some(version) = entry.file_name().to_str().and_then(|name| name.parse().ok()) {
-                all.push((version, entry.metadata().and_then(|data| data.modified()).map_err(failed)?));
+                versions.push(KeptVersion { version, time: modified(&entry.path()).map_err(failed)? });
             }
         }
-        all.sort_unstable();
-        Ok(all)
+        versions.sort_unstable_by_key(|kept| kept.version);
+        let (folder, edited) = (self.folder.display().to_string(), modified(&self.folder.join("edited")).ok());
+        Ok(VersionsReply { folder, versions, edited, protocol: Protocol::FIRST })
+    }
+
+    /// All versions that this host has, oldest first, and the time when each came into force.
+    pub(in crate::belay) fn all(&self) -> Result<Vec<(u64, Timestamp)>, Failure> {
+        Ok(self.kept()?.versions.into_iter().map(|kept| (kept.version, kept.time)).collect())
+    }
+
+    /// The file of the newest version, on the daemon's host.
+    pub(in crate::belay) fn newest_file(&self) -> Option<String> {
+        let kept = self.kept().ok()?;
+        Some(format!("{}/{}", kept.folder, kept.versions.last()?.version))
     }
 
     /// The edited `cluster.conf` that was replaced by this version or a later one.
     pub(super) fn replaced_edit(&self, version: u64) -> Option<PathBuf> {
-        let changed = |name: &str| fs::metadata(self.folder.join(name)).and_then(|data| data.modified()).ok();
-        (changed("edited")? >= changed(&version.to_string())?).then(|| self.folder.join("edited"))
+        let kept = self.kept().ok()?;
+        let written = kept.versions.iter().find(|kept| kept.version == version)?.time;
+        (kept.edited? >= written).then(|| Path::new(&kept.folder).join("edited"))
     }
+}
+
+fn modified(path: &Path) -> io::Result<Timestamp> {
+    let since = fs::metadata(path)?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+    Ok(Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX)))
 }
 
 /// The daemon's state directory.

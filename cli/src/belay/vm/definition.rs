@@ -16,11 +16,10 @@ use belay_config::mask;
 use belay_proto::control::{DefinitionParameters, DefinitionReply, FoundDefinition, Status};
 use belay_proto::entry::ClusterRequest;
 use belay_proto::text::word;
-use belay_proto::{DefinitionText, ServiceName, Timestamp};
+use belay_proto::{DefinitionText, ServiceName};
 use std::fs;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
-use std::time::UNIX_EPOCH;
 
 /// A VM whose definition the cluster keeps.
 pub(super) struct Vm {
@@ -46,7 +45,6 @@ impl Vm {
         {
             return Ok((*number, text.clone()));
         }
-        let folder = Versions::of_vm(self.vm.name(), self.socket.clone()).folder;
         let name = word(self.vm.name());
         let Some(version) = version else {
             present?;
@@ -56,12 +54,7 @@ impl Vm {
             );
             return Err(Failure::new(1, text));
         };
-        let file = folder.join(version.to_string());
-        let text = fs::read_to_string(&file).map_err(|error| {
-            let text =
-                format!("belay: cannot read version {version}: {}; see belay vm history {name}", describe(&error));
-            Failure::new(1, text)
-        });
+        let text = Versions::of_vm(self.vm.name(), self.socket.clone()).text(version);
         Ok((version, text?.into()))
     }
 
@@ -183,8 +176,6 @@ impl Vm {
                 (Some(before), Some(definition)) => before.differences(definition).join(", "),
                 _ => String::new(),
             };
-            let millis = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-            let time = Timestamp(u64::try_from(millis).unwrap_or(u64::MAX));
             history.push(PastVersion { version, time, in_force: in_force == Some(version), changed });
             before = definition;
         }
@@ -199,12 +190,10 @@ fn host(status: &Status, found: &FoundDefinition) -> String {
 
 /// Says how to keep a VM that was removed from the cluster.
 pub(super) fn tell_where_it_is_kept(name: &str, socket: PathBuf, console: &mut Console) -> Result<(), Failure> {
-    let kept = Versions::of_vm(name, socket);
-    let Some((version, _)) = kept.all().ok().and_then(|all| all.last().copied()) else { return Ok(()) };
-    let file = kept.folder.join(version.to_string());
+    let Some(file) = Versions::of_vm(name, socket).newest_file() else { return Ok(()) };
     console.print(&format!(
         "libvirt keeps {name} on the host where it ran last. To define it on another one, run there: virsh define {}\n",
-        word(&file.display().to_string())
+        word(&file)
     ))?;
     Ok(())
 }

@@ -43,9 +43,8 @@ pub(super) fn run(socket: PathBuf, vm: &ServiceName, sure: bool, console: &mut C
     permit(socket.parent().unwrap_or(Path::new("/")), name)
         .map_err(|error| Failure::new(1, format!("belay: cannot write the permit: {}", describe(&error))))?;
     console.print(&format!("libvirt may start {name} here within 5 minutes: virsh start --force-boot {typed}\n"))?;
-    let kept = Versions::of_vm(name, socket);
-    if let Some((version, _)) = kept.all().ok().and_then(|all| all.last().copied()) {
-        let file = kept.folder.join(version.to_string()).display().to_string();
+    // Without the daemon, which may hang.
+    if let Some(file) = Versions::of_vm(name, PathBuf::new()).newest_file() {
         console.print(&format!("If libvirt does not know it: virsh create {}\n", word(&file)))?;
     }
     Ok(0)
