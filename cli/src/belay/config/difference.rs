@@ -6,6 +6,10 @@ use belay_proto::text::clean;
 use similar::udiff::UnifiedHunkHeader;
 use similar::{ChangeTag, TextDiff};
 use std::fmt::Write;
+use std::time::Duration;
+
+/// The shortest diff of two long texts with little in common takes hours to find. After this time a longer one is shown.
+const SEARCH_AT_MOST: Duration = Duration::from_secs(2);
 
 /// The unchanged lines around a change.
 const CONTEXT: usize = 3;
@@ -24,7 +28,7 @@ pub(in crate::belay) fn difference(old: Named<'_>, new: Named<'_>, colour: bool)
 /// The same for texts that are not XML. `mask` hides their secrets, and keeps all lines.
 pub(super) fn masked_difference(old: Named<'_>, new: Named<'_>, mask: fn(&str) -> String, colour: bool) -> String {
     let (old_lines, new_lines) = (lines(old.1), lines(new.1));
-    let diff = TextDiff::from_slices(&old_lines, &new_lines);
+    let diff = TextDiff::configure().timeout(SEARCH_AT_MOST).diff_slices(&old_lines, &new_lines);
     let (old_shown, new_shown) = (mask(old.1), mask(new.1));
     let (old_shown, new_shown) = (lines(&old_shown), lines(&new_shown));
     let mut out = String::new();
