@@ -179,6 +179,9 @@ pub struct Outlived {
     pub life: BootId,
     /// The boot ids of hosts that are proven down and have not returned since.
     pub others: BTreeMap<NodeId, BootId>,
+    /// The rounds that opened the earlier terms of this state.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub passed: Vec<RoundId>,
 }
 
 /// A part of a snapshot.
@@ -253,7 +256,7 @@ crate::since! {
     }
     struct LifeSign { FIRST: boot, at_ms; }
     struct Hello { FIRST: round, boot, incarnation, progress, quorate_round, promised, outlived, protocol, software; }
-    struct Outlived { FIRST: life, others; }
+    struct Outlived { FIRST: life, others; TRUST: passed; }
     struct SnapshotPart { FIRST: round, part, parts, data; }
 }
 

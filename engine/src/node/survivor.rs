@@ -28,8 +28,12 @@ enum Seen {
 }
 
 fn saw_the_end_of(witness: &Hello, node: NodeId, hello: &Hello) -> Seen {
-    let boot = &witness.boot;
+    let (boot, round) = (&witness.boot, witness.quorate_round);
     let (Some(witness), Some(own)) = (&witness.outlived, &hello.outlived) else { return Seen::Nothing };
+    // The other state continues that of the witness, which has forgotten their meeting: its disk was full.
+    if round.is_some_and(|round| own.passed.contains(&round)) {
+        return Seen::Nothing;
+    }
     match witness.others.get(&node) {
         Some(life) if *life == own.life => Seen::LastLife,
         Some(_) if witness.life == *boot => Seen::EarlierLife,
@@ -55,7 +59,7 @@ mod tests {
             progress: Progress { term: Term(1), index: Index(1), hash: 0 },
             quorate_round: None,
             promised: Term(1),
-            outlived: Some(Outlived { life: life.parse().unwrap(), others }),
+            outlived: Some(Outlived { life: life.parse().unwrap(), others, passed: Vec::new() }),
             protocol: Protocol::FIRST,
             software: Software::this_build(),
         }

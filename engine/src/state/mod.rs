@@ -496,7 +496,11 @@ impl State {
     /// With `two_node`: the hosts that this state has proven down. The next round needs this to choose between two
     /// histories.
     pub(crate) fn outlived(&self, me: NodeId) -> Option<Outlived> {
-        self.context.two_node().then(|| self.membership.outlived(me))?
+        let mut outlived = self.context.two_node().then(|| self.membership.outlived(me))??;
+        if self.context.follows(belay_proto::Protocol::TRUST) {
+            outlived.passed = self.rounds.range(..self.term).map(|(_, round)| *round).collect();
+        }
+        Some(outlived)
     }
 
     /// The hosts that must be fenced.

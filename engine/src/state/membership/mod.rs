@@ -90,7 +90,8 @@ impl Membership {
     pub(super) fn outlived(&self, me: NodeId) -> Option<Outlived> {
         let life = self.nodes.get(&me)?.boot.clone()?;
         let ended = self.nodes.iter().filter(|(id, record)| record.ended && **id != me);
-        Some(Outlived { life, others: ended.filter_map(|(id, record)| Some((*id, record.boot.clone()?))).collect() })
+        let others = ended.filter_map(|(id, record)| Some((*id, record.boot.clone()?))).collect();
+        Some(Outlived { life, others, passed: Vec::new() })
     }
 
     /// Whether a member of a new view was in the last view too, with the same run of its daemon.
