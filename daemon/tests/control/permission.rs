@@ -54,6 +54,8 @@ async fn only_root_may_read_and_change_what_gives_the_rights_of_root() {
         r#"{"configure":{"text":"","replaces":1}}"#,
         r#"{"define":{"vm":"vm:web1","text":"","replaces":1}}"#,
         r#"{"write_corosync":{}}"#,
+        r#"{"renew":{}}"#,
+        r#"{"report_renewal":{"round":1,"progress":{"step":"done"}}}"#,
     ] {
         let submit = call("io.belay.Cluster.Submit", &format!(r#"{{"id":"a","request":{request}}}"#));
         let denied = as_other_user(&server.socket, GROUP.1, &submit).await;

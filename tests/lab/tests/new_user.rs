@@ -235,6 +235,7 @@ fn check(lab: &Lab) -> Result<()> {
         host.must(&format!("echo 'migrate_tls_force = 1' >>/etc/libvirt/qemu.conf && {RESTART_LIBVIRT}"))?;
     }
     all_hosts_work(first)?;
+    anyhow::ensure!(first.run_within("belay doctor", PATIENCE)?.stdout.contains("encryption of migrations"));
     watch.migrating("web1");
     user.types(first, "belay migrate web1 --to node2", &[])?;
     until("web1 runs on node2 only", PATIENCE, || watch.running("web1").filter(|copy| copy.host == "node2"))?;

@@ -10,7 +10,7 @@ use crate::warning;
 use belay_engine::rehearsal::{Loss, Rehearsal, survival};
 use belay_engine::state::State;
 use belay_proto::check::FindingKind;
-use belay_proto::control::{CheckReport, ChecksReply, MemberState, Status, Unprotected};
+use belay_proto::control::{CheckReport, ChecksReply, MemberState, MemberStatus, Status, Unprotected};
 use belay_proto::{NodeId, Span};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -39,7 +39,11 @@ pub(super) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
     let found: Vec<Problem> = results.findings.iter().map(|report| of_report(report, &status)).collect();
     problems.extend(alarms(&status, &found));
     let is_complete = status.quorate && silent.is_none() && results.waiting_for.is_empty();
-    let fine = if is_complete { fine(&found) } else { Vec::new() };
+    let mut fine = if is_complete { fine(&found) } else { Vec::new() };
+    let has_keys = |member: &MemberStatus| state.corosync_file(member.id).is_some_and(|file| file.migration_keys);
+    if is_complete && status.members.iter().all(has_keys) {
+        fine.push("encryption of migrations");
+    }
     problems.extend(found);
     for (place, reason, vms) in checks::unprotected(results, &status) {
         let text = format!("can run on {place}: {reason}");
