@@ -18,8 +18,8 @@ fn comes_into_force(seed: u64, fault: impl FnOnce(&mut Sim, &dyn Fn(&mut Sim))) 
     let request = ClusterRequest::Configure { text: text.clone(), replaces: 1, definitions: Default::default() }.into();
     fault(&mut sim, &|sim| sim.ask(NodeId(1), &"large".parse().unwrap(), &request));
     sim.run_for(10_000);
-    sim.heal();
-    sim.settle(400_000);
+    sim.rejoin();
+    sim.run_for(200_000);
     assert_eq!(sim.violation(), None, "seed {seed}");
     let texts = [1, 2, 3].map(|host| sim.view_of(NodeId(host)).unwrap().0.config_text());
     let in_force = texts.iter().all(|has| *has == text);

@@ -115,9 +115,9 @@ fn a_file_that_is_too_large_for_older_members_is_an_alarm_and_does_not_follow_th
     host.step(Event::ConfigFile { version: 2, text: conf(2, 700_000) });
     let alarms = host.node.status(Now { mono_ms: 0, wall: Timestamp(1000) }).alarms;
     assert!(alarms[0].contains("version 1 stays in force; Belay is older on some hosts"), "{alarms:?}");
-    host.node.identity.software = Software::this_build();
+    (host.node.identity.software, host.node.identity.incarnation) = (Software::this_build(), Incarnation(2));
     opens_a_ring(&mut host, 2);
-    assert!(host.node.state().protocol() >= Protocol::TRUST && version(&host) == 1);
+    assert_eq!((host.node.state().protocol(), version(&host)), (Software::this_build().newest, 1));
 }
 
 #[test]
