@@ -11,6 +11,8 @@ pub const FOLDER: &str = "/etc/pki/qemu";
 pub const MARK: &str = "made-by-belay";
 /// QEMU reads these keys, as its own user.
 pub const KEYS: [&str; 2] = ["server-key.pem", "client-key.pem"];
+/// libvirt prefers this folder if it exists.
+pub const PREFERRED: &str = "/etc/pki/libvirt-migrate";
 /// The settings of libvirt for QEMU.
 pub const QEMU_CONF: &str = "/etc/libvirt/qemu.conf";
 
@@ -25,7 +27,7 @@ const OTHERS: [&str; 4] = [
 /// Whether QEMU on this host would use the certificates that Belay made.
 #[must_use]
 pub fn usable() -> bool {
-    usable_in(Path::new(FOLDER), &fs::read_to_string(QEMU_CONF).unwrap_or_default())
+    !Path::new(PREFERRED).exists() && usable_in(Path::new(FOLDER), &fs::read_to_string(QEMU_CONF).unwrap_or_default())
 }
 
 /// The group with which QEMU runs on this host.

@@ -41,12 +41,13 @@ static WORKING: Mutex<()> = Mutex::new(());
 #[derive(Default)]
 pub(super) struct CorosyncConf {
     work: CorosyncWork,
-    seen: [Option<Stamp>; 4],
+    seen: [Option<Stamp>; 5],
     since: Option<Instant>,
 }
 
-fn stamps() -> [Option<Stamp>; 4] {
-    [FILE, KEY, migration_keys::FOLDER, migration_keys::QEMU_CONF].map(|path| Stamp::of(Path::new(path)))
+fn stamps() -> [Option<Stamp>; 5] {
+    [FILE, KEY, migration_keys::FOLDER, migration_keys::PREFERRED, migration_keys::QEMU_CONF]
+        .map(|path| Stamp::of(Path::new(path)))
 }
 
 impl Shell {

@@ -107,6 +107,7 @@ pub fn work_on(vm: &ServiceWork, epoch: u64) -> ServiceWork {
 
 pub fn migration(vm: &ServiceWork, epoch: u64) -> WorkKind {
     WorkKind::Migrate {
+        encrypted: false,
         service: work_on(vm, epoch),
         to: NodeId(2),
         to_name: "node2".into(),

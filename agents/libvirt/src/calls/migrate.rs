@@ -43,17 +43,7 @@ pub(super) fn migrate(
     // QEMU wakes a sleeping guest when it moves. If libvirt hears of that too late, it waits for ever, and the guest hangs.
     wake(open_call, &active, name)?;
     let process = handler.domains.emulator(name, &active.uuid).map(|emulator| emulator.process);
-    // After an I/O error during the migration, the guest stays here.
-    let mut flags = virt_sys::VIR_MIGRATE_PEER2PEER | virt_sys::VIR_MIGRATE_ABORT_ON_ERROR;
-    if target.live {
-        flags |= virt_sys::VIR_MIGRATE_LIVE;
-    }
-    if target.tunnelled {
-        flags |= virt_sys::VIR_MIGRATE_TUNNELLED;
-    }
-    if target.tls_name.is_some() {
-        flags |= virt_sys::VIR_MIGRATE_TLS;
-    }
+    let mut flags = flags(target);
     let persistent = open_call.in_libvirt("reading the domain", || active.domain.is_persistent())?;
     if persistent.map_err(|error| handler.fault(&connection, &error))? {
         flags |= virt_sys::VIR_MIGRATE_PERSIST_DEST | virt_sys::VIR_MIGRATE_UNDEFINE_SOURCE;
@@ -77,6 +67,23 @@ pub(super) fn migrate(
         return Err(failed(format!("libvirt has moved {name}, but its process still runs here; check both hosts")));
     }
     Ok(Answer::Migrated)
+}
+
+fn flags(target: &Target<'_>) -> u32 {
+    // After an I/O error during the migration, the guest stays here.
+    let mut flags = virt_sys::VIR_MIGRATE_PEER2PEER | virt_sys::VIR_MIGRATE_ABORT_ON_ERROR;
+    if target.live {
+        flags |= virt_sys::VIR_MIGRATE_LIVE;
+    }
+    if target.tunnelled {
+        flags |= virt_sys::VIR_MIGRATE_TUNNELLED;
+    }
+    // GnuTLS changes its key after about 64 GB. If another thread reads the same connection meanwhile, QEMU crashes with the
+    // guest. In a parallel migration the memory has connections of its own, which only send.
+    if target.tls_name.is_some() {
+        flags |= virt_sys::VIR_MIGRATE_TLS | virt_sys::VIR_MIGRATE_PARALLEL;
+    }
+    flags
 }
 
 /// By default the target names itself, and this host may not know that name. If the administrator gave an address, the
@@ -121,6 +128,14 @@ fn has_job(domain: &Domain) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn encrypted_memory_never_uses_the_connection_that_carries_answers() {
+        let both = virt_sys::VIR_MIGRATE_TLS | virt_sys::VIR_MIGRATE_PARALLEL;
+        let flags =
+            |tls_name| flags(&Target { to: "", live: true, tunnelled: false, tls_name, snapshots: None }) & both;
+        assert_eq!((flags(Some("node2")), flags(None)), (both, 0));
+    }
 
     #[test]
     fn the_data_goes_to_the_address_that_the_uri_names() {
