@@ -47,6 +47,7 @@ fn an_edit_in_place_is_reverted() {
         "--- stdout\nnode1/cluster.conf is version 1 again, which is in force\n--- exit 0"
     );
     assert_eq!(hosts.read(1), CONF);
+    assert_eq!(fs::read_to_string(hosts.kept(1, "reverted")).unwrap(), "<cluster");
     assert_eq!(fs::metadata(hosts.conf(1)).unwrap().permissions().mode() & 0o777, 0o640);
     hosts.until("the alarm to end", || !alarm());
     assert_eq!(hosts.run(1, "belay config diff").to_string(), "--- exit 0");
@@ -197,4 +198,6 @@ fn a_new_cluster_gets_a_corosync_conf_and_a_key() {
     assert_eq!(fs::read_to_string(path("corosync.conf")).unwrap(), by_hand);
     let checked = run("check").out;
     assert!(checked.contains("written by hand: it does not have two_node, and cluster.conf has it"), "{checked}");
+    assert_eq!(run("config corosync --yes").status, 0);
+    assert_eq!(fs::read_to_string(path("corosync.conf.old1")).unwrap(), by_hand);
 }

@@ -69,7 +69,10 @@ impl Shell {
                 })?;
                 // An administrator may have linked it to another place.
                 let place = path.canonicalize().unwrap_or_else(|_| path.clone());
-                replace_text(&place, &text, fs::metadata(&place).ok().as_ref())
+                let edited = read(&place);
+                let keep_edited = || replace_text(&kept.with_file_name("reverted"), &edited, None);
+                (if edited == text { Ok(()) } else { keep_edited() })
+                    .and_then(|()| replace_text(&place, &text, fs::metadata(&place).ok().as_ref()))
                     .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
                 // Fails only when the main loop has ended.
                 let _ = written.send(Event::ConfigFile { version, text });

@@ -121,6 +121,10 @@ fn prepare(approval: Approval, console: &mut Console) -> Result<u8, Failure> {
     if encrypted && create_key(&key).map_err(|error| failed(&key, error))? {
         console.print(&format!("{} is a new key for the whole cluster\n", key.display()))?;
     }
+    if !replaced && !corosync::is_ours(&old) {
+        let kept = belay_files::keep(&file).map_err(|error| failed(&file, error))?;
+        console.print(&format!("{} has the file that was written by hand\n", kept.display()))?;
+    }
     replace_text(&file, &new, std::fs::metadata(&file).ok().as_ref()).map_err(|error| failed(&file, error))?;
     console.print(&format!("{} is written\n\nCopy the files to the other hosts and start all:\n", file.display()))?;
     for node in cluster.nodes.values().filter(|node| own != Some(node)) {
