@@ -27,6 +27,6 @@ pub use model::{Cluster, Validated};
 pub use pasted::Pasted;
 pub use reader::{FenceAgent, MAX_BYTES, TooLarge, read, read_bytes, relax_ng};
 pub use reading::Reading;
-pub use secret::{is_secret, mask};
+pub use secret::{is_secret, mask, without_password};
 pub use suggest::nearest;
 pub use without_secrets::{definition_without_secrets, secrets, without_secrets};

@@ -88,6 +88,13 @@ pub(crate) fn uri_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
+/// The URI without a password. libvirt uses none, and would repeat it in errors that all users can read.
+#[must_use]
+pub fn without_password(uri: &str) -> String {
+    let password = uri_passwords(uri).next();
+    password.map_or_else(|| uri.to_owned(), |password| [&uri[..password.start - 1], &uri[password.end..]].concat())
+}
+
 /// Returns the text with the passwords in URIs overwritten in place.
 pub(crate) fn mask_uris(text: &str) -> String {
     let mut shown = text.to_owned();

@@ -22,7 +22,7 @@ const CANCEL_EVERY: Duration = Duration::from_secs(5);
 /// The URI to migrate to.
 pub(in crate::service) fn target_uri(vm: &Vm, to: &Target) -> String {
     let host = vm.migration_mapping.get(&to.name).unwrap_or(&to.address);
-    vm.migration_uri.as_deref().unwrap_or(DEFAULT_URI).replace("%s", host)
+    belay_config::without_password(vm.migration_uri.as_deref().unwrap_or(DEFAULT_URI)).replace("%s", host)
 }
 
 #[derive(Debug)]
@@ -178,5 +178,7 @@ mod tests {
         vm.migration_uri = Some("qemu+tcp://%s/system".into());
         assert_eq!(uri(&vm, "node2", "192.0.2.2"), "qemu+tcp://10.0.0.2/system");
         assert_eq!(uri(&vm, "node3", "192.0.2.3"), "qemu+tcp://192.0.2.3/system");
+        vm.migration_uri = Some("qemu+ssh://root:s3cret@%s/system".into());
+        assert_eq!(uri(&vm, "node3", "node3"), "qemu+ssh://root@node3/system");
     }
 }
