@@ -123,6 +123,12 @@ fn unreadable(name: &str, written: &str) -> Option<String> {
         name if SECONDS.contains(&name) && text.parse::<u64>().is_err() => {
             Some("write whole seconds, without a unit".to_owned())
         }
+        // Agents ignore these two, although Belay reads them.
+        "lanplus" | "ssl" | "ssl_insecure" | "ssl_secure" | "secure" | "ssh"
+            if matches!(text, "y" | "n" | "Y" | "N") =>
+        {
+            Some("write 1 or 0".to_owned())
+        }
         _ => None,
     }
 }

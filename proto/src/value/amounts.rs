@@ -124,7 +124,7 @@ pub fn mebibytes(text: &str) -> Result<Understood<u64>, ValueError> {
 #[must_use]
 pub fn bytes_per(unit: &str) -> Option<u64> {
     Some(match unit.to_ascii_lowercase().as_str() {
-        "b" | "bytes" => 1,
+        "b" | "byte" | "bytes" => 1,
         "kb" => 1000,
         "k" | "kib" => 1 << 10,
         "mb" => 1_000_000,

@@ -25,6 +25,8 @@ pub(super) fn devices<'a>(
             left_out.push(format!("{name}: target-role: it is disabled in Pacemaker, and Belay would use it"));
         }
         let mut parameters = cib.parameters(resource);
+        // With this word, Pacemaker sends the host's port.
+        parameters.retain(|key, value| !(matches!(*key, "port" | "plug") && *value == "dynamic"));
         let hosts = hosts(&mut parameters, |entry| {
             left_out.push(format!("{name}: '{entry}' in pcmk_host_map is not host:port"))
         });
