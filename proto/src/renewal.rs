@@ -44,7 +44,7 @@ pub struct Progress {
 pub struct Renewal {
     /// Counts the renewals; 0 before the first one.
     pub round: u64,
-    /// Whether corosync gets a new key. Belay cannot give it one if an administrator wrote `corosync.conf`.
+    /// Whether corosync gets a new key. It gets none if it is not to encrypt, or if an administrator wrote `corosync.conf`.
     pub with_key: bool,
     /// The last step that all hosts took before one of them gave up.
     pub reached: RenewalStep,

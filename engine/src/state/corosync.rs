@@ -117,6 +117,11 @@ impl State {
         !self.common_key() || hosts.any(awaits)
     }
 
+    /// Why corosync did not take the last file.
+    pub(super) fn corosync_trouble(&self) -> Option<&str> {
+        self.corosync.trouble.as_deref()
+    }
+
     /// Whether QEMU can encrypt a migration between these hosts.
     pub(super) fn encrypts_migrations(&self, hosts: [NodeId; 2]) -> bool {
         hosts.iter().all(|id| self.corosync_file(*id).is_some_and(|file| file.migration_keys))
@@ -166,6 +171,7 @@ impl State {
     /// The reports or the members have changed.
     pub(super) fn review_corosync(&mut self) {
         self.corosync.changed = self.context.index;
+        self.finish_renewal();
     }
 
     /// A host reports its file.

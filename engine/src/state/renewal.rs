@@ -21,6 +21,8 @@ pub(super) struct LastRenewal {
     begun: Timestamp,
     /// The hash of the key that corosync used before.
     old_key: Option<u64>,
+    /// Whether all hosts are done, and corosync uses the new key.
+    finished: bool,
 }
 
 impl LastRenewal {
@@ -43,20 +45,35 @@ impl State {
 
     /// Whether hosts still take steps, or corosync has yet to use the new key.
     pub(super) fn renewal_runs(&self) -> bool {
-        let Some(last) = self.renewal.as_ref().filter(|last| !last.is_late(self.context.time)) else { return false };
-        match last.shared.reached {
-            RenewalStep::Done => last.shared.with_key && self.corosync_awaits_other_key(last.old_key),
-            _ => !last.has_trouble(),
-        }
+        self.renewal.as_ref().is_some_and(|last| !last.finished) && self.renewal_trouble().is_none()
     }
 
     fn renewal_trouble(&self) -> Option<String> {
-        let last = self.renewal.as_ref().filter(|last| last.shared.reached < RenewalStep::Done)?;
-        // The host that is furthest behind has the cause. The others only waited for it.
-        let troubled = last.shared.hosts.iter().filter_map(|(id, host)| Some((host.step, *id, host.trouble.as_ref()?)));
-        match troubled.min() {
-            Some((_, id, trouble)) => Some(format!("on {}: {trouble}", self.context.node_name(id))),
-            None => last.is_late(self.context.time).then(|| "the hosts were interrupted".to_owned()),
+        let last = self.renewal.as_ref().filter(|last| !last.finished)?;
+        let cause = if last.shared.reached == RenewalStep::Done {
+            let refusal = self.corosync_trouble().filter(|_| !self.corosync_awaits_other_key(last.old_key));
+            refusal.map(|refusal| format!("corosync has not taken the new key: {refusal}"))
+        } else {
+            // The host that is furthest behind has the cause. The others only waited for it.
+            let hosts = last.shared.hosts.iter();
+            let first = hosts.filter_map(|(id, host)| Some((host.step, *id, host.trouble.as_ref()?))).min();
+            first.map(|(_, id, trouble)| format!("{}: {trouble}", self.context.node_name(id)))
+        };
+        cause.or_else(|| last.is_late(self.context.time).then(|| "the hosts were interrupted".to_owned()))
+    }
+
+    /// Notices that corosync uses the new key. Later changes of its files say nothing about the renewal.
+    pub(super) fn finish_renewal(&mut self) {
+        let uses_key = |old| !self.corosync_awaits_other_key(old) && self.corosync_trouble().is_none();
+        let is_due = self.renewal.as_ref().is_some_and(|last| {
+            !last.finished
+                && last.shared.reached == RenewalStep::Done
+                && (!last.shared.with_key || uses_key(last.old_key))
+        });
+        if let Some(last) = self.renewal.as_mut().filter(|_| is_due) {
+            last.finished = true;
+            self.context
+                .note(event(EventKind::Config, Severity::Notice, "all hosts have new secrets".to_owned()), None);
         }
     }
 
@@ -76,11 +93,15 @@ impl State {
 
     /// An administrator wants new secrets. A renewal that runs already gives them.
     pub(super) fn renew(&mut self, id: &RequestId, by: &str) {
-        if self.renewal_runs() {
-            return self.answer(id, Code::Success, "");
-        }
         let nodes: Vec<NodeId> =
             self.context.cluster().iter().flat_map(|config| config.nodes.keys().copied()).collect();
+        if let Some(running) = self.renewal.as_ref().filter(|_| self.renewal_runs()) {
+            return if running.shared.hosts.keys().eq(&nodes) {
+                self.answer(id, Code::Success, "")
+            } else {
+                self.answer(id, Code::Again, "a renewal with other hosts has not ended yet")
+            };
+        }
         if let Some(absent) = nodes.iter().find(|node| !self.membership.is_present(**node)) {
             let name = self.context.node_name(*absent);
             let text = format!(
@@ -99,14 +120,15 @@ impl State {
         let Some(files) = nodes.iter().map(|node| self.corosync_file(*node)).collect::<Option<Vec<_>>>() else {
             return self.answer(id, Code::Again, "not all hosts have reported their corosync.conf");
         };
+        let encrypts = self.context.cluster().is_some_and(|config| config.totem.secauth);
         let shared = Renewal {
             round: self.renewal.as_ref().map_or(0, |last| last.shared.round).saturating_add(1),
-            with_key: files.iter().all(|file| file.by_hand.is_none()),
+            with_key: encrypts && files.iter().all(|file| file.by_hand.is_none()),
             reached: RenewalStep::Asked,
             hosts: nodes.iter().map(|node| (*node, Progress::default())).collect(),
         };
         let old_key = files.first().and_then(|file| file.key);
-        self.renewal = Some(LastRenewal { shared, begun: self.context.time, old_key });
+        self.renewal = Some(LastRenewal { shared, begun: self.context.time, old_key, finished: false });
         self.context.note(event(EventKind::Config, Severity::Notice, format!("{by} asked for new secrets")), None);
         self.review_corosync();
         self.answer(id, Code::Success, "");
@@ -136,10 +158,8 @@ impl State {
         if common == RenewalStep::Done || !(was_troubled || last.has_trouble() || last.is_late(time)) {
             last.shared.reached = last.shared.reached.max(common);
         }
-        if common == RenewalStep::Done {
-            self.context
-                .note(event(EventKind::Config, Severity::Notice, "all hosts have new secrets".to_owned()), None);
-        } else if let Some(text) = self.renewal_alarm().filter(|_| !was_troubled) {
+        self.finish_renewal();
+        if let Some(text) = self.renewal_alarm().filter(|_| !was_troubled) {
             self.context.note(event(EventKind::Config, Severity::Error, text), None);
         }
         self.answer(id, Code::Success, "");
@@ -147,5 +167,5 @@ impl State {
 }
 
 belay_proto::since! {
-    struct LastRenewal { TRUST: shared, begun, old_key; }
+    struct LastRenewal { TRUST: shared, begun, old_key, finished; }
 }

@@ -245,13 +245,30 @@ fn no_host_drops_old_secrets_after_another_one_has_given_up() {
     files.step(&[ONE, TWO, THREE], RenewalStep::Trusts, None);
     files.step(&[ONE], RenewalStep::Uses, Some("node3 did not go on"));
     assert_eq!(files.step(&[TWO, THREE], RenewalStep::Uses, None), RenewalStep::Trusts);
-    assert!(files.alarm("did not finish, so old ones may still count (on node1: node3 did not go on)"));
+    assert!(files.alarm("did not finish, so old ones may still count (node1: node3 did not go on)"));
     assert_eq!(files.ask(ClusterRequest::Renew {}), Code::Success);
     let late = ClusterRequest::ReportRenewal { round: 1, progress: Progress::default() };
     assert_eq!(files.ask(late), Code::Invalid);
     assert!(!files.alarm("renewal"));
     files.cluster.pass(601);
     assert!(files.alarm("the hosts were interrupted"));
+}
+
+#[test]
+fn a_renewal_has_not_succeeded_while_corosync_refuses_the_key() {
+    let mut files = renewing();
+    files.keys = [ONE, TWO, THREE].map(|id| (id, 8)).into();
+    files.step(&[ONE, TWO, THREE], RenewalStep::Done, None);
+    files.trouble = Some("no answer".to_owned());
+    files.settle(&[ONE, TWO, THREE]);
+    assert!(files.alarm("(corosync has not taken the new key: no answer)") && !files.cluster.state.renewal().runs);
+    files.trouble = None;
+    files.cluster.view(&[ONE, TWO, THREE]);
+    files.settle(&[ONE, TWO, THREE]);
+    files.cluster.pass(601);
+    files.configure(faster);
+    files.work(ONE);
+    assert!(!files.alarm("renewal"), "a later change is no part of it");
 }
 
 #[test]
@@ -264,6 +281,7 @@ fn a_renewal_locks_no_host_out() {
     let fourth =
         |text: &str| text.replace("</clusternodes>", "<clusternode name=\"node4\" nodeid=\"4\"/></clusternodes>");
     assert_eq!(files.configure(fourth), Code::Success);
+    assert_eq!(files.ask(ClusterRequest::Renew {}), Code::Again, "the secrets of this one go to other hosts");
     assert_eq!(files.step(&[ONE, TWO, THREE], RenewalStep::Uses, None), RenewalStep::Asked);
     assert!(files.alarm("a host was added or removed"));
 }

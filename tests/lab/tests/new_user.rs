@@ -310,7 +310,7 @@ fn renewal(lab: &Lab, watch: &Watch) -> Result<()> {
     second.must("mount --bind -o ro /etc/pki/libvirt /etc/pki/libvirt")?;
     let failed = first.run_within("belay renew --yes 2>&1", PATIENCE)?;
     eprint!("{}", failed.stdout);
-    anyhow::ensure!(!failed.ok() && failed.stdout.contains("on node2: cannot write /etc/pki/libvirt/"));
+    anyhow::ensure!(!failed.ok() && failed.stdout.contains("node2: cannot write /etc/pki/libvirt/"));
     anyhow::ensure!(first.must("belay status")?.contains("the renewal of secrets did not finish"));
     migrate()?;
     migrate()?;

@@ -2,6 +2,7 @@
 
 use crate::client::describe;
 use crate::console::Failure;
+use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use nix::unistd::Gid;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write};
@@ -24,15 +25,28 @@ pub(super) fn write_for(group: Option<Gid>, path: &Path, content: &[u8], mode: u
         file.as_file().set_permissions(Permissions::from_mode(mode))?;
         file.as_file().sync_all()?;
         file.persist(path)?;
-        File::open(folder)?.sync_all()
+        sync_folder_of(path)
     };
     written().map_err(|error| unwritten(path, &error))
 }
 
 /// Puts a file or folder in the place of another one, so that a power cut does not take it back.
 pub(super) fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
-    let renamed = fs::rename(from, to).and_then(|()| File::open(to.parent().unwrap_or(Path::new("/")))?.sync_all());
+    let renamed = fs::rename(from, to).and_then(|()| sync_folder_of(to));
     renamed.map_err(|error| unwritten(to, &error))
+}
+
+/// Lets two files change places in one step. The second one may be missing.
+pub(super) fn exchange(one: &Path, other: &Path) -> Result<(), Failure> {
+    if !other.exists() {
+        return rename(one, other);
+    }
+    let exchanged = renameat2(AT_FDCWD, one, AT_FDCWD, other, RenameFlags::RENAME_EXCHANGE).map_err(io::Error::from);
+    exchanged.and_then(|()| sync_folder_of(other)).map_err(|error| unwritten(other, &error))
+}
+
+fn sync_folder_of(path: &Path) -> io::Result<()> {
+    File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
 }
 
 pub(super) fn unwritten(path: &Path, error: &io::Error) -> Failure {

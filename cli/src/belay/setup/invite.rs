@@ -214,8 +214,11 @@ impl Invitation<'_> {
                 format!("this code was used for {other}. The next one appears when that host is online"),
             ));
         }
-        if renew::last(self.socket).is_ok_and(|last| last.runs) {
-            return Err(Failure::new(1, "the hosts renew their secrets. Try again in a minute"));
+        if renew::last(self.socket).is_ok_and(|last| last.runs || last.trouble.is_some()) {
+            return Err(Failure::new(
+                1,
+                "the hosts have not finished renewing their secrets. Run belay renew there first",
+            ));
         }
         let boot = application.boot.as_deref().unwrap_or(self.stand_in.as_str());
         let configuration = add(application, boot, self.socket, console)?;

@@ -172,7 +172,13 @@ pub(super) fn wait(socket: &Path, console: &mut Console) -> Result<Status, Failu
 pub(super) fn put_aside(into: &Path) -> Result<(), Failure> {
     let corosync_conf = corosync_conf();
     let qemu = QemuCertificates::of_this_host().remove()?;
-    let files = [qemu, corosync_conf.with_file_name("authkey"), corosync_conf, cluster_conf()];
+    let files = [
+        qemu,
+        corosync_conf.with_file_name("authkey.other"),
+        corosync_conf.with_file_name("authkey"),
+        corosync_conf,
+        cluster_conf(),
+    ];
     for file in Certificates::of_this_host().ours().into_iter().chain(files).filter(|file| file.exists()) {
         let content = std::fs::read(&file);
         let failed = |error| Failure::new(1, format!("belay: cannot move {}: {}", file.display(), describe(&error)));

@@ -76,8 +76,18 @@ impl Authority {
 
 /// Whether an authority of Belay has signed this certificate.
 pub(super) fn is_of_belay(certificate: &str) -> bool {
+    is_surely_of_belay(certificate).unwrap_or(false)
+}
+
+/// The same where a wrong "no" would leave an old authority in force.
+pub(super) fn is_surely_of_belay(certificate: &str) -> Result<bool, Failure> {
+    if !certificate.contains("-----BEGIN CERTIFICATE-----") {
+        return Ok(false);
+    }
+    let issuer = openssl::issuer(certificate);
+    let issuer = issuer.ok_or_else(|| Failure::new(1, "belay: openssl cannot read a certificate in /etc/pki"))?;
     let is_ours = |rest: &str| rest.is_empty() || uuid::Uuid::try_parse(rest.trim_start()).is_ok();
-    openssl::issuer(certificate).is_some_and(|issuer| issuer.strip_prefix(&format!("CN={NAME}")).is_some_and(is_ours))
+    Ok(issuer.strip_prefix(&format!("CN={NAME}")).is_some_and(is_ours))
 }
 
 /// The certificates or keys in a text, each with the comments before it.

@@ -17,7 +17,7 @@ use super::failed;
 use super::files::write;
 use crate::console::Failure;
 pub(super) use authority::{Authority, Holder};
-use authority::{blocks, is_of_belay};
+use authority::{blocks, is_of_belay, is_surely_of_belay};
 pub(super) use given::{Given, conflict, needed};
 pub(super) use qemu::QemuCertificates;
 use std::fs;
@@ -61,6 +61,20 @@ impl Certificates {
         let (trusted, key) = (self.read(AUTHORITY.certificate)?, self.read(AUTHORITY.key)?);
         let certificate = blocks(&trusted).next()?.to_owned();
         self.is_made_by_belay(AUTHORITY).then_some(Authority { certificate, key })
+    }
+
+    /// Whether libvirt trusts an authority of Belay, which a renewal must replace. The key of that authority may be gone.
+    pub(super) fn are_renewable(&self) -> Result<bool, Failure> {
+        let file = self.0.join(AUTHORITY.certificate);
+        let trusted = match fs::read_to_string(&file) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+            text => text.map_err(|error| failed(&format!("read {}", file.display()), &error))?,
+        };
+        let any = blocks(&trusted).try_fold(false, |any, block| is_surely_of_belay(block).map(|ours| any || ours))?;
+        if any {
+            [SERVER, CLIENT].into_iter().try_for_each(|pair| self.refuse_others(pair))?;
+        }
+        Ok(any)
     }
 
     /// Makes it the only authority of a host that is in no cluster yet.

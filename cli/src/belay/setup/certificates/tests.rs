@@ -154,3 +154,14 @@ fn a_renewal_keeps_a_trusted_pair_at_each_step_and_the_authorities_of_an_adminis
     assert_eq!(certificates.authority().map(|authority| authority.key), Some(new.key.clone()));
     assert_eq!((certificates.read(SERVER.key), certificates.read(AUTHORITY.key)), (key, None));
 }
+
+#[test]
+fn a_host_that_trusts_belay_is_renewed_without_the_old_key_and_never_skipped() {
+    let host = Host::given_by(&Authority::first().expect("an authority"), "192.0.2.11");
+    assert!(host.certificates.authority().is_none() && host.certificates.are_renewable().expect("an answer"));
+    host.write(SERVER.certificate, &company().certificate);
+    assert!(host.certificates.are_renewable().expect_err("a refusal").to_string().contains("Belay did not make"));
+    for other in [Host::new(), Host::given_by(&company(), "192.0.2.11")] {
+        assert!(!other.certificates.are_renewable().expect("an answer"));
+    }
+}

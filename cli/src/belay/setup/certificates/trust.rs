@@ -1,6 +1,6 @@
 //! A file with the certificates of the authorities that a host trusts. During a renewal it has the old and the new one.
 
-use super::authority::{Authority, blocks, is_of_belay};
+use super::authority::{Authority, blocks, is_surely_of_belay};
 use crate::belay::setup::failed;
 use crate::belay::setup::files::write;
 use crate::console::Failure;
@@ -23,13 +23,19 @@ pub(in crate::belay::setup) enum Trust {
 
 pub(super) fn change(file: &Path, trust: Trust, authority: &Authority) -> Result<(), Failure> {
     let old = fs::read_to_string(file).map_err(|error| failed(&format!("read {}", file.display()), &error))?;
-    let stays = |block: &&str| {
-        !block.contains(authority.certificate.trim()) && !(matches!(trust, Trust::Only) && is_of_belay(block))
-    };
-    let added = (!matches!(trust, Trust::NoLonger)).then_some(authority.certificate.as_str());
-    let new: Vec<&str> = blocks(&old).filter(stays).chain(added).map(str::trim_end).collect();
+    let mut new = Vec::new();
+    for block in blocks(&old).filter(|block| !block.contains(authority.certificate.trim())) {
+        if !(matches!(trust, Trust::Only) && is_surely_of_belay(block)?) {
+            new.push(block.trim_end());
+        }
+    }
+    new.extend((!matches!(trust, Trust::NoLonger)).then_some(authority.certificate.trim_end()));
     if new.len() > AUTHORITIES_MAX {
-        let text = format!("belay: {} has {AUTHORITIES_MAX} authorities, and libvirt takes no more", file.display());
+        let text = format!(
+            "belay: {} has {AUTHORITIES_MAX} authorities, and libvirt takes no more. Renewals that failed have added them: \
+             delete those that have signed the certificate of no host",
+            file.display()
+        );
         return Err(Failure::new(1, text));
     }
     write(file, (new.join("\n") + "\n").as_bytes(), 0o644)

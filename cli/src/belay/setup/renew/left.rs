@@ -47,7 +47,11 @@ pub(super) fn list(cluster: &Cluster, made: Made) -> Vec<Left> {
     if cluster.notifications.webhook.is_some() {
         add("the address of the webhook".to_owned(), Some("belay config edit".to_owned()));
     }
-    if !made.corosync_key {
+    if !cluster.totem.secauth {
+        let what = "all that the hosts send to each other: they do not encrypt, so every host in the network can join. Remove \
+                    secauth from <totem>, and renew again";
+        add(what.to_owned(), Some("belay config edit".to_owned()));
+    } else if !made.corosync_key {
         let what = "corosync's key, because corosync.conf was written by hand; let Belay write it, and renew again";
         add(what.to_owned(), Some("belay config corosync".to_owned()));
     }

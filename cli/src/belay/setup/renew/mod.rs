@@ -53,7 +53,7 @@ pub(in crate::belay) fn run(socket: &Path, options: &Renew, console: &mut Consol
     }
     request(socket, ClusterRequest::Renew {}, console)?;
     let with_key = watch(socket, console)?;
-    let made = Made { corosync_key: with_key, libvirt: Certificates::of_this_host().authority().is_some() };
+    let made = Made { corosync_key: with_key, libvirt: Certificates::of_this_host().are_renewable()? };
     let all = [
         (made.corosync_key, "corosync's key"),
         (made.libvirt, "the certificates of libvirt"),
@@ -76,7 +76,7 @@ fn watch(socket: &Path, console: &mut Console) -> Result<bool, Failure> {
         if let Some(trouble) = trouble {
             return Err(Failure::new(
                 1,
-                unfinished(&trouble, renewal.with_key && renewal.reached == RenewalStep::Uses),
+                unfinished(&trouble, renewal.with_key && renewal.reached >= RenewalStep::Uses),
             ));
         } else if !runs {
             return Ok(renewal.with_key);
@@ -99,15 +99,15 @@ fn watch(socket: &Path, console: &mut Console) -> Result<bool, Failure> {
 
 fn unfinished(trouble: &str, key_may_differ: bool) -> String {
     let mut text = format!(
-        "belay: the renewal did not finish {trouble}\nThe old secrets may still count. Correct that, and run belay renew again."
+        "belay: the renewal did not finish: {trouble}\nThe old secrets may still count. Correct that, and run belay renew again before you restart a host."
     );
     if key_may_differ {
-        let next = this_host::next_key();
-        let key = next.with_extension("");
+        let other = this_host::other_key();
+        let key = other.with_extension("");
         let _ = write!(
             text,
             "\nIf a host cannot join, run there: mv {} {} && systemctl restart corosync",
-            next.display(),
+            other.display(),
             key.display()
         );
     }

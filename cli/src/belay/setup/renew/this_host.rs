@@ -4,12 +4,12 @@
 //! renewal ends early, and a new one can begin from there.
 
 use super::parcel::{Receiver, Secrets};
-use super::{ASK_EVERY, last, request};
+use super::{ASK_EVERY, last, request, watch};
 use crate::belay::config::corosync::corosync_conf;
 use crate::belay::config::versions::Versions;
 use crate::belay::connect;
 use crate::belay::setup::certificates::{Certificates, Holder, QemuCertificates, Trust};
-use crate::belay::setup::files::{rename, write};
+use crate::belay::setup::files::{exchange, write};
 use crate::belay::setup::services::reload_certificates;
 use crate::belay::setup::valid;
 use crate::console::{Console, Failure};
@@ -22,9 +22,10 @@ use std::time::{Duration, Instant};
 /// How long a host waits for the others' step.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Corosync's new key, until all hosts have it. A host that fails in the last step needs it to join again.
-pub(super) fn next_key() -> PathBuf {
-    corosync_conf().with_file_name("authkey.next")
+/// Corosync's new key before the last step, and the old one after it. If that step fails on some hosts, a host that restarts
+/// may need the other key to join again.
+pub(super) fn other_key() -> PathBuf {
+    corosync_conf().with_file_name("authkey.other")
 }
 
 struct Part<'a> {
@@ -50,7 +51,7 @@ pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
         cluster: &cluster,
         round: renewal.renewal.round,
         progress: Progress::default(),
-        libvirt: Some(Certificates::of_this_host()).filter(|certificates| certificates.authority().is_some()),
+        libvirt: None,
         qemu: QemuCertificates::of_this_host(),
     };
     let result = part.take_steps(me, renewal.renewal.with_key);
@@ -66,11 +67,13 @@ impl Part<'_> {
     fn take_steps(&mut self, me: NodeId, with_key: bool) -> Result<(), Failure> {
         let own = self.cluster.nodes.get(&me).ok_or_else(|| Failure::new(1, "belay: this host is no member"))?;
         let holder = Holder { name: &own.name, address: corosync::address(own) };
+        let libvirt = Certificates::of_this_host();
+        self.libvirt = libvirt.are_renewable()?.then_some(libvirt);
         let secrets = self.receive(me)?;
 
         let trusted = self.trust(Trust::Also, &secrets).and_then(|()| {
             if with_key {
-                write(&next_key(), &secrets.corosync_key, 0o400)?;
+                write(&other_key(), &secrets.corosync_key, 0o400)?;
             }
             self.reach(RenewalStep::Trusts)
         });
@@ -80,7 +83,7 @@ impl Part<'_> {
         };
         if trusted.is_err() && (self.progress.step < RenewalStep::Trusts || last(self.socket).is_ok_and(has_ended)) {
             let _ = self.trust(Trust::NoLonger, &secrets);
-            let _ = std::fs::remove_file(next_key());
+            let _ = std::fs::remove_file(other_key());
         }
         trusted?;
 
@@ -93,14 +96,21 @@ impl Part<'_> {
         self.qemu.certify_again(&secrets.qemu, holder)?;
         self.progress.parcels.clear();
         self.reach(RenewalStep::Uses)?;
+        // The daemon shows entries that may still be lost. It answers a request only when those before it are committed.
+        self.reach(RenewalStep::Uses)?;
 
         // This comes first: it needs no room on the disk, and all hosts must get it at the same time.
         if with_key {
-            rename(&next_key(), &next_key().with_extension(""))?;
+            exchange(&other_key(), &other_key().with_extension(""))?;
         }
         self.trust(Trust::Only, &secrets)?;
         self.qemu.create(&secrets.qemu, holder)?;
-        self.reach(RenewalStep::Done).map(drop)
+        self.reach(RenewalStep::Done)?;
+        let is_last = |last: RenewalReply| last.renewal.round == self.round;
+        if watch(self.socket, self.console).is_ok() && last(self.socket).is_ok_and(is_last) {
+            let _ = std::fs::remove_file(other_key());
+        }
+        Ok(())
     }
 
     /// Gets the new secrets. The first host makes them.
