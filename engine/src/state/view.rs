@@ -97,8 +97,11 @@ impl State {
             |phase: &Phase| matches!(phase, Phase::Seeking { .. } | Phase::Failed { why: Failure::MovedAway, .. });
         // A host that leaves before it has said what it runs may run anything.
         let said = self.membership.get(node).is_some_and(|record| record.ready);
-        let empty =
-            said && self.services.on(node).all(|(_, record)| has_left(&record.phase)) && !self.ends_extra_copy(node);
+        // Only proof that the host is down could end a copy that was left alone, and an empty host needs no proof.
+        let has_copy = self.ends_extra_copy(node)
+            || self.context.follows(Protocol::TRUST)
+                && self.services.iter().any(|(_, record)| record.extra_copies.contains_key(&node));
+        let empty = said && self.services.on(node).all(|(_, record)| has_left(&record.phase)) && !has_copy;
         self.membership.depart(&mut self.context, node, host_alive, empty);
         let runs_on = self.membership.standing(node) == Some(&Standing::Left { stopped: false });
         let event = self.membership.last_event(node).filter(|_| runs_on);
