@@ -4,7 +4,7 @@
 use crate::client::{Client, ClientError};
 use crate::console::Console;
 use belay_proto::control::{ControlError, SubmitParameters, Verdict};
-use belay_proto::entry::Request;
+use belay_proto::entry::{ClusterRequest, Request};
 use belay_proto::{Code, RequestId, Span};
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -15,6 +15,9 @@ pub(crate) const RECONNECT: Span = Span::seconds(60);
 
 /// After a connection of this length, a new failure gets the full time to reconnect.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
+
+/// How many such connections a change of the configuration may lose.
+const LONG_ATTEMPTS_MAX: u32 = 2;
 
 /// The environment variable for another time limit.
 pub(crate) const RECONNECT_VARIABLE: &str = "BELAY_RECONNECT";
@@ -88,11 +91,13 @@ pub(crate) fn submit_and_watch(
     console: &mut Console,
 ) -> Result<Submitted, ClientError> {
     let id = new_id()?;
+    let is_change =
+        matches!(request, Request::Cluster(ClusterRequest::Configure { .. } | ClusterRequest::Define { .. }));
     let parameters = SubmitParameters { id: id.clone(), request };
     let deadline = timeouts.wait.map(|wait| Instant::now() + wait);
     let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
     let mut connected = Ok(client);
-    let mut away: Option<Reconnect> = None;
+    let (mut away, mut long_attempts): (Option<Reconnect>, u32) = (None, 0);
     loop {
         let asked = Instant::now();
         let tried = connected.and_then(|mut client| {
@@ -109,7 +114,11 @@ pub(crate) fn submit_and_watch(
             Err(problem) => return Err(problem),
         };
         if asked.elapsed() > STABLE_AFTER {
-            away = None;
+            (away, long_attempts) = (None, long_attempts + 1);
+        }
+        // A change needs no VM to move. If each attempt ends with the daemon, the change itself may be the cause.
+        if is_change && long_attempts >= LONG_ATTEMPTS_MAX {
+            return Err(problem);
         }
         let away = away.get_or_insert_with(|| {
             console.print_error(&format!("{problem}; trying again for up to {}", Span::from(timeouts.reconnect)));
