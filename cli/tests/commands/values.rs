@@ -80,3 +80,9 @@ fn an_invisible_character_in_a_typed_name_is_shown() {
     let said = run(cluster.socket(), 80, "belay enable guest1\u{200b}");
     assert!(said.err.contains("guest1<U+200B> does not exist"), "{said}");
 }
+
+#[test]
+fn a_setting_in_typographic_quotes_is_refused() {
+    let said = with_files("vm set web1 recovery=“relocate”", CONF, "", "");
+    assert!(said.status == 2 && said.err.contains("typographic quote"), "{said}");
+}

@@ -203,6 +203,10 @@ pub(in crate::belay) type Setting = (String, String);
 
 pub(crate) fn setting(text: &str) -> Result<Setting, String> {
     let (name, value) = text.split_once('=').ok_or_else(|| format!("write it as {text}=VALUE"))?;
+    if value.starts_with(['“', '”', '„', '‘', '’', '‚', '«', '»']) && !is_secret(name) {
+        return Err("the value begins with a typographic quote, which the shell does not remove: leave the quotes out"
+            .to_owned());
+    }
     Ok((name.to_owned(), value.to_owned()))
 }
 
