@@ -289,6 +289,8 @@ fn renewal(lab: &Lab, watch: &Watch) -> Result<()> {
         ))?;
         Ok(host.run("virsh --connect 'qemu+tls://10.77.0.11/system?pkipath=/root/try' hostname")?.ok())
     };
+    let controls_former = first.run("virsh --connect qemu+tls://10.77.0.13/system hostname")?.ok();
+    anyhow::ensure!(!controls_former, "libvirt on the host that has left still listens");
     let former = || accepts(third, "/root/pki/libvirt/clientcert.pem", "/root/pki/libvirt/private/clientkey.pem");
     anyhow::ensure!(former()?, "the test cannot connect even with a valid certificate");
     let qemu = accepts(second, "/etc/pki/qemu/client-cert.pem", "/etc/pki/qemu/client-key.pem")?;
@@ -319,6 +321,8 @@ fn renewal(lab: &Lab, watch: &Watch) -> Result<()> {
     eprintln!("── the next one locks the former member out, and interrupts nothing");
     let began = Instant::now();
     let renewed = second.run_within("belay renew --yes 2>&1", PATIENCE)?;
+    let only_key =
+        |host: &Host| host.must("cd /etc/corosync && echo authkey*").is_ok_and(|files| files.trim() == "authkey");
     eprintln!("{}   after {:.1} s", renewed.stdout, began.elapsed().as_secs_f64());
     anyhow::ensure!(renewed.ok() && renewed.stdout.contains("belay fence-device set bmc-node1 passwd"));
     anyhow::ensure!(!former()?, "the former member still controls libvirt");
@@ -328,6 +332,7 @@ fn renewal(lab: &Lab, watch: &Watch) -> Result<()> {
     migrate()?;
     migrate()?;
     anyhow::ensure!(lab.boots("web1")? == boots);
+    until("no old key is left", PATIENCE, || (only_key(first) && only_key(second)).then_some(()))?;
     // The host that joins next has only the new key, so corosync must use it.
     Ok(())
 }

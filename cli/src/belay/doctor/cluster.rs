@@ -15,6 +15,8 @@ use belay_proto::{NodeId, Span};
 use std::collections::BTreeMap;
 use std::path::Path;
 
+const ENCRYPTION: &str = "encryption of migrations";
+
 pub(super) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Result<Examination, Failure> {
     // The alarms may have changed during the checks.
     let (_, status) = connect(socket)?;
@@ -41,8 +43,16 @@ pub(super) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
     let is_complete = status.quorate && silent.is_none() && results.waiting_for.is_empty();
     let mut fine = if is_complete { fine(&found) } else { Vec::new() };
     let has_keys = |member: &MemberStatus| state.corosync_file(member.id).is_some_and(|file| file.migration_keys);
-    if is_complete && status.members.iter().all(has_keys) {
-        fine.push("encryption of migrations");
+    let without: Vec<String> =
+        status.members.iter().filter(|host| !has_keys(host)).map(|host| host.name.clone()).collect();
+    if is_complete && without.is_empty() {
+        fine.push(ENCRYPTION);
+    } else if without.len() < status.members.len() {
+        let text = "VMs migrate from and to it without encryption, because its QEMU does not use certificates of Belay. If it \
+                    has no /etc/pki/qemu, run: belay renew";
+        let online = |name: &String| status.members.iter().any(|host| host.online && host.name == *name);
+        let hosts: Vec<String> = without.into_iter().filter(online).collect();
+        problems.extend((!hosts.is_empty()).then(|| Problem { hosts, ..Problem::new(ENCRYPTION, text) }));
     }
     problems.extend(found);
     for (place, reason, vms) in checks::unprotected(results, &status) {

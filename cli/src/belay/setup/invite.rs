@@ -220,6 +220,7 @@ impl Invitation<'_> {
                 "the hosts have not finished renewing their secrets. Run belay renew there first",
             ));
         }
+        let warnings = clocks((console.now)(), application.time).into_iter().collect();
         let boot = application.boot.as_deref().unwrap_or(self.stand_in.as_str());
         let configuration = add(application, boot, self.socket, console)?;
         self.added = Some(application.host.name.clone());
@@ -230,7 +231,7 @@ impl Invitation<'_> {
             corosync_key: corosync::is_encrypted(&present()).then(read).transpose()?,
             authority: Certificates::of_this_host().authority(),
             qemu_authority: QemuCertificates::of_this_host().authority(),
-            warnings: clocks((console.now)(), application.time).into_iter().collect(),
+            warnings,
         })
     }
 }

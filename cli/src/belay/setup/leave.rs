@@ -57,6 +57,7 @@ pub(in crate::belay) fn run(socket: &Path, options: &Leave, console: &mut Consol
     }
     put_aside(&aside)?;
     console.print(&format!("This host is in no cluster now. Its old files are in {}.\n", aside.display()))?;
+    console.print("To let libvirt end its VMs at a shutdown again: systemctl enable --now libvirt-guests\n")?;
     console.print("If you do not trust this host any more, run on a member: belay renew\n")?;
     Ok(0)
 }

@@ -4,6 +4,7 @@ use super::certificates::{Authority, Certificates, Holder, QemuCertificates, nee
 use super::files::{keep, write};
 use super::host;
 use super::libvirt::Libvirt;
+use super::renew::remove_other_keys;
 use crate::belay::config::cluster_conf;
 use crate::belay::config::corosync::{corosync_conf, present, refuse_here};
 use crate::client::{Client, describe};
@@ -118,7 +119,10 @@ pub(super) fn reload_certificates() -> Result<(), Failure> {
 }
 
 pub(super) fn refuse_migrations() -> Result<(), Failure> {
-    systemctl(&["disable", "--now", "--quiet", &format!("{}-tls.socket", libvirt().listener)])
+    let listener = libvirt().listener;
+    systemctl(&["disable", "--now", "--quiet", &format!("{listener}-tls.socket")])?;
+    // The daemon has the socket open, and the certificates in its memory.
+    systemctl(&["try-restart", &format!("{listener}.service")])
 }
 
 /// Starts the daemons, now and at each boot.
@@ -171,14 +175,9 @@ pub(super) fn wait(socket: &Path, console: &mut Console) -> Result<Status, Failu
 /// last one: without it, `belay leave` cannot be repeated after an interruption.
 pub(super) fn put_aside(into: &Path) -> Result<(), Failure> {
     let corosync_conf = corosync_conf();
+    remove_other_keys();
     let qemu = QemuCertificates::of_this_host().remove()?;
-    let files = [
-        qemu,
-        corosync_conf.with_file_name("authkey.other"),
-        corosync_conf.with_file_name("authkey"),
-        corosync_conf,
-        cluster_conf(),
-    ];
+    let files = [qemu, corosync_conf.with_file_name("authkey"), corosync_conf, cluster_conf()];
     for file in Certificates::of_this_host().ours().into_iter().chain(files).filter(|file| file.exists()) {
         let content = std::fs::read(&file);
         let failed = |error| Failure::new(1, format!("belay: cannot move {}: {}", file.display(), describe(&error)));

@@ -16,15 +16,18 @@ use crate::belay::{connect, refused};
 use crate::client::{Client, REPLY_TIMEOUT};
 use crate::console::{Console, Failure};
 use crate::submit::{Submitted, Timeouts, submit};
-use belay_proto::renewal::{RenewalReply, RenewalStep};
+use belay_config::Cluster;
+use belay_proto::renewal::{Renewal, RenewalReply, RenewalStep};
 use belay_proto::{ClusterRequest, Code};
 use left::{Left, Made};
 use serde::Serialize;
 use std::fmt::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
+pub(super) use this_host::remove_other_keys;
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
+const REMIND_EVERY: Duration = Duration::from_secs(10);
 /// Each host gives up earlier, unless none of them works.
 const WAIT: Duration = Duration::from_secs(180);
 
@@ -52,12 +55,12 @@ pub(in crate::belay) fn run(socket: &Path, options: &Renew, console: &mut Consol
         return Ok(1);
     }
     request(socket, ClusterRequest::Renew {}, console)?;
-    let with_key = watch(socket, console)?;
+    let with_key = watch(socket, &cluster, console)?;
     let made = Made { corosync_key: with_key, libvirt: Certificates::of_this_host().are_renewable()? };
     let all = [
         (made.corosync_key, "corosync's key"),
         (made.libvirt, "the certificates of libvirt"),
-        (true, "the certificates of QEMU"),
+        (true, "the certificates that Belay makes for QEMU"),
     ];
     let renewed = all.into_iter().filter_map(|(is_renewed, what)| is_renewed.then_some(what)).collect();
     console.print_result(&Renewed { hosts, renewed, left: left::list(&cluster, made) }, |result, _| result.screen())?;
@@ -65,8 +68,8 @@ pub(in crate::belay) fn run(socket: &Path, options: &Renew, console: &mut Consol
 }
 
 /// Waits for the end, and returns whether corosync has got a new key.
-fn watch(socket: &Path, console: &mut Console) -> Result<bool, Failure> {
-    let (began, mut told) = (Instant::now(), None);
+fn watch(socket: &Path, cluster: &Cluster, console: &mut Console) -> Result<bool, Failure> {
+    let (began, mut told, mut remind_at) = (Instant::now(), None, REMIND_EVERY);
     loop {
         let RenewalReply { renewal, runs, trouble } = match last(socket) {
             // The daemon may be restarting.
@@ -74,10 +77,7 @@ fn watch(socket: &Path, console: &mut Console) -> Result<bool, Failure> {
             reply => reply?,
         };
         if let Some(trouble) = trouble {
-            return Err(Failure::new(
-                1,
-                unfinished(&trouble, renewal.with_key && renewal.reached >= RenewalStep::Uses),
-            ));
+            return Err(Failure::new(1, unfinished(&trouble, &renewal)));
         } else if !runs {
             return Ok(renewal.with_key);
         } else if began.elapsed() > WAIT {
@@ -86,27 +86,36 @@ fn watch(socket: &Path, console: &mut Console) -> Result<bool, Failure> {
         } else if console.hints && told < Some(renewal.reached) {
             told = Some(renewal.reached);
             console.print_error(match renewal.reached {
-                RenewalStep::Asked => "Waiting for all hosts …",
+                RenewalStep::Asked => "Waiting for all hosts. They go on after Ctrl-C, too …",
                 RenewalStep::Ready => "The hosts get the new secrets …",
                 RenewalStep::Trusts => "The hosts change their certificates …",
                 RenewalStep::Uses => "The hosts drop the old secrets …",
                 RenewalStep::Done => "Corosync changes its key …",
             });
         }
+        if began.elapsed() > remind_at && renewal.reached < RenewalStep::Done {
+            remind_at += REMIND_EVERY;
+            let behind = renewal.hosts.iter().filter(|(_, host)| host.step == renewal.reached);
+            let names: Vec<&str> = behind.filter_map(|(id, _)| Some(cluster.nodes.get(id)?.name.as_str())).collect();
+            console.print_error(&format!(
+                "waiting for {}",
+                if names.is_empty() { "belayd".to_owned() } else { names.join(", ") }
+            ));
+        }
         std::thread::sleep(ASK_EVERY);
     }
 }
 
-fn unfinished(trouble: &str, key_may_differ: bool) -> String {
+fn unfinished(trouble: &str, renewal: &Renewal) -> String {
     let mut text = format!(
         "belay: the renewal did not finish: {trouble}\nThe old secrets may still count. Correct that, and run belay renew again before you restart a host."
     );
-    if key_may_differ {
-        let other = this_host::other_key();
+    if renewal.with_key && renewal.reached >= RenewalStep::Uses {
+        let other = this_host::other_key(renewal.round);
         let key = other.with_extension("");
         let _ = write!(
             text,
-            "\nIf a host cannot join, run there: mv {} {} && systemctl restart corosync",
+            "\nIf a host cannot join, run there: cp -pb {} {} && systemctl restart corosync",
             other.display(),
             key.display()
         );

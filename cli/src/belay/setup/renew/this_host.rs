@@ -22,10 +22,19 @@ use std::time::{Duration, Instant};
 /// How long a host waits for the others' step.
 const PATIENCE: Duration = Duration::from_secs(60);
 
+const OTHER_KEYS: &str = "authkey.renewal";
+
 /// Corosync's new key before the last step, and the old one after it. If that step fails on some hosts, a host that restarts
-/// may need the other key to join again.
-pub(super) fn other_key() -> PathBuf {
-    corosync_conf().with_file_name("authkey.other")
+/// may need the other key to join again. The next renewal must not replace it before it has succeeded.
+pub(super) fn other_key(round: u64) -> PathBuf {
+    corosync_conf().with_file_name(format!("{OTHER_KEYS}{round}"))
+}
+
+pub(in crate::belay::setup) fn remove_other_keys() {
+    let files = corosync_conf().parent().and_then(|folder| folder.read_dir().ok()).into_iter().flatten().flatten();
+    for key in files.filter(|file| file.file_name().to_string_lossy().starts_with(OTHER_KEYS)) {
+        let _ = std::fs::remove_file(key.path());
+    }
 }
 
 struct Part<'a> {
@@ -40,11 +49,11 @@ struct Part<'a> {
 }
 
 pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
-    let (me, renewal) = (connect(socket)?.1.node, last(socket)?);
+    let (me, renewal) = (patiently(|| connect(socket))?.1.node, patiently(|| last(socket))?);
     if !renewal.runs || renewal.renewal.hosts.get(&me).is_none_or(|own| own.step != RenewalStep::Asked) {
         return Err(Failure::new(1, "belay: no renewal waits for this host; begin one with: belay renew"));
     }
-    let cluster = valid("cluster.conf", &Versions::new(socket.to_owned()).text_or_in_force(None)?.1)?;
+    let cluster = valid("cluster.conf", &patiently(|| Versions::new(socket.to_owned()).text_or_in_force(None))?.1)?;
     let mut part = Part {
         socket,
         console,
@@ -73,7 +82,7 @@ impl Part<'_> {
 
         let trusted = self.trust(Trust::Also, &secrets).and_then(|()| {
             if with_key {
-                write(&other_key(), &secrets.corosync_key, 0o400)?;
+                write(&other_key(self.round), &secrets.corosync_key, 0o400)?;
             }
             self.reach(RenewalStep::Trusts)
         });
@@ -83,7 +92,7 @@ impl Part<'_> {
         };
         if trusted.is_err() && (self.progress.step < RenewalStep::Trusts || last(self.socket).is_ok_and(has_ended)) {
             let _ = self.trust(Trust::NoLonger, &secrets);
-            let _ = std::fs::remove_file(other_key());
+            let _ = std::fs::remove_file(other_key(self.round));
         }
         trusted?;
 
@@ -101,14 +110,14 @@ impl Part<'_> {
 
         // This comes first: it needs no room on the disk, and all hosts must get it at the same time.
         if with_key {
-            exchange(&other_key(), &other_key().with_extension(""))?;
+            exchange(&other_key(self.round), &other_key(self.round).with_extension(""))?;
         }
         self.trust(Trust::Only, &secrets)?;
         self.qemu.create(&secrets.qemu, holder)?;
         self.reach(RenewalStep::Done)?;
         let is_last = |last: RenewalReply| last.renewal.round == self.round;
-        if watch(self.socket, self.console).is_ok() && last(self.socket).is_ok_and(is_last) {
-            let _ = std::fs::remove_file(other_key());
+        if watch(self.socket, self.cluster, self.console).is_ok() && last(self.socket).is_ok_and(is_last) {
+            remove_other_keys();
         }
         Ok(())
     }
@@ -183,13 +192,24 @@ impl Part<'_> {
 
     fn report(&mut self) -> Result<(), Failure> {
         let report = ClusterRequest::ReportRenewal { round: self.round, progress: self.progress.clone() };
-        request(self.socket, report, self.console)
+        patiently(|| request(self.socket, report.clone(), self.console))
     }
 
     fn give_up(&mut self, trouble: &str) {
         self.progress.trouble = Some(trouble.to_owned());
         if let Err(failure) = self.report() {
             self.console.print_error(&failure.to_string());
+        }
+    }
+}
+
+/// The daemon may be restarting, or the cluster without quorum for a moment.
+fn patiently<T>(mut call: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+    let began = Instant::now();
+    loop {
+        match call() {
+            Err(_) if began.elapsed() < PATIENCE / 2 => std::thread::sleep(Duration::from_secs(1)),
+            result => return result,
         }
     }
 }
