@@ -76,7 +76,7 @@ New hardware with the name of a lost member takes its place.
 
 Examples:
   belay join node1
-  belay join 192.0.2.11 --no-bmc --yes < file-with-the-code")]
+  belay join 192.0.2.11 --no-bmc --yes")]
     Join(Join),
     /// Take this host out of its cluster
     #[command(after_help = "\

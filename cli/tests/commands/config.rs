@@ -47,7 +47,7 @@ fn an_edit_in_place_is_reverted() {
         "--- stdout\nnode1/cluster.conf is version 1 again, which is in force\n--- exit 0"
     );
     assert_eq!(hosts.read(1), CONF);
-    assert_eq!(fs::read_to_string(hosts.kept(1, "reverted")).unwrap(), "<cluster");
+    assert_eq!(fs::read_to_string(hosts.path(1, "cluster.conf.old1")).unwrap(), "<cluster");
     assert_eq!(fs::metadata(hosts.conf(1)).unwrap().permissions().mode() & 0o777, 0o640);
     hosts.until("the alarm to end", || !alarm());
     assert_eq!(hosts.run(1, "belay config diff").to_string(), "--- exit 0");

@@ -63,6 +63,7 @@ fn commands_need_only_the_socket() {
     assert!(succeeds("belay config diff").contains("+    <vm name=\"web4\""));
     succeeds("belay config revert");
     assert_eq!(hosts.read(1), present);
+    assert!(std::fs::read_to_string(hosts.kept(1, "reverted")).unwrap().contains("web4"));
     assert!(succeeds("belay config apply").contains("does not differ"));
     hosts.write(1, &present.replace("web3", "web5"));
     succeeds("belay config apply --yes");

@@ -51,7 +51,9 @@ fn revert_here(versions: &Versions, version: u64) -> Result<ReloadReply, Failure
     // An administrator may have linked it to another place.
     let place = file.canonicalize().unwrap_or_else(|_| file.clone());
     let old = std::fs::metadata(&place).ok();
-    replace_text(&place, &text, old.as_ref())
+    let is_edited = std::fs::read(&place).is_ok_and(|present| present != text.as_bytes());
+    (if is_edited { belay_files::keep(&place).map(drop) } else { Ok(()) })
+        .and_then(|()| replace_text(&place, &text, old.as_ref()))
         .map_err(|error| Failure::new(1, format!("belay: cannot write {}: {}", file.display(), describe(&error))))?;
     read_again(&versions.socket)?;
     Ok(ReloadReply { path: file.display().to_string(), version })

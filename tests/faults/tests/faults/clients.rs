@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-/// How much its peak memory may grow. One message of the allowed size and the copy that its growing buffer makes are 3
-/// MiB.
-const ALLOWED_KIB: u64 = 6 * 1024;
+/// How much its peak memory may grow. The test is root, whose message may contain a whole configuration. A growing
+/// buffer can hold one and its copy.
+const ALLOWED_KIB: u64 = 2 * belay_proto::control::MAX_SUBMIT_BYTES as u64 / 1024;
 
 /// The peak memory of a process.
 fn peak_kib(pid: i32) -> Result<u64> {
