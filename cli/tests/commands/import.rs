@@ -66,10 +66,12 @@ fn has(text: &str, parts: &[&str]) {
 #[test]
 fn a_host_map_is_read_as_pacemaker_reads_it_and_its_mistakes_are_named() {
     let pdu = |map: &str| {
-        let parameters = set("instance_attributes", &[("pcmk_host_map", map), ("password", "lrm://")]);
+        let parameters =
+            set("instance_attributes", &[("pcmk_host_map", map), ("password", "lrm://"), ("port", "dynamic")]);
         imported(&format!("<primitive id='pdu' class='stonith' type='fence_apc'>{parameters}</primitive>"), "")
     };
     has(&pdu("a=1;b=2,3").out, &["port=\"1\"", "port=\"2,3\""]);
+    assert!(!pdu("a=1;b=2").out.contains("dynamic"));
     has(&pdu("A:Outlet\\ 1 B:2;").out, &["port=\"Outlet 1\"", "port=\"2\""]);
     has(&pdu("a:1;b;c:3").err, &["'b' in pcmk_host_map", "'c' is not a host", "cibsecret get pdu password"]);
 }

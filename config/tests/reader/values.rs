@@ -122,6 +122,7 @@ fn lists_with_other_separators_and_values_that_agents_refuse_are_warnings() {
         (with("").replace("10.0.0.1", "https://10.0.0.1/"), "may not read ipaddr"),
         (with("").replace("10.0.0.1", "10.0.0.256"), "may not read ipaddr"),
         (with("").replace("port=\"1\"", "delay='5s'"), "may not read delay"),
+        (with("").replace("port=\"1\"", "lanplus='y'"), "may not read lanplus"),
     ] {
         assert!(matches!(&said(&text)[..], [one] if one.starts_with("warning") && one.contains(warning)), "{warning}");
     }

@@ -230,12 +230,23 @@ fn check(lab: &Lab) -> Result<()> {
     let (lines, took) = (user.lines, user.began.elapsed());
     eprintln!("{}", first.must("cat /root/screen; clustat")?);
 
+    eprintln!("── a host without certificates for QEMU still takes the VM, and doctor names it");
+    let doctor_says = |text: &str| {
+        until(text, PATIENCE, || first.run_within("belay doctor", PATIENCE).ok()?.stdout.contains(text).then_some(()))
+    };
+    third.must("mv /etc/pki/qemu /root/")?;
+    doctor_says("node3: VMs migrate from and to it without encryption")?;
+    for to in [third, first] {
+        migrate(first, to, &watch)?;
+    }
+    third.must("mv /root/qemu /etc/pki/")?;
+
     eprintln!("── the VM migrates while it runs, and libvirt insists that its memory is encrypted");
     for host in lab.hosts() {
         host.must(&format!("echo 'migrate_tls_force = 1' >>/etc/libvirt/qemu.conf && {RESTART_LIBVIRT}"))?;
     }
     all_hosts_work(first)?;
-    anyhow::ensure!(first.run_within("belay doctor", PATIENCE)?.stdout.contains("encryption of migrations"));
+    doctor_says(", encryption of migrations")?;
     watch.migrating("web1");
     user.types(first, "belay migrate web1 --to node2", &[])?;
     until("web1 runs on node2 only", PATIENCE, || watch.running("web1").filter(|copy| copy.host == "node2"))?;
@@ -271,6 +282,15 @@ fn check(lab: &Lab) -> Result<()> {
     Ok(())
 }
 
+/// The administrator on one host migrates the VM to a host.
+fn migrate(on: &Host, to: &Host, watch: &Watch) -> Result<()> {
+    watch.migrating("web1");
+    on.must(&format!("belay migrate web1 --to {} 2>&1", to.name))?;
+    until("web1 has migrated", PATIENCE, || watch.running("web1").filter(|copy| copy.host == to.name))?;
+    watch.migrated("web1");
+    Ok(())
+}
+
 /// Waits until libvirt answers on each host, so that a VM can migrate there.
 fn all_hosts_work(host: &Host) -> Result<()> {
     let ask = || host.run_within("belay vm check", PATIENCE).ok()?.ok().then_some(());
@@ -298,11 +318,7 @@ fn renewal(lab: &Lab, watch: &Watch) -> Result<()> {
     let migrate = || -> Result<()> {
         let (before, _) = until("web1 runs", PATIENCE, || watch.running("web1"))?;
         let to = if before.host == first.name { second } else { first };
-        watch.migrating("web1");
-        first.must(&format!("belay migrate web1 --to {} 2>&1", to.name))?;
-        until("web1 has migrated", PATIENCE, || watch.running("web1").filter(|copy| copy.host == to.name))?;
-        watch.migrated("web1");
-        Ok(())
+        migrate(first, to, watch)
     };
     let ring = || first.must("corosync-quorumtool -s | grep 'Ring ID'");
     let key = |host: &Host, folder: &str| host.must(&format!("sha256sum <{folder}/authkey"));
