@@ -1,5 +1,6 @@
-//! The port of `belay invite`. Every host in the network can connect to it, so no connection can keep another one out, and
-//! none can end the invitation. Wrong codes are not counted: in an hour no one can try a noticeable share of 2⁶⁰.
+//! The port of `belay invite`. Every host in the network can connect to it. So a connection gets the command's time only
+//! with a first message that proves the code, and none can end the invitation.
+//! Wrong codes are not counted: in an hour no one can try a noticeable share of 2⁶⁰.
 
 use super::channel::{Channel, ChannelError, FIRST_BYTES, HANDSHAKE_TIMEOUT};
 use super::code::Code;

@@ -53,8 +53,8 @@ pub(super) fn unwritten(path: &Path, error: &io::Error) -> Failure {
     Failure::new(1, format!("belay: cannot write {}: {}", path.display(), describe(error)))
 }
 
-/// Creates the folders that are missing. Only root can look into one for keys. All users can look into the others, whatever
-/// the umask is: other programs keep their certificates in `/etc/pki`, too.
+/// Creates the folders that are missing. Only root can look into one for keys. All users can look into the others, even with
+/// a strict umask: other programs keep their certificates in `/etc/pki`, too.
 pub(super) fn create(folder: &Path) -> io::Result<()> {
     let missing: Vec<&Path> =
         folder.ancestors().take_while(|above| above.parent().is_some() && !above.exists()).collect();

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The name of each authority of Belay begins so. It tells Belay's certificates from those of an administrator.
 const NAME: &str = "Belay cluster";
 const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
-/// The clocks of the hosts may differ, and nobody renews certificates at night.
+/// The clocks of the hosts may differ, and a certificate that expires would stop all migrations.
 const VALID: &str = "-startdate 20200101000000Z -enddate 20991231235959Z -notext -batch";
 
 /// The certificate and the key of an authority.
