@@ -58,7 +58,8 @@ struct Arguments {
     /// Go on after a failure, and list all failures at the end.
     #[arg(long)]
     keep_going: bool,
-    /// Write a hash of the decisions of each run to this file. A change that keeps the behaviour keeps the file.
+    /// Write two hashes for each seed to this file: of its decisions, and of everything, with texts, alarms and snapshots.
+    /// A change that keeps the behaviour keeps the first. A scenario has only the first.
     #[arg(long, value_name = "FILE")]
     decisions: Option<PathBuf>,
     /// Do not look for a smaller run that fails.
@@ -122,7 +123,7 @@ struct Totals {
     starts: u64,
     fenced: u64,
     requests: u64,
-    decisions: BTreeMap<u64, u64>,
+    decisions: BTreeMap<u64, String>,
     failed: Vec<Report>,
 }
 
@@ -137,7 +138,7 @@ impl Totals {
         self.starts += report.starts;
         self.fenced += report.fenced;
         self.requests += report.requests as u64;
-        self.decisions.insert(report.seed, report.decisions);
+        self.decisions.insert(report.seed, format!("{} {:016x} {:016x}\n", report.seed, report.decisions, report.hash));
         if report.failure.is_some() {
             self.failed.push(report);
         }
@@ -194,8 +195,7 @@ fn run_many(options: &Options, arguments: &Arguments) -> Result<()> {
     });
     let mut sum = sum.into_inner().unwrap_or_default();
     print_totals(&sum, starts_of.elapsed());
-    let decisions: String = sum.decisions.iter().map(|(seed, number)| format!("{seed} {number:016x}\n")).collect();
-    write_decisions(arguments, &decisions)?;
+    write_decisions(arguments, &sum.decisions.values().map(String::as_str).collect::<String>())?;
     sum.failed.sort_by_key(|report| report.seed);
     let Some(first) = sum.failed.first() else { return Ok(()) };
     if !arguments.no_shrink {

@@ -52,6 +52,12 @@ impl Trace {
         self.hash = (self.hash ^ number).wrapping_mul(0x0100_0000_01b3).rotate_left(17);
     }
 
+    pub(crate) fn mix_text(&mut self, text: &str) {
+        for byte in text.bytes() {
+            self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        }
+    }
+
     /// Logs what a host does.
     pub(crate) fn note(&mut self, now: u64, host: NodeId, text: impl FnOnce() -> String) {
         let text = text();
@@ -90,9 +96,7 @@ impl Trace {
 
     fn line(&mut self, now: u64, who: &str, text: &str) {
         let line = format!("{:>9}  {who:<6} {text}", Seconds(now));
-        for byte in line.bytes() {
-            self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        }
+        self.mix_text(&line);
         if self.live {
             println!("{line}");
         }

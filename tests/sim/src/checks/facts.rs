@@ -267,8 +267,10 @@ impl Sim {
         if !index.0.is_multiple_of(64) {
             return;
         }
-        let text = state.snapshot();
+        let (text, alarms) = (state.snapshot(), state.alarms());
         let read = State::restore(&text).map(|state| state.snapshot());
+        self.trace.mix_text(&text);
+        alarms.iter().for_each(|alarm| self.trace.mix_text(alarm));
         if read.as_ref().ok() != Some(&text) {
             let reason = read.err().map_or_else(|| "it reads otherwise".to_owned(), |e| e.to_string());
             self.report_violation("S4", format!("the snapshot of node{host} at entry {index}: {reason}"));
