@@ -128,6 +128,7 @@ impl Ring {
             quorum_device: belay_config::corosync::quorum_device(conf)
                 .map(|host| QuorumDevice { host: host.to_owned(), votes: self.device_votes > 0 }),
             alarms: Vec::new(),
+            alarm_details: Vec::new(),
             rights: belay_proto::control::Rights::default(),
         }
     }

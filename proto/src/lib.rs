@@ -5,6 +5,7 @@
 //! and result codes. It depends on no other crate of Belay, does no I/O, and makes no decisions.
 
 pub mod agent;
+pub mod alarm;
 pub mod belongings;
 pub mod check;
 pub mod code;

@@ -86,6 +86,7 @@ fn empty_status() -> Status {
         services: Vec::new(),
         quorum_device: None,
         alarms: Vec::new(),
+        alarm_details: Vec::new(),
         rights: belay_proto::control::Rights::default(),
     }
 }

@@ -3,6 +3,7 @@
 
 use super::{Action, History, Node, Now};
 use belay_config::corosync::quorum_device;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::Departure;
 use belay_proto::history::Severity;
 use belay_proto::ring::RingId;
@@ -76,24 +77,27 @@ impl Node {
     }
 
     /// Not even this host's own heartbeats come back, or corosync waits for the second of two hosts.
-    pub(super) fn ring_alarm(&self, now: Now) -> Option<String> {
+    pub(super) fn ring_alarm(&self, now: Now) -> Option<Alarm> {
         let round = self.sync.joined()?;
         let silent_ms = now.mono_ms.saturating_sub(self.last_ring_ms);
         if silent_ms > Self::FRESH_MS {
-            return Some(format!(
-                "corosync has delivered nothing for {} s: this status is that old, and no VM is recovered; \
+            return Some(self.own_alarm(
+                AlarmKind::RingSilent,
+                format!(
+                    "corosync has delivered nothing for {} s: this status is that old, and no VM is recovered; \
                  see why with: belay doctor",
-                silent_ms / 1000
+                    silent_ms / 1000
+                ),
             ));
         }
         let config = self.state.config().or(self.file.config.as_ref())?;
         let other = &config.nodes.values().find(|node| !round.hosts.contains(&node.id))?.name;
         let waits = config.two_node && quorum_device(config).is_none() && self.ring_quorum == Some((round.ring, false));
         waits.then(|| {
-            format!(
+            AlarmKind::SecondHostAwaited.alarm(format!(
                 "after its start, corosync waits for {other}, so no VM starts: start that host. If it is off and stays off, run: \
                  corosync-cmapctl -s quorum.cancel_wait_for_all u8 1"
-            )
+            )).on([other])
         })
     }
 

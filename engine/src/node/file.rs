@@ -4,6 +4,7 @@ use super::large::too_large_for_older_members;
 use super::{Action, Node, Now};
 use crate::state::config::{FileRefusal, contradiction};
 use belay_config::Validated;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::What;
 use belay_proto::history::Severity;
 use belay_proto::{DefinitionText, Index, ServiceName, Term};
@@ -29,8 +30,8 @@ pub(super) struct ConfigFile {
 }
 
 impl FileRefusal {
-    /// The alarm of a host that goes on with another configuration.
-    fn alarm(&self, in_force: Option<&Validated>) -> String {
+    /// What a host says that goes on with another configuration.
+    fn words(&self, in_force: Option<&Validated>) -> String {
         let Self { problem, detail } = self;
         let stays = in_force.map_or_else(
             || "there is no configuration in force yet".to_owned(),
@@ -55,7 +56,7 @@ impl Node {
 
     /// The local file cannot be used. The last valid one still counts.
     pub(super) fn file_refused(&mut self, refusal: FileRefusal) {
-        self.log(Severity::Error, refusal.alarm(self.state.config()));
+        self.log(Severity::Error, refusal.words(self.state.config()));
         (self.file.refusal, self.file.edited) = (Some(refusal), false);
     }
 
@@ -132,13 +133,16 @@ impl Node {
     }
 
     /// What the status of this host says about its file.
-    pub(super) fn file_alarm(&self) -> Option<String> {
-        let refusal = self.file.refusal.as_ref().map(|refusal| refusal.alarm(self.state.config()));
+    pub(super) fn file_alarm(&self) -> Option<Alarm> {
+        let refusal =
+            self.file.refusal.as_ref().map(|refusal| (AlarmKind::ConfigRefused, refusal.words(self.state.config())));
         let edited = self
             .file
             .edited
             .then(|| format!("cluster.conf was edited on this host and is not in force: {EDITED_HINT}"));
-        edited.or(refusal).or_else(|| self.ignored_edit())
+        let edit = |text| (AlarmKind::ConfigEdited, text);
+        let (kind, text) = edited.map(edit).or(refusal).or_else(|| self.ignored_edit().map(edit))?;
+        Some(self.own_alarm(kind, text))
     }
 
     /// The file was edited, but not its version, so the cluster cannot know that it is newer.

@@ -6,6 +6,7 @@
 use super::sync::{Round, Sync};
 use super::{Node, Now};
 use crate::state::snapshot::SnapshotError;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::Severity;
 use belay_proto::{NodeId, Protocol, Software};
 
@@ -73,15 +74,16 @@ impl Node {
         is_older && !self.commit.has_acknowledged(node)
     }
 
-    pub(super) fn unable_to_read_alarms(&self, now: Now) -> Vec<String> {
+    pub(super) fn unable_to_read_alarms(&self, now: Now) -> Vec<Alarm> {
         let Some(round) = self.sync.joined() else { return Vec::new() };
         let unable = round.members.iter().filter(|id| round.is_silent(now, **id) && self.may_be_unable_to_read(**id));
-        let alarm = |id: &NodeId| {
-            let name = self.state.node_name(*id);
-            format!(
+        let alarm =
+            |id: &NodeId| {
+                let name = self.state.node_name(*id);
+                AlarmKind::HostCannotReadState.alarm(format!(
                 "the older Belay on {name} has not read the cluster's state, and supervises no VM: upgrade it there"
-            )
-        };
+            )).on([name])
+            };
         unable.map(alarm).collect()
     }
 

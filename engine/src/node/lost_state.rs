@@ -8,6 +8,7 @@
 use super::Node;
 use crate::mutant::{self, Mutant};
 use belay_config::Validated;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::Severity;
 
 impl Node {
@@ -43,7 +44,7 @@ impl Node {
         }
     }
 
-    pub(super) fn lost_state_alarm(&self) -> Option<String> {
+    pub(super) fn lost_state_alarm(&self) -> Option<Alarm> {
         if !self.lost_state {
             return None;
         }
@@ -51,11 +52,11 @@ impl Node {
         let absent = self.newest_config().into_iter().flat_map(|config| config.nodes.values());
         let absent: Vec<&str> =
             absent.filter(|node| !present.contains(&node.id)).map(|node| node.name.as_str()).collect();
-        Some(format!(
+        Some(self.own_alarm(AlarmKind::HostLostState, format!(
             "this host lost its copy of the cluster's state, and does not vote until it has learned it from a majority \
              of other hosts, or from all of them; absent: {}. Start them, or remove those that will not return from \
              cluster.conf, increase its config_version, and restart belayd",
             if absent.is_empty() { "none".to_owned() } else { absent.join(", ") }
-        ))
+        )))
     }
 }

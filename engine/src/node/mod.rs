@@ -38,6 +38,7 @@ use crate::mutant::{self, Mutant};
 use crate::state::State;
 pub use crate::state::config::FileRefusal;
 use crate::state::work::Assignments;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{DefinitionReply, Disarmed, FoundDefinition, Phase, Rights, Status, Verdict, WhyReply};
 use belay_proto::entry::{Departure, Entry};
 use belay_proto::history::Severity;
@@ -437,26 +438,7 @@ impl Node {
     #[must_use]
     pub fn status(&self, now: Now) -> Status {
         let state = &self.state;
-        let mut alarms = state.alarms();
-        alarms.splice(
-            0..0,
-            self.upgrade_alarm()
-                .or_else(|| self.lost_state_alarm())
-                .or_else(|| self.votes_alarm())
-                .into_iter()
-                .chain(self.file_alarm()),
-        );
-        if let Some(reason) = self.disk_trouble.as_ref().filter(|_| self.in_memory.is_none()) {
-            alarms.insert(0, format!("this host cannot write its store, so it acknowledges nothing: {reason}"));
-        }
-        if let Some(why) = self.sync.round().and_then(|round| round.trouble.clone()) {
-            alarms.insert(0, why);
-        }
-        // The first host of the morning still has the state of the night.
-        alarms.extend(state.shutdown_alarm().filter(|_| self.quorate));
-        alarms.extend(self.unable_to_read_alarms(now));
-        alarms.splice(0..0, self.ring_alarm(now));
-        alarms.splice(0..0, self.newer_store.clone());
+        let alarms = self.alarms(now);
         let present: Vec<NodeId> = self.sync.members().to_vec();
         let mut members = state.member_statuses(self.identity.node);
         for member in &mut members {
@@ -485,9 +467,40 @@ impl Node {
             members,
             quorum_device: state.quorum_device(),
             services: state.service_statuses(),
-            alarms,
+            alarms: alarms.iter().map(|alarm| alarm.text.clone()).collect(),
+            alarm_details: alarms,
             rights: Rights::Read,
         }
+    }
+
+    /// What needs an administrator: first what only this host knows, then what the state says.
+    fn alarms(&self, now: Now) -> Vec<Alarm> {
+        let left_out = self.sync.round().and_then(|round| round.trouble.clone());
+        let disk_trouble = self.disk_trouble.as_ref().filter(|_| self.in_memory.is_none());
+        let unwritten =
+            disk_trouble.map(|why| format!("this host cannot write its store, so it acknowledges nothing: {why}"));
+        let own = [
+            self.newer_store.clone().map(|text| self.own_alarm(AlarmKind::StoreTooNew, text)),
+            self.ring_alarm(now),
+            left_out.map(|text| self.own_alarm(AlarmKind::HostLeftOut, text)),
+            unwritten.map(|text| self.own_alarm(AlarmKind::StoreNotWritable, text)),
+            self.upgrade_alarm().or_else(|| self.lost_state_alarm()).or_else(|| self.votes_alarm()),
+            self.file_alarm(),
+        ];
+        // The first host of the morning still has the state of the night.
+        let shutdown = self.state.shutdown_alarm().filter(|_| self.quorate);
+        own.into_iter()
+            .flatten()
+            .chain(self.state.alarms())
+            .chain(shutdown)
+            .chain(self.unable_to_read_alarms(now))
+            .collect()
+    }
+
+    /// An alarm about this host. Without a state, only its file has its name.
+    fn own_alarm(&self, kind: AlarmKind, text: String) -> Alarm {
+        let (me, config) = (self.identity.node, self.state.config().or(self.file.config.as_ref()));
+        kind.alarm(text).on([config.map_or_else(|| self.state.node_name(me), |config| config.node_name(me))])
     }
 
     /// How a service got into its state.

@@ -5,6 +5,7 @@
 //! build it looks like a daemon that hangs, whose host would be fenced. So this build waits too.
 
 use super::Node;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::{NodeId, Protocol};
 
 impl Node {
@@ -25,14 +26,14 @@ impl Node {
         silent.copied().filter(|id| *id != self.identity.node && self.state.awaits_upgrade_of(*id))
     }
 
-    pub(super) fn upgrade_alarm(&self) -> Option<String> {
+    pub(super) fn upgrade_alarm(&self) -> Option<Alarm> {
         let names: Vec<String> = self.hosts_to_upgrade().map(|id| self.state.node_name(id)).collect();
         (!names.is_empty() && !self.quorate).then(|| {
-            format!(
+            AlarmKind::HostHasFirstRelease.alarm(format!(
                 "this version cannot work with the first release of Belay: install this version and start belayd on {}. \
                  Until then VMs keep running, and nothing is started or fenced",
                 names.join(", ")
-            )
+            )).on(names)
         })
     }
 }

@@ -10,6 +10,7 @@ use crate::mutant::{self, Mutant};
 use crate::state::work::Assignments;
 use crate::state::{Electorate, State};
 use belay_config::Validated;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::{Entry, Member, View, What};
 use belay_proto::history::Severity;
 use belay_proto::ring::{Hello, Progress, RingId, RingMessage, RoundId, SnapshotPart};
@@ -384,7 +385,7 @@ impl Node {
 
     /// Why a ring with enough hosts decides nothing: the daemons of too many hosts are missing, or hosts that have joined for
     /// the first time wait for the others.
-    pub(super) fn votes_alarm(&self) -> Option<String> {
+    pub(super) fn votes_alarm(&self) -> Option<Alarm> {
         let ring = self.sync.joined()?.ring;
         let config = self.state.config()?;
         if self.quorate || self.ring_quorum != Some((ring, true)) || self.members_suffice(None) {
@@ -394,7 +395,9 @@ impl Node {
         let votes = |id: NodeId| electorates.iter().any(|electorate| electorate.has(id));
         let absent = |id: &&NodeId| votes(**id) && !self.sync.members().contains(id);
         let absent: Vec<String> = config.nodes.keys().filter(absent).map(|id| self.state.node_name(*id)).collect();
-        Some(format!("corosync has a quorum, but belayd runs on too few hosts: start it on {}", absent.join(" or ")))
+        let text =
+            format!("corosync has a quorum, but belayd runs on too few hosts: start it on {}", absent.join(" or "));
+        Some(AlarmKind::TooFewDaemons.alarm(text).on(absent))
     }
 
     /// Tells all members once that the quorum service reports quorum for this round's ring.

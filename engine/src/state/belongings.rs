@@ -17,6 +17,7 @@ use super::work::AssignedBelongings;
 use crate::life::Phase;
 use belay_config::Cluster;
 use belay_config::model::Service;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::belongings::{Belongings, Carried, PackedFiles, Part};
 use belay_proto::history::Severity;
 use belay_proto::{NodeId, OwnershipEpoch, Protocol, ServiceName};
@@ -193,24 +194,26 @@ impl State {
     }
 
     /// What would be missing if a host were lost, and what is missing already.
-    pub(super) fn belongings_alarms(&self) -> impl Iterator<Item = String> {
+    pub(super) fn belongings_alarms(&self) -> impl Iterator<Item = Alarm> {
         let all = self.belongings.parts.iter();
         let all = all.flat_map(|(vm, parts)| parts.iter().map(move |(part, carried)| (vm, *part, carried)));
         let only_on_one_host = all.filter_map(|(vm, part, carried)| {
             let (why, words) = (only_there(carried)?, part.words());
             let record = self.services.get(vm)?;
             let host = self.context.node_name(record.kept_on()?);
-            Some(if part.precedes_start() {
+            let text = if part.precedes_start() {
                 format!("{vm} cannot start without {host}, the only host that has its {words}: {why}")
             } else {
                 format!("{vm} loses its {words} without {host}: {why}")
-            })
+            };
+            Some(AlarmKind::VmFilesOnOneHost.alarm(text).on([host]).of([vm]))
         });
         let refused = self.belongings.refused.iter().filter_map(|(vm, why)| {
             let record = self.services.get(vm)?;
             let owner = record.phase.owner().filter(|owner| record.moments_on != Some(*owner))?;
             let host = self.context.node_name(owner);
-            Some(format!("libvirt on {host} does not take the snapshots and checkpoints of {vm}: {why}"))
+            let text = format!("libvirt on {host} does not take the snapshots and checkpoints of {vm}: {why}");
+            Some(AlarmKind::SnapshotsRefused.alarm(text).on([host]).of([vm]))
         });
         only_on_one_host.chain(refused)
     }

@@ -14,6 +14,7 @@ use super::overview::Overview;
 use super::work::CheckOrder;
 use belay_config::corosync;
 use belay_config::model::Policy;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::check::{Finding, FindingKind, Found};
 use belay_proto::control::{CheckReport, ChecksReply, QuorumDevice, Unprotected};
 use belay_proto::{Incarnation, NodeId, ServiceName, Span, Timestamp};
@@ -240,56 +241,71 @@ impl<'a> Overview<'a> {
 
     /// Conflicts between definitions, hosts from which VMs cannot migrate or that have other problems, and VMs that have less than two hosts because hosts
     /// lack something. A failover domain with one host is the administrator's decision, and no alarm.
-    pub(super) fn check_alarms(self) -> Vec<String> {
+    pub(super) fn check_alarms(self) -> Vec<Alarm> {
         let found = || self.membership.iter().flat_map(|(_, record)| &record.check.found);
         let conflicts = found().filter(|found| found.finding.kind == FindingKind::Conflict);
-        let conflicts: BTreeSet<String> =
-            conflicts.map(|found| format!("{}: {}", found.vms.join(" and "), found.finding.text)).collect();
+        let conflicts: BTreeMap<String, _> = conflicts
+            .map(|found| (format!("{}: {}", found.vms.join(" and "), found.finding.text), &found.vms))
+            .collect();
+        let conflicts = conflicts.into_iter().map(|(text, vms)| {
+            let vms: Vec<ServiceName> = vms.iter().filter_map(|vm| ServiceName::vm(vm).ok()).collect();
+            AlarmKind::VmsConflict.alarm(text).of(&vms)
+        });
         let lacking = found().filter(|found| found.finding.kind.prevents_start()).flat_map(|found| &found.vms);
         let lacking: BTreeSet<ServiceName> = lacking.filter_map(|vm| ServiceName::vm(vm).ok()).collect();
         let unprotected: Vec<Unprotected> =
             lacking.iter().filter_map(|name| self.unprotected(name, &BTreeMap::new())).collect();
-        let place = |only: Option<NodeId>| {
-            only.map_or("no host".to_owned(), |only| format!("{} only", self.context.node_name(only)))
-        };
         let of_volumes = self.membership.iter().flat_map(|(id, record)| {
             let found = record.check.found.iter().filter(|found| found.finding.kind == FindingKind::LockManager);
-            found.map(move |found| format!("{}: {}", self.context.node_name(id), found.finding.text))
+            found.map(move |found| {
+                let host = self.context.node_name(id);
+                AlarmKind::LockManagerProblem.alarm(format!("{host}: {}", found.finding.text)).on([host])
+            })
         });
-        let mut alarms: Vec<String> = conflicts.into_iter().chain(of_volumes).collect();
+        let mut alarms: Vec<Alarm> = conflicts.chain(of_volumes).collect();
         alarms.extend(self.migration_alarm().into_iter().chain(self.hosts_alarm()));
         if unprotected.len() > NAMED {
             let count = unprotected.len();
-            alarms.push(format!("{count} VMs can run on one host only, or on none; see why with: belay vm check"));
+            let text = format!("{count} VMs can run on one host only, or on none; see why with: belay vm check");
+            alarms.push(AlarmKind::ManyVmsUnprotected.alarm(text).of(unprotected.iter().map(|vm| &vm.service)));
         } else {
-            let alarm = |vm: Unprotected| format!("{} can run on {} ({})", vm.service, place(vm.only), vm.reason);
-            alarms.extend(unprotected.into_iter().map(alarm));
+            alarms.extend(unprotected.into_iter().map(|Unprotected { service, only, reason }| {
+                let only = only.map(|only| self.context.node_name(only));
+                let place = only.as_ref().map_or("no host".to_owned(), |only| format!("{only} only"));
+                AlarmKind::VmUnprotected
+                    .alarm(format!("{service} can run on {place} ({reason})"))
+                    .on(only)
+                    .of([&service])
+            }));
         }
         alarms
     }
 
     /// Hosts with a problem that is not visible before another host fails.
-    fn hosts_alarm(self) -> Option<String> {
+    fn hosts_alarm(self) -> Option<Alarm> {
         let threatened =
             |record: &NodeRecord| record.check.found.iter().any(|found| threatens_failover(found.finding.kind));
         let hosts = self.membership.iter().filter(|(_, record)| record.in_view() && threatened(record));
         let hosts: Vec<String> = hosts.map(|(id, _)| self.context.node_name(id)).collect();
         (!hosts.is_empty()).then(|| {
-            format!(
+            let text = format!(
                 "a failover could go wrong because of problems on {}; see them with: belay doctor",
                 hosts.join(", ")
-            )
+            );
+            AlarmKind::FailoverAtRisk.alarm(text).on(hosts)
         })
     }
 
     /// A cluster without VMs has nothing to migrate.
-    fn migration_alarm(self) -> Option<String> {
+    fn migration_alarm(self) -> Option<Alarm> {
         let broken = |record: &NodeRecord| record.check.found.iter().any(|f| f.finding.kind == FindingKind::Migration);
         let hosts = self.membership.iter().filter(|(_, record)| record.in_view() && broken(record));
         let hosts: Vec<String> = hosts.map(|(id, _)| self.context.node_name(id)).collect();
         let alarms = !hosts.is_empty() && self.services.iter().next().is_some();
         alarms.then(|| {
-            format!("VMs cannot migrate from {} to some other host; see why with: belay doctor", hosts.join(", "))
+            let text =
+                format!("VMs cannot migrate from {} to some other host; see why with: belay doctor", hosts.join(", "));
+            AlarmKind::MigrationBroken.alarm(text).on(hosts)
         })
     }
 }

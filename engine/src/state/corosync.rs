@@ -13,6 +13,7 @@
 use super::State;
 use super::journal::{event, node_event};
 use belay_config::corosync;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::{Code, CorosyncFile, Index, NodeId, RequestId, hash};
 use serde::{Deserialize, Serialize};
@@ -236,37 +237,41 @@ impl State {
     }
 
     /// What keeps corosync from doing what `cluster.conf` says.
-    pub(super) fn corosync_alarms(&self) -> Vec<String> {
+    pub(super) fn corosync_alarms(&self) -> Vec<Alarm> {
         let mut differences: BTreeMap<&[String], Vec<String>> = BTreeMap::new();
         let mut alarms = Vec::new();
         for (id, Host { file, .. }) in &self.corosync.hosts {
             let name = self.context.node_name(*id);
-            alarms.extend(file.trouble.as_ref().map(|trouble| trouble_text(&name, trouble)));
+            let outdated = file.trouble.as_ref().map(|trouble| trouble_text(&name, trouble));
+            alarms.extend(outdated.map(|text| AlarmKind::CorosyncConfOutdated.alarm(text).on([&name])));
             if let Some(found) = file.by_hand.as_ref().filter(|found| !found.is_empty()) {
                 differences.entry(found).or_default().push(name);
             }
         }
         alarms.extend(differences.into_iter().map(|(found, hosts)| {
-            format!(
+            let text = format!(
                 "corosync.conf on {} was written by hand and differs from cluster.conf: {}; correct it, or let Belay write \
                  it: belay config corosync",
                 hosts.join(", "),
                 found.join("; ")
-            )
+            );
+AlarmKind::CorosyncConfDiffers.alarm(text).on(hosts)
         }));
-        alarms.extend(self.corosync.trouble.as_deref().map(unread_text));
+        alarms
+            .extend(self.corosync.trouble.as_deref().map(|why| AlarmKind::CorosyncConfNotUsed.alarm(unread_text(why))));
         alarms.extend(self.key_alarm());
         let hosts = self.membership.view().into_iter().flat_map(|view| &view.hosts);
         alarms.extend(hosts.filter(|id| self.corosync.removed.contains(id)).map(|id| {
-            format!(
+            let text = format!(
                 "node {id} was removed, but corosync runs there: stop it with systemctl disable --now belayd corosync"
-            )
+            );
+            AlarmKind::RemovedHostRuns.alarm(text).on([self.context.node_name(*id)])
         }));
         alarms
     }
 
     /// The hosts could encrypt, or could not after the next restart of corosync.
-    fn key_alarm(&self) -> Option<String> {
+    fn key_alarm(&self) -> Option<Alarm> {
         let ours = self.corosync.hosts.values().all(|host| host.file.by_hand.is_none());
         let wanted = self.context.cluster()?.totem.secauth || self.corosync.encrypted;
         if !wanted || !ours || self.corosync.hosts.is_empty() || self.common_key() || self.renewal_runs() {
@@ -275,22 +280,22 @@ impl State {
         let keys: Vec<(NodeId, Option<u64>)> =
             self.corosync.hosts.iter().map(|(id, host)| (*id, host.file.key)).collect();
         let Some((from, key)) = keys.iter().find(|(_, key)| key.is_some()) else {
-            return Some(
+            return Some(AlarmKind::AuthkeyMissing.alarm(
                 "the hosts do not encrypt what they send to each other, because they have no key: run corosync-keygen on one \
-                 host, and copy /etc/corosync/authkey to the others"
-                    .to_owned(),
-            );
+                 host, and copy /etc/corosync/authkey to the others",
+            ));
         };
         let others: Vec<String> =
             keys.iter().filter(|(_, other)| other != key).map(|(id, _)| self.context.node_name(*id)).collect();
         let risk =
             if self.corosync.encrypted { "do not restart corosync there before" } else { "then the hosts encrypt" };
         (!others.is_empty()).then(|| {
-            format!(
+            let text = format!(
                 "{} has not the same /etc/corosync/authkey as {}: copy it there with scp -p; {risk}",
                 others.join(", "),
                 self.context.node_name(*from)
-            )
+            );
+            AlarmKind::AuthkeyDiffers.alarm(text).on(others)
         })
     }
 }

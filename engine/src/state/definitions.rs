@@ -14,6 +14,7 @@ use crate::life::Phase;
 use belay_config::Cluster;
 use belay_config::definition::VmDefinition;
 use belay_config::model::{Definition as Place, Service, Vm};
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::disks::KnownDisks;
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::text::word;
@@ -292,7 +293,7 @@ impl State {
     }
 
     /// What an administrator should decide about definitions.
-    pub(super) fn definition_alarms(&self) -> impl Iterator<Item = String> {
+    pub(super) fn definition_alarms(&self) -> impl Iterator<Item = Alarm> {
         let found = self.definitions.records.iter().flat_map(|(vm, record)| {
             let here = |id: &NodeId| self.membership.is_present(*id);
             let open = record.found.iter().filter(move |(id, found)| !found.reverted && here(id));
@@ -300,16 +301,17 @@ impl State {
         });
         found.map(|(vm, record, id, found)| {
             let (place, name) = (self.context.node_name(id), word(vm.name()));
-            if record.text.is_none() {
-                return format!(
+            let alarm = if record.text.is_none() {
+                AlarmKind::DefinitionMissing.alarm(format!(
                     "the cluster has no definition of {vm}, and libvirt on {place} has one; take it with: belay vm adopt {name}"
-                );
-            }
-            format!(
+                ))
+            } else {
+            AlarmKind::DefinitionDiffers.alarm(format!(
                 "libvirt on {place} has another definition of {vm} than the cluster: {}. See belay vm diff {name}, then \
                  belay vm adopt {name} or belay vm revert {name}",
                 found.differences
-            )
+            ))};
+alarm.on([place]).of([vm])
         })
     }
 }

@@ -17,6 +17,7 @@ use super::State;
 use super::journal::node_event;
 use super::membership::record::{NodeRecord, Standing};
 use crate::life::Phase;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::DomainName;
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::{Index, NodeId, ServiceName, Span, Timestamp};
@@ -145,11 +146,12 @@ impl State {
     }
 
     /// Hosts on which storage hangs.
-    pub(super) fn storage_alarms(&self) -> impl Iterator<Item = String> {
+    pub(super) fn storage_alarms(&self) -> impl Iterator<Item = Alarm> {
         let hangs = |record: &&NodeRecord| record.in_view() && !record.hanging_storage.services.is_empty();
         self.membership.iter().filter(move |(_, record)| hangs(record)).map(|(id, record)| {
             let name = self.context.node_name(id);
-            format!("{}; repair that, or run: belay fence {name}", record.hanging_storage.words(&name))
+            let text = format!("{}; repair that, or run: belay fence {name}", record.hanging_storage.words(&name));
+            AlarmKind::StorageHangs.alarm(text).on([name]).of(record.hanging_storage.services.keys())
         })
     }
 }

@@ -6,6 +6,7 @@
 use super::State;
 use super::journal::event;
 use super::services::record::ServiceRecord;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::What;
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::{Index, Protocol, Span, Timestamp};
@@ -58,12 +59,13 @@ impl State {
         }
     }
 
-    pub(super) fn loss_alarms(&self) -> Vec<String> {
+    pub(super) fn loss_alarms(&self) -> Vec<Alarm> {
         let Some(since) = self.loss.and_then(|loss| loss.since) else { return Vec::new() };
         let unknown = self.services.iter().filter(|(_, record)| record.is_unknown());
-        let mut alarms: Vec<String> = unknown.map(|(name, _)| format!("{name} is not started: {UNKNOWN}")).collect();
+        let alarm = |name| AlarmKind::ServiceStateLost.alarm(format!("{name} is not started: {UNKNOWN}")).of([name]);
+        let mut alarms: Vec<Alarm> = unknown.map(|(name, _)| alarm(name)).collect();
         if !alarms.is_empty() || self.context.time < since + SHOWN {
-            alarms.insert(0, loss_alarm_text().to_owned());
+            alarms.insert(0, AlarmKind::StateLost.alarm(loss_alarm_text()));
         }
         alarms
     }

@@ -5,6 +5,7 @@
 
 use super::State;
 use super::journal::event;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::renewal::{Progress, Renewal, RenewalReply, RenewalStep};
 use belay_proto::text::clean;
@@ -77,11 +78,11 @@ impl State {
         }
     }
 
-    pub(super) fn renewal_alarm(&self) -> Option<String> {
+    pub(super) fn renewal_alarm(&self) -> Option<Alarm> {
         self.renewal_trouble().map(|trouble| {
-            format!(
+            AlarmKind::RenewalFailed.alarm(format!(
                 "the renewal of secrets did not finish, so old ones may still count ({trouble}); run again: belay renew"
-            )
+            ))
         })
     }
 
@@ -159,7 +160,7 @@ impl State {
             last.shared.reached = last.shared.reached.max(common);
         }
         self.finish_renewal();
-        if let Some(text) = self.renewal_alarm().filter(|_| !was_troubled) {
+        if let Some(Alarm { text, .. }) = self.renewal_alarm().filter(|_| !was_troubled) {
             self.context.note(event(EventKind::Config, Severity::Error, text), None);
         }
         self.answer(id, Code::Success, "");

@@ -16,6 +16,7 @@ use super::services::record::ServiceRecord;
 use super::work::{Work, WorkKind};
 use crate::life::{AfterStop, Phase};
 use belay_config::model::{DependMode, OnShutdown};
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::{BootId, Code, Index, NodeId, NodeMode, OwnershipEpoch, Protocol, RequestId};
 use belay_proto::{ServiceName, Span, Timestamp};
@@ -237,9 +238,11 @@ impl State {
         moments.filter(|at| *at > self.context.time).min()
     }
 
-    pub(crate) fn shutdown_alarm(&self) -> Option<String> {
+    pub(crate) fn shutdown_alarm(&self) -> Option<Alarm> {
         let by = &self.context.shutdown.as_ref()?.by;
-        Some(format!("{by} shuts the cluster down, so no VM starts; take that back with: belay shutdown --cancel"))
+        let text =
+            format!("{by} shuts the cluster down, so no VM starts; take that back with: belay shutdown --cancel");
+        Some(AlarmKind::ClusterShutsDown.alarm(text))
     }
 
     /// How long the services of a host or of the cluster may take to end.

@@ -1,12 +1,14 @@
 //! What commands show of the state.
 
 use super::State;
+use super::context::Context;
 use super::guard::Tripped;
 use super::membership::LONG_MISSING;
 use super::membership::record::{NodeRecord, Standing};
 use super::overview::size_of;
 use super::services::record::{ExtraCopy, ServiceRecord};
 use crate::life::{Failure, Phase, moved_away};
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{Copy, CopyFate, MemberStatus, ServiceStatus, WhyReply};
 use belay_proto::entry::Departure;
 use belay_proto::{NodeId, ServiceName, Span};
@@ -98,13 +100,13 @@ impl State {
 
     /// What needs an administrator, most urgent first.
     #[must_use]
-    pub fn alarms(&self) -> Vec<String> {
-        let mut alarms: Vec<String> = self.context.switch_alarms().collect();
+    pub fn alarms(&self) -> Vec<Alarm> {
+        let mut alarms: Vec<Alarm> = self.context.switch_alarms().collect();
         alarms.extend(self.loss_alarms());
         alarms.extend(self.guard_alarms());
         for (name, record) in self.services.iter() {
             for (node, copy) in &record.extra_copies {
-                alarms.push(self.copy_alarm(name, record, *node, *copy));
+                alarms.push(copy_alarm(&self.context, name, record, *node, *copy));
             }
         }
         alarms.extend(self.fencing.alarms(&self.context));
@@ -117,76 +119,44 @@ impl State {
         for (id, record) in self.membership.missing(&self.context).filter(|(id, _)| !self.fencing.has_alarm(*id)) {
             let (name, detail) = (self.context.node_name(id), self.member_detail(id, record));
             let detail = if detail.is_empty() { "start belayd there".to_owned() } else { detail };
-            alarms.push(format!("{name} has been missing for more than {LONG_MISSING}: {detail}"));
+            let text = format!("{name} has been missing for more than {LONG_MISSING}: {detail}");
+            alarms.push(AlarmKind::HostMissing.alarm(text).on([name]));
         }
         alarms.extend(self.overview().rule_alarms());
         alarms.extend(self.definition_alarms());
         alarms.extend(self.belongings_alarms());
         alarms.extend(self.overview().check_alarms());
         for (name, record) in self.services.iter() {
-            if let Some(words) = self.overview().standstill_words(name, record) {
-                alarms.push(format!("{name} stands still: {words}"));
+            let owner = || record.phase.owner().map(|owner| self.context.node_name(owner));
+            if let Some((why, words)) = record.standstill().zip(self.overview().standstill_words(name, record)) {
+                let text = format!("{name} stands still: {words}");
+                alarms.push(why.alarm_kind(record.frozen).alarm(text).on(owner()).of([name]));
             }
             let down = record.down_since.map(|since| self.context.time.since(since)).filter(|down| *down >= LONG_DOWN);
             if let Some(down) = down.filter(|_| !matches!(record.phase, Phase::Failed { .. })) {
                 let reason = self.waits_for(name, record).unwrap_or_else(|| record.phase.shown().to_string());
-                let place = record.phase.owner().map(|owner| format!(" on {}", self.context.node_name(owner)));
-                alarms.push(format!("{name} has been down for {down}{}: {reason}", place.unwrap_or_default()));
+                let place = owner().map(|owner| format!(" on {owner}")).unwrap_or_default();
+                let text = format!("{name} has been down for {down}{place}: {reason}");
+                alarms.push(AlarmKind::VmDown.alarm(text).on(owner()).of([name]));
             }
-            match record.phase {
-                Phase::Failed { at, why: Failure::MovedAway } => {
-                    alarms.push(format!("{name} {}", moved_away(&self.context.node_name(at))));
-                }
-                Phase::Failed { at, why: Failure::NotStopped { .. } } => {
-                    let place = self.context.node_name(at);
-                    alarms.push(format!("{name} could not be stopped on {place}: look there, then disable it"));
-                }
-                _ => {}
-            }
+            alarms.extend(failure_alarm(&self.context, name, record));
         }
         alarms
     }
 
     /// Alarms for decisions that a guard took back. They are faults of Belay, and come first.
-    fn guard_alarms(&self) -> Vec<String> {
+    fn guard_alarms(&self) -> Vec<Alarm> {
         let services = self.services.iter().filter_map(|(name, record)| {
             let words = record.tripped.as_ref()?.words();
-            Some(format!("{name} was frozen by Belay itself, look where it runs and then unfreeze it: {words}"))
+            let text = format!("{name} was frozen by Belay itself, look where it runs and then unfreeze it: {words}");
+            Some(AlarmKind::VmFrozenByBelay.alarm(text).of([name]))
         });
         let hosts = self.membership.iter().filter_map(|(id, node)| {
-            Some(format!(
-                "Belay refused a decision of its own about {}: {}",
-                self.context.node_name(id),
-                node.refused.as_ref()?.words()
-            ))
+            let (words, name) = (node.refused.as_ref()?.words(), self.context.node_name(id));
+            let text = format!("Belay refused a decision of its own about {name}: {words}");
+            Some(AlarmKind::DecisionRefused.alarm(text).on([name]))
         });
         services.chain(hosts).collect()
-    }
-
-    fn copy_alarm(&self, name: &ServiceName, record: &ServiceRecord, node: NodeId, copy: ExtraCopy) -> String {
-        let place = self.context.node_name(node);
-        let owner = record.phase.owner().map_or_else(|| "its owner".to_owned(), |owner| self.context.node_name(owner));
-        match copy {
-            ExtraCopy::AskingOwner => format!("{name} runs on {place} besides {owner}, which is asked for its own"),
-            ExtraCopy::BeingStopped => {
-                format!("{name} runs on {place} besides {owner}; the copy on {place} is being destroyed")
-            }
-            ExtraCopy::Tolerated if record.frozen => {
-                format!("{name} runs on {place} though it should not, and is frozen: stop it there, or unfreeze it")
-            }
-            ExtraCopy::Tolerated => match record.phase {
-                Phase::Disabled => {
-                    format!(
-                        "{name} is disabled and runs on {place}: stop it there, or enable it to let Belay manage it"
-                    )
-                }
-                Phase::Stopped { .. } => {
-                    format!("{name} runs on {place}, which is asked whether it still has it")
-                }
-                Phase::Failed { .. } => format!("{name} has failed and a copy runs on {place}: stop it there"),
-                _ => format!("{name} runs on {place} besides {owner}"),
-            },
-        }
     }
 
     fn service_status(&self, name: &ServiceName, record: &ServiceRecord) -> ServiceStatus {
@@ -228,6 +198,47 @@ impl State {
             }),
         }
     }
+}
+
+fn copy_alarm(context: &Context, name: &ServiceName, record: &ServiceRecord, node: NodeId, copy: ExtraCopy) -> Alarm {
+    let (place, owner) = (context.node_name(node), record.phase.owner().map(|owner| context.node_name(owner)));
+    let twice = |more: &str| {
+        let text = format!("{name} runs on {place} besides {}{more}", owner.as_deref().unwrap_or("its owner"));
+        AlarmKind::VmRunsTwice.alarm(text).on([&place].into_iter().chain(&owner))
+    };
+    let there = |kind: AlarmKind, words: String| kind.alarm(format!("{name} {words}")).on([&place]);
+    let alarm = match (copy, &record.phase) {
+        (ExtraCopy::AskingOwner, _) => twice(", which is asked for its own"),
+        (ExtraCopy::BeingStopped, _) => twice(&format!("; the copy on {place} is being destroyed")),
+        (ExtraCopy::Tolerated, _) if record.frozen => there(
+            AlarmKind::FrozenVmHasCopy,
+            format!("runs on {place} though it should not, and is frozen: stop it there, or unfreeze it"),
+        ),
+        (ExtraCopy::Tolerated, Phase::Disabled) => there(
+            AlarmKind::DisabledVmRuns,
+            format!("is disabled and runs on {place}: stop it there, or enable it to let Belay manage it"),
+        ),
+        (ExtraCopy::Tolerated, Phase::Stopped { .. }) => {
+            there(AlarmKind::StoppedVmRuns, format!("runs on {place}, which is asked whether it still has it"))
+        }
+        (ExtraCopy::Tolerated, Phase::Failed { .. }) => {
+            there(AlarmKind::FailedVmHasCopy, format!("has failed and a copy runs on {place}: stop it there"))
+        }
+        (ExtraCopy::Tolerated, _) => twice(""),
+    };
+    alarm.of([name])
+}
+
+/// The alarm of a failed service that may still run.
+fn failure_alarm(context: &Context, name: &ServiceName, record: &ServiceRecord) -> Option<Alarm> {
+    let Phase::Failed { at, why } = &record.phase else { return None };
+    let place = context.node_name(*at);
+    let alarm = match why {
+        Failure::MovedAway => AlarmKind::VmLeftCluster.alarm(format!("{name} {}", moved_away(&place))),
+        Failure::NotStopped { .. } => AlarmKind::VmNotStopped
+            .alarm(format!("{name} could not be stopped on {place}: look there, then disable it")),
+    };
+    Some(alarm.on([place]).of([name]))
 }
 
 fn waits_to_move(record: &ServiceRecord) -> Option<String> {

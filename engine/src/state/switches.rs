@@ -20,6 +20,7 @@ use super::services::managed::ManagedService;
 use super::shutdown::GOES_DOWN;
 use crate::life::Event;
 use crate::mutant::{self, Mutant};
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::Disarmed;
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::{Code, RequestId, Span, Timestamp};
@@ -53,16 +54,18 @@ impl Context {
     }
 
     /// The first of all alarms.
-    pub(super) fn switch_alarms(&self) -> impl Iterator<Item = String> {
+    pub(super) fn switch_alarms(&self) -> impl Iterator<Item = Alarm> {
         let disarmed = self.disarmed.as_ref().map(|disarmed| {
             let left = Span::seconds(disarmed.until.since(self.time).0.div_ceil(1000));
-            format!(
+            AlarmKind::ClusterDisarmed.alarm(format!(
                 "the cluster is disarmed for another {left} by {}: nothing is fenced or recovered ({}); end it with: \
                  belay arm",
                 disarmed.by, disarmed.reason
-            )
+            ))
         });
-        let locked = self.locked.then(|| "the services are locked: nothing is started until: belay unlock".to_owned());
+        let locked = self.locked.then(|| {
+            AlarmKind::ServicesLocked.alarm("the services are locked: nothing is started until: belay unlock")
+        });
         disarmed.into_iter().chain(locked)
     }
 }

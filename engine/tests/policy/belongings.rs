@@ -76,7 +76,7 @@ fn snapshots_count_on_a_new_host_only_when_libvirt_there_knows_them() {
     assert_eq!(has(&cluster), Some((true, false)), "libvirt there never had them");
 
     let epoch = cluster.record().epoch;
-    let alarm = |cluster: &Cluster| cluster.state.alarms().iter().any(|alarm| alarm.contains("no such disk"));
+    let alarm = |cluster: &Cluster| cluster.alarm_texts().iter().any(|alarm| alarm.contains("no such disk"));
     cluster.apply(TWO, What::PutBack { vm: a(), epoch, trouble: Some("no such disk".into()) });
     assert!(alarm(&cluster) && has(&cluster) == Some((true, false)));
     cluster.apply(TWO, What::PutBack { vm: a(), epoch, trouble: None });
@@ -103,9 +103,9 @@ fn what_cannot_follow_is_an_alarm_until_it_can() {
     let too_large = Carried { files: Err("it is too large".to_owned()), storage: None };
     let alarm = "vm:a cannot start without node1, the only host that has its TPM's state: it is too large";
     reports(&mut cluster, ONE, Part::Tpm, Some(too_large.clone()));
-    assert!(cluster.state.alarms().contains(&alarm.to_owned()), "{:?}", cluster.state.alarms());
+    assert!(cluster.alarm_texts().contains(&alarm.to_owned()), "{:?}", cluster.alarm_texts());
     reports(&mut cluster, ONE, Part::Tpm, Some(Carried { storage: Some("nfs".to_owned()), ..too_large }));
-    assert!(!cluster.state.alarms().contains(&alarm.to_owned()), "other hosts have the same storage");
+    assert!(!cluster.alarm_texts().contains(&alarm.to_owned()), "other hosts have the same storage");
 }
 
 #[test]

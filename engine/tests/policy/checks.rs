@@ -56,20 +56,21 @@ fn a_vm_that_only_one_host_can_run_is_unprotected() {
     let mut cluster = Cluster::new();
     cluster.checked(ONE, Some(Vec::new()));
     cluster.checked(TWO, Some(vec![found(missing_bridge(), &["a"])]));
-    assert_eq!(cluster.state.alarms(), [""; 0]);
+    assert_eq!(cluster.alarm_texts(), [""; 0]);
     cluster.checked(THREE, Some(vec![found(missing_bridge(), &["a"])]));
     let results = cluster.state.check_results();
     assert_eq!(results.findings.len(), 1, "the same finding appears once");
     assert_eq!((&results.findings[0].vms, &results.findings[0].hosts), (&vec!["a".to_owned()], &vec![TWO, THREE]));
     assert_eq!(results.unprotected[0].only, Some(ONE));
     let alarm = "vm:a can run on node1 only (node2, node3: there is no bridge br0)";
-    assert_eq!(cluster.state.alarms(), [alarm]);
+    assert_eq!(cluster.alarm_texts(), [alarm]);
+    assert_eq!(cluster.alarm_data(), ["vm-unprotected [node1] [vm:a] belay vm check"]);
 
     cluster.ask(ClusterRequest::CheckVms {});
     cluster.checked(TWO, None);
-    assert_eq!(cluster.state.alarms(), [alarm], "nothing has changed there");
+    assert_eq!(cluster.alarm_texts(), [alarm], "nothing has changed there");
     cluster.checked(THREE, Some(Vec::new()));
-    assert_eq!(cluster.state.alarms(), [""; 0]);
+    assert_eq!(cluster.alarm_texts(), [""; 0]);
 }
 
 #[test]
@@ -125,13 +126,10 @@ fn hosts_from_which_vms_cannot_migrate_are_an_alarm_and_check_again_soon() {
     let broken = found(Finding::new(FindingKind::Migration, "VMs cannot migrate to node2: no route"), &[]);
     cluster.checked(ONE, Some(vec![broken]));
     cluster.checked(TWO, Some(Vec::new()));
-    assert_eq!(
-        cluster.state.alarms(),
-        ["VMs cannot migrate from node1 to some other host; see why with: belay doctor"]
-    );
+    assert_eq!(cluster.alarm_texts(), ["VMs cannot migrate from node1 to some other host; see why with: belay doctor"]);
     cluster.pass(1000);
     cluster.checked(ONE, Some(Vec::new()));
-    assert_eq!(cluster.state.alarms(), [""; 0]);
+    assert_eq!(cluster.alarm_texts(), [""; 0]);
 }
 
 #[test]
@@ -155,7 +153,7 @@ fn a_host_that_could_not_check_a_vm_is_no_second_host() {
     let unprotected = cluster.state.check_results().unprotected;
     assert_eq!((unprotected[0].only, unprotected[0].reason.as_str()), (Some(ONE), "node2: it is not in the cluster"));
     assert!(
-        cluster.state.alarms().iter().all(|alarm| !alarm.contains("can run on")),
+        cluster.alarm_texts().iter().all(|alarm| !alarm.contains("can run on")),
         "an absent host has its own alarm"
     );
 }
@@ -164,14 +162,14 @@ fn a_host_that_could_not_check_a_vm_is_no_second_host() {
 fn a_failover_domain_with_one_host_is_reported_but_no_alarm() {
     let mut cluster = Cluster::with("domain=\"low\"");
     cluster.checked(TWO, Some(vec![found(missing_bridge(), &["a"])]));
-    assert!(cluster.state.alarms()[0].starts_with("vm:a can run on node1 only"));
+    assert!(cluster.alarm_texts()[0].starts_with("vm:a can run on node1 only"));
     let text = cluster.state.config_text().replace("config_version=\"1\"", "config_version=\"2\"");
     let text = text.replace("<failoverdomainnode name=\"node2\"/>", "");
     cluster.apply(ONE, What::Config { text });
     cluster.checked(TWO, Some(Vec::new()));
     let unprotected = &cluster.state.check_results().unprotected;
     assert_eq!(unprotected[0].reason, "its failover domain low allows no other host");
-    assert_eq!(cluster.state.alarms(), [""; 0]);
+    assert_eq!(cluster.alarm_texts(), [""; 0]);
 }
 
 #[test]
@@ -181,5 +179,6 @@ fn a_disk_in_two_definitions_is_an_alarm() {
     for node in [ONE, TWO] {
         cluster.checked(node, Some(vec![found(conflict.clone(), &["b", "a"])]));
     }
-    assert_eq!(cluster.state.alarms(), ["a and b: they write to the same disk /a.img"]);
+    assert_eq!(cluster.alarm_texts(), ["a and b: they write to the same disk /a.img"]);
+    assert_eq!(cluster.alarm_data(), ["vms-conflict [] [vm:a vm:b] belay vm check"]);
 }

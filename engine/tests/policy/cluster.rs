@@ -3,6 +3,7 @@
 use belay_engine::life::{AfterStop, Phase, Wanted};
 use belay_engine::state::State;
 use belay_engine::state::services::record::ServiceRecord;
+use belay_proto::alarm::Alarm;
 use belay_proto::control::Verdict;
 use belay_proto::entry::{
     Entry, FenceOutcome, GoneReason, Member, Request, Seen, ServiceRequest, View, What, WorkOutcome,
@@ -29,6 +30,21 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
+    /// For tests of the wording.
+    pub(crate) fn alarm_texts(&self) -> Vec<String> {
+        self.state.alarms().into_iter().map(|alarm| alarm.text).collect()
+    }
+
+    /// Each alarm without its text: `name [hosts] [services]`, and its commands.
+    pub(crate) fn alarm_data(&self) -> Vec<String> {
+        let line = |alarm: Alarm| {
+            let services: Vec<&str> = alarm.services.iter().map(ServiceName::as_str).collect();
+            let commands: Vec<String> = alarm.commands.iter().map(|command| command.words.join(" ")).collect();
+            format!("{} [{}] [{}] {}", alarm.name, alarm.hosts.join(" "), services.join(" "), commands.join("; "))
+        };
+        self.state.alarms().into_iter().map(|alarm| line(alarm).trim_end().to_owned()).collect()
+    }
+
     /// A cluster with `vm:a` and these attributes. The VM is disabled, and no host runs anything.
     pub(crate) fn with(attributes: &str) -> Self {
         let nodes: String = (1..=3)

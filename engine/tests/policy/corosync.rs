@@ -80,7 +80,7 @@ impl Files {
     }
 
     fn alarm(&self, text: &str) -> bool {
-        self.cluster.state.alarms().iter().any(|alarm| alarm.contains(text))
+        self.cluster.alarm_texts().iter().any(|alarm| alarm.contains(text))
     }
 }
 
@@ -195,7 +195,7 @@ fn corosync_forgets_a_removed_host_after_it_has_left_the_ring() {
     files.settle(&[ONE, TWO]);
     assert_eq!(files.read, before + 1);
     assert!(
-        files.cluster.state.node(THREE).is_none() && files.cluster.state.alarms().iter().all(|a| !a.contains("node 3"))
+        files.cluster.state.node(THREE).is_none() && files.cluster.alarm_texts().iter().all(|a| !a.contains("node 3"))
     );
 }
 

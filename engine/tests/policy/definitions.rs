@@ -108,20 +108,20 @@ fn a_definition_that_cannot_work_is_refused_with_the_reason() {
 fn a_change_in_libvirt_is_an_alarm_until_it_is_adopted_or_reverted() {
     let mut cluster = cluster().started_on(ONE);
     found(&mut cluster, ONE, 1, Some(with_disk(1)));
-    let alarms = cluster.state.alarms();
+    let alarms = cluster.alarm_texts();
     assert!(alarms.iter().any(|alarm| alarm.contains("disk vdb (/b) is new. See belay vm diff a")), "{alarms:?}");
     assert_eq!(told(&cluster.state, ONE).found, Some(with_disk(1)));
 
     let mut adopted = cluster.state.clone();
     assert_eq!(asks(&mut cluster, ClusterRequest::RevertDefinition { vm: a() }).code, Code::Success);
     assert!(told(&cluster.state, ONE).reverted);
-    assert_eq!(cluster.state.alarms(), Vec::<String>::new());
+    assert_eq!(cluster.alarm_texts(), Vec::<String>::new());
     found(&mut cluster, ONE, 1, None);
     assert_eq!(told(&cluster.state, ONE).found, None);
 
     std::mem::swap(&mut cluster.state, &mut adopted);
     assert_eq!(define(&mut cluster, with_disk(1), 1).reason, "version 2 is in force");
-    assert_eq!(cluster.state.alarms(), Vec::<String>::new());
+    assert_eq!(cluster.alarm_texts(), Vec::<String>::new());
     assert_eq!(told(&cluster.state, ONE).started_with, Some(xml(1)), "it may be the definition for the next start");
     found(&mut cluster, ONE, 1, Some(xml(9)));
     assert_eq!(told(&cluster.state, ONE).found, None, "a report about an old version has no effect");
@@ -133,7 +133,7 @@ fn the_definition_of_a_running_vm_is_taken_if_the_cluster_has_none_and_that_of_a
     let text = cluster.state.config_text().replace("config_version=\"1\"", "config_version=\"2\"");
     cluster.apply(ONE, What::Config { text: text.replace(" path=\"/vms\"", "") });
     found(&mut cluster, TWO, 0, Some(xml(2)));
-    let alarms = cluster.state.alarms();
+    let alarms = cluster.alarm_texts();
     assert!(alarms.iter().any(|alarm| alarm.contains("libvirt on node2 has one")), "{alarms:?}");
     let mut cluster = cluster.started_on(ONE);
     found(&mut cluster, ONE, 0, Some(xml(1)));

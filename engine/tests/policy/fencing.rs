@@ -150,7 +150,7 @@ fn a_wrong_method_stays_unused_after_its_host_has_returned_and_with_a_new_passwo
     cluster
         .apply(ONE, What::SignOfLife { victim: FOUR, attempt: 1, sign: SignOfLife::Outlived { method: "m".into() } });
     cluster.view(&[ONE, TWO, THREE, FOUR]);
-    let is_barred = |cluster: &Cluster| cluster.state.alarms().join("\n").contains("does not fence node4 by method m");
+    let is_barred = |cluster: &Cluster| cluster.alarm_texts().join("\n").contains("does not fence node4 by method m");
     let status = cluster.state.member_statuses(ONE).remove(3);
     assert!(status.unprotected.unwrap().contains("may switch another machine"));
     assert!(takes(&mut cluster, "agent=", "passwd='new' agent=") && is_barred(&cluster));
@@ -166,7 +166,7 @@ fn a_host_that_an_administrator_reboots_keeps_its_wrong_method() {
         let sign = SignOfLife::Outlived { method: "m".into() };
         cluster.apply(ONE, What::SignOfLife { victim: FOUR, attempt: 1, sign });
         cluster.pass(seconds).reborn(&[ONE, TWO, THREE, FOUR]);
-        assert_eq!(cluster.state.alarms().concat().contains("does not fence node4"), stays);
+        assert_eq!(cluster.alarm_texts().concat().contains("does not fence node4"), stays);
     }
 }
 
@@ -185,7 +185,7 @@ fn a_test_tries_a_wrong_method_first_and_clears_only_the_one_that_works() {
         let outcome = FenceOutcome::Confirmed { method: works.into(), switch_on: Vec::new() };
         cluster.apply(ONE, What::FenceOutcome { victim: FOUR, attempt: work.attempt, outcome });
         cluster.view(&[ONE, TWO, THREE]);
-        assert_eq!(cluster.state.alarms().concat().contains("does not fence node4 by method spare"), stays);
+        assert_eq!(cluster.alarm_texts().concat().contains("does not fence node4 by method spare"), stays);
     }
 }
 
@@ -197,7 +197,7 @@ fn a_host_that_belay_switches_off_is_not_lost_instead_of_another_one() {
         cluster.ask(ClusterRequest::Fence { node });
     }
     cluster.view(&[ONE, TWO, THREE, FOUR]);
-    assert!(!cluster.state.alarms().concat().contains("does not fence"), "{:?}", cluster.state.alarms());
+    assert!(!cluster.alarm_texts().concat().contains("does not fence"), "{:?}", cluster.alarm_texts());
 }
 
 #[test]

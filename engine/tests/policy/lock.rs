@@ -62,13 +62,13 @@ fn the_lock_survives_a_loss_of_quorum_and_is_an_alarm_until_the_unlock() {
     cluster.view(&[TWO, THREE]);
     cluster.view(&[ONE, TWO, THREE]);
     assert!(cluster.state.locked());
-    assert!(cluster.state.alarms().first().is_some_and(|alarm| alarm.contains("belay unlock")));
+    assert!(cluster.alarm_texts().first().is_some_and(|alarm| alarm.contains("belay unlock")));
     let again = cluster.ask(ClusterRequest::Lock {});
     assert_eq!(cluster.answer(&again).unwrap().code, Code::Success);
     let unlock = cluster.ask(ClusterRequest::Unlock {});
     assert_eq!(cluster.answer(&unlock).unwrap().code, Code::Success);
     assert!(!cluster.state.locked());
-    assert!(cluster.state.alarms().is_empty());
+    assert!(cluster.alarm_texts().is_empty());
 }
 
 #[test]

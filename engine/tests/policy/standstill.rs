@@ -21,27 +21,29 @@ impl Cluster {
 
     /// The alarms about guests that stand still.
     fn alarms(&self) -> Vec<String> {
-        self.state.alarms().into_iter().filter(|alarm| alarm.contains("stands still")).collect()
+        self.alarm_texts().into_iter().filter(|alarm| alarm.contains("stands still")).collect()
     }
 }
 
 #[test]
 fn each_reason_has_an_alarm_that_says_what_to_do() {
-    for (why, says) in [
-        ("user", "virsh resume a"),
-        ("unknown", "virsh resume a"),
-        ("pmsuspended", "virsh dompmwakeup a"),
-        ("watchdog", "virsh resume a"),
-        ("crashed", "belay restart vm:a"),
-        ("enospc: /vms/a.qcow2", "the storage of /vms/a.qcow2 on node1 is full"),
-        ("ioerror", "a disk failed on node1; repair the storage"),
-        ("dump", "virsh domjobinfo a"),
+    let paused = "guest-paused [node1] [vm:a] virsh resume --domain a";
+    for (why, says, data) in [
+        ("user", "virsh resume a", paused),
+        ("unknown", "virsh resume a", paused),
+        ("pmsuspended", "virsh dompmwakeup a", "guest-sleeps [node1] [vm:a] virsh dompmwakeup --domain a"),
+        ("watchdog", "virsh resume a", paused),
+        ("crashed", "belay restart vm:a", "guest-panicked [node1] [vm:a] belay restart vm:a"),
+        ("enospc: /vms/a.qcow2", "the storage of /vms/a.qcow2 on node1 is full", "guest-disk-full [node1] [vm:a]"),
+        ("ioerror", "a disk failed on node1; repair the storage", "guest-disk-failed [node1] [vm:a]"),
+        ("dump", "virsh domjobinfo a", "guest-held [node1] [vm:a] virsh domjobinfo --domain a"),
     ] {
         let mut cluster = Cluster::new().started_on(ONE);
         cluster.paused(why);
         let alarms = cluster.alarms();
         assert!(alarms.len() == 1 && alarms[0].starts_with("vm:a stands still: "), "{alarms:?}");
         assert!(alarms[0].contains(says), "{alarms:?}");
+        assert_eq!(cluster.alarm_data().last().unwrap(), data);
         let status = cluster.state.service_statuses().remove(0);
         assert!(status.paused && alarms[0].ends_with(&status.waiting.unwrap()));
         cluster.reports(Seen::Resumed);
@@ -130,6 +132,7 @@ fn a_frozen_guest_that_panicked_is_restarted_when_it_is_unfrozen() {
     cluster.reports(KEPT);
     assert_eq!(cluster.does(), "started node2 [Z]");
     assert!(cluster.alarms()[0].contains("unfreeze it"), "{:?}", cluster.alarms());
+    assert_eq!(cluster.alarm_data().last().unwrap(), "frozen-guest-stands-still [node2] [vm:a] belay unfreeze vm:a");
     cluster.ask(ServiceRequest::Unfreeze { service: a() });
     assert_eq!(cluster.does(), "stopping node2, then node2");
     cluster.ends(TWO, WorkOutcome::Stopped);

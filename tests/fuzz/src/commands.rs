@@ -87,6 +87,7 @@ fn status() -> Status {
         services: vec![service("vm:web1"), service("vm:db")],
         quorum_device: None,
         alarms: Vec::new(),
+        alarm_details: Vec::new(),
         rights: belay_proto::control::Rights::default(),
     }
 }

@@ -25,6 +25,7 @@ use crate::world::virsh_migration::VirshMigration;
 use crate::world::watchdog::SimWatchdog;
 use belay_engine::node::{Event, Node};
 use belay_engine::state::State;
+use belay_proto::alarm::Alarm;
 use belay_proto::control::Verdict;
 use belay_proto::entry::{Request, What};
 use belay_proto::ring::{RingId, RingMessage};
@@ -409,9 +410,9 @@ impl Sim {
 
     /// The state and the alarms of a host whose daemon runs.
     #[must_use]
-    pub fn view_of(&self, host: NodeId) -> Option<(&State, Vec<String>)> {
+    pub fn view_of(&self, host: NodeId) -> Option<(&State, Vec<Alarm>)> {
         let node = &self.daemon(host)?.node;
-        Some((node.state(), node.status(self.now_of(host)).alarms))
+        Some((node.state(), node.status(self.now_of(host)).alarm_details))
     }
 
     /// The cluster's answer to request `id`, if there is one yet.

@@ -5,6 +5,7 @@
 
 use belay_engine::node::{Action, Event, Identity, Node, Now};
 use belay_engine::state::State;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::check::{Finding, FindingKind, Found};
 use belay_proto::entry::What;
 use belay_proto::ring::{RingId, RingMessage};
@@ -42,7 +43,7 @@ fn protocol(sim: &Sim, at: NodeId) -> Protocol {
     sim.view_of(at).unwrap().0.protocol()
 }
 
-fn alarms(sim: &Sim, at: NodeId) -> Vec<String> {
+fn alarms(sim: &Sim, at: NodeId) -> Vec<Alarm> {
     sim.view_of(at).unwrap().1
 }
 
@@ -54,7 +55,7 @@ fn the_newer_protocol_comes_into_force_when_all_hosts_know_it_and_no_vm_moves() 
     upgrade(&mut sim, TWO);
     assert_eq!(protocol(&sim, ONE), Protocol::FIRST);
     let alarms = alarms(&sim, THREE);
-    assert!(alarms.iter().any(|alarm| alarm.contains("Belay is older on node3")), "{alarms:?}");
+    assert!(alarms.iter().any(|alarm| alarm.is(AlarmKind::HostIsOlder) && alarm.hosts == ["node3"]), "{alarms:?}");
     upgrade(&mut sim, THREE);
     assert_eq!([ONE, TWO, THREE].map(|host| protocol(&sim, host)), [Protocol::NEXT; 3]);
     assert!(
@@ -89,8 +90,8 @@ fn a_host_that_gets_the_older_build_again_says_so_stops_acting_and_is_not_fenced
     assert_eq!(sim.violation(), None, "{}", sim.trace.tail());
     assert_eq!((sim.places("a"), sim.places("b")), places, "its VM runs on");
     let alarms = (alarms(&sim, host), alarms(&sim, other));
-    assert!(alarms.0.iter().any(|alarm| alarm.contains("does not know protocol")), "{alarms:?}");
-    assert!(alarms.1.iter().any(|alarm| alarm.contains("cannot take part in this cluster")), "{alarms:?}");
+    assert!(alarms.0.iter().any(|alarm| alarm.text.contains("does not know protocol")), "{alarms:?}");
+    assert!(alarms.1.iter().any(|alarm| alarm.is(AlarmKind::HostLeftOut)), "{alarms:?}");
     upgrade(&mut sim, host);
     sim.settle(400_000);
     assert_eq!(sim.violation(), None, "{}", sim.trace.tail());

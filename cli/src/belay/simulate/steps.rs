@@ -139,6 +139,7 @@ fn status_of(state: &State) -> Status {
         services: state.service_statuses(),
         quorum_device: None,
         alarms: Vec::new(),
+        alarm_details: Vec::new(),
         rights: belay_proto::control::Rights::default(),
     }
 }

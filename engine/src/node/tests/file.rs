@@ -1,10 +1,14 @@
 //! `cluster.conf`: files with errors, edited files, and the copy that a host keeps.
 
 use super::*;
+use belay_proto::alarm::{Alarm, AlarmKind};
 
 fn file_alarms(host: &TestHost) -> Vec<String> {
-    let alarms = host.node.status(Now { mono_ms: 0, wall: Timestamp(1000) }).alarms;
-    alarms.into_iter().filter(|alarm| alarm.contains("cluster.conf")).collect()
+    let alarms = host.node.status(Now { mono_ms: 0, wall: Timestamp(1000) }).alarm_details;
+    let of_file = |alarm: &Alarm| alarm.is(AlarmKind::ConfigEdited) || alarm.is(AlarmKind::ConfigRefused);
+    let alarms: Vec<Alarm> = alarms.into_iter().filter(of_file).collect();
+    assert!(alarms.iter().flat_map(|alarm| &alarm.commands).all(|command| command.on.as_deref() == Some("one")));
+    alarms.into_iter().map(|alarm| alarm.text).collect()
 }
 
 #[test]

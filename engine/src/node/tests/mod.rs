@@ -12,6 +12,7 @@ mod watchdog;
 use super::{Action, Event, FileRefusal, History, Identity, Node, Now};
 use crate::state::State;
 use crate::state::membership::record::Standing;
+use belay_proto::alarm::AlarmKind;
 use belay_proto::entry::{Entry, GoneReason, Member, Seen, ServiceRequest, View, What};
 use belay_proto::ring::{Hello, LifeSign, RingId, RingMessage, RoundId, SnapshotPart};
 use belay_proto::{Code, Incarnation, Index, NodeId, OwnershipEpoch, Protocol, RequestId, Software, Term, Timestamp};
@@ -474,7 +475,9 @@ fn a_refusal_of_corosync_that_was_not_delivered_raises_no_alarm_in_the_next_view
     host.step(Event::RingView { ring: ring(2), members: vec![ME], hosts: vec![ME] });
     host.step(Event::RingQuorum { ring: ring(2), quorate: true });
     host.deliver();
-    assert!(host.node.quorate() && !host.node.state().alarms().concat().contains("refused"));
+    assert!(
+        host.node.quorate() && !host.node.state().alarms().iter().any(|alarm| alarm.is(AlarmKind::CorosyncConfNotUsed))
+    );
 }
 
 #[test]

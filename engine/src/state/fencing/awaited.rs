@@ -12,6 +12,7 @@ use crate::state::State;
 use crate::state::journal::node_event;
 use crate::state::membership::ending::Fate;
 use crate::state::membership::record::Standing;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::{Code, NodeId, Protocol, RequestId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -94,14 +95,17 @@ impl State {
     }
 
     /// Alarms for running hosts that must be restarted.
-    pub(in crate::state) fn lock_manager_alarms(&self) -> Vec<String> {
+    pub(in crate::state) fn lock_manager_alarms(&self) -> Vec<Alarm> {
         let waits_long = |a: &&Awaited| {
             a.since + ALARM_AFTER <= self.context.time && self.membership.fate(a.node, a.failed) == Some(Fate::Runs)
         };
         let mut nodes: Vec<NodeId> = self.fencing.awaited.values().filter(waits_long).map(|a| a.node).collect();
         nodes.sort_unstable();
         nodes.dedup();
-        let alarm = |name: String| format!("the lock manager on {name} has failed, and its locks wait: restart {name}");
+        let alarm = |name: String| {
+            let text = format!("the lock manager on {name} has failed, and its locks wait: restart {name}");
+            AlarmKind::LockManagerFailed.alarm(text).on([name])
+        };
         nodes.into_iter().map(|node| alarm(self.context.node_name(node))).collect()
     }
 }

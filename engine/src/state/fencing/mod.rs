@@ -26,6 +26,7 @@ use super::work::{FenceWork, Work, WorkKind};
 use crate::mutant::{self, Mutant};
 use awaited::Awaited;
 use belay_config::model::{Cluster, Device, Node};
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::FenceOutcome;
 use belay_proto::history::{EventId, EventKind, Severity};
 use belay_proto::{NodeId, RequestId, Span, Timestamp};
@@ -465,18 +466,20 @@ impl Fencing {
     }
 
     /// What needs an administrator.
-    pub(super) fn alarms(&self, context: &Context) -> Vec<String> {
+    pub(super) fn alarms(&self, context: &Context) -> Vec<Alarm> {
         let of_victims = self.victims.iter().filter_map(|(node, victim)| {
             let name = context.node_name(*node);
             if victim.no_method {
-                return Some(format!("{name} cannot be fenced: it has no fence method (belay ack-fence {name})"));
+                let text = format!("{name} cannot be fenced: it has no fence method (belay ack-fence {name})");
+return Some(AlarmKind::NoFenceMethod.alarm(text).on([name]));
             }
-            Some(format!(
+            let text = format!(
                 "fencing {name} failed {} times, and its services wait: {}; to end it by hand, make sure that {name} is \
                  off, then: belay ack-fence {name}",
                 victim.failures,
                 victim.last_failure.as_ref()?
-            ))
+            );
+Some(AlarmKind::HostNotFenced.alarm(text).on([name]))
         });
         of_victims.chain(self.switch_on_alarms(context)).collect()
     }

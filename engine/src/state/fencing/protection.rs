@@ -5,6 +5,7 @@ use crate::state::State;
 use crate::state::membership::record::NodeRecord;
 use crate::state::work::{DeviceOrder, DeviceTarget};
 use belay_config::model::{Cluster, FenceEffect, Method, Node};
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::DeviceProblem;
 use belay_proto::{NodeId, Protocol};
 use serde::{Deserialize, Serialize};
@@ -133,7 +134,7 @@ impl State {
     }
 
     /// The fence devices that members cannot use.
-    pub(in crate::state) fn device_alarms(&self) -> impl Iterator<Item = String> {
+    pub(in crate::state) fn device_alarms(&self) -> impl Iterator<Item = Alarm> {
         let mut members: BTreeMap<(NodeId, &str, &str), Vec<String>> = BTreeMap::new();
         for (id, record) in self.membership.iter().filter(|(_, record)| record.in_view()) {
             let report = record.devices.iter();
@@ -144,7 +145,8 @@ impl State {
         }
         self.wrong_device_alarms().chain(members.into_iter().map(|((node, device, reason), members)| {
             let name = self.context.node_name(node);
-            format!("{} could not fence {name} with the device {device}: {reason}", members.join(", "))
+            let text = format!("{} could not fence {name} with the device {device}: {reason}", members.join(", "));
+            AlarmKind::FenceDeviceFails.alarm(text).on([name])
         }))
     }
 }

@@ -15,6 +15,7 @@ use crate::mutant::{self, Mutant};
 use crate::state::journal::node_event;
 use crate::state::work::{SwitchOnWork, Work, WorkKind};
 use belay_config::model::Device;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::{EventId, EventKind, Severity};
 use belay_proto::{NodeId, NodeMode, Span, Timestamp};
 use std::collections::BTreeMap;
@@ -270,11 +271,12 @@ impl Fencing {
     }
 
     /// Alarms for hosts that could not be switched on.
-    pub(super) fn switch_on_alarms(&self, context: &Context) -> impl Iterator<Item = String> {
+    pub(super) fn switch_on_alarms(&self, context: &Context) -> impl Iterator<Item = Alarm> {
         self.switch_ons.iter().filter(|(node, _)| self.stays_off(**node)).map(|(node, task)| {
             let said = task.last_failure.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
             let name = context.node_name(*node);
-            format!("{name} was fenced and could not be switched on again, switch it on by hand{said}")
+            let text = format!("{name} was fenced and could not be switched on again, switch it on by hand{said}");
+            AlarmKind::HostStaysOff.alarm(text).on([name])
         })
     }
 }

@@ -6,6 +6,7 @@
 use super::{Context, Fencing, Victim};
 use crate::state::State;
 use belay_config::model::{Cluster, Method};
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::{BootId, NodeId, Protocol, Span};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -139,12 +140,13 @@ impl State {
     }
 
     /// One alarm for each wrong method.
-    pub(super) fn wrong_device_alarms(&self) -> impl Iterator<Item = String> {
+    pub(super) fn wrong_device_alarms(&self) -> impl Iterator<Item = Alarm> {
         let wrong = &self.fencing.wrong_devices;
         let all = wrong.methods.iter().flat_map(|(node, methods)| methods.keys().map(|method| (*node, method)));
         all.filter_map(|(node, method)| {
             let (name, why) = (self.context.node_name(node), wrong.words(&self.context, node, method)?);
-            Some(format!("Belay does not fence {name} by method {method}: {why}"))
+            let text = format!("Belay does not fence {name} by method {method}: {why}");
+            Some(AlarmKind::FenceMethodWrong.alarm(text).on([name]))
         })
     }
 }

@@ -18,6 +18,7 @@ use super::guard::Tripped;
 use super::hanging_storage::HangingStorage;
 use super::journal::node_event;
 use crate::mutant::{self, Mutant};
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::{Departure, Member, View};
 use belay_proto::history::{EventId, EventKind, Severity};
 use belay_proto::ring::Outlived;
@@ -317,7 +318,7 @@ impl Membership {
             return false;
         }
         if record.unresponsive.replace(reason.to_owned()).is_none() {
-            let text = silence_alarm(&context.node_name(node), reason);
+            let text = silence_text(&context.node_name(node), reason);
             context.note(node_event(EventKind::Member, Severity::Error, node, text), None);
         }
         if record.unverified && !record.diverged {
@@ -350,7 +351,7 @@ impl Membership {
         record.store_trouble = trouble.cloned();
         let name = context.node_name(node);
         let (severity, text) = match trouble {
-            Some(reason) => (Severity::Error, store_alarm(&name, reason)),
+            Some(reason) => (Severity::Error, store_text(&name, reason)),
             None => (Severity::Notice, format!("the store of {name} can be written again")),
         };
         context.note(node_event(EventKind::Member, severity, node, text), None);
@@ -358,11 +359,14 @@ impl Membership {
 
     /// The members whose hypervisors do not answer, whose stores cannot be written, that are cut off from their storage, or
     /// whose software is too old.
-    pub(super) fn alarms(&self, context: &Context) -> impl Iterator<Item = String> {
+    pub(super) fn alarms(&self, context: &Context) -> impl Iterator<Item = Alarm> {
         let of_members = self.nodes.iter().filter(|(_, record)| record.in_view()).flat_map(|(id, record)| {
             let name = context.node_name(*id);
-            let silence = record.unresponsive.as_ref().map(|reason| silence_alarm(&name, reason));
-            silence.into_iter().chain(record.store_trouble.as_ref().map(|reason| store_alarm(&name, reason)))
+            let silence =
+                record.unresponsive.as_ref().map(|why| AlarmKind::HypervisorSilent.alarm(silence_text(&name, why)));
+            let store =
+                record.store_trouble.as_ref().map(|why| AlarmKind::StoreNotWritable.alarm(store_text(&name, why)));
+            silence.into_iter().chain(store).map(move |alarm| alarm.on([&name]))
         });
         of_members.chain(self.storage_alarms(context)).chain(self.software_alarms(context))
     }
@@ -373,10 +377,10 @@ impl Membership {
     }
 
     /// Hosts that cannot take part until they are upgraded, and hosts that keep new functions off.
-    fn software_alarms(&self, context: &Context) -> impl Iterator<Item = String> {
+    fn software_alarms(&self, context: &Context) -> impl Iterator<Item = Alarm> {
         let names = |ids: &mut dyn Iterator<Item = NodeId>| {
             let names: Vec<String> = ids.map(|id| context.node_name(id)).collect();
-            (!names.is_empty()).then(|| names.join(", "))
+            (!names.is_empty()).then(|| (names.join(", "), names))
         };
         let newest = |record: &NodeRecord| record.software.as_ref().map(|software| software.newest);
         let best = self.nodes.values().filter_map(newest).max();
@@ -384,10 +388,16 @@ impl Membership {
         let older = names(&mut older.map(|(id, _)| *id));
         let left_out = self.view.iter().flat_map(|view| &view.cannot_follow);
         let left_out = names(&mut left_out.map(|member| member.node));
-        let cannot = |names| {
-            format!("Belay on {names} cannot take part in this cluster: install the version of the other hosts there")
+        let cannot = |(names, hosts)| {
+            let text = format!(
+                "Belay on {names} cannot take part in this cluster: install the version of the other hosts there"
+            );
+            AlarmKind::HostLeftOut.alarm(text).on(hosts)
         };
-        let keeps = |names| format!("Belay is older on {names}, so new functions are off: upgrade it there");
+        let keeps = |(names, hosts)| {
+            let text = format!("Belay is older on {names}, so new functions are off: upgrade it there");
+            AlarmKind::HostIsOlder.alarm(text).on(hosts)
+        };
         left_out.map(cannot).into_iter().chain(older.map(keeps))
     }
 
@@ -471,11 +481,11 @@ impl Membership {
     }
 }
 
-fn silence_alarm(name: &str, reason: &str) -> String {
+fn silence_text(name: &str, reason: &str) -> String {
     format!("the hypervisor of {name} does not answer, so it gets no VMs: {reason}")
 }
 
-fn store_alarm(name: &str, reason: &str) -> String {
+fn store_text(name: &str, reason: &str) -> String {
     format!("the store of {name} cannot be written, free space there: {reason}")
 }
 

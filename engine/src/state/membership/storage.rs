@@ -18,6 +18,7 @@ use crate::state::fencing::Attempt;
 use crate::state::journal::node_event;
 use crate::state::work::{SwitchOnWork, Work, WorkKind};
 use belay_config::model::Node;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::{EventId, EventKind, Severity};
 use belay_proto::{NodeId, Protocol, RequestId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -301,10 +302,16 @@ impl Membership {
     }
 
     /// Alarms for members without access to their storage.
-    pub(super) fn storage_alarms(&self, context: &Context) -> impl Iterator<Item = String> {
+    pub(super) fn storage_alarms(&self, context: &Context) -> impl Iterator<Item = Alarm> {
         let troubled = |record: &NodeRecord| record.storage.waits_for_help() || record.storage.last_failure.is_some();
-        self.nodes.iter().filter(move |(_, record)| troubled(record)).filter_map(|(id, _)| {
-            Some(format!("{} {}; it gets no VMs", context.node_name(*id), self.storage_words(context, *id)?))
+        self.nodes.iter().filter(move |(_, record)| troubled(record)).filter_map(|(id, record)| {
+            let (name, words) = (context.node_name(*id), self.storage_words(context, *id)?);
+            let kind = if record.storage.access == Access::CutOff {
+                AlarmKind::HostCutOff
+            } else {
+                AlarmKind::HostNotUnfenced
+            };
+            Some(kind.alarm(format!("{name} {words}; it gets no VMs")).on([name]))
         })
     }
 }

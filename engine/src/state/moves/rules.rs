@@ -14,6 +14,7 @@ use crate::state::overview::Overview;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::{MoveWait, ServiceRecord};
 use belay_config::model::{Affinity, Policy};
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::{NodeId, ServiceName};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -198,7 +199,7 @@ impl<'a> Overview<'a> {
     }
 
     /// Running services that break a required rule and cannot be migrated.
-    pub(in crate::state) fn rule_alarms(self) -> impl Iterator<Item = String> {
+    pub(in crate::state) fn rule_alarms(self) -> impl Iterator<Item = Alarm> {
         let misplaced = self.services.under_review().filter(|(_, record)| record.misplaced);
         misplaced.filter_map(move |(name, record)| {
             let Phase::Started { owner } = record.phase else { return None };
@@ -208,8 +209,9 @@ impl<'a> Overview<'a> {
                 Some(MoveWait::Blocked(reason)) => reason,
                 _ => return None,
             };
-            let rule = self.broken_by(name, record)?;
-            Some(format!("{name} runs on {} against {rule}, and stays: {why}", self.context.node_name(owner)))
+            let (rule, host) = (self.broken_by(name, record)?, self.context.node_name(owner));
+            let text = format!("{name} runs on {host} against {rule}, and stays: {why}");
+            Some(AlarmKind::VmBreaksRule.alarm(text).on([host]).of([name]))
         })
     }
 }

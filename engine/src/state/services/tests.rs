@@ -228,7 +228,7 @@ fn a_copy_whose_host_says_that_it_is_gone_is_not_shown_any_more() {
     sees(&mut state, TWO, Seen::Running);
     assert_eq!(state.alarms().len(), 1);
     sees(&mut state, TWO, Seen::Gone { why: GoneReason::Died });
-    assert_eq!(state.alarms(), Vec::<String>::new());
+    assert_eq!(state.alarms(), []);
 }
 
 #[test]

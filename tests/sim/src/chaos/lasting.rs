@@ -222,14 +222,12 @@ impl Sim {
     fn missing_alarm(&self) -> Option<String> {
         let members = self.hosts.values().filter(|h| !self.broken.contains_key(&h.id));
         for (id, daemon) in members.filter_map(|h| Some((h.id, h.daemon.as_ref()?))) {
-            let alarms = daemon.node.status(self.now_of(id)).alarms;
-            let names =
-                |alarm: &String, name: &str| alarm.split(|c: char| !c.is_alphanumeric()).any(|word| word == name);
+            let alarms = daemon.node.status(self.now_of(id)).alarm_details;
             // An administrator knows of a host that left in order.
             let left = Some(&Standing::Left { stopped: true });
             let known = |host: &NodeId| daemon.node.state().node(*host).map(|node| &node.standing) == left;
             let mut broken = self.broken.iter().filter(|(host, _)| !known(host));
-            let silent = broken.find(|(host, _)| !alarms.iter().any(|a| names(a, &format!("node{host}"))));
+            let silent = broken.find(|(host, _)| !alarms.iter().any(|a| a.hosts.contains(&format!("node{host}"))));
             if let Some((host, what)) = silent {
                 return Some(format!("node{id} has no alarm about node{host} ({what:?}): {alarms:?}"));
             }

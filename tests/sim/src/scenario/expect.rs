@@ -3,6 +3,7 @@
 use super::ask::Answer;
 use super::event::Names;
 use super::words::{LineError, Words, line_error, number};
+use belay_proto::alarm::AlarmKind;
 use belay_proto::control::MemberState;
 use belay_proto::entry::NodeMode;
 use belay_proto::{NodeId, ServiceState};
@@ -54,8 +55,15 @@ pub enum Expect {
     Log(Vec<String>),
     /// A text that the history does not contain.
     NoLog(String),
-    /// A part of an alarm.
-    Alarm(String),
+    /// An alarm of this kind.
+    Alarm {
+        /// Its kind.
+        kind: AlarmKind,
+        /// Hosts and services that it must be about.
+        about: Vec<String>,
+        /// A part of its text.
+        text: String,
+    },
     /// There is no alarm.
     NoAlarm,
     /// Whether services are locked.
@@ -81,7 +89,7 @@ const HELP: &str = "what can be expected: VM started|stopped|disabled|failed|…
                     HOST…|nowhere, VM [not] frozen, VM restarts N, VM was started N times, VM why \"…\" then \"…\", HOST \
                     online|lost|down|left|unknown, HOST active|maintenance|standby, HOST says \"…\", HOST fenced N times, \
                     HOST fencing tried N times, HOST powered on|off, HOST [not] quorate, log \"…\" then \"…\", no log \"…\", \
-                    alarm \"…\", no alarm, [not] locked, [not] disarmed, REQUEST answered …|unanswered, settled";
+                    alarm NAME [about HOST|VM]… [\"…\"], no alarm, [not] locked, [not] disarmed, REQUEST answered …|unanswered, settled";
 
 /// Reads the rest of a line that begins with `expect`. `asked` contains the names of the requests so far.
 pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>, asked: &[String]) -> Result<Expectation, LineError> {
@@ -112,7 +120,16 @@ fn what(words: &mut Words<'_>, names: Names<'_>, asked: &[String]) -> Result<Exp
         return Ok(Expect::NoLog(words.quoted(HELP)?));
     }
     if words.take("alarm") {
-        return Ok(Expect::Alarm(words.quoted(HELP)?));
+        let name = words.need("the name of the alarm", HELP)?;
+        let Some(kind) = AlarmKind::named(name) else {
+            return line_error(format!("'{name}' is no alarm"), "belay help alarms lists them");
+        };
+        let mut about = Vec::new();
+        while words.take("about") {
+            about.push(words.need("a host or a service", HELP)?.to_owned());
+        }
+        let text = if words.is_empty() || words.peek().is_some() { String::new() } else { words.quoted(HELP)? };
+        return Ok(Expect::Alarm { kind, about, text });
     }
     let subject = words.need("what is expected", HELP)?;
     if let Some(host) = names.host_named(subject) {

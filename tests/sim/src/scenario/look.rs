@@ -2,6 +2,7 @@
 
 use super::ask::Answer;
 use super::expect::{Expect, Expectation};
+use belay_proto::alarm::Alarm;
 use belay_proto::control::{MemberStatus, ServiceStatus, Status, Verdict};
 use belay_proto::history::{EventKind, HistoryEvent};
 use belay_proto::{NodeId, ServiceName, ServiceState};
@@ -97,9 +98,13 @@ fn of_cluster_is(world: &dyn ClusterUnderTest, expect: &Expect, by: Option<NodeI
         }
         Expect::Powered(host, yes) => is(world.powered(*host), *yes, "powered on"),
         Expect::Quorate(host, yes) => is(world.status(Some(*host)).is_ok_and(|status| status.quorate), *yes, "quorate"),
-        Expect::Alarm(text) => {
-            let alarms = world.status(by)?.alarms;
-            if alarms.iter().any(|alarm| alarm.contains(text)) {
+        Expect::Alarm { kind, about, text } => {
+            let alarms = world.status(by)?.alarm_details;
+            let is_about = |alarm: &Alarm, name: &String| {
+                alarm.hosts.contains(name) || alarm.services.iter().any(|service| service.as_str() == name)
+            };
+            let mut alike = alarms.iter().filter(|alarm| alarm.is(*kind) && alarm.text.contains(text));
+            if alike.any(|alarm| about.iter().all(|name| is_about(alarm, name))) {
                 Ok(())
             } else {
                 Err(format!("the alarms are {alarms:?}"))

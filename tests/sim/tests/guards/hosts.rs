@@ -6,6 +6,7 @@ use belay_engine::mutant::Mutant;
 use belay_engine::state::guard::Invariant;
 use belay_engine::state::membership::record::Standing;
 use belay_proto::Incarnation;
+use belay_proto::alarm::AlarmKind;
 use belay_proto::entry::What;
 
 fn refused(cluster: &Cluster, node: belay_proto::NodeId) -> Invariant {
@@ -21,7 +22,9 @@ fn a_member_that_answers_again_is_not_fenced() {
     cluster.apply(THREE, What::Tick);
     assert_eq!(refused(&cluster, THREE), Invariant::S11);
     assert_eq!(cluster.state.victims().count(), 0);
-    assert!(cluster.state.alarms().iter().any(|alarm| alarm.contains("refused a decision of its own about node3")));
+    assert!(
+        cluster.state.alarms().iter().any(|alarm| alarm.is(AlarmKind::DecisionRefused) && alarm.hosts == ["node3"])
+    );
     assert_eq!(cluster.does(), "started node3", "its VMs go on");
     cluster.pass(100);
     assert_eq!(cluster.state.victims().count(), 0);

@@ -12,6 +12,7 @@ use belay_engine::mutant::{self, Mutant};
 use belay_engine::state::State;
 use belay_engine::state::guard::{Invariant, Tripped};
 use belay_engine::state::work::WorkKind;
+use belay_proto::alarm::AlarmKind;
 use belay_proto::history::{EventKind, HistoryEvent, Severity};
 use belay_proto::{Index, NodeId};
 use cluster::{Cluster, ONE, THREE, TWO, a};
@@ -51,7 +52,7 @@ fn guard_froze_it(cluster: &Cluster, invariant: Invariant) {
     assert!(why.service.guarded.as_ref().is_some_and(|words| words.starts_with(&invariant.to_string())), "{why:?}");
     let event: &HistoryEvent = why.chain.iter().find(|event| event.kind == EventKind::Guard).unwrap();
     assert_eq!((event.severity, event.id.index), (Severity::Critical, found.entry));
-    assert!(cluster.state.alarms().iter().any(|alarm| alarm.contains("frozen by Belay itself")));
+    assert!(cluster.state.alarms().iter().any(|alarm| alarm.is(AlarmKind::VmFrozenByBelay)));
     let other = State::restore(&cluster.state.snapshot()).unwrap();
     assert_eq!(other.service(&a()).unwrap().tripped.as_ref(), Some(found), "a member that joins knows it too");
 }

@@ -1,0 +1,145 @@
+//! Alarms: what needs an administrator. Programs go by an alarm's name, and only people read its text.
+//!
+//! [`AlarmKind`] is the list of all kinds. The commands of an alarm, the manual's page and `belay help` follow from it.
+
+mod kinds;
+
+use crate::name::ServiceName;
+pub use kinds::AlarmKind;
+use serde::{Deserialize, Serialize};
+
+/// Something that needs an administrator.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Alarm {
+    /// The name of its kind. A newer daemon may send one that this build does not know. Empty if the daemon sent only a text.
+    pub name: String,
+    /// The names of the hosts that it is about.
+    pub hosts: Vec<String>,
+    /// The services that it is about.
+    pub services: Vec<ServiceName>,
+    /// The commands that help. They are choices for an administrator, and no script.
+    pub commands: Vec<Command>,
+    /// What is wrong, and what to do. The wording may change.
+    pub text: String,
+}
+
+/// A command that helps.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Command {
+    /// The program and its arguments, without quoting.
+    pub words: Vec<String>,
+    /// The host on which it must run; none if any host will do.
+    pub on: Option<String>,
+}
+
+/// A part of the manual's page, the most urgent one first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Section {
+    /// VMs are down or in danger now.
+    Urgent,
+    /// A VM is down, or could not fail over.
+    Vm,
+    /// A host has a problem.
+    Host,
+    /// The configuration, or a switch of the cluster.
+    Configuration,
+}
+
+/// What the list says about a kind.
+#[derive(Clone, Copy, Debug)]
+pub struct Row {
+    /// Never changes: scripts and rules for alerts use it.
+    pub name: &'static str,
+    /// How urgent it is, and what it is about.
+    pub section: Section,
+    /// One line.
+    pub title: &'static str,
+    /// The commands that help. The words `HOST`, `SERVICE` (`vm:web1`) and `VM` (`web1`) stand for each of the alarm's. A
+    /// command after `HOST: ` must run on that host.
+    pub commands: &'static [&'static str],
+    /// The manual's section, in Markdown. Links lead to pages of the book.
+    pub manual: &'static str,
+}
+
+impl Section {
+    /// Its heading in the manual.
+    #[must_use]
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::Urgent => "Do this first",
+            Self::Vm => "A VM is down or has no second host",
+            Self::Host => "A host has a problem",
+            Self::Configuration => "Configuration",
+        }
+    }
+}
+
+impl AlarmKind {
+    /// The kind with this name.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|kind| kind.row().name == name)
+    }
+
+    /// An alarm of this kind, so far about no host and no service.
+    #[must_use]
+    pub fn alarm(self, text: impl Into<String>) -> Alarm {
+        Alarm { name: self.row().name.to_owned(), text: text.into(), ..Alarm::default() }.with_commands()
+    }
+}
+
+impl Alarm {
+    /// Its kind, if this build knows it.
+    #[must_use]
+    pub fn kind(&self) -> Option<AlarmKind> {
+        AlarmKind::named(&self.name)
+    }
+
+    /// Whether it is of this kind.
+    #[must_use]
+    pub fn is(&self, kind: AlarmKind) -> bool {
+        self.name == kind.row().name
+    }
+
+    /// The same alarm, about these hosts.
+    #[must_use]
+    pub fn on(self, hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { hosts: hosts.into_iter().map(Into::into).collect(), ..self }.with_commands()
+    }
+
+    /// The same alarm, about these services.
+    #[must_use]
+    pub fn of<'a>(self, services: impl IntoIterator<Item = &'a ServiceName>) -> Self {
+        Self { services: services.into_iter().cloned().collect(), ..self }.with_commands()
+    }
+
+    fn with_commands(self) -> Self {
+        let patterns = self.kind().map_or(&[][..], |kind| kind.row().commands);
+        Self { commands: patterns.iter().flat_map(|pattern| self.fill(pattern)).collect(), ..self }
+    }
+
+    /// The command for each host and service that its pattern asks for.
+    fn fill(&self, pattern: &str) -> Vec<Command> {
+        let there = pattern.strip_prefix("HOST: ");
+        let hosts = each_if(pattern.contains("HOST"), &self.hosts);
+        let services = each_if(pattern.contains("SERVICE") || pattern.contains("VM"), &self.services);
+        let command = |host: Option<&String>, service: Option<&ServiceName>| {
+            let words = there.unwrap_or(pattern).split(' ').map(|word| match (word, host, service) {
+                ("HOST", Some(host), _) => host.as_str(),
+                ("SERVICE", _, Some(service)) => service.as_str(),
+                ("VM", _, Some(service)) => service.name(),
+                _ => word,
+            });
+            Command { words: words.map(str::to_owned).collect(), on: there.and(host).cloned() }
+        };
+        hosts.iter().flat_map(|host| services.iter().map(|service| command(*host, *service))).collect()
+    }
+}
+
+/// Each item if they are `wanted`, and otherwise one turn without any.
+fn each_if<T>(wanted: bool, items: &[T]) -> Vec<Option<&T>> {
+    if wanted { items.iter().map(Some).collect() } else { vec![None] }
+}
+
+#[cfg(test)]
+mod tests;

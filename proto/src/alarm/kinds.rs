@@ -1,0 +1,195 @@
+//! The list of all alarms. After a change, `make pages` rewrites the manual's page.
+
+use super::{Row, Section};
+
+macro_rules! kinds {
+    ($($section:ident { $($kind:ident $name:literal $title:literal $commands:tt $manual:literal)* })*) => {
+        /// A kind of alarm.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum AlarmKind {
+            $($(#[doc = $name] $kind,)*)*
+        }
+
+        impl AlarmKind {
+            /// All kinds, in the order of the manual.
+            pub const ALL: &[Self] = &[$($(Self::$kind,)*)*];
+
+            /// What the list says about it.
+            #[must_use]
+            pub fn row(self) -> Row {
+                match self {
+                    $($(Self::$kind => Row {
+                        name: $name, section: Section::$section, title: $title, commands: &$commands, manual: $manual
+                    },)*)*
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+Urgent {
+    HostNotFenced "host-not-fenced" "Fencing of a lost host fails" ["belay ack-fence HOST"]
+        "The fence device of a lost host does not work, so its VMs are down. Look whether the host is off, or pull its plugs. \
+         Then confirm it: its VMs start at once. **Be sure**: a VM that runs twice destroys its disk."
+    NoFenceMethod "no-fence-method" "A lost host has no fence method" ["belay ack-fence HOST"]
+        "Make sure that the host is off, then confirm it. Afterwards add a device: `belay fence-device add --help`."
+    NoQuorum "no-quorum" "A host has no quorum" ["belay doctor"]
+        "Its VMs run on, but it starts none. Start the missing hosts, or repair the network between them. Only \
+         [messages](notifications.md) have this name. The status says it in its first line, and in `quorate`."
+    RingSilent "ring-silent" "Corosync delivers nothing" ["belay doctor"]
+        "The cluster stands still, and [the status is old](status.md#how-old-a-status-is). Run `belay doctor` on each host. \
+         Jumbo frames that a switch drops are one cause."
+    SecondHostAwaited "second-host-awaited" "One of two hosts has started alone" []
+        "No VM starts. Start the other host, or [go on without it](cluster-conf.md#one-of-two-hosts-starts-alone)."
+    VmFrozenByBelay "vm-frozen-by-belay" "Belay froze a VM" ["belay why SERVICE", "belay unfreeze SERVICE"]
+        "Belay checks each of its own decisions before a host acts on it: for example, that no VM runs twice, and that a \
+         disabled one stays off. A decision that fails this check is a bug in Belay. Belay does not carry it out, and freezes \
+         the VM. Other VMs are not affected. Requests for the VM fail with `Service is frozen`, and [the journal](journal.md) \
+         has an event with `BELAY_KIND=guard`.\n\n\
+         First find out where the VM runs: `virsh list` on each host that `belay why vm:web1` names. If it runs twice, stop \
+         one copy.\n\n\
+         Then unfreeze it. No other command and no restart does that. A host that may still have a copy must answer or be \
+         fenced before the VM starts elsewhere.\n\n\
+         Last, [report the bug](monitoring.md#report-a-bug). Keep a copy of `/var/lib/belay` of one host: with it, the \
+         developers can repeat the decision. It contains passwords and keys, so do not publish it."
+    DecisionRefused "decision-refused" "Belay refused a decision of its own about a host" []
+        "This is a bug in Belay. Nothing has happened, and nothing is frozen. [Report it](monitoring.md#report-a-bug)."
+    ClusterShutsDown "cluster-shuts-down" "The cluster shuts down" ["belay shutdown --cancel"]
+        "An administrator or a UPS has run [`belay shutdown`](power-failure.md). The hosts go off when the last VM has ended."
+    VmRunsTwice "vm-runs-twice" "A VM runs twice" ["belay why SERVICE"]
+        "Belay ends the wrong copy. If the alarm stays, stop that copy with `virsh destroy` on its host."
+    FrozenVmHasCopy "frozen-vm-has-copy" "A copy of a frozen VM runs on the wrong host" ["belay unfreeze SERVICE"]
+        "Belay touches no frozen VM. Stop the copy on that host, or unfreeze the VM."
+    FailedVmHasCopy "failed-vm-has-copy" "A copy of a failed VM runs" ["HOST: virsh destroy --domain VM"]
+        "Stop the copy, then disable and enable the VM."
+    VmNotStopped "vm-not-stopped" "A host could not stop a VM" ["belay disable SERVICE"]
+        "Look for its QEMU process there, then disable the VM. If the process hangs, its storage usually does, too."
+    VmLeftCluster "vm-left-cluster" "A VM was migrated to a host that is no member" ["belay disable SERVICE"]
+        "An administrator [migrated the VM out of the cluster](migrate-with-virsh.md#if-the-migration-is-interrupted). Migrate \
+         it back. Or stop it there, then disable and enable it."
+    DisabledVmRuns "disabled-vm-runs" "A disabled VM runs" ["belay enable SERVICE"]
+        "An administrator started it without Belay. Stop it there, or enable it: Belay then takes it over as it runs."
+    StoppedVmRuns "stopped-vm-runs" "A stopped VM runs" []
+        "Belay asks the host whether it still has the VM, and then takes it over. Wait some seconds."
+    VmsConflict "vms-conflict" "Two VMs have the same disk or identity" ["belay vm check"]
+        "The VMs were copied from each other. Correct one now, before both run: `belay vm edit web1`."
+}
+Vm {
+    GuestPanicked "guest-panicked" "A guest panicked" ["belay restart SERVICE"]
+        "The VM's process runs, but [its guest stands still](status.md#guests-that-stand-still). Restart it."
+    GuestSleeps "guest-sleeps" "A guest sleeps" ["HOST: virsh dompmwakeup --domain VM"]
+        "The guest has suspended itself, and [stands still](status.md#guests-that-stand-still) until you wake it."
+    GuestDiskFull "guest-disk-full" "The storage of a guest is full" []
+        "[The guest stands still](status.md#guests-that-stand-still). Make room where the alarm says, and Belay resumes it."
+    GuestDiskFailed "guest-disk-failed" "A disk of a guest failed" []
+        "[The guest stands still](status.md#guests-that-stand-still). Repair the storage, and Belay resumes it."
+    GuestPaused "guest-paused" "A guest was paused" ["HOST: virsh resume --domain VM"]
+        "An administrator or the guest's watchdog paused it. It [stands still](status.md#guests-that-stand-still) until you \
+         resume it."
+    GuestHeld "guest-held" "libvirt keeps a guest paused" ["HOST: virsh domjobinfo --domain VM"]
+        "A job of libvirt takes long, and [the guest stands still](status.md#guests-that-stand-still). Look at the job."
+    FrozenGuestStandsStill "frozen-guest-stands-still" "The guest of a frozen VM stands still" ["belay unfreeze SERVICE"]
+        "It panicked, or its storage is full or has failed. Belay neither restarts nor resumes a frozen VM. Repair what the \
+         alarm names, then unfreeze the VM."
+    VmDown "vm-down" "A VM has been down for ten minutes" ["belay why SERVICE"]
+        "The alarm ends with the reason, and `belay why vm:web1` lists what keeps the VM from each host. If Belay cannot tell \
+         the newest image of a disk: [choose one](snapshots.md#a-vm-waits-because-its-newest-image-is-not-known)."
+    VmUnprotected "vm-unprotected" "A VM can run on one host only, or on none" ["belay vm check"]
+        "The other hosts lack something that it needs. The alarm says what."
+    ManyVmsUnprotected "many-vms-unprotected" "Many VMs can run on one host only, or on none" ["belay vm check"]
+        "This alarm replaces `vm-unprotected` for more than three VMs. `belay vm check` says what the other hosts lack."
+    MigrationBroken "migration-broken" "VMs cannot migrate from a host" ["belay doctor"]
+        "`belay doctor` names the hosts and what keeps VMs from migrating: names, certificates, or a firewall."
+    VmBreaksRule "vm-breaks-rule" "A VM breaks a placement rule and stays" ["belay why SERVICE"]
+        "Belay would migrate the VM, but cannot. The alarm says why."
+    VmFilesOnOneHost "vm-files-on-one-host" "Only one host has a part of a VM" []
+        "The VM's TPM, UEFI variables or snapshots cannot follow it. The alarm says why: \
+         [what to do](snapshots.md#tpm-and-uefi-variables)."
+    SnapshotsRefused "snapshots-refused" "libvirt does not take the snapshots of a VM" []
+        "The alarm ends with libvirt's reason. The VM runs; incremental backups do not."
+    DefinitionMissing "definition-missing" "The cluster has no definition of a VM" ["belay vm adopt SERVICE"]
+        "libvirt has one on a host. Let the cluster take it."
+    DefinitionDiffers "definition-differs" "libvirt has another definition of a VM than the cluster"
+        ["belay vm diff SERVICE", "belay vm adopt SERVICE", "belay vm revert SERVICE"]
+        "An administrator changed the VM with `virsh`. Look at the difference, then take the change or drop it."
+}
+Host {
+    FailoverAtRisk "failover-at-risk" "A failover could go wrong" ["belay doctor"]
+        "Hosts have problems that do no harm before a host fails. `belay doctor` lists them."
+    HostUnprotected "host-unprotected" "The VMs of a host would not fail over" ["belay doctor"]
+        "Belay could not prove that this host is off, if it were lost. Set up and test its [fencing](fencing.md). Only \
+         [messages](notifications.md) have this name. The status says it beside the host, and in `unprotected`."
+    HostMissing "host-missing" "A host has been missing for ten minutes" ["HOST: systemctl start belayd"]
+        "Switch it on, or start `belayd` there. If it will not return: [replace it](replace-host.md)."
+    HostStaysOff "host-stays-off" "A fenced host could not be switched on again" []
+        "Its VMs run elsewhere already. Look at its BMC, and switch it on by hand."
+    FenceMethodWrong "fence-method-wrong" "Belay does not use a fence method" ["belay fence test HOST"]
+        "The method has switched another machine off, or none. [Correct it](fencing.md#wrong-cables), then test it."
+    FenceDeviceFails "fence-device-fails" "A fence device does not work" []
+        "Correct the device before the host fails: its address, password or cable, or \
+         [an outlet that two hosts have](fencing.md#two-hosts-one-outlet)."
+    HypervisorSilent "hypervisor-silent" "The hypervisor of a host does not answer" []
+        "libvirt hangs there, so the host gets no VMs. `systemctl restart libvirtd` (on RHEL `virtqemud`) touches no VM."
+    StoreNotWritable "store-not-writable" "A host cannot write its store" []
+        "`/var/lib/belay` is [full or read-only](damaged-store.md#a-full-disk) there."
+    StorageHangs "storage-hangs" "Storage hangs on a host" ["belay fence HOST"]
+        "[Its VMs hang too](shared-storage.md#storage-that-hangs-on-one-host). Repair the storage, or fence the host."
+    HostCutOff "host-cut-off" "A fenced host is back without a restart" []
+        "It is [cut off from its storage](shared-storage.md), and gets no VMs. Restart it."
+    HostNotUnfenced "host-not-unfenced" "A host may have no access to its storage" ["fence_node -U HOST"]
+        "[Unfencing](shared-storage.md) failed, or the host came back while it was being fenced. It gets no VMs. Correct the \
+         cause or look at its VMs, as the alarm says. Then unfence it."
+    LockManagerFailed "lock-manager-failed" "The lock manager of a host has failed" ["belay maintenance HOST"]
+        "The lock manager of GFS2 ended there, and its locks wait. Move the VMs away, then restart the host."
+    LockManagerProblem "lock-manager-problem" "The check of a host found a problem with its lock manager" ["belay doctor"]
+        "The alarm says what is wrong with the host's [shared storage](shared-storage.md), and `belay doctor` what to do."
+    StateLost "state-lost" "No host could read its store" []
+        "The cluster [began again](damaged-store.md#when-no-host-can-read-its-store). Set again what the alarm lists."
+    ServiceStateLost "service-state-lost" "A service is not started, because its state was lost"
+        ["belay enable SERVICE", "belay disable SERVICE"]
+        "It may have been disabled. Check that its definition names its newest disks, then enable or disable it."
+    HostLostState "host-lost-state" "This host lost its copy of the cluster's state" []
+        "It does not vote until it has [learned the state](damaged-store.md) from the other hosts. Start them."
+    TooFewDaemons "too-few-daemons" "belayd runs on too few hosts" ["HOST: systemctl start belayd"]
+        "Start `belayd` on the hosts that the alarm names. If they never return: [go on without them](total-loss.md)."
+    HostLeftOut "host-left-out" "Belay on a host cannot take part" []
+        "The host has [an older Belay](upgrades.md#back-to-an-older-version) than the cluster uses. Its VMs keep running. \
+         Install the version of the other hosts there."
+    StoreTooNew "store-too-new" "This host cannot read its store" []
+        "[A newer version](upgrades.md#back-to-an-older-version) wrote it. Install the version that the alarm names."
+    HostHasFirstRelease "host-has-first-release" "A host still has the first release of Belay" []
+        "Until you [upgrade the named hosts](upgrades.md#from-the-first-release), nothing is started or fenced."
+    HostCannotReadState "host-cannot-read-state" "An older Belay has not read the cluster's state" []
+        "It supervises no VM. [Upgrade](upgrades.md) that host."
+    HostIsOlder "host-is-older" "A host has an older Belay" []
+        "The cluster works, but new functions are off until you [upgrade](upgrades.md) the named hosts."
+}
+Configuration {
+    ClusterDisarmed "cluster-disarmed" "The cluster is disarmed" ["belay arm"]
+        "An administrator works on the network. Nothing is fenced or recovered until the time is over, or until you arm it."
+    ServicesLocked "services-locked" "The services are locked" ["belay unlock"]
+        "Nothing is started. Unlock them when the work that needed the lock is done."
+    ConfigEdited "config-edited" "An edit of cluster.conf is not in force"
+        ["HOST: belay config diff", "HOST: belay config apply", "HOST: belay config revert"]
+        "Only this host has the edit. Look at it, then put it into force or drop it."
+    ConfigRefused "config-refused" "The cluster.conf of this host cannot be used" ["HOST: belay config apply"]
+        "The edited file has an error, and the old configuration stays in force. Correct the file, then put it into force."
+    CorosyncConfDiffers "corosync-conf-differs" "corosync.conf differs from cluster.conf" ["belay config corosync"]
+        "It was written by hand. Correct it, or let Belay write it."
+    CorosyncConfOutdated "corosync-conf-outdated" "corosync.conf on a host is not up to date" []
+        "The alarm ends with the reason why Belay could not write it."
+    CorosyncConfNotUsed "corosync-conf-not-used" "Corosync does not use the new corosync.conf" []
+        "The alarm has corosync's reason. If only a restart helps, run `systemctl restart corosync` on all hosts at the same \
+         time. That touches no VM."
+    AuthkeyMissing "authkey-missing" "The hosts have no key to encrypt with" ["corosync-keygen"]
+        "Make a key on one host, and copy `/etc/corosync/authkey` to the others with `scp -p`."
+    AuthkeyDiffers "authkey-differs" "Hosts have different keys" []
+        "Copy `/etc/corosync/authkey` as the alarm says, with `scp -p`."
+    RenewalFailed "renewal-failed" "The renewal of secrets did not finish" ["belay renew"]
+        "Old secrets may still count. Correct the cause that the alarm names, and \
+         [renew them](replace-host.md#a-host-that-you-no-longer-trust) again."
+    RemovedHostRuns "removed-host-runs" "Corosync runs on a removed host" ["HOST: systemctl disable --now belayd corosync"]
+        "Stop both services there. The cluster does not know its name any more, so the alarm has its number."
+}
+}
