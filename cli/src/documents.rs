@@ -1,6 +1,10 @@
 //! The commands in the documents: the book's pages with all of them, and a test that the program accepts those that the
 //! other pages name.
 
+#[cfg(test)]
+mod overview;
+
+use crate::belay;
 use clap::Command;
 use std::fmt::Write;
 
@@ -11,7 +15,7 @@ const WIDTH: usize = 90;
 #[must_use]
 pub fn all_commands() -> String {
     let mut page = "# All options of all commands\n\n`--help` prints the same.\n".to_owned();
-    let mut belay = crate::belay::command_line().term_width(WIDTH);
+    let mut belay = belay::command_line().term_width(WIDTH);
     belay.build();
     add(&mut page, &mut belay);
     page
@@ -24,12 +28,9 @@ fn add(page: &mut String, command: &mut Command) {
     command.get_subcommands_mut().filter(|command| is_shown(command)).for_each(|command| add(page, command));
 }
 
-fn is_shown(command: &Command) -> bool {
+pub(super) fn is_shown(command: &Command) -> bool {
     command.get_name() != "help" && !command.is_hide_set()
 }
-
-#[cfg(test)]
-mod overview;
 
 #[cfg(test)]
 mod tests {
@@ -68,10 +69,11 @@ mod tests {
             error.filter(|error| !fine(error.kind())).map(|error| error.to_string())
         } else {
             // A valid command looks for the daemon, and finds none.
-            let run = if words[0] == "clustat" { crate::clustat::run } else { crate::clusvcadm::run };
             let mut console =
                 Console { out: Box::new(std::io::sink()), err: Box::new(std::io::sink()), ..Console::of_process() };
-            let result = run(&words[1..], Path::new("/nowhere"), &mut console).map_err(|failure| failure.to_string());
+            let result = crate::old::run(&words[0], &words[1..], Path::new("/nowhere"), &mut console)
+                .unwrap()
+                .map_err(|failure| failure.to_string());
             let valid = words.len() == 1 || result.as_ref().is_err_and(|error| error.contains("connect"));
             (!valid).then(|| format!("{result:?}"))
         };
@@ -105,7 +107,7 @@ mod tests {
                 && file.path != "docs/commands.md"
                 && (file.path.starts_with("docs/") || file.path == "README.md")
         });
-        let mut belay = crate::belay::command_line();
+        let mut belay = belay::command_line();
         let mut broken = Vec::new();
         for page in pages {
             broken.extend(wrong(&mut belay, &page.text).into_iter().map(|found| format!("{}: {found}", page.path)));

@@ -1,8 +1,9 @@
 //! Entry points for the fuzz targets. They call no daemon and read no file.
 
-use crate::client::{Client, ClientError};
-use crate::console::{Console, Failure};
-use crate::{belay, clustat, clusvcadm};
+use crate::belay;
+use crate::old::{clustat, clusvcadm};
+use crate::shared::client::{self, Client, ClientError};
+use crate::shared::console::{Console, Failure};
 use belay_proto::control::{EventsReply, Status, WhyReply};
 use belay_proto::entry::Request;
 use std::ffi::OsString;
@@ -42,7 +43,7 @@ pub fn receive_reply<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<(T,
             let _ = std::io::Write::write_all(&mut theirs, bytes);
             let _ = theirs.shutdown(Shutdown::Both);
         });
-        Client::of(ours).receive(Some(crate::client::REPLY_TIMEOUT))
+        Client::of(ours).receive(Some(client::REPLY_TIMEOUT))
     })
 }
 

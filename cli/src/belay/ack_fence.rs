@@ -1,53 +1,39 @@
-//! `belay ack-fence`: an administrator confirms that a host is off. A wrong confirmation destroys data, so the command
-//! explains the risk and asks for something that users do not type by habit: the host's name, or the word of
-//! `fence_ack_manual`.
+//! `belay ack-fence`: an administrator confirms that a host is off.
 
-use super::request::carry_out;
-use super::{ask, no_member};
-use crate::console::{Console, Failure};
-use crate::names::find_member;
-use crate::submit::Timeouts;
-use belay_proto::entry::ClusterRequest;
+use crate::shared::ack_fence::{self, Confirms};
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::no_member;
+use crate::shared::names::find_member;
+use belay_proto::control::Status;
+use belay_proto::entry::{ClusterRequest, Request};
+use clap::Args;
 use std::path::Path;
 
-/// What the administrator has to type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Confirms {
-    /// Nothing: an option says that he is sure.
-    Sure,
-    /// The host's name.
-    ByName,
-    /// The word that `fence_ack_manual` has always asked for.
-    Absolutely,
+/// Confirm that a lost member is off, if fencing cannot
+#[derive(Debug, Args)]
+#[command(after_help = "\
+First make sure that the host is off or has no access to its disks. The cluster
+then starts its VMs on other hosts at once. A VM that runs twice destroys its
+disks.
+
+Example:
+  belay ack-fence node3")]
+pub(super) struct AckFence {
+    /// The lost member
+    node: String,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes_i_am_sure: bool,
 }
 
-pub(super) fn run(socket: &Path, node: &str, confirms: Confirms, console: &mut Console) -> Result<u8, Failure> {
-    let (client, status) = ask(socket, console)?;
-    let member = find_member(&status, node).map_err(|text| no_member(&text))?;
-    if member.online {
-        let text = format!("belay: {} is online: there is nothing to acknowledge", member.name);
-        return Err(Failure::new(1, text));
+impl AckFence {
+    pub(super) fn request(&self, status: &Status) -> Result<Request, Failure> {
+        let node = find_member(status, &self.node).map_err(|text| no_member(&text))?.id;
+        Ok(ClusterRequest::AcknowledgeFence { node }.into())
     }
-    if confirms != Confirms::Sure {
-        let (question, expected) = match confirms {
-            Confirms::Absolutely => ("Continue [NO/absolutely]?", "absolutely"),
-            _ => ("To go on, type the name of the host:", member.name.as_str()),
-        };
-        console.print_now(&format!(
-            "About to override fencing for {}.\n\
-             The cluster starts its VMs elsewhere at once. If they still run there, their disks are\n\
-             destroyed: go and see that the host is off, or cut from its storage, before you\n\
-             go on.\n\n\
-             {question} ",
-            member.name
-        ))?;
-        let mut answer = String::new();
-        console.input.read_line(&mut answer)?;
-        if !answer.trim().eq_ignore_ascii_case(expected) {
-            console.print("Aborted.\n")?;
-            return Ok(1);
-        }
-    }
-    let request = ClusterRequest::AcknowledgeFence { node: member.id };
-    carry_out(client, socket, request.into(), Timeouts::from_environment(), &status, console)
+}
+
+pub(super) fn run(socket: &Path, options: &AckFence, console: &mut Console) -> Result<u8, Failure> {
+    let confirms = if options.yes_i_am_sure { Confirms::Sure } else { Confirms::ByName };
+    ack_fence::run(socket, &options.node, confirms, console)
 }

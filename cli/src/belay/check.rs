@@ -1,25 +1,48 @@
 //! `belay check`: checks a `cluster.conf` before a daemon uses it. With `--survives`, checks that all services have a
 //! host after the loss of any host.
 
-use super::config::versions::Versions;
-use super::config::{cluster_conf, corosync};
-use super::options::Check;
-use super::simulate;
-use super::{exposure, fence_agents};
-use crate::client::describe;
-use crate::console::{Console, Failure, plain};
-use belay_config::{Diagnostic, MAX_BYTES, Reading, Severity, decode, read_bytes};
+use crate::shared::client::describe;
+use crate::shared::config::findings::{open, print_findings, refuse_new_mistakes};
+use crate::shared::config::{corosync, exposure, fence_agents};
+use crate::shared::console::{Console, Failure, plain};
+use crate::shared::daemon::connect;
+use crate::shared::paths::cluster_conf;
+use crate::shared::simulation;
+use belay_config::{Diagnostic, Severity, decode, read_bytes};
 use belay_engine::rehearsal::{Rehearsal, Survival, survival};
 use belay_engine::state::State;
 use belay_proto::control::MemberStatus;
+use clap::Args;
 use serde_json::json;
 use std::fmt::Write;
-use std::fs::File;
-use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// A host could not be fenced, never was, or cannot be checked.
 const UNPROTECTED_STATUS: u8 = 3;
+
+/// Check a cluster.conf, without changes to the cluster
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  belay check
+  belay check /root/cluster.conf.new
+  belay check --survives 1                        check the running cluster
+  belay check --survives 1 cluster.conf.new       check a cluster with this file
+  belay check --protected                         check that fencing would work
+
+Exit status: 0 valid, perhaps with warnings; 1 invalid; with --survives, 3 if a
+service would have no host; with --protected, 3 if a host is unprotected or
+not in the cluster.")]
+pub(super) struct Check {
+    /// The file [default: /etc/cluster/cluster.conf, and the running cluster with --survives]
+    file: Option<PathBuf>,
+    /// Check that all services have a host with enough memory after the loss of any HOSTS hosts
+    #[arg(long, value_name = "HOSTS", value_parser = clap::value_parser!(u8).range(1..=3))]
+    survives: Option<u8>,
+    /// Check that each host of the running cluster could be fenced
+    #[arg(long, conflicts_with_all = ["file", "survives"])]
+    protected: bool,
+}
 
 pub(super) fn run(socket: &Path, check: &Check, console: &mut Console) -> Result<u8, Failure> {
     if check.protected {
@@ -31,7 +54,7 @@ pub(super) fn run(socket: &Path, check: &Check, console: &mut Console) -> Result
     let rehearsal = match &check.file {
         None => {
             let mut out = String::new();
-            let rehearsal = simulate::live(socket, &mut out)?;
+            let rehearsal = simulation::live(socket, &mut out)?;
             console.print(&out)?;
             rehearsal
         }
@@ -40,7 +63,7 @@ pub(super) fn run(socket: &Path, check: &Check, console: &mut Console) -> Result
             if status != 0 {
                 return Ok(status);
             }
-            simulate::switched_on(file)?
+            simulation::switched_on(file)?
         }
     };
     report_survival(&rehearsal, usize::from(hosts), console)
@@ -48,7 +71,7 @@ pub(super) fn run(socket: &Path, check: &Check, console: &mut Console) -> Result
 
 /// Prints the hosts whose VMs might not be recovered.
 fn protected(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
-    let (_, status) = super::connect(socket)?;
+    let (_, status) = connect(socket)?;
     let hosts: Vec<&MemberStatus> = status.members.iter().filter(|member| member.configured).collect();
     if hosts.is_empty() {
         let text = "belay: no host can be checked, because no configuration is in force yet; see: belay status";
@@ -88,7 +111,7 @@ fn unjudged(host: &MemberStatus, hosts: usize, quorate: bool) -> Option<&'static
 
 /// Simulates each loss, and prints the services that would have no host.
 fn report_survival(rehearsal: &Rehearsal, hosts: usize, console: &mut Console) -> Result<u8, Failure> {
-    let survival = survival(rehearsal, hosts).map_err(simulate::simulation_error)?;
+    let survival = survival(rehearsal, hosts).map_err(simulation::simulation_error)?;
     let state = rehearsal.state();
     let mut out = String::new();
     for (name, reason) in &survival.already {
@@ -110,7 +133,7 @@ fn report_survival(rehearsal: &Rehearsal, hosts: usize, console: &mut Console) -
     let given = survival.is_given() && !survival.losses.is_empty();
     let _ = writeln!(out, "{}", verdict(given, hosts));
     console.print_result(&survival, |_, _| plain(&out))?;
-    Ok(if given { 0 } else { simulate::NO_PLACE_STATUS })
+    Ok(if given { 0 } else { simulation::NO_PLACE_STATUS })
 }
 
 fn verdict(given: bool, hosts: usize) -> String {
@@ -133,37 +156,6 @@ fn report_unknown_sizes(survival: &Survival, state: &State, out: &mut String) {
         let names: Vec<String> = survival.unsized_hosts.iter().map(|node| state.node_name(*node)).collect();
         let _ = writeln!(out, "hosts of unknown memory, assumed to have enough: {} (set memory=)", names.join(", "));
     }
-}
-
-/// Opens a configuration and reads its bytes.
-pub(crate) fn open(file: &Path) -> Result<(File, Vec<u8>), Failure> {
-    let failed = |error| Failure::new(1, format!("belay: cannot read {}: {}", file.display(), describe(&error)));
-    let mut bytes = Vec::new();
-    // One byte above the limit is enough for the reader to refuse the file.
-    let limit = u64::try_from(MAX_BYTES).unwrap_or(u64::MAX).saturating_add(1);
-    let opened = File::open(file).map_err(failed)?;
-    (&opened).take(limit).read_to_end(&mut bytes).map_err(failed)?;
-    Ok((opened, bytes))
-}
-
-/// Prints the findings of the reader.
-pub(crate) fn print_findings(reading: &Reading, console: &mut Console) -> Result<(), Failure> {
-    if console.terminal {
-        console.print(&reading.render(console.colour))?;
-    } else {
-        for finding in &reading.diagnostics {
-            console.print(&format!("{finding}\n"))?;
-            if let Some(help) = &finding.help {
-                console.print(&format!("  help: {help}\n"))?;
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Makes errors of the mistakes that the configuration in force does not have. Without a daemon, each file counts as new.
-pub(crate) fn refuse_new_mistakes(reading: &mut Reading, socket: &Path) {
-    reading.refuse_new_mistakes(|| Some(Versions::new(socket.to_owned()).text_or_in_force(None).ok()?.1));
 }
 
 /// Reads a file and prints all findings.

@@ -1,13 +1,12 @@
 //! Completion of the command line in a shell. It knows the names of hosts and services: it asks the daemon, and gives up
 //! soon if that does not answer.
 
-use super::config::versions::Versions;
-use super::options::Options;
-use crate::client::Client;
-use crate::default_socket;
+use crate::shared::client::Client;
+use crate::shared::config::versions::Versions;
+use crate::shared::paths::default_socket;
 use belay_config::Cluster;
 use belay_proto::control::Status;
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Command};
 use clap_complete::{ArgValueCompleter, CompletionCandidate};
 use std::ffi::OsStr;
 use std::sync::mpsc;
@@ -18,8 +17,8 @@ use std::time::Duration;
 const ANSWER: Duration = Duration::from_millis(250);
 
 /// Answers the shell if it asks, and ends the process.
-pub(crate) fn answer_shell() {
-    let command = || with_names(Options::command(), "");
+pub(crate) fn answer_shell(belay: fn() -> Command) {
+    let command = || with_names(belay(), "");
     clap_complete::CompleteEnv::with_factory(command).var("BELAY_COMPLETE").bin("belay").completer("belay").complete();
 }
 

@@ -1,40 +1,68 @@
 //! `belay disarm` and `belay arm`: stop and resume fencing and the recovery of lost hosts' VMs. Each `belay` command
 //! warns while the cluster is disarmed.
 
-use super::refused;
-use super::request::report;
-use crate::console::{Console, Failure};
-use crate::submit::{Submitted, Timeouts, submit};
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::{connect, refused};
+use crate::shared::request::report;
+use crate::shared::spans::span;
+use crate::shared::submit::{Submitted, Timeouts, submit};
 use belay_proto::entry::{ClusterRequest, Request};
 use belay_proto::{Code, Span};
+use clap::Subcommand;
 use std::path::Path;
 
-pub(super) fn disarm(socket: &Path, span: Span, reason: &str, console: &mut Console) -> Result<u8, Failure> {
-    if reason.trim().is_empty() {
-        return Err(Failure::new(2, "belay: give a reason: all commands show it while the cluster is disarmed"));
+#[derive(Debug, Subcommand)]
+pub(super) enum ArmCommand {
+    /// Stop fencing and recovery for a time, for work on the network
+    #[command(after_help = "\
+During this time the cluster does not fence lost hosts, and does not start their
+VMs elsewhere. It still recovers a VM that dies on an online host, and carries
+out your requests. Afterwards it fences hosts that are still lost, after the
+usual delays. To extend the time, disarm again.
+
+Example:
+  belay disarm --for 30m --reason 'new switch in rack 3'")]
+    Disarm {
+        /// The duration, at most a day (30m, 2h)
+        #[arg(long = "for", value_name = "SPAN", value_parser = span)]
+        span: Span,
+        /// The reason, which all commands show
+        #[arg(long, value_name = "TEXT")]
+        reason: String,
+    },
+    /// End a disarmed time early
+    #[command(after_help = "Example:\n  belay arm")]
+    Arm,
+}
+
+impl ArmCommand {
+    pub(super) fn request(&self) -> Request {
+        match self {
+            Self::Disarm { span, reason } => {
+                ClusterRequest::Disarm { span: *span, reason: reason.trim().to_owned() }.into()
+            }
+            Self::Arm => ClusterRequest::Arm {}.into(),
+        }
     }
-    let request = ClusterRequest::Disarm { span, reason: reason.trim().to_owned() };
-    let text = format!(
-        "disarmed for {span}: the cluster fences no hosts and recovers no VMs from them; end this early with: belay arm\n"
-    );
-    carry_out(socket, request.into(), "disarm the cluster", &text, console)
 }
 
-pub(super) fn arm(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
-    carry_out(
-        socket,
-        ClusterRequest::Arm {}.into(),
-        "arm the cluster",
-        "armed: the cluster fences lost hosts and recovers their VMs\n",
-        console,
-    )
-}
-
-fn carry_out(socket: &Path, request: Request, what: &str, done: &str, console: &mut Console) -> Result<u8, Failure> {
-    let (client, status) = super::connect(socket)?;
-    match submit(client, socket, request, Timeouts::from_environment(), console).map_err(refused)? {
+pub(super) fn run(socket: &Path, command: &ArmCommand, console: &mut Console) -> Result<u8, Failure> {
+    let (what, done) = match command {
+        ArmCommand::Disarm { reason, .. } if reason.trim().is_empty() => {
+            return Err(Failure::new(2, "belay: give a reason: all commands show it while the cluster is disarmed"));
+        }
+        ArmCommand::Disarm { span, .. } => {
+            let effect = "the cluster fences no hosts and recovers no VMs from them";
+            ("disarm the cluster", format!("disarmed for {span}: {effect}; end this early with: belay arm\n"))
+        }
+        ArmCommand::Arm => {
+            ("arm the cluster", "armed: the cluster fences lost hosts and recovers their VMs\n".to_owned())
+        }
+    };
+    let (client, status) = connect(socket)?;
+    match submit(client, socket, command.request(), Timeouts::from_environment(), console).map_err(refused)? {
         Submitted::Verdict(verdict) if verdict.code == Code::Success => {
-            console.print_result(&verdict, |_, _| done.to_owned())?;
+            console.print_result(&verdict, |_, _| done)?;
             Ok(0)
         }
         Submitted::Verdict(verdict) => report(what, &verdict, false, &status, console),

@@ -1,15 +1,17 @@
 //! `belay events`: prints the history, and with `--follow` new events.
 
-use super::options::Events;
-use super::{ask, no_member, no_service, refused};
-use crate::client::{Client, ClientError};
-use crate::console::{Console, Failure};
-use crate::names::{find_member, find_service};
-use crate::submit::{Reconnect, Timeouts};
-use crate::times::precise;
+use crate::shared::client::{self, Client, ClientError};
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::{ask, no_member, no_service, refused};
+use crate::shared::names::{find_member, find_service};
+use crate::shared::spans::span;
+use crate::shared::submit::{Reconnect, Timeouts};
+use crate::shared::tables::paint_event;
+use crate::shared::times::precise;
 use belay_proto::control::{ControlError, EventsParameters, EventsReply, Status};
 use belay_proto::history::{EventId, HistoryEvent, Severity};
 use belay_proto::{NodeId, Span};
+use clap::Args;
 use jiff::tz::TimeZone;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,6 +23,32 @@ const MISSED_EVENTS_MAX: u32 = 10_000;
 /// The subject of events without a service and a host.
 const CLUSTER: &str = "cluster";
 
+/// List events, oldest first
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  belay events --since 10m\n  belay events --service vm:web1\n  belay events --node node2 --last 20\n  belay events --follow --json | my-alert"
+)]
+pub(super) struct Events {
+    /// Print new events as they happen, also after a restart of the daemon
+    #[arg(long, short)]
+    follow: bool,
+    /// Only events about this service
+    #[arg(long, short, value_name = "SERVICE")]
+    service: Option<String>,
+    /// Only events about this host or observed on it
+    #[arg(long, value_name = "HOST")]
+    node: Option<String>,
+    /// Only events of the last SPAN (90, 10m, 1h30m)
+    #[arg(long, value_name = "SPAN", value_parser = span)]
+    since: Option<Span>,
+    /// Only the newest N events
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 100)]
+    last: u32,
+    /// Also show the id, kind and cause (another event's id) of each event
+    #[arg(long)]
+    causes: bool,
+}
+
 pub(super) fn run(socket: &Path, options: &Events, console: &mut Console) -> Result<u8, Failure> {
     let (mut client, status) = ask(socket, console)?;
     let service = options.service.as_deref().map(|text| find_service(&status, text)).transpose();
@@ -30,7 +58,7 @@ pub(super) fn run(socket: &Path, options: &Events, console: &mut Console) -> Res
     let since = options.since.map(|span| status.time - span);
     let mut parameters = EventsParameters { service, node, since, last: Some(options.last), before: None };
     let layout = Layout::new(options, &status);
-    let timeouts = Some(crate::client::REPLY_TIMEOUT);
+    let timeouts = Some(client::REPLY_TIMEOUT);
     if !options.follow {
         let reply: EventsReply = client.call("Events", &parameters, timeouts).map_err(refused)?;
         let events = with_earlier_events(reply.events, &mut client, &parameters, None).map_err(refused)?;
@@ -62,7 +90,7 @@ fn follow(
     // The first reply comes at once, the next ones with new events. Older events need a second connection, because this
     // one is busy with the stream.
     let first = client
-        .receive::<EventsReply>(Some(crate::client::REPLY_TIMEOUT))
+        .receive::<EventsReply>(Some(client::REPLY_TIMEOUT))
         .and_then(|(reply, _)| with_earlier_events(reply.events, &mut Client::connect(socket)?, parameters, *seen));
     let mut next = first;
     loop {
@@ -93,7 +121,7 @@ fn with_earlier_events(
             return Ok(events);
         }
         let page = EventsParameters { last: Some(left), before: Some(first), ..parameters.clone() };
-        let reply: EventsReply = client.call("Events", &page, Some(crate::client::REPLY_TIMEOUT))?;
+        let reply: EventsReply = client.call("Events", &page, Some(client::REPLY_TIMEOUT))?;
         // An older daemon ignores `before` and sends the same events again.
         if reply.events.last().is_none_or(|last| last.id >= first) {
             return Ok(events);
@@ -178,7 +206,7 @@ impl Layout {
             (None, None) => CLUSTER.to_owned(),
         };
         let width = self.subject_width;
-        let text = paint(&event.text, event.severity, colour);
+        let text = paint_event(&event.text, event.severity, colour);
         let (time, severity) = (precise(event.time, zone), word(event.severity));
         if !self.causes {
             return format!("{time}  {severity:8}  {subject:width$}  {text}");
@@ -197,14 +225,5 @@ pub(super) fn word(severity: Severity) -> &'static str {
         Severity::Warning => "warning",
         Severity::Notice => "notice",
         Severity::Info => "info",
-    }
-}
-
-/// The text in its severity's colour.
-pub(super) fn paint(text: &str, severity: Severity, colour: bool) -> String {
-    match (colour, severity) {
-        (true, Severity::Critical | Severity::Error) => format!("\x1b[31m{text}\x1b[0m"),
-        (true, Severity::Warning) => format!("\x1b[33m{text}\x1b[0m"),
-        _ => text.to_owned(),
     }
 }

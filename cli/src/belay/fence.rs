@@ -1,129 +1,87 @@
 //! `belay fence` and `belay fence test`: fence a host on purpose, and show that its fence devices work.
 
-use super::options::{Fence, FenceTest, Host};
-use super::request::{TIMEOUT_STATUS, progress, report};
-use super::{ask, maintenance, no_member, refused, simulate};
-use crate::client::Client;
-use crate::console::{Console, Failure};
-use crate::names::find_member;
-use crate::submit::{Submitted, Timeouts, submit_and_watch};
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::{ask, no_member};
+use crate::shared::fence::{self, fence_now, running_on, wait_until_back};
+use crate::shared::mode::{self, Host};
+use crate::shared::names::find_member;
+use crate::shared::request::TIMEOUT_STATUS;
+use crate::shared::simulation;
+use crate::shared::spans::span;
 use belay_engine::state::State;
 use belay_proto::control::{MemberStatus, Status};
-use belay_proto::entry::{ClusterRequest, Request};
-use belay_proto::{Code, NodeId, NodeMode, ServiceState, Span};
+use belay_proto::{NodeMode, Span};
+use clap::{Args, Subcommand};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-/// How often the command looks whether the host is back.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Cut the power of a host now, or test its fence devices
+#[derive(Debug, Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    after_help = "\
+The cluster uses the fence methods of cluster.conf, starts the host's VMs on
+other hosts, and switches the host on again. The command waits until it is back.
 
-pub(super) fn run(socket: &Path, fence: &Fence, console: &mut Console) -> Result<u8, Failure> {
-    let (client, status) = ask(socket, console)?;
-    let node = fence.node.as_deref().unwrap_or_default();
-    let member = find_member(&status, node).map_err(|text| no_member(&text))?;
-    if !fence.yes && !agrees(&status, member, console)? {
-        return Ok(1);
-    }
-    let began = Instant::now();
-    let code = fence_now(client, socket, member, &status, console)?;
-    if code != 0 || fence.no_wait {
-        return Ok(code);
-    }
-    wait_until_back(socket, member, began, fence.wait, console)
-}
+Examples:
+  belay fence node2
+  belay fence test node2     migrate its VMs away first, and back afterwards
+  belay fence test           test each host, one after the other
 
-/// Asks for the host's name. Its running VMs are killed, and no administrator types a name by habit.
-fn agrees(status: &Status, member: &MemberStatus, console: &mut Console) -> Result<bool, Failure> {
-    let vms: Vec<&str> = running_on(status, member.id);
-    let name = &member.name;
-    let vms = match vms.as_slice() {
-        [] => "No service runs there.".to_owned(),
-        some => format!("It kills these services hard and starts them on other hosts: {}", some.join(", ")),
-    };
-    console
-        .print_now(&format!("This cuts the power of {name} at once. {vms}\nTo go on, type the name of the host: "))?;
-    let mut answer = String::new();
-    console.input.read_line(&mut answer)?;
-    let agrees = answer.trim().eq_ignore_ascii_case(name);
-    if !agrees {
-        console.print("Aborted.\n")?;
-    }
-    Ok(agrees)
-}
-
-fn running_on(status: &Status, node: NodeId) -> Vec<&str> {
-    let here = status.services.iter().filter(|service| service.owner == Some(node));
-    here.filter(|service| service.state == ServiceState::Started).map(|service| service.name.as_str()).collect()
-}
-
-fn fence_now(
-    client: Client,
-    socket: &Path,
-    member: &MemberStatus,
-    status: &Status,
-    console: &mut Console,
-) -> Result<u8, Failure> {
-    let request: Request = ClusterRequest::Fence { node: member.id }.into();
-    let began = Instant::now();
-    let mut watcher = progress(socket, |status| {
-        let member = status.members.iter().find(|other| other.id == member.id && !other.detail.is_empty())?;
-        Some(format!("{}: {}", member.name, member.detail))
-    });
-    let submitted = submit_and_watch(client, socket, request, Timeouts::from_environment(), &mut watcher, console);
-    match submitted.map_err(refused)? {
-        Submitted::Verdict(verdict) if verdict.code == Code::Success => {
-            console.print_result(&verdict, |verdict, _| format!("{} after {}\n", verdict.reason, rounded(began)))?;
-            Ok(0)
-        }
-        Submitted::Verdict(verdict) if verdict.code == Code::Failure => {
-            console.print_result(&verdict, |_, _| String::new())?;
-            let (name, reason) = (&member.name, &verdict.reason);
-            let text = format!("belay: fence {name}: Failure ({reason}); see why with: belay why {name}");
-            Err(Failure::new(verdict.code.exit_status(), text))
-        }
-        Submitted::Verdict(verdict) => report(&format!("fence {}", member.name), &verdict, false, status, console),
-        Submitted::TimedOut(_) => {
-            Err(Failure::new(TIMEOUT_STATUS, "belay: the cluster did not answer; see: belay status"))
-        }
-    }
-}
-
-fn rounded(began: Instant) -> Span {
-    Span::millis(u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX) / 100 * 100)
-}
-
-/// Waits until the host is a member again.
-fn wait_until_back(
-    socket: &Path,
-    member: &MemberStatus,
-    began: Instant,
+Exit status: 0 fenced and back, 124 fenced and not back after --wait."
+)]
+pub(super) struct Fence {
+    #[command(subcommand)]
+    command: Option<FenceCommand>,
+    /// The host (its name, short name or number)
+    #[arg(required = true)]
+    node: Option<String>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Wait at most this long until the host is back
+    #[arg(long, value_name = "SPAN", value_parser = span, default_value = "10m")]
     wait: Span,
-    console: &mut Console,
-) -> Result<u8, Failure> {
-    let (id, name) = (member.id, &member.name);
-    let mut told = String::new();
-    while began.elapsed() < Duration::from(wait) {
-        std::thread::sleep(LOOK_EVERY);
-        // The daemon may be restarted meanwhile.
-        let Ok(status) = Client::connect(socket).and_then(|mut client| client.status()) else { continue };
-        let Some(member) = status.members.iter().find(|member| member.id == id) else { continue };
-        if member.online {
-            console.print(&format!("{name} is back after {}\n", rounded(began)))?;
-            return Ok(0);
-        }
-        if member.detail != told {
-            told.clone_from(&member.detail);
-            console.print_error(&format!("{name}: {told}"));
-        }
+    /// Do not wait until the host is back
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum FenceCommand {
+    /// Empty a host, fence it, wait until it is back, and return its VMs
+    #[command(after_help = "\
+Each step prints its time. belay events and belay status --json keep the date as
+a record.
+
+Example:
+  belay fence test node2")]
+    Test(FenceTest),
+}
+
+#[derive(Debug, Args)]
+struct FenceTest {
+    /// The hosts [default: all, one after the other]
+    nodes: Vec<String>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Wait at most this long for each step
+    #[arg(long, value_name = "SPAN", value_parser = span, default_value = "10m")]
+    wait: Span,
+}
+
+pub(super) fn run(socket: &Path, options: &Fence, console: &mut Console) -> Result<u8, Failure> {
+    if let Some(FenceCommand::Test(options)) = &options.command {
+        return test(socket, options, console);
     }
-    let text = format!(
-        "belay: {name} was fenced, but is not back after {wait}: look at its console, and switch it on if it is off"
-    );
-    Err(Failure::new(TIMEOUT_STATUS, text))
+    let (node, wait) = (options.node.as_deref().unwrap_or_default(), (!options.no_wait).then_some(options.wait));
+    fence::run(socket, node, options.yes, wait, console)
 }
 
 /// Empties each host, fences it, waits until it is back, and returns its VMs.
-pub(super) fn test(socket: &Path, test: &FenceTest, console: &mut Console) -> Result<u8, Failure> {
+fn test(socket: &Path, test: &FenceTest, console: &mut Console) -> Result<u8, Failure> {
     let (_, status) = ask(socket, console)?;
     let named = test.nodes.iter().map(|name| find_member(&status, name).map_err(|text| no_member(&text)));
     let mut members = named.collect::<Result<Vec<_>, _>>()?;
@@ -137,7 +95,7 @@ pub(super) fn test(socket: &Path, test: &FenceTest, console: &mut Console) -> Re
     }
     for member in members {
         let (_, status) = ask(socket, console)?;
-        keeps_quorum(&simulate::copy(socket)?, &status, member)?;
+        keeps_quorum(&simulation::copy(socket)?, &status, member)?;
         if !test.yes && !agrees_to_test(member, console)? {
             continue;
         }
@@ -186,7 +144,7 @@ fn test_one(
         wait: Some(wait),
         no_wait: false,
     };
-    maintenance::run(socket, NodeMode::Maintenance, &host(false), console)?;
+    mode::run(socket, NodeMode::Maintenance, &host(false), console)?;
     let (client, now) = ask(socket, console)?;
     let left = running_on(&now, member.id);
     if !left.is_empty() {
@@ -202,7 +160,7 @@ fn test_one(
         let text = format!("{problem}\nIt stays in maintenance. When it is back: belay maintenance {name} --off");
         return Err(Failure::new(TIMEOUT_STATUS, text));
     }
-    maintenance::run(socket, NodeMode::Maintenance, &host(true), console)?;
+    mode::run(socket, NodeMode::Maintenance, &host(true), console)?;
     fenced?;
     console.print(&format!("The record of this test: belay events --node {}\n", member.name))
 }

@@ -1,123 +1,62 @@
-//! `belay maintenance` and `belay standby`. Migrating the VMs takes time, so the command waits, prints the remaining
-//! VMs whenever they change, and ends when the host is empty or the remaining VMs cannot leave.
+//! `belay maintenance` and `belay standby`: empty a host. The comments are also the `--help` texts.
 
-use super::options::Host;
-use super::request::{TIMEOUT_STATUS, report};
-use super::{ask, no_member, refused};
-use crate::client::Client;
-use crate::console::{Console, Failure};
-use crate::names::find_member;
-use crate::submit::{Submitted, Timeouts, submit_and_watch};
-use belay_proto::control::{MemberStatus, Verdict};
-use belay_proto::entry::{ClusterRequest, NodeMode, Request};
-use belay_proto::{Code, NodeId, Span};
-use std::ops::ControlFlow;
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::no_member;
+use crate::shared::mode::{self, Host};
+use crate::shared::names::find_member;
+use belay_proto::NodeMode;
+use belay_proto::control::Status;
+use belay_proto::entry::Request;
+use clap::Subcommand;
 use std::path::Path;
 
-pub(super) fn run(socket: &Path, request_for: NodeMode, host: &Host, console: &mut Console) -> Result<u8, Failure> {
-    let (client, status) = ask(socket, console)?;
-    let member = find_member(&status, &host.node).map_err(|text| no_member(&text))?;
-    let mode = if host.off { NodeMode::Active } else { request_for };
-    let request = request(request_for, host, member)?;
-    let mut timeouts = Timeouts::from_environment();
-    timeouts.wait = host.wait.map(Into::into);
-    let mut watch = Watch { socket, node: member.id, mode, last_detail: String::new(), stay: !host.no_wait };
-    let ended =
-        submit_and_watch(client, socket, request.clone(), timeouts, &mut |console| watch.look(console), console);
-    let (name, word) = (&member.name, mode.word());
-    match ended.map_err(refused)? {
-        Submitted::Verdict(verdict) if verdict.code == Code::Success => {
-            console.print_result(&verdict, |verdict, _| done(name, mode, verdict))?;
-            Ok(0)
+#[derive(Debug, Subcommand)]
+pub(super) enum ModeCommand {
+    /// Migrate all VMs away from a host, and back afterwards
+    #[command(after_help = "\
+The VMs keep running, and the cluster starts no others on the host. A VM stays
+there if it is frozen, cannot be migrated, or may run on no other host; the
+command lists these VMs. The host stays in maintenance across restarts of the
+host and of the whole cluster. With --off, the VMs migrate back, except those
+that an administrator has moved since.
+
+Examples:
+  belay maintenance node2 --reason 'new memory'
+  belay maintenance node2 --wait 30m && ssh node2 reboot
+  belay maintenance node2 --off
+
+Exit status: 0 the host is empty, 237 some VMs stay on it, 124 VMs are still
+leaving after --wait.")]
+    Maintenance(Host),
+    /// Migrate all VMs away from a host, and leave them there
+    #[command(after_help = "\
+Like maintenance, but the VMs do not return. Use it for a spare host, or before
+you remove a host.
+
+Examples:
+  belay standby node4
+  belay standby node4 --off
+
+Exit status: 0 the host is empty, 237 some VMs stay on it, 124 VMs are still
+leaving after --wait.")]
+    Standby(Host),
+}
+
+impl ModeCommand {
+    fn parts(&self) -> (NodeMode, &Host) {
+        match self {
+            Self::Maintenance(host) => (NodeMode::Maintenance, host),
+            Self::Standby(host) => (NodeMode::Standby, host),
         }
-        Submitted::Verdict(verdict) if verdict.code == Code::Warning => {
-            console.print_result(&verdict, |_, _| String::new())?;
-            let text = format!(
-                "belay: {name} is in {word}, but {}\nThe cluster migrates them when that becomes possible. To stop a VM and start it \
-                 elsewhere: belay relocate SERVICE",
-                verdict.reason
-            );
-            Err(Failure::new(Code::Warning.exit_status(), text))
-        }
-        Submitted::Verdict(verdict) => report(&format!("{} {name}", request.verb()), &verdict, false, &status, console),
-        Submitted::TimedOut(_) if host.no_wait => {
-            console.print(&format!("{name} is in {word}; see what is still there with: belay status\n"))?;
-            Ok(0)
-        }
-        Submitted::TimedOut(_) => {
-            let waited = timeouts.wait.map(|wait| Span::from(wait).to_string()).unwrap_or_default();
-            let text = format!(
-                "belay: {name} is in {word}, but is not empty after {waited}; its VMs are still leaving, see: belay status"
-            );
-            Err(Failure::new(TIMEOUT_STATUS, text))
-        }
+    }
+
+    pub(super) fn request(&self, status: &Status) -> Result<Request, Failure> {
+        let (mode, host) = self.parts();
+        mode::request(mode, host, find_member(status, &host.node).map_err(|text| no_member(&text))?)
     }
 }
 
-/// Migrates all VMs away from this host, which leaves the cluster.
-pub(super) fn empty(socket: &Path, name: &str, wait: Span, console: &mut Console) -> Result<u8, Failure> {
-    let host = Host {
-        node: name.to_owned(),
-        off: false,
-        reason: Some("leaves the cluster".to_owned()),
-        wait: Some(wait),
-        no_wait: false,
-    };
-    run(socket, NodeMode::Standby, &host, console)
-}
-
-/// The request of `belay maintenance` or `belay standby`.
-pub(super) fn request(request_for: NodeMode, host: &Host, member: &MemberStatus) -> Result<Request, Failure> {
-    let mode = if host.off { NodeMode::Active } else { request_for };
-    if host.off && member.mode != request_for && member.mode != NodeMode::Active {
-        let is = member.mode.word();
-        let text = format!("belay: {0} is in {is}: end that with: belay {is} {0} --off", member.name);
-        return Err(Failure::new(2, text));
-    }
-    let reason = host.reason.clone().unwrap_or_default();
-    Ok(ClusterRequest::SetMode { node: member.id, mode, reason }.into())
-}
-
-fn done(name: &str, mode: NodeMode, verdict: &Verdict) -> String {
-    let because = if verdict.reason.is_empty() { String::new() } else { format!(": {}", verdict.reason) };
-    match mode {
-        NodeMode::Active => format!("{name} is active again{because}\n"),
-        NodeMode::Maintenance | NodeMode::Standby => format!("{name} is in {}{because}\n", mode.word()),
-    }
-}
-
-/// Prints the progress while the command waits.
-struct Watch<'a> {
-    socket: &'a Path,
-    node: NodeId,
-    mode: NodeMode,
-    last_detail: String,
-    stay: bool,
-}
-
-impl Watch<'_> {
-    fn look(&mut self, console: &mut Console) -> ControlFlow<()> {
-        // Ignore an error here: `submit` reports it.
-        let Ok(status) = Client::connect(self.socket).and_then(|mut client| client.status()) else {
-            return ControlFlow::Continue(());
-        };
-        let Some(member) = status.members.iter().find(|member| member.id == self.node) else {
-            return ControlFlow::Continue(());
-        };
-        if member.mode != self.mode {
-            return ControlFlow::Continue(());
-        }
-        if !self.stay {
-            return ControlFlow::Break(());
-        }
-        self.tell(member, console);
-        ControlFlow::Continue(())
-    }
-
-    fn tell(&mut self, member: &MemberStatus, console: &mut Console) {
-        if !member.detail.is_empty() && member.detail != self.last_detail {
-            console.print_error(&format!("{}: {}", member.name, member.detail));
-            self.last_detail.clone_from(&member.detail);
-        }
-    }
+pub(super) fn run(socket: &Path, command: &ModeCommand, console: &mut Console) -> Result<u8, Failure> {
+    let (mode, host) = command.parts();
+    mode::run(socket, mode, host, console)
 }

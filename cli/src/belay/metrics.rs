@@ -2,8 +2,8 @@
 //!
 //! `belay-metrics.socket` runs it for each request, so Belay needs no web server.
 
-use crate::client::{Client, ClientError, REPLY_TIMEOUT};
-use crate::console::{Console, Failure, json};
+use crate::shared::client::{Client, ClientError, REPLY_TIMEOUT};
+use crate::shared::console::{Console, Failure, json};
 use belay_proto::control::{
     EventsParameters, EventsReply, MAX_EVENTS, MemberState, MemberStatus, ServiceStatus, Status,
 };
@@ -18,15 +18,13 @@ use std::path::Path;
 /// The longest request that is read, in bytes.
 const REQUEST_MAX: u64 = 16 * 1024;
 
-/// More help for `belay metrics`.
-pub(super) const METRICS_HELP: &str = "\
+/// Print the state of the cluster for Prometheus
+#[derive(Debug, Args)]
+#[command(after_help = "\
 To let Prometheus read them from http://127.0.0.1:9750/metrics, run on each host:
   systemctl enable --now belay-metrics.socket
 
-If the daemon does not answer, belay_up is 0.";
-
-/// The arguments of `belay metrics`.
-#[derive(Debug, Args)]
+If the daemon does not answer, belay_up is 0.")]
 pub(super) struct MetricsOptions {
     /// Answer an HTTP request on standard input, as belay-metrics.socket needs it
     #[arg(long)]

@@ -1,26 +1,30 @@
-//! The command `belay`.
+//! The command `belay`: the list of its commands, and the call of each. A command has one file or folder here, with its
+//! options and help texts. It imports no other command: this file passes in what it needs of one.
 
 mod ack_fence;
-pub(crate) mod check;
-mod checks;
+mod check;
 pub(crate) mod completion;
-pub(crate) mod config;
+mod config;
 mod disarm;
 mod doctor;
+mod domain;
 mod events;
-mod exposure;
 mod fence;
-mod fence_agents;
+mod fence_device;
 mod import;
-mod lists;
+mod init;
+mod invite;
+mod join;
+mod leave;
+mod lock;
 mod maintenance;
-mod manual;
 mod metrics;
+mod node;
 mod notify;
-mod options;
+mod renew;
 mod report;
-mod request;
-mod setup;
+mod rule;
+mod service;
 mod shutdown;
 mod simulate;
 mod status;
@@ -28,25 +32,119 @@ mod timing;
 mod top;
 mod vm;
 mod why;
+mod write_manual;
 
-use crate::client::{Client, ClientError};
-use crate::console::{Console, Failure, Json};
-use crate::{clustat, clusvcadm, default_socket, warning};
-use ack_fence::Confirms;
-use belay_proto::control::{ControlError, EventsReply, Status, WhyReply};
-use belay_proto::entry::ClusterRequest;
-use belay_proto::{Code, NodeMode, Span};
-use clap::{ArgMatches, CommandFactory, FromArgMatches};
-use options::{Command, Fence, FenceCommand, Options};
-pub(crate) use setup::systemctl;
+use crate::shared::console::{Console, Failure, Json};
+use crate::shared::paths::default_socket;
+use crate::shared::request::run_for_cluster;
+use crate::shared::{spans, warning};
+use belay_proto::Request;
+use belay_proto::control::{EventsReply, Status, WhyReply};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The widest help text, in columns. Longer lines are hard to read.
 const HELP_WIDTH_MAX: usize = 100;
 
+const EXAMPLES: &str = "\
+Examples:
+  belay status                          show the state of the cluster
+  belay why vm:web1                     show why this VM is where it is
+  belay events --follow                 show events as they happen
+  belay migrate vm:web1 --to node2      move a running VM
+  belay clustat -x                      run the command clustat
+
+Each command prints its result as JSON with --json.
+
+Exit status:
+  0    success
+  1    the daemon does not answer
+  2    invalid command line
+  124  no result within --wait; the request stays in force
+  else as clusvcadm: 252 no such service, 247 no quorum, 244 no such member,
+       238 not permitted, 255 failure";
+
+/// Keeps virtual machines running on a cluster of hosts.
+#[derive(Debug, Parser)]
+#[command(name = "belay", version, after_help = EXAMPLES)]
+struct Options {
+    /// The daemon's socket [default: $BELAY_SOCKET, or /run/belay/control.sock]
+    #[arg(long, global = true, value_name = "PATH")]
+    socket: Option<PathBuf>,
+    /// Print the result as JSON, for scripts
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(subcommand)]
+    command: Command,
+}
+
+/// All commands, in the order of `--help`.
+#[derive(Debug, Subcommand)]
+enum Command {
+    Init(init::Init),
+    Invite(invite::Invite),
+    Join(join::Join),
+    Leave(leave::Leave),
+    Renew(renew::Renew),
+    Status(status::StatusOptions),
+    Top(top::Top),
+    Events(events::Events),
+    Why(why::Why),
+    #[command(flatten)]
+    Service(service::ServiceCommand),
+    #[command(flatten)]
+    Mode(maintenance::ModeCommand),
+    Shutdown(shutdown::Shutdown),
+    #[command(flatten)]
+    Arm(disarm::ArmCommand),
+    #[command(flatten)]
+    Lock(lock::LockCommand),
+    AckFence(ack_fence::AckFence),
+    Fence(fence::Fence),
+    Check(check::Check),
+    Doctor(doctor::Doctor),
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
+    #[command(subcommand)]
+    Vm(vm::VmCommand),
+    #[command(subcommand)]
+    Node(node::NodeCommand),
+    #[command(subcommand)]
+    FenceDevice(fence_device::FenceDeviceCommand),
+    #[command(subcommand)]
+    Domain(domain::DomainCommand),
+    #[command(subcommand)]
+    Rule(rule::RuleCommand),
+    Timing(timing::Timing),
+    Simulate(simulate::Simulate),
+    #[command(subcommand)]
+    Import(import::ImportCommand),
+    WriteManual(write_manual::WriteManual),
+    Notify(notify::NotifyOptions),
+    Metrics(metrics::MetricsOptions),
+    Report(report::ReportOptions),
+    /// The command clustat, with its own options
+    #[command(disable_help_flag = true, after_help = "Example:\n  belay clustat -s vm:web1")]
+    Clustat {
+        /// See: belay clustat -h
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+    /// The command clusvcadm, with its own options
+    #[command(disable_help_flag = true, after_help = "Example:\n  belay clusvcadm -e vm:web1")]
+    Clusvcadm {
+        /// See: belay clusvcadm -h
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+}
+
+/// Runs a command of the Cluster Suite by its name, for `belay clustat` and `belay clusvcadm`.
+type RunOld = fn(&str, &[String], &Path, &mut Console) -> Option<Result<u8, Failure>>;
+
 /// Runs `belay`. The first argument is the command's name.
-pub(crate) fn run(arguments: &[OsString], console: &mut Console) -> Result<u8, Failure> {
+pub(crate) fn run(arguments: &[OsString], old: RunOld, console: &mut Console) -> Result<u8, Failure> {
     let command = Options::command().term_width(console.width.min(HELP_WIDTH_MAX));
     let parsed =
         command.try_get_matches_from(arguments).and_then(|matches| Ok((Options::from_arg_matches(&matches)?, matches)));
@@ -63,71 +161,85 @@ pub(crate) fn run(arguments: &[OsString], console: &mut Console) -> Result<u8, F
             return Err(Failure::new(2, text.trim_end()));
         }
     };
-    if matches!(options.command, Command::FenceDevice { .. } | Command::Node { .. })
+    if matches!(options.command, Command::FenceDevice(_) | Command::Node(_))
         && let Some(warning) = warning::visible_password(arguments.iter().filter_map(|argument| argument.to_str()))
     {
         console.print_error(&warning);
     }
-    options::tell_unusual_spans(&matches, console);
+    spans::tell_unusual_spans(&matches, console);
     console.json = options.json.then(Json::default);
-    let status = carry_out(options, &matches, console)?;
+    let status = carry_out(options, &matches, old, console)?;
     console.finish_json()?;
     Ok(status)
 }
 
-fn carry_out(options: Options, matches: &ArgMatches, console: &mut Console) -> Result<u8, Failure> {
+fn carry_out(options: Options, matches: &ArgMatches, old: RunOld, console: &mut Console) -> Result<u8, Failure> {
     let socket = options.socket.unwrap_or_else(default_socket);
     match options.command {
-        Command::Init(options) => setup::init::run(&socket, &options, console),
-        Command::Invite(options) => setup::invite::run(&socket, &options, console),
-        Command::Join(options) => setup::join::run(&socket, &options, console),
-        Command::Leave(options) => setup::leave::run(&socket, &options, console),
-        Command::Renew(options) => setup::renew::run(&socket, &options, console),
-        Command::Status => status::run(&socket, console),
-        Command::Top => top::run(&socket, console),
-        Command::Events(events) => events::run(&socket, &events, console),
-        Command::Why { what } => why::run(&socket, &what, console),
-        Command::Maintenance(host) => maintenance::run(&socket, NodeMode::Maintenance, &host, console),
-        Command::Standby(host) => maintenance::run(&socket, NodeMode::Standby, &host, console),
-        Command::Disarm { span, reason } => disarm::disarm(&socket, span, &reason, console),
+        Command::Init(options) => {
+            let invites = init::run(&socket, &options, console)?;
+            if invites { invite::run(&socket, &invite::Invite::default(), console) } else { Ok(0) }
+        }
+        Command::Invite(options) => invite::run(&socket, &options, console),
+        Command::Join(options) => join::run(&socket, &options, console),
+        Command::Leave(options) => leave::run(&socket, &options, console),
+        Command::Renew(options) => renew::run(&socket, &options, console),
+        Command::Status(_) => status::run(&socket, console),
+        Command::Top(_) => top::run(&socket, move |words: &_, console: &mut _| run(words, old, console), console),
+        Command::Events(options) => events::run(&socket, &options, console),
+        Command::Why(options) => why::run(&socket, &options, console),
+        Command::Service(command) => service::run(&socket, &command, console),
+        Command::Mode(command) => maintenance::run(&socket, &command, console),
         Command::Shutdown(options) => shutdown::run(&socket, &options, console),
-        Command::Arm => disarm::arm(&socket, console),
-        Command::AckFence { node, yes_i_am_sure } => {
-            let confirms = if yes_i_am_sure { Confirms::Sure } else { Confirms::ByName };
-            ack_fence::run(&socket, &node, confirms, console)
-        }
-        Command::Fence(Fence { command: Some(FenceCommand::Test(test)), .. }) => fence::test(&socket, &test, console),
+        Command::Arm(command) => disarm::run(&socket, &command, console),
+        Command::Lock(command) => run_for_cluster(&socket, command.request(), console),
+        Command::AckFence(options) => ack_fence::run(&socket, &options, console),
         Command::Fence(options) => fence::run(&socket, &options, console),
-        Command::Check(check) => check::run(&socket, &check, console),
+        Command::Check(options) => check::run(&socket, &options, console),
         Command::Doctor(options) => doctor::run(&socket, &options, console),
-        Command::Config { command } => config::run(socket, command, console),
-        Command::Vm { command } => vm::run(socket, command, console),
-        Command::Node { command } => config::change_node(socket, command, console),
-        Command::FenceDevice { command } => config::change_fence_device(socket, command, console),
-        Command::Domain { command } => config::change_domain(socket, command, console),
-        Command::Rule { command } => config::change_rules(socket, command, console),
-        Command::Timing { command } => timing::run(socket, command, console),
-        Command::Simulate { config, verbose, .. } => {
+        Command::Config(command) => config::run(socket, command, console),
+        Command::Vm(command) => vm::run(socket, command, console),
+        Command::Node(command) => node::run(socket, command, console),
+        Command::FenceDevice(command) => fence_device::run(socket, command, console),
+        Command::Domain(command) => domain::run(socket, command, console),
+        Command::Rule(command) => rule::run(socket, command, console),
+        Command::Timing(options) => timing::run(socket, options, console),
+        Command::Simulate(options) => {
             let written = matches.subcommand_matches("simulate").unwrap_or(matches);
-            simulate::run(&socket, config.as_ref(), verbose, written, console)
+            simulate::run(&socket, &options, written, parse_request, console)
         }
-        Command::Import { command } => import::run(&command, console),
-        Command::WriteManual { folder } => manual::write(&folder, console),
+        Command::Import(command) => import::run(&command, console),
+        Command::WriteManual(options) => write_manual::run(command_line(), &options, console),
         Command::Notify(options) => notify::run(&socket, &options, console),
         Command::Metrics(options) => metrics::run(&socket, &options, console),
         Command::Report(options) => report::run(&socket, &options, console),
-        Command::Clustat { arguments } => clustat::run(&arguments, &socket, console),
-        Command::Clusvcadm { arguments } => clusvcadm::run(&arguments, &socket, console),
-        Command::Enable(to) => request::run(&socket, request::Verb::Enable, &to.of, to.to.as_deref(), console),
-        Command::Relocate(to) => request::run(&socket, request::Verb::Relocate, &to.of, to.to.as_deref(), console),
-        Command::Migrate(to) => request::run(&socket, request::Verb::Migrate, &to.of, Some(&to.to), console),
-        Command::Disable(of) => request::run(&socket, request::Verb::Disable, &of, None, console),
-        Command::Stop(of) => request::run(&socket, request::Verb::Stop, &of, None, console),
-        Command::Restart(of) => request::run(&socket, request::Verb::Restart, &of, None, console),
-        Command::Freeze(of) => request::run(&socket, request::Verb::Freeze, &of, None, console),
-        Command::Lock => request::run_for_cluster(&socket, ClusterRequest::Lock {}.into(), console),
-        Command::Unlock => request::run_for_cluster(&socket, ClusterRequest::Unlock {}.into(), console),
-        Command::Unfreeze(of) => request::run(&socket, request::Verb::Unfreeze, &of, None, console),
+        Command::Clustat { arguments } | Command::Clusvcadm { arguments } => {
+            let name = matches.subcommand_name().unwrap_or_default();
+            old(name, &arguments, &socket, console)
+                .unwrap_or_else(|| Err(Failure::new(2, format!("belay: there is no {name}"))))
+        }
+    }
+}
+
+/// Parses a request that is written as a `belay` command, for `belay simulate`.
+fn parse_request(words: &str, status: &Status) -> Result<Request, Failure> {
+    let quoted = || Failure::new(2, format!("belay: --request '{words}': a quote is not closed"));
+    let line = std::iter::once("belay".to_owned()).chain(shlex::split(words).ok_or_else(quoted)?);
+    let options = Options::try_parse_from(line).map_err(|error| {
+        let text = error.to_string();
+        let first = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
+        Failure::new(2, format!("belay: --request '{words}': {first}"))
+    })?;
+    match options.command {
+        Command::Service(command) => command.request(status),
+        Command::Mode(command) => command.request(status),
+        Command::Arm(command) => Ok(command.request()),
+        Command::Lock(command) => Ok(command.request()),
+        Command::AckFence(options) => options.request(status),
+        _ => {
+            let example = "write it as a command, such as: --request 'relocate vm:web1 --to node2'";
+            Err(Failure::new(2, format!("belay: '{words}' is not a request; {example}")))
+        }
     }
 }
 
@@ -161,50 +273,12 @@ pub(crate) fn prints(
     Ok(())
 }
 
-/// For `fence_ack_manual`.
-pub(crate) fn acknowledge_fence(socket: &Path, node: &str, console: &mut Console) -> Result<u8, Failure> {
-    ack_fence::run(socket, node, Confirms::Absolutely, console)
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// For `cman_tool kill`: asks first, and does not wait until the host is back.
-pub(crate) fn fence(socket: &Path, node: &str, console: &mut Console) -> Result<u8, Failure> {
-    let options = Fence { command: None, node: Some(node.to_owned()), yes: false, wait: Span::ZERO, no_wait: true };
-    fence::run(socket, &options, console)
-}
-
-/// Connects and returns the status. Warns if it is old, or if the cluster is disarmed.
-fn ask(socket: &Path, console: &mut Console) -> Result<(Client, Status), Failure> {
-    let (client, status) = connect(socket)?;
-    for warning in warning::old(&status).into_iter().chain(warning::disarmed(&status)) {
-        console.print_error(&warning);
+    #[test]
+    fn the_command_line_is_consistent() {
+        Options::command().debug_assert();
     }
-    Ok((client, status))
-}
-
-/// Connects and returns the status.
-fn connect(socket: &Path) -> Result<(Client, Status), Failure> {
-    let mut client = Client::connect(socket)?;
-    let status = client.status()?;
-    Ok((client, status))
-}
-
-/// Gives the daemon's refusals the exit statuses of `clusvcadm`.
-fn refused(error: ClientError) -> Failure {
-    match error {
-        ClientError::Refused(refusal @ ControlError::PermissionDenied {}) => {
-            Failure::new(Code::Permission.exit_status(), format!("belay: {refusal}"))
-        }
-        ClientError::Refused(ControlError::NoSuchService { name }) => {
-            no_service(&format!("service {name} does not exist; list the services with: belay status"))
-        }
-        other => other.into(),
-    }
-}
-
-fn no_service(text: &str) -> Failure {
-    Failure::new(Code::NoService.exit_status(), format!("belay: {text}"))
-}
-
-fn no_member(text: &str) -> Failure {
-    Failure::new(Code::NoNode.exit_status(), format!("belay: {text}"))
 }

@@ -3,24 +3,23 @@
 //! Other commands and the system's programs write the files, all at the same time, because a host with a problem may
 //! answer none of them.
 
-use super::config::cluster_conf;
-use super::config::versions::Versions;
-use super::options::span;
-use crate::client::describe;
-use crate::console::{Console, Failure};
-use crate::submit::new_id;
-use crate::times::to_the_minute;
+use crate::shared::client::describe;
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
+use crate::shared::paths::{SOCKET_VARIABLE, cluster_conf};
+use crate::shared::spans::span;
+use crate::shared::submit::new_id;
+use crate::shared::times::to_the_minute;
 use belay_config::edit::escaped;
 use belay_config::{definition_without_secrets, is_secret, mask, secrets, without_secrets};
 use belay_proto::Span;
 use clap::Args;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, OpenOptions};
-use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
-use std::thread;
+use std::{io, thread};
 
 /// How many seconds each program may take.
 const LIMIT: &str = "30";
@@ -29,8 +28,9 @@ const SECRET_MIN: usize = 4;
 /// The newest lines of the journal.
 const LINES_MAX: &str = "100000";
 
-/// More help for `belay report`.
-pub(super) const REPORT_HELP: &str = "\
+/// Collect what a bug report needs, without passwords
+#[derive(Debug, Args)]
+#[command(after_help = "\
 The archive has the status, the events, the configuration, the definitions that
 the cluster keeps, the state of corosync, libvirt and systemd, and the journal.
 Keys and passwords are left out. The command changes nothing. Run it as root on
@@ -38,10 +38,7 @@ each host that has to do with the problem.
 
 Examples:
   belay report
-  belay report --since 1d /tmp/node1.tar.gz";
-
-/// The arguments of `belay report`.
-#[derive(Debug, Args)]
+  belay report --since 1d /tmp/node1.tar.gz")]
 pub(super) struct ReportOptions {
     /// The new archive [default: belay-report-HOST-TIME.tar.gz in the present folder]
     file: Option<PathBuf>,
@@ -197,7 +194,7 @@ fn note(known: &mut BTreeSet<String>, text: &str) {
 fn output(command: &str, socket: &Path, since: Span) -> io::Result<(String, bool)> {
     let mut shell = Command::new("timeout");
     shell.args([LIMIT, "sh", "-c", &format!("exec 2>&1; {command}")]).stdin(Stdio::null());
-    shell.env("BELAY", std::env::current_exe()?).env(crate::SOCKET_VARIABLE, socket).env("SYSTEMD_PAGER", "");
+    shell.env("BELAY", std::env::current_exe()?).env(SOCKET_VARIABLE, socket).env("SYSTEMD_PAGER", "");
     let since = format!("--since=-{}s --lines={LINES_MAX} --output=short-precise", since.0 / 1000);
     let output = shell.env("SINCE", since).output()?;
     // 3 means that a unit does not run, or that a host is unprotected.

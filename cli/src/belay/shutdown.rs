@@ -1,10 +1,10 @@
 //! `belay shutdown`: ends all VMs in order, and then all hosts. The cluster does the work, so it goes on without this command.
 
-use super::request::{TIMEOUT_STATUS, progress, run_for_cluster};
-use super::{ask, refused};
-use crate::console::{Console, Failure};
-use crate::submit::{Submitted, Timeouts, submit_and_watch};
-use crate::warning;
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::{ask, connect, refused};
+use crate::shared::request::{TIMEOUT_STATUS, progress, run_for_cluster};
+use crate::shared::submit::{Submitted, Timeouts, submit_and_watch};
+use crate::shared::warning;
 use belay_proto::control::{ServiceStatus, Status};
 use belay_proto::{ClusterRequest, Code, ServiceState};
 use clap::Args;
@@ -18,6 +18,7 @@ const NAMED: usize = 8;
 const STANDS_STILL_AFTER: Duration = Duration::from_secs(15);
 const ALONE: &str = "Each host ends its own VMs with: systemctl poweroff";
 
+/// Shut down all VMs in order, and then all hosts
 #[derive(Debug, Args)]
 #[command(after_help = "\
 No VM migrates. Each guest is asked to end before the VM that it depends on. Then
@@ -46,13 +47,13 @@ pub(super) fn run(socket: &Path, options: &Shutdown, console: &mut Console) -> R
         let (_, status) = ask(socket, console)?;
         confirm(&status, console)?;
     }
-    let (client, _) = super::connect(socket)?;
+    let (client, _) = connect(socket)?;
     // The journal of a UPS program gets the progress too.
     console.hints = true;
     let (request, mut show) = (ClusterRequest::ShutDown {}.into(), progress(socket, left));
     let mut worked = Instant::now();
     let mut watcher = |console: &mut Console| {
-        if super::connect(socket).is_ok_and(|(_, status)| status.quorate && warning::age(&status).is_none()) {
+        if connect(socket).is_ok_and(|(_, status)| status.quorate && warning::age(&status).is_none()) {
             worked = Instant::now();
         }
         if worked.elapsed() > STANDS_STILL_AFTER { ControlFlow::Break(()) } else { show(console) }

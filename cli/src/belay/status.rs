@@ -1,12 +1,14 @@
 //! `belay status`: the whole cluster on one screen, problems first.
 
-use super::connect;
-use crate::console::{Console, Failure};
-use crate::names::members_by_id;
-use crate::times::rough;
-use crate::warning;
-use belay_proto::control::{MemberState, MemberStatus, Phase, ServiceStatus, Status};
-use belay_proto::{NodeId, NodeMode, ServiceState, Span};
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::connect;
+use crate::shared::names::members_by_id;
+use crate::shared::tables::{Paint, Urgency, members, paint, services, urgency};
+use crate::shared::times::rough;
+use crate::shared::warning;
+use belay_proto::control::{Phase, ServiceStatus, Status};
+use belay_proto::{NodeId, ServiceState, Span};
+use clap::Args;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
@@ -14,32 +16,17 @@ use std::path::Path;
 /// The most healthy services that a terminal shows in the status.
 const HEALTHY_SHOWN: usize = 20;
 
-/// The widest column. A longer name shifts its own line.
-const COLUMN_MAX: usize = 32;
+/// Show members, services and problems
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  belay status\n  belay status --json | jq '.services[] | select(.state == \"failed\")'"
+)]
+pub(super) struct StatusOptions;
 
 pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let (_, status) = connect(socket)?;
     console.print_result(&status, screen)?;
     Ok(0)
-}
-
-/// The colours of a terminal.
-#[derive(Clone, Copy)]
-pub(super) enum Paint {
-    Good,
-    Attention,
-    Bad,
-    Plain,
-}
-
-pub(super) fn paint(text: &str, paint: Paint, colour: bool) -> String {
-    let code = match paint {
-        Paint::Good => 32,
-        Paint::Attention => 33,
-        Paint::Bad => 31,
-        Paint::Plain => 0,
-    };
-    if colour && code != 0 { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
 }
 
 /// Formats the status.
@@ -112,153 +99,4 @@ fn heading(status: &Status, names: &BTreeMap<NodeId, &str>, console: &Console) -
         let _ = writeln!(out, "{}", paint(&warning, Paint::Bad, colour));
     }
     out
-}
-
-/// The table of the members.
-pub(super) fn members(status: &Status, console: &Console) -> String {
-    let colour = console.colour;
-    let mut out = String::new();
-    let widest = widest(status.members.iter().map(|member| member.name.as_str()));
-    for member in &status.members {
-        let (word, color) = state_word(member);
-        let word = paint(&format!("{word:8}"), color, colour);
-        let mut notes = Vec::new();
-        if member.local {
-            notes.push("this host");
-        }
-        if !member.configured {
-            notes.push("not in cluster.conf");
-        }
-        // The detail normally starts with the mode. Add the mode if the detail is about something more urgent.
-        if member.mode != NodeMode::Active && !member.detail.starts_with(member.mode.word()) {
-            notes.push(member.mode.word());
-        }
-        if !member.detail.is_empty() {
-            notes.push(&member.detail);
-        }
-        let unprotected = member.unprotected.as_ref().map(|reason| format!("UNPROTECTED: {reason}"));
-        let unprotected = unprotected.map(|text| paint(&text, Paint::Attention, colour));
-        notes.extend(unprotected.as_deref());
-        let row = format!("  {:>3}  {:widest$}  {word}  {}", member.id.0, member.name, notes.join("; "));
-        let _ = writeln!(out, "{}", console.fold(row.trim_end(), widest + 19));
-    }
-    out
-}
-
-pub(super) fn state_word(member: &MemberStatus) -> (&'static str, Paint) {
-    match member.state {
-        // Without quorum, the state is that of the last quorate view, and only `online` is current.
-        _ if member.online => ("online", Paint::Good),
-        MemberState::Online => ("absent", Paint::Attention),
-        MemberState::Unknown => ("unknown", Paint::Attention),
-        MemberState::Lost => ("LOST", Paint::Bad),
-        MemberState::Down => ("down", Paint::Attention),
-        MemberState::Left => ("left", Paint::Attention),
-    }
-}
-
-/// How soon an administrator should look at a service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Urgency {
-    Problem,
-    NotRunning,
-    /// It runs, but there is something to say about it.
-    Noted,
-    Healthy,
-}
-
-pub(super) fn urgency(service: &ServiceStatus) -> Urgency {
-    let problem = service.state == ServiceState::Failed || service.guarded.is_some() || !service.copies.is_empty();
-    if problem || service.waiting.is_some() {
-        Urgency::Problem
-    } else if service.state != ServiceState::Started {
-        Urgency::NotRunning
-    } else if service.frozen || service.partial || service.restarts > 0 {
-        Urgency::Noted
-    } else {
-        Urgency::Healthy
-    }
-}
-
-/// The table of these services, problems first. A reason that several services have is printed once, before them. With
-/// `brief`, those services have no lines of their own.
-pub(super) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, console: &Console) -> String {
-    let names = members_by_id(status);
-    let mut shown = shown.to_vec();
-    shown.sort_by_key(|service| urgency(service));
-    let mut waiting: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for service in &shown {
-        if let Some(reason) = service.waiting.as_ref().filter(|_| !service.paused) {
-            waiting.entry(reason).or_default().push(service.name.as_str());
-        }
-    }
-    waiting.retain(|_, services| services.len() > 1);
-    let mut out = String::new();
-    for (reason, services) in &waiting {
-        let text = paint(&format!("  {} services wait: {reason}", services.len()), Paint::Attention, console.colour);
-        let _ = writeln!(out, "{}", console.fold(&format!("{text}\n    {}", services.join(", ")), 4));
-    }
-    let shares_reason =
-        |service: &ServiceStatus| service.waiting.as_ref().is_some_and(|reason| waiting.contains_key(reason.as_str()));
-    shown.retain(|service| !brief || !shares_reason(service));
-    let widest_name = widest(shown.iter().map(|service| service.name.as_str()));
-    let widest_member = widest(status.members.iter().map(|member| member.name.as_str()));
-    for service in shown {
-        let word = paint(&format!("{:11}", service_word(service)), service_paint(service), console.colour);
-        let owner = service.owner.map_or("-", |owner| names.get(&owner).copied().unwrap_or("unknown"));
-        let since = service.transition.map_or_else(|| "never".to_owned(), |at| rough(status.time.since(at)));
-        let mut notes = service_notes(service, &names);
-        match &service.waiting {
-            Some(reason) if service.paused => notes.push(reason.clone()),
-            Some(_) if shares_reason(service) => notes.push("waits".to_owned()),
-            Some(reason) => notes.push(format!("waits: {reason}")),
-            None => {}
-        }
-        let name = service.name.as_str();
-        let row = format!("  {name:widest_name$}  {word}  {owner:widest_member$}  {since:>6}  {}", notes.join("; "));
-        let _ = writeln!(out, "{}", console.fold(row.trim_end(), widest_name + widest_member + 25));
-    }
-    out
-}
-
-/// The state of a service in one word. A VM whose guest stands still does not count as started.
-pub(super) fn service_word(service: &ServiceStatus) -> &'static str {
-    if service.paused { "paused" } else { service.state.word() }
-}
-
-pub(super) fn service_paint(service: &ServiceStatus) -> Paint {
-    match service.state {
-        _ if service.paused => Paint::Bad,
-        ServiceState::Started => Paint::Good,
-        ServiceState::Failed => Paint::Bad,
-        ServiceState::Disabled => Paint::Plain,
-        _ => Paint::Attention,
-    }
-}
-
-pub(super) fn service_notes(service: &ServiceStatus, names: &BTreeMap<NodeId, &str>) -> Vec<String> {
-    let mut notes = Vec::new();
-    if let Some(guarded) = &service.guarded {
-        notes.push(format!("frozen by a guard: {guarded}"));
-    } else if service.frozen {
-        notes.push("frozen".to_owned());
-    }
-    if service.partial {
-        notes.push("parts of it are stopped".to_owned());
-    }
-    if service.restarts > 0 {
-        notes.push(format!("restarts: {}", service.restarts));
-    }
-    if let (None, Some(last)) = (service.owner, service.last_owner) {
-        notes.push(format!("last on {}", names.get(&last).copied().unwrap_or("an unknown member")));
-    }
-    for copy in &service.copies {
-        let place = names.get(&copy.node).copied().unwrap_or("an unknown member");
-        notes.push(format!("A COPY on {place} {}", copy.fate.words()));
-    }
-    notes
-}
-
-fn widest<'a>(texts: impl Iterator<Item = &'a str>) -> usize {
-    texts.map(|text| text.chars().count()).max().unwrap_or(0).min(COLUMN_MAX)
 }

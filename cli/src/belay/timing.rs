@@ -1,24 +1,37 @@
 //! `belay timing`: how soon a lost host is noticed, and how soon it safely could be. The comments are also the `--help`
 //! texts.
 
-use super::config::change::Outcome;
-use super::config::elements::make_with;
-use super::config::versions::Versions;
-use super::config::{Approval, change::Definitions};
-use super::simulate;
-use crate::console::{Console, Failure};
+use crate::shared::config::change::{Approval, Definitions, Outcome};
+use crate::shared::config::edits::make_with;
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
+use crate::shared::simulation;
 use belay_config::edit::{Edit, Subject};
 use belay_config::model::{PROFILES, shortest_safe_token};
 use belay_engine::state::State;
 use belay_engine::state::delays::DAYS_KEPT;
 use belay_proto::{Delays, Span};
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use serde_json::json;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
+/// Show and set how soon a lost host is noticed
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Each host measures how long it is held up. If that takes longer than corosync waits,
+the others count the host as lost and fence it.
+
+Examples:
+  belay timing
+  belay timing set fast")]
+pub(super) struct Timing {
+    #[command(subcommand)]
+    command: Option<TimingCommand>,
+}
+
 #[derive(Debug, Subcommand)]
-pub(in crate::belay) enum TimingCommand {
+enum TimingCommand {
     /// Set how long corosync waits for a silent host
     #[command(after_help = "\
 A profile, a number of milliseconds, or the shortest time that the measured delays
@@ -38,10 +51,10 @@ Examples:
     },
 }
 
-pub(super) fn run(socket: PathBuf, command: Option<TimingCommand>, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn run(socket: PathBuf, Timing { command }: Timing, console: &mut Console) -> Result<u8, Failure> {
     match command {
         None => {
-            let state = simulate::copy(&socket)?;
+            let state = simulation::copy(&socket)?;
             let host = |(id, days, delays): (_, usize, Delays)| json!({ "name": state.node_name(id), "days": days, "pause_ms": delays.pause, "token_ms": delays.token });
             let value = json!({
                 "token_ms": state.config().map(|config| config.totem.token_ms),
@@ -69,7 +82,7 @@ fn edits(token: &str, socket: &Path) -> Result<Vec<Edit>, Failure> {
         return Ok(vec![set("token", None), set("profile", Some(token.to_owned()))]);
     }
     let millis = match token {
-        "recommended" => recommended(&simulate::copy(socket)?).ok_or_else(|| {
+        "recommended" => recommended(&simulation::copy(socket)?).ok_or_else(|| {
             Failure::new(1, "belay: not all hosts have reported their delays yet: see belay timing".to_owned())
         })?,
         // Unlike other times, this one counts milliseconds if it has no unit.

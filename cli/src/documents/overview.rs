@@ -1,6 +1,7 @@
 //! Writes `docs/commands.md`: one row for each command of the command line.
 
 use super::is_shown;
+use crate::belay;
 use clap::{Arg, Command};
 use std::fmt::Write;
 
@@ -68,7 +69,7 @@ fn add_rows(page: &mut String, before: &str, command: &Command) {
 
 #[test]
 fn the_generated_page_of_commands_has_each_command() {
-    let mut belay = crate::belay::command_line();
+    let mut belay = belay::command_line();
     belay.build();
     let mut page = INTRODUCTION.to_owned();
     for (heading, pages, names) in SECTIONS {

@@ -333,12 +333,9 @@ fn run_with(socket: &Path, width: usize, terminal: bool, line: &str, typed: &str
         json: None,
     };
     let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-    let result = match words[0].as_str() {
-        "clustat" => belay_cli::clustat::run(&words[1..], socket, &mut console),
-        "clusvcadm" => belay_cli::clusvcadm::run(&words[1..], socket, &mut console),
-        "fence_tool" => belay_cli::fence_tool::run(&words[1..], socket, &mut console),
-        "fence_node" => belay_cli::fence_node::run(&words[1..], socket, &mut console),
-        _ => {
+    let result = match belay_cli::old::run(&words[0], &words[1..], socket, &mut console) {
+        Some(result) => result,
+        None => {
             let mut words: Vec<std::ffi::OsString> = words.into_iter().map(Into::into).collect();
             words.splice(1..1, ["--socket".into(), socket.into()]);
             belay_cli::run(&words, &mut console)

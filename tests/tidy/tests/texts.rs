@@ -141,9 +141,9 @@ fn each_old_command_is_known_to_belay_and_documented() {
     let (_, list) = text("Makefile").split_once("\nOLD_NAMES :=").unwrap();
     let list = list.replace("\\\n", " ");
     let names = list.lines().next().unwrap().split_whitespace();
-    let code = text("cli/src/lib.rs").clone() + text("cli/src/old_command.rs");
+    let code = text("cli/src/old/mod.rs");
     let known = |name: &&str| {
-        code.contains(&format!("(\"{name}\"")) && text("docs/old-commands.md").contains(&format!("`{name}"))
+        code.contains(&format!("\"{name}\"")) && text("docs/old-commands.md").contains(&format!("`{name}"))
     };
     let broken: Vec<String> = names.filter(|name| !known(name)).map(str::to_owned).collect();
     refuse("docs/old-commands.md and the program know every name in OLD_NAMES", &broken);

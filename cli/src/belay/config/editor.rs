@@ -1,15 +1,15 @@
 //! `belay config edit`: opens a private copy with the administrator's editor. The text is kept until it is in force.
 
-use super::change::{self, Change, Outcome};
-use super::options::Approval;
-use super::versions::Versions;
-use crate::client::describe;
-use crate::console::{Console, Failure};
-use crate::submit::new_id;
+use crate::shared::client::describe;
+use crate::shared::config::change::{self, Approval, Change, Outcome};
+use crate::shared::config::editor::open;
+use crate::shared::config::findings;
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{self, Console, Failure};
+use crate::shared::submit::new_id;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 pub(super) fn run(versions: &Versions, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
     let (version, old) = versions.text_or_in_force(None)?;
@@ -43,7 +43,7 @@ fn edit(
 ) -> Result<Outcome, Failure> {
     loop {
         open(file)?;
-        let text = change::read(file)?;
+        let text = findings::read(file)?;
         if text == old {
             console.print("Nothing was edited.\n")?;
             return Ok(Outcome::Unchanged);
@@ -52,20 +52,8 @@ fn edit(
             let change = Change::new("your text", text, replaces);
             return change::make_checked(versions, change, approval, console);
         }
-        if !change::confirmed("Open it again?", console)? {
+        if !console::confirmed("Open it again?", console)? {
             return Ok(Outcome::Invalid);
         }
-    }
-}
-
-/// Opens the file and waits for the editor's end. The variable may contain options, as in `code --wait`.
-pub(in crate::belay) fn open(file: &Path) -> Result<(), Failure> {
-    let set = |variable: &str| std::env::var(variable).ok().filter(|editor| !editor.trim().is_empty());
-    let editor = set("VISUAL").or_else(|| set("EDITOR")).unwrap_or_else(|| "vi".to_owned());
-    let ended = Command::new("sh").args(["-c", &format!("{editor} \"$1\""), "sh"]).arg(file).status();
-    match ended {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(Failure::new(1, format!("belay: the editor '{editor}' failed ({status})"))),
-        Err(error) => Err(Failure::new(1, format!("belay: cannot start '{editor}': {}", describe(&error)))),
     }
 }

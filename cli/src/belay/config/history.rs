@@ -1,12 +1,9 @@
 //! `belay config history`: the versions that were in force, and what each changed.
 
-use super::versions::Versions;
-use crate::console::{Console, Failure};
-use crate::times::to_the_minute;
+use crate::shared::config::history::{PastVersion, print};
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
 use belay_config::{Cluster, Validated};
-use belay_proto::Timestamp;
-use belay_proto::text::clean;
-use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -25,30 +22,6 @@ pub(super) fn run(versions: &Versions, console: &mut Console) -> Result<u8, Fail
         before = cluster;
     }
     print(&history, console)
-}
-
-/// A version of the configuration, or of a VM's definition.
-#[derive(Serialize)]
-pub(in crate::belay) struct PastVersion {
-    pub(in crate::belay) version: u64,
-    /// When it came into force.
-    pub(in crate::belay) time: Timestamp,
-    pub(in crate::belay) in_force: bool,
-    /// What it changed, in words.
-    pub(in crate::belay) changed: String,
-}
-
-pub(in crate::belay) fn print(history: &[PastVersion], console: &mut Console) -> Result<u8, Failure> {
-    console.print_result(&history, |history, console| {
-        let line = |past: &PastVersion| {
-            let mark = if past.in_force { "*" } else { " " };
-            let time = to_the_minute(past.time, &console.zone);
-            let line = format!("{mark} {:>4}  {time}  {}", past.version, clean(&past.changed));
-            console.fold(line.trim_end(), 26) + "\n"
-        };
-        history.iter().map(line).collect()
-    })?;
-    Ok(0)
 }
 
 /// The names that the list shows of each kind of change.

@@ -1,10 +1,18 @@
 //! The command line of `belay config`. The comments are also the `--help` texts.
 
-use clap::{Args, Subcommand};
+use crate::shared::config::change::Approval;
+use clap::Subcommand;
 use std::path::PathBuf;
 
+/// Show and change the configuration of the cluster
 #[derive(Debug, Subcommand)]
-pub(in crate::belay) enum ConfigCommand {
+#[command(after_help = "\
+Examples:
+  belay config edit            edit it, and put it into force on all hosts
+  belay config apply           the same for an edited /etc/cluster/cluster.conf
+  belay config diff            what was edited on this host and is not in force
+  belay config rollback 12     return to an older version")]
+pub(crate) enum ConfigCommand {
     /// Show the configuration in force, or an older one
     #[command(after_help = "\
 Examples:
@@ -91,15 +99,4 @@ Examples:
         #[command(flatten)]
         approval: Approval,
     },
-}
-
-/// Whether to make a change.
-#[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct Approval {
-    /// Do not ask for confirmation
-    #[arg(long, short)]
-    pub(crate) yes: bool,
-    /// Only show what would happen
-    #[arg(long, conflicts_with = "yes")]
-    pub(crate) dry_run: bool,
 }

@@ -1,7 +1,7 @@
 //! `--fix`: runs the commands that are safe, for the findings of this host.
 
-use super::{Examination, problem};
-use crate::console::{Console, Failure};
+use crate::shared::console::{Console, Failure};
+use crate::shared::examination::problem::{self, Examination};
 use std::collections::BTreeSet;
 use std::process::Command;
 

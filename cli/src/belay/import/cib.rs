@@ -104,3 +104,19 @@ pub(super) fn score(text: &str) -> i64 {
         number => number.trim().parse().unwrap_or(0).clamp(-INFINITY, INFINITY),
     }
 }
+
+/// A VM that Pacemaker manages.
+pub(super) struct Vm<'a> {
+    /// The domain's name in libvirt. The resource can have another one.
+    pub(super) name: String,
+    pub(super) policy: Settings<'a>,
+    pub(super) parameters: Settings<'a>,
+    pub(super) resource: Element<'a>,
+}
+
+impl Vm<'_> {
+    /// Whether this is the id of its resource, or of a group around that.
+    pub(super) fn has(&self, id: Option<&str>) -> bool {
+        id.is_some() && self.resource.ancestors().any(|element| element.attribute("id") == id)
+    }
+}

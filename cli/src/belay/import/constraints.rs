@@ -1,8 +1,7 @@
 //! Pacemaker's constraints: locations become failover domains, colocations affinity rules, and orders `depend`.
 
-use super::cib::{Cib, INFINITY, id, score, switch};
-use super::element;
-use super::pacemaker::Vm;
+use super::cib::{Cib, INFINITY, Vm, id, score, switch};
+use super::element::element;
 use belay_config::edit::listed;
 use belay_proto::value;
 

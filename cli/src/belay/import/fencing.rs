@@ -1,7 +1,7 @@
 //! Fence devices and methods from Pacemaker's stonith resources.
 
 use super::cib::{Cib, Element, Settings, id};
-use super::element;
+use super::element::element;
 use belay_proto::value::visible;
 use std::collections::BTreeMap;
 

@@ -2,18 +2,19 @@
 
 mod cib;
 mod constraints;
+mod element;
 mod fencing;
 mod pacemaker;
 mod rest;
 
-use super::config::corosync::{present, with_present_addresses};
-use crate::client::describe;
-use crate::console::{Console, Failure};
+use crate::shared::client::describe;
+use crate::shared::config::corosync::{present, with_present_addresses};
+use crate::shared::console::{Console, Failure};
 use belay_config::corosync;
-use belay_config::edit::escaped;
 use clap::Subcommand;
 use std::path::PathBuf;
 
+/// Write a cluster.conf from the configuration of another cluster manager
 #[derive(Debug, Subcommand)]
 pub(super) enum ImportCommand {
     /// Write a cluster.conf from the configuration of Pacemaker
@@ -53,14 +54,4 @@ pub(super) fn run(command: &ImportCommand, console: &mut Console) -> Result<u8, 
     }
     console.print_error(reading.render(false).trim_end());
     Ok(u8::from(reading.has_errors()))
-}
-
-/// An element of `cluster.conf` with its children, in lines of its own.
-fn element(name: &str, attributes: &[(&str, &str)], children: &[String]) -> String {
-    let attributes: String = attributes.iter().map(|(name, value)| format!(" {name}=\"{}\"", escaped(value))).collect();
-    if children.is_empty() {
-        return format!("<{name}{attributes}/>\n");
-    }
-    let children: String = children.concat().lines().map(|line| format!("  {line}\n")).collect();
-    format!("<{name}{attributes}>\n{children}</{name}>\n")
 }

@@ -1,8 +1,9 @@
 //! Writes a `cluster.conf` from Pacemaker's configuration.
 
-use super::cib::{Cib, Element, INFINITY, Settings, id, score, span, switch};
+use super::cib::{Cib, Element, INFINITY, Vm, id, score, span, switch};
 use super::constraints::{depends, domain, rules};
-use super::{element, fencing, rest};
+use super::element::element;
+use super::{fencing, rest};
 use belay_config::decode;
 use belay_config::definition::VmDefinition;
 use std::path::Path;
@@ -12,22 +13,6 @@ const KNOWN: &str = "config hypervisor migration_transport allow-migrate autoset
                      autoset_utilization_host_memory failure-timeout is-managed migration-threshold resource-stickiness target-role";
 
 const NO_CIB: &str = "it is not the output of cibadmin --query";
-
-/// A VM that Pacemaker manages.
-pub(super) struct Vm<'a> {
-    /// The domain's name in libvirt. The resource can have another one.
-    pub(super) name: String,
-    pub(super) policy: Settings<'a>,
-    parameters: Settings<'a>,
-    resource: Element<'a>,
-}
-
-impl Vm<'_> {
-    /// Whether this is the id of its resource, or of a group around that.
-    pub(super) fn has(&self, id: Option<&str>) -> bool {
-        id.is_some() && self.resource.ancestors().any(|element| element.attribute("id") == id)
-    }
-}
 
 /// Returns the file, and what has no equivalent, with the reasons.
 pub(super) fn import(text: &str) -> Result<(String, Vec<String>), String> {

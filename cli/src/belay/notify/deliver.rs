@@ -1,17 +1,17 @@
 //! The ways of a message: mail through `sendmail`, a webhook through `curl`, and the programs in a folder.
 
 use super::message::Message;
-use crate::belay::fence_agents::find;
-use crate::client::describe;
+use crate::shared::client::describe;
+use crate::shared::config::fence_agents::find;
+use crate::shared::paths::path_from;
 use belay_config::model::Notifications;
 use belay_proto::ServiceName;
 use serde_json::json;
-use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::thread;
+use std::{fs, thread};
 
 /// The environment variable with the folder of the programs.
 const HOOKS_VARIABLE: &str = "BELAY_HOOKS";
@@ -37,7 +37,7 @@ pub(super) fn ways(notifications: &Notifications) -> Vec<Way> {
 /// The programs in the folder, by name. Editors and package managers leave copies there whose names begin or end
 /// differently.
 pub(super) fn hooks() -> Vec<PathBuf> {
-    let folder = crate::path_from(HOOKS_VARIABLE, "/etc/belay/hooks.d");
+    let folder = path_from(HOOKS_VARIABLE, "/etc/belay/hooks.d");
     let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let copies = ["~", ".bak", ".rpmnew", ".rpmsave", ".dpkg-old", ".dpkg-dist", ".dpkg-new"];
     let wanted = |path: &PathBuf| {

@@ -1,7 +1,7 @@
 //! The stream of new events.
 
 use super::deliver::hooks;
-use crate::client::{Client, ClientError, REPLY_TIMEOUT};
+use crate::shared::client::{Client, ClientError, REPLY_TIMEOUT};
 use belay_proto::control::{EventsParameters, EventsReply, MAX_EVENTS};
 use belay_proto::history::{EventKind, HistoryEvent};
 use std::path::Path;

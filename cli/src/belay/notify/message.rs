@@ -1,10 +1,10 @@
 //! A message to the administrators, and its words.
 
 use super::failover::{Failover, Trouble};
-use crate::belay::checks::several;
-use crate::belay::status::service_word;
-use crate::names::members_by_id;
-use crate::times::clock;
+use crate::shared::checks::several;
+use crate::shared::names::{self, members_by_id};
+use crate::shared::tables::service_word;
+use crate::shared::times::clock;
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus, Status};
 use belay_proto::text::word;
 use belay_proto::{NodeId, ServiceName, ServiceState, Timestamp};
@@ -155,7 +155,7 @@ fn host_words(host: &MemberStatus, failover: &Failover, status: &Status, zone: &
 fn service_words(name: &ServiceName, trouble: &Trouble, status: &Status, zone: &TimeZone) -> String {
     let times = if trouble.times > 1 { format!(" ({} times)", trouble.times) } else { String::new() };
     let began = format!("{} {name} {}{times}.", clock(trouble.at, zone), trouble.text);
-    match crate::names::service(status, name) {
+    match names::service(status, name) {
         Some(service) if runs(service) => format!("{began} It runs on {}.", name_of(service.owner, status)),
         Some(service) => format!("{began} It is {}.", service_word(service)),
         None => began,

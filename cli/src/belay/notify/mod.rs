@@ -8,10 +8,10 @@ mod message;
 mod tests;
 mod watch;
 
-use super::config::versions::Versions;
-use super::connect;
-use crate::client::Client;
-use crate::console::{Console, Failure, json};
+use crate::shared::client::Client;
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure, json};
+use crate::shared::daemon::connect;
 use belay_config::model::Notifications;
 use belay_files::replace_text;
 use clap::Args;
@@ -33,8 +33,9 @@ const IDLE: Duration = Duration::from_secs(30);
 /// told of everything.
 const MEMORY: &str = "notify.json";
 
-/// More help for `belay notify`.
-pub(in crate::belay) const NOTIFY_HELP: &str = "\
+/// Send messages about failovers by mail, webhook and programs
+#[derive(Debug, Args)]
+#[command(after_help = "\
 belay-notify.service runs this command on every host. cluster.conf says who gets
 the messages:
   <notifications mail=\"admin@example.com\" webhook=\"https://chat.example.com/…\"/>
@@ -43,11 +44,8 @@ Programs in /etc/belay/hooks.d get each message as JSON on standard input.
 Example:
   belay notify --test
 
-Exit status of --test: 0 all sent, 1 some message was not sent.";
-
-/// The arguments of `belay notify`.
-#[derive(Debug, Args)]
-pub(in crate::belay) struct NotifyOptions {
+Exit status of --test: 0 all sent, 1 some message was not sent.")]
+pub(super) struct NotifyOptions {
     /// Send a test message from this host, and say what became of it
     #[arg(long)]
     test: bool,

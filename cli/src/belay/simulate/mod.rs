@@ -3,35 +3,61 @@
 //! The copy comes from the running daemon, or from a `cluster.conf` for a new cluster. The simulation never changes the
 //! cluster.
 
-mod report;
 mod steps;
 
-use super::refused;
-use crate::client::{Client, describe};
-use crate::console::{Console, Failure, plain};
-use belay_engine::rehearsal::{Played, Rehearsal, RehearsalError, SimulatedEvent};
-use belay_engine::state::State;
-use belay_proto::control::SnapshotReply;
-use belay_proto::{NodeId, ServiceName};
-use clap::ArgMatches;
+use crate::shared::console::{Console, Failure, plain};
+use crate::shared::simulation::{NO_PLACE_STATUS, begin, live, report, simulation_error};
+use clap::{ArgMatches, Args};
 use serde_json::json;
-use std::collections::BTreeSet;
-use std::fmt::Write;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-/// The time limit for fetching the state of a large cluster.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Simulate failures and changes on a copy of the cluster
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The simulation never changes the cluster. It runs the cluster's own engine on a
+copy of the present state or, with --config, on a new cluster with that
+configuration. Starts, stops, migrations and fencing succeed at once; the times
+shown are the engine's own delays. Steps run in the given order; all hosts after
+one --fail fail together.
 
-/// The exit status if a service would have no host.
-pub(super) const NO_PLACE_STATUS: u8 = 3;
+Examples:
+  belay simulate --fail node2
+  belay simulate --fail node1 node2 --join node1
+  belay simulate --request 'relocate vm:web1 --to node3'
+  belay simulate --set vm:db.memory=8192 --fail node1
+  belay simulate --config cluster.conf.new --fail node3
+
+--set takes SUBJECT.ATTRIBUTE=VALUE, where SUBJECT is vm:NAME, node:NAME,
+domain:NAME, placement or fence_daemon, and ATTRIBUTE one of cluster.conf's.
+
+Exit status: 0 all services have a host in the end, 3 some have none.")]
+pub(super) struct Simulate {
+    /// Hosts that lose power at the same time
+    #[arg(long, value_name = "HOST", num_args = 1.., action = clap::ArgAction::Append)]
+    fail: Vec<String>,
+    /// A host that joins, for example after a restart
+    #[arg(long, value_name = "HOST", action = clap::ArgAction::Append)]
+    join: Vec<String>,
+    /// A request, written as a command: 'enable vm:web1'
+    #[arg(long, value_name = "REQUEST", action = clap::ArgAction::Append)]
+    request: Vec<String>,
+    /// A changed setting of the configuration
+    #[arg(long, value_name = "SETTING", action = clap::ArgAction::Append)]
+    set: Vec<String>,
+    /// Start with a cluster of this configuration instead of the running one
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Show minor events too
+    #[arg(long, short)]
+    verbose: bool,
+}
 
 /// Simulates the steps of the command line, in order.
 pub(super) fn run(
     socket: &Path,
-    config: Option<&PathBuf>,
-    verbose: bool,
+    &Simulate { ref config, verbose, .. }: &Simulate,
     matches: &ArgMatches,
+    parse_request: steps::ParseRequest,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let steps = steps::parse(matches)?;
@@ -53,10 +79,10 @@ pub(super) fn run(
     };
     let before = rehearsal.places();
     for step in steps {
-        let event = step.event(&rehearsal)?;
+        let event = step.event(&rehearsal, parse_request)?;
         let findings = steps::findings(&event, rehearsal.state());
         let played = rehearsal.play(&event).map_err(simulation_error)?;
-        let title = report::title(&event, &step, rehearsal.state()) + &findings;
+        let title = steps::title(&event, &step, rehearsal.state()) + &findings;
         out.push_str(&report::step(&title, &played, &rehearsal, verbose));
         results.push(json!({ "title": title, "result": played }));
     }
@@ -70,94 +96,4 @@ pub(super) fn run(
     });
     console.print_result(&value, |_, _| plain(&out))?;
     Ok(if without_place.is_empty() { 0 } else { NO_PLACE_STATUS })
-}
-
-/// A copy of the running cluster's state.
-pub(super) fn copy(socket: &Path) -> Result<State, Failure> {
-    let mut client = Client::connect(socket)?;
-    let nothing = serde_json::json!({});
-    let reply: SnapshotReply = client.call("Snapshot", &nothing, Some(REPLY_TIMEOUT)).map_err(refused)?;
-    State::restore(&reply.snapshot).map_err(|error| Failure::new(1, format!("belay: {error}")))
-}
-
-/// Starts a simulation with a copy of the running cluster's state.
-pub(super) fn live(socket: &Path, out: &mut String) -> Result<Rehearsal, Failure> {
-    let rehearsal = Rehearsal::of(copy(socket)?).map_err(simulation_error)?;
-    let state = rehearsal.state();
-    let (online, all) = (state.online().count(), state.config().map_or(0, |config| config.nodes.len()));
-    let version = state.config().map_or(0, |config| config.version);
-    let services = state.services().count();
-    let _ = writeln!(
-        out,
-        "A copy of the running cluster: configuration version {version}, members online: {online} of {all}, \
-         services: {services}"
-    );
-    Ok(rehearsal)
-}
-
-/// Plays a new configuration on a copy of the running cluster, and describes the effects. The cluster finds the VMs in
-/// `running` on `node`.
-pub(super) fn configure<'a>(
-    socket: &Path,
-    text: &str,
-    running: impl Iterator<Item = &'a ServiceName>,
-    node: NodeId,
-) -> Result<String, Failure> {
-    let mut rehearsal = live(socket, &mut String::new())?;
-    running.for_each(|vm| rehearsal.runs(vm.clone(), node));
-    let (before, already) = (rehearsal.places(), rehearsal.without_a_place());
-    let played = rehearsal.play(&SimulatedEvent::Configure(text.to_owned())).map_err(simulation_error)?;
-    let mut without_place = rehearsal.without_a_place();
-    without_place.retain(|name, _| !already.contains_key(name));
-    let title = "Effects, played on a copy of the running cluster";
-    let effects = report::step(title, &played, &rehearsal, false);
-    Ok(shortened(&effects) + &shortened(&report::summary(&before, &rehearsal, &without_place)))
-}
-
-/// Leaves out lines before the last one of a long text, so that the question after it stays in view.
-fn shortened(text: &str) -> String {
-    const SHOWN: usize = 30;
-    let lines: Vec<&str> = text.split_inclusive('\n').collect();
-    match lines.as_slice() {
-        [first @ .., last] if first.len() > SHOWN => {
-            format!("{}  … and {} more\n{last}", first[..SHOWN].concat(), first.len() - SHOWN)
-        }
-        _ => text.to_owned(),
-    }
-}
-
-/// Starts a simulation of a new cluster.
-pub(super) fn switched_on(file: &Path) -> Result<Rehearsal, Failure> {
-    begin(file).map(|(rehearsal, _)| rehearsal)
-}
-
-fn begin(file: &Path) -> Result<(Rehearsal, Played), Failure> {
-    let name = file.display().to_string();
-    let unreadable = |reason: &str| Failure::new(1, format!("belay: cannot read {name}: {reason}"));
-    let bytes = std::fs::read(file).map_err(|error| unreadable(&describe(&error)))?;
-    let text = belay_config::decode(&bytes).map_err(|error| unreadable(&error.to_string()))?;
-    let made = Rehearsal::cold(&text, &BTreeSet::new());
-    made.map_err(|error| match error {
-        RehearsalError::Config(_) => {
-            Failure::new(1, format!("belay: {error}\nSee all errors with: belay check {name}"))
-        }
-        other => simulation_error(other),
-    })
-}
-
-/// Converts an error of the simulation.
-pub(super) fn simulation_error(error: RehearsalError) -> Failure {
-    Failure::new(1, format!("belay: {error}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::shortened;
-
-    #[test]
-    fn a_long_report_keeps_its_beginning_and_its_last_line() {
-        let lines = |count: u32| (1..=count).map(|line| format!("{line}\n")).collect::<String>();
-        assert_eq!(shortened(&lines(31)), lines(31));
-        assert_eq!(shortened(&lines(50)), lines(30) + "  … and 19 more\n50\n");
-    }
 }

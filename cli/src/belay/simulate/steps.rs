@@ -1,16 +1,18 @@
 //! The steps on the command line of `belay simulate`, in the given order.
 
-use super::super::options::Options;
-use super::super::{no_member, request};
-use crate::console::Failure;
-use crate::names::find_member;
+use crate::shared::console::Failure;
+use crate::shared::daemon::no_member;
+use crate::shared::names::find_member;
 use belay_config::Severity;
 use belay_config::edit::{self, Edit, Subject};
 use belay_engine::rehearsal::{Rehearsal, SimulatedEvent};
 use belay_engine::state::State;
 use belay_proto::NodeId;
 use belay_proto::control::{Phase, Status};
-use clap::{ArgMatches, Parser};
+use clap::ArgMatches;
+
+/// Parses a request that is written as a `belay` command.
+pub(super) type ParseRequest = fn(&str, &Status) -> Result<belay_proto::Request, Failure>;
 
 /// One step, as written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +50,7 @@ pub(super) fn parse(matches: &ArgMatches) -> Result<Vec<Step>, Failure> {
 
 impl Step {
     /// Converts the step for this cluster.
-    pub(super) fn event(&self, rehearsal: &Rehearsal) -> Result<SimulatedEvent, Failure> {
+    pub(super) fn event(&self, rehearsal: &Rehearsal, parse_request: ParseRequest) -> Result<SimulatedEvent, Failure> {
         let state = rehearsal.state();
         let status = status_of(state);
         let node = |name: &String| find_member(&status, name).map(|member| member.id).map_err(|text| no_member(&text));
@@ -58,25 +60,10 @@ impl Step {
                 [name] => Ok(SimulatedEvent::Join(node(name)?)),
                 _ => Err(Failure::new(2, "belay: --join takes one member; write it once for each")),
             },
-            Self::Request(words) => parsed(words, &status).map(SimulatedEvent::Request),
+            Self::Request(words) => parse_request(words, &status).map(SimulatedEvent::Request),
             Self::Set(setting) => changed(state, setting).map(SimulatedEvent::Configure),
         }
     }
-}
-
-/// Parses a request that is written as a `belay` command.
-fn parsed(words: &str, status: &Status) -> Result<belay_proto::Request, Failure> {
-    let quoted = || Failure::new(2, format!("belay: --request '{words}': a quote is not closed"));
-    let line = std::iter::once("belay".to_owned()).chain(shlex::split(words).ok_or_else(quoted)?);
-    let options = Options::try_parse_from(line).map_err(|error| {
-        let text = error.to_string();
-        let first = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
-        Failure::new(2, format!("belay: --request '{words}': {first}"))
-    })?;
-    request::of(&options.command, status)?.ok_or_else(|| {
-        let example = "write it as a command, such as: --request 'relocate vm:web1 --to node2'";
-        Failure::new(2, format!("belay: '{words}' is not a request; {example}"))
-    })
 }
 
 /// Returns the configuration with one changed attribute and a new version.
@@ -143,19 +130,35 @@ fn status_of(state: &State) -> Status {
     }
 }
 
+/// The title of a step.
+pub(super) fn title(event: &SimulatedEvent, step: &Step, state: &State) -> String {
+    match (event, step) {
+        (SimulatedEvent::Fail(nodes), _) => {
+            let names: Vec<String> = nodes.iter().map(|node| state.node_name(*node)).collect();
+            let verb = if names.len() == 1 { "fails" } else { "fail together" };
+            format!("{} {verb}", names.join(", "))
+        }
+        (SimulatedEvent::Join(node), _) => format!("{} joins", state.node_name(*node)),
+        (_, Step::Request(words)) => format!("Request: {words}"),
+        (_, Step::Set(setting)) => format!("Setting: {setting}"),
+        (_, Step::Fail(names) | Step::Join(names)) => names.join(", "),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
+    use clap::Args;
 
     fn steps(line: &str) -> Vec<Step> {
-        let matches = Options::command().try_get_matches_from(line.split(' ')).unwrap();
-        parse(matches.subcommand_matches("simulate").unwrap()).unwrap()
+        let matches = crate::belay::simulate::Simulate::augment_args(clap::Command::new("simulate"))
+            .get_matches_from(line.split(' '));
+        parse(&matches).unwrap()
     }
 
     #[test]
     fn steps_are_played_in_the_order_in_which_they_are_written() {
-        let line = "belay simulate --fail n1 n2 --join n1 --set placement.overcommit=1 --fail n3";
+        let line = "simulate --fail n1 n2 --join n1 --set placement.overcommit=1 --fail n3";
         let many = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         assert_eq!(
             steps(line),

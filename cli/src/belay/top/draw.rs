@@ -1,10 +1,10 @@
 //! Draws the view. The smallest terminal that shows everything has 80 columns and 24 lines.
 
 use super::view::{Popup, View, line};
-use crate::belay::status::{Paint, service_notes, service_paint, service_word, state_word};
-use crate::names::short_names;
-use crate::times::{clock, rough};
-use crate::warning;
+use crate::shared::names::short_names;
+use crate::shared::tables::{Paint, service_notes, service_paint, service_word, state_word};
+use crate::shared::times::{clock, rough};
+use crate::shared::warning;
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus};
 use belay_proto::history::{HistoryEvent, Severity};
 use belay_proto::{NodeMode, ServiceState, Span, Timestamp};

@@ -2,7 +2,7 @@
 //! daemon.
 
 use super::view::Event;
-use crate::client::{Client, ClientError, REPLY_TIMEOUT};
+use crate::shared::client::{Client, ClientError, REPLY_TIMEOUT};
 use belay_proto::control::{EventsParameters, EventsReply};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Sender;

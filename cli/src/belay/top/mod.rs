@@ -9,11 +9,14 @@ mod feed;
 mod tests;
 mod view;
 
-use crate::console::{Console, Failure};
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::connect;
 use belay_proto::Timestamp;
+use clap::Args;
 use jiff::tz::TimeZone;
 use nix::sys::signal::{SigSet, Signal};
 use ratatui::crossterm::event;
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -24,20 +27,35 @@ use view::{Effect, Event, View};
 /// How often the screen is drawn without an event, because it shows ages.
 const REDRAW: Duration = Duration::from_secs(1);
 
-pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+/// Follow the cluster on a full screen, and act with keys
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The screen shows the keys. Before an action, it shows the command and simulates its
+effects.
+
+Example:
+  belay top")]
+pub(super) struct Top;
+
+/// Runs a command line of `belay`.
+pub(super) trait Program: Fn(&[OsString], &mut Console) -> Result<u8, Failure> + Copy + Send + 'static {}
+
+impl<F: Fn(&[OsString], &mut Console) -> Result<u8, Failure> + Copy + Send + 'static> Program for F {}
+
+pub(super) fn run(socket: &Path, belay: impl Program, console: &mut Console) -> Result<u8, Failure> {
     if !console.terminal || console.json.is_some() {
         let text = "belay: top needs a terminal; in scripts, use: belay status --json, or belay events --follow --json";
         return Err(Failure::new(2, text));
     }
     // Without a daemon, its error is more useful than an empty screen.
-    let (_, status) = super::connect(socket)?;
+    let (_, status) = connect(socket)?;
     let mut view = View::new(status, (console.now)());
     let (sender, events) = mpsc::channel();
     end_with_signals(sender.clone())?;
     let mut terminal = ratatui::try_init()?;
     read_keys(sender.clone());
     feed::start(socket.to_owned(), sender.clone());
-    let ended = follow(&mut view, &mut terminal, &events, &sender, socket, console);
+    let ended = follow(&mut view, &mut terminal, &events, &sender, socket, belay, console);
     ratatui::try_restore()?;
     ended.map(|()| 0)
 }
@@ -48,6 +66,7 @@ fn follow(
     events: &Receiver<Event>,
     sender: &Sender<Event>,
     socket: &Path,
+    belay: impl Program,
     console: &Console,
 ) -> Result<(), Failure> {
     loop {
@@ -62,7 +81,7 @@ fn follow(
             match view.apply(event, (console.now)()) {
                 Effect::None => {}
                 Effect::Quit => return Ok(()),
-                Effect::Run(command) => start(command, socket.to_owned(), sender.clone(), console),
+                Effect::Run(command) => start(belay, command, socket.to_owned(), sender.clone(), console),
             }
         }
     }
@@ -96,7 +115,7 @@ fn read_keys(sender: Sender<Event>) {
 }
 
 /// Runs a command line of `belay`, and sends what it prints to the view.
-fn start(command: Vec<String>, socket: PathBuf, sender: Sender<Event>, console: &Console) {
+fn start(belay: impl Program, command: Vec<String>, socket: PathBuf, sender: Sender<Event>, console: &Console) {
     let (zone, now): (TimeZone, fn() -> Timestamp) = (console.zone.clone(), console.now);
     thread::spawn(move || {
         let output = || Box::new(Output { command: command.clone(), sender: sender.clone() });
@@ -114,7 +133,7 @@ fn start(command: Vec<String>, socket: PathBuf, sender: Sender<Event>, console: 
         };
         let words = ["belay".into(), "--socket".into(), socket.into_os_string()];
         let words: Vec<_> = words.into_iter().chain(command.iter().map(Into::into)).collect();
-        let result = super::run(&words, &mut console);
+        let result = belay(&words, &mut console);
         console.finish(result);
     });
 }

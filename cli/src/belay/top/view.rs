@@ -1,7 +1,7 @@
 //! What the screen shows. It changes only with events, and does no I/O.
 
-use crate::belay::status::{service_word, urgency};
-use crate::names::members_by_id;
+use crate::shared::names::members_by_id;
+use crate::shared::tables::{service_word, urgency};
 use belay_proto::control::{MemberStatus, ServiceStatus, Status};
 use belay_proto::history::HistoryEvent;
 use belay_proto::text::word;

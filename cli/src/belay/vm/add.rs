@@ -1,14 +1,14 @@
 //! `belay vm add` and `belay vm define`: give the cluster the definition of a VM.
 
 use super::objections;
-use crate::belay::config::Approval;
-use crate::belay::config::change::{self, Definitions, Outcome, read};
-use crate::belay::config::elements::{Setting, make_with, set};
-use crate::belay::config::versions::Versions;
-use crate::belay::refused;
-use crate::belay::request::run_for_cluster;
-use crate::client::Client;
-use crate::console::{Console, Failure};
+use crate::shared::client::Client;
+use crate::shared::config::change::{self, Approval, Definitions, Outcome};
+use crate::shared::config::edits::{Setting, make_with, set};
+use crate::shared::config::findings::read;
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::refused;
+use crate::shared::request::run_for_cluster;
 use belay_config::Cluster;
 use belay_config::definition::VmDefinition;
 use belay_config::edit::{Edit, Subject};

@@ -2,11 +2,11 @@
 //! once for all VMs and hosts that it concerns.
 
 use super::options::VmCheck;
-use crate::belay::checks::{self, command, names, several};
-use crate::belay::request::TIMEOUT_STATUS;
-use crate::belay::{ask, no_service};
-use crate::console::{Console, Failure};
-use crate::names::find_service;
+use crate::shared::checks::{self, command, names, several};
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::{ask, no_service};
+use crate::shared::names::find_service;
+use crate::shared::request::TIMEOUT_STATUS;
 use belay_proto::ServiceName;
 use belay_proto::check::FindingKind;
 use belay_proto::control::{CheckReport, ChecksReply, Status};

@@ -1,16 +1,16 @@
 //! `belay vm show`, `diff`, `adopt`, `revert`, `edit` and `history`: the definition that the cluster keeps of a VM.
 
 use super::objections;
-use crate::belay::config::difference::{Named, difference, printable};
-use crate::belay::config::history::{self, PastVersion};
-use crate::belay::config::versions::Versions;
-use crate::belay::config::{change, editor};
-use crate::belay::request::run_for_cluster;
-use crate::belay::{ask, no_member, refused};
-use crate::client::{Client, describe};
-use crate::console::{Console, Failure};
-use crate::names::find_member;
-use crate::submit::new_id;
+use crate::shared::client::{Client, describe};
+use crate::shared::config::difference::{Named, difference, printable};
+use crate::shared::config::history::{self, PastVersion};
+use crate::shared::config::versions::Versions;
+use crate::shared::config::{editor, findings};
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::{ask, no_member, refused};
+use crate::shared::names::find_member;
+use crate::shared::request::run_for_cluster;
+use crate::shared::submit::new_id;
 use belay_config::definition::VmDefinition;
 use belay_config::mask;
 use belay_proto::control::{DefinitionParameters, DefinitionReply, FoundDefinition, Status};
@@ -146,7 +146,7 @@ impl Vm {
         let mut copy = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&file).map_err(failed)?;
         std::io::Write::write_all(&mut copy, old.as_bytes()).map_err(failed)?;
         let result = editor::open(&file).and_then(|()| {
-            let text = change::read(&file)?;
+            let text = findings::read(&file)?;
             if text == *old {
                 console.print("Nothing was edited.\n")?;
                 return Ok(0);

@@ -1,8 +1,8 @@
 //! `belay vm use-disk`: says with which file a VM starts.
 
-use crate::belay::request::run_for_cluster;
-use crate::client::describe;
-use crate::console::{Console, Failure};
+use crate::shared::client::describe;
+use crate::shared::console::{Console, Failure};
+use crate::shared::request::run_for_cluster;
 use belay_proto::ServiceName;
 use belay_proto::entry::ClusterRequest;
 use std::io;

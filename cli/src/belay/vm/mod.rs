@@ -1,30 +1,33 @@
 //! `belay vm`: the VMs in the configuration, and their definitions.
 
 mod add;
-pub(super) mod check;
+mod check;
 mod definition;
 mod disk;
 mod objections;
 mod options;
 mod permit;
 
-use super::config::change::{Definitions, Outcome};
-use super::config::elements::{make_with, set};
-use super::config::versions::Versions;
-use super::lists;
-use crate::client::Client;
-use crate::console::{Console, Failure};
-use crate::names::find_service;
+pub(super) use options::VmCommand;
+
+use crate::shared::client::Client;
+use crate::shared::config::change::{Definitions, Outcome};
+use crate::shared::config::edits::{make_with, set};
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::ask;
+use crate::shared::names::find_service;
+use crate::shared::tables;
 use belay_config::edit::{Edit, Subject};
 use belay_proto::ServiceName;
+use belay_proto::control::ServiceStatus;
 use belay_proto::text::word;
-pub(super) use options::VmCommand;
 use std::path::{Path, PathBuf};
 
 pub(super) fn run(socket: PathBuf, command: VmCommand, console: &mut Console) -> Result<u8, Failure> {
     let versions = Versions::new(socket.clone());
     match command {
-        VmCommand::List => lists::vms(&socket, console),
+        VmCommand::List => list(&socket, console),
         VmCommand::Add { name, settings, file, approval } => {
             let vm = named(name.strip_prefix("vm:").unwrap_or(&name))?;
             let outcome = add::run(&versions, &vm, settings, file.as_deref(), approval, console)?;
@@ -92,4 +95,12 @@ fn named(name: &str) -> Result<ServiceName, Failure> {
     let wrong =
         |_| Failure::new(2, format!("belay: '{name}' cannot be the name of a VM: libvirt accepts no such name"));
     ServiceName::vm(name).map_err(wrong)
+}
+
+pub(super) fn list(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+    let (_, now) = ask(socket, console)?;
+    let vms = now.services.iter().filter(|service| service.name.kind() == ServiceName::VM);
+    let vms: Vec<&ServiceStatus> = vms.collect();
+    console.print_result(&vms, |vms, console| tables::services(vms, &now, false, console))?;
+    Ok(0)
 }

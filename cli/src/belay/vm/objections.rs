@@ -1,7 +1,7 @@
 //! Lets libvirt on this host look at a definition before it comes into force. A mistake would only show at the VM's next start.
 
-use crate::client::{Client, REPLY_TIMEOUT};
-use crate::console::{Console, Failure};
+use crate::shared::client::{Client, REPLY_TIMEOUT};
+use crate::shared::console::{Console, Failure};
 use belay_proto::agent::Objections;
 use belay_proto::control::ValidateParameters;
 use std::path::Path;

@@ -1,15 +1,16 @@
 //! The command line of `belay vm`. The comments are also the `--help` texts.
 
-use crate::belay::checks::WAIT;
-use crate::belay::config::Approval;
-use crate::belay::config::elements::{Setting, setting};
-use crate::belay::options::span;
+use crate::shared::checks::WAIT;
+use crate::shared::config::change::Approval;
+use crate::shared::config::edits::{Setting, setting};
+use crate::shared::spans::span;
 use belay_proto::Span;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
+/// List, add, change, remove and check VMs, and manage their definitions
 #[derive(Debug, Subcommand)]
-pub(in crate::belay) enum VmCommand {
+pub(crate) enum VmCommand {
     /// List the VMs with their states and hosts, problems first
     #[command(after_help = "Example:\n  belay vm list")]
     List,
@@ -189,10 +190,10 @@ have the same UUID, MAC address or disk; 124 a host did not finish.")]
 }
 
 #[derive(Debug, Args)]
-pub(in crate::belay) struct VmCheck {
+pub(crate) struct VmCheck {
     /// Show only this VM
-    pub(in crate::belay) name: Option<String>,
+    pub(crate) name: Option<String>,
     /// Wait at most this long for the hosts
     #[arg(long, value_name = "SPAN", value_parser = span, default_value_t = WAIT)]
-    pub(in crate::belay) wait: Span,
+    pub(crate) wait: Span,
 }

@@ -2,17 +2,16 @@
 //! quorum, and libvirt's hook refuses each start. A wrong permit destroys data, so the command explains the risk and asks
 //! for the name of the VM.
 
-use crate::belay::config::versions::Versions;
-use crate::belay::connect;
-use crate::client::describe;
-use crate::console::{Console, Failure};
+use crate::shared::client::describe;
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::connect;
 use belay_proto::ServiceName;
 use belay_proto::hook::{ALONE, PERMITS, file, until};
 use belay_proto::text::word;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 const HOLDS_FOR: Duration = Duration::from_secs(300);
 

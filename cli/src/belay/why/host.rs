@@ -1,10 +1,10 @@
 //! Explains a host: its state, its services, and its last events.
 
-use super::steps;
-use crate::belay::refused;
-use crate::belay::status::{service_word, state_word};
-use crate::client::{Client, REPLY_TIMEOUT};
-use crate::console::{Console, Failure};
+use super::chain::steps;
+use crate::shared::client::{Client, REPLY_TIMEOUT};
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::refused;
+use crate::shared::tables::{service_word, state_word};
 use belay_proto::control::{EventsParameters, EventsReply, MemberStatus, Status};
 use belay_proto::history::{EventKind, HistoryEvent};
 use std::fmt::Write;

@@ -1,19 +1,26 @@
 //! `belay why`: the events that led to the state of a service or a host, each indented below its cause.
 
+mod chain;
 mod host;
 pub(super) mod service;
 
-use super::{ask, no_service};
-use crate::console::{Console, Failure};
-use crate::names::{find_member, find_service};
-use belay_proto::history::{EventId, HistoryEvent};
-use std::collections::BTreeMap;
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::{ask, no_service};
+use crate::shared::names::{find_member, find_service};
+use clap::Args;
 use std::path::Path;
 
-/// The deepest indentation. Longer chains continue at this depth.
-const DEPTH_MAX: usize = 10;
+/// Show why a service or a host is in its state
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  belay why vm:web1     where it runs and why, and which other hosts could run it\n  belay why node2       what happened to the host"
+)]
+pub(super) struct Why {
+    /// The service (vm:web1, or web1 if only one kind has that name) or the host
+    what: String,
+}
 
-pub(super) fn run(socket: &Path, what: &str, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn run(socket: &Path, Why { what }: &Why, console: &mut Console) -> Result<u8, Failure> {
     let (mut client, status) = ask(socket, console)?;
     match (find_service(&status, what), find_member(&status, what)) {
         (Ok(name), _) => service::explain(&mut client, &status, name, console)?,
@@ -21,18 +28,4 @@ pub(super) fn run(socket: &Path, what: &str, console: &mut Console) -> Result<u8
         (Err(text), Err(_)) => return Err(no_service(&text)),
     }
     Ok(0)
-}
-
-/// Formats events, oldest first, each indented below its cause.
-fn steps(events: &[HistoryEvent], console: &Console) -> String {
-    let mut depths: BTreeMap<EventId, usize> = BTreeMap::new();
-    let mut out = String::new();
-    for event in events {
-        let depth = event.cause.and_then(|cause| depths.get(&cause)).map_or(0, |depth| depth + 1);
-        depths.insert(event.id, depth);
-        let indent = "  ".repeat(depth.min(DEPTH_MAX));
-        let text = super::events::paint(&event.text, event.severity, console.colour);
-        out.push_str(&format!("{}  {indent}{text}\n", crate::times::precise(event.time, &console.zone)));
-    }
-    out
 }

@@ -1,12 +1,12 @@
 //! Explains a service: the events that led to its state, and which hosts may run it.
 
-use super::steps;
-use crate::belay::refused;
-use crate::belay::status::service_word;
-use crate::client::{Client, REPLY_TIMEOUT};
-use crate::console::{Console, Failure};
-use crate::names::members_by_id;
-use crate::times::rough;
+use super::chain::steps;
+use crate::shared::client::{Client, REPLY_TIMEOUT};
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::refused;
+use crate::shared::names::members_by_id;
+use crate::shared::tables::service_word;
+use crate::shared::times::rough;
 use belay_proto::ServiceName;
 use belay_proto::control::{Status, WhyParameters, WhyReply};
 use belay_proto::text::word;
@@ -22,7 +22,7 @@ pub(super) fn explain(
     console.print_result(&reply, |reply, console| chain(reply, status, console))
 }
 
-pub(in super::super) fn chain(reply: &WhyReply, status: &Status, console: &Console) -> String {
+pub(crate) fn chain(reply: &WhyReply, status: &Status, console: &Console) -> String {
     let service = &reply.service;
     let names = members_by_id(status);
     let mut out = format!("{} is {}", service.name, service_word(service));

@@ -1,0 +1,32 @@
+//! `belay config revert`: takes back what was edited in this host's `cluster.conf`.
+
+use crate::shared::client::describe;
+use crate::shared::config::host_file::{is_named, read_again};
+use crate::shared::config::versions::{Versions, ask_daemon};
+use crate::shared::console::{Console, Failure};
+use crate::shared::paths::{CLUSTER_CONF_VARIABLE, cluster_conf};
+use belay_files::replace_text;
+use belay_proto::control::{ReloadParameters, ReloadReply};
+
+/// Takes back changes of `cluster.conf`.
+pub(super) fn run(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
+    let version = versions.in_force()?;
+    let revert = ReloadParameters { revert: true };
+    let done = if is_named(CLUSTER_CONF_VARIABLE) { None } else { ask_daemon(&versions.socket, "Reload", &revert)? };
+    let ReloadReply { path, version } = done.map_or_else(|| revert_here(versions, version), Ok)?;
+    console.print(&format!("{path} is version {version} again, which is in force\n"))?;
+    Ok(0)
+}
+
+fn revert_here(versions: &Versions, version: u64) -> Result<ReloadReply, Failure> {
+    let (file, text) = (cluster_conf(), versions.text(version)?);
+    // An administrator may have linked it to another place.
+    let place = file.canonicalize().unwrap_or_else(|_| file.clone());
+    let old = std::fs::metadata(&place).ok();
+    let is_edited = std::fs::read(&place).is_ok_and(|present| present != text.as_bytes());
+    (if is_edited { belay_files::keep(&place).map(drop) } else { Ok(()) })
+        .and_then(|()| replace_text(&place, &text, old.as_ref()))
+        .map_err(|error| Failure::new(1, format!("belay: cannot write {}: {}", file.display(), describe(&error))))?;
+    read_again(&versions.socket)?;
+    Ok(ReloadReply { path: file.display().to_string(), version })
+}

@@ -1,0 +1,190 @@
+//! `belay domain`: the failover domains. The comments are also the `--help` texts.
+
+use crate::shared::config::change::Approval;
+use crate::shared::config::edits::{Setting, make, set, setting};
+use crate::shared::config::lists::{in_force, print};
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
+use belay_config::Cluster;
+use belay_config::edit::{Edit, Subject};
+use clap::Subcommand;
+use serde::Serialize;
+use std::path::PathBuf;
+
+/// List, add, change and remove failover domains
+#[derive(Debug, Subcommand)]
+pub(super) enum DomainCommand {
+    /// List the failover domains with their hosts and VMs
+    #[command(after_help = "Example:\n  belay domain list")]
+    List,
+    /// Add a failover domain
+    #[command(after_help = "\
+Examples:
+  belay domain add west node1 node2
+  belay domain add prefer-node1 node1:1 node2:2 ordered=1 nofailback=1
+  belay vm set web2 domain=west")]
+    Add {
+        /// The domain's name
+        name: String,
+        /// Its hosts, with a priority if it is ordered, and its settings
+        #[arg(value_name = "NODE[:PRIORITY] | SETTING=VALUE")]
+        items: Vec<String>,
+        #[command(flatten)]
+        approval: Approval,
+    },
+    /// Change settings of a failover domain
+    #[command(after_help = "Example:\n  belay domain set west restricted=1 nofailback=1")]
+    Set {
+        /// The domain
+        name: String,
+        /// The new settings; without a value, a setting is removed
+        #[arg(value_name = "SETTING=VALUE", value_parser = setting, required = true)]
+        settings: Vec<Setting>,
+        #[command(flatten)]
+        approval: Approval,
+    },
+    /// Remove a failover domain, also from its VMs
+    #[command(after_help = "Example:\n  belay domain remove west")]
+    Remove {
+        /// The domain
+        name: String,
+        #[command(flatten)]
+        approval: Approval,
+    },
+    /// Order the hosts of a failover domain, the best one first
+    #[command(after_help = "\
+The domain has exactly these hosts afterwards.
+
+Example:
+  belay domain order prefer-node1 node1 node3 node2")]
+    Order {
+        /// The domain
+        name: String,
+        /// Its hosts
+        #[arg(required = true)]
+        nodes: Vec<String>,
+        #[command(flatten)]
+        approval: Approval,
+    },
+    /// Add a host to a failover domain
+    #[command(
+        after_help = "Examples:\n  belay domain add-node west node3\n  belay domain add-node prefer-node1 node3:3"
+    )]
+    AddNode {
+        /// The domain
+        name: String,
+        /// The host, with a priority if the domain is ordered
+        #[arg(value_name = "NODE[:PRIORITY]")]
+        node: String,
+        #[command(flatten)]
+        approval: Approval,
+    },
+    /// Remove a host from a failover domain
+    #[command(after_help = "Example:\n  belay domain remove-node west node3")]
+    RemoveNode {
+        /// The domain
+        name: String,
+        /// The host
+        node: String,
+        #[command(flatten)]
+        approval: Approval,
+    },
+}
+
+pub(super) fn run(socket: PathBuf, command: DomainCommand, console: &mut Console) -> Result<u8, Failure> {
+    let (edits, approval) = match command {
+        DomainCommand::List => return list(&Versions::new(socket), console),
+        DomainCommand::Set { name, settings, approval } => (set(&Subject::Domain(name), settings), approval),
+        DomainCommand::Add { name, items, approval } => {
+            let (settings, nodes): (Vec<_>, Vec<_>) = items.iter().partition(|item| item.contains('='));
+            let settings = settings.into_iter().filter_map(|text| setting(text).ok()).collect();
+            let mut edits = vec![Edit::AddDomain(name.clone(), settings)];
+            for node in nodes {
+                edits.push(add_domain_node(&name, node)?);
+            }
+            (edits, approval)
+        }
+        DomainCommand::Order { name, nodes, approval } => {
+            let edits = |cluster: &Cluster| order(cluster, &name, nodes);
+            return make(&Versions::new(socket), edits, approval, console);
+        }
+        DomainCommand::Remove { name, approval } => (vec![Edit::RemoveDomain(name)], approval),
+        DomainCommand::AddNode { name, node, approval } => (vec![add_domain_node(&name, &node)?], approval),
+        DomainCommand::RemoveNode { name, node, approval } => (vec![Edit::RemoveDomainNode(name, node)], approval),
+    };
+    make(&Versions::new(socket), |_| edits, approval, console)
+}
+
+/// Gives a domain these hosts, with priorities from 1.
+fn order(cluster: &Cluster, domain: &str, nodes: Vec<String>) -> Vec<Edit> {
+    let present = cluster.failover_domains.values().find(|present| present.name.eq_ignore_ascii_case(domain));
+    let present = present.into_iter().flat_map(|domain| &domain.members);
+    let names = present.filter_map(|(id, _)| cluster.nodes.get(id)).map(|node| node.name.clone());
+    let removed = names.map(|node| Edit::RemoveDomainNode(domain.to_owned(), node));
+    let ordered = set(&Subject::Domain(domain.to_owned()), vec![("ordered".to_owned(), "1".to_owned())]);
+    let added =
+        nodes.into_iter().zip(1..).map(|(node, priority)| Edit::AddDomainNode(domain.to_owned(), node, Some(priority)));
+    removed.chain(ordered).chain(added).collect()
+}
+
+/// A host with an optional priority: `node1:2`.
+fn add_domain_node(domain: &str, text: &str) -> Result<Edit, Failure> {
+    let (node, priority) = match text.split_once(':') {
+        Some((node, priority)) => {
+            let wrong = |_| Failure::new(2, format!("belay: '{priority}' is not a priority from 1 to 100"));
+            (node, Some(priority.parse().map_err(wrong)?))
+        }
+        None => (text, None),
+    };
+    Ok(Edit::AddDomainNode(domain.to_owned(), node.to_owned(), priority))
+}
+
+/// A failover domain.
+#[derive(Serialize)]
+struct Domain {
+    name: String,
+    ordered: bool,
+    restricted: bool,
+    nofailback: bool,
+    hosts: Vec<DomainHost>,
+    vms: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct DomainHost {
+    name: String,
+    /// 1 is best; none in a domain without an order.
+    priority: Option<u8>,
+}
+
+pub(super) fn list(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
+    let cluster = in_force(versions)?;
+    let domains = cluster.failover_domains.iter().map(|(key, domain)| {
+        let hosts = domain.members.iter().filter_map(|(id, priority)| {
+            let priority = Some(*priority).filter(|priority| domain.ordered && *priority > 0);
+            Some(DomainHost { name: cluster.nodes.get(id)?.name.clone(), priority })
+        });
+        let vms = cluster.services.iter().filter(|(_, service)| service.policy.domain.as_ref() == Some(key));
+        Domain {
+            name: domain.name.clone(),
+            ordered: domain.ordered,
+            restricted: domain.restricted,
+            nofailback: domain.nofailback,
+            hosts: hosts.collect(),
+            vms: vms.map(|(name, _)| name.to_string()).collect(),
+        }
+    });
+    let row = |domain: &Domain| {
+        let hosts = domain.hosts.iter().map(|host| match host.priority {
+            Some(priority) => format!("{}:{priority}", host.name),
+            None => host.name.clone(),
+        });
+        let settings =
+            [("ordered", domain.ordered), ("restricted", domain.restricted), ("nofailback", domain.nofailback)];
+        let settings = settings.into_iter().filter(|(_, set)| *set).map(|(name, _)| name);
+        let vms = if domain.vms.is_empty() { "no VMs".to_owned() } else { domain.vms.join(", ") };
+        let notes = settings.map(str::to_owned).chain([vms]).collect::<Vec<_>>().join("; ");
+        [domain.name.clone(), hosts.collect::<Vec<_>>().join(", "), notes]
+    };
+    print(&domains.collect::<Vec<_>>(), row, console)
+}

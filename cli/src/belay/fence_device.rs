@@ -1,0 +1,122 @@
+//! `belay fence-device`: the devices that switch hosts off. The comments are also the `--help` texts.
+
+use crate::shared::config::change::Approval;
+use crate::shared::config::edits::{make, set, with_settings};
+use crate::shared::config::lists::{in_force, print};
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
+use belay_config::edit::{Attributes, Edit, Subject};
+use belay_config::is_secret;
+use belay_config::model::{Device, FenceDevice, Method};
+use clap::Subcommand;
+use serde::Serialize;
+use std::path::PathBuf;
+
+/// List, add, change and remove fence devices
+#[derive(Debug, Subcommand)]
+pub(super) enum FenceDeviceCommand {
+    /// List the fence devices, and the hosts that they switch off
+    #[command(after_help = "Example:\n  belay fence-device list")]
+    List,
+    /// Add a fence device
+    #[command(after_help = "\
+The command asks for each setting without a value, so that no password is in the
+history of your shell.
+
+Examples:
+  belay fence-device add bmc-node4 fence_ipmilan ipaddr=192.0.2.114 passwd --host node4
+  belay fence-device add pdu fence_apc ipaddr=192.0.2.9 passwd --host node4,port=5")]
+    Add {
+        /// The device's name
+        name: String,
+        /// The fence agent
+        agent: String,
+        /// Its settings, as in the agent's manual page
+        #[arg(value_name = "SETTING[=VALUE]")]
+        settings: Vec<String>,
+        /// A host that it switches off if the host's other devices cannot, with settings for this host
+        #[arg(long = "host", value_name = "HOST[,SETTING=VALUE]")]
+        hosts: Vec<String>,
+        #[command(flatten)]
+        approval: Approval,
+    },
+    /// Change settings of a fence device, such as its password
+    #[command(after_help = "\
+The command asks for each setting without '='.
+
+Examples:
+  belay fence-device set bmc-node4 passwd
+  belay fence-device set bmc-node4 ipaddr=192.0.2.115 lanplus=      remove lanplus")]
+    Set {
+        /// The device
+        name: String,
+        /// The new settings, as in the agent's manual page; with an empty value, a setting is removed
+        #[arg(value_name = "SETTING[=VALUE]", required = true)]
+        settings: Vec<String>,
+        #[command(flatten)]
+        approval: Approval,
+    },
+    /// Remove a fence device, and the fence methods that use it
+    #[command(after_help = "Example:\n  belay fence-device remove pdu")]
+    Remove {
+        /// The device
+        name: String,
+        #[command(flatten)]
+        approval: Approval,
+    },
+}
+
+pub(super) fn run(socket: PathBuf, command: FenceDeviceCommand, console: &mut Console) -> Result<u8, Failure> {
+    let mut ask_for_missing = |settings: Vec<String>| -> Result<Attributes, Failure> {
+        let asked = |text: String| match text.split_once('=') {
+            Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
+            None => console.ask_for(&format!("{text}: "), is_secret(&text)).map(|value| (text, value)),
+        };
+        settings.into_iter().map(asked).collect()
+    };
+    let (edits, approval) = match command {
+        FenceDeviceCommand::List => return list(&Versions::new(socket), console),
+        FenceDeviceCommand::Add { name, agent, settings, hosts, approval } => {
+            let arguments = ask_for_missing(settings)?;
+            let add_to = |host: &String| -> Result<Edit, Failure> {
+                let (host, arguments) = with_settings("--host", host)?;
+                let device = Device { fence_device: name.clone(), arguments };
+                Ok(Edit::AddMethod(host, Method { name: name.clone(), devices: vec![device] }))
+            };
+            let methods = hosts.iter().map(add_to).collect::<Result<Vec<_>, _>>()?;
+            let device = Edit::AddFenceDevice(FenceDevice { name, agent, arguments });
+            (std::iter::once(device).chain(methods).collect(), approval)
+        }
+        FenceDeviceCommand::Set { name, settings, approval } => {
+            (set(&Subject::FenceDevice(name), ask_for_missing(settings)?), approval)
+        }
+        FenceDeviceCommand::Remove { name, approval } => (vec![Edit::RemoveFenceDevice(name)], approval),
+    };
+    make(&Versions::new(socket), |_| edits, approval, console)
+}
+
+/// A fence device. Its settings may contain passwords, so they are left out.
+#[derive(Serialize)]
+struct Listed {
+    name: String,
+    agent: String,
+    /// The hosts that it switches off.
+    hosts: Vec<String>,
+}
+
+pub(super) fn list(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
+    let cluster = in_force(versions)?;
+    let switched_off_by = |name: &str| {
+        let uses = |node: &&belay_config::model::Node| {
+            node.methods.iter().flat_map(|method| &method.devices).any(|device| device.fence_device == name)
+        };
+        cluster.nodes.values().filter(uses).map(|node| node.name.clone()).collect()
+    };
+    let devices = cluster.fence_devices.values().map(|device| Listed {
+        name: device.name.clone(),
+        agent: device.agent.clone(),
+        hosts: switched_off_by(&device.name),
+    });
+    let row = |device: &Listed| [device.name.clone(), device.agent.clone(), device.hosts.join(", ")];
+    print(&devices.collect::<Vec<_>>(), row, console)
+}

@@ -1,0 +1,13 @@
+//! Writes the XML of `cluster.conf`.
+
+use belay_config::edit::escaped;
+
+/// An element of `cluster.conf` with its children, in lines of its own.
+pub(super) fn element(name: &str, attributes: &[(&str, &str)], children: &[String]) -> String {
+    let attributes: String = attributes.iter().map(|(name, value)| format!(" {name}=\"{}\"", escaped(value))).collect();
+    if children.is_empty() {
+        return format!("<{name}{attributes}/>\n");
+    }
+    let children: String = children.concat().lines().map(|line| format!("  {line}\n")).collect();
+    format!("<{name}{attributes}>\n{children}</{name}>\n")
+}

@@ -1,0 +1,113 @@
+//! `belay init`: makes this host the first one of a cluster.
+
+use crate::shared::config::corosync::new_key;
+use crate::shared::config::findings::valid;
+use crate::shared::console::{Console, Failure};
+use crate::shared::setup::certificates::authority::Authority;
+use crate::shared::setup::certificates::given::Given;
+use crate::shared::setup::certificates::libvirt::Certificates;
+use crate::shared::setup::host::{self, HostArgs, HostFacts, ask, edits};
+use crate::shared::setup::services::{Membership, prepare};
+use crate::shared::setup::{begin, unfinished};
+use belay_config::{Cluster, edit};
+use clap::Args;
+use std::path::Path;
+
+/// Where VMs migrate to, with the certificates that `init` and `join` make.
+const TLS_URI: &str = "qemu+tls://%s/system";
+
+/// An address that is not in this network, for the route to it.
+const OUTSIDE: &str = "192.0.2.1";
+
+/// Make this host the first one of a new cluster
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The command asks for what it cannot find out, tests the BMC, writes all files,
+starts the cluster, and then waits for further hosts. A cluster of one host is
+complete: Belay restarts its VMs.
+
+Examples:
+  belay init
+  belay init --yes --cluster alpha --bmc 192.0.2.111 --bmc-user fence \\
+             --bmc-password-file /root/bmc")]
+pub(super) struct Init {
+    /// The cluster's name [default: the host's domain, or cluster]
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    #[command(flatten)]
+    host: HostArgs,
+}
+
+/// Returns whether the administrator waits for the next host now.
+pub(super) fn run(socket: &Path, options: &Init, console: &mut Console) -> Result<bool, Failure> {
+    if let Some(cluster) = unfinished(socket)? {
+        return begin(&cluster, socket, console).map(|_| false);
+    }
+    let silent = options.host.yes;
+    if !silent {
+        console.print("This host becomes the first one of a new cluster. Enter takes the value in [ ].\n\n")?;
+    }
+    let name = match &options.cluster {
+        Some(name) => name.clone(),
+        None => ask("The cluster's name", Some(default_name()), silent, console)?,
+    };
+    let host = HostFacts::ask(&options.host, OUTSIDE, console)?;
+    let text = first_configuration(&name, &host)?;
+    let cluster = valid("the new cluster.conf", &text)?;
+    let key = new_key().map_err(|error| Failure::new(1, format!("belay: no key can be made: {error}")))?;
+    let given = Certificates::of_this_host().given(&host.address);
+    given.as_ref().map_or(Ok(()), Given::check)?;
+    let authority = given.is_none().then(Authority::first).transpose()?;
+    let qemu = Authority::unique()?;
+    let membership = Membership {
+        text: &text,
+        cluster: &cluster,
+        corosync_key: Some(&key),
+        authority: authority.as_ref(),
+        qemu_authority: Some(&qemu),
+    };
+    prepare(&membership, console)?;
+    begin(&cluster, socket, console)?;
+    if silent {
+        console.print("To add a host:  belay invite\n")?;
+    }
+    Ok(!silent)
+}
+
+/// The first part of the host's domain, or `cluster`.
+fn default_name() -> String {
+    let name = host::name().unwrap_or_default();
+    name.split('.').nth(1).filter(|domain| !domain.is_empty()).unwrap_or("cluster").to_owned()
+}
+
+fn first_configuration(name: &str, host: &HostFacts) -> Result<String, Failure> {
+    let name = edit::escaped(name);
+    let empty = format!(
+        "<?xml version=\"1.0\"?>\n<!-- Change it on any host, then: belay config apply -->\n\
+         <cluster name=\"{name}\" config_version=\"1\">\n  <clusternodes>\n  </clusternodes>\n  <fencedevices>\n  </fencedevices>\n  \
+         <rm migration_uri=\"{TLS_URI}\">\n  </rm>\n</cluster>\n"
+    );
+    edit::apply(&empty, &edits(&Cluster::default(), host)).map_err(|error| Failure::new(2, format!("belay: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_configuration_of_a_new_cluster_has_no_finding_and_grows() {
+        let host = |number: u8| HostFacts {
+            name: format!("node{number}"),
+            address: format!("192.0.2.1{number}"),
+            bmc: Some(vec![("ipaddr".into(), format!("192.0.2.11{number}")), ("passwd".into(), "a\"b".into())]),
+        };
+        let mut text = first_configuration("R&D", &host(1)).expect("a configuration");
+        for number in 1..=3 {
+            let reading = belay_config::read("cluster.conf", &text);
+            assert_eq!(reading.render(false), "", "{text}");
+            let cluster = reading.cluster.expect("a cluster");
+            assert_eq!((cluster.nodes.len(), cluster.two_node), (usize::from(number), number == 2), "{text}");
+            text = edit::apply(&text, &edits(&cluster, &host(number + 1))).expect("a change");
+        }
+    }
+}

@@ -1,0 +1,312 @@
+//! `belay invite`: waits for further hosts, and gives those that know the code what a member needs.
+//!
+//! The port is open only while this command runs, so the daemon never listens on the network.
+
+use crate::shared::client::describe;
+use crate::shared::config::change::{self, Approval, Change, Outcome};
+use crate::shared::config::corosync::present;
+use crate::shared::config::findings::valid;
+use crate::shared::config::quorum::sentences;
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::connect;
+use crate::shared::names;
+use crate::shared::paths::corosync_conf;
+use crate::shared::setup::application::{Application, PORT, Reply};
+use crate::shared::setup::certificates::given::{conflict, needed};
+use crate::shared::setup::certificates::libvirt::Certificates;
+use crate::shared::setup::certificates::qemu::QemuCertificates;
+use crate::shared::setup::channel::Channel;
+use crate::shared::setup::code::Code;
+use crate::shared::setup::door::{Door, Visit};
+use crate::shared::setup::files::failed;
+use crate::shared::setup::host::{HostFacts, edits};
+use crate::shared::setup::{begun, renewal};
+use crate::shared::submit::new_id;
+use belay_config::edit::{self, Edit, Subject};
+use belay_config::{Cluster, corosync};
+use belay_proto::control::{MemberState, MemberStatus, Status};
+use belay_proto::{RequestId, Span, Timestamp};
+use clap::Args;
+use std::net::{IpAddr, TcpListener};
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+/// A host that answers in the member's place has this long to guess the code.
+const VALID_MAX: Span = Span::seconds(3600);
+/// More would push the code off the screen.
+const WRONG_CODES_SHOWN: usize = 10;
+/// How often the command asks whether the new member is online.
+const LOOK_EVERY: Duration = Duration::from_millis(300);
+/// A new member needs some seconds to start.
+const ONLINE_WITHIN: Duration = Duration::from_secs(180);
+/// Above this difference, the times in logs and events confuse.
+const CLOCKS_DIFFER: Span = Span::seconds(5);
+
+/// Show a code with which one more host can join
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The command waits until the host has joined, and shows a new code for the next one.
+Its port (TCP 5409) is open only while it runs.
+
+Examples:
+  belay invite
+  belay invite --hosts 1 --for 1h")]
+pub(super) struct Invite {
+    /// How long each code is valid, at most 1h
+    #[arg(long = "for", value_name = "SPAN", default_value = "10m")]
+    span: Span,
+    /// The TCP port to wait on
+    #[arg(long, value_name = "PORT", default_value_t = PORT)]
+    port: u16,
+    /// End after this number of hosts
+    #[arg(long, value_name = "HOSTS")]
+    hosts: Option<usize>,
+}
+
+impl Default for Invite {
+    fn default() -> Self {
+        Self { span: Span::seconds(600), port: PORT, hosts: None }
+    }
+}
+
+pub(super) fn run(socket: &Path, options: &Invite, console: &mut Console) -> Result<u8, Failure> {
+    let (_, status) = connect(socket)?;
+    if !corosync::is_ours(&present()) {
+        let text = "belay: corosync.conf was written by hand. Let Belay write it, and then add the host: belay config corosync";
+        return Err(Failure::new(1, text));
+    }
+    let listener = TcpListener::bind(("::", options.port)).or_else(|_| TcpListener::bind(("0.0.0.0", options.port)));
+    let in_use = |error: io::Error| {
+        Failure::new(1, format!("belay: cannot wait on port {}: {}; try --port", options.port, describe(&error)))
+    };
+    let mut door = listener.and_then(Door::new).map_err(in_use)?;
+    let address = own_address(socket, &status)?;
+    let span = options.span.min(VALID_MAX);
+    if span < options.span {
+        console.print_error(&format!("warning: a code is valid for {VALID_MAX} at most, not for {}", options.span));
+    }
+    for _ in 0..options.hosts.unwrap_or(usize::MAX) {
+        let code = Code::new().map_err(|error| failed("make a code", &error))?;
+        let port = if options.port == PORT { String::new() } else { format!(" --port {}", options.port) };
+        console.print_now(&format!(
+            "\nTo add a host, run there:  belay join {address}{port}\nIts code, for one host and {span}:  {code}\n"
+        ))?;
+        if console.hints {
+            console.print_error("Waiting for the host. Ctrl-C ends this; belay invite shows a new code.");
+        }
+        let until = Instant::now() + Duration::from(span);
+        let mut invitation = Invitation { socket, code, until, added: None, started: false, stand_in: new_id()? };
+        if !invitation.wait(&mut door, console)? {
+            console.print("The code is no longer valid. belay invite shows a new one.\n")?;
+            return Ok(u8::from(options.hosts.is_some()));
+        }
+    }
+    Ok(0)
+}
+
+/// Where the other hosts reach this one.
+fn own_address(socket: &Path, status: &Status) -> Result<String, Failure> {
+    let (_, text) = Versions::new(socket.to_owned()).text_or_in_force(None)?;
+    let cluster = belay_config::read("cluster.conf", &text).cluster;
+    let own = cluster.as_ref().and_then(|cluster| cluster.nodes.get(&status.node));
+    Ok(own.map(belay_config::corosync::address).unwrap_or_default().to_owned())
+}
+
+/// One code, and the host that uses it.
+struct Invitation<'a> {
+    socket: &'a Path,
+    code: Code,
+    until: Instant,
+    /// The host that is in the configuration now. Only that one can use the code again.
+    added: Option<String>,
+    /// Whether the cluster's files were sent to it.
+    started: bool,
+    /// For the boot id, which a host with an older version does not send.
+    stand_in: RequestId,
+}
+
+impl Invitation<'_> {
+    /// Waits until a host has joined, and returns whether one has got the cluster's files. The member cannot know that they
+    /// arrived, so the host can come again until it is online.
+    fn wait(&mut self, door: &mut Door, console: &mut Console) -> Result<bool, Failure> {
+        let (mut looked, mut wrong) = (Instant::now(), 0);
+        while Instant::now() < self.until {
+            match door.next(&self.code) {
+                Some(Visit { from, result: Ok((channel, application)) }) => {
+                    self.serve(from, channel, &application, console)?
+                }
+                Some(Visit { from, result: Err(error) }) if wrong < WRONG_CODES_SHOWN => {
+                    wrong += 1;
+                    let last =
+                        if wrong == WRONG_CODES_SHOWN { ". Further attempts that fail are not shown" } else { "" };
+                    console.print_error(&format!("{from} could not join: {error}{last}"));
+                }
+                Some(_) => {}
+                None => sleep(Duration::from_millis(20)),
+            }
+            if let Some(name) = self.added.as_ref().filter(|_| looked.elapsed() > LOOK_EVERY) {
+                looked = Instant::now();
+                if self.greet(name, console)? {
+                    return Ok(true);
+                }
+            }
+        }
+        if let Some(name) = &self.added {
+            console.print_error(&format!(
+                "{name} is in cluster.conf, but not online. Run belay join there again, or see why there: journalctl --unit \
+                 corosync --unit belayd. To take it out: belay node remove {name}"
+            ));
+        }
+        Ok(self.started)
+    }
+
+    /// Says so if the host is online.
+    fn greet(&self, name: &str, console: &mut Console) -> Result<bool, Failure> {
+        let is_online = |status: &Status| names::member(status, name).is_some_and(|member| member.online);
+        if !connect(self.socket).is_ok_and(|(_, status)| is_online(&status)) {
+            return Ok(false);
+        }
+        begun::set(name, None)?;
+        let (_, text) = Versions::new(self.socket.to_owned()).text_or_in_force(None)?;
+        console.print(&format!("{name} is a member. {}\n", sentences(&*valid("cluster.conf", &text)?)))?;
+        Ok(true)
+    }
+
+    /// Answers a host that knows the code.
+    fn serve(
+        &mut self,
+        from: IpAddr,
+        mut channel: Channel,
+        application: &Application,
+        console: &mut Console,
+    ) -> Result<(), Failure> {
+        let name = &application.host.name;
+        let reply = self
+            .welcome(application, console)
+            .unwrap_or_else(|failure| Reply::Refused(failure.to_string().trim_start_matches("belay: ").to_owned()));
+        match (channel.send(&reply), reply) {
+            (_, Reply::Refused(reason)) => console.print_error(&format!("{from} was refused: {reason}")),
+            (Err(error), _) => {
+                console.print_error(&format!(
+                    "{name} could not join: {error}. Run belay join there again, with the same code"
+                ));
+            }
+            (Ok(()), _) => {
+                (self.started, self.until) = (true, Instant::now() + ONLINE_WITHIN);
+                console.print_now(&format!("{name} has the cluster's files, and starts.\n"))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn welcome(&mut self, application: &Application, console: &mut Console) -> Result<Reply, Failure> {
+        if let Some(other) = self.added.as_ref().filter(|added| **added != application.host.name) {
+            return Err(Failure::new(
+                1,
+                format!("this code was used for {other}. The next one appears when that host is online"),
+            ));
+        }
+        if renewal::last(self.socket).is_ok_and(|last| last.runs || last.trouble.is_some()) {
+            return Err(Failure::new(
+                1,
+                "the hosts have not finished renewing their secrets. Run belay renew there first",
+            ));
+        }
+        let warnings = clocks((console.now)(), application.time).into_iter().collect();
+        let boot = application.boot.as_deref().unwrap_or(self.stand_in.as_str());
+        let configuration = add(application, boot, self.socket, console)?;
+        self.added = Some(application.host.name.clone());
+        let key = corosync_conf().with_file_name("authkey");
+        let read = || fs::read(&key).map_err(|error| failed(&format!("read {}", key.display()), &error));
+        Ok(Reply::Welcome {
+            configuration,
+            corosync_key: corosync::is_encrypted(&present()).then(read).transpose()?,
+            authority: Certificates::of_this_host().authority(),
+            qemu_authority: QemuCertificates::of_this_host().authority(),
+            warnings,
+        })
+    }
+}
+
+fn clocks(here: Timestamp, there: Timestamp) -> Option<String> {
+    let difference = here.since(there).max(there.since(here));
+    (difference > CLOCKS_DIFFER).then(|| {
+        format!("the clocks of both hosts differ by {difference}: set them with chrony, or events have wrong times")
+    })
+}
+
+/// Adds a host to the configuration, and returns the new text.
+fn add(application: &Application, boot: &str, socket: &Path, console: &mut Console) -> Result<String, Failure> {
+    let host = &application.host;
+    let (_, status) = connect(socket)?;
+    let versions = Versions::new(socket.to_owned());
+    let (replaces, old) = versions.text_or_in_force(None)?;
+    let cluster = belay_config::read("cluster.conf", &old).cluster;
+    let cluster = cluster.as_deref().cloned().unwrap_or_default();
+    let given = application.certificates.as_ref();
+    if let Some(conflict) =
+        needed(&cluster).then(|| conflict(&Certificates::of_this_host(), &host.name, given)).flatten()
+    {
+        return Err(Failure::new(1, conflict));
+    }
+    let is_begun = |member: &MemberStatus| member.state == MemberState::Unknown && begun::has(&host.name, boot);
+    let edits = match names::member(&status, &host.name).filter(|member| member.configured) {
+        None => edits(&cluster, host),
+        Some(member) if is_begun(member) => replace(&cluster, host),
+        // The name's old machine must be off, because this one takes its place.
+        Some(member) if runs_nothing(member, &status) => replace(&cluster, host),
+        Some(member) if member.online => {
+            return Err(Failure::new(1, format!("{} is a member already. Give this host another name", host.name)));
+        }
+        Some(_) => {
+            let text = format!(
+                "{0} is a member, and may still run VMs. If this host replaces it, switch the old one off. If an earlier belay join \
+                 was interrupted here, there is no old one. Then run on a member: belay ack-fence {0}",
+                host.name
+            );
+            return Err(Failure::new(1, text));
+        }
+    };
+    let text = edit::apply(&old, &edits).map_err(|error| Failure::new(1, error.to_string()))?;
+    begun::set(&host.name, Some(boot))?;
+    // Without the new host, the cluster may have no quorum for a change.
+    if belay_config::read("cluster.conf", &text).cluster.as_deref() == Some(&cluster) {
+        return Ok(old);
+    }
+    let change = Change::new("cluster.conf", text, replaces);
+    let approval = Approval { yes: true, dry_run: false };
+    match console.quietly(|console| change::make(&versions, change, approval, console))? {
+        Outcome::Invalid => Err(Failure::new(1, "the configuration has an error; see it with: belay check")),
+        _ => versions.text_or_in_force(None).map(|(_, text)| text),
+    }
+}
+
+/// Whether the old machine of this name is proven to run no VM. A daemon that was stopped leaves its VMs running.
+fn runs_nothing(member: &MemberStatus, status: &Status) -> bool {
+    let owns = || status.services.iter().any(|service| service.owner == Some(member.id));
+    match member.state {
+        MemberState::Down => true,
+        MemberState::Left => !owns(),
+        MemberState::Online | MemberState::Lost | MemberState::Unknown => false,
+    }
+}
+
+/// The changes for new hardware with the name of a member.
+fn replace(cluster: &Cluster, host: &HostFacts) -> Vec<Edit> {
+    let address = Edit::Set {
+        subject: Subject::Node(host.name.clone()),
+        attribute: "address".to_owned(),
+        value: Some(host.address.clone()),
+    };
+    let mut edits = vec![address];
+    if let Some((device, method)) = host.fencing() {
+        if cluster.fence_devices.contains_key(&device.name) {
+            edits.push(Edit::RemoveFenceDevice(device.name.clone()));
+        }
+        edits.extend([Edit::AddFenceDevice(device), Edit::AddMethod(host.name.clone(), method)]);
+    }
+    edits
+}

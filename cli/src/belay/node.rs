@@ -1,0 +1,138 @@
+//! `belay node`: the hosts in the configuration. The comments are also the `--help` texts.
+
+use crate::shared::config::change::{self, Approval, Change, Outcome};
+use crate::shared::config::corosync::copy_to;
+use crate::shared::config::edits::{Setting, set, setting, with_settings};
+use crate::shared::config::hosts::{add_node, remove_node, remove_own_devices};
+use crate::shared::config::versions::Versions;
+use crate::shared::config::{host_file, quorum};
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::ask;
+use crate::shared::tables;
+use belay_config::corosync;
+use belay_config::edit::{self, Subject};
+use belay_config::model::{Device, Method};
+use belay_proto::control::MemberStatus;
+use clap::Subcommand;
+use std::path::{Path, PathBuf};
+
+/// List, add, change and remove hosts
+#[derive(Debug, Subcommand)]
+pub(super) enum NodeCommand {
+    /// List the hosts with their states
+    #[command(after_help = "Example:\n  belay node list")]
+    List,
+    /// Add a host
+    #[command(after_help = "\
+All hosts learn of the new one at once, and no VM is touched. The command then
+prints what makes the host a member.
+
+Examples:
+  belay fence-device add bmc-node4 fence_ipmilan ipaddr=192.0.2.114 login=fence passwd
+  belay node add node4 --fence bmc-node4
+  belay node add node5 nodeid=7 memory=64G --fence bmc-node5 --fence pdu,port=5")]
+    Add {
+        /// The host's name
+        name: String,
+        /// Its settings, as attributes of <clusternode> [default nodeid: the next free one]
+        #[arg(value_name = "SETTING=VALUE", value_parser = setting)]
+        settings: Vec<Setting>,
+        /// A fence device that switches this host off, with settings for this host; several are tried in order
+        #[arg(long, value_name = "DEVICE[,SETTING=VALUE]")]
+        fence: Vec<String>,
+        #[command(flatten)]
+        approval: Approval,
+    },
+    /// Change settings of a host
+    #[command(after_help = "\
+Examples:
+  belay node set node4 memory=64G
+  belay node set node4 memory=             remove the setting")]
+    Set {
+        /// The host
+        name: String,
+        /// The new settings, as attributes of <clusternode>; without a value, a setting is removed
+        #[arg(value_name = "SETTING=VALUE", value_parser = setting, required = true)]
+        settings: Vec<Setting>,
+        #[command(flatten)]
+        approval: Approval,
+    },
+    /// Remove a host, also from the failover domains
+    #[command(after_help = "\
+All other hosts forget it at once, and no VM is touched.
+
+Example:
+  belay standby node4 && belay node remove node4      move its VMs away first")]
+    Remove {
+        /// The host
+        name: String,
+        #[command(flatten)]
+        approval: Approval,
+    },
+}
+
+pub(super) fn run(socket: PathBuf, command: NodeCommand, console: &mut Console) -> Result<u8, Failure> {
+    if let NodeCommand::List = command {
+        return list(&socket, console);
+    }
+    let changes_quorum = !matches!(command, NodeCommand::Set { .. });
+    let versions = Versions::new(socket);
+    let (replaces, old) = versions.text_or_in_force(None)?;
+    let cluster = belay_config::read("cluster.conf", &old).cluster;
+    let cluster = cluster.as_deref().cloned().unwrap_or_default();
+    let (edits, approval, steps) = match command {
+        NodeCommand::List => return Ok(0),
+        NodeCommand::Set { name, settings, approval } => (set(&Subject::Node(name), settings), approval, String::new()),
+        NodeCommand::Add { name, settings, fence, approval } => {
+            let methods = fence.iter().map(|text| method(text)).collect::<Result<_, _>>()?;
+            let steps = steps_to_add(&name, &versions.socket);
+            (add_node(&cluster, name, methods, settings), approval, steps)
+        }
+        NodeCommand::Remove { name, approval } => {
+            let steps = steps_to_remove(&name);
+            let mut edits = remove_own_devices(&cluster, &name);
+            edits.extend(remove_node(&cluster, name));
+            (edits, approval, steps)
+        }
+    };
+    let text = edit::apply(&old, &edits).map_err(|error| Failure::new(1, format!("belay: {error}")))?;
+    let cluster = belay_config::read("cluster.conf", &text).cluster;
+    let change = Change::new("cluster.conf".to_owned(), text, replaces);
+    let outcome = change::make(&versions, change, approval, console)?;
+    if outcome == Outcome::InForce {
+        console.print(&steps)?;
+        if let Some(cluster) = cluster.filter(|_| changes_quorum) {
+            console.print(&format!("{}\n", quorum::sentences(&cluster)))?;
+        }
+    }
+    Ok(outcome.status())
+}
+
+pub(super) fn list(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+    let (_, now) = ask(socket, console)?;
+    console.print_result::<Vec<MemberStatus>>(&now.members, |_, console| tables::members(&now, console))?;
+    Ok(0)
+}
+
+/// A fence method with one device: `pdu,port=5`.
+pub(super) fn method(text: &str) -> Result<Method, Failure> {
+    let (fence_device, arguments) = with_settings("--fence", text)?;
+    Ok(Method { name: fence_device.clone(), devices: vec![Device { fence_device, arguments }] })
+}
+
+pub(super) fn steps_to_add(host: &str, socket: &Path) -> String {
+    let by_hand = match host_file::corosync_conf(socket).unwrap_or_default() {
+        text if corosync::is_ours(&text) => "",
+        _ => "corosync.conf was written by hand: add the host there, on all hosts, and run corosync-cfgtool -R.\n",
+    };
+    format!(
+        "{by_hand}Install corosync, libvirt and Belay on {host}. Then make it a member from here:\n{}",
+        copy_to(host)
+    )
+}
+
+pub(super) fn steps_to_remove(host: &str) -> String {
+    format!(
+        "belayd on {host} ends. Keep it from joining again:\n  ssh {host} systemctl disable --now belayd corosync\n"
+    )
+}

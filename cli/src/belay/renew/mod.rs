@@ -1,0 +1,90 @@
+//! `belay renew`: replaces the secrets that a former member knows, on all hosts, while the VMs run.
+//!
+//! This command only asks for it and watches. Each host does its own part (`this_host.rs`), so Ctrl-C interrupts nothing.
+
+mod left;
+mod parcel;
+mod this_host;
+mod watch;
+
+use crate::shared::config::findings::valid;
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{self, Console, Failure, confirmed};
+use crate::shared::setup::certificates::libvirt::Certificates;
+use belay_proto::ClusterRequest;
+use clap::Args;
+use left::{Left, Made};
+use serde::Serialize;
+use std::fmt::Write;
+use std::path::Path;
+use watch::{request, watch};
+
+/// Give all hosts new keys and certificates, and list the passwords to change
+#[derive(Debug, Args)]
+#[command(after_help = "\
+A former member keeps corosync's key, the certificates and all passwords of the
+cluster. Remove it and take it off the network first. All other hosts must be
+online. VMs run on, and can migrate meanwhile.
+
+Example:
+  belay node remove node3 && belay renew")]
+pub(super) struct Renew {
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    /// For belay-renew.service: do the part of this host
+    #[arg(long, hide = true)]
+    this_host: bool,
+}
+
+/// The result.
+#[derive(Serialize)]
+struct Renewed {
+    hosts: Vec<String>,
+    renewed: Vec<&'static str>,
+    left: Vec<Left>,
+}
+
+pub(super) fn run(socket: &Path, options: &Renew, console: &mut Console) -> Result<u8, Failure> {
+    if options.this_host {
+        return this_host::run(socket, console);
+    }
+    let cluster = valid("cluster.conf", &Versions::new(socket.to_owned()).text_or_in_force(None)?.1)?;
+    let hosts: Vec<String> = cluster.nodes.values().map(|node| node.name.clone()).collect();
+    let question = format!(
+        "These hosts get new keys and certificates while their VMs run: {}.\n\
+         A host that you do not trust must be removed (belay node remove HOST) and off the network.\nGo on?",
+        hosts.join(", ")
+    );
+    if !options.yes && !confirmed(&question, console)? {
+        console.print("Nothing was changed.\n")?;
+        return Ok(1);
+    }
+    request(socket, ClusterRequest::Renew {}, console)?;
+    let with_key = watch(socket, &cluster, console)?;
+    let made = Made { corosync_key: with_key, libvirt: Certificates::of_this_host().are_renewable()? };
+    let all = [
+        (made.corosync_key, "corosync's key"),
+        (made.libvirt, "the certificates of libvirt"),
+        (true, "the certificates that Belay makes for QEMU"),
+    ];
+    let renewed = all.into_iter().filter_map(|(is_renewed, what)| is_renewed.then_some(what)).collect();
+    console.print_result(&Renewed { hosts, renewed, left: left::list(&cluster, made) }, |result, _| result.screen())?;
+    Ok(0)
+}
+
+impl Renewed {
+    fn screen(&self) -> String {
+        let mut text = format!("Renewed on {}: {}.\n\n", self.hosts.join(", "), self.renewed.join(", "));
+        text.push_str(
+            "A former member knows these too. Change each where it is used, then run the command, if it has one:\n",
+        );
+        for Left { what, command } in &self.left {
+            let _ = writeln!(text, "  {what}");
+            if let Some(command) = command {
+                let _ = writeln!(text, "      {command}");
+            }
+        }
+        console::plain(&text)
+    }
+}

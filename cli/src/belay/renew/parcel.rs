@@ -1,0 +1,85 @@
+//! The new secrets, and how they travel. A former member has the ring's key, so they are sealed for each host with the Noise
+//! protocol `N`. The key that opens a parcel exists only in the memory of one process.
+
+use crate::shared::config::corosync::new_key;
+use crate::shared::console::Failure;
+use crate::shared::setup::certificates::authority::Authority;
+use crate::shared::setup::files::failed;
+use base64ct::{Base64, Encoding};
+use serde::{Deserialize, Serialize};
+use snow::{Builder, Keypair};
+
+const PATTERN: &str = "Noise_N_25519_ChaChaPoly_SHA256";
+const PROLOGUE: &[u8] = b"belay renew 1";
+/// The longest message of Noise.
+const MESSAGE_MAX: usize = 65_535;
+
+/// What all hosts get.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Secrets {
+    pub(super) corosync_key: Vec<u8>,
+    pub(super) libvirt: Authority,
+    pub(super) qemu: Authority,
+}
+
+impl Secrets {
+    pub(super) fn new() -> Result<Self, Failure> {
+        let corosync_key = new_key().map_err(|error| failed("make a key", &error))?.to_vec();
+        Ok(Self { corosync_key, libvirt: Authority::unique()?, qemu: Authority::unique()? })
+    }
+
+    /// The parcel for the host with this public key.
+    pub(super) fn seal(&self, public_key: &str) -> Result<String, Failure> {
+        let key = Base64::decode_vec(public_key).map_err(unsealed)?;
+        let content = serde_json::to_vec(self).map_err(unsealed)?;
+        let mut sealed = vec![0; MESSAGE_MAX];
+        let sender = builder().and_then(|builder| builder.remote_public_key(&key)?.build_initiator());
+        let length = sender.and_then(|mut sender| sender.write_message(&content, &mut sealed)).map_err(unsealed)?;
+        Ok(Base64::encode_string(&sealed[..length]))
+    }
+}
+
+/// Opens the parcel of one host.
+pub(super) struct Receiver(Keypair);
+
+impl Receiver {
+    pub(super) fn new() -> Result<Self, Failure> {
+        builder().and_then(|builder| builder.generate_keypair()).map(Self).map_err(unsealed)
+    }
+
+    pub(super) fn public_key(&self) -> String {
+        Base64::encode_string(&self.0.public)
+    }
+
+    /// None if the parcel is for another host.
+    pub(super) fn open(&self, parcel: &str) -> Option<Secrets> {
+        let mut receiver = builder().ok()?.local_private_key(&self.0.private).ok()?.build_responder().ok()?;
+        let mut content = vec![0; MESSAGE_MAX];
+        let length = receiver.read_message(&Base64::decode_vec(parcel).ok()?, &mut content).ok()?;
+        serde_json::from_slice(&content[..length]).ok()
+    }
+}
+
+fn builder<'a>() -> Result<Builder<'a>, snow::Error> {
+    Builder::new(PATTERN.parse()?).prologue(PROLOGUE)
+}
+
+fn unsealed(error: impl std::fmt::Display) -> Failure {
+    Failure::new(1, format!("belay: the new secrets cannot be sealed: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_host_that_a_parcel_is_for_can_open_it() {
+        let secrets = Secrets::new().expect("secrets");
+        let [host, other] = [(); 2].map(|()| Receiver::new().expect("a key"));
+        let parcel = secrets.seal(&host.public_key()).expect("a parcel");
+        assert_eq!(host.open(&parcel).map(|opened| opened.corosync_key), Some(secrets.corosync_key.clone()));
+        assert!(other.open(&parcel).is_none() && host.open("no parcel").is_none());
+        assert!(!String::from_utf8_lossy(&Base64::decode_vec(&parcel).expect("Base64")).contains("PRIVATE KEY"));
+        assert!(secrets.seal("no key").is_err());
+    }
+}

@@ -1,0 +1,90 @@
+//! Sends the requests of a renewal, and waits for its end.
+
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::{connect, refused};
+use crate::shared::request::{TIMEOUT_STATUS, report};
+use crate::shared::setup::renewal::{self, last};
+use crate::shared::submit::{Submitted, Timeouts, submit};
+use belay_config::Cluster;
+use belay_proto::renewal::{Renewal, RenewalReply, RenewalStep};
+use belay_proto::{ClusterRequest, Code};
+use std::fmt::Write;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+pub(super) const ASK_EVERY: Duration = Duration::from_millis(100);
+
+const REMIND_EVERY: Duration = Duration::from_secs(10);
+
+/// Each host gives up earlier, unless none of them works.
+const WAIT: Duration = Duration::from_secs(180);
+
+/// Waits for the end, and returns whether corosync has got a new key.
+pub(super) fn watch(socket: &Path, cluster: &Cluster, console: &mut Console) -> Result<bool, Failure> {
+    let (began, mut told, mut remind_at) = (Instant::now(), None, REMIND_EVERY);
+    loop {
+        let RenewalReply { renewal, runs, trouble } = match last(socket) {
+            // The daemon may be restarting.
+            Err(_) if began.elapsed() < WAIT => RenewalReply { runs: true, ..RenewalReply::default() },
+            reply => reply?,
+        };
+        if let Some(trouble) = trouble {
+            return Err(Failure::new(1, unfinished(&trouble, &renewal)));
+        } else if !runs {
+            return Ok(renewal.with_key);
+        } else if began.elapsed() > WAIT {
+            let text = "belay: the renewal is not finished. See why with: belay status, and on each host: journalctl -u belay-renew";
+            return Err(Failure::new(TIMEOUT_STATUS, text));
+        } else if console.hints && told < Some(renewal.reached) {
+            told = Some(renewal.reached);
+            console.print_error(match renewal.reached {
+                RenewalStep::Asked => "Waiting for all hosts. They go on after Ctrl-C, too …",
+                RenewalStep::Ready => "The hosts get the new secrets …",
+                RenewalStep::Trusts => "The hosts change their certificates …",
+                RenewalStep::Uses => "The hosts drop the old secrets …",
+                RenewalStep::Done => "Corosync changes its key …",
+            });
+        }
+        if began.elapsed() > remind_at && renewal.reached < RenewalStep::Done {
+            remind_at += REMIND_EVERY;
+            let behind = renewal.hosts.iter().filter(|(_, host)| host.step == renewal.reached);
+            let names: Vec<&str> = behind.filter_map(|(id, _)| Some(cluster.nodes.get(id)?.name.as_str())).collect();
+            console.print_error(&format!(
+                "waiting for {}",
+                if names.is_empty() { "belayd".to_owned() } else { names.join(", ") }
+            ));
+        }
+        std::thread::sleep(ASK_EVERY);
+    }
+}
+
+fn unfinished(trouble: &str, renewal: &Renewal) -> String {
+    let mut text = format!(
+        "belay: the renewal did not finish: {trouble}\nThe old secrets may still count. Correct that, and run belay renew again before you restart a host."
+    );
+    if renewal.with_key && renewal.reached >= RenewalStep::Uses {
+        let other = renewal::other_key(renewal.round);
+        let key = other.with_extension("");
+        let _ = write!(
+            text,
+            "\nIf a host cannot join, run there: cp -pb {} {} && systemctl restart corosync",
+            other.display(),
+            key.display()
+        );
+    }
+    text
+}
+
+/// Sends a request, and prints nothing if it succeeds.
+pub(super) fn request(socket: &Path, request: ClusterRequest, console: &mut Console) -> Result<(), Failure> {
+    let (client, status) = connect(socket)?;
+    let (verb, timeouts) = (request.verb(), Timeouts { wait: Some(WAIT), ..Timeouts::from_environment() });
+    match submit(client, socket, request.into(), timeouts, console).map_err(refused)? {
+        Submitted::Verdict(verdict) if verdict.code == Code::Success => Ok(()),
+        // Fails with the reason.
+        Submitted::Verdict(verdict) => report(verb, &verdict, false, &status, console).map(drop),
+        Submitted::TimedOut(_) => {
+            Err(Failure::new(TIMEOUT_STATUS, "belay: the cluster does not answer; see: belay status"))
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! `belay rule`: which VMs share a host, and which do not. The comments are also the `--help` texts.
+
+use crate::shared::config::change::Approval;
+use crate::shared::config::edits::{Setting, make, setting};
+use crate::shared::config::lists::{in_force, print};
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
+use belay_config::edit::{Edit, listed};
+use clap::{Subcommand, ValueEnum};
+use serde::Serialize;
+use std::path::PathBuf;
+
+/// List, add and remove rules about VMs that share a host, or do not
+#[derive(Debug, Subcommand)]
+pub(super) enum RuleCommand {
+    /// List the placement rules with their VMs
+    #[command(after_help = "Example:\n  belay rule list")]
+    List,
+    /// Add a placement rule
+    #[command(after_help = "\
+A rule is a preference. With required=1, a VM waits rather than break it.
+
+Examples:
+  belay rule add dns anti-affinity dns1 dns2
+  belay rule add shop affinity web1 db1 required=1")]
+    Add {
+        /// The rule's name
+        name: String,
+        /// What it does with the VMs
+        kind: Kind,
+        /// The VMs, and settings of the rule
+        #[arg(value_name = "VM | SETTING=VALUE", required = true)]
+        items: Vec<String>,
+        #[command(flatten)]
+        approval: Approval,
+    },
+    /// Remove a placement rule
+    #[command(after_help = "Example:\n  belay rule remove dns")]
+    Remove {
+        /// The rule
+        name: String,
+        #[command(flatten)]
+        approval: Approval,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Kind {
+    /// Keep the VMs on one host
+    Affinity,
+    /// Keep each of the VMs on a different host
+    AntiAffinity,
+}
+
+pub(super) fn run(socket: PathBuf, command: RuleCommand, console: &mut Console) -> Result<u8, Failure> {
+    let versions = Versions::new(socket);
+    let (edit, approval) = match command {
+        RuleCommand::List => return list(&versions, console),
+        RuleCommand::Add { name, kind, items, approval } => {
+            let (settings, vms): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| item.contains('='));
+            let vms: Vec<String> = vms.iter().map(|vm| listed(vm)).collect();
+            let vms = ("vms".to_owned(), vms.join(" "));
+            let settings = settings.iter().filter_map(|text| setting(text).ok());
+            let attributes: Vec<Setting> = std::iter::once(vms).chain(settings).collect();
+            (Edit::AddRule { together: kind == Kind::Affinity, name, attributes }, approval)
+        }
+        RuleCommand::Remove { name, approval } => (Edit::RemoveRule(name), approval),
+    };
+    make(&versions, |_| vec![edit], approval, console)
+}
+
+/// A placement rule.
+#[derive(Serialize)]
+struct Rule {
+    name: String,
+    kind: &'static str,
+    required: bool,
+    vms: Vec<String>,
+}
+
+pub(super) fn list(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
+    let rules = in_force(versions)?.placement.affinities.into_iter().map(|rule| Rule {
+        kind: if rule.together { "affinity" } else { "anti-affinity" },
+        name: rule.name,
+        required: rule.required,
+        vms: rule.vms.iter().map(ToString::to_string).collect(),
+    });
+    let row = |rule: &Rule| {
+        let required = if rule.required { "; required" } else { "" };
+        [rule.name.clone(), rule.kind.to_owned(), rule.vms.join(", ") + required]
+    };
+    print(&rules.collect::<Vec<_>>(), row, console)
+}

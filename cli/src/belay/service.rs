@@ -1,0 +1,120 @@
+//! `belay enable`, `disable`, `stop`, `restart`, `relocate`, `migrate`, `freeze` and `unfreeze`: a request for one service.
+//! The comments are also the `--help` texts.
+
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::{ask, no_member, no_service};
+use crate::shared::names::{find_member, find_service};
+use crate::shared::request::carry_out;
+use crate::shared::spans::span;
+use crate::shared::submit::Timeouts;
+use belay_proto::Span;
+use belay_proto::control::Status;
+use belay_proto::entry::{Request, ServiceRequest};
+use clap::{Args, Subcommand};
+use std::path::Path;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum ServiceCommand {
+    /// Start a service and keep it running
+    #[command(after_help = "\
+Examples:
+  belay enable vm:web1               start it on the best member
+  belay enable vm:web1 --to node2
+
+clusvcadm -e starts it on the local member instead.")]
+    Enable(ServiceToArgs),
+    /// Stop a service and keep it stopped until it is enabled
+    #[command(after_help = "Example:\n  belay disable vm:web1")]
+    Disable(ServiceArgs),
+    /// Stop a service until a change of the membership starts it again
+    #[command(after_help = "Example:\n  belay stop vm:web1\n\nTo keep it stopped, disable it.")]
+    Stop(ServiceArgs),
+    /// Stop a service and start it on the same member
+    #[command(after_help = "Example:\n  belay restart vm:web1")]
+    Restart(ServiceArgs),
+    /// Stop a service and start it on another member
+    #[command(
+        after_help = "Examples:\n  belay relocate vm:web1\n  belay relocate vm:web1 --to node2\n\nTo move a running VM, use migrate."
+    )]
+    Relocate(ServiceToArgs),
+    /// Move a running VM to another member
+    #[command(
+        after_help = "Example:\n  belay migrate vm:web1 --to node2\n\nIf the migration fails, the VM runs on where it is."
+    )]
+    Migrate(ServiceMustToArgs),
+    /// Take no action on a service until it is unfrozen
+    #[command(after_help = "Example:\n  belay freeze vm:web1     # before you work on the VM yourself")]
+    Freeze(ServiceArgs),
+    /// Manage a frozen service again
+    #[command(after_help = "Example:\n  belay unfreeze vm:web1")]
+    Unfreeze(ServiceArgs),
+}
+
+/// The arguments of a request for a service.
+#[derive(Debug, Args)]
+pub(super) struct ServiceArgs {
+    /// The service (vm:web1, or web1 if only one kind has that name)
+    service: String,
+    /// Wait at most this long for the result (90, 10m) [default: no limit]
+    #[arg(long, value_name = "SPAN", value_parser = span)]
+    wait: Option<Span>,
+    /// Try at most this long to reach a daemon that went away [default: 60s]
+    #[arg(long, value_name = "SPAN", value_parser = span)]
+    reconnect: Option<Span>,
+}
+
+/// The arguments of a request with an optional target.
+#[derive(Debug, Args)]
+pub(super) struct ServiceToArgs {
+    #[command(flatten)]
+    of: ServiceArgs,
+    /// The member to run it on (its name, short name or number)
+    #[arg(long, value_name = "NODE")]
+    to: Option<String>,
+}
+
+/// The arguments of a request with a target.
+#[derive(Debug, Args)]
+pub(super) struct ServiceMustToArgs {
+    #[command(flatten)]
+    of: ServiceArgs,
+    /// The target member (its name, short name or number)
+    #[arg(long, value_name = "NODE")]
+    to: String,
+}
+
+impl ServiceCommand {
+    fn arguments(&self) -> &ServiceArgs {
+        match self {
+            Self::Enable(ServiceToArgs { of, .. }) | Self::Relocate(ServiceToArgs { of, .. }) => of,
+            Self::Migrate(ServiceMustToArgs { of, .. }) => of,
+            Self::Disable(of) | Self::Stop(of) | Self::Restart(of) | Self::Freeze(of) | Self::Unfreeze(of) => of,
+        }
+    }
+
+    pub(super) fn request(&self, status: &Status) -> Result<Request, Failure> {
+        let service = find_service(status, &self.arguments().service).map_err(|text| no_service(&text))?;
+        let id = |name: &str| find_member(status, name).map(|member| member.id).map_err(|text| no_member(&text));
+        let target = |to: &ServiceToArgs| to.to.as_deref().map(id).transpose();
+        let request = match self {
+            // `belay enable` lets the cluster choose the member, unlike `clusvcadm -e`.
+            Self::Enable(to) => ServiceRequest::Enable { service, target: target(to)?, by_domain: to.to.is_none() },
+            Self::Relocate(to) => ServiceRequest::Relocate { service, target: target(to)? },
+            Self::Migrate(to) => ServiceRequest::Migrate { service, target: id(&to.to)? },
+            Self::Disable(_) => ServiceRequest::Disable { service },
+            Self::Stop(_) => ServiceRequest::Stop { service },
+            Self::Restart(_) => ServiceRequest::Restart { service },
+            Self::Freeze(_) => ServiceRequest::Freeze { service },
+            Self::Unfreeze(_) => ServiceRequest::Unfreeze { service },
+        };
+        Ok(request.into())
+    }
+}
+
+pub(super) fn run(socket: &Path, command: &ServiceCommand, console: &mut Console) -> Result<u8, Failure> {
+    let (client, status) = ask(socket, console)?;
+    let ServiceArgs { wait, reconnect, .. } = *command.arguments();
+    let reconnect = reconnect.map_or(Timeouts::from_environment().reconnect, Into::into);
+    let timeouts = Timeouts { wait: wait.map(Into::into), reconnect };
+    carry_out(client, socket, command.request(&status)?, timeouts, &status, console)
+}

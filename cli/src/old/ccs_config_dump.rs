@@ -1,0 +1,68 @@
+//! `ccs_config_dump`: prints the configuration as XML, without comments.
+
+use crate::old::shared::command::OldCommand;
+use crate::shared::config::findings::read;
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
+use crate::shared::paths::{cluster_conf, default_socket};
+use belay_config::edit::escaped;
+use belay_config::parse_xml;
+
+const COMMAND: OldCommand = OldCommand {
+    name: "ccs_config_dump",
+    options: "r",
+    usage: "\
+usage: ccs_config_dump [-r]
+
+Prints /etc/cluster/cluster.conf as XML, with passwords. Exit status 255 means a failure.
+
+  -r   Print the configuration in force instead
+",
+    mistake: FAILED,
+    replaced: &[],
+};
+
+const FAILED: u8 = 255;
+
+pub(crate) fn run(arguments: &[String], console: &mut Console) -> Result<u8, Failure> {
+    let Some(arguments) = COMMAND.read(arguments, console)? else { return Ok(0) };
+    let text = if arguments.has('r') {
+        Versions::new(default_socket()).text_or_in_force(None).map(|(_, text)| text)
+    } else {
+        read(&cluster_conf())
+    };
+    let text = text.map_err(|error| Failure::new(FAILED, error.to_string()))?;
+    let dumped = dump(&text).map_err(|error| Failure::new(FAILED, format!("ccs_config_dump: {error}")))?;
+    console.print(&dumped)?;
+    Ok(0)
+}
+
+/// One line for each element, with a tab for each level.
+fn dump(text: &str) -> Result<String, belay_config::XmlError> {
+    let document = parse_xml(text)?;
+    let mut out = String::from("<?xml version=\"1.0\"?>\n");
+    let mut open: Vec<&str> = Vec::new();
+    for element in document.descendants().filter(|node| node.is_element()) {
+        let level = element.ancestors().skip(1).filter(|node| node.is_element()).count();
+        close(&mut open, level, &mut out);
+        let name = element.tag_name().name();
+        let attributes = element.attributes();
+        let attributes: String =
+            attributes.map(|attribute| format!(" {}=\"{}\"", attribute.name(), escaped(attribute.value()))).collect();
+        let empty = !element.children().any(|child| child.is_element());
+        out.push_str(&format!("{}<{name}{attributes}{}>\n", "\t".repeat(level), if empty { "/" } else { "" }));
+        if !empty {
+            open.push(name);
+        }
+    }
+    close(&mut open, 0, &mut out);
+    Ok(out)
+}
+
+/// Ends the elements at this level and below it.
+fn close(open: &mut Vec<&str>, level: usize, out: &mut String) {
+    while open.len() > level {
+        let name = open.pop().unwrap_or_default();
+        out.push_str(&format!("{}</{name}>\n", "\t".repeat(open.len())));
+    }
+}

@@ -1,0 +1,260 @@
+//! `ccs_tool`: `update` puts a file into force on all hosts. The other commands edit a file, and change no running cluster.
+
+mod lists;
+
+use crate::old::shared::command::{Arguments, OldCommand};
+use crate::shared::client::describe;
+use crate::shared::config::change::apply_quietly;
+use crate::shared::config::edits::setting;
+use crate::shared::config::findings::read;
+use crate::shared::config::hosts::{add_node, remove_node};
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
+use crate::shared::paths::{cluster_conf, default_socket};
+use crate::shared::warning;
+use belay_config::Cluster;
+use belay_config::edit::{self, Attributes, Edit, Subject, escaped};
+use belay_config::model::{Device, FenceDevice, Method, Node};
+use belay_files::replace_text;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+const VMS_ONLY: &str = "belay vm add NAME; Belay manages no other services yet";
+
+const COMMAND: OldCommand = OldCommand {
+    name: "ccs_tool",
+    options: "c:o:n:v:a:f:m:prCF2dxsi",
+    usage: "\
+usage: ccs_tool <command> [options]
+
+  update <file>                                  Put <file> into force on all hosts
+  query <xpath>                                  Print a value of the configuration in force, with passwords
+  create <cluster>                               Write a file for a cluster of this host
+  addnode <name> [-n <id>] [-v <votes>] [-f <fence device>] [<setting>=<value>...]
+  delnode <name>                                 Add or remove a host
+  addnodeids                                     Give an id to each host without one
+  addfence <name> <agent> [<setting>=<value>...]
+  delfence <name>                                Add or remove a fence device
+  addfdomain <name> [-p] [-r] <host>...          Add a failover domain (-p ordered, -r restricted)
+  delfdomain <name>                              Remove it
+  lsnode, lsfence, lsfdomains, lsservice         List hosts, fence devices, failover domains, VMs
+
+  -c <file>   The file to read and change [/etc/cluster/cluster.conf]
+  -o <file>   Write to another file; - is the standard output
+
+All except update and query change only the file, and raise its config_version. Then run: ccs_tool update <file>
+",
+    mistake: 1,
+    replaced: &[
+        ("upgrade", "belay check FILE"),
+        ("create -nf", "ccs_tool addnode and ccs_tool addfence"),
+        ("addnodeids -nm", "belay config edit"),
+        ("addnode -a", "belay config edit, and add an <altname> to each <clusternode>"),
+        ("addservice", VMS_ONLY),
+        ("addscript", VMS_ONLY),
+        ("addip", VMS_ONLY),
+        ("addfs", VMS_ONLY),
+        ("delservice", "belay vm remove NAME"),
+        ("delscript", "belay vm remove NAME"),
+        ("delip", "belay vm remove NAME"),
+        ("delfs", "belay vm remove NAME"),
+        ("lsscript", "ccs_tool lsservice"),
+        ("lsip", "ccs_tool lsservice"),
+        ("lsfs", "ccs_tool lsservice"),
+    ],
+};
+
+/// The exit status of a query without a result.
+const NO_RESULT: u8 = 255;
+
+fn failed(text: impl std::fmt::Display) -> Failure {
+    Failure::new(1, format!("ccs_tool: {text}"))
+}
+
+pub(crate) fn run(arguments: &[String], console: &mut Console) -> Result<u8, Failure> {
+    let verbose = arguments.first().is_some_and(|argument| argument == "-verbose");
+    let arguments = &arguments[usize::from(verbose)..];
+    // An XPath may begin with any character, and `-n` has no value here.
+    if let [command, .., path] = arguments
+        && command == "query"
+    {
+        return query(path, console);
+    }
+    let Some(arguments) = COMMAND.read(arguments, console)? else { return Ok(0) };
+    let file = arguments.value('c').map_or_else(cluster_conf, PathBuf::from);
+    match arguments.operands()[..] {
+        ["help"] => console.print(COMMAND.usage)?,
+        ["update", ref named @ ..] => update(named.first().map_or(file, PathBuf::from), console)?,
+        [command @ ("lsnode" | "lsnodes" | "lsfence" | "lsfdomains" | "lsfdomain" | "lsservice" | "lsservices")] => {
+            console.print_plain(&lists::of(command, &cluster(&read(&file)?)?))?;
+        }
+        ["create", name] => create(name, &file, &arguments, console)?,
+        [command, ref operands @ ..] => change(command, operands, &file, &arguments, console)?,
+        [] => return Err(COMMAND.misused()),
+    }
+    Ok(0)
+}
+
+/// Prints the value of an XPath in the configuration in force.
+fn query(path: &str, console: &mut Console) -> Result<u8, Failure> {
+    let failed = |text: String| Failure::new(NO_RESULT, format!("Query failed: {text}"));
+    let (_, text) =
+        Versions::new(default_socket()).text_or_in_force(None).map_err(|error| failed(error.to_string()))?;
+    // The text has passwords, so it must not be on a command line.
+    let mut xmllint = Command::new("xmllint");
+    xmllint.args(["--xpath", &format!("string({path})"), "-"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let missing = |error| failed(format!("cannot run xmllint: {}; install libxml2-utils", describe(&error)));
+    let mut child = xmllint.spawn().map_err(missing)?;
+    if let Some(mut input) = child.stdin.take() {
+        // It ends early if the XPath is wrong.
+        let _ = input.write_all(text.as_bytes());
+    }
+    let found = child.wait_with_output()?;
+    let value = String::from_utf8_lossy(&found.stdout);
+    if value.trim().is_empty() {
+        return Err(failed(format!("the configuration has no {path}")));
+    }
+    console.print_plain(&value)?;
+    Ok(0)
+}
+
+/// The cluster of a text without errors.
+fn cluster(text: &str) -> Result<Cluster, Failure> {
+    let reading = belay_config::read("cluster.conf", text);
+    let error = reading.refusal().unwrap_or_default();
+    reading.cluster.map(|cluster| (*cluster).clone()).ok_or_else(|| failed(error))
+}
+
+fn update(file: PathBuf, console: &mut Console) -> Result<(), Failure> {
+    let versions = Versions::new(default_socket());
+    let before = versions.in_force()?;
+    let text = read(&file)?;
+    let own = cluster(&text)?.version;
+    if own <= before {
+        // Another administrator may have raised the version to the same number.
+        let text = format!(
+            "{} has config_version {own}, and version {before} is in force: raise it, or use: belay config apply",
+            file.display()
+        );
+        return Err(failed(text));
+    }
+    apply_quietly(&versions, &file, text, console)?;
+    let after = versions.in_force()?;
+    console.print(&format!("Config file updated from version {before} to {after}\n\nUpdate complete.\n"))
+}
+
+/// Writes the file of a new cluster. `addnode` sets what two hosts need for their quorum, so `-2` changes nothing.
+fn create(name: &str, file: &Path, arguments: &Arguments, console: &mut Console) -> Result<(), Failure> {
+    if file.exists() {
+        return Err(failed(format!("{} exists: move it away first", file.display())));
+    }
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    let text = format!(
+        "<?xml version=\"1.0\"?>\n<cluster name=\"{}\" config_version=\"1\">\n  <clusternodes>\n    \
+         <clusternode name=\"{}\" nodeid=\"1\"/>\n  </clusternodes>\n</cluster>\n",
+        escaped(name),
+        escaped(&host.to_string_lossy())
+    );
+    cluster(&text)?;
+    write(&text, file, arguments, console)
+}
+
+/// Edits the file and raises its version.
+fn change(
+    command: &str,
+    operands: &[&str],
+    file: &Path,
+    arguments: &Arguments,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    if let Some(warning) = warning::visible_password(operands.iter().copied()).filter(|_| console.hints) {
+        console.print_error(&warning);
+    }
+    let text = read(file)?;
+    let cluster = cluster(&text)?;
+    let mut edits = edits(command, operands, arguments, &cluster)?;
+    edits.push(Edit::Version(cluster.version.saturating_add(1)));
+    let new = edit::apply(&text, &edits).map_err(failed)?;
+    if let Some(error) = belay_config::read("cluster.conf", &new).refusal() {
+        return Err(failed(error));
+    }
+    write(&new, file, arguments, console)
+}
+
+/// Writes the new text of a file to the place of `-o`, or replaces the file and keeps the old one.
+fn write(text: &str, file: &Path, arguments: &Arguments, console: &mut Console) -> Result<(), Failure> {
+    let output = arguments.value('o');
+    if output == Some("-") {
+        return console.print(text);
+    }
+    let unwritable = |path: &Path, error| failed(format!("cannot write {}: {}", path.display(), describe(&error)));
+    // The absolute path, so that it has a folder.
+    let target = std::path::absolute(output.map_or(file, Path::new)).map_err(|error| unwritable(file, error))?;
+    let like = std::fs::metadata(file).ok();
+    if like.is_some() && output.is_none() {
+        let mut old = target.clone().into_os_string();
+        old.push(".old");
+        let old = PathBuf::from(old);
+        replace_text(&old, &read(file)?, like.as_ref()).map_err(|error| unwritable(&old, error))?;
+    }
+    replace_text(&target, text, like.as_ref()).map_err(|error| unwritable(&target, error))?;
+    if console.hints {
+        console.print_error(&format!("To put it into force on all hosts: ccs_tool update {}", target.display()));
+    }
+    Ok(())
+}
+
+fn edits(command: &str, operands: &[&str], arguments: &Arguments, cluster: &Cluster) -> Result<Vec<Edit>, Failure> {
+    let settings: Attributes = operands.iter().filter_map(|text| setting(text).ok()).collect();
+    let names = operands.iter().filter(|text| setting(text).is_err());
+    let names: Vec<String> = names.map(|text| (*text).to_owned()).collect();
+    Ok(match (command, &names[..]) {
+        ("addnode", [name]) => return new_node(name, settings, arguments, cluster),
+        ("delnode", [name]) => remove_node(cluster, name.clone()),
+        ("addnodeids", []) => {
+            // The reader has given an id to those without one.
+            let id = |node: &Node| Edit::Set {
+                subject: Subject::Node(node.name.clone()),
+                attribute: "nodeid".to_owned(),
+                value: Some(node.id.to_string()),
+            };
+            cluster.nodes.values().map(id).collect()
+        }
+        ("addfence", [name, agent]) => {
+            vec![Edit::AddFenceDevice(FenceDevice { name: name.clone(), agent: agent.clone(), arguments: settings })]
+        }
+        ("delfence", [name]) => vec![Edit::RemoveFenceDevice(name.clone())],
+        ("addfdomain", [name, nodes @ ..]) => {
+            let flags = [("ordered", 'p'), ("restricted", 'r')];
+            let flags = flags.map(|(flag, letter)| (flag.to_owned(), u8::from(arguments.has(letter)).to_string()));
+            let priority = |at: usize| arguments.has('p').then(|| u8::try_from(at + 1).unwrap_or(100).min(100));
+            let nodes = nodes.iter().enumerate();
+            let nodes = nodes.map(|(at, node)| Edit::AddDomainNode(name.clone(), node.clone(), priority(at)));
+            std::iter::once(Edit::AddDomain(name.clone(), flags.to_vec())).chain(nodes).collect()
+        }
+        ("delfdomain", [name]) => {
+            let uses = |domain: &Option<String>| domain.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(name));
+            if let Some((vm, _)) = cluster.services.iter().find(|(_, service)| uses(&service.policy.domain)) {
+                return Err(failed(format!("{vm} uses the failover domain {name}")));
+            }
+            vec![Edit::RemoveDomain(name.clone())]
+        }
+        _ => return Err(failed(format!("{command} is unknown, or its names are not complete; see: ccs_tool help"))),
+    })
+}
+
+/// The settings of a host in the old command are those of its fence device.
+fn new_node(name: &str, settings: Attributes, arguments: &Arguments, cluster: &Cluster) -> Result<Vec<Edit>, Failure> {
+    let methods = match arguments.value('f') {
+        Some(device) => {
+            let device = Device { fence_device: device.to_owned(), arguments: settings };
+            vec![Method { name: "1".to_owned(), devices: vec![device] }]
+        }
+        None if settings.is_empty() => Vec::new(),
+        None => return Err(failed("the settings are those of the host's fence device: name it with -f")),
+    };
+    let numbers = [("nodeid", 'n'), ("votes", 'v')].into_iter();
+    let numbers = numbers.filter_map(|(number, letter)| Some((number.to_owned(), arguments.value(letter)?.to_owned())));
+    Ok(add_node(cluster, name.to_owned(), methods, numbers.collect()))
+}

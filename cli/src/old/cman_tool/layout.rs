@@ -1,0 +1,106 @@
+//! The reports of `cman_tool status` and `nodes`, which scripts parse.
+
+use super::seen::Seen;
+use crate::old::shared::command::Arguments;
+use crate::old::shared::ring::cluster_id;
+use crate::shared::times::to_the_second;
+use belay_config::corosync::address;
+use belay_proto::control::{MemberStatus, Phase};
+use jiff::tz::TimeZone;
+use std::fmt::Write;
+
+/// The version of cman's protocol, which scripts expect in the first field.
+pub(super) const PROTOCOL: &str = "6.2.0";
+
+pub(super) fn status(seen: &Seen) -> String {
+    let Seen { status, ring, conf } = seen;
+    let own = status.members.iter().find(|member| member.local);
+    // cman counted the programs that used it. Port 177 was the resource manager's.
+    let (subsystems, ports) = if status.phase == Phase::Joining { (1, "0") } else { (2, "0 177") };
+    let device = match ring.device_votes {
+        0 => String::new(),
+        votes => format!("Quorum device votes: {votes}\n"),
+    };
+    format!(
+        "Version: {PROTOCOL}\nConfig Version: {}\nCluster Name: {}\nCluster Id: {}\nCluster Member: Yes\n\
+         Cluster Generation: {}\nMembership state: Cluster-Member\nNodes: {}\nExpected votes: {}\n{device}\
+         Total votes: {}\nNode votes: {}\nQuorum: {} {}\nActive subsystems: {subsystems}\nFlags: {}\n\
+         Ports Bound: {ports}  \nNode name: {}\nNode ID: {}\nMulticast addresses: \nNode addresses: {} \n",
+        status.config_version,
+        status.cluster,
+        cluster_id(&status.cluster),
+        ring.generation,
+        ring.members.len(),
+        ring.expected_votes,
+        ring.total_votes,
+        own.map_or(0, |own| seen.votes(own)),
+        ring.quorum,
+        if ring.quorate { " " } else { "Activity blocked" },
+        if conf.two_node { "2node " } else { "" },
+        own.map_or("", |own| &own.name),
+        ring.node,
+        own.map(|own| seen.addresses(own).join(" ")).unwrap_or_default(),
+    )
+}
+
+/// The table, or the fields of `-F`.
+pub(super) fn nodes(seen: &Seen, arguments: &Arguments, zone: &TimeZone) -> Result<String, String> {
+    let wanted = arguments.values('n');
+    let members = seen.status.members.iter();
+    let members = members.filter(|member| wanted.is_empty() || wanted.contains(&member.name.as_str()));
+    if let Some(fields) = arguments.value('F') {
+        return members.map(|member| Ok(seen.fields(member, fields)? + "\n")).collect();
+    }
+    let mut out = String::from("Node  Sts   Inc   Joined               Name\n");
+    for member in members {
+        let (sign, generation, joined) = if seen.is_member(member) {
+            // corosync alone does not know the time. Scripts count on two words.
+            let joined = member.since.filter(|_| member.online).map(|since| to_the_second(since, zone));
+            let joined = joined.unwrap_or_else(|| "-          -".to_owned());
+            ('M', seen.ring.generation, joined)
+        } else {
+            ('X', 0, String::new())
+        };
+        let _ = writeln!(out, "{:>4}   {sign}  {generation:>5}   {joined:<19}  {}", member.id.0, member.name);
+        if arguments.has('a') {
+            let _ = writeln!(out, "       Addresses: {} ", seen.addresses(member).join(" "));
+        }
+    }
+    Ok(out)
+}
+
+impl Seen {
+    fn is_member(&self, member: &MemberStatus) -> bool {
+        self.ring.members.contains_key(&member.id)
+    }
+
+    /// corosync knows the votes and addresses of present members only.
+    fn votes(&self, member: &MemberStatus) -> u32 {
+        let present = self.ring.members.get(&member.id).map(|present| present.votes);
+        present.or_else(|| Some(self.conf.nodes.get(&member.id)?.votes)).unwrap_or(1)
+    }
+
+    fn addresses(&self, member: &MemberStatus) -> Vec<String> {
+        let present = self.ring.members.get(&member.id).map(|present| present.addresses.clone()).unwrap_or_default();
+        let configured = self.conf.nodes.get(&member.id).map(|node| address(node).to_owned());
+        if present.is_empty() { configured.into_iter().collect() } else { present }
+    }
+
+    /// The fields of `nodes -F`, each with a blank after it.
+    fn fields(&self, member: &MemberStatus, fields: &str) -> Result<String, String> {
+        let present = self.is_member(member);
+        let field = |field| {
+            Ok(match field {
+                "id" => member.id.to_string(),
+                "name" => member.name.clone(),
+                "type" => if present { "M" } else { "X" }.to_owned(),
+                "addr" => self.addresses(member).join(","),
+                "votes" => self.votes(member).to_string(),
+                "exp" => self.ring.expected_votes.to_string(),
+                "state" => if present { "Member" } else { "Dead" }.to_owned(),
+                other => return Err(format!("unknown field '{other}'; see: cman_tool -h")),
+            } + " ")
+        };
+        fields.split(',').map(field).collect()
+    }
+}

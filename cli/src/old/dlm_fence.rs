@@ -1,0 +1,74 @@
+//! `dlm-fence`: the program that `dlm_controld` runs to fence a host (`fence_all` in `/etc/dlm/dlm.conf`). It fences nothing
+//! itself. It asks Belay, and succeeds when the host is proven down.
+//!
+//! `dlm_controld` writes `key=value` lines to the standard input: `node`, the host's number, and `fail_time`, the second in
+//! which it failed. If the program fails, `dlm_controld` runs it again.
+
+use crate::shared::client::Client;
+use crate::shared::console::{Console, Failure};
+use crate::shared::paths::default_socket;
+use crate::shared::submit::{Submitted, Timeouts, submit};
+use belay_proto::entry::ClusterRequest;
+use belay_proto::{Code, NodeId, Span};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// The pause before a failure. `dlm_controld` runs the program again at once.
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) fn run(console: &mut Console) -> Result<u8, Failure> {
+    let result = wait_for_proof(console);
+    if result.is_err() {
+        std::thread::sleep(PAUSE);
+    }
+    result
+}
+
+fn wait_for_proof(console: &mut Console) -> Result<u8, Failure> {
+    let failed = |text: String| Failure::new(1, format!("dlm-fence: {text}"));
+    let mut input = String::new();
+    console.input.read_to_string(&mut input)?;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let (node, failed_ago) = victim(&input, now).ok_or_else(|| {
+        failed(
+            "no 'node=NUMBER' on the standard input; dlm_controld runs this program, see /etc/dlm/dlm.conf".to_owned(),
+        )
+    })?;
+    let socket = default_socket();
+    let client = Client::connect(&socket).map_err(|error| failed(error.to_string()))?;
+    let request = ClusterRequest::AwaitDown { node, failed_ago }.into();
+    match submit(client, &socket, request, Timeouts::from_environment(), console) {
+        Ok(Submitted::Verdict(verdict)) if verdict.code == Code::Success => Ok(0),
+        Ok(Submitted::Verdict(verdict)) => Err(failed(format!("{}: {}", verdict.code, verdict.reason))),
+        Ok(Submitted::TimedOut(_)) => Err(failed("no answer".to_owned())),
+        Err(error) => Err(failed(error.to_string())),
+    }
+}
+
+/// The host to fence, and how long ago it failed. Without that time it has failed just now.
+fn victim(input: &str, now: u64) -> Option<(NodeId, Span)> {
+    let value = |key: &str| {
+        let pairs = input.lines().filter_map(|line| line.split_once('='));
+        pairs
+            .filter(|(known, _)| known.trim() == key)
+            .filter_map(|(_, value)| value.trim().parse::<u64>().ok())
+            .next_back()
+    };
+    let node = value("node").and_then(|node| u32::try_from(node).ok())?;
+    let fail_time = value("fail_time").filter(|at| *at > 0).unwrap_or(now);
+    Some((NodeId(node), Span::seconds(now.saturating_sub(fail_time))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_victim_is_read_from_key_value_lines() {
+        assert_eq!(victim("node=3\nfail_time=95\n", 100), Some((NodeId(3), Span::seconds(5))));
+        assert_eq!(victim("agent=x\n node = 3 \n", 100), Some((NodeId(3), Span::ZERO)));
+        assert_eq!(victim("node=3\nfail_time=0\n", 100), Some((NodeId(3), Span::ZERO)));
+        assert_eq!(victim("node=3\nfail_time=101\n", 100), Some((NodeId(3), Span::ZERO)));
+        assert_eq!(victim("", 100), None);
+        assert_eq!(victim("node=-1", 100), None);
+    }
+}

@@ -1,0 +1,192 @@
+//! What corosync on this host knows of the cluster: members, votes and quorum. `cman_tool` shows it, and `clustat` while
+//! `belayd` does not run.
+
+use crate::shared::client::{Client, ClientError};
+use crate::shared::paths::cluster_conf;
+use belay_config::Cluster;
+use belay_proto::control::{MemberState, MemberStatus, Phase, QuorumDevice, Status};
+use belay_proto::{Index, NodeId, NodeMode, Term, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::Path;
+use std::process::Command;
+
+/// The members that can talk to each other, and their votes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ring {
+    /// This host.
+    pub(crate) node: NodeId,
+    /// Grows with each change of the members.
+    pub(crate) generation: u64,
+    pub(crate) quorate: bool,
+    pub(crate) expected_votes: u32,
+    pub(crate) total_votes: u32,
+    /// The votes that make a quorum.
+    pub(crate) quorum: u32,
+    /// The votes of the quorum device.
+    pub(crate) device_votes: u32,
+    pub(crate) members: BTreeMap<NodeId, RingMember>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RingMember {
+    pub(crate) votes: u32,
+    pub(crate) addresses: Vec<String>,
+}
+
+impl Ring {
+    /// Asks corosync. None if it does not run, or answers only root.
+    pub(crate) fn ask() -> Option<Self> {
+        let asked = Command::new("timeout").args(["10", "corosync-quorumtool", "-s", "-i", "-a"]).output().ok()?;
+        Self::read(&String::from_utf8_lossy(&asked.stdout))
+    }
+
+    fn read(text: &str) -> Option<Self> {
+        let field = |name: &str| {
+            let mut fields = text.lines().filter_map(|line| line.split_once(':'));
+            fields.find(|(own, _)| *own == name)?.1.split_whitespace().next()
+        };
+        let number = |name: &str| field(name)?.parse().ok();
+        let mut ring = Self {
+            node: NodeId(number("Node ID")?),
+            generation: u64::from_str_radix(field("Ring ID")?.rsplit('.').next()?, 16).ok()?,
+            quorate: field("Quorate")? == "Yes",
+            expected_votes: number("Expected votes")?,
+            total_votes: number("Total votes")?,
+            quorum: number("Quorum")?,
+            ..Self::default()
+        };
+        for row in text.lines().skip_while(|line| !line.contains("Nodeid ")).skip(1) {
+            let mut words = row.split_whitespace();
+            let (Some(Ok(id)), Some(Ok(votes))) = (words.next().map(str::parse), words.next().map(str::parse)) else {
+                continue;
+            };
+            // The others are the state of the quorum device, and "(local)".
+            let addresses = words.map(|word| word.trim_end_matches(',')).filter(|word| word.parse::<IpAddr>().is_ok());
+            let member = RingMember { votes, addresses: addresses.map(str::to_owned).collect() };
+            match id {
+                0 => ring.device_votes = votes,
+                id => drop(ring.members.insert(NodeId(id), member)),
+            }
+        }
+        Some(ring)
+    }
+
+    /// Without corosync, as in the demo, `belayd` counts the votes itself.
+    pub(crate) fn of_daemon(status: &Status, conf: &Cluster) -> Self {
+        let votes = |member: &MemberStatus| conf.nodes.get(&member.id).map_or(1, |node| node.votes);
+        let online = status.members.iter().filter(|member| member.online);
+        let members = online.map(|member| (member.id, RingMember { votes: votes(member), addresses: Vec::new() }));
+        let members: BTreeMap<NodeId, RingMember> = members.collect();
+        let all = status.members.iter().filter(|member| member.configured).map(votes).sum();
+        let expected_votes = conf.expected_votes.map_or(all, |expected| expected.max(all));
+        Self {
+            node: status.node,
+            generation: status.term.0,
+            quorate: status.quorate,
+            expected_votes,
+            total_votes: members.values().map(|member| member.votes).sum(),
+            quorum: if conf.two_node { 1 } else { expected_votes / 2 + 1 },
+            device_votes: 0,
+            members,
+        }
+    }
+
+    /// The status without `belayd`: only members and quorum are known.
+    fn status(&self, conf: &Cluster) -> Status {
+        let ids: BTreeSet<NodeId> = conf.nodes.keys().chain(self.members.keys()).copied().collect();
+        let member = |id| MemberStatus {
+            id,
+            name: conf.node_name(id),
+            online: self.members.contains_key(&id),
+            local: id == self.node,
+            configured: conf.nodes.contains_key(&id),
+            state: MemberState::Unknown,
+            mode: NodeMode::Active,
+            since: None,
+            detail: String::new(),
+            fenced: None,
+            unprotected: None,
+            memory_mib: None,
+            used_mib: 0,
+        };
+        Status {
+            cluster: conf.name.clone(),
+            config_version: conf.version,
+            node: self.node,
+            phase: Phase::Joining,
+            quorate: self.quorate,
+            term: Term(self.generation),
+            index: Index(0),
+            committed: Index(0),
+            time: Timestamp(0),
+            age_ms: 0,
+            members: ids.into_iter().map(member).collect(),
+            services: Vec::new(),
+            locked: false,
+            disarmed: None,
+            quorum_device: belay_config::corosync::quorum_device(conf)
+                .map(|host| QuorumDevice { host: host.to_owned(), votes: self.device_votes > 0 }),
+            alarms: Vec::new(),
+            rights: belay_proto::control::Rights::default(),
+        }
+    }
+}
+
+/// The status from `belayd`, or from corosync while `belayd` does not run.
+pub(crate) fn status(socket: &Path) -> Result<Status, ClientError> {
+    let answer = Client::connect(socket).and_then(|mut client| client.status());
+    match answer {
+        Err(ClientError::Unreachable { .. }) => match Ring::ask() {
+            Some(ring) => Ok(ring.status(&configuration().unwrap_or_default())),
+            None => answer,
+        },
+        _ => answer,
+    }
+}
+
+/// This host's `cluster.conf`; none if it is not valid, or only root can read it.
+pub(crate) fn configuration() -> Option<Cluster> {
+    let bytes = std::fs::read(cluster_conf()).ok()?;
+    belay_config::read_bytes("cluster.conf", &bytes).cluster.as_deref().cloned()
+}
+
+/// cman's 16-bit number for a cluster's name.
+pub(crate) fn cluster_id(name: &str) -> u16 {
+    name.bytes().fold(0, |id: u16, byte| (id << 1).wrapping_add(u16::from(byte)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As corosync 3.1.7 prints it.
+    const WITH_DEVICE: &str = "\
+Nodes:            1
+Node ID:          1
+Ring ID:          1.a
+Quorate:          Yes
+
+Votequorum information
+----------------------
+Expected votes:   2
+Highest expected: 2
+Total votes:      2
+Quorum:           2  
+Flags:            Quorate Qdevice 
+
+Membership information
+----------------------
+    Nodeid      Votes    Qdevice Name
+         1          1    A,V,NMW 10.9.0.1, 10.8.0.1 (local)
+         0          1            Qdevice
+";
+
+    #[test]
+    fn the_status_of_corosync_is_understood() {
+        let ring = Ring::read(WITH_DEVICE).unwrap();
+        assert_eq!((ring.generation, ring.quorate, ring.device_votes, ring.members.len()), (10, true, 1, 1));
+        assert_eq!(ring.members[&NodeId(1)].addresses, ["10.9.0.1", "10.8.0.1"]);
+        assert_eq!(Ring::read("Cannot initialize CMAP service\n"), None);
+    }
+}

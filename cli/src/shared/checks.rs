@@ -1,0 +1,128 @@
+//! A round of checks, in which each host looks at itself and at its VMs. `belay vm check` and `belay doctor` show the
+//! results.
+
+use super::client::{Client, REPLY_TIMEOUT};
+use super::console::{Console, Failure};
+use super::daemon::refused;
+use super::names::members_by_id;
+use super::request::{TIMEOUT_STATUS, report};
+use super::submit::{Submitted, Timeouts, submit};
+use belay_proto::check::NAME;
+use belay_proto::control::{ChecksReply, Status, Unprotected};
+use belay_proto::entry::ClusterRequest;
+use belay_proto::text::word;
+use belay_proto::{Code, NodeId, Span};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// How often the command asks for the results.
+const ASK_EVERY: Duration = Duration::from_millis(300);
+/// How many VMs a line names.
+const NAMED: usize = 8;
+/// The default of `--wait`.
+pub(crate) const WAIT: Span = Span::seconds(120);
+
+/// Lets all hosts check, and returns what they found. If some did not finish in time, `waiting_for` names them.
+pub(crate) fn round(
+    client: Client,
+    socket: &Path,
+    status: &Status,
+    wait: Span,
+    console: &mut Console,
+) -> Result<ChecksReply, Failure> {
+    let began = Instant::now();
+    let timeouts = Timeouts { wait: Some(wait.into()), ..Timeouts::from_environment() };
+    let request = ClusterRequest::CheckVms {};
+    match submit(client, socket, request.clone().into(), timeouts, console).map_err(refused)? {
+        Submitted::Verdict(verdict) if verdict.code == Code::Success => {}
+        // Fails with the reason.
+        Submitted::Verdict(verdict) => {
+            report(request.verb(), &verdict, false, status, console)?;
+        }
+        Submitted::TimedOut(_) => {
+            return Err(Failure::new(TIMEOUT_STATUS, format!("belay: the cluster did not answer within {wait}")));
+        }
+    }
+    results_until(began + Duration::from_millis(wait.0), socket, status, console)
+}
+
+/// Waits until all hosts have finished the present round, and returns what they found.
+pub(crate) fn results_until(
+    until: Instant,
+    socket: &Path,
+    status: &Status,
+    console: &mut Console,
+) -> Result<ChecksReply, Failure> {
+    let mut told = Vec::new();
+    let mut tell_at = Instant::now() + Duration::from_secs(3);
+    loop {
+        let results = results(socket)?;
+        if results.waiting_for.is_empty() || Instant::now() >= until {
+            return Ok(results);
+        }
+        if Instant::now() >= tell_at && told != results.waiting_for {
+            tell_at = Instant::now() + Duration::from_secs(1);
+            told.clone_from(&results.waiting_for);
+            console.print_error(&format!("waiting for {}", names(&told, status)));
+        }
+        std::thread::sleep(ASK_EVERY);
+    }
+}
+
+/// What the hosts last found.
+pub(crate) fn results(socket: &Path) -> Result<ChecksReply, Failure> {
+    Client::connect(socket)?.call("Checks", &serde_json::json!({}), Some(REPLY_TIMEOUT)).map_err(refused)
+}
+
+/// The VMs without a second host: the place where they can run, why not elsewhere, and their names.
+pub(crate) fn unprotected(results: &ChecksReply, status: &Status) -> Vec<(String, String, Vec<String>)> {
+    let mut alike: BTreeMap<(Option<NodeId>, &str), Vec<String>> = BTreeMap::new();
+    for Unprotected { service, only, reason } in &results.unprotected {
+        alike.entry((*only, reason)).or_default().push(service.name().to_owned());
+    }
+    let place = |only: Option<NodeId>| {
+        only.map_or_else(|| "no host".to_owned(), |only| format!("{} only", names(&[only], status)))
+    };
+    alike.into_iter().map(|((only, reason), vms)| (place(only), reason.to_owned(), vms)).collect()
+}
+
+/// The command of a finding, for these VMs.
+pub(crate) fn command(fix: &str, vms: &[String]) -> String {
+    match vms {
+        _ if !fix.contains(NAME) => fix.to_owned(),
+        [only] => fix.replace(NAME, &word(only)),
+        several => {
+            let all: Vec<String> = several.iter().map(|vm| word(vm)).collect();
+            format!("for vm in {}; do {}; done", all.join(" "), fix.replace(NAME, "\"$vm\""))
+        }
+    }
+}
+
+/// The first VMs, and how many more there are.
+pub(crate) fn several(vms: &[String]) -> String {
+    match vms.get(NAMED..).map_or(0, <[String]>::len) {
+        0 => vms.join(", "),
+        more => format!("{} and {more} more", vms.iter().take(NAMED).cloned().collect::<Vec<_>>().join(", ")),
+    }
+}
+
+pub(crate) fn names(hosts: &[NodeId], status: &Status) -> String {
+    let members = members_by_id(status);
+    let name = |id: &NodeId| members.get(id).map_or_else(|| format!("node {id}"), |name| (*name).to_owned());
+    hosts.iter().map(name).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_treats_each_name_as_one_word() {
+        let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
+        assert_eq!(command("virsh undefine {name}", &names(&["web1"])), "virsh undefine web1");
+        assert_eq!(command("virsh undefine {name}", &names(&["a;reboot"])), "virsh undefine 'a;reboot'");
+        let both = command("virsh undefine {name}", &names(&["a", "$b"]));
+        assert_eq!(both, "for vm in a '$b'; do virsh undefine \"$vm\"; done");
+    }
+}

@@ -1,0 +1,265 @@
+//! The way of each change into force: check, difference, effects, question, request.
+
+use super::difference::{Named, difference};
+use super::versions::Versions;
+use super::{corosync, exposure, fence_agents, findings, host_file};
+use crate::shared::console::{Console, Failure, confirmed};
+use crate::shared::daemon::{ask, connect, refused};
+use crate::shared::submit::{Submitted, Timeouts, submit};
+use crate::shared::{request, simulation};
+use belay_config::Severity;
+use belay_config::edit::{self, Edit};
+use belay_engine::node::too_large;
+use belay_proto::control::Status;
+use belay_proto::entry::{ClusterRequest, Request};
+use belay_proto::{Code, DefinitionText, ServiceName};
+use clap::Args;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// Whether to make a change.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct Approval {
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+    /// Only show what would happen
+    #[arg(long, conflicts_with = "yes")]
+    pub(crate) dry_run: bool,
+}
+
+/// A new text for the configuration.
+pub(crate) struct Change {
+    /// Where the text comes from.
+    pub(crate) name: String,
+    pub(crate) text: String,
+    /// The version that the author of the text had before the eyes.
+    pub(crate) replaces: u64,
+    /// The definitions of VMs that the change adds.
+    pub(crate) definitions: Definitions,
+}
+
+/// Definitions of VMs, by VM.
+pub(crate) type Definitions = BTreeMap<ServiceName, Definition>;
+
+/// The definition that the cluster takes of a VM.
+pub(crate) struct Definition {
+    pub(crate) text: DefinitionText,
+    /// Whether the VM runs on this host now, so that the cluster does not start it.
+    pub(crate) runs_here: bool,
+}
+
+impl Change {
+    pub(crate) fn new(name: impl Into<String>, text: String, replaces: u64) -> Self {
+        Self { name: name.into(), text, replaces, definitions: Definitions::new() }
+    }
+}
+
+/// What became of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// The text is in force.
+    InForce,
+    /// The text is no other than the one in force.
+    Unchanged,
+    /// `--dry-run`: nothing was changed.
+    Shown,
+    /// The administrator said no.
+    Declined,
+    /// The text has errors.
+    Invalid,
+}
+
+impl Outcome {
+    /// The exit status.
+    pub(crate) fn status(self) -> u8 {
+        match self {
+            Self::InForce | Self::Unchanged | Self::Shown => 0,
+            Self::Declined | Self::Invalid => 1,
+        }
+    }
+}
+
+/// Prints the findings about a text, except warnings about `before` too. Returns its version; none if it has errors.
+pub(crate) fn check(
+    versions: &Versions,
+    name: &str,
+    text: &str,
+    before: Option<&str>,
+    console: &mut Console,
+) -> Result<Option<u64>, Failure> {
+    let mut reading = belay_config::read(name, text);
+    let agents = reading.cluster.as_ref().map(|cluster| fence_agents::ask(cluster)).unwrap_or_default();
+    reading.compare_with_agents(text, &agents);
+    let old = before.and_then(|text| belay_config::read(name, text).cluster);
+    reading.check_fencing(text, old.as_deref());
+    findings::refuse_new_mistakes(&mut reading, &versions.socket);
+    let known = before.map(|text| {
+        let mut reading = belay_config::read(name, text);
+        reading.compare_with_agents(text, &agents);
+        reading.check_fencing(text, old.as_deref());
+        reading.diagnostics
+    });
+    let known = known.unwrap_or_default();
+    reading.diagnostics.retain(|finding| {
+        finding.severity == Severity::Error || !known.iter().any(|known| known.message == finding.message)
+    });
+    findings::print_findings(&reading, console)?;
+    let Some(cluster) = &reading.cluster else {
+        let errors = reading.of(Severity::Error).count();
+        console.print_error(&format!("belay: {name} cannot be used: errors: {errors}. Nothing was changed"));
+        return Ok(None);
+    };
+    for warning in exposure::definitions(cluster) {
+        console.print(&format!("warning: {warning}\n"))?;
+    }
+    Ok(Some(cluster.version))
+}
+
+/// Checks a text and puts it into force. Of its findings, prints only those that the change causes.
+pub(crate) fn make(
+    versions: &Versions,
+    change: Change,
+    approval: Approval,
+    console: &mut Console,
+) -> Result<Outcome, Failure> {
+    let before = versions.text(change.replaces)?;
+    match check(versions, &change.name, &change.text, Some(&before), console)? {
+        Some(_) => make_checked(versions, change, approval, console),
+        None => Ok(Outcome::Invalid),
+    }
+}
+
+/// Puts a text without errors into force.
+pub(crate) fn make_checked(
+    versions: &Versions,
+    change: Change,
+    approval: Approval,
+    console: &mut Console,
+) -> Result<Outcome, Failure> {
+    let Change { name, text, replaces, definitions } = change;
+    let (_, status) = ask(&versions.socket, console)?;
+    let present = status.config_version;
+    if replaces != present {
+        let text = format!(
+            "belay: {name} was made for version {replaces}, and version {present} is in force.\n\
+             See what has changed since: belay config diff {replaces} {present}\n\
+             Take these changes over if you want to keep them. Then set config_version to {}, and apply it again.",
+            present + 1
+        );
+        return Err(Failure::new(Code::Again.exit_status(), text));
+    }
+    let old = versions.text(present)?;
+    if text == old {
+        console.print(&format!("{name} does not differ from version {present}, which is in force\n"))?;
+        if let Some(edited) = versions.replaced_edit(present) {
+            let edited = edited.display();
+            console
+                .print(&format!("An edited cluster.conf was replaced by this version, and is kept in {edited}\n"))?;
+        }
+        return Ok(Outcome::Unchanged);
+    }
+    let other_edit =
+        host_file::cluster_conf(&versions.socket).ok().filter(|(_, edited)| *edited != old && *edited != text);
+    let (version, text) = raised(text, present)?;
+    let texts = definitions.iter().map(|(vm, definition)| (vm.clone(), definition.text.clone())).collect();
+    let request = ClusterRequest::Configure { text: text.clone(), replaces, definitions: texts }.into();
+    if let Some(reason) = too_large(&request, versions.kept()?.protocol) {
+        return Err(Failure::new(1, format!("belay: {reason}. Nothing was changed")));
+    }
+    corosync::refuse_change(&old, &text)?;
+    let (before, after) = (format!("version {present}"), format!("version {version}"));
+    console.print(&difference(Named(&before, &old), Named(&after, &text), console.colour))?;
+    if status.quorate {
+        let running = definitions.iter().filter(|(_, definition)| definition.runs_here).map(|(vm, _)| vm);
+        console.print_plain(&simulation::configure(&versions.socket, &text, running, status.node)?)?;
+    }
+    if let Some((file, _)) = other_edit {
+        console
+            .print_error(&format!("{} has other edits, which will be replaced: see belay config diff", file.display()));
+    }
+    if approval.dry_run {
+        return Ok(Outcome::Shown);
+    }
+    if !approval.yes && !confirmed(&format!("\nPut version {version} into force on all hosts?"), console)? {
+        console.print("Nothing was changed.\n")?;
+        return Ok(Outcome::Declined);
+    }
+    send(versions, version, request, console)
+}
+
+/// Sends the request, and reports which hosts use the new version.
+fn send(versions: &Versions, version: u64, request: Request, console: &mut Console) -> Result<Outcome, Failure> {
+    // The daemon closes a connection that was silent while the administrator read.
+    let (client, status) = connect(&versions.socket)?;
+    let submitted = submit(client, &versions.socket, request, Timeouts::from_environment(), console);
+    let verdict = match submitted.map_err(refused)? {
+        Submitted::Verdict(verdict) => verdict,
+        Submitted::TimedOut(id) => {
+            return Err(Failure::new(1, format!("belay: no answer; see what became of request {id}: belay events")));
+        }
+    };
+    if verdict.code != Code::Success {
+        request::report(&format!("version {version} is not in force"), &verdict, false, &status, console)?;
+    }
+    let status = connect(&versions.socket).map_or(status, |(_, status)| status);
+    console.print(&format!("version {version} is in force{}\n", places(&status)))?;
+    Ok(Outcome::InForce)
+}
+
+/// The text with a version above the one in force.
+fn raised(text: String, present: u64) -> Result<(u64, String), Failure> {
+    let own = belay_config::read("cluster.conf", &text).cluster.map_or(0, |cluster| cluster.version);
+    if own > present {
+        return Ok((own, text));
+    }
+    let text = edit::apply(&text, &[Edit::Version(present + 1)]);
+    text.map(|text| (present + 1, text)).map_err(|error| Failure::new(1, format!("belay: {error}")))
+}
+
+/// The hosts that use the new configuration now, and those that take it later.
+fn places(status: &Status) -> String {
+    let names = |online: bool| {
+        let members = status.members.iter().filter(|member| member.configured && member.online == online);
+        members.map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ")
+    };
+    match (names(true), names(false)) {
+        (now, later) if later.is_empty() => format!(" on {now}"),
+        (now, later) => format!(" on {now}; offline hosts take it when they join: {later}"),
+    }
+}
+
+/// Puts the text of a file into force.
+pub(crate) fn apply(
+    versions: &Versions,
+    file: &Path,
+    text: String,
+    approval: Approval,
+    console: &mut Console,
+) -> Result<Outcome, Failure> {
+    let Some(own) = check(versions, &file.display().to_string(), &text, None, console)? else {
+        return Ok(Outcome::Invalid);
+    };
+    let replaces = versions.base(own, &text)?;
+    let change = Change::new(file.display().to_string(), text, replaces);
+    let outcome = make_checked(versions, change, approval, console)?;
+    if outcome == Outcome::Unchanged && host_file::cluster_conf(&versions.socket).is_ok_and(|(own, _)| own == file) {
+        // The daemon may still report an error that was in the file.
+        host_file::read_again(&versions.socket)?;
+    }
+    Ok(outcome)
+}
+
+/// Puts the text of a file into force without a question, and prints errors only.
+pub(crate) fn apply_quietly(
+    versions: &Versions,
+    file: &Path,
+    text: String,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let approval = Approval { yes: true, dry_run: false };
+    match console.quietly(|console| apply(versions, file, text, approval, console))? {
+        Outcome::Invalid => Err(Failure::new(1, format!("See all errors with: belay check {}", file.display()))),
+        _ => Ok(()),
+    }
+}

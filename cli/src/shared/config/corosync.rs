@@ -1,0 +1,93 @@
+//! This host's `corosync.conf` and key, and the settings with which corosync would not work.
+
+use crate::shared::console::Failure;
+use crate::shared::paths::{cluster_conf, corosync_conf};
+use belay_config::{Cluster, corosync, decode, edit};
+use belay_files::{addresses, is_own};
+use belay_proto::NodeId;
+use std::fs::File;
+use std::io::{self, Read};
+use std::process::Command;
+
+/// Corosync's own tool creates keys of this length.
+const KEY_BYTES: usize = 256;
+
+/// The text of this host's `corosync.conf`; empty without one.
+pub(crate) fn present() -> String {
+    let bytes = std::fs::read(corosync_conf()).unwrap_or_default();
+    // Corosync accepts any bytes in a comment.
+    decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned()
+}
+
+/// How this host's `corosync.conf` differs from a configuration, if an administrator wrote it.
+pub(crate) fn differences(cluster: &Cluster) -> Vec<String> {
+    let present = present();
+    let by_hand = !present.is_empty() && !corosync::is_ours(&present) && !corosync::is_example(&present);
+    if by_hand { corosync::differences(cluster, &present) } else { Vec::new() }
+}
+
+pub(crate) fn valid(text: &str) -> Result<Cluster, Failure> {
+    let reading = belay_config::read("cluster.conf", text);
+    let refusal = reading.refusal().unwrap_or_default();
+    reading.cluster.map(|cluster| Cluster::clone(&cluster)).ok_or_else(|| Failure::new(1, format!("belay: {refusal}")))
+}
+
+/// A configuration with the addresses and the quorum device of this host's hand-written `corosync.conf`.
+pub(crate) fn with_present_addresses(text: &str) -> Result<String, Failure> {
+    with_addresses_of(&present(), text)
+}
+
+pub(crate) fn with_addresses_of(present: &str, text: &str) -> Result<String, Failure> {
+    let cluster = belay_config::read("cluster.conf", text).cluster.filter(|_| !corosync::is_ours(present));
+    let edits = cluster.map(|cluster| corosync::keeping(&cluster, present, &addresses)).unwrap_or_default();
+    edit::apply(text, &edits).map_err(|error| Failure::new(1, format!("belay: {error}")))
+}
+
+/// Refuses a change of `cluster.conf` that makes its addresses unusable. Each host looks at the names itself.
+pub(super) fn refuse_change(old: &str, new: &str) -> Result<(), Failure> {
+    let unusable = |text| corosync::unusable(&corosync::write(&valid(text).ok()?, false), &|_| Vec::new());
+    match unusable(new).filter(|why| unusable(old).as_ref() != Some(why)) {
+        Some(why) => Err(Failure::new(1, format!("belay: {why}. Nothing was changed"))),
+        None => Ok(()),
+    }
+}
+
+/// Refuses a `corosync.conf` with which corosync on this host would not start, or would be alone.
+pub(crate) fn refuse_here(text: &str, me: Option<NodeId>) -> Result<(), Failure> {
+    let foreign = || {
+        let own = corosync::links(text).into_iter().filter(|link| Some(link.node) == me);
+        let ip = own.filter_map(|link| link.ip(&addresses)).find(|ip| !is_own(*ip))?;
+        Some(format!("this host does not have the address {ip}: add it, or correct cluster.conf"))
+    };
+    let unencrypted = || {
+        let version = (!corosync::is_encrypted(text)).then(|| Command::new("corosync").arg("-v").output())?.ok()?;
+        let refuses = String::from_utf8_lossy(&version.stdout).contains("enforce_encryption");
+        refuses.then(|| {
+            "corosync on this host starts only with encryption: the cluster needs a key, and secauth".to_owned()
+        })
+    };
+    // On another machine, the names may mean something else.
+    let resolve = |name: &str| if me.is_some() { addresses(name) } else { Vec::new() };
+    let why = corosync::unusable(text, &resolve).or_else(foreign).or_else(unencrypted);
+    why.map_or(Ok(()), |why| Err(Failure::new(1, format!("belay: {why}"))))
+}
+
+/// A new key for the whole cluster.
+pub(crate) fn new_key() -> io::Result<[u8; KEY_BYTES]> {
+    let mut key = [0; KEY_BYTES];
+    File::open("/dev/urandom")?.read_exact(&mut key)?;
+    Ok(key)
+}
+
+/// A distribution may have started corosync with its example. RPM packages enable libvirt's sockets, but do not start them.
+pub(crate) const START: &str =
+    "systemctl enable corosync belayd && systemctl start sockets.target && systemctl restart corosync belayd";
+
+/// The command that makes a host a member. It must be one line, which the administrator copies.
+pub(crate) fn copy_to(host: &str) -> String {
+    let file = corosync_conf();
+    let key = file.with_file_name("authkey");
+    let key = if key.exists() { format!(" {}", key.display()) } else { String::new() };
+    let conf = cluster_conf();
+    format!("  tar -cP {} {}{key} | ssh {host} 'tar -xP && {START}'\n", conf.display(), file.display())
+}

@@ -1,0 +1,91 @@
+//! The difference between two configurations, as a unified diff without passwords.
+
+use crate::shared::tables::{Paint, paint};
+use belay_config::mask;
+use belay_proto::text::clean;
+use similar::udiff::UnifiedHunkHeader;
+use similar::{ChangeTag, TextDiff};
+use std::fmt::Write;
+use std::time::Duration;
+
+/// The shortest diff of two long texts with little in common takes hours to find. After this time a longer one is shown.
+const SEARCH_AT_MOST: Duration = Duration::from_secs(2);
+
+/// The unchanged lines around a change.
+const CONTEXT: usize = 3;
+
+/// A text with its name.
+#[derive(Clone, Copy)]
+pub(crate) struct Named<'a>(pub(crate) &'a str, pub(crate) &'a str);
+
+/// The unified diff; empty if the texts are equal.
+///
+/// A line whose password changes is part of it, so the original texts are compared, and the masked ones are printed.
+pub(crate) fn difference(old: Named<'_>, new: Named<'_>, colour: bool) -> String {
+    masked_difference(old, new, mask, colour)
+}
+
+/// The same for texts that are not XML. `mask` hides their secrets, and keeps all lines.
+pub(crate) fn masked_difference(old: Named<'_>, new: Named<'_>, mask: fn(&str) -> String, colour: bool) -> String {
+    let (old_lines, new_lines) = (lines(old.1), lines(new.1));
+    let diff = TextDiff::configure().timeout(SEARCH_AT_MOST).diff_slices(&old_lines, &new_lines);
+    let (old_shown, new_shown) = (mask(old.1), mask(new.1));
+    let (old_shown, new_shown) = (lines(&old_shown), lines(&new_shown));
+    let mut out = String::new();
+    for group in diff.grouped_ops(CONTEXT) {
+        if out.is_empty() {
+            let _ = write!(out, "--- {}\n+++ {}\n", old.0, new.0);
+        }
+        let _ = writeln!(out, "{}", UnifiedHunkHeader::new(&group));
+        let mut removed = Vec::new();
+        for change in group.iter().flat_map(|op| diff.iter_changes(op)) {
+            let (sign, how, shown, at) = match change.tag() {
+                ChangeTag::Delete => ('-', Paint::Bad, &old_shown, change.old_index()),
+                ChangeTag::Insert => ('+', Paint::Good, &new_shown, change.new_index()),
+                ChangeTag::Equal => (' ', Paint::Plain, &old_shown, change.old_index()),
+            };
+            let line = at.and_then(|at| shown.get(at)).copied().unwrap_or_default();
+            let mut text = format!("{sign}{}", printable(line));
+            match change.tag() {
+                ChangeTag::Delete => removed.push((line, change.value())),
+                // Without this note, both lines would look the same.
+                ChangeTag::Insert if removed.iter().any(|old| old.0 == line && old.1 != change.value()) => {
+                    text.push_str("  (another password)");
+                }
+                _ => {}
+            }
+            let _ = writeln!(out, "{}", paint(&text, how, colour));
+            if !line.ends_with('\n') {
+                out.push_str("\\ No newline at end of file\n");
+            }
+        }
+    }
+    out
+}
+
+fn lines(text: &str) -> Vec<&str> {
+    text.split_inclusive('\n').collect()
+}
+
+/// A line without its end and without characters that a terminal would obey, except tabs.
+pub(crate) fn printable(line: &str) -> String {
+    line.trim_end_matches(['\r', '\n']).split('\t').map(clean).collect::<Vec<_>>().join("\t")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_changed_password_is_a_difference_and_is_not_shown() {
+        let text = |password: &str| format!("<a>\n<b passwd=\"{password}\"/>\n</a>");
+        let (old, new) = (text("first"), text("other"));
+        let shown = difference(Named("old", &old), Named("new", &new), false);
+        assert_eq!(
+            shown,
+            "--- old\n+++ new\n@@ -1,3 +1,3 @@\n <a>\n-<b passwd=*******/>\n+<b passwd=*******/>  (another password)\n </a>\n\
+             \\ No newline at end of file\n"
+        );
+        assert_eq!(difference(Named("old", &old), Named("new", &old), true), "");
+    }
+}

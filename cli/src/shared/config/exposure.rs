@@ -1,0 +1,51 @@
+//! Finds what other users of this host can read or change: passwords in the configuration, and definitions of VMs.
+
+use belay_config::Cluster;
+use belay_config::model::{DefinitionWriters, Service};
+use belay_files::{Exposed, OpenError, open_protected, passwords_exposed};
+use belay_proto::ServiceName;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{io, thread};
+
+/// The time limit for checking definitions, because their storage may hang.
+const LOOK: Duration = Duration::from_secs(10);
+
+/// Returns one warning for each.
+pub(crate) fn warnings(path: &Path, file: &File, cluster: &Cluster) -> io::Result<Vec<String>> {
+    let passwords = if cluster.has_passwords() { passwords_exposed(path, file)? } else { None };
+    Ok(passwords.into_iter().chain(definitions(cluster)).collect())
+}
+
+/// Returns a warning for each definition of a VM that other users can change.
+pub(crate) fn definitions(cluster: &Cluster) -> Vec<String> {
+    let definitions = |(name, service): (&ServiceName, &Service)| {
+        let vm = service.kind.vm().filter(|vm| vm.definition_writers == DefinitionWriters::Root);
+        vm.map(|vm| vm.definition.files(name.name())).unwrap_or_default()
+    };
+    let definitions: Vec<PathBuf> = cluster.services.iter().flat_map(definitions).collect();
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || sender.send(exposed(&definitions)));
+    match receiver.recv_timeout(LOOK) {
+        Ok(exposed) => exposed
+            .iter()
+            .map(|exposed| {
+                format!(
+                    "{exposed}: VMs are not started from definitions there unless <rm> has definition_writers=\"any\""
+                )
+            })
+            .collect(),
+        Err(_) => vec![format!("the storage of VM definitions does not answer within {} s", LOOK.as_secs())],
+    }
+}
+
+/// Reports a shared folder once. Ignores missing definitions, which may be on other hosts.
+fn exposed(definitions: &[PathBuf]) -> BTreeSet<Exposed> {
+    let opened = definitions.iter().map(|path| open_protected(path));
+    opened
+        .filter_map(|opened| if let Err(OpenError::Exposed(exposed)) = opened { Some(exposed) } else { None })
+        .collect()
+}

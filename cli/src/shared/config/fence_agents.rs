@@ -1,0 +1,89 @@
+//! Asks the fence agents of a configuration for their parameters.
+
+use belay_config::{Cluster, FenceAgent};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::io::{Read, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// The time limit for all agents together. They answer without their device.
+const ANSWER: Duration = Duration::from_secs(10);
+/// The longest metadata that is read.
+const BYTES_MAX: u64 = 1024 * 1024;
+/// Where agents are, also for users whose `PATH` lacks these folders.
+const FOLDERS: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// The agents that the configuration names. Those that do not answer are left out.
+///
+/// Only programs whose names begin with `fence_` are run: the file may come from another person, and name `reboot`.
+pub(crate) fn ask(cluster: &Cluster) -> BTreeMap<String, FenceAgent> {
+    let names = cluster.fence_devices.values().map(|device| device.agent.clone());
+    let names: BTreeSet<String> = names.filter(|name| name.starts_with("fence_") && !name.contains('/')).collect();
+    let (sender, answers) = mpsc::channel();
+    let mut agents = BTreeMap::new();
+    for name in names {
+        match find(&name) {
+            None => drop(agents.insert(name, FenceAgent::Missing)),
+            Some(program) => {
+                let sender = sender.clone();
+                thread::spawn(move || sender.send((name, metadata(&program))));
+            }
+        }
+    }
+    drop(sender);
+    let until = Instant::now() + ANSWER;
+    while let Ok((name, agent)) = answers.recv_timeout(until.saturating_duration_since(Instant::now())) {
+        agents.extend(agent.map(|agent| (name, agent)));
+    }
+    agents
+}
+
+pub(crate) fn find(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let folders = std::env::split_paths(&path).chain(std::env::split_paths(FOLDERS)).collect::<Vec<_>>();
+    let executable = |file: &PathBuf| file.metadata().is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o111 != 0);
+    folders.into_iter().filter(|folder| folder.is_absolute()).map(|folder| folder.join(name)).find(executable)
+}
+
+/// Asks a device whether its host is on, which tests the arguments.
+///
+/// # Errors
+/// The agent's last line about the problem.
+pub(crate) fn status(agent: &str, arguments: &[(String, String)]) -> Result<(), String> {
+    let program = find(agent).ok_or_else(|| format!("{agent} is not installed"))?;
+    let mut command = Command::new(program);
+    command.env("LC_ALL", "C").stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = command.spawn().map_err(|error| error.to_string())?;
+    let input: String = arguments.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
+    if let Some(mut stdin) = child.stdin.take() {
+        let _ = stdin.write_all(format!("action=status\n{input}").as_bytes());
+    }
+    let output = child.wait_with_output().map_err(|error| error.to_string())?;
+    match output.status.code() {
+        // On, or off.
+        Some(0 | 2) => Ok(()),
+        _ => {
+            let said = String::from_utf8_lossy(&output.stderr);
+            let last = said.lines().rev().find(|line| !line.trim().is_empty());
+            Err(last.unwrap_or("it gives no reason").trim().to_owned())
+        }
+    }
+}
+
+/// Runs an agent as the daemon does, with its parameters on standard input.
+fn metadata(program: &Path) -> Option<FenceAgent> {
+    let mut command = Command::new(program);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut child = command.env("LC_ALL", OsString::from("C")).spawn().ok()?;
+    // An agent that ends without reading closes the pipe.
+    let _ = child.stdin.take()?.write_all(b"action=metadata\n");
+    let mut text = String::new();
+    let read = child.stdout.take()?.take(BYTES_MAX).read_to_string(&mut text);
+    let _ = child.wait();
+    read.ok().and_then(|_| FenceAgent::of_metadata(&text))
+}

@@ -1,0 +1,58 @@
+//! Reads the file of a configuration, and prints the reader's findings.
+
+use super::versions::Versions;
+use crate::shared::client::describe;
+use crate::shared::console::{Console, Failure};
+use belay_config::{MAX_BYTES, Reading, TooLarge, Validated, decode};
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+/// Opens a configuration and reads its bytes.
+pub(crate) fn open(file: &Path) -> Result<(File, Vec<u8>), Failure> {
+    let failed = |error| Failure::new(1, format!("belay: cannot read {}: {}", file.display(), describe(&error)));
+    let mut bytes = Vec::new();
+    // One byte above the limit is enough for the reader to refuse the file.
+    let limit = u64::try_from(MAX_BYTES).unwrap_or(u64::MAX).saturating_add(1);
+    let opened = File::open(file).map_err(failed)?;
+    (&opened).take(limit).read_to_end(&mut bytes).map_err(failed)?;
+    Ok((opened, bytes))
+}
+
+/// Reads a configuration, in any encoding that the daemon reads.
+pub(crate) fn read(file: &Path) -> Result<String, Failure> {
+    let (_, bytes) = open(file)?;
+    if bytes.len() > MAX_BYTES {
+        return Err(Failure::new(1, format!("belay: cannot read {}: {TooLarge}", file.display())));
+    }
+    let text = decode(&bytes);
+    text.map(std::borrow::Cow::into_owned)
+        .map_err(|error| Failure::new(1, format!("belay: cannot read {}: {error}", file.display())))
+}
+
+/// The configuration of a text without errors.
+pub(crate) fn valid(name: &str, text: &str) -> Result<Validated, Failure> {
+    let reading = belay_config::read(name, text);
+    let refusal = reading.refusal().unwrap_or_default();
+    reading.cluster.ok_or_else(|| Failure::new(1, format!("belay: {name} cannot be used: {refusal}")))
+}
+
+/// Prints the findings of the reader.
+pub(crate) fn print_findings(reading: &Reading, console: &mut Console) -> Result<(), Failure> {
+    if console.terminal {
+        console.print(&reading.render(console.colour))?;
+    } else {
+        for finding in &reading.diagnostics {
+            console.print(&format!("{finding}\n"))?;
+            if let Some(help) = &finding.help {
+                console.print(&format!("  help: {help}\n"))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Makes errors of the mistakes that the configuration in force does not have. Without a daemon, each file counts as new.
+pub(crate) fn refuse_new_mistakes(reading: &mut Reading, socket: &Path) {
+    reading.refuse_new_mistakes(|| Some(Versions::new(socket.to_owned()).text_or_in_force(None).ok()?.1));
+}

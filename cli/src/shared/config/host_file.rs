@@ -1,0 +1,50 @@
+//! `cluster.conf` and `corosync.conf` as they are now on the daemon's host.
+//!
+//! A command uses the files itself if an environment variable names them, if no daemon runs, or if the daemon is too old.
+
+use super::versions::ask_daemon;
+use super::{corosync, findings};
+use crate::shared::client::Client;
+use crate::shared::console::Failure;
+use crate::shared::paths::{self, CLUSTER_CONF_VARIABLE};
+use belay_proto::control::{FileParameters, FileReply, HostFile, ReloadParameters, ReloadReply};
+use nix::sys::signal::{Signal, kill};
+use std::path::{Path, PathBuf};
+
+pub(crate) fn is_named(variable: &str) -> bool {
+    std::env::var_os(variable).is_some_and(|path| !path.is_empty())
+}
+
+fn ask(socket: &Path, file: HostFile, variable: &str) -> Result<Option<FileReply>, Failure> {
+    if is_named(variable) { Ok(None) } else { ask_daemon(socket, "File", &FileParameters { file }) }
+}
+
+/// The path and the text of `cluster.conf`.
+pub(crate) fn cluster_conf(socket: &Path) -> Result<(PathBuf, String), Failure> {
+    match ask(socket, HostFile::ClusterConf, CLUSTER_CONF_VARIABLE)? {
+        Some(FileReply { path, text: Some(text) }) => Ok((path.into(), text)),
+        Some(FileReply { path, text: None }) => {
+            Err(Failure::new(1, format!("belay: {path} does not exist; write it again with: belay config revert")))
+        }
+        None => Ok((paths::cluster_conf(), findings::read(&paths::cluster_conf())?)),
+    }
+}
+
+/// The text of `corosync.conf`; empty without one.
+pub(crate) fn corosync_conf(socket: &Path) -> Result<String, Failure> {
+    let reply = ask(socket, HostFile::CorosyncConf, paths::COROSYNC_CONF_VARIABLE)?;
+    Ok(reply.map_or_else(corosync::present, |reply| reply.text.unwrap_or_default()))
+}
+
+/// Tells the daemon to read its `cluster.conf` again, as `systemctl reload belayd` does.
+pub(crate) fn read_again(socket: &Path) -> Result<(), Failure> {
+    if ask_daemon::<ReloadReply>(socket, "Reload", &ReloadParameters { revert: false })?.is_some() {
+        return Ok(());
+    }
+    let daemon = Client::connect(socket)?.daemon()?;
+    // The socket of another host belongs to the program that forwards it, which the signal would end.
+    let is_daemon = std::fs::read_to_string(format!("/proc/{daemon}/comm")).is_ok_and(|name| name.trim() == "belayd");
+    let sent =
+        if is_daemon { kill(daemon, Signal::SIGHUP).map_err(|error| error.desc()) } else { Err("it runs elsewhere") };
+    sent.map_err(|why| Failure::new(1, format!("belay: cannot signal the daemon: {why}; run: systemctl reload belayd")))
+}

@@ -1,0 +1,16 @@
+//! Reads, checks and changes `cluster.conf`, for all commands that do so.
+
+pub(crate) mod change;
+pub(crate) mod corosync;
+pub(crate) mod difference;
+pub(crate) mod editor;
+pub(crate) mod edits;
+pub(crate) mod exposure;
+pub(crate) mod fence_agents;
+pub(crate) mod findings;
+pub(crate) mod history;
+pub(crate) mod host_file;
+pub(crate) mod hosts;
+pub(crate) mod lists;
+pub(crate) mod quorum;
+pub(crate) mod versions;

@@ -1,0 +1,86 @@
+//! How many hosts may be down until the others have no quorum.
+
+use belay_config::Cluster;
+use belay_config::model::Survivor;
+
+/// A sentence or two.
+pub(crate) fn sentences(cluster: &Cluster) -> String {
+    let mut votes: Vec<u32> = cluster.nodes.values().map(|node| node.votes).collect();
+    votes.sort_unstable();
+    let hosts = votes.len();
+    // The hosts with the most votes fail first.
+    let left = |down: &usize| votes.iter().take(hosts - *down).sum::<u32>() >= cluster.quorum();
+    let may_fail = (1..hosts).take_while(left).count();
+    let works = match (hosts, may_fail) {
+        (1, _) => {
+            let text = "This cluster has one host. If it fails, its VMs wait until it is back: a second host would start them.";
+            return text.to_owned();
+        }
+        (2, 1) => {
+            let pair = "This cluster of 2 hosts works on with 1.";
+            return if cluster.qdevice.is_some() { pair.to_owned() } else { format!("{pair} {}", split(cluster)) };
+        }
+        (_, 0) => return format!("This cluster needs all of its {hosts} hosts: if one fails, no VM is recovered."),
+        _ => format!("This cluster of {hosts} hosts works on with {}.", hosts - may_fail),
+    };
+    let more = if hosts.is_multiple_of(2) && votes.first() == votes.last() {
+        " With one host more, it would work on then too."
+    } else {
+        ""
+    };
+    format!("{works} While {} are down, no VM is recovered.{more}", may_fail + 1)
+}
+
+/// Which of two hosts goes on if they lose each other.
+fn split(cluster: &Cluster) -> String {
+    let survivor = match cluster.fence_daemon.survivor {
+        Survivor::Auto => "the one that runs more VMs",
+        Survivor::Node(id) => cluster.nodes.get(&id).map_or("one of them", |node| node.name.as_str()),
+        // A `delay` of a fence device may decide, or nothing does.
+        Survivor::None => "the one whose fencing succeeds first",
+    };
+    format!("If the hosts only lose each other, {survivor} switches the other off: a third host avoids that.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TWO_NODE: &str = "<cman two_node='1' expected_votes='1'/>";
+
+    fn said(votes: &[u32], settings: &str) -> String {
+        let node =
+            |(id, votes): (usize, &u32)| format!("<clusternode name='n{id}' nodeid='{}' votes='{votes}'/>", id + 1);
+        let nodes: String = votes.iter().enumerate().map(node).collect();
+        let text =
+            format!("<cluster name='c' config_version='1'>{settings}<clusternodes>{nodes}</clusternodes></cluster>");
+        sentences(&belay_config::read("cluster.conf", &text).cluster.expect("a valid configuration"))
+    }
+
+    #[test]
+    fn the_sentence_fits_the_number_of_hosts_and_their_votes() {
+        assert!(said(&[1], "").starts_with("This cluster has one host."));
+        assert!(said(&[1, 1], TWO_NODE).starts_with("This cluster of 2 hosts works on with 1. If"));
+        let three = "This cluster of 3 hosts works on with 2. While 2 are down, no VM is recovered.";
+        assert_eq!(said(&[1, 1, 1], ""), three);
+        let four = "This cluster of 4 hosts works on with 3. While 2 are down, no VM is recovered. With one host more, it \
+                    would work on then too.";
+        assert_eq!(said(&[1; 4], ""), four);
+        assert!(said(&[1; 5], "").contains("works on with 3. While 3 are down"));
+        assert!(said(&[3, 1, 1], "").starts_with("This cluster needs all of its 3 hosts"));
+    }
+
+    #[test]
+    fn of_two_hosts_the_sentence_names_the_one_that_survives() {
+        for (setting, survivor) in [
+            ("", "the one that runs more VMs"),
+            ("<fence_daemon survivor='n1'/>", "n1"),
+            ("<fence_daemon survivor='none'/>", "the one whose fencing succeeds first"),
+        ] {
+            let said = said(&[1, 1], &format!("{TWO_NODE}{setting}"));
+            assert!(said.contains(&format!("lose each other, {survivor} switches the other off")), "{said}");
+        }
+        let decided = said(&[1, 1], &format!("{TWO_NODE}<qdevice host='third'/>"));
+        assert_eq!(decided, "This cluster of 2 hosts works on with 1.");
+    }
+}

@@ -1,0 +1,133 @@
+//! What the hosts found, and what only the whole cluster shows: fencing, the loss of a host, and alarms.
+
+use super::problem::{Examination, Problem, fine, subject};
+use super::this_host;
+use crate::shared::checks::{self, command, names, several};
+use crate::shared::config::quorum;
+use crate::shared::console::Failure;
+use crate::shared::daemon::connect;
+use crate::shared::times::rough;
+use crate::shared::{simulation, warning};
+use belay_engine::rehearsal::{Loss, Rehearsal, survival};
+use belay_engine::state::State;
+use belay_proto::check::FindingKind;
+use belay_proto::control::{CheckReport, ChecksReply, MemberState, MemberStatus, Status, Unprotected};
+use belay_proto::{NodeId, Span};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+const ENCRYPTION: &str = "encryption of migrations";
+
+pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Result<Examination, Failure> {
+    // The alarms may have changed during the checks.
+    let (_, status) = connect(socket)?;
+    let state = simulation::copy(socket)?;
+    let mut problems = Vec::new();
+    if !status.quorate {
+        let text = "there is none, so no VM is started or recovered, and the hosts cannot check anew";
+        problems.push(Problem::new("quorum", text));
+        problems.extend(this_host::services());
+    }
+    let silent = warning::age(&status);
+    if let Some(age) = silent.filter(|_| status.quorate) {
+        let text = format!(
+            "corosync has delivered nothing for {}, so no VM is recovered, and the hosts cannot check anew. Run belay doctor on \
+             each host, which tests its MTU, and see: journalctl -u corosync",
+            rough(age)
+        );
+        problems.push(Problem::new("ring", text));
+    }
+    problems.extend(of_members(&status));
+    problems.extend(without_a_host(&state, &results.unprotected));
+    let found: Vec<Problem> = results.findings.iter().map(|report| of_report(report, &status)).collect();
+    problems.extend(alarms(&status, &found));
+    let is_complete = status.quorate && silent.is_none() && results.waiting_for.is_empty();
+    let mut fine = if is_complete { fine(&found) } else { Vec::new() };
+    let has_keys = |member: &MemberStatus| state.corosync_file(member.id).is_some_and(|file| file.migration_keys);
+    let without: Vec<String> =
+        status.members.iter().filter(|host| !has_keys(host)).map(|host| host.name.clone()).collect();
+    if is_complete && without.is_empty() {
+        fine.push(ENCRYPTION);
+    } else if without.len() < status.members.len() {
+        let text = "VMs migrate from and to it without encryption, because its QEMU does not use certificates of Belay. If it \
+                    has no /etc/pki/qemu, run: belay renew";
+        let online = |name: &String| status.members.iter().any(|host| host.online && host.name == *name);
+        let hosts: Vec<String> = without.into_iter().filter(online).collect();
+        problems.extend((!hosts.is_empty()).then(|| Problem { hosts, ..Problem::new(ENCRYPTION, text) }));
+    }
+    problems.extend(found);
+    for (place, reason, vms) in checks::unprotected(results, &status) {
+        let text = format!("can run on {place}: {reason}");
+        problems.push(Problem { vms, ..Problem::new("VMs without a second host", text) });
+    }
+    if !results.waiting_for.is_empty() {
+        let hosts = names(&results.waiting_for, &status);
+        let text = format!(
+            "{hosts} did not finish within {wait}, so older results are shown; use a longer --wait, or see there: systemctl status belayd"
+        );
+        problems.push(Problem::new("unfinished checks", text));
+    }
+    let host = status.members.iter().find(|member| member.local).map(|member| member.name.clone());
+    let quorum = state.config().map(|config| quorum::sentences(config));
+    Ok(Examination { host: host.unwrap_or_default(), problems, fine, quorum })
+}
+
+/// Absent hosts, and hosts that could not be fenced.
+fn of_members(status: &Status) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let absent = |state| matches!(state, MemberState::Unknown | MemberState::Lost | MemberState::Down);
+    for member in status.members.iter().filter(|member| member.configured && absent(member.state)) {
+        let text = format!("it is not in the cluster: {}", member.detail);
+        let problem = Problem::new("hosts", text.trim_end_matches([':', ' '])).fixed_by("belay doctor");
+        problems.push(Problem { hosts: vec![member.name.clone()], ..problem });
+    }
+    // What several hosts lack is one problem. Its command is the same but for the name at its end.
+    let mut unprotected: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (member, reason) in status.members.iter().filter_map(|member| Some((member, member.unprotected.as_ref()?))) {
+        let reason = reason.strip_suffix(&format!(" {}", member.name)).unwrap_or(reason);
+        unprotected.entry(reason).or_default().push(member.name.clone());
+    }
+    problems
+        .extend(unprotected.into_iter().map(|(reason, hosts)| Problem { hosts, ..Problem::new("fencing", reason) }));
+    problems
+}
+
+/// Services that would have no host after the loss of any one. Those that can run on one host only are shown apart, and
+/// hosts without a fence method too.
+fn without_a_host(state: &State, unprotected: &[Unprotected]) -> Vec<Problem> {
+    let rehearsal = Rehearsal::of(state.clone());
+    let Ok(survival) = rehearsal.and_then(|rehearsal| survival(&rehearsal, 1)) else { return Vec::new() };
+    let has_method = |node: &NodeId| {
+        let node = state.config().and_then(|config| config.nodes.get(node));
+        node.is_some_and(|node| !node.methods.is_empty())
+    };
+    let problem = |Loss { hosts, quorate, without_a_place: mut services, .. }| {
+        let lost = hosts.first().filter(|node| quorate && has_method(node))?;
+        services.retain(|name, _| unprotected.iter().all(|vm| vm.service != *name));
+        let (_, reason) = services.first_key_value()?;
+        let names: Vec<String> = services.keys().map(ToString::to_string).collect();
+        let text = format!("without {}, there is no host for {}: {reason}", state.node_name(*lost), several(&names));
+        Some(Problem::new("spare capacity", text))
+    };
+    survival.losses.into_iter().filter_map(problem).collect()
+}
+
+/// The alarms that are not about a finding.
+fn alarms(status: &Status, found: &[Problem]) -> Vec<Problem> {
+    let shown = |alarm: &str| alarm.contains("see why with: belay") || found.iter().any(|p| alarm.contains(&p.text));
+    status.alarms.iter().filter(|alarm| !shown(alarm)).map(|alarm| Problem::new("alarms", alarm)).collect()
+}
+
+fn of_report(report: &CheckReport, status: &Status) -> Problem {
+    let finding = &report.finding;
+    // A conflict is in the definitions, and not on a host.
+    let hosts = report.hosts.iter().filter(|_| finding.kind != FindingKind::Conflict);
+    Problem {
+        subject: subject(finding.kind),
+        hosts: hosts.map(|host| names(&[*host], status)).collect(),
+        vms: report.vms.clone(),
+        text: finding.text.clone(),
+        fix: finding.fix.as_ref().map(|fix| command(fix, &report.vms)),
+        safe: finding.safe,
+    }
+}

@@ -1,0 +1,30 @@
+//! Sends full-sized packets from this host to the others. Each host does that in a round of checks too, but a round needs the
+//! ring, which may stand still for this very reason.
+
+use super::problem::{Examination, Problem, subject};
+use crate::shared::config::corosync::present;
+use belay_config::corosync::links;
+use belay_files::{addresses, large_packets_lost};
+use belay_proto::check::FindingKind;
+use std::thread;
+
+/// Tests all links at the same time, and calls `lost` for each that loses packets.
+pub(crate) fn start(lost: impl Fn(String) + Clone + Send + 'static) {
+    thread::spawn(move || {
+        for link in links(&present()) {
+            let lost = lost.clone();
+            thread::spawn(move || large_packets_lost(&link.host(), link.ip(&addresses)?).map(lost));
+        }
+    });
+}
+
+/// Adds what the hosts have not reported themselves.
+pub(crate) fn add(mut lost: Vec<String>, found: &mut Examination) {
+    let subject = subject(FindingKind::Link);
+    lost.sort();
+    lost.retain(|text| found.problems.iter().all(|known| known.text != *text));
+    found.fine.retain(|fine| *fine != subject || lost.is_empty());
+    let at = found.problems.iter().position(|known| known.subject == subject).unwrap_or(0);
+    let problem = |text| Problem { hosts: vec![found.host.clone()], ..Problem::new(subject, text) };
+    found.problems.splice(at..at, lost.into_iter().map(problem));
+}

@@ -1,0 +1,146 @@
+//! One problem, and how all of them are printed.
+
+use crate::shared::checks::several;
+use belay_proto::check::FindingKind;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::fmt::Write;
+
+/// What each kind of finding is about.
+const SUBJECTS: [(FindingKind, &str); 12] = [
+    (FindingKind::Conflict, "conflicts between VMs"),
+    (NEED, "needs of VMs"),
+    (FindingKind::OtherManager, "other managers of VMs"),
+    (FindingKind::LockManager, "lock managers"),
+    (FindingKind::Name, "names"),
+    (FindingKind::Clock, "clocks"),
+    (FindingKind::Link, "links"),
+    (FindingKind::Migration, "live migration"),
+    (FindingKind::Watchdog, "watchdogs"),
+    (FindingKind::Updates, "automatic updates"),
+    (FindingKind::PowerButton, "power buttons"),
+    (FindingKind::NotChecked, "unfinished checks"),
+];
+/// Stands for all kinds that prevent the start of a VM.
+const NEED: FindingKind = FindingKind::Definition;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Problem {
+    pub(crate) subject: &'static str,
+    /// The hosts where it was found; none if it concerns the whole cluster.
+    pub(crate) hosts: Vec<String>,
+    pub(crate) vms: Vec<String>,
+    pub(crate) text: String,
+    /// The command that solves it, on each of the hosts.
+    pub(crate) fix: Option<String>,
+    /// Whether `--fix` may run it.
+    pub(crate) safe: bool,
+}
+
+impl Problem {
+    /// A problem of the whole cluster, or of the host that runs the command.
+    pub(crate) fn new(subject: &'static str, text: impl Into<String>) -> Self {
+        Self { subject, hosts: Vec::new(), vms: Vec::new(), text: text.into(), fix: None, safe: false }
+    }
+
+    pub(super) fn fixed_by(self, command: impl Into<String>) -> Self {
+        Self { fix: Some(command.into()), ..self }
+    }
+}
+
+pub(crate) fn subject(kind: FindingKind) -> &'static str {
+    let kind = match kind {
+        FindingKind::QuorumDevice => FindingKind::Link,
+        kind if kind.prevents_start() => NEED,
+        kind => kind,
+    };
+    SUBJECTS.iter().find(|(known, _)| *known == kind).map_or("others", |(_, subject)| subject)
+}
+
+/// The subjects of findings without any.
+pub(crate) fn fine(problems: &[Problem]) -> Vec<&'static str> {
+    let checked = SUBJECTS.iter().filter(|(kind, _)| *kind != FindingKind::NotChecked).map(|(_, subject)| *subject);
+    checked.filter(|subject| problems.iter().all(|problem| problem.subject != *subject)).collect()
+}
+
+/// The problems by subject.
+pub(crate) fn list(problems: &[Problem]) -> String {
+    let (mut out, mut last) = (String::new(), "");
+    for Problem { subject, hosts, vms, text, fix, .. } in problems {
+        if *subject != last {
+            let gap = if last.is_empty() { "" } else { "\n" };
+            let _ = writeln!(out, "{gap}{subject}");
+            last = subject;
+        }
+        let places = [hosts.join(", "), several(vms)];
+        let places: String =
+            places.iter().filter(|place| !place.is_empty()).map(|place| format!("{place}: ")).collect();
+        let _ = writeln!(out, "  {places}{text}");
+        if let Some(fix) = fix {
+            let there = if hosts.is_empty() { "" } else { " there" };
+            let _ = writeln!(out, "    run{there}: {fix}");
+        }
+    }
+    out
+}
+
+impl Examination {
+    pub(crate) fn screen(&self) -> String {
+        let mut end = String::new();
+        if !self.fine.is_empty() {
+            let _ = writeln!(end, "Without a problem: {}.", self.fine.join(", "));
+        }
+        if let Some(quorum) = &self.quorum {
+            let _ = writeln!(end, "{quorum}");
+        }
+        let safe = self.problems.iter().filter(|problem| problem.safe);
+        let hosts: BTreeSet<&str> = safe.flat_map(|problem| &problem.hosts).map(String::as_str).collect();
+        if !hosts.is_empty() {
+            let hosts: Vec<&str> = hosts.into_iter().collect();
+            let _ = writeln!(end, "To solve a part of this, run belay doctor --fix on: {}", hosts.join(", "));
+        }
+        let gap = if self.problems.is_empty() || end.is_empty() { "" } else { "\n" };
+        format!("{}{gap}{end}", list(&self.problems))
+    }
+}
+
+/// The exit status if there are problems.
+const PROBLEM_STATUS: u8 = 3;
+
+/// The result.
+#[derive(Debug, Serialize)]
+pub(crate) struct Examination {
+    /// The host that ran the command.
+    pub(crate) host: String,
+    pub(crate) problems: Vec<Problem>,
+    /// What was checked without a finding.
+    pub(crate) fine: Vec<&'static str>,
+    /// How many hosts may fail.
+    pub(crate) quorum: Option<String>,
+}
+
+impl Examination {
+    /// The result without an answer of the cluster.
+    pub(crate) fn of_this_host(problems: Vec<Problem>) -> Self {
+        let host = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+        Self { host, problems, fine: Vec::new(), quorum: None }
+    }
+
+    pub(crate) fn status(&self) -> u8 {
+        if self.problems.is_empty() { 0 } else { PROBLEM_STATUS }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_documentation_explains_every_subject() {
+        let page = include_str!("../../../../docs/doctor.md");
+        let rows = page.lines().filter_map(|line| line.strip_prefix("| ")?.split(" |").next());
+        let explained: Vec<&str> = rows.flat_map(|subjects| subjects.split(", ")).collect();
+        let missing = SUBJECTS.iter().filter(|(_, subject)| !explained.contains(subject));
+        assert_eq!(missing.count(), 0, "{explained:?}");
+    }
+}

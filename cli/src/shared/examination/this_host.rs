@@ -1,0 +1,109 @@
+//! What keeps this host out of the cluster, when its `belayd` does not answer: the configuration, the services of
+//! systemd, and the last error of each.
+
+use super::problem::{Examination, Problem};
+use crate::shared::client::ClientError;
+use crate::shared::config::findings::open;
+use crate::shared::paths::cluster_conf;
+use belay_config::{Severity, read_bytes};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// The services that a host of the cluster needs, in the order in which they start: one of each row. systemd may start
+/// libvirt only when a program connects to its socket.
+const NEEDED: [&[&str]; 3] =
+    [&["corosync"], &["virtqemud", "virtqemud.socket", "libvirtd", "libvirtd.socket"], &["belayd"]];
+
+pub(crate) fn examine(error: &ClientError) -> Examination {
+    let mut problems = configuration(&cluster_conf());
+    problems.extend(services());
+    if problems.is_empty() {
+        problems.push(Problem::new("belayd", error.to_string()));
+    }
+    Examination::of_this_host(problems)
+}
+
+/// The needed services that do not run.
+pub(crate) fn services() -> Vec<Problem> {
+    NEEDED.iter().filter_map(|names| service(names, systemctl)).collect()
+}
+
+/// The errors of `cluster.conf`, each with its place.
+fn configuration(file: &Path) -> Vec<Problem> {
+    let (subject, name) = ("configuration", file.display().to_string());
+    if !file.exists() {
+        let text =
+            "does not exist, so this host belongs to no cluster: belay init creates one, and belay join joins one";
+        return vec![Problem::new(subject, format!("{name} {text}"))];
+    }
+    match open(file) {
+        Err(error) => vec![Problem::new(subject, error.to_string())],
+        Ok((_, bytes)) => {
+            let reading = read_bytes(&name, &bytes);
+            reading.of(Severity::Error).map(|error| Problem::new(subject, error.to_string())).collect()
+        }
+    }
+}
+
+/// The problem if none of these services is active. `ask` runs `systemctl`.
+fn service(names: &[&str], ask: impl Fn(&[&str]) -> Option<String>) -> Option<Problem> {
+    let state = |name: &&str| ask(&["show", "--property=LoadState,ActiveState,UnitFileState", name]);
+    // Without systemd nothing is known.
+    let states: Vec<(&str, String)> = names.iter().filter_map(|name| Some((*name, state(name)?))).collect();
+    let has = |state: &str, line: &str| state.lines().any(|known| known == line);
+    if states.is_empty() || states.iter().any(|(_, state)| has(state, "ActiveState=active")) {
+        return None;
+    }
+    // libvirt's two kinds of daemons stop each other, so the enabled one is the one to start.
+    let installed = states.iter().filter(|(_, state)| has(state, "LoadState=loaded"));
+    let installed = installed.min_by_key(|(_, state)| !has(state, "UnitFileState=enabled"));
+    let Some((name, state)) = installed else {
+        let programs: Vec<&str> = names.iter().copied().filter(|name| !name.contains('.')).collect();
+        return Some(Problem::new("services", format!("{} is not installed", programs.join(" or "))));
+    };
+    let failed = has(state, "ActiveState=failed");
+    let word = if failed { "failed" } else { "does not run" };
+    let last = last_error(name).map(|error| format!(": {error}")).unwrap_or_default();
+    Some(Problem::new("services", format!("{name} {word}{last}")).fixed_by(format!("systemctl enable --now {name}")))
+}
+
+fn systemctl(arguments: &[&str]) -> Option<String> {
+    output("systemctl", arguments)
+}
+
+/// The last error that a service has logged since the host booted.
+fn last_error(name: &str) -> Option<String> {
+    let arguments = ["--boot", "--unit", name, "--priority=err", "--lines=1", "--output=cat", "--quiet", "--no-pager"];
+    output("journalctl", &arguments).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty())
+}
+
+fn output(program: &str, arguments: &[&str]) -> Option<String> {
+    let output = Command::new(program).args(arguments).stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_that_does_not_run_is_found_with_the_command_that_starts_it() {
+        let libvirt = |active: &'static str| {
+            let ask = move |arguments: &[&str]| {
+                let name = arguments.last()?;
+                let loaded = if name.starts_with("virtqemud") { "loaded" } else { "not-found" };
+                let state = if *name == active { "active" } else { "inactive" };
+                Some(format!("LoadState={loaded}\nActiveState={state}\n"))
+            };
+            service(NEEDED[1], ask)
+        };
+        assert_eq!(libvirt("virtqemud.socket"), None, "it starts when it is needed");
+        assert_eq!(
+            libvirt("none").and_then(|problem| problem.fix).as_deref(),
+            Some("systemctl enable --now virtqemud")
+        );
+        assert_eq!(service(&["belayd"], |_| None), None, "there is no systemd");
+        let missing = service(&["belayd"], |_| Some("LoadState=not-found\nActiveState=inactive\n".to_owned()));
+        assert_eq!(missing.map(|problem| problem.text).as_deref(), Some("belayd is not installed"));
+    }
+}

@@ -1,0 +1,124 @@
+//! Fences a host on purpose, for `belay fence` and `cman_tool kill`.
+
+use super::client::Client;
+use super::console::{Console, Failure};
+use super::daemon::{ask, no_member, refused};
+use super::names::find_member;
+use super::request::{TIMEOUT_STATUS, progress, report};
+use super::submit::{Submitted, Timeouts, submit_and_watch};
+use belay_proto::control::{MemberStatus, Status};
+use belay_proto::entry::{ClusterRequest, Request};
+use belay_proto::{Code, NodeId, ServiceState, Span};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// How often the command looks whether the host is back.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Asks unless `yes`, fences the host, and waits at most `wait` until it is back.
+pub(crate) fn run(
+    socket: &Path,
+    node: &str,
+    yes: bool,
+    wait: Option<Span>,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let (client, status) = ask(socket, console)?;
+    let member = find_member(&status, node).map_err(|text| no_member(&text))?;
+    if !yes && !agrees(&status, member, console)? {
+        return Ok(1);
+    }
+    let began = Instant::now();
+    let code = fence_now(client, socket, member, &status, console)?;
+    wait.filter(|_| code == 0).map_or(Ok(code), |wait| wait_until_back(socket, member, began, wait, console))
+}
+
+/// Asks for the host's name. Its running VMs are killed, and no administrator types a name by habit.
+fn agrees(status: &Status, member: &MemberStatus, console: &mut Console) -> Result<bool, Failure> {
+    let vms: Vec<&str> = running_on(status, member.id);
+    let name = &member.name;
+    let vms = match vms.as_slice() {
+        [] => "No service runs there.".to_owned(),
+        some => format!("It kills these services hard and starts them on other hosts: {}", some.join(", ")),
+    };
+    console
+        .print_now(&format!("This cuts the power of {name} at once. {vms}\nTo go on, type the name of the host: "))?;
+    let mut answer = String::new();
+    console.input.read_line(&mut answer)?;
+    let agrees = answer.trim().eq_ignore_ascii_case(name);
+    if !agrees {
+        console.print("Aborted.\n")?;
+    }
+    Ok(agrees)
+}
+
+pub(crate) fn running_on(status: &Status, node: NodeId) -> Vec<&str> {
+    let here = status.services.iter().filter(|service| service.owner == Some(node));
+    here.filter(|service| service.state == ServiceState::Started).map(|service| service.name.as_str()).collect()
+}
+
+pub(crate) fn fence_now(
+    client: Client,
+    socket: &Path,
+    member: &MemberStatus,
+    status: &Status,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let request: Request = ClusterRequest::Fence { node: member.id }.into();
+    let began = Instant::now();
+    let mut watcher = progress(socket, |status| {
+        let member = status.members.iter().find(|other| other.id == member.id && !other.detail.is_empty())?;
+        Some(format!("{}: {}", member.name, member.detail))
+    });
+    let submitted = submit_and_watch(client, socket, request, Timeouts::from_environment(), &mut watcher, console);
+    match submitted.map_err(refused)? {
+        Submitted::Verdict(verdict) if verdict.code == Code::Success => {
+            console.print_result(&verdict, |verdict, _| format!("{} after {}\n", verdict.reason, rounded(began)))?;
+            Ok(0)
+        }
+        Submitted::Verdict(verdict) if verdict.code == Code::Failure => {
+            console.print_result(&verdict, |_, _| String::new())?;
+            let (name, reason) = (&member.name, &verdict.reason);
+            let text = format!("belay: fence {name}: Failure ({reason}); see why with: belay why {name}");
+            Err(Failure::new(verdict.code.exit_status(), text))
+        }
+        Submitted::Verdict(verdict) => report(&format!("fence {}", member.name), &verdict, false, status, console),
+        Submitted::TimedOut(_) => {
+            Err(Failure::new(TIMEOUT_STATUS, "belay: the cluster did not answer; see: belay status"))
+        }
+    }
+}
+
+fn rounded(began: Instant) -> Span {
+    Span::millis(u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX) / 100 * 100)
+}
+
+/// Waits until the host is a member again.
+pub(crate) fn wait_until_back(
+    socket: &Path,
+    member: &MemberStatus,
+    began: Instant,
+    wait: Span,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let (id, name) = (member.id, &member.name);
+    let mut told = String::new();
+    while began.elapsed() < Duration::from(wait) {
+        std::thread::sleep(LOOK_EVERY);
+        // The daemon may be restarted meanwhile.
+        let Ok(status) = Client::connect(socket).and_then(|mut client| client.status()) else { continue };
+        let Some(member) = status.members.iter().find(|member| member.id == id) else { continue };
+        if member.online {
+            console.print(&format!("{name} is back after {}\n", rounded(began)))?;
+            return Ok(0);
+        }
+        if member.detail != told {
+            told.clone_from(&member.detail);
+            console.print_error(&format!("{name}: {told}"));
+        }
+    }
+    let text = format!(
+        "belay: {name} was fenced, but is not back after {wait}: look at its console, and switch it on if it is off"
+    );
+    Err(Failure::new(TIMEOUT_STATUS, text))
+}

@@ -1,0 +1,21 @@
+//! The code below all commands. It imports none of them.
+
+pub(crate) mod ack_fence;
+pub(crate) mod checks;
+pub mod client;
+pub(crate) mod config;
+pub mod console;
+pub(crate) mod daemon;
+pub(crate) mod examination;
+pub(crate) mod fence;
+pub(crate) mod mode;
+pub(crate) mod names;
+pub(crate) mod paths;
+pub(crate) mod request;
+pub(crate) mod setup;
+pub(crate) mod simulation;
+pub(crate) mod spans;
+pub(crate) mod submit;
+pub(crate) mod tables;
+pub(crate) mod times;
+pub(crate) mod warning;

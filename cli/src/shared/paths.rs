@@ -1,0 +1,40 @@
+//! Where the socket and the files of this host are. An environment variable can name another place for each.
+
+use belay_proto::control::DEFAULT_STATE_DIR;
+use std::path::PathBuf;
+
+/// The environment variable with the path of the daemon's socket.
+pub(crate) const SOCKET_VARIABLE: &str = "BELAY_SOCKET";
+
+/// The environment variable with the path of this host's configuration.
+pub(crate) const CLUSTER_CONF_VARIABLE: &str = "BELAY_CONFIG";
+
+/// The environment variable with the path of this host's `corosync.conf`.
+pub(crate) const COROSYNC_CONF_VARIABLE: &str = "BELAY_COROSYNC_CONF";
+
+/// The environment variable with the path of the daemon's state directory.
+const STATE_VARIABLE: &str = "BELAY_STATE_DIR";
+
+pub(crate) fn default_socket() -> PathBuf {
+    path_from(SOCKET_VARIABLE, belay_proto::control::DEFAULT_SOCKET)
+}
+
+/// This host's `cluster.conf`.
+pub(crate) fn cluster_conf() -> PathBuf {
+    path_from(CLUSTER_CONF_VARIABLE, "/etc/cluster/cluster.conf")
+}
+
+/// This host's `corosync.conf`.
+pub(crate) fn corosync_conf() -> PathBuf {
+    path_from(COROSYNC_CONF_VARIABLE, "/etc/corosync/corosync.conf")
+}
+
+/// The daemon's state directory.
+pub(crate) fn state_dir() -> PathBuf {
+    path_from(STATE_VARIABLE, DEFAULT_STATE_DIR)
+}
+
+/// The path in an environment variable, or the default one.
+pub(crate) fn path_from(variable: &str, default: &str) -> PathBuf {
+    std::env::var_os(variable).filter(|path| !path.is_empty()).map_or_else(|| PathBuf::from(default), PathBuf::from)
+}

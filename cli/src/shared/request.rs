@@ -1,0 +1,142 @@
+//! Sends a request, and prints its progress and its result.
+
+use super::client::Client;
+use super::console::{Console, Failure};
+use super::daemon::{ask, refused};
+use super::names::service;
+use super::submit::{Submitted, Timeouts, submit_and_watch};
+use belay_proto::control::{Status, Verdict};
+use belay_proto::entry::{ClusterRequest, Request};
+use belay_proto::{Code, ServiceName, Span};
+use std::ops::ControlFlow;
+use std::path::Path;
+
+/// The exit status after the time limit, as for `timeout`.
+pub(crate) const TIMEOUT_STATUS: u8 = 124;
+
+/// Sends a request for the whole cluster.
+pub(crate) fn run_for_cluster(socket: &Path, request: Request, console: &mut Console) -> Result<u8, Failure> {
+    let (client, status) = ask(socket, console)?;
+    carry_out(client, socket, request, Timeouts::from_environment(), &status, console)
+}
+
+/// Sends a request, and prints its result in one line.
+pub(crate) fn carry_out(
+    client: Client,
+    socket: &Path,
+    request: Request,
+    timeouts: Timeouts,
+    status: &Status,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let subject = match &request {
+        Request::Cluster(
+            ClusterRequest::AcknowledgeFence { node }
+            | ClusterRequest::Unfence { node }
+            | ClusterRequest::AwaitDown { node, .. },
+        ) => member_name(status, *node),
+        Request::Cluster(ClusterRequest::Lock {}) | Request::Cluster(ClusterRequest::Unlock {}) => {
+            "the services".to_owned()
+        }
+        Request::Cluster(ClusterRequest::CancelShutdown {}) => "the shutdown".to_owned(),
+        Request::Cluster(ClusterRequest::Define { vm, .. })
+        | Request::Cluster(ClusterRequest::RevertDefinition { vm })
+        | Request::Cluster(ClusterRequest::UseDisk { vm, .. }) => vm.to_string(),
+        other => other.service().map(ToString::to_string).unwrap_or_default(),
+    };
+    let what = format!("{} {subject}", request.verb());
+    let places = request.service().is_some();
+    let service = request.service().cloned();
+    let mut watcher = progress(socket, |status| service_progress(status, service.as_ref()?));
+    match submit_and_watch(client, socket, request, timeouts, &mut watcher, console).map_err(refused)? {
+        Submitted::Verdict(verdict) => report(&what, &verdict, places, status, console),
+        Submitted::TimedOut(id) => {
+            let waited = timeouts.wait.map(|wait| Span::from(wait).to_string()).unwrap_or_default();
+            Err(Failure::new(
+                TIMEOUT_STATUS,
+                format!(
+                    "belay: {what}: no outcome after {waited}; the request (id {id}) stays in force, see: belay events"
+                ),
+            ))
+        }
+    }
+}
+
+/// Prints what `describe` says about the status, whenever it changes. Scripts get only the result.
+pub(crate) fn progress<'a>(
+    socket: &'a Path,
+    describe: impl Fn(&Status) -> Option<String> + 'a,
+) -> impl FnMut(&mut Console) -> ControlFlow<()> + 'a {
+    let mut told = None;
+    move |console| {
+        if !console.hints {
+            return ControlFlow::Continue(());
+        }
+        // Ignore an error here: `submit` reports it.
+        let status = Client::connect(socket).and_then(|mut client| client.status()).ok();
+        let text = status.as_ref().and_then(&describe);
+        if let Some(text) = text.filter(|text| told.as_ref() != Some(text)) {
+            console.print_error(&text);
+            told = Some(text);
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+fn service_progress(status: &Status, name: &ServiceName) -> Option<String> {
+    let service = service(status, name)?;
+    let place = service.owner.map(|owner| format!(" on {}", member_name(status, owner))).unwrap_or_default();
+    let waiting = service.waiting.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    Some(format!("{name} is {}{place}{waiting}", service.state))
+}
+
+/// Prints a verdict. With `places`, it also prints where the service runs.
+pub(crate) fn report(
+    what: &str,
+    verdict: &Verdict,
+    places: bool,
+    status: &Status,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let because = if verdict.reason.is_empty() { String::new() } else { format!(" ({})", verdict.reason) };
+    match verdict.code {
+        Code::Success | Code::Running => {
+            let place =
+                verdict.owner.filter(|_| places).map(|owner| format!("; it runs on {}", member_name(status, owner)));
+            let result = if verdict.code == Code::Running { "already running" } else { "done" };
+            let text = format!("{what}: {result}{}{because}\n", place.unwrap_or_default());
+            console.print_result(verdict, |_, _| text)?;
+            Ok(0)
+        }
+        code => {
+            console.print_result(verdict, |_, _| String::new())?;
+            let next = next_step(code);
+            let text =
+                format!("belay: {what}: {}{because}{}{next}", code.text(), if next.is_empty() { "" } else { "; " });
+            Err(Failure::new(code.exit_status(), text))
+        }
+    }
+}
+
+/// What the user can do after this result.
+fn next_step(code: Code) -> &'static str {
+    match code {
+        Code::Quorum => "see which members are missing with: belay status",
+        Code::Deadlock => "try again in a moment",
+        Code::Frozen => "unfreeze it first",
+        Code::NoNode => "see which members are online with: belay status",
+        Code::Fencing => "see which hosts must be fenced with: belay status",
+        Code::NoService => "list the services with: belay status",
+        Code::Failure | Code::Aborted | Code::Domain | Code::RunningOnOriginal | Code::Warning | Code::Depend => {
+            "see why with: belay why SERVICE"
+        }
+        // The text already says to try again, and the reason says when.
+        Code::Again => "",
+        Code::Success | Code::Running | Code::Invalid | Code::Permission => "",
+    }
+}
+
+fn member_name(status: &Status, id: belay_proto::NodeId) -> String {
+    let found = status.members.iter().find(|member| member.id == id);
+    found.map_or_else(|| format!("node {id}"), |member| member.name.clone())
+}

@@ -1,0 +1,38 @@
+//! What `belay join` and `belay invite` say to each other.
+
+use super::certificates::authority::Authority;
+use super::certificates::given::Given;
+use super::host::HostFacts;
+use belay_proto::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// The TCP port on which `belay invite` waits.
+pub(crate) const PORT: u16 = 5409;
+
+/// What a host says that wants to join.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Application {
+    pub(crate) host: HostFacts,
+    pub(crate) time: Timestamp,
+    /// The certificates for libvirt that an administrator gave it.
+    #[serde(default)]
+    pub(crate) certificates: Option<Given>,
+    #[serde(default)]
+    pub(crate) boot: Option<String>,
+}
+
+/// The member's answer.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Reply {
+    /// The host cannot join. The text says what to do.
+    Refused(String),
+    /// What it needs. Without a key, the hosts do not encrypt what they send to each other.
+    Welcome {
+        configuration: String,
+        corosync_key: Option<Vec<u8>>,
+        authority: Option<Authority>,
+        #[serde(default)]
+        qemu_authority: Option<Authority>,
+        warnings: Vec<String>,
+    },
+}

@@ -1,0 +1,41 @@
+//! Hosts that this member has added to the configuration, and that have not started yet.
+//!
+//! The cluster has never seen such a host, and so cannot tell it from an old machine with the same name that runs VMs. This
+//! list lets the same machine come again, also to a later `belay invite`.
+
+use super::files::write;
+use crate::shared::console::{self, Failure};
+use crate::shared::paths::state_dir;
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+
+/// The boot id of each host, by its name.
+type Hosts = BTreeMap<String, String>;
+
+/// Tells this machine from all others, also from its clones.
+pub(crate) fn boot_id() -> Option<String> {
+    fs::read_to_string("/proc/sys/kernel/random/boot_id").ok().map(|id| id.trim().to_owned())
+}
+
+pub(crate) fn has(name: &str, boot: &str) -> bool {
+    read().get(name).is_some_and(|known| known == boot)
+}
+
+/// Notes a host, or forgets it.
+pub(crate) fn set(name: &str, boot: Option<&str>) -> Result<(), Failure> {
+    let mut hosts = read();
+    match boot {
+        Some(boot) => hosts.insert(name.to_owned(), boot.to_owned()),
+        None => hosts.remove(name),
+    };
+    write(&file(), console::json(&hosts)?.as_bytes(), 0o600)
+}
+
+fn file() -> PathBuf {
+    state_dir().join("invited")
+}
+
+fn read() -> Hosts {
+    fs::read(file()).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+}

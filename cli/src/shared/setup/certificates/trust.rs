@@ -1,0 +1,41 @@
+//! A file with the certificates of the authorities that a host trusts. During a renewal it has the old and the new one.
+
+use super::authority::{Authority, blocks, is_surely_of_belay};
+use crate::shared::console::Failure;
+use crate::shared::setup::files::{failed, write};
+use std::fs;
+use std::path::Path;
+
+/// libvirt and QEMU refuse a file with more.
+const AUTHORITIES_MAX: usize = 16;
+
+/// A change of such a file. Authorities that an administrator has added stay.
+#[derive(Clone, Copy)]
+pub(crate) enum Trust {
+    /// Trust this authority, too.
+    Also,
+    /// Take that back.
+    NoLonger,
+    /// Trust no other authority of Belay.
+    Only,
+}
+
+pub(crate) fn change(file: &Path, trust: Trust, authority: &Authority) -> Result<(), Failure> {
+    let old = fs::read_to_string(file).map_err(|error| failed(&format!("read {}", file.display()), &error))?;
+    let mut new = Vec::new();
+    for block in blocks(&old).filter(|block| !block.contains(authority.certificate.trim())) {
+        if !(matches!(trust, Trust::Only) && is_surely_of_belay(block)?) {
+            new.push(block.trim_end());
+        }
+    }
+    new.extend((!matches!(trust, Trust::NoLonger)).then_some(authority.certificate.trim_end()));
+    if new.len() > AUTHORITIES_MAX {
+        let text = format!(
+            "belay: {} has {AUTHORITIES_MAX} authorities, and libvirt takes no more. Renewals that failed have added them: \
+             delete those that have signed the certificate of no host",
+            file.display()
+        );
+        return Err(Failure::new(1, text));
+    }
+    write(file, (new.join("\n") + "\n").as_bytes(), 0o644)
+}

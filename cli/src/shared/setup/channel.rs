@@ -1,0 +1,245 @@
+//! An encrypted connection between two hosts that know the same code.
+//!
+//! It is the Noise protocol `NNpsk0`: each side proves that it knows the code, and no one can read what was sent, also if the
+//! code becomes known later. Messages are JSON, in parts, because Noise limits the length of one.
+
+use super::code::Code;
+use crate::shared::client;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use snow::{Builder, HandshakeState, TransportState};
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_SHA256";
+/// Both sides must speak the same version of the messages.
+const PROLOGUE: &[u8] = b"belay join 1";
+/// The longest part, without the 16 bytes that Noise adds.
+const PART: usize = 65_535 - 16;
+/// JSON writes each quote of a `cluster.conf` with two bytes.
+const MESSAGE_MAX: usize = 3 * belay_config::MAX_BYTES;
+/// For the other host's next step, which may include a change of the configuration.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// For the whole handshake, however slowly its bytes come.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first message: its length, a public key, and the proof of the code.
+pub(super) const FIRST_BYTES: usize = 2 + 32 + 16;
+
+/// Why hosts do not understand each other.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ChannelError {
+    /// The other side does not know the code.
+    #[error("the code is wrong, or it was used already")]
+    Code,
+    /// The connection broke.
+    #[error("the connection broke: {}", reason(.0))]
+    Broken(#[from] io::Error),
+    /// The other side sent something else.
+    #[error("the other host runs another version of Belay: install the same one on all hosts ({0})")]
+    Version(String),
+}
+
+fn reason(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => "the other host did not answer in time".to_owned(),
+        io::ErrorKind::UnexpectedEof => "the other host closed it".to_owned(),
+        _ => client::describe(error),
+    }
+}
+
+/// A stream with one deadline for all reads and writes. A timeout of the socket alone begins anew with each byte.
+struct Limited {
+    stream: TcpStream,
+    until: Instant,
+}
+
+impl Limited {
+    fn left(&self) -> io::Result<Option<Duration>> {
+        let left = self.until.saturating_duration_since(Instant::now());
+        if left.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(Some(left)) }
+    }
+}
+
+impl Read for Limited {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.stream.set_read_timeout(self.left()?)?;
+        self.stream.read(buffer)
+    }
+}
+
+impl Write for Limited {
+    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        self.stream.set_write_timeout(self.left()?)?;
+        self.stream.write(buffer)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.stream.flush()
+    }
+}
+
+/// The connection.
+pub(crate) struct Channel {
+    stream: Limited,
+    noise: TransportState,
+}
+
+impl Channel {
+    /// The side of the host that joins.
+    pub(crate) fn call(stream: TcpStream, code: &Code) -> Result<Self, ChannelError> {
+        // The member may be busy with another host.
+        Self::open(stream, code, TIMEOUT / 4, |builder| builder.build_initiator())
+    }
+
+    /// The side of the member. The caller's first message belongs to the handshake: until then, another host could have
+    /// repeated what it has overheard.
+    pub(crate) fn answer<T: DeserializeOwned>(stream: TcpStream, code: &Code) -> Result<(Self, T), ChannelError> {
+        let mut channel = Self::open(stream, code, HANDSHAKE_TIMEOUT, |builder| builder.build_responder())?;
+        let first = channel.receive_in_time()?;
+        Ok((channel, first))
+    }
+
+    fn open(
+        stream: TcpStream,
+        code: &Code,
+        within: Duration,
+        side: fn(Builder<'_>) -> Result<HandshakeState, snow::Error>,
+    ) -> Result<Self, ChannelError> {
+        stream.set_nonblocking(false)?;
+        let mut stream = Limited { stream, until: Instant::now() + within };
+        let mut key = [0; 32];
+        key[..code.letters().len()].copy_from_slice(code.letters().as_bytes());
+        let builder = || Builder::new(PATTERN.parse()?).prologue(PROLOGUE)?.psk(0, &key);
+        let version = |error: snow::Error| ChannelError::Version(error.to_string());
+        let mut noise = builder().and_then(side).map_err(version)?;
+        let mut buffer = vec![0; PART];
+        while !noise.is_handshake_finished() {
+            if noise.is_my_turn() {
+                let length = noise.write_message(&[], &mut buffer).map_err(version)?;
+                write_part(&mut stream, &buffer[..length])?;
+            } else {
+                // A host that cannot read the first message closes the connection.
+                let part = read_part(&mut stream, FIRST_BYTES - 2).map_err(|error| match error.kind() {
+                    io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
+                        ChannelError::Code
+                    }
+                    _ => error.into(),
+                })?;
+                noise.read_message(&part, &mut buffer).map_err(|_| ChannelError::Code)?;
+            }
+        }
+        Ok(Self { stream, noise: noise.into_transport_mode().map_err(version)? })
+    }
+
+    /// Sends a message.
+    pub(crate) fn send<T: Serialize>(&mut self, message: &T) -> Result<(), ChannelError> {
+        let strange = |error: &dyn std::fmt::Display| ChannelError::Version(error.to_string());
+        let bytes = serde_json::to_vec(message).map_err(|error| strange(&error))?;
+        let mut sealed = vec![0; PART + 16];
+        self.stream.until = Instant::now() + TIMEOUT;
+        // An empty part ends the message.
+        for part in bytes.chunks(PART).chain([&[][..]]) {
+            let length = self.noise.write_message(part, &mut sealed).map_err(|error| strange(&error))?;
+            write_part(&mut self.stream, &sealed[..length])?;
+        }
+        Ok(())
+    }
+
+    /// Waits for a message.
+    pub(crate) fn receive<T: DeserializeOwned>(&mut self) -> Result<T, ChannelError> {
+        self.stream.until = Instant::now() + TIMEOUT;
+        self.receive_in_time()
+    }
+
+    fn receive_in_time<T: DeserializeOwned>(&mut self) -> Result<T, ChannelError> {
+        let strange = |error: &dyn std::fmt::Display| ChannelError::Version(error.to_string());
+        let (mut message, mut opened) = (Vec::new(), vec![0; PART]);
+        loop {
+            let sealed = read_part(&mut self.stream, PART + 16)?;
+            let length = self.noise.read_message(&sealed, &mut opened).map_err(|error| strange(&error))?;
+            if length == 0 {
+                return serde_json::from_slice(&message).map_err(|error| strange(&error));
+            }
+            message.extend_from_slice(&opened[..length]);
+            if message.len() > MESSAGE_MAX {
+                return Err(ChannelError::Version("a message is too long".to_owned()));
+            }
+        }
+    }
+}
+
+fn write_part(stream: &mut Limited, part: &[u8]) -> io::Result<()> {
+    let length = u16::try_from(part.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&length.to_be_bytes()[..], part].concat())
+}
+
+fn read_part(stream: &mut Limited, longest: usize) -> io::Result<Vec<u8>> {
+    let mut length = [0; 2];
+    stream.read_exact(&mut length)?;
+    let length = usize::from(u16::from_be_bytes(length));
+    if length > longest {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut part = vec![0; length];
+    stream.read_exact(&mut part)?;
+    Ok(part)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::TcpListener;
+    use std::thread;
+
+    fn connect(codes: [&Code; 2]) -> [Result<Channel, ChannelError>; 2] {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let stream = TcpStream::connect(listener.local_addr().expect("an address")).expect("a connection");
+        let code = codes[0].clone();
+        let caller = thread::spawn(move || {
+            let mut channel = Channel::call(stream, &code)?;
+            channel.send(&()).map(|()| channel)
+        });
+        let answer = Channel::answer(listener.accept().expect("a connection").0, codes[1]).map(|(channel, ())| channel);
+        [caller.join().expect("no panic"), answer]
+    }
+
+    #[test]
+    fn two_hosts_with_the_same_code_exchange_long_messages() {
+        let code = Code::new().expect("chance");
+        let [caller, member] = connect([&code, &code]);
+        let (mut caller, mut member) = (caller.expect("a channel"), member.expect("a channel"));
+        let text = "x".repeat(200_000);
+        let sent = text.clone();
+        let sender = thread::spawn(move || caller.send(&sent).map(|()| caller));
+        assert_eq!(member.receive::<String>().expect("a message"), text);
+        let mut caller = sender.join().expect("no panic").expect("sent");
+        member.send(&7).expect("sent");
+        assert_eq!(caller.receive::<u8>().expect("a message"), 7);
+    }
+
+    #[test]
+    fn bytes_that_keep_coming_do_not_move_the_deadline() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let mut slow = TcpStream::connect(listener.local_addr().expect("an address")).expect("a connection");
+        let stream = listener.accept().expect("a connection").0;
+        let sender = thread::spawn(move || {
+            while slow.write_all(&[255]).is_ok() {
+                thread::sleep(Duration::from_millis(10));
+            }
+        });
+        let mut stream = Limited { stream, until: Instant::now() + Duration::from_millis(100) };
+        let error = read_part(&mut stream, PART + 16).expect_err("the part takes ten minutes");
+        assert_eq!(reason(&error), "the other host did not answer in time");
+        drop(stream);
+        sender.join().expect("no panic");
+    }
+
+    #[test]
+    fn a_host_with_another_code_learns_nothing() {
+        let [caller, member] = connect([&Code::new().expect("chance"), &Code::new().expect("chance")]);
+        assert!(matches!(member, Err(ChannelError::Code)));
+        drop(member);
+        assert!(matches!(caller, Err(ChannelError::Code)), "{:?}", caller.err());
+    }
+}

@@ -1,0 +1,101 @@
+//! The port of `belay invite`. Every host in the network can connect to it. So a connection gets the command's time only
+//! with a first message that proves the code, and none can end the invitation.
+//! Wrong codes are not counted: in an hour no one can try a noticeable share of 2⁶⁰.
+
+use super::channel::{Channel, ChannelError, FIRST_BYTES, HANDSHAKE_TIMEOUT};
+use super::code::Code;
+use serde::de::DeserializeOwned;
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, TcpListener, TcpStream};
+use std::time::Instant;
+
+/// Further connections replace the oldest ones. A host that joins has sent its first message before that.
+const WAITING_MAX: usize = 256;
+
+/// A connection whose first message is not complete yet.
+struct Waiting {
+    stream: TcpStream,
+    from: IpAddr,
+    since: Instant,
+}
+
+/// A host that has sent a first message: what it says, if it knows the code.
+pub(crate) struct Visit<T> {
+    pub(crate) from: IpAddr,
+    pub(crate) result: Result<(Channel, T), ChannelError>,
+}
+
+pub(crate) struct Door {
+    listener: TcpListener,
+    waiting: VecDeque<Waiting>,
+}
+
+impl Door {
+    pub(crate) fn new(listener: TcpListener) -> io::Result<Self> {
+        listener.set_nonblocking(true)?;
+        Ok(Self { listener, waiting: VecDeque::new() })
+    }
+
+    /// The next host, if there is one now.
+    pub(crate) fn next<T: DeserializeOwned>(&mut self, code: &Code) -> Option<Visit<T>> {
+        // An error concerns one connection, or passes.
+        for (stream, from) in std::iter::from_fn(|| self.listener.accept().ok()).take(WAITING_MAX / 8) {
+            if stream.set_nonblocking(true).is_ok() {
+                self.waiting.push_back(Waiting { stream, from: from.ip().to_canonical(), since: Instant::now() });
+            }
+        }
+        while self.waiting.len() > WAITING_MAX {
+            self.waiting.pop_front();
+        }
+        for _ in 0..self.waiting.len() {
+            let waiting = self.waiting.pop_front()?;
+            match waiting.stream.peek(&mut [0; FIRST_BYTES]) {
+                Ok(FIRST_BYTES) => {
+                    return Some(Visit { from: waiting.from, result: Channel::answer(waiting.stream, code) });
+                }
+                Ok(0) => {}
+                Err(error) if error.kind() != ErrorKind::WouldBlock => {}
+                _ if waiting.since.elapsed() > HANDSHAKE_TIMEOUT => {}
+                _ => self.waiting.push_back(waiting),
+            }
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Write;
+    use std::thread;
+
+    #[test]
+    fn silent_slow_and_wrong_connections_keep_no_host_out() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("an address");
+        let (mut door, code) = (Door::new(listener).expect("a door"), Code::new().expect("chance"));
+        let mut others = Vec::new();
+        // Nothing, the beginning of a first message, a wrong one, and one that announces more than it has.
+        let starts: [&[u8]; 4] = [&[], &[0, 48, 1], &[[0, 48].as_slice(), &[7; 48]].concat(), &[255; 60]];
+        for start in starts.iter().cycle().take(2 * WAITING_MAX + 40) {
+            let mut other = TcpStream::connect(address).expect("a connection");
+            other.write_all(start).expect("sent");
+            others.push(other);
+            // Few enough that the test stays within the usual limit of open files.
+            others.drain(..others.len().saturating_sub(WAITING_MAX + 20));
+            assert!(door.next::<u8>(&code).is_none_or(|visit| matches!(visit.result, Err(ChannelError::Code))));
+            assert!(door.waiting.len() <= WAITING_MAX);
+        }
+        let known = code.clone();
+        let host = thread::spawn(move || Channel::call(TcpStream::connect(address)?, &known)?.send(&7).map(drop));
+        let said = loop {
+            match door.next::<u8>(&code).map(|visit| visit.result) {
+                Some(Ok((_, said))) => break said,
+                _ => thread::yield_now(),
+            }
+        };
+        assert_eq!(said, 7);
+        host.join().expect("no panic").expect("sent");
+    }
+}

@@ -1,0 +1,218 @@
+//! What the cluster must know of this host: its name, its address, and how the others can switch it off.
+
+use crate::shared::client::describe;
+use crate::shared::config::fence_agents;
+use crate::shared::config::hosts::add_node;
+use crate::shared::console::{Console, Failure};
+use belay_config::Cluster;
+use belay_config::edit::{Attributes, Edit};
+use belay_config::model::{Device, FenceDevice, Method};
+use clap::Args;
+use nix::ifaddrs::getifaddrs;
+use serde::{Deserialize, Serialize};
+use std::fs;
+use std::net::{IpAddr, UdpSocket};
+use std::path::PathBuf;
+use std::process::Command;
+
+/// What the cluster must know of a host.
+#[derive(Debug, Default, Args)]
+pub(crate) struct HostArgs {
+    /// This host's address for the other hosts [default: the one with which it reaches them]
+    #[arg(long, value_name = "IP")]
+    pub(crate) address: Option<String>,
+    /// The address of its BMC, through which the others switch it off when it is lost
+    #[arg(long, value_name = "IP[:PORT]")]
+    pub(crate) bmc: Option<String>,
+    /// The BMC's user
+    #[arg(long, value_name = "NAME", requires = "bmc")]
+    pub(super) bmc_user: Option<String>,
+    /// A file with the BMC's password
+    #[arg(long, value_name = "FILE", requires = "bmc")]
+    pub(super) bmc_password_file: Option<PathBuf>,
+    /// The host has no BMC
+    #[arg(long, conflicts_with = "bmc")]
+    pub(super) no_bmc: bool,
+    /// Ask nothing: take the defaults
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+}
+
+/// How the cluster reaches and fences a host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HostFacts {
+    pub(crate) name: String,
+    pub(crate) address: String,
+    /// The arguments of `fence_ipmilan`.
+    pub(crate) bmc: Option<Attributes>,
+}
+
+/// The cipher suites of BMCs, the better one first. The wrong one costs each later call some seconds.
+const CIPHERS: [&str; 2] = ["17", "3"];
+const AGENT: &str = "fence_ipmilan";
+
+impl HostFacts {
+    /// Takes them from the command line, the host and the administrator. `towards` is an address of another member.
+    pub(crate) fn ask(arguments: &HostArgs, towards: &str, console: &mut Console) -> Result<Self, Failure> {
+        let name = name()?;
+        let known = arguments.address.clone();
+        let found = known.is_none().then(|| own_address(towards)).flatten().map(|address| address.to_string());
+        let address = match known {
+            Some(address) => address,
+            None => ask(&format!("The address of {name} for the other hosts"), found, arguments.yes, console)?,
+        };
+        address_of_this_host(&address)?;
+        Ok(Self { bmc: bmc(&name, arguments, console)?, name, address })
+    }
+
+    /// The fence device and the method that uses it.
+    pub(crate) fn fencing(&self) -> Option<(FenceDevice, Method)> {
+        let name = format!("bmc-{}", self.name);
+        let device = Device { fence_device: name.clone(), arguments: Vec::new() };
+        let method = Method { name: "power".to_owned(), devices: vec![device] };
+        Some((FenceDevice { name, agent: AGENT.to_owned(), arguments: self.bmc.clone()? }, method))
+    }
+}
+
+/// Asks for a value with a default. Without questions, the default counts.
+pub(crate) fn ask(
+    question: &str,
+    default: Option<String>,
+    silent: bool,
+    console: &mut Console,
+) -> Result<String, Failure> {
+    loop {
+        if let Some(default) = default.as_ref().filter(|_| silent) {
+            return Ok(default.clone());
+        }
+        if silent {
+            return Err(Failure::new(2, format!("belay: there is no default here; give an option for: {question}")));
+        }
+        let shown = default.as_ref().map(|default| format!(" [{default}]")).unwrap_or_default();
+        let answer = console.ask_for(&format!("{question}{shown}: "), false)?.trim().to_owned();
+        match (answer.is_empty(), &default) {
+            (false, _) => return Ok(answer),
+            (true, Some(default)) => return Ok(default.clone()),
+            (true, None) => {}
+        }
+    }
+}
+
+/// The host's name, by which `belayd` finds itself in `cluster.conf`.
+pub(crate) fn name() -> Result<String, Failure> {
+    let name = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+    let valid = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
+    if name.is_empty() || !name.chars().all(valid) || name.starts_with("localhost") {
+        let text =
+            format!("belay: this host is called '{name}'. Give it a name of its own: hostnamectl hostname node1");
+        return Err(Failure::new(1, text));
+    }
+    Ok(name)
+}
+
+/// The address with which this host reaches another one, or that of its first network card.
+fn own_address(towards: &str) -> Option<IpAddr> {
+    // Nothing is sent: the kernel only chooses the route.
+    let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
+    let routed = socket.connect((towards, 9)).and_then(|()| socket.local_addr()).map(|own| own.ip());
+    let own = routed.ok().filter(|address| !address.is_loopback());
+    own.or_else(|| {
+        let cards = getifaddrs().ok()?.filter(|card| !card.interface_name.starts_with("virbr"));
+        let addresses = cards.filter_map(|card| Some(card.address?.as_sockaddr_in()?.ip()));
+        addresses.map(IpAddr::V4).find(|address| !address.is_loopback())
+    })
+}
+
+fn address_of_this_host(address: &str) -> Result<(), Failure> {
+    let parsed = belay_proto::value::ip(address).map_err(|cause| {
+        let text =
+            format!("belay: '{address}' is not an IP address: {cause}; list those of this host with: ip address");
+        Failure::new(2, text)
+    })?;
+    if UdpSocket::bind((parsed, 0)).is_err() || parsed.is_loopback() {
+        let text = format!("belay: {address} is no address of this host that others can reach; see: ip address");
+        return Err(Failure::new(2, text));
+    }
+    Ok(())
+}
+
+/// Asks for the BMC, and tries it.
+fn bmc(name: &str, arguments: &HostArgs, console: &mut Console) -> Result<Option<Attributes>, Failure> {
+    if arguments.no_bmc || (arguments.yes && arguments.bmc.is_none()) {
+        return Ok(None);
+    }
+    let found = bmc_address();
+    loop {
+        let place = match &arguments.bmc {
+            Some(place) => place.clone(),
+            None => {
+                let default = Some(found.clone().unwrap_or_else(|| "none".to_owned()));
+                ask("The address of its BMC, with which the others can switch it off", default, false, console)?
+            }
+        };
+        if place == "none" {
+            return Ok(None);
+        }
+        let user = match &arguments.bmc_user {
+            Some(user) => user.clone(),
+            None => ask("  user", None, arguments.yes, console)?,
+        };
+        let password = match &arguments.bmc_password_file {
+            Some(file) => fs::read(file)
+                .map_err(|error| describe(&error))
+                .and_then(|bytes| belay_config::password(&bytes).map_err(|error| error.to_string()))
+                .map_err(|cause| Failure::new(1, format!("belay: cannot read {}: {cause}", file.display())))?,
+            None if arguments.yes => return Err(Failure::new(2, "belay: --bmc needs --bmc-password-file with --yes")),
+            None => console.ask_for("  password: ", true)?,
+        };
+        match try_bmc(&place, &user, &password) {
+            Ok(device) => {
+                console.print(&format!("The BMC of {name} answers.\n"))?;
+                return Ok(Some(device));
+            }
+            Err(error) if arguments.bmc.is_some() => {
+                return Err(Failure::new(1, format!("belay: the BMC {place} cannot be used: {error}")));
+            }
+            Err(error) => console.print_error(&format!("The BMC {place} cannot be used: {error}. Try again.")),
+        }
+    }
+}
+
+/// The address that the BMC itself reports.
+fn bmc_address() -> Option<String> {
+    let said = Command::new("ipmitool").args(["lan", "print"]).output().ok()?.stdout;
+    let said = String::from_utf8_lossy(&said);
+    let address = said.lines().find_map(|line| line.strip_prefix("IP Address  ")?.split_once(": "))?.1;
+    (address != "0.0.0.0").then(|| address.to_owned())
+}
+
+/// Finds the arguments with which the fence agent can use a BMC.
+fn try_bmc(place: &str, user: &str, password: &str) -> Result<Attributes, String> {
+    let (address, port) = match place.rsplit_once(':').filter(|(address, _)| !address.contains(':')) {
+        Some((address, port)) => (address, Some(port)),
+        None => (place, None),
+    };
+    let mut result = Err(String::new());
+    for cipher in CIPHERS {
+        let values = [("ipaddr", Some(address)), ("ipport", port), ("login", Some(user)), ("passwd", Some(password))];
+        let fixed = [("lanplus", Some("1")), ("cipher", Some(cipher))];
+        let device: Attributes = values
+            .into_iter()
+            .chain(fixed)
+            .filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())))
+            .collect();
+        result = fence_agents::status(AGENT, &device).map(|()| device);
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
+}
+
+/// The changes of the configuration that add a host with its fence device.
+pub(crate) fn edits(cluster: &Cluster, host: &HostFacts) -> Vec<Edit> {
+    let (device, method) = host.fencing().unzip();
+    let address = vec![("address".to_owned(), host.address.clone())];
+    let node = add_node(cluster, host.name.clone(), method.into_iter().collect(), address);
+    device.map(Edit::AddFenceDevice).into_iter().chain(node).collect()
+}

@@ -1,0 +1,57 @@
+//! The daemons of libvirt on this host: `libvirtd`, or the modular ones as on RHEL. A start of one kind stops the other.
+
+/// The modular daemons that `virtqemud` asks about the parts of a VM, and the one that serves other hosts.
+const HELPERS: [&str; 6] = [
+    "virtnetworkd.socket",
+    "virtnodedevd.socket",
+    "virtnwfilterd.socket",
+    "virtproxyd.socket",
+    "virtsecretd.socket",
+    "virtstoraged.socket",
+];
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Libvirt {
+    /// The daemon that other hosts connect to.
+    pub(crate) listener: &'static str,
+    /// The units that a member needs.
+    pub(crate) units: Vec<&'static str>,
+}
+
+impl Libvirt {
+    /// The kind that is enabled, or else runs, or else is installed. `holds` runs `systemctl QUESTION UNIT`.
+    pub(crate) fn find(holds: impl Fn(&str, &str) -> bool) -> Self {
+        let decides = |question| {
+            let has = |daemon| ["socket", "service"].iter().any(|kind| holds(question, &format!("{daemon}.{kind}")));
+            Some(has("virtqemud")).filter(|modular| *modular != has("libvirtd"))
+        };
+        let modular = decides("is-enabled").or_else(|| decides("is-active"));
+        if !modular.unwrap_or_else(|| holds("cat", "virtqemud.socket")) {
+            return Self { listener: "libvirtd", units: vec!["libvirtd.service"] };
+        }
+        // RPM packages enable their sockets, but do not start them.
+        let helpers = HELPERS.into_iter().filter(|socket| holds("is-enabled", socket));
+        Self { listener: "virtproxyd", units: helpers.chain(["virtqemud.socket"]).collect() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kind_that_the_administrator_chose_stays() {
+        let units = |facts: &str| Libvirt::find(|question, unit| facts.contains(&format!("{question} {unit}"))).units;
+        for (facts, expected) in [
+            ("cat libvirtd.socket", "libvirtd.service"),
+            ("cat virtqemud.socket", "virtqemud.socket"),
+            ("cat virtqemud.socket, is-enabled libvirtd.service", "libvirtd.service"),
+            ("cat virtqemud.socket, is-active libvirtd.socket", "libvirtd.service"),
+            ("is-enabled virtqemud.service, is-active libvirtd.service", "virtqemud.socket"),
+            ("is-enabled virtqemud.socket, is-enabled libvirtd.socket, is-active libvirtd.socket", "libvirtd.service"),
+            ("is-enabled virtqemud.socket, is-enabled virtnetworkd.socket", "virtnetworkd.socket virtqemud.socket"),
+        ] {
+            assert_eq!(units(facts).join(" "), expected, "{facts}");
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Makes hosts members of a cluster, and takes them out: `belay init`, `invite`, `join` and `leave`. `belay renew`
+//! then replaces the secrets that a former member knows.
+//!
+//! ```text
+//!   first host                                   next host
+//!   init ── writes the files, starts corosync
+//!     │     and belayd
+//!   invite ── shows a code ───── typed there ──► join
+//!     │ ◄── name, address, BMC ─────────────────── │
+//!     │ changes cluster.conf on all members        │
+//!     │ ── cluster.conf, key, authority ─────────► writes the files, starts corosync and belayd
+//! ```
+
+pub(crate) mod application;
+pub(crate) mod begun;
+pub(crate) mod certificates;
+pub(crate) mod channel;
+pub(crate) mod code;
+pub(crate) mod door;
+pub(crate) mod files;
+pub(crate) mod host;
+mod libvirt;
+pub(crate) mod renewal;
+pub(crate) mod services;
+
+use super::checks::WAIT;
+use super::config::corosync;
+use super::config::findings::{self, valid};
+use super::config::quorum::sentences;
+use super::console::{Console, Failure};
+use super::daemon::connect;
+use super::examination;
+use super::paths::{self, cluster_conf};
+use belay_config::corosync::{is_example, is_ours};
+use belay_config::{Cluster, Validated};
+use std::path::Path;
+
+/// Only root can set up a host, and only one that is in no cluster. Returns the cluster whose files `init` or `join` wrote
+/// before an error stopped them.
+pub(crate) fn unfinished(socket: &Path) -> Result<Option<Validated>, Failure> {
+    if !nix::unistd::geteuid().is_root() {
+        return Err(Failure::new(1, "belay: only root can do this; try sudo"));
+    }
+    let (file, present) = (cluster_conf(), corosync::present());
+    let is_new = present.is_empty() || is_example(&present);
+    if !file.exists() && (is_new || is_ours(&present)) {
+        return Ok(None);
+    }
+    if connect(socket).is_ok() {
+        let text = "belay: this host is in a cluster already: belay status shows it. To add another host: belay invite. To \
+                    leave the cluster: belay leave";
+        return Err(Failure::new(1, text));
+    }
+    if !is_ours(&present) {
+        let found = if is_new { file } else { paths::corosync_conf() };
+        let text = format!(
+            "belay: this host has a configuration that init and join did not write: {}. To use it, see /usr/share/doc/belay/docs/by-hand.md. \
+             To begin anew, move it away",
+            found.display()
+        );
+        return Err(Failure::new(1, text));
+    }
+    valid(&file.display().to_string(), &findings::read(&file)?).map(Some)
+}
+
+/// Starts this host as a member, and says what is missing and what comes next.
+pub(crate) fn begin(cluster: &Cluster, socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+    services::start(cluster, socket, console)?;
+    console.print(&format!("\nThis host is a member of the cluster {}.\n", cluster.name))?;
+    console.print_now(&format!("{}\n\n", sentences(cluster)))?;
+    examination::print_problems(socket, WAIT, console)?;
+    console.print(
+        "\nTo see the cluster:  belay status\nTo protect a VM that libvirt has on this host:  belay vm add NAME\n",
+    )?;
+    Ok(0)
+}

@@ -1,0 +1,192 @@
+//! Writes the files of a member, and starts what it needs.
+
+use super::certificates::authority::{Authority, Holder};
+use super::certificates::given::needed;
+use super::certificates::libvirt::Certificates;
+use super::certificates::qemu::QemuCertificates;
+use super::files::{keep, write};
+use super::host;
+use super::libvirt::Libvirt;
+use super::renewal::remove_other_keys;
+use crate::shared::client::{Client, describe};
+use crate::shared::config::corosync::{present, refuse_here};
+use crate::shared::console::{Console, Failure};
+use crate::shared::paths::{cluster_conf, corosync_conf};
+use belay_config::{Cluster, corosync};
+use belay_proto::control::{Phase, Status};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+/// Corosync and `belayd` need some seconds, and the first start of libvirt can take longer.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// What a member needs from the cluster.
+pub(crate) struct Membership<'a> {
+    pub(crate) text: &'a str,
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) corosync_key: Option<&'a [u8]>,
+    pub(crate) authority: Option<&'a Authority>,
+    pub(crate) qemu_authority: Option<&'a Authority>,
+}
+
+/// Writes the files that make this host a member. `cluster.conf` is the last one: without it, the command begins anew.
+pub(crate) fn prepare(membership: &Membership<'_>, console: &mut Console) -> Result<(), Failure> {
+    let text = corosync::write(membership.cluster, membership.corosync_key.is_some());
+    refuse_here(&text, None)?;
+    if let Some(authority) = membership.authority {
+        Certificates::of_this_host().store(authority)?;
+    }
+    // Those of an earlier cluster would make migrations fail.
+    let _ = std::fs::remove_file(QemuCertificates::of_this_host().remove()?);
+    if let Some(authority) = membership.qemu_authority {
+        QemuCertificates::of_this_host().store(authority)?;
+    }
+    let corosync_conf = corosync_conf();
+    let key = corosync_conf.with_file_name("authkey");
+    let differs = |content| std::fs::read(&key).is_ok_and(|present| present != content);
+    if !corosync::is_ours(&present()) && membership.corosync_key.is_some_and(differs) {
+        let kept = keep(&key)?;
+        console.print_error(&format!("This host had another key for corosync. It is now {}.", kept.display()));
+    }
+    if let Some(content) = membership.corosync_key {
+        write(&key, content, 0o400)?;
+    }
+    if corosync_conf.exists() && !corosync::is_ours(&present()) {
+        keep(&corosync_conf)?;
+    }
+    write(&corosync_conf, text.as_bytes(), 0o644)?;
+    write(&cluster_conf(), membership.text.as_bytes(), 0o640)
+}
+
+/// Starts a host that has the files of a member, and waits until it works. It can be repeated after an error.
+pub(crate) fn start(cluster: &Cluster, socket: &Path, console: &mut Console) -> Result<Status, Failure> {
+    let name = host::name()?;
+    let own = cluster
+        .node_named(&name)
+        .ok_or_else(|| Failure::new(1, format!("belay: the cluster {} has no host {name}", cluster.name)))?;
+    let certificates = Certificates::of_this_host();
+    let authority = certificates.authority();
+    let (qemu, holder) =
+        (QemuCertificates::of_this_host(), Holder { name: &own.name, address: corosync::address(own) });
+    if let Some(authority) = qemu.authority() {
+        qemu.create(&authority, holder)?;
+    }
+    if let Some(authority) = &authority {
+        certificates.certify(authority, holder)?;
+        accept_migrations()?;
+    } else if needed(cluster) && certificates.given(corosync::address(own)).is_some() {
+        // Everyone with a certificate of that authority would get the rights of root.
+        let listener = libvirt().listener;
+        console.print_error(&format!(
+            "VMs can migrate to this host when libvirt listens for the others. Name them in tls_allowed_dn_list of \
+             /etc/libvirt/{listener}.conf first, then run: systemctl enable --now {listener}-tls.socket"
+        ));
+    }
+    start_units()?;
+    wait(socket, console)
+}
+
+fn libvirt() -> Libvirt {
+    Libvirt::find(|question, unit| systemctl(&[question, unit]).is_ok())
+}
+
+/// Lets libvirt listen for other hosts. systemd refuses a socket whose service runs; the VMs do not notice the restart.
+fn accept_migrations() -> Result<(), Failure> {
+    let listener = libvirt().listener;
+    let (socket, tls) = (format!("{listener}.socket"), format!("{listener}-tls.socket"));
+    if systemctl(&["is-active", "--quiet", &tls]).is_ok() {
+        return reload_certificates();
+    }
+    systemctl(&["enable", "--quiet", &tls])?;
+    systemctl(&["stop", &format!("{listener}.service"), &socket])?;
+    systemctl(&["start", &tls])
+}
+
+/// Lets libvirt read its certificates again. A daemon that does not run reads them at its start.
+pub(crate) fn reload_certificates() -> Result<(), Failure> {
+    let listener = libvirt().listener;
+    let service = format!("{listener}.service");
+    let is_active = |unit: &str| systemctl(&["is-active", "--quiet", unit]).is_ok();
+    if !is_active(&format!("{listener}-tls.socket")) || !is_active(&service) {
+        return Ok(());
+    }
+    let mut reload = Command::new("timeout");
+    reload.args(["20", "virt-admin", "--connect", &format!("{listener}:///system"), "server-update-tls", listener]);
+    if reload.stdin(Stdio::null()).output().is_ok_and(|output| output.status.success()) {
+        return Ok(());
+    }
+    // Its socket for administrators may be disabled. VMs do not notice a restart, but a migration would fail.
+    systemctl(&["try-restart", &service])
+}
+
+pub(crate) fn refuse_migrations() -> Result<(), Failure> {
+    let listener = libvirt().listener;
+    systemctl(&["disable", "--now", "--quiet", &format!("{listener}-tls.socket")])?;
+    // The daemon has the socket open, and the certificates in its memory.
+    systemctl(&["try-restart", &format!("{listener}.service")])
+}
+
+/// Starts the daemons, now and at each boot.
+pub(super) fn start_units() -> Result<(), Failure> {
+    // It would stop the VMs of the cluster. It must not be stopped itself now, because that stops them too.
+    let _ = systemctl(&["disable", "--quiet", "libvirt-guests.service"]);
+    let libvirt = libvirt().units;
+    systemctl(&[&["enable", "--quiet", "corosync.service", "belayd.service"], &libvirt[..]].concat())?;
+    systemctl(&[&["start"], &libvirt[..]].concat())?;
+    // A distribution may have started corosync with its example.
+    systemctl(&["restart", "corosync.service", "belayd.service"])
+}
+
+pub(crate) fn systemctl(arguments: &[&str]) -> Result<(), Failure> {
+    let failed = |reason: &str| Failure::new(1, format!("belay: systemctl {}: {reason}", arguments.join(" ")));
+    let output = Command::new("systemctl").args(arguments).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| failed(&describe(&error)))?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    if output.status.success() { Ok(()) } else { Err(failed(said.trim())) }
+}
+
+/// Waits until the daemon on this host works in a quorate cluster.
+pub(crate) fn wait(socket: &Path, console: &mut Console) -> Result<Status, Failure> {
+    let until = Instant::now() + START_TIMEOUT;
+    let mut said = "";
+    loop {
+        let status = Client::connect(socket).and_then(|mut client| client.status());
+        let waits_for = match &status {
+            Ok(status) if status.quorate && status.phase == Phase::Working => return Ok(status.clone()),
+            Ok(status) if !status.quorate => "the other hosts",
+            Ok(_) => "the cluster's state",
+            Err(_) => "corosync and belayd to start",
+        };
+        if Instant::now() >= until {
+            let text = format!(
+                "belay: this host still waits for {waits_for}. See why with: belay status, and journalctl --boot --unit corosync \
+                 --unit belayd"
+            );
+            return Err(Failure::new(1, text));
+        }
+        if said != waits_for && console.hints {
+            console.print_error(&format!("Waiting for {waits_for} …"));
+            said = waits_for;
+        }
+        sleep(Duration::from_millis(200));
+    }
+}
+
+/// Takes the files of a cluster away from this host. They stay in a folder, where only root can read them. `cluster.conf` is the
+/// last one: without it, `belay leave` cannot be repeated after an interruption.
+pub(crate) fn put_aside(into: &Path) -> Result<(), Failure> {
+    let corosync_conf = corosync_conf();
+    remove_other_keys();
+    let qemu = QemuCertificates::of_this_host().remove()?;
+    let files = [qemu, corosync_conf.with_file_name("authkey"), corosync_conf, cluster_conf()];
+    for file in Certificates::of_this_host().ours().into_iter().chain(files).filter(|file| file.exists()) {
+        let content = std::fs::read(&file);
+        let failed = |error| Failure::new(1, format!("belay: cannot move {}: {}", file.display(), describe(&error)));
+        let name = file.file_name().unwrap_or_default();
+        write(&into.join(name), &content.map_err(failed)?, 0o600)?;
+        std::fs::remove_file(&file).map_err(failed)?;
+    }
+    Ok(())
+}

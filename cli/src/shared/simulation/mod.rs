@@ -1,0 +1,111 @@
+//! Runs the cluster's engine on a copy of its state, or on a new cluster with a `cluster.conf`.
+
+pub(crate) mod report;
+
+use super::client::{Client, describe};
+use super::console::Failure;
+use super::daemon::refused;
+use belay_engine::rehearsal::{Played, Rehearsal, RehearsalError, SimulatedEvent};
+use belay_engine::state::State;
+use belay_proto::control::SnapshotReply;
+use belay_proto::{NodeId, ServiceName};
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::path::Path;
+use std::time::Duration;
+
+/// The time limit for fetching the state of a large cluster.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The exit status if a service would have no host.
+pub(crate) const NO_PLACE_STATUS: u8 = 3;
+
+/// A copy of the running cluster's state.
+pub(crate) fn copy(socket: &Path) -> Result<State, Failure> {
+    let mut client = Client::connect(socket)?;
+    let nothing = serde_json::json!({});
+    let reply: SnapshotReply = client.call("Snapshot", &nothing, Some(REPLY_TIMEOUT)).map_err(refused)?;
+    State::restore(&reply.snapshot).map_err(|error| Failure::new(1, format!("belay: {error}")))
+}
+
+/// Starts a simulation with a copy of the running cluster's state.
+pub(crate) fn live(socket: &Path, out: &mut String) -> Result<Rehearsal, Failure> {
+    let rehearsal = Rehearsal::of(copy(socket)?).map_err(simulation_error)?;
+    let state = rehearsal.state();
+    let (online, all) = (state.online().count(), state.config().map_or(0, |config| config.nodes.len()));
+    let version = state.config().map_or(0, |config| config.version);
+    let services = state.services().count();
+    let _ = writeln!(
+        out,
+        "A copy of the running cluster: configuration version {version}, members online: {online} of {all}, \
+         services: {services}"
+    );
+    Ok(rehearsal)
+}
+
+/// Plays a new configuration on a copy of the running cluster, and describes the effects. The cluster finds the VMs in
+/// `running` on `node`.
+pub(crate) fn configure<'a>(
+    socket: &Path,
+    text: &str,
+    running: impl Iterator<Item = &'a ServiceName>,
+    node: NodeId,
+) -> Result<String, Failure> {
+    let mut rehearsal = live(socket, &mut String::new())?;
+    running.for_each(|vm| rehearsal.runs(vm.clone(), node));
+    let (before, already) = (rehearsal.places(), rehearsal.without_a_place());
+    let played = rehearsal.play(&SimulatedEvent::Configure(text.to_owned())).map_err(simulation_error)?;
+    let mut without_place = rehearsal.without_a_place();
+    without_place.retain(|name, _| !already.contains_key(name));
+    let title = "Effects, played on a copy of the running cluster";
+    let effects = report::step(title, &played, &rehearsal, false);
+    Ok(shortened(&effects) + &shortened(&report::summary(&before, &rehearsal, &without_place)))
+}
+
+/// Leaves out lines before the last one of a long text, so that the question after it stays in view.
+fn shortened(text: &str) -> String {
+    const SHOWN: usize = 30;
+    let lines: Vec<&str> = text.split_inclusive('\n').collect();
+    match lines.as_slice() {
+        [first @ .., last] if first.len() > SHOWN => {
+            format!("{}  … and {} more\n{last}", first[..SHOWN].concat(), first.len() - SHOWN)
+        }
+        _ => text.to_owned(),
+    }
+}
+
+/// Starts a simulation of a new cluster.
+pub(crate) fn switched_on(file: &Path) -> Result<Rehearsal, Failure> {
+    begin(file).map(|(rehearsal, _)| rehearsal)
+}
+
+pub(crate) fn begin(file: &Path) -> Result<(Rehearsal, Played), Failure> {
+    let name = file.display().to_string();
+    let unreadable = |reason: &str| Failure::new(1, format!("belay: cannot read {name}: {reason}"));
+    let bytes = std::fs::read(file).map_err(|error| unreadable(&describe(&error)))?;
+    let text = belay_config::decode(&bytes).map_err(|error| unreadable(&error.to_string()))?;
+    let made = Rehearsal::cold(&text, &BTreeSet::new());
+    made.map_err(|error| match error {
+        RehearsalError::Config(_) => {
+            Failure::new(1, format!("belay: {error}\nSee all errors with: belay check {name}"))
+        }
+        other => simulation_error(other),
+    })
+}
+
+/// Converts an error of the simulation.
+pub(crate) fn simulation_error(error: RehearsalError) -> Failure {
+    Failure::new(1, format!("belay: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::shortened;
+
+    #[test]
+    fn a_long_report_keeps_its_beginning_and_its_last_line() {
+        let lines = |count: u32| (1..=count).map(|line| format!("{line}\n")).collect::<String>();
+        assert_eq!(shortened(&lines(31)), lines(31));
+        assert_eq!(shortened(&lines(50)), lines(30) + "  … and 19 more\n50\n");
+    }
+}

@@ -1,0 +1,21 @@
+//! Durations on the command line.
+
+use super::console;
+use belay_proto::Span;
+
+pub(crate) fn span(text: &str) -> Result<Span, String> {
+    text.parse().map_err(|error: belay_proto::time::SpanError| error.to_string())
+}
+
+/// Says how each duration with an unusual spelling was understood.
+pub(crate) fn tell_unusual_spans(matches: &clap::ArgMatches, console: &mut console::Console) {
+    let spans = matches.ids().filter(|id| matches.try_get_one::<Span>(id.as_str()).is_ok_and(|span| span.is_some()));
+    for text in spans.filter_map(|id| matches.get_raw(id.as_str())?.next()?.to_str()) {
+        if let Some(read) = belay_proto::value::duration(text).ok().filter(|read| !read.usual) {
+            console.print_error(&format!("Note: '{text}' is read as {}", read.value));
+        }
+    }
+    if let Some((_, matches)) = matches.subcommand() {
+        tell_unusual_spans(matches, console);
+    }
+}

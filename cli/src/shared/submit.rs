@@ -1,0 +1,191 @@
+//! Sends a request to the daemon and waits for the result, also across a restart of the daemon. The request has an id,
+//! so repeating it has no second effect (design S12).
+
+use super::client::{Client, ClientError};
+use super::console::Console;
+use belay_proto::control::{ControlError, SubmitParameters, Verdict};
+use belay_proto::entry::{ClusterRequest, Request};
+use belay_proto::{Code, RequestId, Span};
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// How long the command tries to reach the daemon again.
+pub(crate) const RECONNECT: Span = Span::seconds(60);
+
+/// After a connection of this length, a new failure gets the full time to reconnect.
+const STABLE_AFTER: Duration = Duration::from_secs(5);
+
+/// How many such connections a change of the configuration may lose.
+const LONG_ATTEMPTS_MAX: u32 = 2;
+
+/// The environment variable for another time limit.
+pub(crate) const RECONNECT_VARIABLE: &str = "BELAY_RECONNECT";
+
+/// The time limits of a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timeouts {
+    /// The time to reconnect.
+    pub(crate) reconnect: Duration,
+    /// The time to wait for the result; none means no limit.
+    pub(crate) wait: Option<Duration>,
+}
+
+impl Timeouts {
+    /// Reads the time limits from the environment.
+    pub(crate) fn from_environment() -> Self {
+        let set = std::env::var(RECONNECT_VARIABLE).ok().and_then(|text| text.parse::<Span>().ok());
+        Self { reconnect: set.unwrap_or(RECONNECT).into(), wait: None }
+    }
+}
+
+/// Says so if the environment has a time that is ignored, or that has an unusual spelling.
+pub(crate) fn environment_note() -> Option<String> {
+    let text = std::env::var(RECONNECT_VARIABLE).ok().filter(|text| !text.is_empty())?;
+    match belay_proto::value::duration(&text) {
+        Ok(read) => (!read.usual).then(|| format!("Note: {RECONNECT_VARIABLE}='{text}' is read as {}", read.value)),
+        Err(cause) => Some(format!("Note: {RECONNECT_VARIABLE}='{text}' is ignored: {cause}")),
+    }
+}
+
+/// The result of [`submit`].
+pub(crate) enum Submitted {
+    /// The cluster answered.
+    Verdict(Verdict),
+    /// The time limit passed. The request stays in force.
+    TimedOut(RequestId),
+}
+
+/// Creates a unique id.
+pub(crate) fn new_id() -> Result<RequestId, ClientError> {
+    uuid::Uuid::new_v4()
+        .to_string()
+        .parse()
+        .map_err(|error: belay_proto::ids::IdError| ClientError::Unexpected(error.to_string()))
+}
+
+/// How often the command calls the [`Watcher`].
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs regularly while a request has no result. It may end the wait.
+pub(crate) type Watcher<'a> = dyn FnMut(&mut Console) -> ControlFlow<()> + 'a;
+
+/// Sends the request over `client`, and over new connections if that one breaks.
+pub(crate) fn submit(
+    client: Client,
+    path: &Path,
+    request: Request,
+    timeouts: Timeouts,
+    console: &mut Console,
+) -> Result<Submitted, ClientError> {
+    submit_and_watch(client, path, request, timeouts, &mut |_| ControlFlow::Continue(()), console)
+}
+
+/// Like [`submit`], but calls `watcher` every second until there is a result.
+pub(crate) fn submit_and_watch(
+    client: Client,
+    path: &Path,
+    request: Request,
+    timeouts: Timeouts,
+    watcher: &mut Watcher,
+    console: &mut Console,
+) -> Result<Submitted, ClientError> {
+    let id = new_id()?;
+    let is_change =
+        matches!(request, Request::Cluster(ClusterRequest::Configure { .. } | ClusterRequest::Define { .. }));
+    let parameters = SubmitParameters { id: id.clone(), request };
+    let deadline = timeouts.wait.map(|wait| Instant::now() + wait);
+    let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
+    let mut connected = Ok(client);
+    let (mut away, mut long_attempts): (Option<Reconnect>, u32) = (None, 0);
+    loop {
+        let asked = Instant::now();
+        let tried = connected.and_then(|mut client| {
+            client.call_once("Submit", &parameters)?;
+            await_verdict(&mut client, deadline, watcher, console)
+        });
+        let problem = match tried {
+            Ok(None) => return Ok(Submitted::TimedOut(id)),
+            Ok(Some(verdict)) if away.as_ref().is_some_and(|away| away.is_temporary_verdict(&verdict)) => {
+                ClientError::Refused(ControlError::Unavailable { reason: verdict.reason })
+            }
+            Ok(Some(verdict)) => return Ok(Submitted::Verdict(verdict)),
+            Err(problem) if is_temporary(&problem) => problem,
+            Err(problem) => return Err(problem),
+        };
+        if asked.elapsed() > STABLE_AFTER {
+            (away, long_attempts) = (None, long_attempts + 1);
+        }
+        // A change needs no VM to move. If each attempt ends with the daemon, the change itself may be the cause.
+        if is_change && long_attempts >= LONG_ATTEMPTS_MAX {
+            return Err(problem);
+        }
+        let away = away.get_or_insert_with(|| {
+            console.print_error(&format!("{problem}; trying again for up to {}", Span::from(timeouts.reconnect)));
+            Reconnect::new(timeouts.reconnect)
+        });
+        let Some(pause) = away.next_pause() else { return Err(problem) };
+        if deadline.is_some_and(|deadline| left(deadline) <= pause) {
+            return Ok(Submitted::TimedOut(id));
+        }
+        std::thread::sleep(pause);
+        connected = Client::connect(path);
+    }
+}
+
+/// Waits for the verdict. None if the time limit passed or the watcher ended the wait.
+fn await_verdict(
+    client: &mut Client,
+    deadline: Option<Instant>,
+    watcher: &mut Watcher,
+    console: &mut Console,
+) -> Result<Option<Verdict>, ClientError> {
+    loop {
+        let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        match client.receive(Some(left.unwrap_or(PROGRESS_INTERVAL).min(PROGRESS_INTERVAL))) {
+            Ok((verdict, _)) => return Ok(Some(verdict)),
+            Err(ClientError::TimedOut) if left.is_some_and(|left| left <= PROGRESS_INTERVAL) => return Ok(None),
+            Err(ClientError::TimedOut) => {
+                if watcher(console).is_break() {
+                    return Ok(None);
+                }
+            }
+            Err(problem) => return Err(problem),
+        }
+    }
+}
+
+/// Whether the command should retry after this error.
+fn is_temporary(problem: &ClientError) -> bool {
+    match problem {
+        ClientError::Unreachable { .. } | ClientError::Broken(_) | ClientError::TimedOut => true,
+        ClientError::Refused(ControlError::Unavailable { .. }) => true,
+        ClientError::Refused(_) | ClientError::UnknownMethod | ClientError::Unexpected(_) => false,
+    }
+}
+
+/// The pauses and the time limit for reconnecting to a daemon.
+#[derive(Debug)]
+pub(crate) struct Reconnect {
+    until: Instant,
+    pause: Duration,
+}
+
+impl Reconnect {
+    pub(crate) fn new(limit: Duration) -> Self {
+        Self { until: Instant::now() + limit, pause: Duration::from_millis(50) }
+    }
+
+    /// Whether the verdict only says that the restarted daemon has not reached the others yet. The cluster may have
+    /// accepted the request before.
+    fn is_temporary_verdict(&self, verdict: &Verdict) -> bool {
+        verdict.code == Code::Quorum && Instant::now() + self.pause <= self.until
+    }
+
+    /// The next pause, doubling up to a second; none after the time limit.
+    pub(crate) fn next_pause(&mut self) -> Option<Duration> {
+        let pause = self.pause;
+        self.pause = (pause * 2).min(Duration::from_secs(1));
+        (Instant::now() + pause <= self.until).then_some(pause)
+    }
+}

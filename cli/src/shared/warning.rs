@@ -1,0 +1,41 @@
+//! The warnings about a disarmed cluster, an old status and a password on the command line, for all commands.
+
+use super::times::rough;
+use belay_engine::node::Node;
+use belay_proto::Span;
+use belay_proto::control::Status;
+
+/// For commands that take settings of fence devices. All users of a host can read the arguments of its processes.
+pub(crate) fn visible_password<'a>(arguments: impl Iterator<Item = &'a str>) -> Option<String> {
+    let mut settings = arguments.flat_map(|argument| argument.split(',')).filter_map(|setting| setting.split_once('='));
+    let (name, _) =
+        settings.find(|(name, value)| !value.is_empty() && !name.starts_with('-') && belay_config::is_secret(name))?;
+    Some(format!(
+        "warning: other users of this host can read {name} on the command line. This asks for it instead: belay fence-device set \
+         DEVICE {name}"
+    ))
+}
+
+/// The age of a status that is not current.
+pub(crate) fn age(status: &Status) -> Option<Span> {
+    (status.age_ms > Node::FRESH_MS).then(|| Span::millis(status.age_ms))
+}
+
+/// The warning; none if the status is current, or shows by its missing quorum that it is not.
+pub(crate) fn old(status: &Status) -> Option<String> {
+    let age = rough(age(status).filter(|_| status.quorate)?);
+    Some(format!(
+        "This status is {age} OLD: corosync delivers nothing, and no VM is recovered; see why with: belay doctor"
+    ))
+}
+
+/// The warning; none if the cluster is armed.
+pub(crate) fn disarmed(status: &Status) -> Option<String> {
+    let disarmed = status.disarmed.as_ref()?;
+    Some(format!(
+        "The cluster is DISARMED for another {} by {}: nothing is fenced or recovered ({})",
+        rough(disarmed.until.since(status.time)),
+        disarmed.by,
+        disarmed.reason
+    ))
+}
