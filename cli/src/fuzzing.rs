@@ -1,33 +1,11 @@
 //! Entry points for the fuzz targets. They call no daemon and read no file.
 
-use crate::belay;
-use crate::old::{clustat, clusvcadm};
+pub use crate::belay::{prints as belay_prints, understands as belay_understands};
+pub use crate::old::clustat::prints as clustat_prints;
+pub use crate::old::clusvcadm::asks_for as clusvcadm_asks_for;
 use crate::shared::client::{self, Client, ClientError};
-use crate::shared::console::{Console, Failure};
-use belay_proto::control::{EventsReply, Status, WhyReply};
-use belay_proto::entry::Request;
-use std::ffi::OsString;
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
-
-/// The request that `clusvcadm` would send in a cluster with this status.
-pub fn clusvcadm_asks_for(status: &Status, arguments: &[String], console: &mut Console) -> Option<Request> {
-    clusvcadm::asks_for(status, arguments, console)
-}
-
-/// Prints this status as `clustat` would with these arguments.
-///
-/// # Errors
-/// As for the command.
-pub fn clustat_prints(status: &Status, arguments: &[String], console: &mut Console) -> Result<Option<u8>, Failure> {
-    clustat::prints(status, arguments, console)
-}
-
-/// Whether `belay` accepts a command line. The first element is its name.
-#[must_use]
-pub fn belay_understands(arguments: &[OsString]) -> bool {
-    belay::understands(arguments)
-}
 
 /// The result of a client whose daemon sends these bytes and closes the connection.
 ///
@@ -45,17 +23,4 @@ pub fn receive_reply<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<(T,
         });
         Client::of(ours).receive(Some(client::REPLY_TIMEOUT))
     })
-}
-
-/// Prints these replies as `belay` would.
-///
-/// # Errors
-/// As for the command.
-pub fn belay_prints(
-    status: &Status,
-    why: Option<&WhyReply>,
-    events: Option<&EventsReply>,
-    console: &mut Console,
-) -> Result<(), Failure> {
-    belay::prints(status, why, events, console)
 }

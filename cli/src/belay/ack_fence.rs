@@ -2,8 +2,7 @@
 
 use crate::shared::ack_fence::{self, Confirms};
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::no_member;
-use crate::shared::names::find_member;
+use crate::shared::daemon::named_member;
 use belay_proto::control::Status;
 use belay_proto::entry::{ClusterRequest, Request};
 use clap::Args;
@@ -28,7 +27,7 @@ pub(super) struct AckFence {
 
 impl AckFence {
     pub(super) fn request(&self, status: &Status) -> Result<Request, Failure> {
-        let node = find_member(status, &self.node).map_err(|text| no_member(&text))?.id;
+        let node = named_member(status, &self.node)?.id;
         Ok(ClusterRequest::AcknowledgeFence { node }.into())
     }
 }

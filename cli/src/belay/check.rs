@@ -1,7 +1,6 @@
 //! `belay check`: checks a `cluster.conf` before a daemon uses it. With `--survives`, checks that all services have a
 //! host after the loss of any host.
 
-use crate::shared::client::describe;
 use crate::shared::config::findings::{open, print_findings, refuse_new_mistakes};
 use crate::shared::config::{corosync, exposure, fence_agents};
 use crate::shared::console::{Console, Failure, plain};
@@ -171,8 +170,9 @@ fn read(socket: &Path, file: &Path, console: &mut Console) -> Result<u8, Failure
     refuse_new_mistakes(&mut reading, socket);
     print_findings(&reading, console)?;
     let exposed = match &reading.cluster {
-        Some(cluster) => exposure::warnings(file, &opened, cluster)
-            .map_err(|error| Failure::new(1, format!("belay: cannot read {name}: {}", describe(&error))))?,
+        Some(cluster) => {
+            exposure::warnings(file, &opened, cluster).map_err(|error| Failure::of_file("read", file, &error))?
+        }
         None => Vec::new(),
     };
     for warning in &exposed {

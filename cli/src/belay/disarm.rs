@@ -2,12 +2,10 @@
 //! warns while the cluster is disarmed.
 
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::{connect, refused};
-use crate::shared::request::report;
+use crate::shared::request::granted;
 use crate::shared::spans::span;
-use crate::shared::submit::{Submitted, Timeouts, submit};
+use belay_proto::Span;
 use belay_proto::entry::{ClusterRequest, Request};
-use belay_proto::{Code, Span};
 use clap::Subcommand;
 use std::path::Path;
 
@@ -59,14 +57,7 @@ pub(super) fn run(socket: &Path, command: &ArmCommand, console: &mut Console) ->
             ("arm the cluster", "armed: the cluster fences lost hosts and recovers their VMs\n".to_owned())
         }
     };
-    let (client, status) = connect(socket)?;
-    match submit(client, socket, command.request(), Timeouts::from_environment(), console).map_err(refused)? {
-        Submitted::Verdict(verdict) if verdict.code == Code::Success => {
-            console.print_result(&verdict, |_, _| done)?;
-            Ok(0)
-        }
-        Submitted::Verdict(verdict) => report(what, &verdict, false, &status, console),
-        // Cannot happen: the request has no time limit.
-        Submitted::TimedOut(id) => Err(Failure::new(1, format!("belay: {what}: no outcome yet (id {id})"))),
-    }
+    let verdict = granted(socket, command.request(), what, None, console)?;
+    console.print_result(&verdict, |_, _| done)?;
+    Ok(0)
 }

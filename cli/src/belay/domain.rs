@@ -157,7 +157,7 @@ struct DomainHost {
     priority: Option<u8>,
 }
 
-pub(super) fn list(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
+fn list(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
     let cluster = in_force(versions)?;
     let domains = cluster.failover_domains.iter().map(|(key, domain)| {
         let hosts = domain.members.iter().filter_map(|(id, priority)| {

@@ -2,8 +2,7 @@
 
 use crate::shared::client::{self, Client, ClientError};
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::{ask, no_member, no_service, refused};
-use crate::shared::names::{find_member, find_service};
+use crate::shared::daemon::{ask, named_member, named_service, refused};
 use crate::shared::spans::span;
 use crate::shared::submit::{Reconnect, Timeouts};
 use crate::shared::tables::paint_event;
@@ -14,6 +13,7 @@ use belay_proto::{NodeId, Span};
 use clap::Args;
 use jiff::tz::TimeZone;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -51,13 +51,11 @@ pub(super) struct Events {
 
 pub(super) fn run(socket: &Path, options: &Events, console: &mut Console) -> Result<u8, Failure> {
     let (mut client, status) = ask(socket, console)?;
-    let service = options.service.as_deref().map(|text| find_service(&status, text)).transpose();
-    let service = service.map_err(|text| no_service(&text))?;
-    let node = options.node.as_deref().map(|text| find_member(&status, text).map(|member| member.id)).transpose();
-    let node = node.map_err(|text| no_member(&text))?;
+    let service = options.service.as_deref().map(|text| named_service(&status, text)).transpose()?;
+    let node = options.node.as_deref().map(|text| named_member(&status, text).map(|member| member.id)).transpose()?;
     let since = options.since.map(|span| status.time - span);
     let mut parameters = EventsParameters { service, node, since, last: Some(options.last), before: None };
-    let layout = Layout::new(options, &status);
+    let layout = Layout::new(options.causes, &status);
     let timeouts = Some(client::REPLY_TIMEOUT);
     if !options.follow {
         let reply: EventsReply = client.call("Events", &parameters, timeouts).map_err(refused)?;
@@ -73,9 +71,6 @@ pub(super) fn run(socket: &Path, options: &Events, console: &mut Console) -> Res
     }
 }
 
-/// Has no values: following ends only with an error.
-enum Never {}
-
 fn follow(
     client: &mut Client,
     socket: &Path,
@@ -83,16 +78,15 @@ fn follow(
     layout: &Layout,
     seen: &mut Option<EventId>,
     console: &mut Console,
-) -> Result<Result<Never, ClientError>, Failure> {
+) -> Result<Result<Infallible, ClientError>, Failure> {
     if let Err(problem) = client.call_for_more("Events", parameters) {
         return Ok(Err(problem));
     }
     // The first reply comes at once, the next ones with new events. Older events need a second connection, because this
     // one is busy with the stream.
-    let first = client
+    let mut next = client
         .receive::<EventsReply>(Some(client::REPLY_TIMEOUT))
         .and_then(|(reply, _)| with_earlier_events(reply.events, &mut Client::connect(socket)?, parameters, *seen));
-    let mut next = first;
     loop {
         match next {
             Ok(events) => show(&events, layout, seen, console)?,
@@ -172,14 +166,7 @@ fn show(
 
 /// For the fuzz targets: prints events as `belay events` does, with and without `--causes`.
 pub(super) fn prints(status: &Status, events: &[HistoryEvent], console: &mut Console) -> Result<(), Failure> {
-    let mut layout = Layout {
-        causes: true,
-        names: status.members.iter().map(|member| (member.id, member.name.clone())).collect(),
-        subject_width: 0,
-    };
-    show(events, &layout, &mut None, console)?;
-    layout.causes = false;
-    show(events, &layout, &mut None, console)
+    [true, false].into_iter().try_for_each(|causes| show(events, &Layout::new(causes, status), &mut None, console))
 }
 
 /// The format of event lines.
@@ -191,12 +178,12 @@ struct Layout {
 }
 
 impl Layout {
-    fn new(options: &Events, status: &Status) -> Self {
+    fn new(causes: bool, status: &Status) -> Self {
         let members = status.members.iter().map(|member| member.name.as_str());
         let subjects = status.services.iter().map(|service| service.name.as_str()).chain(members);
         let subject_width = subjects.map(|name| name.chars().count()).max().unwrap_or(0).max(CLUSTER.len());
         let names = status.members.iter().map(|member| (member.id, member.name.clone())).collect();
-        Self { causes: options.causes, names, subject_width }
+        Self { causes, names, subject_width }
     }
 
     fn line(&self, event: &HistoryEvent, colour: bool, zone: &TimeZone) -> String {

@@ -1,13 +1,11 @@
 //! `belay fence` and `belay fence test`: fence a host on purpose, and show that its fence devices work.
 
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::{ask, no_member};
+use crate::shared::daemon::{ask, named_member};
 use crate::shared::fence::{self, fence_now, running_on, wait_until_back};
-use crate::shared::mode::{self, Host};
-use crate::shared::names::find_member;
 use crate::shared::request::TIMEOUT_STATUS;
-use crate::shared::simulation;
 use crate::shared::spans::span;
+use crate::shared::{mode, simulation};
 use belay_engine::state::State;
 use belay_proto::control::{MemberStatus, Status};
 use belay_proto::{NodeMode, Span};
@@ -83,11 +81,11 @@ pub(super) fn run(socket: &Path, options: &Fence, console: &mut Console) -> Resu
 /// Empties each host, fences it, waits until it is back, and returns its VMs.
 fn test(socket: &Path, test: &FenceTest, console: &mut Console) -> Result<u8, Failure> {
     let (_, status) = ask(socket, console)?;
-    let named = test.nodes.iter().map(|name| find_member(&status, name).map_err(|text| no_member(&text)));
+    let named = test.nodes.iter().map(|name| named_member(&status, name));
     let mut members = named.collect::<Result<Vec<_>, _>>()?;
     if let Some(own) = members.iter().find(|member| member.local) {
-        let text = format!("belay: this command runs on {}, and would end with it: run it on another host", own.name);
-        return Err(Failure::new(1, text));
+        let text = format!("this command runs on {}, and would end with it: run it on another host", own.name);
+        return Err(Failure::of(text));
     }
     if members.is_empty() {
         members = status.members.iter().filter(|member| member.online && member.configured && !member.local).collect();
@@ -115,19 +113,14 @@ fn keeps_quorum(state: &State, status: &Status, member: &MemberStatus) -> Result
         none if none.is_empty() => "add a host, or see two_node in cluster.conf".to_owned(),
         names => format!("first start {names}"),
     };
-    Err(Failure::new(
-        1,
-        format!("belay: {} is not tested, because the others have no quorum without it: {advice}", member.name),
-    ))
+    Err(Failure::of(format!("{} is not tested, because the others have no quorum without it: {advice}", member.name)))
 }
 
 fn agrees_to_test(member: &MemberStatus, console: &mut Console) -> Result<bool, Failure> {
     let name = &member.name;
-    console
-        .print_now(&format!("Migrate all VMs away from {name}, cut its power, and wait until it is back [y/N]? "))?;
-    let mut answer = String::new();
-    console.input.read_line(&mut answer)?;
-    Ok(matches!(answer.trim(), "y" | "yes"))
+    let answer = console
+        .typed(&format!("Migrate all VMs away from {name}, cut its power, and wait until it is back [y/N]? "))?;
+    Ok(matches!(answer.as_str(), "y" | "yes"))
 }
 
 fn test_one(
@@ -137,19 +130,12 @@ fn test_one(
     wait: Span,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let host = |off| Host {
-        node: member.name.clone(),
-        off,
-        reason: (!off).then(|| "test of its fence devices".to_owned()),
-        wait: Some(wait),
-        no_wait: false,
-    };
-    mode::run(socket, NodeMode::Maintenance, &host(false), console)?;
+    mode::set(socket, NodeMode::Maintenance, &member.name, Some("test of its fence devices"), wait, console)?;
     let (client, now) = ask(socket, console)?;
     let left = running_on(&now, member.id);
     if !left.is_empty() {
-        let text = format!("belay: {} was not fenced, because these are still there: {}", member.name, left.join(", "));
-        return Err(Failure::new(1, text));
+        let text = format!("{} was not fenced, because these are still there: {}", member.name, left.join(", "));
+        return Err(Failure::of(text));
     }
     let began = Instant::now();
     let fenced = fence_now(client, socket, member, status, console);
@@ -160,7 +146,7 @@ fn test_one(
         let text = format!("{problem}\nIt stays in maintenance. When it is back: belay maintenance {name} --off");
         return Err(Failure::new(TIMEOUT_STATUS, text));
     }
-    mode::run(socket, NodeMode::Maintenance, &host(true), console)?;
+    mode::set(socket, NodeMode::Maintenance, &member.name, None, wait, console)?;
     fenced?;
     console.print(&format!("The record of this test: belay events --node {}\n", member.name))
 }

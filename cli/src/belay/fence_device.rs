@@ -104,7 +104,7 @@ struct Listed {
     hosts: Vec<String>,
 }
 
-pub(super) fn list(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
+fn list(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
     let cluster = in_force(versions)?;
     let switched_off_by = |name: &str| {
         let uses = |node: &&belay_config::model::Node| {

@@ -54,7 +54,7 @@ pub(super) fn run(socket: &Path, options: &Init, console: &mut Console) -> Resul
     let host = HostFacts::ask(&options.host, OUTSIDE, console)?;
     let text = first_configuration(&name, &host)?;
     let cluster = valid("the new cluster.conf", &text)?;
-    let key = new_key().map_err(|error| Failure::new(1, format!("belay: no key can be made: {error}")))?;
+    let key = new_key().map_err(|error| Failure::of(format!("no key can be made: {error}")))?;
     let given = Certificates::of_this_host().given(&host.address);
     given.as_ref().map_or(Ok(()), Given::check)?;
     let authority = given.is_none().then(Authority::first).transpose()?;

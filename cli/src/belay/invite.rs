@@ -3,9 +3,9 @@
 //! The port is open only while this command runs, so the daemon never listens on the network.
 
 use crate::shared::client::describe;
-use crate::shared::config::change::{self, Approval, Change, Outcome};
+use crate::shared::config::change::{self, InForce};
 use crate::shared::config::corosync::present;
-use crate::shared::config::findings::valid;
+use crate::shared::config::findings::{cluster_of, valid};
 use crate::shared::config::quorum::sentences;
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
@@ -19,11 +19,10 @@ use crate::shared::setup::certificates::qemu::QemuCertificates;
 use crate::shared::setup::channel::Channel;
 use crate::shared::setup::code::Code;
 use crate::shared::setup::door::{Door, Visit};
-use crate::shared::setup::files::failed;
 use crate::shared::setup::host::{HostFacts, edits};
 use crate::shared::setup::{begun, renewal};
 use crate::shared::submit::new_id;
-use belay_config::edit::{self, Edit, Subject};
+use belay_config::edit::{Edit, Subject};
 use belay_config::{Cluster, corosync};
 use belay_proto::control::{MemberState, MemberStatus, Status};
 use belay_proto::{RequestId, Span, Timestamp};
@@ -75,12 +74,13 @@ impl Default for Invite {
 pub(super) fn run(socket: &Path, options: &Invite, console: &mut Console) -> Result<u8, Failure> {
     let (_, status) = connect(socket)?;
     if !corosync::is_ours(&present()) {
-        let text = "belay: corosync.conf was written by hand. Let Belay write it, and then add the host: belay config corosync";
-        return Err(Failure::new(1, text));
+        let text =
+            "corosync.conf was written by hand. Let Belay write it, and then add the host: belay config corosync";
+        return Err(Failure::of(text));
     }
     let listener = TcpListener::bind(("::", options.port)).or_else(|_| TcpListener::bind(("0.0.0.0", options.port)));
     let in_use = |error: io::Error| {
-        Failure::new(1, format!("belay: cannot wait on port {}: {}; try --port", options.port, describe(&error)))
+        Failure::of(format!("cannot wait on port {}: {}; try --port", options.port, describe(&error)))
     };
     let mut door = listener.and_then(Door::new).map_err(in_use)?;
     let address = own_address(socket, &status)?;
@@ -89,7 +89,7 @@ pub(super) fn run(socket: &Path, options: &Invite, console: &mut Console) -> Res
         console.print_error(&format!("warning: a code is valid for {VALID_MAX} at most, not for {}", options.span));
     }
     for _ in 0..options.hosts.unwrap_or(usize::MAX) {
-        let code = Code::new().map_err(|error| failed("make a code", &error))?;
+        let code = Code::new().map_err(|error| Failure::cannot("make a code", &error))?;
         let port = if options.port == PORT { String::new() } else { format!(" --port {}", options.port) };
         console.print_now(&format!(
             "\nTo add a host, run there:  belay join {address}{port}\nIts code, for one host and {span}:  {code}\n"
@@ -109,10 +109,8 @@ pub(super) fn run(socket: &Path, options: &Invite, console: &mut Console) -> Res
 
 /// Where the other hosts reach this one.
 fn own_address(socket: &Path, status: &Status) -> Result<String, Failure> {
-    let (_, text) = Versions::new(socket.to_owned()).text_or_in_force(None)?;
-    let cluster = belay_config::read("cluster.conf", &text).cluster;
-    let own = cluster.as_ref().and_then(|cluster| cluster.nodes.get(&status.node));
-    Ok(own.map(belay_config::corosync::address).unwrap_or_default().to_owned())
+    let cluster = InForce::ask(socket)?.cluster;
+    Ok(cluster.nodes.get(&status.node).map(corosync::address).unwrap_or_default().to_owned())
 }
 
 /// One code, and the host that uses it.
@@ -204,23 +202,19 @@ impl Invitation<'_> {
 
     fn welcome(&mut self, application: &Application, console: &mut Console) -> Result<Reply, Failure> {
         if let Some(other) = self.added.as_ref().filter(|added| **added != application.host.name) {
-            return Err(Failure::new(
-                1,
-                format!("this code was used for {other}. The next one appears when that host is online"),
-            ));
+            return Err(Failure::of(format!(
+                "this code was used for {other}. The next one appears when that host is online"
+            )));
         }
         if renewal::last(self.socket).is_ok_and(|last| last.runs || last.trouble.is_some()) {
-            return Err(Failure::new(
-                1,
-                "the hosts have not finished renewing their secrets. Run belay renew there first",
-            ));
+            return Err(Failure::of("the hosts have not finished renewing their secrets. Run belay renew there first"));
         }
         let warnings = clocks((console.now)(), application.time).into_iter().collect();
         let boot = application.boot.as_deref().unwrap_or(self.stand_in.as_str());
         let configuration = add(application, boot, self.socket, console)?;
         self.added = Some(application.host.name.clone());
         let key = corosync_conf().with_file_name("authkey");
-        let read = || fs::read(&key).map_err(|error| failed(&format!("read {}", key.display()), &error));
+        let read = || fs::read(&key).map_err(|error| Failure::of_file("read", &key, &error));
         Ok(Reply::Welcome {
             configuration,
             corosync_key: corosync::is_encrypted(&present()).then(read).transpose()?,
@@ -242,22 +236,20 @@ fn clocks(here: Timestamp, there: Timestamp) -> Option<String> {
 fn add(application: &Application, boot: &str, socket: &Path, console: &mut Console) -> Result<String, Failure> {
     let host = &application.host;
     let (_, status) = connect(socket)?;
-    let versions = Versions::new(socket.to_owned());
-    let (replaces, old) = versions.text_or_in_force(None)?;
-    let cluster = belay_config::read("cluster.conf", &old).cluster;
-    let cluster = cluster.as_deref().cloned().unwrap_or_default();
+    let old = InForce::ask(socket)?;
+    let cluster = &old.cluster;
     let given = application.certificates.as_ref();
     if let Some(conflict) =
-        needed(&cluster).then(|| conflict(&Certificates::of_this_host(), &host.name, given)).flatten()
+        needed(cluster).then(|| conflict(&Certificates::of_this_host(), &host.name, given)).flatten()
     {
         return Err(Failure::new(1, conflict));
     }
     let is_begun = |member: &MemberStatus| member.state == MemberState::Unknown && begun::has(&host.name, boot);
     let edits = match names::member(&status, &host.name).filter(|member| member.configured) {
-        None => edits(&cluster, host),
-        Some(member) if is_begun(member) => replace(&cluster, host),
+        None => edits(cluster, host),
+        Some(member) if is_begun(member) => replace(cluster, host),
         // The name's old machine must be off, because this one takes its place.
-        Some(member) if runs_nothing(member, &status) => replace(&cluster, host),
+        Some(member) if runs_nothing(member, &status) => replace(cluster, host),
         Some(member) if member.online => {
             return Err(Failure::new(1, format!("{} is a member already. Give this host another name", host.name)));
         }
@@ -270,18 +262,14 @@ fn add(application: &Application, boot: &str, socket: &Path, console: &mut Conso
             return Err(Failure::new(1, text));
         }
     };
-    let text = edit::apply(&old, &edits).map_err(|error| Failure::new(1, error.to_string()))?;
+    let change = old.edited(&edits)?;
     begun::set(&host.name, Some(boot))?;
     // Without the new host, the cluster may have no quorum for a change.
-    if belay_config::read("cluster.conf", &text).cluster.as_deref() == Some(&cluster) {
-        return Ok(old);
+    if cluster_of(&change.text).as_ref() == Ok(cluster) {
+        return Ok(old.text);
     }
-    let change = Change::new("cluster.conf", text, replaces);
-    let approval = Approval { yes: true, dry_run: false };
-    match console.quietly(|console| change::make(&versions, change, approval, console))? {
-        Outcome::Invalid => Err(Failure::new(1, "the configuration has an error; see it with: belay check")),
-        _ => versions.text_or_in_force(None).map(|(_, text)| text),
-    }
+    change::make_quietly(socket, change, console)?;
+    Ok(InForce::ask(socket)?.text)
 }
 
 /// Whether the old machine of this name is proven to run no VM. A daemon that was stopped leaves its VMs running.

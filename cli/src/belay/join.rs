@@ -10,7 +10,7 @@ use crate::shared::setup::channel::{Channel, ChannelError};
 use crate::shared::setup::code::Code;
 use crate::shared::setup::host::{HostArgs, HostFacts};
 use crate::shared::setup::services::{Membership, prepare};
-use crate::shared::setup::{begin, begun, unfinished};
+use crate::shared::setup::{begin, unfinished};
 use clap::Args;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
@@ -58,7 +58,7 @@ pub(super) fn run(socket: &Path, options: &Join, console: &mut Console) -> Resul
     let given = Certificates::of_this_host().given(&host.address);
     let reply = apply(options, &host, given.as_ref(), console)?;
     let (configuration, corosync_key, authority, qemu_authority, warnings) = match reply {
-        Reply::Refused(reason) => return Err(Failure::new(1, format!("belay: {} says: {reason}", options.member))),
+        Reply::Refused(reason) => return Err(Failure::of(format!("{} says: {reason}", options.member))),
         Reply::Welcome { configuration, corosync_key, authority, qemu_authority, warnings } => {
             (configuration, corosync_key, authority, qemu_authority, warnings)
         }
@@ -102,7 +102,7 @@ fn apply(
             host: host.clone(),
             time: (console.now)(),
             certificates: certificates.cloned(),
-            boot: begun::boot_id(),
+            boot: belay_files::boot_id().ok(),
         };
         let answered = Channel::call(stream, &code).and_then(|mut channel| {
             channel.send(&application)?;
@@ -113,20 +113,16 @@ fn apply(
                 console.print_error(&format!("{error}. Try again."));
             }
             Err(error @ ChannelError::Broken(_)) => {
-                let text = format!("belay: {}: {error}. Run the same command again", options.member);
-                return Err(Failure::new(1, text));
+                return Err(Failure::of(format!("{}: {error}. Run the same command again", options.member)));
             }
-            other => return other.map_err(|error| Failure::new(1, format!("belay: {}: {error}", options.member))),
+            other => return other.map_err(|error| Failure::of(format!("{}: {error}", options.member))),
         }
     }
 }
 
 fn connect(member: &str, port: u16) -> Result<TcpStream, Failure> {
     let resolved = (member, port).to_socket_addrs();
-    let unknown = |error| {
-        let text = format!("belay: {member} cannot be found ({}). Use its IP address", describe(&error));
-        Failure::new(1, text)
-    };
+    let unknown = |error| Failure::of(format!("{member} cannot be found ({}). Use its IP address", describe(&error)));
     let mut last = None;
     for address in resolved.map_err(unknown)? {
         match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
@@ -136,7 +132,7 @@ fn connect(member: &str, port: u16) -> Result<TcpStream, Failure> {
     }
     let reason = last.map(|error| describe(&error)).unwrap_or_default();
     let text = format!(
-        "belay: {member} does not answer on port {port} ({reason}). Run belay invite there, and let a firewall accept this port"
+        "{member} does not answer on port {port} ({reason}). Run belay invite there, and let a firewall accept this port"
     );
-    Err(Failure::new(1, text))
+    Err(Failure::of(text))
 }

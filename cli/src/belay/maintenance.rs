@@ -1,9 +1,8 @@
 //! `belay maintenance` and `belay standby`: empty a host. The comments are also the `--help` texts.
 
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::no_member;
+use crate::shared::daemon::named_member;
 use crate::shared::mode::{self, Host};
-use crate::shared::names::find_member;
 use belay_proto::NodeMode;
 use belay_proto::control::Status;
 use belay_proto::entry::Request;
@@ -52,7 +51,7 @@ impl ModeCommand {
 
     pub(super) fn request(&self, status: &Status) -> Result<Request, Failure> {
         let (mode, host) = self.parts();
-        mode::request(mode, host, find_member(status, &host.node).map_err(|text| no_member(&text))?)
+        mode::request(mode, host, named_member(status, &host.node)?)
     }
 }
 

@@ -248,14 +248,14 @@ pub(crate) fn command_line() -> clap::Command {
     Options::command()
 }
 
-/// For the fuzz targets.
-pub(crate) fn understands(arguments: &[OsString]) -> bool {
+/// For the fuzz targets: whether `belay` accepts a command line. The first element is its name.
+pub fn understands(arguments: &[OsString]) -> bool {
     let matches = Options::command().try_get_matches_from(arguments);
     matches.is_ok_and(|matches| Options::from_arg_matches(&matches).is_ok())
 }
 
-/// For the fuzz targets.
-pub(crate) fn prints(
+/// For the fuzz targets: prints these replies as `belay` would.
+pub fn prints(
     status: &Status,
     why: Option<&WhyReply>,
     events: Option<&EventsReply>,

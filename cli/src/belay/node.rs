@@ -1,16 +1,17 @@
 //! `belay node`: the hosts in the configuration. The comments are also the `--help` texts.
 
-use crate::shared::config::change::{self, Approval, Change, Outcome};
+use crate::shared::config::change::{self, Approval, InForce, Outcome};
 use crate::shared::config::corosync::copy_to;
 use crate::shared::config::edits::{Setting, set, setting, with_settings};
-use crate::shared::config::hosts::{add_node, remove_node, remove_own_devices};
+use crate::shared::config::findings::cluster_of;
+use crate::shared::config::hosts::{add_node, remove_with_own_devices};
 use crate::shared::config::versions::Versions;
 use crate::shared::config::{host_file, quorum};
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::ask;
 use crate::shared::tables;
 use belay_config::corosync;
-use belay_config::edit::{self, Subject};
+use belay_config::edit::Subject;
 use belay_config::model::{Device, Method};
 use belay_proto::control::MemberStatus;
 use clap::Subcommand;
@@ -76,29 +77,22 @@ pub(super) fn run(socket: PathBuf, command: NodeCommand, console: &mut Console) 
         return list(&socket, console);
     }
     let changes_quorum = !matches!(command, NodeCommand::Set { .. });
-    let versions = Versions::new(socket);
-    let (replaces, old) = versions.text_or_in_force(None)?;
-    let cluster = belay_config::read("cluster.conf", &old).cluster;
-    let cluster = cluster.as_deref().cloned().unwrap_or_default();
+    let old = InForce::ask(&socket)?;
     let (edits, approval, steps) = match command {
         NodeCommand::List => return Ok(0),
         NodeCommand::Set { name, settings, approval } => (set(&Subject::Node(name), settings), approval, String::new()),
         NodeCommand::Add { name, settings, fence, approval } => {
             let methods = fence.iter().map(|text| method(text)).collect::<Result<_, _>>()?;
-            let steps = steps_to_add(&name, &versions.socket);
-            (add_node(&cluster, name, methods, settings), approval, steps)
+            let steps = steps_to_add(&name, &socket);
+            (add_node(&old.cluster, name, methods, settings), approval, steps)
         }
         NodeCommand::Remove { name, approval } => {
-            let steps = steps_to_remove(&name);
-            let mut edits = remove_own_devices(&cluster, &name);
-            edits.extend(remove_node(&cluster, name));
-            (edits, approval, steps)
+            (remove_with_own_devices(&old.cluster, &name), approval, steps_to_remove(&name))
         }
     };
-    let text = edit::apply(&old, &edits).map_err(|error| Failure::new(1, format!("belay: {error}")))?;
-    let cluster = belay_config::read("cluster.conf", &text).cluster;
-    let change = Change::new("cluster.conf".to_owned(), text, replaces);
-    let outcome = change::make(&versions, change, approval, console)?;
+    let change = old.edited(&edits)?;
+    let cluster = cluster_of(&change.text).ok();
+    let outcome = change::make(&Versions::new(socket), change, approval, console)?;
     if outcome == Outcome::InForce {
         console.print(&steps)?;
         if let Some(cluster) = cluster.filter(|_| changes_quorum) {
@@ -108,19 +102,19 @@ pub(super) fn run(socket: PathBuf, command: NodeCommand, console: &mut Console) 
     Ok(outcome.status())
 }
 
-pub(super) fn list(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+fn list(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let (_, now) = ask(socket, console)?;
     console.print_result::<Vec<MemberStatus>>(&now.members, |_, console| tables::members(&now, console))?;
     Ok(0)
 }
 
 /// A fence method with one device: `pdu,port=5`.
-pub(super) fn method(text: &str) -> Result<Method, Failure> {
+fn method(text: &str) -> Result<Method, Failure> {
     let (fence_device, arguments) = with_settings("--fence", text)?;
     Ok(Method { name: fence_device.clone(), devices: vec![Device { fence_device, arguments }] })
 }
 
-pub(super) fn steps_to_add(host: &str, socket: &Path) -> String {
+fn steps_to_add(host: &str, socket: &Path) -> String {
     let by_hand = match host_file::corosync_conf(socket).unwrap_or_default() {
         text if corosync::is_ours(&text) => "",
         _ => "corosync.conf was written by hand: add the host there, on all hosts, and run corosync-cfgtool -R.\n",
@@ -131,7 +125,7 @@ pub(super) fn steps_to_add(host: &str, socket: &Path) -> String {
     )
 }
 
-pub(super) fn steps_to_remove(host: &str) -> String {
+fn steps_to_remove(host: &str) -> String {
     format!(
         "belayd on {host} ends. Keep it from joining again:\n  ssh {host} systemctl disable --now belayd corosync\n"
     )

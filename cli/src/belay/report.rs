@@ -6,6 +6,7 @@
 use crate::shared::client::describe;
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
+use crate::shared::names::host_name;
 use crate::shared::paths::{SOCKET_VARIABLE, cluster_conf};
 use crate::shared::spans::span;
 use crate::shared::submit::new_id;
@@ -72,12 +73,11 @@ const PROGRAMS: [(&str, &str); 17] = [
 ];
 
 pub(super) fn run(socket: &Path, options: &ReportOptions, console: &mut Console) -> Result<u8, Failure> {
-    let host = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+    let host = host_name();
     let time = to_the_minute((console.now)(), &console.zone).replace([' ', ':'], "-");
     let name = format!("belay-report-{host}-{time}");
     let archive = options.file.clone().unwrap_or_else(|| format!("{name}.tar.gz").into());
-    let failed =
-        |error: io::Error| Failure::new(1, format!("belay: cannot write {}: {}", archive.display(), describe(&error)));
+    let failed = |error: io::Error| Failure::of_file("write", &archive, &error);
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&archive).map_err(failed)?;
     let (files, problems) = collect(socket, options.since);
     let folder = std::env::temp_dir().join(format!("belay-{}", new_id()?));
@@ -91,7 +91,7 @@ pub(super) fn run(socket: &Path, options: &ReportOptions, console: &mut Console)
         let _ = fs::remove_file(&archive);
     }
     if !written.map_err(failed)?.success() {
-        return Err(Failure::new(1, format!("belay: tar could not write {}", archive.display())));
+        return Err(Failure::of(format!("tar could not write {}", archive.display())));
     }
     let names: Vec<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
     console.print_plain(&format!("{} has:\n  {}\n", archive.display(), names.join("\n  ")))?;

@@ -78,7 +78,7 @@ struct Rule {
     vms: Vec<String>,
 }
 
-pub(super) fn list(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
+fn list(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
     let rules = in_force(versions)?.placement.affinities.into_iter().map(|rule| Rule {
         kind: if rule.together { "affinity" } else { "anti-affinity" },
         name: rule.name,

@@ -2,8 +2,7 @@
 //! The comments are also the `--help` texts.
 
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::{ask, no_member, no_service};
-use crate::shared::names::{find_member, find_service};
+use crate::shared::daemon::{ask, named_member, named_service};
 use crate::shared::request::carry_out;
 use crate::shared::spans::span;
 use crate::shared::submit::Timeouts;
@@ -93,8 +92,8 @@ impl ServiceCommand {
     }
 
     pub(super) fn request(&self, status: &Status) -> Result<Request, Failure> {
-        let service = find_service(status, &self.arguments().service).map_err(|text| no_service(&text))?;
-        let id = |name: &str| find_member(status, name).map(|member| member.id).map_err(|text| no_member(&text));
+        let service = named_service(status, &self.arguments().service)?;
+        let id = |name: &str| named_member(status, name).map(|member| member.id);
         let target = |to: &ServiceToArgs| to.to.as_deref().map(id).transpose();
         let request = match self {
             // `belay enable` lets the cluster choose the member, unlike `clusvcadm -e`.

@@ -1,5 +1,6 @@
 //! `belay shutdown`: ends all VMs in order, and then all hosts. The cluster does the work, so it goes on without this command.
 
+use crate::shared::checks::several;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{ask, connect, refused};
 use crate::shared::request::{TIMEOUT_STATUS, progress, run_for_cluster};
@@ -12,8 +13,6 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How many VMs a line names before it only counts.
-const NAMED: usize = 8;
 /// The battery does not wait, so the caller must get to its own way to shut down.
 const STANDS_STILL_AFTER: Duration = Duration::from_secs(15);
 const ALONE: &str = "Each host ends its own VMs with: systemctl poweroff";
@@ -80,16 +79,14 @@ fn confirm(status: &Status, console: &mut Console) -> Result<(), Failure> {
     let frozen = running(status, |service| service.frozen)
         .map(|names| format!("Frozen VMs end with their hosts, without a shutdown. Unfreeze them first: {names}\n"));
     let locked = if status.locked { "The services are locked: no VM starts again before belay unlock.\n" } else { "" };
-    console.print_now(&format!(
+    let answer = console.typed(&format!(
         "This shuts down all VMs of the cluster {}, and switches off {}.\n{}{locked}To go on, type the name of the cluster: ",
         status.cluster,
         hosts.join(", "),
         frozen.unwrap_or_default()
     ))?;
-    let mut answer = String::new();
-    console.input.read_line(&mut answer)?;
-    if answer.trim().is_empty() || !answer.trim().eq_ignore_ascii_case(&status.cluster) {
-        return Err(Failure::new(1, "belay: nothing is shut down without the name of the cluster, or --yes"));
+    if answer.is_empty() || !answer.eq_ignore_ascii_case(&status.cluster) {
+        return Err(Failure::of("nothing is shut down without the name of the cluster, or --yes"));
     }
     Ok(())
 }
@@ -103,11 +100,7 @@ fn left(status: &Status) -> Option<String> {
 
 /// The names of such services that have a host.
 fn running(status: &Status, such: impl Fn(&ServiceStatus) -> bool) -> Option<String> {
-    let mut all = status.services.iter().filter(|service| service.owner.is_some() && such(service));
-    let names: Vec<&str> = all.by_ref().take(NAMED).map(|service| service.name.as_str()).collect();
-    match all.count() {
-        _ if names.is_empty() => None,
-        0 => Some(names.join(", ")),
-        more => Some(format!("{} and {more} more", names.join(", "))),
-    }
+    let all = status.services.iter().filter(|service| service.owner.is_some() && such(service));
+    let names: Vec<String> = all.map(|service| service.name.as_str().to_owned()).collect();
+    (!names.is_empty()).then(|| several(&names))
 }

@@ -1,8 +1,8 @@
 //! `belay timing`: how soon a lost host is noticed, and how soon it safely could be. The comments are also the `--help`
 //! texts.
 
-use crate::shared::config::change::{Approval, Definitions, Outcome};
-use crate::shared::config::edits::make_with;
+use crate::shared::config::change::Approval;
+use crate::shared::config::edits::make;
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use crate::shared::simulation;
@@ -66,8 +66,7 @@ pub(super) fn run(socket: PathBuf, Timing { command }: Timing, console: &mut Con
         }
         Some(TimingCommand::Set { token, approval }) => {
             let edits = edits(&token, &socket)?;
-            let versions = Versions::new(socket);
-            make_with(&versions, |_| edits, Definitions::new(), approval, console).map(Outcome::status)
+            make(&Versions::new(socket), |_| edits, approval, console)
         }
     }
 }
@@ -82,9 +81,8 @@ fn edits(token: &str, socket: &Path) -> Result<Vec<Edit>, Failure> {
         return Ok(vec![set("token", None), set("profile", Some(token.to_owned()))]);
     }
     let millis = match token {
-        "recommended" => recommended(&simulation::copy(socket)?).ok_or_else(|| {
-            Failure::new(1, "belay: not all hosts have reported their delays yet: see belay timing".to_owned())
-        })?,
+        "recommended" => recommended(&simulation::copy(socket)?)
+            .ok_or_else(|| Failure::of("not all hosts have reported their delays yet: see belay timing"))?,
         // Unlike other times, this one counts milliseconds if it has no unit.
         _ => token.parse().ok().or_else(|| token.parse::<Span>().ok()?.0.try_into().ok()).ok_or_else(|| {
             let text =

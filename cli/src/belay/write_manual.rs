@@ -1,6 +1,5 @@
 //! `belay write-manual`: writes the manual pages of all commands from their `--help` texts, for `make install`.
 
-use crate::shared::client::describe;
 use crate::shared::console::{Console, Failure};
 use clap::{Args, Command};
 use std::io;
@@ -17,7 +16,7 @@ pub(super) struct WriteManual {
 pub(super) fn run(belay: Command, WriteManual { folder }: &WriteManual, console: &mut Console) -> Result<u8, Failure> {
     let mut command = belay.disable_help_subcommand(true);
     command.build();
-    let failed = |error| Failure::new(1, format!("belay: cannot write to {}: {}", folder.display(), describe(&error)));
+    let failed = |error| Failure::of_file("write to", folder, &error);
     let pages = write_pages(&command, folder).map_err(failed)?;
     console.print(&format!("{pages} pages are written to {}\n", folder.display()))?;
     Ok(0)

@@ -4,9 +4,10 @@ use crate::old::shared::command::OldCommand;
 use crate::shared::config::findings::read;
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
-use crate::shared::paths::{cluster_conf, default_socket};
+use crate::shared::paths::cluster_conf;
 use belay_config::edit::escaped;
 use belay_config::parse_xml;
+use std::path::Path;
 
 const COMMAND: OldCommand = OldCommand {
     name: "ccs_config_dump",
@@ -24,10 +25,10 @@ Prints /etc/cluster/cluster.conf as XML, with passwords. Exit status 255 means a
 
 const FAILED: u8 = 255;
 
-pub(crate) fn run(arguments: &[String], console: &mut Console) -> Result<u8, Failure> {
+pub(crate) fn run(arguments: &[String], socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let Some(arguments) = COMMAND.read(arguments, console)? else { return Ok(0) };
     let text = if arguments.has('r') {
-        Versions::new(default_socket()).text_or_in_force(None).map(|(_, text)| text)
+        Versions::new(socket.to_owned()).text_or_in_force(None).map(|(_, text)| text)
     } else {
         read(&cluster_conf())
     };

@@ -4,9 +4,9 @@ use crate::old::shared::command::OldCommand;
 use crate::shared::config::findings::{open, print_findings, refuse_new_mistakes};
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
-use crate::shared::paths::{cluster_conf, default_socket};
+use crate::shared::paths::cluster_conf;
 use belay_config::read_bytes;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const COMMAND: OldCommand = OldCommand {
     name: "ccs_config_validate",
@@ -31,7 +31,7 @@ const INVALID: u8 = 3;
 const NOT_NEWER: u8 = 254;
 const UNREADABLE: u8 = 255;
 
-pub(crate) fn run(arguments: &[String], console: &mut Console) -> Result<u8, Failure> {
+pub(crate) fn run(arguments: &[String], socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let Some(arguments) = COMMAND.read(arguments, console)? else { return Ok(0) };
     let file = arguments.value('f').or(arguments.value('l')).map_or_else(cluster_conf, PathBuf::from);
     let newer_than = arguments.value('R').and_then(|version| version.parse::<u64>().ok());
@@ -39,14 +39,14 @@ pub(crate) fn run(arguments: &[String], console: &mut Console) -> Result<u8, Fai
         console.out = Box::new(std::io::sink());
     }
     let bytes = if arguments.has('r') {
-        Versions::new(default_socket()).text_or_in_force(None).map(|(_, text)| text.into_bytes())
+        Versions::new(socket.to_owned()).text_or_in_force(None).map(|(_, text)| text.into_bytes())
     } else {
         open(&file).map(|(_, bytes)| bytes)
     };
     let bytes = bytes.map_err(|error| Failure::new(UNREADABLE, format!("Unable to get the configuration\n{error}")))?;
     let mut reading = read_bytes(&file.display().to_string(), &bytes);
     reading.check_fencing(&belay_config::decode(&bytes).unwrap_or_default(), None);
-    refuse_new_mistakes(&mut reading, &default_socket());
+    refuse_new_mistakes(&mut reading, socket);
     let Some(cluster) = &reading.cluster else {
         print_findings(&reading, console)?;
         console.print("Configuration fails to validate\n")?;

@@ -6,37 +6,36 @@
 
 use crate::shared::client::Client;
 use crate::shared::console::{Console, Failure};
-use crate::shared::paths::default_socket;
 use crate::shared::submit::{Submitted, Timeouts, submit};
 use belay_proto::entry::ClusterRequest;
 use belay_proto::{Code, NodeId, Span};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::path::Path;
+use std::time::Duration;
 
 /// The pause before a failure. `dlm_controld` runs the program again at once.
 const PAUSE: Duration = Duration::from_secs(1);
 
-pub(crate) fn run(console: &mut Console) -> Result<u8, Failure> {
-    let result = wait_for_proof(console);
+pub(crate) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+    let result = wait_for_proof(socket, console);
     if result.is_err() {
         std::thread::sleep(PAUSE);
     }
     result
 }
 
-fn wait_for_proof(console: &mut Console) -> Result<u8, Failure> {
+fn wait_for_proof(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let failed = |text: String| Failure::new(1, format!("dlm-fence: {text}"));
     let mut input = String::new();
     console.input.read_to_string(&mut input)?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let now = (console.now)().seconds();
     let (node, failed_ago) = victim(&input, now).ok_or_else(|| {
         failed(
             "no 'node=NUMBER' on the standard input; dlm_controld runs this program, see /etc/dlm/dlm.conf".to_owned(),
         )
     })?;
-    let socket = default_socket();
-    let client = Client::connect(&socket).map_err(|error| failed(error.to_string()))?;
+    let client = Client::connect(socket).map_err(|error| failed(error.to_string()))?;
     let request = ClusterRequest::AwaitDown { node, failed_ago }.into();
-    match submit(client, &socket, request, Timeouts::from_environment(), console) {
+    match submit(client, socket, request, Timeouts::from_environment(), console) {
         Ok(Submitted::Verdict(verdict)) if verdict.code == Code::Success => Ok(0),
         Ok(Submitted::Verdict(verdict)) => Err(failed(format!("{}: {}", verdict.code, verdict.reason))),
         Ok(Submitted::TimedOut(_)) => Err(failed("no answer".to_owned())),

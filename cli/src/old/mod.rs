@@ -32,15 +32,15 @@ const REPLACED: &[(&str, &str)] = &[
 /// Runs the command with this name; none if the Cluster Suite had no such command.
 pub fn run(name: &str, arguments: &[String], socket: &Path, console: &mut Console) -> Option<Result<u8, Failure>> {
     Some(match name {
-        "ccs_config_dump" => ccs_config_dump::run(arguments, console),
-        "ccs_config_validate" => ccs_config_validate::run(arguments, console),
-        "ccs_tool" => ccs_tool::run(arguments, console),
+        "ccs_config_dump" => ccs_config_dump::run(arguments, socket, console),
+        "ccs_config_validate" => ccs_config_validate::run(arguments, socket, console),
+        "ccs_tool" => ccs_tool::run(arguments, socket, console),
         "clufindhostname" => clufindhostname::run(arguments, console),
         "clulog" => clulog::run(arguments, console),
         "clustat" => clustat::run(arguments, socket, console),
         "clusvcadm" => clusvcadm::run(arguments, socket, console),
         "cman_tool" => cman_tool::run(arguments, socket, console),
-        "dlm-fence" => dlm_fence::run(console),
+        "dlm-fence" => dlm_fence::run(socket, console),
         "fence_ack_manual" => fence_ack_manual::run(arguments, socket, console),
         "fence_node" => fence_node::run(arguments, socket, console),
         "fence_tool" => fence_tool::run(arguments, socket, console),

@@ -3,8 +3,7 @@
 //! `fence_ack_manual`.
 
 use super::console::{Console, Failure};
-use super::daemon::{ask, no_member};
-use super::names::find_member;
+use super::daemon::{ask, named_member};
 use super::request::carry_out;
 use super::submit::Timeouts;
 use belay_proto::entry::ClusterRequest;
@@ -23,17 +22,16 @@ pub(crate) enum Confirms {
 
 pub(crate) fn run(socket: &Path, node: &str, confirms: Confirms, console: &mut Console) -> Result<u8, Failure> {
     let (client, status) = ask(socket, console)?;
-    let member = find_member(&status, node).map_err(|text| no_member(&text))?;
+    let member = named_member(&status, node)?;
     if member.online {
-        let text = format!("belay: {} is online: there is nothing to acknowledge", member.name);
-        return Err(Failure::new(1, text));
+        return Err(Failure::of(format!("{} is online: there is nothing to acknowledge", member.name)));
     }
     if confirms != Confirms::Sure {
         let (question, expected) = match confirms {
             Confirms::Absolutely => ("Continue [NO/absolutely]?", "absolutely"),
             _ => ("To go on, type the name of the host:", member.name.as_str()),
         };
-        console.print_now(&format!(
+        let answer = console.typed(&format!(
             "About to override fencing for {}.\n\
              The cluster starts its VMs elsewhere at once. If they still run there, their disks are\n\
              destroyed: go and see that the host is off, or cut from its storage, before you\n\
@@ -41,9 +39,7 @@ pub(crate) fn run(socket: &Path, node: &str, confirms: Confirms, console: &mut C
              {question} ",
             member.name
         ))?;
-        let mut answer = String::new();
-        console.input.read_line(&mut answer)?;
-        if !answer.trim().eq_ignore_ascii_case(expected) {
+        if !answer.eq_ignore_ascii_case(expected) {
             console.print("Aborted.\n")?;
             return Ok(1);
         }

@@ -1,10 +1,10 @@
 //! A round of checks, in which each host looks at itself and at its VMs. `belay vm check` and `belay doctor` show the
 //! results.
 
-use super::client::{Client, REPLY_TIMEOUT};
+use super::client::Client;
 use super::console::{Console, Failure};
-use super::daemon::refused;
-use super::names::members_by_id;
+use super::daemon::{call, refused};
+use super::names::{at_most, member_name};
 use super::request::{TIMEOUT_STATUS, report};
 use super::submit::{Submitted, Timeouts, submit};
 use belay_proto::check::NAME;
@@ -72,7 +72,7 @@ pub(crate) fn results_until(
 
 /// What the hosts last found.
 pub(crate) fn results(socket: &Path) -> Result<ChecksReply, Failure> {
-    Client::connect(socket)?.call("Checks", &serde_json::json!({}), Some(REPLY_TIMEOUT)).map_err(refused)
+    call(socket, "Checks", &serde_json::json!({}))
 }
 
 /// The VMs without a second host: the place where they can run, why not elsewhere, and their names.
@@ -101,16 +101,11 @@ pub(crate) fn command(fix: &str, vms: &[String]) -> String {
 
 /// The first VMs, and how many more there are.
 pub(crate) fn several(vms: &[String]) -> String {
-    match vms.get(NAMED..).map_or(0, <[String]>::len) {
-        0 => vms.join(", "),
-        more => format!("{} and {more} more", vms.iter().take(NAMED).cloned().collect::<Vec<_>>().join(", ")),
-    }
+    at_most(NAMED, vms)
 }
 
 pub(crate) fn names(hosts: &[NodeId], status: &Status) -> String {
-    let members = members_by_id(status);
-    let name = |id: &NodeId| members.get(id).map_or_else(|| format!("node {id}"), |name| (*name).to_owned());
-    hosts.iter().map(name).collect::<Vec<_>>().join(", ")
+    hosts.iter().map(|id| member_name(status, *id)).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

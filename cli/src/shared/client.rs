@@ -48,17 +48,20 @@ pub enum ClientError {
     Unexpected(String),
 }
 
+/// The status of the cluster, over a connection of its own.
+pub(crate) fn status_at(socket: &Path) -> Result<Status, ClientError> {
+    Client::connect(socket)?.status()
+}
+
 /// The kernel's text for an error, without the number that Rust adds.
-#[must_use]
-pub fn describe(error: &io::Error) -> String {
+pub(crate) fn describe(error: &io::Error) -> String {
     // An error about a temporary file has its number only in the text, before the name of that file.
     let text = || error.to_string().split(" (os error ").next().unwrap_or_default().to_owned();
     error.raw_os_error().map_or_else(text, |number| Errno::from_raw(number).desc().to_owned())
 }
 
 /// What to do if the socket does not answer.
-#[must_use]
-pub fn advice(error: &io::Error) -> &'static str {
+pub(crate) fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::NotFound => "start the daemon with: systemctl start belayd (or name its socket in BELAY_SOCKET)",
         io::ErrorKind::ConnectionRefused => "the daemon died, see why with: systemctl status belayd",
@@ -116,19 +119,13 @@ impl Client {
     }
 
     /// The process of the daemon.
-    ///
-    /// # Errors
-    /// If the kernel does not know it.
-    pub fn daemon(&self) -> Result<Pid, ClientError> {
+    pub(crate) fn daemon(&self) -> Result<Pid, ClientError> {
         let peer = getsockopt(&self.stream, sockopt::PeerCredentials);
         peer.map(|peer| Pid::from_raw(peer.pid())).map_err(|error| ClientError::Broken(error.desc().to_owned()))
     }
 
     /// Returns the status of the cluster.
-    ///
-    /// # Errors
-    /// If the call fails.
-    pub fn status(&mut self) -> Result<Status, ClientError> {
+    pub(crate) fn status(&mut self) -> Result<Status, ClientError> {
         self.call("Status", &Value::Object(serde_json::Map::new()), Some(REPLY_TIMEOUT))
     }
 
@@ -146,23 +143,13 @@ impl Client {
         Ok(self.receive(timeout)?.0)
     }
 
-    /// Calls a method with a single reply. Read it with [`Client::receive`].
-    ///
-    /// # Errors
-    /// When the connection breaks.
-    pub fn call_once<P: Serialize>(&mut self, method: &str, parameters: &P) -> Result<(), ClientError> {
-        self.send(method, parameters, false)
-    }
-
     /// Calls a method with several replies. Read each with [`Client::receive`].
-    ///
-    /// # Errors
-    /// When the connection breaks.
-    pub fn call_for_more<P: Serialize>(&mut self, method: &str, parameters: &P) -> Result<(), ClientError> {
+    pub(crate) fn call_for_more<P: Serialize>(&mut self, method: &str, parameters: &P) -> Result<(), ClientError> {
         self.send(method, parameters, true)
     }
 
-    fn send<P: Serialize>(&mut self, method: &str, parameters: &P, more: bool) -> Result<(), ClientError> {
+    /// Sends a call. Read its reply with [`Client::receive`].
+    pub(crate) fn send<P: Serialize>(&mut self, method: &str, parameters: &P, more: bool) -> Result<(), ClientError> {
         let call = Call { method: format!("{INTERFACE_NAME}.{method}"), parameters, more };
         let mut bytes = serde_json::to_vec(&call).map_err(|error| ClientError::Unexpected(error.to_string()))?;
         bytes.push(0);
@@ -175,18 +162,12 @@ impl Client {
     }
 
     /// Returns the next reply, and whether more follow.
-    ///
-    /// # Errors
-    /// When the daemon refuses, or its answer does not come.
-    pub fn receive<T: DeserializeOwned>(&mut self, timeout: Option<Duration>) -> Result<(T, bool), ClientError> {
+    pub(crate) fn receive<T: DeserializeOwned>(&mut self, timeout: Option<Duration>) -> Result<(T, bool), ClientError> {
         self.receive_reply(timeout, true)
     }
 
     /// Like [`Client::call`], but the texts in the reply are word for word. They are not safe to print.
-    ///
-    /// # Errors
-    /// When the daemon refuses, or its answer does not come.
-    pub fn call_verbatim<P: Serialize, T: DeserializeOwned>(
+    pub(crate) fn call_verbatim<P: Serialize, T: DeserializeOwned>(
         &mut self,
         method: &str,
         parameters: &P,

@@ -1,11 +1,13 @@
 //! A command's input and output, and the properties of the terminal. Tests use buffers instead.
 
-use super::client::ClientError;
+use super::client::{ClientError, describe};
 use belay_proto::Timestamp;
 use jiff::tz::TimeZone;
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use serde::Serialize;
+use std::fmt::Display;
 use std::io::{self, BufRead, IsTerminal, Write};
+use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The width if the terminal does not report it.
@@ -66,6 +68,21 @@ impl Failure {
     pub fn new(status: u8, text: impl Into<String>) -> Self {
         Self::Message { text: text.into(), status }
     }
+
+    /// A failure of `belay` with the exit status 1.
+    pub(crate) fn of(text: impl Display) -> Self {
+        Self::new(1, format!("belay: {text}"))
+    }
+
+    /// The failure of a step, such as "make a key".
+    pub(crate) fn cannot(step: &str, error: &io::Error) -> Self {
+        Self::of(format!("cannot {step}: {}", describe(error)))
+    }
+
+    /// The failure to do something to a file, such as "read".
+    pub(crate) fn of_file(verb: &str, file: &Path, error: &io::Error) -> Self {
+        Self::cannot(&format!("{verb} {}", file.display()), error)
+    }
 }
 
 impl Console {
@@ -93,10 +110,7 @@ impl Console {
     }
 
     /// Prints to `out`.
-    ///
-    /// # Errors
-    /// If writing fails.
-    pub fn print(&mut self, text: &str) -> Result<(), Failure> {
+    pub(crate) fn print(&mut self, text: &str) -> Result<(), Failure> {
         match &mut self.json {
             Some(json) => json.text.push_str(text),
             None => self.out.write_all(text.as_bytes())?,
@@ -105,10 +119,7 @@ impl Console {
     }
 
     /// Prints the result of a command: its text, or with `--json` the value in one line.
-    ///
-    /// # Errors
-    /// If writing fails.
-    pub fn print_result<T: Serialize>(
+    pub(crate) fn print_result<T: Serialize>(
         &mut self,
         value: &T,
         text: impl FnOnce(&T, &Self) -> String,
@@ -122,9 +133,6 @@ impl Console {
     }
 
     /// With `--json`, prints the text of a command that has no value of its own.
-    ///
-    /// # Errors
-    /// If writing fails.
     pub(crate) fn finish_json(&mut self) -> Result<(), Failure> {
         match self.json.take() {
             Some(Json { text, printed: false }) => Ok(writeln!(self.out, "{}", serde_json::json!({ "text": text }))?),
@@ -133,18 +141,12 @@ impl Console {
     }
 
     /// Prints lines to `out` that contain text from other sources, and no colours.
-    ///
-    /// # Errors
-    /// If writing fails.
-    pub fn print_plain(&mut self, lines: &str) -> Result<(), Failure> {
+    pub(crate) fn print_plain(&mut self, lines: &str) -> Result<(), Failure> {
         self.print(&plain(lines))
     }
 
     /// Prints to `out` and flushes it. With `--json`, this text and the one before it go to `err`.
-    ///
-    /// # Errors
-    /// If writing fails.
-    pub fn print_now(&mut self, text: &str) -> Result<(), Failure> {
+    pub(crate) fn print_now(&mut self, text: &str) -> Result<(), Failure> {
         self.print(text)?;
         if let Some(json) = &mut self.json {
             return Ok(self.err.write_all(std::mem::take(&mut json.text).as_bytes())?);
@@ -205,6 +207,14 @@ impl Console {
         Ok(answer.trim_end_matches(['\r', '\n']).to_owned())
     }
 
+    /// Asks a question, and returns the answer without blanks around it. It is empty if the input has ended.
+    pub(crate) fn typed(&mut self, question: &str) -> Result<String, Failure> {
+        self.print_now(question)?;
+        let mut answer = String::new();
+        self.input.read_line(&mut answer)?;
+        Ok(answer.trim().to_owned())
+    }
+
     /// Prints the error, if any, and returns the exit status.
     pub fn finish(&mut self, result: Result<u8, Failure>) -> u8 {
         let flushed = self.out.flush().map_err(Failure::Output);
@@ -228,7 +238,7 @@ impl Console {
 
 /// A value as JSON in one line.
 pub(crate) fn json<T: Serialize>(value: &T) -> Result<String, Failure> {
-    serde_json::to_string(value).map_err(|error| Failure::new(1, format!("belay: {error}")))
+    serde_json::to_string(value).map_err(Failure::of)
 }
 
 /// Removes characters that a terminal would obey from each line.
@@ -249,4 +259,13 @@ pub(crate) fn confirmed(question: &str, console: &mut Console) -> Result<bool, F
         console.print("\n")?;
     }
     Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
+}
+
+/// Asks whether to go on, unless `yes`. Says so if the command then ends without a change.
+pub(crate) fn declines(yes: bool, question: &str, console: &mut Console) -> Result<bool, Failure> {
+    let declines = !yes && !confirmed(question, console)?;
+    if declines {
+        console.print("Nothing was changed.\n")?;
+    }
+    Ok(declines)
 }

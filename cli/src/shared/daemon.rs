@@ -1,10 +1,13 @@
 //! Asks the daemon for the status, and turns its refusals into messages and exit statuses.
 
-use super::client::{Client, ClientError};
+use super::client::{Client, ClientError, REPLY_TIMEOUT};
 use super::console::{Console, Failure};
+use super::names::{find_member, find_service};
 use super::warning;
-use belay_proto::Code;
-use belay_proto::control::{ControlError, Status};
+use belay_proto::control::{ControlError, MemberStatus, Status};
+use belay_proto::{Code, ServiceName};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::path::Path;
 
 /// Connects and returns the status. Warns if it is old, or if the cluster is disarmed.
@@ -42,4 +45,23 @@ pub(crate) fn no_service(text: &str) -> Failure {
 
 pub(crate) fn no_member(text: &str) -> Failure {
     Failure::new(Code::NoNode.exit_status(), format!("belay: {text}"))
+}
+
+/// Calls a method with one reply, over a connection of its own.
+pub(crate) fn call<T: DeserializeOwned>(
+    socket: &Path,
+    method: &str,
+    parameters: &impl Serialize,
+) -> Result<T, Failure> {
+    Client::connect(socket)?.call(method, parameters, Some(REPLY_TIMEOUT)).map_err(refused)
+}
+
+/// The member that the user has named.
+pub(crate) fn named_member<'a>(status: &'a Status, name: &str) -> Result<&'a MemberStatus, Failure> {
+    find_member(status, name).map_err(|text| no_member(&text))
+}
+
+/// The service that the user has named.
+pub(crate) fn named_service(status: &Status, name: &str) -> Result<ServiceName, Failure> {
+    find_service(status, name).map_err(|text| no_service(&text))
 }

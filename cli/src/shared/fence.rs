@@ -1,9 +1,8 @@
 //! Fences a host on purpose, for `belay fence` and `cman_tool kill`.
 
-use super::client::Client;
+use super::client::{Client, status_at};
 use super::console::{Console, Failure};
-use super::daemon::{ask, no_member, refused};
-use super::names::find_member;
+use super::daemon::{ask, named_member, refused};
 use super::request::{TIMEOUT_STATUS, progress, report};
 use super::submit::{Submitted, Timeouts, submit_and_watch};
 use belay_proto::control::{MemberStatus, Status};
@@ -24,7 +23,7 @@ pub(crate) fn run(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let (client, status) = ask(socket, console)?;
-    let member = find_member(&status, node).map_err(|text| no_member(&text))?;
+    let member = named_member(&status, node)?;
     if !yes && !agrees(&status, member, console)? {
         return Ok(1);
     }
@@ -41,11 +40,9 @@ fn agrees(status: &Status, member: &MemberStatus, console: &mut Console) -> Resu
         [] => "No service runs there.".to_owned(),
         some => format!("It kills these services hard and starts them on other hosts: {}", some.join(", ")),
     };
-    console
-        .print_now(&format!("This cuts the power of {name} at once. {vms}\nTo go on, type the name of the host: "))?;
-    let mut answer = String::new();
-    console.input.read_line(&mut answer)?;
-    let agrees = answer.trim().eq_ignore_ascii_case(name);
+    let answer = console
+        .typed(&format!("This cuts the power of {name} at once. {vms}\nTo go on, type the name of the host: "))?;
+    let agrees = answer.eq_ignore_ascii_case(name);
     if !agrees {
         console.print("Aborted.\n")?;
     }
@@ -106,7 +103,7 @@ pub(crate) fn wait_until_back(
     while began.elapsed() < Duration::from(wait) {
         std::thread::sleep(LOOK_EVERY);
         // The daemon may be restarted meanwhile.
-        let Ok(status) = Client::connect(socket).and_then(|mut client| client.status()) else { continue };
+        let Ok(status) = status_at(socket) else { continue };
         let Some(member) = status.members.iter().find(|member| member.id == id) else { continue };
         if member.online {
             console.print(&format!("{name} is back after {}\n", rounded(began)))?;

@@ -1,16 +1,15 @@
 //! Puts a host into maintenance or standby. Migrating the VMs takes time, so the command waits, prints the remaining
 //! VMs whenever they change, and ends when the host is empty or the remaining VMs cannot leave.
 
-use super::client::Client;
+use super::client::status_at;
 use super::console::{Console, Failure};
-use super::daemon::{ask, no_member, refused};
-use super::names::find_member;
+use super::daemon::{ask, named_member, refused};
 use super::request::{TIMEOUT_STATUS, report};
 use super::spans::span;
 use super::submit::{Submitted, Timeouts, submit_and_watch};
 use belay_proto::control::{MemberStatus, Verdict};
 use belay_proto::entry::{ClusterRequest, NodeMode, Request};
-use belay_proto::{Code, NodeId, Span};
+use belay_proto::{Code, Span};
 use clap::Args;
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -36,14 +35,26 @@ pub(crate) struct Host {
 
 pub(crate) fn run(socket: &Path, request_for: NodeMode, host: &Host, console: &mut Console) -> Result<u8, Failure> {
     let (client, status) = ask(socket, console)?;
-    let member = find_member(&status, &host.node).map_err(|text| no_member(&text))?;
+    let member = named_member(&status, &host.node)?;
     let mode = if host.off { NodeMode::Active } else { request_for };
     let request = request(request_for, host, member)?;
     let mut timeouts = Timeouts::from_environment();
     timeouts.wait = host.wait.map(Into::into);
-    let mut watch = Watch { socket, node: member.id, mode, last_detail: String::new(), stay: !host.no_wait };
-    let ended =
-        submit_and_watch(client, socket, request.clone(), timeouts, &mut |console| watch.look(console), console);
+    let mut told = String::new();
+    let mut watcher = |console: &mut Console| {
+        // Ignore an error here: `submit` reports it.
+        let members = status_at(socket).map(|status| status.members).unwrap_or_default();
+        match members.into_iter().find(|now| now.id == member.id && now.mode == mode) {
+            Some(_) if host.no_wait => return ControlFlow::Break(()),
+            Some(now) if !now.detail.is_empty() && now.detail != told => {
+                console.print_error(&format!("{}: {}", now.name, now.detail));
+                told = now.detail;
+            }
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    };
+    let ended = submit_and_watch(client, socket, request.clone(), timeouts, &mut watcher, console);
     let (name, word) = (&member.name, mode.word());
     match ended.map_err(refused)? {
         Submitted::Verdict(verdict) if verdict.code == Code::Success => {
@@ -74,16 +85,17 @@ pub(crate) fn run(socket: &Path, request_for: NodeMode, host: &Host, console: &m
     }
 }
 
-/// Migrates all VMs away from this host, which leaves the cluster.
-pub(crate) fn empty(socket: &Path, name: &str, wait: Span, console: &mut Console) -> Result<u8, Failure> {
-    let host = Host {
-        node: name.to_owned(),
-        off: false,
-        reason: Some("leaves the cluster".to_owned()),
-        wait: Some(wait),
-        no_wait: false,
-    };
-    run(socket, NodeMode::Standby, &host, console)
+/// Puts a host into a mode for this reason, and waits at most `wait` until it is empty. Without a reason, ends the mode.
+pub(crate) fn set(
+    socket: &Path,
+    mode: NodeMode,
+    name: &str,
+    reason: Option<&str>,
+    wait: Span,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let (node, reason) = (name.to_owned(), reason.map(str::to_owned));
+    run(socket, mode, &Host { node, off: reason.is_none(), reason, wait: Some(wait), no_wait: false }, console)
 }
 
 /// The request of `belay maintenance` or `belay standby`.
@@ -103,41 +115,5 @@ fn done(name: &str, mode: NodeMode, verdict: &Verdict) -> String {
     match mode {
         NodeMode::Active => format!("{name} is active again{because}\n"),
         NodeMode::Maintenance | NodeMode::Standby => format!("{name} is in {}{because}\n", mode.word()),
-    }
-}
-
-/// Prints the progress while the command waits.
-struct Watch<'a> {
-    socket: &'a Path,
-    node: NodeId,
-    mode: NodeMode,
-    last_detail: String,
-    stay: bool,
-}
-
-impl Watch<'_> {
-    fn look(&mut self, console: &mut Console) -> ControlFlow<()> {
-        // Ignore an error here: `submit` reports it.
-        let Ok(status) = Client::connect(self.socket).and_then(|mut client| client.status()) else {
-            return ControlFlow::Continue(());
-        };
-        let Some(member) = status.members.iter().find(|member| member.id == self.node) else {
-            return ControlFlow::Continue(());
-        };
-        if member.mode != self.mode {
-            return ControlFlow::Continue(());
-        }
-        if !self.stay {
-            return ControlFlow::Break(());
-        }
-        self.tell(member, console);
-        ControlFlow::Continue(())
-    }
-
-    fn tell(&mut self, member: &MemberStatus, console: &mut Console) {
-        if !member.detail.is_empty() && member.detail != self.last_detail {
-            console.print_error(&format!("{}: {}", member.name, member.detail));
-            self.last_detail.clone_from(&member.detail);
-        }
     }
 }

@@ -131,3 +131,22 @@ pub(crate) fn find_service(status: &Status, text: &str) -> Result<ServiceName, S
         }
     }
 }
+
+/// The name of a member, or its number if the status lacks it.
+pub(crate) fn member_name(status: &Status, id: NodeId) -> String {
+    let found = status.members.iter().find(|member| member.id == id);
+    found.map_or_else(|| format!("node {id}"), |member| member.name.clone())
+}
+
+/// The name that the kernel has for this host.
+pub(crate) fn host_name() -> String {
+    nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// The first names, and how many more there are.
+pub(crate) fn at_most(shown: usize, names: &[String]) -> String {
+    match names.split_at_checked(shown) {
+        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}

@@ -1,15 +1,16 @@
 //! Sends a request, and prints its progress and its result.
 
-use super::client::Client;
+use super::client::{Client, status_at};
 use super::console::{Console, Failure};
-use super::daemon::{ask, refused};
-use super::names::service;
-use super::submit::{Submitted, Timeouts, submit_and_watch};
+use super::daemon::{ask, connect, refused};
+use super::names::{member_name, service};
+use super::submit::{Submitted, Timeouts, submit, submit_and_watch};
 use belay_proto::control::{Status, Verdict};
 use belay_proto::entry::{ClusterRequest, Request};
 use belay_proto::{Code, ServiceName, Span};
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::time::Duration;
 
 /// The exit status after the time limit, as for `timeout`.
 pub(crate) const TIMEOUT_STATUS: u8 = 124;
@@ -30,14 +31,8 @@ pub(crate) fn carry_out(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let subject = match &request {
-        Request::Cluster(
-            ClusterRequest::AcknowledgeFence { node }
-            | ClusterRequest::Unfence { node }
-            | ClusterRequest::AwaitDown { node, .. },
-        ) => member_name(status, *node),
-        Request::Cluster(ClusterRequest::Lock {}) | Request::Cluster(ClusterRequest::Unlock {}) => {
-            "the services".to_owned()
-        }
+        Request::Cluster(ClusterRequest::AcknowledgeFence { node }) => member_name(status, *node),
+        Request::Cluster(ClusterRequest::Lock {} | ClusterRequest::Unlock {}) => "the services".to_owned(),
         Request::Cluster(ClusterRequest::CancelShutdown {}) => "the shutdown".to_owned(),
         Request::Cluster(ClusterRequest::Define { vm, .. })
         | Request::Cluster(ClusterRequest::RevertDefinition { vm })
@@ -62,6 +57,25 @@ pub(crate) fn carry_out(
     }
 }
 
+/// Sends a request, and returns its verdict if it succeeds. A refusal is printed as one of `what`. Without a verdict
+/// after `wait`, the command ends with [`TIMEOUT_STATUS`] and the text beside it.
+pub(crate) fn granted(
+    socket: &Path,
+    request: Request,
+    what: &str,
+    wait: Option<(Duration, &str)>,
+    console: &mut Console,
+) -> Result<Verdict, Failure> {
+    let (client, status) = connect(socket)?;
+    let (wait, late) = wait.unzip();
+    let timeouts = Timeouts { wait, ..Timeouts::from_environment() };
+    match submit(client, socket, request, timeouts, console).map_err(refused)? {
+        Submitted::Verdict(verdict) if verdict.code == Code::Success => Ok(verdict),
+        Submitted::Verdict(verdict) => report(what, &verdict, false, &status, console).map(|_| verdict),
+        Submitted::TimedOut(_) => Err(Failure::new(TIMEOUT_STATUS, late.unwrap_or_default())),
+    }
+}
+
 /// Prints what `describe` says about the status, whenever it changes. Scripts get only the result.
 pub(crate) fn progress<'a>(
     socket: &'a Path,
@@ -73,7 +87,7 @@ pub(crate) fn progress<'a>(
             return ControlFlow::Continue(());
         }
         // Ignore an error here: `submit` reports it.
-        let status = Client::connect(socket).and_then(|mut client| client.status()).ok();
+        let status = status_at(socket).ok();
         let text = status.as_ref().and_then(&describe);
         if let Some(text) = text.filter(|text| told.as_ref() != Some(text)) {
             console.print_error(&text);
@@ -134,9 +148,4 @@ fn next_step(code: Code) -> &'static str {
         Code::Again => "",
         Code::Success | Code::Running | Code::Invalid | Code::Permission => "",
     }
-}
-
-fn member_name(status: &Status, id: belay_proto::NodeId) -> String {
-    let found = status.members.iter().find(|member| member.id == id);
-    found.map_or_else(|| format!("node {id}"), |member| member.name.clone())
 }

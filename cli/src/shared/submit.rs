@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// How long the command tries to reach the daemon again.
-pub(crate) const RECONNECT: Span = Span::seconds(60);
+const RECONNECT: Span = Span::seconds(60);
 
 /// After a connection of this length, a new failure gets the full time to reconnect.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
@@ -20,7 +20,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(5);
 const LONG_ATTEMPTS_MAX: u32 = 2;
 
 /// The environment variable for another time limit.
-pub(crate) const RECONNECT_VARIABLE: &str = "BELAY_RECONNECT";
+const RECONNECT_VARIABLE: &str = "BELAY_RECONNECT";
 
 /// The time limits of a request.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +101,7 @@ pub(crate) fn submit_and_watch(
     loop {
         let asked = Instant::now();
         let tried = connected.and_then(|mut client| {
-            client.call_once("Submit", &parameters)?;
+            client.send("Submit", &parameters, false)?;
             await_verdict(&mut client, deadline, watcher, console)
         });
         let problem = match tried {

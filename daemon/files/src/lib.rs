@@ -22,7 +22,7 @@ use std::path::{Component, Path, PathBuf};
 
 pub use address::{addresses, is_own, reachable};
 pub use packets::large_packets_lost;
-pub use replace::{keep, replace_text};
+pub use replace::{keep, move_away, replace_text};
 pub use watchdog::UnfitWatchdog;
 
 /// The most symbolic links in one path, as in the kernel.
@@ -163,3 +163,20 @@ fn not_a_file() -> io::Error {
 
 #[cfg(test)]
 mod tests;
+
+/// Tells this boot of this machine from all others, also from its clones.
+///
+/// # Errors
+/// Without `/proc`.
+pub fn boot_id() -> io::Result<String> {
+    Ok(std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
+}
+
+/// When a file was written, in milliseconds since 1970.
+///
+/// # Errors
+/// When the file cannot be found.
+pub fn modified_ms(path: &Path) -> io::Result<u64> {
+    let since = path.metadata()?.modified()?.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    Ok(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}

@@ -1,4 +1,4 @@
-//! Replaces a file in one step.
+//! Replaces a file in one step, and keeps the old one.
 
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -10,13 +10,26 @@ use std::path::{Path, PathBuf};
 /// # Errors
 /// When the folder cannot be written.
 pub fn keep(path: &Path) -> io::Result<PathBuf> {
+    with_old_name(path, |kept| fs::hard_link(path, kept))
+}
+
+/// Gives a folder the name that [`keep`] would choose, and returns it.
+///
+/// # Errors
+/// When the folder above cannot be written.
+pub fn move_away(path: &Path) -> io::Result<PathBuf> {
+    let taken = || Err(io::ErrorKind::AlreadyExists.into());
+    with_old_name(path, |kept| if kept.exists() { taken() } else { fs::rename(path, kept) })
+}
+
+fn with_old_name(path: &Path, take: impl Fn(&Path) -> io::Result<()>) -> io::Result<PathBuf> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let mut number = 1;
     loop {
         let kept = path.with_file_name(format!("{name}.old{number}"));
-        match fs::hard_link(path, &kept) {
+        match take(&kept) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
-            linked => return linked.map(|()| kept),
+            taken => return taken.map(|()| kept),
         }
     }
 }

@@ -1,22 +1,20 @@
 //! `belay config corosync`: lets Belay write `corosync.conf`, and prepares a new cluster.
 
-use crate::shared::client::describe;
 use crate::shared::config::change::{self, Approval, Change, Outcome};
 use crate::shared::config::corosync::{
-    START, copy_to, new_key, present, refuse_here, valid, with_addresses_of, with_present_addresses,
+    START, copy_to, new_key, present, refuse_here, with_addresses_of, with_present_addresses,
 };
 use crate::shared::config::difference::{Named, masked_difference};
-use crate::shared::config::findings::read;
+use crate::shared::config::findings::{cluster_of, read};
 use crate::shared::config::host_file;
 use crate::shared::config::versions::Versions;
-use crate::shared::console::{Console, Failure, confirmed};
-use crate::shared::daemon::{connect, refused};
+use crate::shared::console::{Console, Failure, confirmed, declines};
+use crate::shared::daemon::connect;
+use crate::shared::names::host_name;
 use crate::shared::paths::{cluster_conf, corosync_conf};
-use crate::shared::request;
-use crate::shared::submit::{Submitted, Timeouts, submit};
+use crate::shared::request::granted;
 use belay_config::{Cluster, corosync};
 use belay_files::{addresses, reachable, replace_text};
-use belay_proto::Code;
 use belay_proto::control::Status;
 use belay_proto::entry::ClusterRequest;
 use std::io::{self, Write};
@@ -35,7 +33,7 @@ fn take_over(versions: &Versions, status: &Status, approval: Approval, console: 
     let text = versions.text(status.config_version)?;
     let old = host_file::corosync_conf(&versions.socket)?;
     let kept = with_addresses_of(&old, &text)?;
-    let cluster = valid(&kept)?;
+    let cluster = cluster_of(&kept).map_err(Failure::of)?;
     refuse_losses(&cluster, &old)?;
     if kept != text {
         console.print("cluster.conf first gets the addresses that corosync uses now. The VMs migrate as before.\n")?;
@@ -52,34 +50,26 @@ fn take_over(versions: &Versions, status: &Status, approval: Approval, console: 
         console.print("corosync.conf was not changed.\n")?;
         return Ok(1);
     }
-    let (client, status) = connect(&versions.socket)?;
     let request = ClusterRequest::WriteCorosync {}.into();
-    match submit(client, &versions.socket, request, Timeouts::from_environment(), console).map_err(refused)? {
-        Submitted::Verdict(verdict) if verdict.code == Code::Success => {
-            console.print(&format!("{}\n", verdict.reason))?;
-            Ok(0)
-        }
-        Submitted::Verdict(verdict) => {
-            request::report("corosync.conf was not changed", &verdict, false, &status, console)
-        }
-        Submitted::TimedOut(id) => Err(Failure::new(1, format!("belay: no outcome yet (id {id})"))),
-    }
+    let verdict = granted(&versions.socket, request, "corosync.conf was not changed", None, console)?;
+    console.print(&format!("{}\n", verdict.reason))?;
+    Ok(0)
 }
 
 /// The cluster does not run yet: writes the file and the key on this host, and says how the others get them.
 fn prepare(approval: Approval, console: &mut Console) -> Result<u8, Failure> {
     let (file, old) = (corosync_conf(), present());
     let text = read(&cluster_conf())?;
-    let cluster = valid(&text)?;
+    let cluster = cluster_of(&text).map_err(Failure::of)?;
     let replaced = old.is_empty() || corosync::is_example(&old);
     // The other hosts may run already, and could not hear this one if it did not encrypt as they do.
     let encrypted = if replaced { cluster.totem.secauth } else { corosync::is_encrypted(&old) };
     let new = corosync::write(&cluster, encrypted);
     show(&old, &new, console)?;
-    let this = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+    let this = host_name();
     let own = cluster.node_named(&this);
     if let Some(Err(error)) = own.map(|node| reachable(corosync::address(node))) {
-        return Err(Failure::new(1, format!("belay: {error}")));
+        return Err(Failure::of(error));
     }
     if with_present_addresses(&text)? != text {
         refuse_losses(&cluster, &old)?;
@@ -89,12 +79,10 @@ fn prepare(approval: Approval, console: &mut Console) -> Result<u8, Failure> {
         return Ok(0);
     }
     let question = format!("\nWrite {}?", file.display());
-    if !approval.yes && !replaced && old != new && !confirmed(&question, console)? {
-        console.print("Nothing was changed.\n")?;
+    if declines(approval.yes || replaced || old == new, &question, console)? {
         return Ok(1);
     }
-    let failed =
-        |path: &Path, error| Failure::new(1, format!("belay: cannot write {}: {}", path.display(), describe(&error)));
+    let failed = |path: &Path, error| Failure::of_file("write", path, &error);
     let key = file.with_file_name("authkey");
     if encrypted && create_key(&key).map_err(|error| failed(&key, error))? {
         console.print(&format!("{} is a new key for the whole cluster\n", key.display()))?;
@@ -118,12 +106,12 @@ fn refuse_losses(cluster: &Cluster, old: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let text = format!(
-        "belay: with Belay's corosync.conf the hosts could lose each other, so nothing was changed:\n  {}\n\
+        "with Belay's corosync.conf the hosts could lose each other, so nothing was changed:\n  {}\n\
          Write the same into cluster.conf (address, <altname>, <qdevice>), or keep your file. To drop its settings, stop belayd \
          on all hosts, move corosync.conf away, and run this command again.",
         losses.join("\n  ")
     );
-    Err(Failure::new(1, text))
+    Err(Failure::of(text))
 }
 
 fn show(old: &str, new: &str, console: &mut Console) -> Result<(), Failure> {

@@ -1,26 +1,19 @@
 //! `belay config edit`: opens a private copy with the administrator's editor. The text is kept until it is in force.
 
-use crate::shared::client::describe;
 use crate::shared::config::change::{self, Approval, Change, Outcome};
-use crate::shared::config::editor::open;
+use crate::shared::config::editor::{self, open};
 use crate::shared::config::findings;
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{self, Console, Failure};
 use crate::shared::submit::new_id;
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 pub(super) fn run(versions: &Versions, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
     let (version, old) = versions.text_or_in_force(None)?;
-    // The editor's own copies have passwords too, so the folder is private. It outlives a restart of the host.
-    // The daemon may be another host's, and then its folder is not here.
+    // This folder outlives a restart of the host. The daemon may be another host's, and then its folder is not here.
     let parent = versions.kept().ok().map(|kept| PathBuf::from(kept.folder)).filter(|folder| folder.is_dir());
     let folder = parent.unwrap_or_else(|| "/var/tmp".into()).join(format!("edit-{}", new_id()?));
-    let failed = |error: std::io::Error| Failure::new(1, format!("belay: cannot write a copy: {}", describe(&error)));
-    DirBuilder::new().mode(0o700).create(&folder).map_err(failed)?;
-    let file = folder.join("cluster.conf");
-    std::fs::write(&file, &old).map_err(failed)?;
+    let file = editor::copy(&folder, "cluster.conf", &old)?;
     let result = edit(versions, version, &old, &file, approval, console);
     if matches!(result, Ok(Outcome::InForce | Outcome::Unchanged)) || std::fs::read(&file).ok() == Some(old.into()) {
         let _ = std::fs::remove_dir_all(&folder);

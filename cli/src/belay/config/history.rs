@@ -1,27 +1,18 @@
 //! `belay config history`: the versions that were in force, and what each changed.
 
-use crate::shared::config::history::{PastVersion, print};
+use crate::shared::config::findings::cluster_of;
+use crate::shared::config::history;
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
-use belay_config::{Cluster, Validated};
+use crate::shared::names::at_most;
+use belay_config::Cluster;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 pub(super) fn run(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
+    let read = |version| Ok(cluster_of(&versions.text(version)?).ok());
     // Without a daemon, the history is still worth reading.
-    let in_force = versions.in_force().ok();
-    let mut before: Option<Validated> = None;
-    let mut history = Vec::new();
-    for (version, time) in versions.all()? {
-        let cluster = belay_config::read("cluster.conf", &versions.text(version)?).cluster;
-        let changed = match (&before, &cluster) {
-            (Some(before), Some(cluster)) => changes(before, cluster),
-            _ => String::new(),
-        };
-        history.push(PastVersion { version, time, in_force: in_force == Some(version), changed });
-        before = cluster;
-    }
-    print(&history, console)
+    history::print(versions, versions.in_force().ok(), read, changes, console)
 }
 
 /// The names that the list shows of each kind of change.
@@ -36,11 +27,7 @@ fn changes(old: &Cluster, new: &Cluster) -> String {
     let changed = new_items.iter().filter(differs).map(|(name, _)| name.clone()).collect();
     let kinds = [("added", added), ("removed", removed), ("changed", changed)];
     let kinds = kinds.into_iter().filter(|(_, names): &(_, Vec<String>)| !names.is_empty());
-    let words = kinds.map(|(verb, names)| {
-        let more = names.len().saturating_sub(NAMES);
-        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        format!("{verb} {}{more}", names.iter().take(NAMES).cloned().collect::<Vec<_>>().join(", "))
-    });
+    let words = kinds.map(|(verb, names)| format!("{verb} {}", at_most(NAMES, &names)));
     words.collect::<Vec<_>>().join("; ")
 }
 

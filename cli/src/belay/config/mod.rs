@@ -9,17 +9,18 @@ mod revert;
 pub(super) use options::ConfigCommand;
 
 use crate::shared::config::change::{self, Change, Outcome, apply};
-use crate::shared::config::difference::{Named, difference, printable};
+use crate::shared::config::difference::{Named, print_difference, print_text};
 use crate::shared::config::versions::Versions;
 use crate::shared::config::{findings, host_file};
 use crate::shared::console::{Console, Failure};
-use belay_config::mask;
 use std::path::PathBuf;
 
 pub(super) fn run(socket: PathBuf, command: ConfigCommand, console: &mut Console) -> Result<u8, Failure> {
     let versions = Versions::new(socket);
     match command {
-        ConfigCommand::Show { version, with_passwords } => show(&versions, version, with_passwords, console),
+        ConfigCommand::Show { version, with_passwords } => {
+            print_text(&versions.text_or_in_force(version)?.1, with_passwords, console)
+        }
         ConfigCommand::Diff { version, with } => diff(&versions, version, with, console),
         ConfigCommand::History => history::run(&versions, console),
         ConfigCommand::Apply { file, approval } => {
@@ -40,25 +41,11 @@ pub(super) fn run(socket: PathBuf, command: ConfigCommand, console: &mut Console
     }
 }
 
-fn show(versions: &Versions, version: Option<u64>, with_passwords: bool, console: &mut Console) -> Result<u8, Failure> {
-    let (_, text) = versions.text_or_in_force(version)?;
-    if with_passwords {
-        console.print(&text)?;
-        return Ok(0);
-    }
-    for line in mask(&text).lines() {
-        console.print(&format!("{}\n", printable(line)))?;
-    }
-    Ok(0)
-}
-
 fn diff(versions: &Versions, version: Option<u64>, with: Option<u64>, console: &mut Console) -> Result<u8, Failure> {
     let (version, old) = versions.text_or_in_force(version)?;
     let (name, new) = match with {
         Some(with) => (format!("version {with}"), versions.text(with)?),
         None => host_file::cluster_conf(&versions.socket).map(|(file, text)| (file.display().to_string(), text))?,
     };
-    let shown = difference(Named(&format!("version {version}"), &old), Named(&name, &new), console.colour);
-    console.print(&shown)?;
-    Ok(u8::from(!shown.is_empty()))
+    print_difference(Named(&format!("version {version}"), &old), Named(&name, &new), console)
 }

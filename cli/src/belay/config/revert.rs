@@ -1,6 +1,5 @@
 //! `belay config revert`: takes back what was edited in this host's `cluster.conf`.
 
-use crate::shared::client::describe;
 use crate::shared::config::host_file::{is_named, read_again};
 use crate::shared::config::versions::{Versions, ask_daemon};
 use crate::shared::console::{Console, Failure};
@@ -26,7 +25,7 @@ fn revert_here(versions: &Versions, version: u64) -> Result<ReloadReply, Failure
     let is_edited = std::fs::read(&place).is_ok_and(|present| present != text.as_bytes());
     (if is_edited { belay_files::keep(&place).map(drop) } else { Ok(()) })
         .and_then(|()| replace_text(&place, &text, old.as_ref()))
-        .map_err(|error| Failure::new(1, format!("belay: cannot write {}: {}", file.display(), describe(&error))))?;
+        .map_err(|error| Failure::of_file("write", &file, &error))?;
     read_again(&versions.socket)?;
     Ok(ReloadReply { path: file.display().to_string(), version })
 }

@@ -35,7 +35,7 @@ Exit status: 0 Belay accepts the new file, 1 it has an error.")]
 
 pub(super) fn run(command: &ImportCommand, console: &mut Console) -> Result<u8, Failure> {
     let ImportCommand::Pacemaker { file } = command;
-    let failed = |error: &str| Failure::new(1, format!("belay: cannot import {}: {error}", file.display()));
+    let failed = |error: &str| Failure::of(format!("cannot import {}: {error}", file.display()));
     let bytes = std::fs::read(file).map_err(|error| failed(&describe(&error)))?;
     let text = belay_config::decode(&bytes).map_err(|error| failed(&error.to_string()))?;
     let (conf, mut left_out) = pacemaker::import(&text).map_err(|error| failed(&error))?;

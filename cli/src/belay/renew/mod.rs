@@ -9,7 +9,7 @@ mod watch;
 
 use crate::shared::config::findings::valid;
 use crate::shared::config::versions::Versions;
-use crate::shared::console::{self, Console, Failure, confirmed};
+use crate::shared::console::{self, Console, Failure, declines};
 use crate::shared::setup::certificates::libvirt::Certificates;
 use belay_proto::ClusterRequest;
 use clap::Args;
@@ -56,8 +56,7 @@ pub(super) fn run(socket: &Path, options: &Renew, console: &mut Console) -> Resu
          A host that you do not trust must be removed (belay node remove HOST) and off the network.\nGo on?",
         hosts.join(", ")
     );
-    if !options.yes && !confirmed(&question, console)? {
-        console.print("Nothing was changed.\n")?;
+    if declines(options.yes, &question, console)? {
         return Ok(1);
     }
     request(socket, ClusterRequest::Renew {}, console)?;

@@ -4,7 +4,6 @@
 use crate::shared::config::corosync::new_key;
 use crate::shared::console::Failure;
 use crate::shared::setup::certificates::authority::Authority;
-use crate::shared::setup::files::failed;
 use base64ct::{Base64, Encoding};
 use serde::{Deserialize, Serialize};
 use snow::{Builder, Keypair};
@@ -24,7 +23,7 @@ pub(super) struct Secrets {
 
 impl Secrets {
     pub(super) fn new() -> Result<Self, Failure> {
-        let corosync_key = new_key().map_err(|error| failed("make a key", &error))?.to_vec();
+        let corosync_key = new_key().map_err(|error| Failure::cannot("make a key", &error))?.to_vec();
         Ok(Self { corosync_key, libvirt: Authority::unique()?, qemu: Authority::unique()? })
     }
 
@@ -65,7 +64,7 @@ fn builder<'a>() -> Result<Builder<'a>, snow::Error> {
 }
 
 fn unsealed(error: impl std::fmt::Display) -> Failure {
-    Failure::new(1, format!("belay: the new secrets cannot be sealed: {error}"))
+    Failure::of(format!("the new secrets cannot be sealed: {error}"))
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ struct Part<'a> {
 pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let (me, renewal) = (patiently(|| connect(socket))?.1.node, patiently(|| last(socket))?);
     if !renewal.runs || renewal.renewal.hosts.get(&me).is_none_or(|own| own.step != RenewalStep::Asked) {
-        return Err(Failure::new(1, "belay: no renewal waits for this host; begin one with: belay renew"));
+        return Err(Failure::of("no renewal waits for this host; begin one with: belay renew"));
     }
     let cluster = valid("cluster.conf", &patiently(|| Versions::new(socket.to_owned()).text_or_in_force(None))?.1)?;
     let mut part = Part {
@@ -62,7 +62,7 @@ pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
 
 impl Part<'_> {
     fn take_steps(&mut self, me: NodeId, with_key: bool) -> Result<(), Failure> {
-        let own = self.cluster.nodes.get(&me).ok_or_else(|| Failure::new(1, "belay: this host is no member"))?;
+        let own = self.cluster.nodes.get(&me).ok_or_else(|| Failure::of("this host is no member"))?;
         let holder = Holder { name: &own.name, address: corosync::address(own) };
         let libvirt = Certificates::of_this_host();
         self.libvirt = libvirt.are_renewable()?.then_some(libvirt);
@@ -155,7 +155,7 @@ impl Part<'_> {
             let is_late = began.elapsed() > PATIENCE;
             match last(self.socket) {
                 Ok(last) if last.renewal.round != self.round => {
-                    return Err(Failure::new(1, "belay: another renewal has begun"));
+                    return Err(Failure::of("another renewal has begun"));
                 }
                 Ok(last) => {
                     if let Some(value) = arrived(&last.renewal) {
@@ -163,7 +163,7 @@ impl Part<'_> {
                         return Ok(value);
                     } else if !last.runs || self.progress.trouble.is_some() {
                         let trouble = last.trouble.or(self.progress.trouble.clone()).unwrap_or_default();
-                        return Err(Failure::new(1, format!("belay: the renewal has ended early: {trouble}")));
+                        return Err(Failure::of(format!("the renewal has ended early: {trouble}")));
                     } else if is_late {
                         let name = |id: &NodeId| self.cluster.nodes.get(id).map_or("a host", |node| &node.name);
                         let names = awaited(&last.renewal).iter().map(name).collect::<Vec<_>>().join(", ");

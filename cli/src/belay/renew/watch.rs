@@ -1,13 +1,11 @@
 //! Sends the requests of a renewal, and waits for its end.
 
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::{connect, refused};
-use crate::shared::request::{TIMEOUT_STATUS, report};
+use crate::shared::request::{TIMEOUT_STATUS, granted};
 use crate::shared::setup::renewal::{self, last};
-use crate::shared::submit::{Submitted, Timeouts, submit};
 use belay_config::Cluster;
+use belay_proto::ClusterRequest;
 use belay_proto::renewal::{Renewal, RenewalReply, RenewalStep};
-use belay_proto::{ClusterRequest, Code};
 use std::fmt::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -77,14 +75,6 @@ fn unfinished(trouble: &str, renewal: &Renewal) -> String {
 
 /// Sends a request, and prints nothing if it succeeds.
 pub(super) fn request(socket: &Path, request: ClusterRequest, console: &mut Console) -> Result<(), Failure> {
-    let (client, status) = connect(socket)?;
-    let (verb, timeouts) = (request.verb(), Timeouts { wait: Some(WAIT), ..Timeouts::from_environment() });
-    match submit(client, socket, request.into(), timeouts, console).map_err(refused)? {
-        Submitted::Verdict(verdict) if verdict.code == Code::Success => Ok(()),
-        // Fails with the reason.
-        Submitted::Verdict(verdict) => report(verb, &verdict, false, &status, console).map(drop),
-        Submitted::TimedOut(_) => {
-            Err(Failure::new(TIMEOUT_STATUS, "belay: the cluster does not answer; see: belay status"))
-        }
-    }
+    let (verb, late) = (request.verb(), "belay: the cluster does not answer; see: belay status");
+    granted(socket, request.into(), verb, Some((WAIT, late)), console).map(drop)
 }

@@ -1,8 +1,9 @@
 //! `belay vm add` and `belay vm define`: give the cluster the definition of a VM.
 
+use super::definition::Vm;
 use super::objections;
 use crate::shared::client::Client;
-use crate::shared::config::change::{self, Approval, Definitions, Outcome};
+use crate::shared::config::change::{self, Approval, Definitions, InForce, Outcome};
 use crate::shared::config::edits::{Setting, make_with, set};
 use crate::shared::config::findings::read;
 use crate::shared::config::versions::Versions;
@@ -14,7 +15,7 @@ use belay_config::definition::VmDefinition;
 use belay_config::edit::{Edit, Subject};
 use belay_config::model::Definition;
 use belay_proto::agent::DomainDefinition;
-use belay_proto::control::{DefinitionParameters, DefinitionReply, DomainParameters};
+use belay_proto::control::DomainParameters;
 use belay_proto::entry::ClusterRequest;
 use belay_proto::text::word;
 use belay_proto::{DefinitionText, ServiceName};
@@ -52,10 +53,10 @@ pub(super) fn run(
     if domain.saved {
         let name = word(name);
         let text = format!(
-            "belay: {name} has a saved state, which only this host can restore. Start it with virsh start {name}, or delete \
+            "{name} has a saved state, which only this host can restore. Start it with virsh start {name}, or delete \
              that state with virsh managedsave-remove {name}"
         );
-        return Err(Failure::new(1, text));
+        return Err(Failure::of(text));
     }
     let definition = change::Definition { text, runs_here: domain.running.is_some() };
     let definitions = Definitions::from([(vm.clone(), definition)]);
@@ -76,10 +77,10 @@ fn from_libvirt(name: &str, domain: &DomainDefinition) -> Result<DefinitionText,
     let text = domain.persistent.as_ref().or(domain.running.as_ref()).cloned();
     text.ok_or_else(|| {
         let text = format!(
-            "belay: libvirt on this host has no domain '{name}'. Run the command on the host that has it, or name its \
+            "libvirt on this host has no domain '{name}'. Run the command on the host that has it, or name its \
              definition with --file"
         );
-        Failure::new(1, text)
+        Failure::of(text)
     })
 }
 
@@ -87,15 +88,14 @@ fn from_libvirt(name: &str, domain: &DomainDefinition) -> Result<DefinitionText,
 fn from_file(socket: &Path, name: &str, file: &Path, console: &mut Console) -> Result<DefinitionText, Failure> {
     let text = read(file)?;
     let at = file.display();
-    let definition =
-        VmDefinition::read_of(name, &text).map_err(|error| Failure::new(1, format!("belay: {at}: {error}")))?;
+    let definition = VmDefinition::read_of(name, &text).map_err(|error| Failure::of(format!("{at}: {error}")))?;
     if definition.uuid.is_none() {
         let uuid = uuid::Uuid::new_v4();
         let text = format!(
-            "belay: {at} has no valid <uuid>, so the guest would see another machine after each start. Write this into \
+            "{at} has no valid <uuid>, so the guest would see another machine after each start. Write this into \
              <domain>: <uuid>{uuid}</uuid>"
         );
-        return Err(Failure::new(1, text));
+        return Err(Failure::of(text));
     }
     objections::check(socket, name, &text, console)?;
     Ok(text.into())
@@ -126,17 +126,13 @@ pub(super) fn define(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let text = from_file(&versions.socket, vm.name(), file, console)?;
-    let (_, conf) = versions.text_or_in_force(None)?;
-    let cluster = belay_config::read("cluster.conf", &conf).cluster;
-    if cluster.as_deref().is_some_and(|cluster| names_a_file(cluster, vm)) {
+    if names_a_file(&InForce::ask(&versions.socket)?.cluster, vm) {
         let none = |setting: &str| (setting.to_owned(), String::new());
         let edits = set(&Subject::Vm(vm.name().to_owned()), vec![none("path"), none("xmlfile")]);
         let definitions = Definitions::from([(vm.clone(), change::Definition { text, runs_here: false })]);
         return make_with(versions, |_| edits, definitions, approval, console).map(Outcome::status);
     }
-    let mut client = Client::connect(&versions.socket)?;
-    let parameters = DefinitionParameters { vm: vm.clone() };
-    let present: DefinitionReply = client.call_verbatim("Definition", &parameters).map_err(refused)?;
+    let present = Vm::new(vm.clone(), versions.socket.clone()).present()?;
     if approval.dry_run {
         console.print(&format!("{} can be version {} of its definition\n", file.display(), present.version + 1))?;
         return Ok(0);

@@ -4,8 +4,7 @@
 use super::options::VmCheck;
 use crate::shared::checks::{self, command, names, several};
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::{ask, no_service};
-use crate::shared::names::find_service;
+use crate::shared::daemon::{ask, named_service};
 use crate::shared::request::TIMEOUT_STATUS;
 use belay_proto::ServiceName;
 use belay_proto::check::FindingKind;
@@ -23,8 +22,7 @@ const FIRST_CHECK: Duration = Duration::from_secs(15);
 
 pub(super) fn run(socket: &Path, check: &VmCheck, console: &mut Console) -> Result<u8, Failure> {
     let (client, status) = ask(socket, console)?;
-    let vm = check.name.as_ref().map(|name| find_service(&status, name)).transpose();
-    let vm = vm.map_err(|text| no_service(&text))?;
+    let vm = check.name.as_ref().map(|name| named_service(&status, name)).transpose()?;
     let mut results = checks::round(client, socket, &status, check.wait, console)?;
     if let Some(vm) = &vm {
         keep_only(&mut results, vm);

@@ -21,8 +21,7 @@ pub(super) fn use_disk(
         _ => Err(io::Error::other("this is no file and no block device")),
     });
     let path = checked.map_err(|error| {
-        let text = format!("belay: {}: {}; run this on a host that has the file", file.display(), describe(&error));
-        Failure::new(1, text)
+        Failure::of(format!("{}: {}; run this on a host that has the file", file.display(), describe(&error)))
     })?;
     let request = ClusterRequest::UseDisk { vm, target, file: path.display().to_string(), format };
     run_for_cluster(socket, request.into(), console)

@@ -10,9 +10,10 @@ mod permit;
 
 pub(super) use options::VmCommand;
 
-use crate::shared::client::Client;
+use crate::shared::client::status_at;
 use crate::shared::config::change::{Definitions, Outcome};
-use crate::shared::config::edits::{make_with, set};
+use crate::shared::config::difference::print_text;
+use crate::shared::config::edits::{make, make_with, set};
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::ask;
@@ -26,6 +27,7 @@ use std::path::{Path, PathBuf};
 
 pub(super) fn run(socket: PathBuf, command: VmCommand, console: &mut Console) -> Result<u8, Failure> {
     let versions = Versions::new(socket.clone());
+    let defined = |name: &str| vm(name, &socket).map(|vm| definition::Vm::new(vm, socket.clone()));
     match command {
         VmCommand::List => list(&socket, console),
         VmCommand::Add { name, settings, file, approval } => {
@@ -38,8 +40,7 @@ pub(super) fn run(socket: PathBuf, command: VmCommand, console: &mut Console) ->
             Ok(outcome.status())
         }
         VmCommand::Set { name, settings, approval } => {
-            let edits = set(&Subject::Vm(bare(&name, &socket)), settings);
-            make_with(&versions, |_| edits, Definitions::new(), approval, console).map(Outcome::status)
+            make(&versions, |_| set(&Subject::Vm(bare(&name, &socket)), settings), approval, console)
         }
         VmCommand::Remove { name, approval } => {
             let name = bare(&name, &socket);
@@ -54,25 +55,20 @@ pub(super) fn run(socket: PathBuf, command: VmCommand, console: &mut Console) ->
             add::define(&versions, &vm(&name, &socket)?, &file, approval, console)
         }
         VmCommand::Show { name, version, with_passwords } => {
-            definition::Vm::new(vm(&name, &socket)?, socket).show(version, with_passwords, console)
+            print_text(&defined(&name)?.text(version)?.1, with_passwords, console)
         }
-        VmCommand::Diff { name, version, with } => {
-            definition::Vm::new(vm(&name, &socket)?, socket).diff(version, with, console)
-        }
-        VmCommand::Adopt { name, from } => {
-            definition::Vm::new(vm(&name, &socket)?, socket).adopt(from.as_deref(), console)
-        }
-        VmCommand::Revert { name } => definition::Vm::new(vm(&name, &socket)?, socket).revert(console),
-        VmCommand::Edit { name } => definition::Vm::new(vm(&name, &socket)?, socket).edit(console),
+        VmCommand::Diff { name, version, with } => defined(&name)?.diff(version, with, console),
+        VmCommand::Adopt { name, from } => defined(&name)?.adopt(from.as_deref(), console),
+        VmCommand::Revert { name } => defined(&name)?.revert(console),
+        VmCommand::Edit { name } => defined(&name)?.edit(console),
         VmCommand::UseDisk { name, disk, file, format } => {
             disk::use_disk(&socket, vm(&name, &socket)?, (disk, &file, format), console)
         }
         VmCommand::Permit { name, yes_i_am_sure } => {
-            let vm = vm(&name, &socket)?;
-            permit::run(socket, &vm, yes_i_am_sure, console)
+            permit::run(socket.clone(), &vm(&name, &socket)?, yes_i_am_sure, console)
         }
         VmCommand::Check(options) => check::run(&socket, &options, console),
-        VmCommand::History { name } => definition::Vm::new(vm(&name, &socket)?, socket).history(console),
+        VmCommand::History { name } => defined(&name)?.history(console),
     }
 }
 
@@ -80,7 +76,7 @@ pub(super) fn run(socket: PathBuf, command: VmCommand, console: &mut Console) ->
 fn bare(name: &str, socket: &Path) -> String {
     let bare = name.strip_prefix("vm:").unwrap_or(name);
     let plain = || {
-        let status = Client::connect(socket).ok()?.status().ok()?;
+        let status = status_at(socket).ok()?;
         find_service(&status, &format!("vm:{bare}")).ok()
     };
     let found = if bare.contains(['%', '~']) { plain() } else { None };
@@ -97,7 +93,7 @@ fn named(name: &str) -> Result<ServiceName, Failure> {
     ServiceName::vm(name).map_err(wrong)
 }
 
-pub(super) fn list(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+fn list(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let (_, now) = ask(socket, console)?;
     let vms = now.services.iter().filter(|service| service.name.kind() == ServiceName::VM);
     let vms: Vec<&ServiceStatus> = vms.collect();

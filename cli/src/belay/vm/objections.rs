@@ -24,8 +24,5 @@ pub(super) fn check(socket: &Path, name: &str, definition: &str, console: &mut C
         return Ok(());
     }
     let reasons = reasons.join("; ");
-    Err(Failure::new(
-        1,
-        format!("belay: libvirt refuses this definition of {name}: {reasons}. Correct it, and try again"),
-    ))
+    Err(Failure::of(format!("libvirt refuses this definition of {name}: {reasons}. Correct it, and try again")))
 }

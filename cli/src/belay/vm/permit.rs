@@ -2,7 +2,6 @@
 //! quorum, and libvirt's hook refuses each start. A wrong permit destroys data, so the command explains the risk and asks
 //! for the name of the VM.
 
-use crate::shared::client::describe;
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::connect;
@@ -19,28 +18,26 @@ pub(super) fn run(socket: PathBuf, vm: &ServiceName, sure: bool, console: &mut C
     let (name, typed) = (vm.name(), word(vm.name()));
     if connect(&socket).is_ok_and(|(_, status)| status.quorate) {
         let text = format!(
-            "belay: the cluster has quorum, and knows where {name} runs. To start it: belay enable {}",
+            "the cluster has quorum, and knows where {name} runs. To start it: belay enable {}",
             word(vm.as_str())
         );
-        return Err(Failure::new(1, text));
+        return Err(Failure::of(text));
     }
     if !sure {
-        console.print_now(&format!(
+        let answer = console.typed(&format!(
             "About to let libvirt start {name} on this host without the cluster.\n\
              If it runs on another host, or another host starts it later, its disks are\n\
              destroyed: go and see that all other hosts are off, and keep them off. If some of\n\
              them still work, repair the cluster instead: belay doctor\n\n\
              To go on, type the name of the VM: "
         ))?;
-        let mut answer = String::new();
-        console.input.read_line(&mut answer)?;
-        if answer.trim() != name {
+        if answer != name {
             console.print("Aborted.\n")?;
             return Ok(1);
         }
     }
     permit(socket.parent().unwrap_or(Path::new("/")), name)
-        .map_err(|error| Failure::new(1, format!("belay: cannot write the permit: {}", describe(&error))))?;
+        .map_err(|error| Failure::cannot("write the permit", &error))?;
     console.print(&format!("libvirt may start {name} here within 5 minutes: virsh start --force-boot {typed}\n"))?;
     // Without the daemon, which may hang.
     if let Some(file) = Versions::of_vm(name, PathBuf::new()).newest_file() {

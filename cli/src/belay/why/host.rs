@@ -1,26 +1,26 @@
 //! Explains a host: its state, its services, and its last events.
 
 use super::chain::steps;
-use crate::shared::client::{Client, REPLY_TIMEOUT};
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::refused;
+use crate::shared::daemon::call;
 use crate::shared::tables::{service_word, state_word};
 use belay_proto::control::{EventsParameters, EventsReply, MemberStatus, Status};
 use belay_proto::history::{EventKind, HistoryEvent};
 use std::fmt::Write;
+use std::path::Path;
 
 /// The number of events to fetch, and of those to show.
 const EVENTS_READ: u32 = 500;
 const EVENTS_SHOWN: usize = 16;
 
 pub(super) fn explain(
-    client: &mut Client,
+    socket: &Path,
     status: &Status,
     member: &MemberStatus,
     console: &mut Console,
 ) -> Result<(), Failure> {
     let parameters = EventsParameters { node: Some(member.id), last: Some(EVENTS_READ), ..EventsParameters::default() };
-    let reply: EventsReply = client.call("Events", &parameters, Some(REPLY_TIMEOUT)).map_err(refused)?;
+    let reply: EventsReply = call(socket, "Events", &parameters)?;
     let mut events: Vec<HistoryEvent> = reply.events.into_iter().filter(is_about_host).collect();
     events.drain(..events.len().saturating_sub(EVENTS_SHOWN));
     let value = serde_json::json!({ "member": member, "events": events });

@@ -21,10 +21,10 @@ pub(super) struct Why {
 }
 
 pub(super) fn run(socket: &Path, Why { what }: &Why, console: &mut Console) -> Result<u8, Failure> {
-    let (mut client, status) = ask(socket, console)?;
+    let (_, status) = ask(socket, console)?;
     match (find_service(&status, what), find_member(&status, what)) {
-        (Ok(name), _) => service::explain(&mut client, &status, name, console)?,
-        (Err(_), Ok(member)) => host::explain(&mut client, &status, member, console)?,
+        (Ok(name), _) => service::explain(socket, &status, name, console)?,
+        (Err(_), Ok(member)) => host::explain(socket, &status, member, console)?,
         (Err(text), Err(_)) => return Err(no_service(&text)),
     }
     Ok(0)

@@ -1,9 +1,8 @@
 //! Explains a service: the events that led to its state, and which hosts may run it.
 
 use super::chain::steps;
-use crate::shared::client::{Client, REPLY_TIMEOUT};
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::refused;
+use crate::shared::daemon::call;
 use crate::shared::names::members_by_id;
 use crate::shared::tables::service_word;
 use crate::shared::times::rough;
@@ -11,14 +10,15 @@ use belay_proto::ServiceName;
 use belay_proto::control::{Status, WhyParameters, WhyReply};
 use belay_proto::text::word;
 use std::fmt::Write;
+use std::path::Path;
 
 pub(super) fn explain(
-    client: &mut Client,
+    socket: &Path,
     status: &Status,
     service: ServiceName,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let reply: WhyReply = client.call("Why", &WhyParameters { service }, Some(REPLY_TIMEOUT)).map_err(refused)?;
+    let reply: WhyReply = call(socket, "Why", &WhyParameters { service })?;
     console.print_result(&reply, |reply, console| chain(reply, status, console))
 }
 

@@ -6,11 +6,12 @@ use crate::old::shared::command::{Arguments, OldCommand};
 use crate::shared::client::describe;
 use crate::shared::config::change::apply_quietly;
 use crate::shared::config::edits::setting;
-use crate::shared::config::findings::read;
+use crate::shared::config::findings::{cluster_of, read};
 use crate::shared::config::hosts::{add_node, remove_node};
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
-use crate::shared::paths::{cluster_conf, default_socket};
+use crate::shared::names::host_name;
+use crate::shared::paths::cluster_conf;
 use crate::shared::warning;
 use belay_config::Cluster;
 use belay_config::edit::{self, Attributes, Edit, Subject, escaped};
@@ -72,20 +73,20 @@ fn failed(text: impl std::fmt::Display) -> Failure {
     Failure::new(1, format!("ccs_tool: {text}"))
 }
 
-pub(crate) fn run(arguments: &[String], console: &mut Console) -> Result<u8, Failure> {
+pub(crate) fn run(arguments: &[String], socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let verbose = arguments.first().is_some_and(|argument| argument == "-verbose");
     let arguments = &arguments[usize::from(verbose)..];
     // An XPath may begin with any character, and `-n` has no value here.
     if let [command, .., path] = arguments
         && command == "query"
     {
-        return query(path, console);
+        return query(path, socket, console);
     }
     let Some(arguments) = COMMAND.read(arguments, console)? else { return Ok(0) };
     let file = arguments.value('c').map_or_else(cluster_conf, PathBuf::from);
     match arguments.operands()[..] {
         ["help"] => console.print(COMMAND.usage)?,
-        ["update", ref named @ ..] => update(named.first().map_or(file, PathBuf::from), console)?,
+        ["update", ref named @ ..] => update(named.first().map_or(file, PathBuf::from), socket, console)?,
         [command @ ("lsnode" | "lsnodes" | "lsfence" | "lsfdomains" | "lsfdomain" | "lsservice" | "lsservices")] => {
             console.print_plain(&lists::of(command, &cluster(&read(&file)?)?))?;
         }
@@ -97,10 +98,10 @@ pub(crate) fn run(arguments: &[String], console: &mut Console) -> Result<u8, Fai
 }
 
 /// Prints the value of an XPath in the configuration in force.
-fn query(path: &str, console: &mut Console) -> Result<u8, Failure> {
+fn query(path: &str, socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let failed = |text: String| Failure::new(NO_RESULT, format!("Query failed: {text}"));
     let (_, text) =
-        Versions::new(default_socket()).text_or_in_force(None).map_err(|error| failed(error.to_string()))?;
+        Versions::new(socket.to_owned()).text_or_in_force(None).map_err(|error| failed(error.to_string()))?;
     // The text has passwords, so it must not be on a command line.
     let mut xmllint = Command::new("xmllint");
     xmllint.args(["--xpath", &format!("string({path})"), "-"]).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -121,13 +122,11 @@ fn query(path: &str, console: &mut Console) -> Result<u8, Failure> {
 
 /// The cluster of a text without errors.
 fn cluster(text: &str) -> Result<Cluster, Failure> {
-    let reading = belay_config::read("cluster.conf", text);
-    let error = reading.refusal().unwrap_or_default();
-    reading.cluster.map(|cluster| (*cluster).clone()).ok_or_else(|| failed(error))
+    cluster_of(text).map_err(failed)
 }
 
-fn update(file: PathBuf, console: &mut Console) -> Result<(), Failure> {
-    let versions = Versions::new(default_socket());
+fn update(file: PathBuf, socket: &Path, console: &mut Console) -> Result<(), Failure> {
+    let versions = Versions::new(socket.to_owned());
     let before = versions.in_force()?;
     let text = read(&file)?;
     let own = cluster(&text)?.version;
@@ -149,12 +148,11 @@ fn create(name: &str, file: &Path, arguments: &Arguments, console: &mut Console)
     if file.exists() {
         return Err(failed(format!("{} exists: move it away first", file.display())));
     }
-    let host = nix::unistd::gethostname().unwrap_or_default();
     let text = format!(
         "<?xml version=\"1.0\"?>\n<cluster name=\"{}\" config_version=\"1\">\n  <clusternodes>\n    \
          <clusternode name=\"{}\" nodeid=\"1\"/>\n  </clusternodes>\n</cluster>\n",
         escaped(name),
-        escaped(&host.to_string_lossy())
+        escaped(&host_name())
     );
     cluster(&text)?;
     write(&text, file, arguments, console)
@@ -176,9 +174,7 @@ fn change(
     let mut edits = edits(command, operands, arguments, &cluster)?;
     edits.push(Edit::Version(cluster.version.saturating_add(1)));
     let new = edit::apply(&text, &edits).map_err(failed)?;
-    if let Some(error) = belay_config::read("cluster.conf", &new).refusal() {
-        return Err(failed(error));
-    }
+    cluster_of(&new).map_err(failed)?;
     write(&new, file, arguments, console)
 }
 

@@ -11,7 +11,7 @@ mod text;
 mod xml;
 
 use crate::old::shared::{command, ring};
-use crate::shared::client::{Client, ClientError, advice, describe};
+use crate::shared::client::{ClientError, advice, describe, status_at};
 use crate::shared::console::{Console, Failure};
 use crate::shared::{names, warning};
 use belay_proto::control::{ControlError, ServiceStatus, Status};
@@ -70,7 +70,7 @@ pub(crate) fn run(arguments: &[String], socket: &Path, console: &mut Console) ->
 }
 
 /// For the fuzz targets: prints the report for these arguments, if they ask for one.
-pub(crate) fn prints(status: &Status, arguments: &[String], console: &mut Console) -> Result<Option<u8>, Failure> {
+pub fn prints(status: &Status, arguments: &[String], console: &mut Console) -> Result<Option<u8>, Failure> {
     match options::parse(arguments) {
         Parsed::Run(options) => show(status, &options, console).map(Some),
         Parsed::Usage(_) | Parsed::Version | Parsed::Exclusive => Ok(None),
@@ -80,7 +80,7 @@ pub(crate) fn prints(status: &Status, arguments: &[String], console: &mut Consol
 fn ask(socket: &Path, subject: &Subject) -> Result<Status, Failure> {
     let answer = match subject {
         // Only `belayd` knows the services.
-        Subject::Service(_) => Client::connect(socket).and_then(|mut client| client.status()),
+        Subject::Service(_) => status_at(socket),
         _ => ring::status(socket),
     };
     answer.map_err(|error| match &error {

@@ -173,10 +173,7 @@ fn service_width(width: usize) -> usize {
 
 /// The text padded with spaces, or cut, to a width.
 fn cell(text: &str, width: usize) -> String {
-    let mut cell: String = text.chars().take(width).collect();
-    let missing = width.saturating_sub(cell.chars().count());
-    cell.extend(std::iter::repeat_n(' ', missing));
-    cell
+    format!("{text:width$.width$}")
 }
 
 fn line(out: &mut String, line: std::fmt::Arguments<'_>) {

@@ -114,20 +114,9 @@ fn groups(out: &mut String, services: &[ServiceStatus], names: &BTreeMap<NodeId,
 }
 
 fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '"' => escaped.push_str("&quot;"),
-            '\'' => escaped.push_str("&apos;"),
-            // XML does not allow control characters, even escaped.
-            c if c.is_control() => escaped.push('?'),
-            c => escaped.push(c),
-        }
-    }
-    escaped
+    // XML does not allow control characters, even escaped.
+    let entities = [('&', "&amp;"), ('<', "&lt;"), ('>', "&gt;"), ('"', "&quot;"), ('\'', "&apos;")];
+    entities.iter().fold(text.replace(char::is_control, "?"), |text, (sign, entity)| text.replace(*sign, entity))
 }
 
 #[cfg(test)]

@@ -75,7 +75,7 @@ fn ask_for(options: &Options, socket: &Path, console: &mut Console) -> Result<u8
 }
 
 /// For the fuzz targets: the request for these arguments in a cluster with this status.
-pub(crate) fn asks_for(status: &Status, arguments: &[String], console: &mut Console) -> Option<Request> {
+pub fn asks_for(status: &Status, arguments: &[String], console: &mut Console) -> Option<Request> {
     let (Parsed::Run(options), _) = options::parse(arguments) else { return None };
     let target = options.target.as_deref().map(|name| find_member(status, name, console)).transpose().ok()?;
     request(&options, names::shown_as(status, &options.group)?, target)
@@ -140,9 +140,7 @@ fn report(
     let tells_owner = matches!(options.action, Action::Enable | Action::Relocate);
     if let Some(owner) = verdict.owner.filter(|_| verdict.code == Code::Success && tells_owner) {
         let warning = if target.is_some_and(|target| target.id != owner) { "Warning: " } else { "" };
-        let known = status.members.iter().find(|member| member.id == owner);
-        let name = known.map_or_else(|| format!("node {owner}"), |member| member.name.clone());
-        console.print(&format!("{warning}{group} is now running on {name}\n"))?;
+        console.print(&format!("{warning}{group} is now running on {}\n", names::member_name(status, owner)))?;
     }
     if verdict.code == Code::NoService
         && let Some(meant) = names::same_name_of_other_kind(status, &options.group)

@@ -107,30 +107,17 @@ pub(super) enum Parsed {
 pub(super) fn parse(arguments: &[String]) -> (Parsed, bool) {
     let (mut action, mut target, mut follow, mut quiet) = (None, None, false, false);
     for found in options(arguments, "e:d:s:R:r:M:Z:U:c:luSm:n:Fqvh?") {
-        let end = match found {
-            Found::Flag('q') => {
-                quiet = true;
-                continue;
-            }
-            Found::Flag('F') => {
-                follow = true;
-                continue;
-            }
-            Found::Value('m' | 'n', member) => {
-                target = Some(member);
-                continue;
-            }
-            Found::Flag('l') => Parsed::Lock(LockAction::Lock),
-            Found::Flag('u') => Parsed::Lock(LockAction::Unlock),
-            Found::Flag('S') => Parsed::Lock(LockAction::Show),
-            Found::Flag('v') => Parsed::Version,
-            Found::Value(letter, group) => {
-                action = Action::of(letter).map(|action| (action, group));
-                continue;
-            }
-            other => Parsed::Usage(complaint("clusvcadm", &other)),
-        };
-        return (end, quiet);
+        match found {
+            Found::Flag('q') => quiet = true,
+            Found::Flag('F') => follow = true,
+            Found::Value('m' | 'n', member) => target = Some(member),
+            Found::Value(letter, group) => action = Action::of(letter).map(|action| (action, group)),
+            Found::Flag('l') => return (Parsed::Lock(LockAction::Lock), quiet),
+            Found::Flag('u') => return (Parsed::Lock(LockAction::Unlock), quiet),
+            Found::Flag('S') => return (Parsed::Lock(LockAction::Show), quiet),
+            Found::Flag('v') => return (Parsed::Version, quiet),
+            other => return (Parsed::Usage(complaint("clusvcadm", &other)), quiet),
+        }
     }
     let parsed = match action {
         _ if follow && target.is_some() => Parsed::Wrong("Cannot use '-F' with '-n' or '-m'"),

@@ -6,8 +6,9 @@ mod seen;
 
 use crate::old::shared::command::{Arguments, OldCommand};
 use crate::old::shared::groups;
-use crate::shared::client::Client;
+use crate::shared::client::{Client, status_at};
 use crate::shared::config::change::apply_quietly;
+use crate::shared::config::findings::cluster_of;
 use crate::shared::config::host_file;
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
@@ -118,7 +119,7 @@ fn join(arguments: &Arguments, socket: &Path) -> Result<u8, Failure> {
 /// The other hosts fence a host that leaves the ring with VMs.
 fn leave(socket: &Path) -> Result<(), Failure> {
     let busy = |why: String| failed(format!("Error leaving cluster: Device or resource busy\n{why}"));
-    let status = Client::connect(socket).and_then(|mut client| client.status());
+    let status = status_at(socket);
     let status = status.map_err(|error| busy(format!("It is not known which VMs run here: {error}")))?;
     let own = status.members.iter().find(|member| member.local);
     let name = own.map_or("", |member| &member.name);
@@ -158,8 +159,7 @@ fn reload(socket: &Path, wanted: Option<u64>, console: &mut Console) -> Result<u
         return Ok(0);
     }
     let (file, text) = host_file::cluster_conf(socket)?;
-    let cluster = belay_config::read("cluster.conf", &text).cluster;
-    let Some(cluster) = cluster else {
+    let Ok(cluster) = cluster_of(&text) else {
         return Err(failed("Not reloading, configuration is not valid\nSee all errors with: belay check"));
     };
     if cluster.version <= in_force {

@@ -1,6 +1,7 @@
 //! Collects what `cman_tool` reports.
 
 use crate::old::shared::ring::{self, Ring};
+use crate::shared::config::findings::cluster_of;
 use crate::shared::config::versions::Versions;
 use crate::shared::console::Failure;
 use belay_config::Cluster;
@@ -23,8 +24,7 @@ impl Seen {
     pub(super) fn now(socket: &Path) -> Result<Self, Failure> {
         let status = cluster_status(socket)?;
         let in_force = Versions::new(socket.to_owned()).text(status.config_version).ok();
-        let conf = in_force.and_then(|text| belay_config::read("cluster.conf", &text).cluster.as_deref().cloned());
-        let conf = conf.or_else(ring::configuration);
+        let conf = in_force.and_then(|text| cluster_of(&text).ok()).or_else(ring::configuration);
         let ring = Ring::ask().or_else(|| Some(Ring::of_daemon(&status, conf.as_ref()?)));
         let ring = ring.ok_or_else(|| failed("corosync and cluster.conf cannot be read: try as root"))?;
         Ok(Self { status, ring, conf: conf.unwrap_or_default() })

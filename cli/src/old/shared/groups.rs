@@ -1,6 +1,6 @@
 //! The fence domain and the lock spaces of the DLM, as `fence_tool`, `group_tool` and `cman_tool services` print them.
 
-use crate::shared::client::{Client, REPLY_TIMEOUT};
+use crate::shared::client::{Client, REPLY_TIMEOUT, status_at};
 use crate::shared::console::{Console, Failure};
 use belay_proto::control::{EventsParameters, EventsReply, MemberState, MemberStatus, Status};
 use belay_proto::history::EventKind;
@@ -17,7 +17,7 @@ pub(crate) fn list(socket: &Path, each_host: bool, console: &mut Console) -> Res
 
 pub(crate) fn list_fence_domain(socket: &Path, each_host: bool, console: &mut Console) -> Result<u8, Failure> {
     // Scripts rely on the silence.
-    let Ok(status) = Client::connect(socket).and_then(|mut client| client.status()) else { return Ok(1) };
+    let Ok(status) = status_at(socket) else { return Ok(1) };
     console.print(&domain(&status, each_host))?;
     Ok(0)
 }

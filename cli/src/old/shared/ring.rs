@@ -1,7 +1,7 @@
 //! What corosync on this host knows of the cluster: members, votes and quorum. `cman_tool` shows it, and `clustat` while
 //! `belayd` does not run.
 
-use crate::shared::client::{Client, ClientError};
+use crate::shared::client::{ClientError, status_at};
 use crate::shared::paths::cluster_conf;
 use belay_config::Cluster;
 use belay_proto::control::{MemberState, MemberStatus, Phase, QuorumDevice, Status};
@@ -135,7 +135,7 @@ impl Ring {
 
 /// The status from `belayd`, or from corosync while `belayd` does not run.
 pub(crate) fn status(socket: &Path) -> Result<Status, ClientError> {
-    let answer = Client::connect(socket).and_then(|mut client| client.status());
+    let answer = status_at(socket);
     match answer {
         Err(ClientError::Unreachable { .. }) => match Ring::ask() {
             Some(ring) => Ok(ring.status(&configuration().unwrap_or_default())),

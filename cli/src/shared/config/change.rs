@@ -1,17 +1,19 @@
 //! The way of each change into force: check, difference, effects, question, request.
 
 use super::difference::{Named, difference};
+use super::findings::{self, cluster_of};
 use super::versions::Versions;
-use super::{corosync, exposure, fence_agents, findings, host_file};
-use crate::shared::console::{Console, Failure, confirmed};
-use crate::shared::daemon::{ask, connect, refused};
-use crate::shared::submit::{Submitted, Timeouts, submit};
-use crate::shared::{request, simulation};
-use belay_config::Severity;
+use super::{corosync, exposure, fence_agents, host_file};
+use crate::shared::client::status_at;
+use crate::shared::console::{Console, Failure, declines};
+use crate::shared::daemon::ask;
+use crate::shared::request::granted;
+use crate::shared::simulation;
 use belay_config::edit::{self, Edit};
+use belay_config::{Cluster, Severity};
 use belay_engine::node::too_large;
 use belay_proto::control::Status;
-use belay_proto::entry::{ClusterRequest, Request};
+use belay_proto::entry::ClusterRequest;
 use belay_proto::{Code, DefinitionText, ServiceName};
 use clap::Args;
 use std::collections::BTreeMap;
@@ -26,6 +28,10 @@ pub(crate) struct Approval {
     /// Only show what would happen
     #[arg(long, conflicts_with = "yes")]
     pub(crate) dry_run: bool,
+}
+
+impl Approval {
+    const GIVEN: Self = Self { yes: true, dry_run: false };
 }
 
 /// A new text for the configuration.
@@ -52,6 +58,25 @@ pub(crate) struct Definition {
 impl Change {
     pub(crate) fn new(name: impl Into<String>, text: String, replaces: u64) -> Self {
         Self { name: name.into(), text, replaces, definitions: Definitions::new() }
+    }
+}
+
+/// The configuration in force, from which a change is made.
+pub(crate) struct InForce {
+    version: u64,
+    pub(crate) text: String,
+    /// Empty if the text has errors.
+    pub(crate) cluster: Cluster,
+}
+
+impl InForce {
+    pub(crate) fn ask(socket: &Path) -> Result<Self, Failure> {
+        let (version, text) = Versions::new(socket.to_owned()).text_or_in_force(None)?;
+        Ok(Self { version, cluster: cluster_of(&text).unwrap_or_default(), text })
+    }
+
+    pub(crate) fn edited(&self, edits: &[Edit]) -> Result<Change, Failure> {
+        Ok(Change::new("cluster.conf", edit::apply(&self.text, edits).map_err(Failure::of)?, self.version))
     }
 }
 
@@ -165,7 +190,7 @@ pub(crate) fn make_checked(
     let texts = definitions.iter().map(|(vm, definition)| (vm.clone(), definition.text.clone())).collect();
     let request = ClusterRequest::Configure { text: text.clone(), replaces, definitions: texts }.into();
     if let Some(reason) = too_large(&request, versions.kept()?.protocol) {
-        return Err(Failure::new(1, format!("belay: {reason}. Nothing was changed")));
+        return Err(Failure::of(format!("{reason}. Nothing was changed")));
     }
     corosync::refuse_change(&old, &text)?;
     let (before, after) = (format!("version {present}"), format!("version {version}"));
@@ -181,40 +206,24 @@ pub(crate) fn make_checked(
     if approval.dry_run {
         return Ok(Outcome::Shown);
     }
-    if !approval.yes && !confirmed(&format!("\nPut version {version} into force on all hosts?"), console)? {
-        console.print("Nothing was changed.\n")?;
+    if declines(approval.yes, &format!("\nPut version {version} into force on all hosts?"), console)? {
         return Ok(Outcome::Declined);
     }
-    send(versions, version, request, console)
-}
-
-/// Sends the request, and reports which hosts use the new version.
-fn send(versions: &Versions, version: u64, request: Request, console: &mut Console) -> Result<Outcome, Failure> {
-    // The daemon closes a connection that was silent while the administrator read.
-    let (client, status) = connect(&versions.socket)?;
-    let submitted = submit(client, &versions.socket, request, Timeouts::from_environment(), console);
-    let verdict = match submitted.map_err(refused)? {
-        Submitted::Verdict(verdict) => verdict,
-        Submitted::TimedOut(id) => {
-            return Err(Failure::new(1, format!("belay: no answer; see what became of request {id}: belay events")));
-        }
-    };
-    if verdict.code != Code::Success {
-        request::report(&format!("version {version} is not in force"), &verdict, false, &status, console)?;
-    }
-    let status = connect(&versions.socket).map_or(status, |(_, status)| status);
+    // Over a new connection: the daemon closes one that was silent while the administrator read.
+    granted(&versions.socket, request, &format!("version {version} is not in force"), None, console)?;
+    let status = status_at(&versions.socket).unwrap_or(status);
     console.print(&format!("version {version} is in force{}\n", places(&status)))?;
     Ok(Outcome::InForce)
 }
 
 /// The text with a version above the one in force.
 fn raised(text: String, present: u64) -> Result<(u64, String), Failure> {
-    let own = belay_config::read("cluster.conf", &text).cluster.map_or(0, |cluster| cluster.version);
+    let own = cluster_of(&text).map_or(0, |cluster| cluster.version);
     if own > present {
         return Ok((own, text));
     }
     let text = edit::apply(&text, &[Edit::Version(present + 1)]);
-    text.map(|text| (present + 1, text)).map_err(|error| Failure::new(1, format!("belay: {error}")))
+    text.map(|text| (present + 1, text)).map_err(Failure::of)
 }
 
 /// The hosts that use the new configuration now, and those that take it later.
@@ -257,9 +266,16 @@ pub(crate) fn apply_quietly(
     text: String,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let approval = Approval { yes: true, dry_run: false };
-    match console.quietly(|console| apply(versions, file, text, approval, console))? {
+    match console.quietly(|console| apply(versions, file, text, Approval::GIVEN, console))? {
         Outcome::Invalid => Err(Failure::new(1, format!("See all errors with: belay check {}", file.display()))),
+        _ => Ok(()),
+    }
+}
+
+/// Puts a change into force without a question, and prints errors only.
+pub(crate) fn make_quietly(socket: &Path, change: Change, console: &mut Console) -> Result<(), Failure> {
+    match console.quietly(|console| make(&Versions::new(socket.to_owned()), change, Approval::GIVEN, console))? {
+        Outcome::Invalid => Err(Failure::of("the configuration has an error; see it with: belay check")),
         _ => Ok(()),
     }
 }

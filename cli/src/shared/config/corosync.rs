@@ -1,5 +1,6 @@
 //! This host's `corosync.conf` and key, and the settings with which corosync would not work.
 
+use super::findings::cluster_of;
 use crate::shared::console::Failure;
 use crate::shared::paths::{cluster_conf, corosync_conf};
 use belay_config::{Cluster, corosync, decode, edit};
@@ -26,12 +27,6 @@ pub(crate) fn differences(cluster: &Cluster) -> Vec<String> {
     if by_hand { corosync::differences(cluster, &present) } else { Vec::new() }
 }
 
-pub(crate) fn valid(text: &str) -> Result<Cluster, Failure> {
-    let reading = belay_config::read("cluster.conf", text);
-    let refusal = reading.refusal().unwrap_or_default();
-    reading.cluster.map(|cluster| Cluster::clone(&cluster)).ok_or_else(|| Failure::new(1, format!("belay: {refusal}")))
-}
-
 /// A configuration with the addresses and the quorum device of this host's hand-written `corosync.conf`.
 pub(crate) fn with_present_addresses(text: &str) -> Result<String, Failure> {
     with_addresses_of(&present(), text)
@@ -40,14 +35,14 @@ pub(crate) fn with_present_addresses(text: &str) -> Result<String, Failure> {
 pub(crate) fn with_addresses_of(present: &str, text: &str) -> Result<String, Failure> {
     let cluster = belay_config::read("cluster.conf", text).cluster.filter(|_| !corosync::is_ours(present));
     let edits = cluster.map(|cluster| corosync::keeping(&cluster, present, &addresses)).unwrap_or_default();
-    edit::apply(text, &edits).map_err(|error| Failure::new(1, format!("belay: {error}")))
+    edit::apply(text, &edits).map_err(Failure::of)
 }
 
 /// Refuses a change of `cluster.conf` that makes its addresses unusable. Each host looks at the names itself.
 pub(super) fn refuse_change(old: &str, new: &str) -> Result<(), Failure> {
-    let unusable = |text| corosync::unusable(&corosync::write(&valid(text).ok()?, false), &|_| Vec::new());
+    let unusable = |text| corosync::unusable(&corosync::write(&cluster_of(text).ok()?, false), &|_| Vec::new());
     match unusable(new).filter(|why| unusable(old).as_ref() != Some(why)) {
-        Some(why) => Err(Failure::new(1, format!("belay: {why}. Nothing was changed"))),
+        Some(why) => Err(Failure::of(format!("{why}. Nothing was changed"))),
         None => Ok(()),
     }
 }
@@ -69,7 +64,7 @@ pub(crate) fn refuse_here(text: &str, me: Option<NodeId>) -> Result<(), Failure>
     // On another machine, the names may mean something else.
     let resolve = |name: &str| if me.is_some() { addresses(name) } else { Vec::new() };
     let why = corosync::unusable(text, &resolve).or_else(foreign).or_else(unencrypted);
-    why.map_or(Ok(()), |why| Err(Failure::new(1, format!("belay: {why}"))))
+    why.map_or(Ok(()), |why| Err(Failure::of(why)))
 }
 
 /// A new key for the whole cluster.

@@ -1,5 +1,6 @@
 //! The difference between two configurations, as a unified diff without passwords.
 
+use crate::shared::console::{Console, Failure};
 use crate::shared::tables::{Paint, paint};
 use belay_config::mask;
 use belay_proto::text::clean;
@@ -68,8 +69,22 @@ fn lines(text: &str) -> Vec<&str> {
 }
 
 /// A line without its end and without characters that a terminal would obey, except tabs.
-pub(crate) fn printable(line: &str) -> String {
+fn printable(line: &str) -> String {
     line.trim_end_matches(['\r', '\n']).split('\t').map(clean).collect::<Vec<_>>().join("\t")
+}
+
+/// Prints the difference, and returns the exit status of `diff`.
+pub(crate) fn print_difference(old: Named<'_>, new: Named<'_>, console: &mut Console) -> Result<u8, Failure> {
+    let shown = difference(old, new, console.colour);
+    console.print(&shown)?;
+    Ok(u8::from(!shown.is_empty()))
+}
+
+/// Prints a text word for word, or safe for a terminal and without its passwords.
+pub(crate) fn print_text(text: &str, with_passwords: bool, console: &mut Console) -> Result<u8, Failure> {
+    let masked = || mask(text).lines().map(|line| printable(line) + "\n").collect();
+    console.print(&if with_passwords { text.to_owned() } else { masked() })?;
+    Ok(0)
 }
 
 #[cfg(test)]

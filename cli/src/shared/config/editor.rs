@@ -2,7 +2,10 @@
 
 use crate::shared::client::describe;
 use crate::shared::console::Failure;
-use std::path::Path;
+use std::fs::{DirBuilder, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Opens the file and waits for the editor's end. The variable may contain options, as in `code --wait`.
@@ -12,7 +15,17 @@ pub(crate) fn open(file: &Path) -> Result<(), Failure> {
     let ended = Command::new("sh").args(["-c", &format!("{editor} \"$1\""), "sh"]).arg(file).status();
     match ended {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(Failure::new(1, format!("belay: the editor '{editor}' failed ({status})"))),
-        Err(error) => Err(Failure::new(1, format!("belay: cannot start '{editor}': {}", describe(&error)))),
+        Ok(status) => Err(Failure::of(format!("the editor '{editor}' failed ({status})"))),
+        Err(error) => Err(Failure::of(format!("cannot start '{editor}': {}", describe(&error)))),
     }
+}
+
+/// Writes a text into a new folder. The editor's own copies have passwords too, so the whole folder is private.
+pub(crate) fn copy(folder: &Path, name: &str, text: &str) -> Result<PathBuf, Failure> {
+    let file = folder.join(name);
+    let failed = |error| Failure::cannot("write a copy", &error);
+    DirBuilder::new().mode(0o700).create(folder).map_err(failed)?;
+    let mut new = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&file).map_err(failed)?;
+    new.write_all(text.as_bytes()).map_err(failed)?;
+    Ok(file)
 }

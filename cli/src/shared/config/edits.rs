@@ -1,9 +1,9 @@
 //! Small changes of the configuration in force, from settings on the command line.
 
-use super::change::{self, Approval, Change, Definitions, Outcome};
+use super::change::{self, Approval, Change, Definitions, InForce, Outcome};
 use super::versions::Versions;
 use crate::shared::console::{Console, Failure};
-use belay_config::edit::{self, Attributes, Edit, Subject};
+use belay_config::edit::{Attributes, Edit, Subject};
 use belay_config::{Cluster, is_secret};
 
 /// An attribute with its value.
@@ -54,10 +54,7 @@ pub(crate) fn make_with(
     approval: Approval,
     console: &mut Console,
 ) -> Result<Outcome, Failure> {
-    let (replaces, old) = versions.text_or_in_force(None)?;
-    let cluster = belay_config::read("cluster.conf", &old).cluster;
-    let edits = edits(cluster.as_deref().unwrap_or(&Cluster::default()));
-    let text = edit::apply(&old, &edits).map_err(|error| Failure::new(1, format!("belay: {error}")))?;
-    let change = Change { definitions, ..Change::new("cluster.conf", text, replaces) };
+    let old = InForce::ask(&versions.socket)?;
+    let change = Change { definitions, ..old.edited(&edits(&old.cluster))? };
     change::make(versions, change, approval, console)
 }

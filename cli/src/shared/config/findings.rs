@@ -1,16 +1,15 @@
 //! Reads the file of a configuration, and prints the reader's findings.
 
 use super::versions::Versions;
-use crate::shared::client::describe;
 use crate::shared::console::{Console, Failure};
-use belay_config::{MAX_BYTES, Reading, TooLarge, Validated, decode};
+use belay_config::{Cluster, MAX_BYTES, Reading, TooLarge, Validated, decode};
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
 /// Opens a configuration and reads its bytes.
 pub(crate) fn open(file: &Path) -> Result<(File, Vec<u8>), Failure> {
-    let failed = |error| Failure::new(1, format!("belay: cannot read {}: {}", file.display(), describe(&error)));
+    let failed = |error| Failure::of_file("read", file, &error);
     let mut bytes = Vec::new();
     // One byte above the limit is enough for the reader to refuse the file.
     let limit = u64::try_from(MAX_BYTES).unwrap_or(u64::MAX).saturating_add(1);
@@ -23,18 +22,18 @@ pub(crate) fn open(file: &Path) -> Result<(File, Vec<u8>), Failure> {
 pub(crate) fn read(file: &Path) -> Result<String, Failure> {
     let (_, bytes) = open(file)?;
     if bytes.len() > MAX_BYTES {
-        return Err(Failure::new(1, format!("belay: cannot read {}: {TooLarge}", file.display())));
+        return Err(Failure::of(format!("cannot read {}: {TooLarge}", file.display())));
     }
     let text = decode(&bytes);
     text.map(std::borrow::Cow::into_owned)
-        .map_err(|error| Failure::new(1, format!("belay: cannot read {}: {error}", file.display())))
+        .map_err(|error| Failure::of(format!("cannot read {}: {error}", file.display())))
 }
 
 /// The configuration of a text without errors.
 pub(crate) fn valid(name: &str, text: &str) -> Result<Validated, Failure> {
     let reading = belay_config::read(name, text);
     let refusal = reading.refusal().unwrap_or_default();
-    reading.cluster.ok_or_else(|| Failure::new(1, format!("belay: {name} cannot be used: {refusal}")))
+    reading.cluster.ok_or_else(|| Failure::of(format!("{name} cannot be used: {refusal}")))
 }
 
 /// Prints the findings of the reader.
@@ -55,4 +54,10 @@ pub(crate) fn print_findings(reading: &Reading, console: &mut Console) -> Result
 /// Makes errors of the mistakes that the configuration in force does not have. Without a daemon, each file counts as new.
 pub(crate) fn refuse_new_mistakes(reading: &mut Reading, socket: &Path) {
     reading.refuse_new_mistakes(|| Some(Versions::new(socket.to_owned()).text_or_in_force(None).ok()?.1));
+}
+
+/// The cluster of a text, or its first error.
+pub(crate) fn cluster_of(text: &str) -> Result<Cluster, String> {
+    let reading = belay_config::read("cluster.conf", text);
+    reading.cluster.as_deref().cloned().ok_or_else(|| reading.refusal().unwrap_or_default())
 }

@@ -1,5 +1,6 @@
 //! Prints the versions that were in force.
 
+use super::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use crate::shared::times::to_the_minute;
 use belay_proto::Timestamp;
@@ -8,16 +9,30 @@ use serde::Serialize;
 
 /// A version of the configuration, or of a VM's definition.
 #[derive(Serialize)]
-pub(crate) struct PastVersion {
-    pub(crate) version: u64,
+struct PastVersion {
+    version: u64,
     /// When it came into force.
-    pub(crate) time: Timestamp,
-    pub(crate) in_force: bool,
+    time: Timestamp,
+    in_force: bool,
     /// What it changed, in words.
-    pub(crate) changed: String,
+    changed: String,
 }
 
-pub(crate) fn print(history: &[PastVersion], console: &mut Console) -> Result<u8, Failure> {
+/// Prints all versions. `read` returns what a version contains, and `changes` compares that of two.
+pub(crate) fn print<T>(
+    versions: &Versions,
+    in_force: Option<u64>,
+    read: impl Fn(u64) -> Result<Option<T>, Failure>,
+    changes: impl Fn(&T, &T) -> String,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let (mut history, mut before) = (Vec::new(), None);
+    for (version, time) in versions.all()? {
+        let after = read(version)?;
+        let changed = before.zip(after.as_ref()).map(|(before, after)| changes(&before, after)).unwrap_or_default();
+        history.push(PastVersion { version, time, in_force: in_force == Some(version), changed });
+        before = after;
+    }
     console.print_result(&history, |history, console| {
         let line = |past: &PastVersion| {
             let mark = if past.in_force { "*" } else { " " };

@@ -24,7 +24,7 @@ pub(crate) fn cluster_conf(socket: &Path) -> Result<(PathBuf, String), Failure> 
     match ask(socket, HostFile::ClusterConf, CLUSTER_CONF_VARIABLE)? {
         Some(FileReply { path, text: Some(text) }) => Ok((path.into(), text)),
         Some(FileReply { path, text: None }) => {
-            Err(Failure::new(1, format!("belay: {path} does not exist; write it again with: belay config revert")))
+            Err(Failure::of(format!("{path} does not exist; write it again with: belay config revert")))
         }
         None => Ok((paths::cluster_conf(), findings::read(&paths::cluster_conf())?)),
     }
@@ -46,5 +46,5 @@ pub(crate) fn read_again(socket: &Path) -> Result<(), Failure> {
     let is_daemon = std::fs::read_to_string(format!("/proc/{daemon}/comm")).is_ok_and(|name| name.trim() == "belayd");
     let sent =
         if is_daemon { kill(daemon, Signal::SIGHUP).map_err(|error| error.desc()) } else { Err("it runs elsewhere") };
-    sent.map_err(|why| Failure::new(1, format!("belay: cannot signal the daemon: {why}; run: systemctl reload belayd")))
+    sent.map_err(|why| Failure::of(format!("cannot signal the daemon: {why}; run: systemctl reload belayd")))
 }

@@ -17,8 +17,8 @@ pub(crate) fn add_node(cluster: &Cluster, name: String, methods: Vec<Method>, se
     std::iter::once(Edit::AddNode(node)).chain(set(&subject, settings)).chain(quorum).collect()
 }
 
-/// The changes that remove the fence devices that only this host has.
-pub(crate) fn remove_own_devices(cluster: &Cluster, name: &str) -> Vec<Edit> {
+/// The changes that remove a host, and the fence devices that only it has.
+pub(crate) fn remove_with_own_devices(cluster: &Cluster, name: &str) -> Vec<Edit> {
     let devices = |node: &Node| -> BTreeSet<String> {
         let devices = node.methods.iter().flat_map(|method| &method.devices).chain(&node.unfence);
         devices.map(|device| device.fence_device.clone()).collect()
@@ -26,7 +26,7 @@ pub(crate) fn remove_own_devices(cluster: &Cluster, name: &str) -> Vec<Edit> {
     let (its, others): (Vec<_>, Vec<_>) = cluster.nodes.values().partition(|node| node.name.eq_ignore_ascii_case(name));
     let shared: BTreeSet<String> = others.into_iter().flat_map(devices).collect();
     let own = its.into_iter().flat_map(devices).filter(|device| !shared.contains(device));
-    own.map(Edit::RemoveFenceDevice).collect()
+    own.map(Edit::RemoveFenceDevice).chain(remove_node(cluster, name.to_owned())).collect()
 }
 
 /// The changes that remove a host.

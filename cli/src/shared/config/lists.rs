@@ -1,5 +1,6 @@
 //! Lists parts of the configuration in force.
 
+use super::findings::cluster_of;
 use super::versions::Versions;
 use crate::shared::console::{Console, Failure, plain};
 use belay_config::Cluster;
@@ -7,8 +8,7 @@ use serde::Serialize;
 
 pub(crate) fn in_force(versions: &Versions) -> Result<Cluster, Failure> {
     let (version, text) = versions.text_or_in_force(None)?;
-    let cluster = belay_config::read("cluster.conf", &text).cluster.map(|cluster| Cluster::clone(&cluster));
-    cluster.ok_or_else(|| Failure::new(1, format!("belay: version {version} has errors; see: belay check")))
+    cluster_of(&text).map_err(|_| Failure::of(format!("version {version} has errors; see: belay check")))
 }
 
 /// Prints a table of three columns.

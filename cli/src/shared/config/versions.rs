@@ -3,7 +3,7 @@
 //! The daemon hands them out, so commands need not know its state directory, and work with the socket of another host. Commands
 //! read the directory only if no daemon runs, or if it is too old.
 
-use crate::shared::client::{Client, ClientError, describe};
+use crate::shared::client::{Client, ClientError, describe, status_at};
 use crate::shared::console::Failure;
 use crate::shared::daemon::refused;
 use crate::shared::paths::state_dir;
@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 /// How long the daemon may take to commit and write a version after it came into force.
@@ -57,16 +57,16 @@ impl Versions {
 
     fn vm(&self) -> Result<Option<ServiceName>, Failure> {
         let vm = self.vm.as_deref().map(ServiceName::vm).transpose();
-        vm.map_err(|error| Failure::new(1, format!("belay: {error}")))
+        vm.map_err(Failure::of)
     }
 
     /// The number of the version in force.
     pub(crate) fn in_force(&self) -> Result<u64, Failure> {
-        let version = Client::connect(&self.socket)?.status()?.config_version;
+        let version = status_at(&self.socket)?.config_version;
         if version == 0 {
-            let text = "belay: no configuration is in force yet, because the cluster has not been quorate: \
+            let text = "no configuration is in force yet, because the cluster has not been quorate: \
                         see which members are missing with: belay status";
-            return Err(Failure::new(1, text));
+            return Err(Failure::of(text));
         }
         Ok(version)
     }
@@ -92,10 +92,7 @@ impl Versions {
                 Some(vm) => ("definition", format!("vm history {}", belay_proto::text::word(vm))),
                 None => ("configuration", "config history".to_owned()),
             };
-            Failure::new(
-                1,
-                format!("belay: this host has no {what} of version {version}; list them with: belay {command}"),
-            )
+            Failure::of(format!("this host has no {what} of version {version}; list them with: belay {command}"))
         })
     }
 
@@ -128,7 +125,7 @@ impl Versions {
 
     fn unreadable(&self, error: &io::Error) -> Failure {
         let hint = if error.kind() == io::ErrorKind::PermissionDenied { "; try as root" } else { "" };
-        Failure::new(1, format!("belay: cannot read {}: {}{hint}", self.folder.display(), describe(error)))
+        Failure::of(format!("cannot read {}: {}{hint}", self.folder.display(), describe(error)))
     }
 
     /// What the daemon's host keeps.
@@ -137,6 +134,7 @@ impl Versions {
             return Ok(kept);
         }
         let failed = |error| self.unreadable(&error);
+        let modified = |path: &Path| belay_files::modified_ms(path).map(Timestamp);
         let mut versions = Vec::new();
         for entry in fs::read_dir(&self.folder).map_err(failed)? {
             let entry = entry.map_err(failed)?;
@@ -166,11 +164,6 @@ impl Versions {
         let written = kept.versions.iter().find(|kept| kept.version == version)?.time;
         (kept.edited? >= written).then(|| Path::new(&kept.folder).join("edited"))
     }
-}
-
-fn modified(path: &Path) -> io::Result<Timestamp> {
-    let since = fs::metadata(path)?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-    Ok(Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX)))
 }
 
 /// Whether a text has nothing of what changed from `before` to `after`.

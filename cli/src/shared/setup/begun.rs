@@ -13,11 +13,6 @@ use std::path::PathBuf;
 /// The boot id of each host, by its name.
 type Hosts = BTreeMap<String, String>;
 
-/// Tells this machine from all others, also from its clones.
-pub(crate) fn boot_id() -> Option<String> {
-    fs::read_to_string("/proc/sys/kernel/random/boot_id").ok().map(|id| id.trim().to_owned())
-}
-
 pub(crate) fn has(name: &str, boot: &str) -> bool {
     read().get(name).is_some_and(|known| known == boot)
 }

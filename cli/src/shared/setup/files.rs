@@ -1,6 +1,5 @@
 //! Writes the files of a member. Other users can never read a secret, and no file of an administrator is lost.
 
-use crate::shared::client::describe;
 use crate::shared::console::Failure;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use nix::unistd::Gid;
@@ -27,13 +26,13 @@ pub(super) fn write_for(group: Option<Gid>, path: &Path, content: &[u8], mode: u
         file.persist(path)?;
         sync_folder_of(path)
     };
-    written().map_err(|error| unwritten(path, &error))
+    written().map_err(|error| Failure::of_file("write", path, &error))
 }
 
 /// Puts a file or folder in the place of another one, so that a power cut does not take it back.
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
     let renamed = fs::rename(from, to).and_then(|()| sync_folder_of(to));
-    renamed.map_err(|error| unwritten(to, &error))
+    renamed.map_err(|error| Failure::of_file("write", to, &error))
 }
 
 /// Lets two files change places in one step. The second one may be missing.
@@ -42,15 +41,11 @@ pub(crate) fn exchange(one: &Path, other: &Path) -> Result<(), Failure> {
         return rename(one, other);
     }
     let exchanged = renameat2(AT_FDCWD, one, AT_FDCWD, other, RenameFlags::RENAME_EXCHANGE).map_err(io::Error::from);
-    exchanged.and_then(|()| sync_folder_of(other)).map_err(|error| unwritten(other, &error))
+    exchanged.and_then(|()| sync_folder_of(other)).map_err(|error| Failure::of_file("write", other, &error))
 }
 
 fn sync_folder_of(path: &Path) -> io::Result<()> {
     File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
-}
-
-pub(super) fn unwritten(path: &Path, error: &io::Error) -> Failure {
-    Failure::new(1, format!("belay: cannot write {}: {}", path.display(), describe(error)))
 }
 
 /// Creates the folders that are missing. Only root can look into one for keys. All users can look into the others, even with
@@ -68,11 +63,5 @@ pub(crate) fn create(folder: &Path) -> io::Result<()> {
 
 /// Gives a file a second name, so that another one can take its place.
 pub(crate) fn keep(path: &Path) -> Result<PathBuf, Failure> {
-    belay_files::keep(path).map_err(|error| {
-        Failure::new(1, format!("belay: cannot keep a copy of {}: {}", path.display(), describe(&error)))
-    })
-}
-
-pub(crate) fn failed(step: &str, error: &io::Error) -> Failure {
-    Failure::new(1, format!("belay: cannot {step}: {}", describe(error)))
+    belay_files::keep(path).map_err(|error| Failure::of_file("keep a copy of", path, &error))
 }

@@ -4,6 +4,7 @@ use crate::shared::client::describe;
 use crate::shared::config::fence_agents;
 use crate::shared::config::hosts::add_node;
 use crate::shared::console::{Console, Failure};
+use crate::shared::names::host_name;
 use belay_config::Cluster;
 use belay_config::edit::{Attributes, Edit};
 use belay_config::model::{Device, FenceDevice, Method};
@@ -100,12 +101,11 @@ pub(crate) fn ask(
 
 /// The host's name, by which `belayd` finds itself in `cluster.conf`.
 pub(crate) fn name() -> Result<String, Failure> {
-    let name = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+    let name = host_name();
     let valid = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
     if name.is_empty() || !name.chars().all(valid) || name.starts_with("localhost") {
-        let text =
-            format!("belay: this host is called '{name}'. Give it a name of its own: hostnamectl hostname node1");
-        return Err(Failure::new(1, text));
+        let text = format!("this host is called '{name}'. Give it a name of its own: hostnamectl hostname node1");
+        return Err(Failure::of(text));
     }
     Ok(name)
 }
@@ -161,7 +161,7 @@ fn bmc(name: &str, arguments: &HostArgs, console: &mut Console) -> Result<Option
             Some(file) => fs::read(file)
                 .map_err(|error| describe(&error))
                 .and_then(|bytes| belay_config::password(&bytes).map_err(|error| error.to_string()))
-                .map_err(|cause| Failure::new(1, format!("belay: cannot read {}: {cause}", file.display())))?,
+                .map_err(|cause| Failure::of(format!("cannot read {}: {cause}", file.display())))?,
             None if arguments.yes => return Err(Failure::new(2, "belay: --bmc needs --bmc-password-file with --yes")),
             None => console.ask_for("  password: ", true)?,
         };
@@ -171,7 +171,7 @@ fn bmc(name: &str, arguments: &HostArgs, console: &mut Console) -> Result<Option
                 return Ok(Some(device));
             }
             Err(error) if arguments.bmc.is_some() => {
-                return Err(Failure::new(1, format!("belay: the BMC {place} cannot be used: {error}")));
+                return Err(Failure::of(format!("the BMC {place} cannot be used: {error}")));
             }
             Err(error) => console.print_error(&format!("The BMC {place} cannot be used: {error}. Try again.")),
         }

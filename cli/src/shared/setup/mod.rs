@@ -39,7 +39,7 @@ use std::path::Path;
 /// before an error stopped them.
 pub(crate) fn unfinished(socket: &Path) -> Result<Option<Validated>, Failure> {
     if !nix::unistd::geteuid().is_root() {
-        return Err(Failure::new(1, "belay: only root can do this; try sudo"));
+        return Err(Failure::of("only root can do this; try sudo"));
     }
     let (file, present) = (cluster_conf(), corosync::present());
     let is_new = present.is_empty() || is_example(&present);
@@ -47,18 +47,18 @@ pub(crate) fn unfinished(socket: &Path) -> Result<Option<Validated>, Failure> {
         return Ok(None);
     }
     if connect(socket).is_ok() {
-        let text = "belay: this host is in a cluster already: belay status shows it. To add another host: belay invite. To \
+        let text = "this host is in a cluster already: belay status shows it. To add another host: belay invite. To \
                     leave the cluster: belay leave";
-        return Err(Failure::new(1, text));
+        return Err(Failure::of(text));
     }
     if !is_ours(&present) {
         let found = if is_new { file } else { paths::corosync_conf() };
         let text = format!(
-            "belay: this host has a configuration that init and join did not write: {}. To use it, see /usr/share/doc/belay/docs/by-hand.md. \
+            "this host has a configuration that init and join did not write: {}. To use it, see /usr/share/doc/belay/docs/by-hand.md. \
              To begin anew, move it away",
             found.display()
         );
-        return Err(Failure::new(1, text));
+        return Err(Failure::of(text));
     }
     valid(&file.display().to_string(), &findings::read(&file)?).map(Some)
 }

@@ -1,8 +1,7 @@
 //! What a renewal of the secrets leaves behind: its record, and the other key of corosync.
 
-use crate::shared::client::{Client, REPLY_TIMEOUT};
 use crate::shared::console::Failure;
-use crate::shared::daemon::refused;
+use crate::shared::daemon::call;
 use crate::shared::paths::corosync_conf;
 use belay_proto::renewal::RenewalReply;
 use std::path::{Path, PathBuf};
@@ -24,5 +23,5 @@ pub(crate) fn remove_other_keys() {
 
 /// The last renewal.
 pub(crate) fn last(socket: &Path) -> Result<RenewalReply, Failure> {
-    Client::connect(socket)?.call("Renewal", &serde_json::json!({}), Some(REPLY_TIMEOUT)).map_err(refused)
+    call(socket, "Renewal", &serde_json::json!({}))
 }

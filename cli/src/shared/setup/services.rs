@@ -8,7 +8,7 @@ use super::files::{keep, write};
 use super::host;
 use super::libvirt::Libvirt;
 use super::renewal::remove_other_keys;
-use crate::shared::client::{Client, describe};
+use crate::shared::client::{describe, status_at};
 use crate::shared::config::corosync::{present, refuse_here};
 use crate::shared::console::{Console, Failure};
 use crate::shared::paths::{cluster_conf, corosync_conf};
@@ -65,7 +65,7 @@ pub(crate) fn start(cluster: &Cluster, socket: &Path, console: &mut Console) -> 
     let name = host::name()?;
     let own = cluster
         .node_named(&name)
-        .ok_or_else(|| Failure::new(1, format!("belay: the cluster {} has no host {name}", cluster.name)))?;
+        .ok_or_else(|| Failure::of(format!("the cluster {} has no host {name}", cluster.name)))?;
     let certificates = Certificates::of_this_host();
     let authority = certificates.authority();
     let (qemu, holder) =
@@ -140,7 +140,7 @@ pub(super) fn start_units() -> Result<(), Failure> {
 }
 
 pub(crate) fn systemctl(arguments: &[&str]) -> Result<(), Failure> {
-    let failed = |reason: &str| Failure::new(1, format!("belay: systemctl {}: {reason}", arguments.join(" ")));
+    let failed = |reason: &str| Failure::of(format!("systemctl {}: {reason}", arguments.join(" ")));
     let output = Command::new("systemctl").args(arguments).stdin(Stdio::null()).output();
     let output = output.map_err(|error| failed(&describe(&error)))?;
     let said = String::from_utf8_lossy(&output.stderr);
@@ -152,7 +152,7 @@ pub(crate) fn wait(socket: &Path, console: &mut Console) -> Result<Status, Failu
     let until = Instant::now() + START_TIMEOUT;
     let mut said = "";
     loop {
-        let status = Client::connect(socket).and_then(|mut client| client.status());
+        let status = status_at(socket);
         let waits_for = match &status {
             Ok(status) if status.quorate && status.phase == Phase::Working => return Ok(status.clone()),
             Ok(status) if !status.quorate => "the other hosts",
@@ -161,10 +161,10 @@ pub(crate) fn wait(socket: &Path, console: &mut Console) -> Result<Status, Failu
         };
         if Instant::now() >= until {
             let text = format!(
-                "belay: this host still waits for {waits_for}. See why with: belay status, and journalctl --boot --unit corosync \
+                "this host still waits for {waits_for}. See why with: belay status, and journalctl --boot --unit corosync \
                  --unit belayd"
             );
-            return Err(Failure::new(1, text));
+            return Err(Failure::of(text));
         }
         if said != waits_for && console.hints {
             console.print_error(&format!("Waiting for {waits_for} …"));
@@ -183,7 +183,7 @@ pub(crate) fn put_aside(into: &Path) -> Result<(), Failure> {
     let files = [qemu, corosync_conf.with_file_name("authkey"), corosync_conf, cluster_conf()];
     for file in Certificates::of_this_host().ours().into_iter().chain(files).filter(|file| file.exists()) {
         let content = std::fs::read(&file);
-        let failed = |error| Failure::new(1, format!("belay: cannot move {}: {}", file.display(), describe(&error)));
+        let failed = |error| Failure::of_file("move", &file, &error);
         let name = file.file_name().unwrap_or_default();
         write(&into.join(name), &content.map_err(failed)?, 0o600)?;
         std::fs::remove_file(&file).map_err(failed)?;

@@ -85,7 +85,7 @@ pub(super) fn is_surely_of_belay(certificate: &str) -> Result<bool, Failure> {
         return Ok(false);
     }
     let issuer = openssl::issuer(certificate);
-    let issuer = issuer.ok_or_else(|| Failure::new(1, "belay: openssl cannot read a certificate in /etc/pki"))?;
+    let issuer = issuer.ok_or_else(|| Failure::of("openssl cannot read a certificate in /etc/pki"))?;
     let is_ours = |rest: &str| rest.is_empty() || uuid::Uuid::try_parse(rest.trim_start()).is_ok();
     Ok(issuer.strip_prefix(&format!("CN={NAME}")).is_some_and(is_ours))
 }

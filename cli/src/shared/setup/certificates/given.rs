@@ -53,12 +53,12 @@ impl Given {
     pub(crate) fn check(&self) -> Result<(), Failure> {
         let Some(fault) = &self.fault else { return Ok(()) };
         let text = format!(
-            "belay: this host has certificates for libvirt that Belay did not make, such as {}. VMs cannot migrate with them: \
+            "this host has certificates for libvirt that Belay did not make, such as {}. VMs cannot migrate with them: \
              {fault}. Correct that (https://libvirt.org/kbase/tlscerts.html), or move them away, and Belay makes its own. \
              Nothing was changed",
             self.file
         );
-        Err(Failure::new(1, text))
+        Err(Failure::of(text))
     }
 
     /// Why VMs could not migrate between this host and those with Belay's certificates.

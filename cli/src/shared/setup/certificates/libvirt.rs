@@ -4,7 +4,7 @@ use super::authority::{Authority, Holder, blocks, is_of_belay, is_surely_of_bela
 use super::openssl;
 use super::trust::{self, Trust};
 use crate::shared::console::Failure;
-use crate::shared::setup::files::{failed, write};
+use crate::shared::setup::files::write;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -52,7 +52,7 @@ impl Certificates {
         let file = self.0.join(AUTHORITY.certificate);
         let trusted = match fs::read_to_string(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
-            text => text.map_err(|error| failed(&format!("read {}", file.display()), &error))?,
+            text => text.map_err(|error| Failure::of_file("read", &file, &error))?,
         };
         let any = blocks(&trusted).try_fold(false, |any, block| is_surely_of_belay(block).map(|ours| any || ours))?;
         if any {
@@ -110,9 +110,7 @@ impl Certificates {
     fn remove(&self, name: &str) -> Result<(), Failure> {
         let file = self.0.join(name);
         match fs::remove_file(&file) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(failed(&format!("remove {}", file.display()), &error))
-            }
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(Failure::of_file("remove", &file, &error)),
             _ => Ok(()),
         }
     }
@@ -138,7 +136,6 @@ impl Certificates {
 
     fn refuse_others(&self, pair: Pair) -> Result<(), Failure> {
         let Some(file) = self.present(pair).next().filter(|_| !self.is_ours(pair)) else { return Ok(()) };
-        let text = format!("belay: Belay did not make {}, and leaves it alone. Move it away first", file.display());
-        Err(Failure::new(1, text))
+        Err(Failure::of(format!("Belay did not make {}, and leaves it alone. Move it away first", file.display())))
     }
 }

@@ -79,5 +79,5 @@ fn said(command: &mut Command) -> Result<String, String> {
 }
 
 fn failed(reason: &str) -> Failure {
-    Failure::new(1, format!("belay: no certificate can be made: {reason}"))
+    Failure::of(format!("no certificate can be made: {reason}"))
 }

@@ -7,7 +7,7 @@ use super::authority::{Authority, Holder};
 use super::libvirt::{OWN_FOLDER, PKI};
 use super::trust::{self, Trust};
 use crate::shared::console::Failure;
-use crate::shared::setup::files::{create, rename, unwritten, write, write_for};
+use crate::shared::setup::files::{create, rename, write, write_for};
 use belay_files::migration_keys::{FOLDER, KEYS, MARK, qemu_group};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -53,7 +53,7 @@ impl QemuCertificates {
         if self.folder.symlink_metadata().is_ok() || qemu_group().is_none() {
             return Ok(());
         }
-        let failed = |error| unwritten(&self.folder, &error);
+        let failed = |error| Failure::of_file("write", &self.folder, &error);
         let above = self.folder.parent().unwrap_or(Path::new("/"));
         create(above).map_err(failed)?;
         let private = Permissions::from_mode(0o700);
@@ -68,7 +68,7 @@ impl QemuCertificates {
     /// Takes away what Belay made, and returns the file of the authority.
     pub(crate) fn remove(self) -> Result<PathBuf, Failure> {
         if self.is_ours() {
-            let failed = |error| unwritten(&self.folder, &error);
+            let failed = |error| Failure::of_file("write", &self.folder, &error);
             let files = KEYS.iter().chain(&CERTIFICATES).chain(&[TRUSTED, MARK]).map(|name| self.folder.join(name));
             files.filter(|file| file.exists()).try_for_each(fs::remove_file).map_err(failed)?;
             // It stays if an administrator has put other files there.

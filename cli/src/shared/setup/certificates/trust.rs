@@ -2,7 +2,7 @@
 
 use super::authority::{Authority, blocks, is_surely_of_belay};
 use crate::shared::console::Failure;
-use crate::shared::setup::files::{failed, write};
+use crate::shared::setup::files::write;
 use std::fs;
 use std::path::Path;
 
@@ -21,7 +21,7 @@ pub(crate) enum Trust {
 }
 
 pub(crate) fn change(file: &Path, trust: Trust, authority: &Authority) -> Result<(), Failure> {
-    let old = fs::read_to_string(file).map_err(|error| failed(&format!("read {}", file.display()), &error))?;
+    let old = fs::read_to_string(file).map_err(|error| Failure::of_file("read", file, &error))?;
     let mut new = Vec::new();
     for block in blocks(&old).filter(|block| !block.contains(authority.certificate.trim())) {
         if !(matches!(trust, Trust::Only) && is_surely_of_belay(block)?) {
@@ -31,11 +31,11 @@ pub(crate) fn change(file: &Path, trust: Trust, authority: &Authority) -> Result
     new.extend((!matches!(trust, Trust::NoLonger)).then_some(authority.certificate.trim_end()));
     if new.len() > AUTHORITIES_MAX {
         let text = format!(
-            "belay: {} has {AUTHORITIES_MAX} authorities, and libvirt takes no more. Renewals that failed have added them: \
+            "{} has {AUTHORITIES_MAX} authorities, and libvirt takes no more. Renewals that failed have added them: \
              delete those that have signed the certificate of no host",
             file.display()
         );
-        return Err(Failure::new(1, text));
+        return Err(Failure::of(text));
     }
     write(file, (new.join("\n") + "\n").as_bytes(), 0o644)
 }
