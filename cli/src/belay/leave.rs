@@ -1,0 +1,124 @@
+//! `belay leave`: takes this host out of its cluster.
+
+use crate::shared::config::change::{self, Change, InForce};
+use crate::shared::config::findings::cluster_of;
+use crate::shared::config::hosts::remove_with_own_devices;
+use crate::shared::config::quorum::sentences;
+use crate::shared::console::{Console, Failure, declines};
+use crate::shared::daemon::connect;
+use crate::shared::mode;
+use crate::shared::paths::{cluster_conf, state_dir};
+use crate::shared::setup::certificates::libvirt::Certificates;
+use crate::shared::setup::services::{self, put_aside, refuse_migrations, systemctl};
+use belay_proto::control::Status;
+use belay_proto::hook::{ARRIVALS, PERMITS, VMS};
+use belay_proto::text::word;
+use belay_proto::{NodeMode, Span};
+use clap::Args;
+use std::path::Path;
+use std::{fs, io};
+
+/// Take this host out of its cluster
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The VMs migrate to other hosts first. To remove a host that is gone, run on another
+one: belay node remove HOST
+
+Example:
+  belay leave")]
+pub(super) struct Leave {
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    /// Wait at most this long until the VMs have left this host
+    #[arg(long, value_name = "SPAN", default_value = "30m")]
+    wait: Span,
+}
+
+pub(super) fn run(socket: &Path, options: &Leave, console: &mut Console) -> Result<u8, Failure> {
+    if !cluster_conf().exists() {
+        return Err(Failure::of("this host is in no cluster"));
+    }
+    // A daemon that runs must say that the others forget this host. It is without quorum for a moment after each change.
+    let member = connect(socket).is_ok().then(|| services::wait(socket, console)).transpose()?;
+    let (own, question) = match &member {
+        Some(status) => question(status, socket)?,
+        None => {
+            let text = "belayd does not run on this host. If the others still count on this host, run on one of them \
+                        first: belay node remove NAME\nTake the cluster's files away from this host?";
+            (None, text.to_owned())
+        }
+    };
+    if declines(options.yes, &question, console)? {
+        return Ok(1);
+    }
+    if let Some(name) = own {
+        let status = mode::set(socket, NodeMode::Standby, &name, Some("leaves the cluster"), options.wait, console)?;
+        if status != 0 {
+            return Ok(status);
+        }
+        // Another administrator may have changed the configuration since the question.
+        change::make_quietly(socket, without(&name, socket)?, console)?;
+    }
+    systemctl(&["disable", "--now", "--quiet", "belayd.service", "corosync.service"])?;
+    if Certificates::of_this_host().authority().is_some() {
+        let _ = refuse_migrations();
+    }
+    release_vms(socket.parent().unwrap_or(Path::new("/")))
+        .map_err(|error| Failure::cannot("let libvirt start the VMs again", &error))?;
+    let aside = state_dir().with_extension("left");
+    if state_dir().exists() {
+        // The folder of an earlier cluster can have the last copy of a definition, or of a TPM.
+        if aside.exists() {
+            belay_files::move_away(&aside).map_err(|error| Failure::of_file("move", &aside, &error))?;
+        }
+        fs::rename(state_dir(), &aside).map_err(|error| Failure::of_file("move", &state_dir(), &error))?;
+    }
+    put_aside(&aside)?;
+    console.print(&format!("This host is in no cluster now. Its old files are in {}.\n", aside.display()))?;
+    console.print("To let libvirt end its VMs at a shutdown again: systemctl enable --now libvirt-guests\n")?;
+    console.print("If you do not trust this host any more, run on a member: belay renew\n")?;
+    Ok(0)
+}
+
+/// Removes what makes libvirt's hook refuse to start the VMs of a cluster.
+fn release_vms(run: &Path) -> io::Result<()> {
+    for folder in [VMS, PERMITS, ARRIVALS].map(|folder| run.join(folder)) {
+        if folder.exists() {
+            fs::remove_dir_all(folder)?;
+        }
+    }
+    Ok(())
+}
+
+/// The question to the administrator, and this host's name if others must forget it.
+fn question(status: &Status, socket: &Path) -> Result<(Option<String>, String), Failure> {
+    let own = status.members.iter().find(|member| member.local && member.configured);
+    let others = status.members.iter().filter(|member| member.configured && !member.local).count();
+    let Some(own) = own else {
+        return Ok((None, "The cluster has removed this host. Take its files away?".to_owned()));
+    };
+    if others > 0 {
+        let text = format!(
+            "The VMs of {} migrate to the other hosts, which then forget it. Afterwards: {}\nGo on?",
+            own.name,
+            cluster_of(&without(&own.name, socket)?.text).map(|cluster| sentences(&cluster)).unwrap_or_default()
+        );
+        return Ok((Some(own.name.clone()), text));
+    }
+    if let Some(service) = status.services.first() {
+        let name = word(service.name.name());
+        let text = format!(
+            "this is the last host, and the cluster still has VMs. Take them out first, and they run on: \
+             belay vm remove {name}"
+        );
+        return Err(Failure::of(text));
+    }
+    Ok((None, format!("{} is the last host of the cluster {}. End the cluster?", own.name, status.cluster)))
+}
+
+/// The change that takes this host out of the configuration in force.
+fn without(name: &str, socket: &Path) -> Result<Change, Failure> {
+    let old = InForce::ask(socket)?;
+    old.edited(&remove_with_own_devices(&old.cluster, name))
+}

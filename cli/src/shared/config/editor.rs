@@ -1,0 +1,31 @@
+//! Runs the administrator's editor.
+
+use crate::shared::client::describe;
+use crate::shared::console::Failure;
+use std::fs::{DirBuilder, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Opens the file and waits for the editor's end. The variable may contain options, as in `code --wait`.
+pub(crate) fn open(file: &Path) -> Result<(), Failure> {
+    let set = |variable: &str| std::env::var(variable).ok().filter(|editor| !editor.trim().is_empty());
+    let editor = set("VISUAL").or_else(|| set("EDITOR")).unwrap_or_else(|| "vi".to_owned());
+    let ended = Command::new("sh").args(["-c", &format!("{editor} \"$1\""), "sh"]).arg(file).status();
+    match ended {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(Failure::of(format!("the editor '{editor}' failed ({status})"))),
+        Err(error) => Err(Failure::of(format!("cannot start '{editor}': {}", describe(&error)))),
+    }
+}
+
+/// Writes a text into a new folder. The editor's own copies have passwords too, so the whole folder is private.
+pub(crate) fn copy(folder: &Path, name: &str, text: &str) -> Result<PathBuf, Failure> {
+    let file = folder.join(name);
+    let failed = |error| Failure::cannot("write a copy", &error);
+    DirBuilder::new().mode(0o700).create(folder).map_err(failed)?;
+    let mut new = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&file).map_err(failed)?;
+    new.write_all(text.as_bytes()).map_err(failed)?;
+    Ok(file)
+}

@@ -1,0 +1,119 @@
+//! Puts a host into maintenance or standby. Migrating the VMs takes time, so the command waits, prints the remaining
+//! VMs whenever they change, and ends when the host is empty or the remaining VMs cannot leave.
+
+use super::client::status_at;
+use super::console::{Console, Failure};
+use super::daemon::{ask, named_member, refused};
+use super::request::{TIMEOUT_STATUS, report};
+use super::spans::span;
+use super::submit::{Submitted, Timeouts, submit_and_watch};
+use belay_proto::control::{MemberStatus, Verdict};
+use belay_proto::entry::{ClusterRequest, NodeMode, Request};
+use belay_proto::{Code, Span};
+use clap::Args;
+use std::ops::ControlFlow;
+use std::path::Path;
+
+/// The arguments of `maintenance` and `standby`.
+#[derive(Debug, Args)]
+pub(crate) struct Host {
+    /// The host (its name, short name or number)
+    pub(crate) node: String,
+    /// Put the host back into service
+    #[arg(long)]
+    pub(crate) off: bool,
+    /// The reason, which status shows
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) reason: Option<String>,
+    /// Wait at most this long until the host is empty (90, 10m) [default: no limit]
+    #[arg(long, value_name = "SPAN", value_parser = span)]
+    pub(crate) wait: Option<Span>,
+    /// Do not wait until the host is empty
+    #[arg(long, conflicts_with = "wait")]
+    pub(crate) no_wait: bool,
+}
+
+pub(crate) fn run(socket: &Path, request_for: NodeMode, host: &Host, console: &mut Console) -> Result<u8, Failure> {
+    let (client, status) = ask(socket, console)?;
+    let member = named_member(&status, &host.node)?;
+    let mode = if host.off { NodeMode::Active } else { request_for };
+    let request = request(request_for, host, member)?;
+    let mut timeouts = Timeouts::from_environment();
+    timeouts.wait = host.wait.map(Into::into);
+    let mut told = String::new();
+    let mut watcher = |console: &mut Console| {
+        // Ignore an error here: `submit` reports it.
+        let members = status_at(socket).map(|status| status.members).unwrap_or_default();
+        match members.into_iter().find(|now| now.id == member.id && now.mode == mode) {
+            Some(_) if host.no_wait => return ControlFlow::Break(()),
+            Some(now) if !now.detail.is_empty() && now.detail != told => {
+                console.print_error(&format!("{}: {}", now.name, now.detail));
+                told = now.detail;
+            }
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    };
+    let ended = submit_and_watch(client, socket, request.clone(), timeouts, &mut watcher, console);
+    let (name, word) = (&member.name, mode.word());
+    match ended.map_err(refused)? {
+        Submitted::Verdict(verdict) if verdict.code == Code::Success => {
+            console.print_result(&verdict, |verdict, _| done(name, mode, verdict))?;
+            Ok(0)
+        }
+        Submitted::Verdict(verdict) if verdict.code == Code::Warning => {
+            console.print_result(&verdict, |_, _| String::new())?;
+            let text = format!(
+                "belay: {name} is in {word}, but {}\nThe cluster migrates them when that becomes possible. To stop a VM and start it \
+                 elsewhere: belay relocate SERVICE",
+                verdict.reason
+            );
+            Err(Failure::new(Code::Warning.exit_status(), text))
+        }
+        Submitted::Verdict(verdict) => report(&format!("{} {name}", request.verb()), &verdict, false, &status, console),
+        Submitted::TimedOut(_) if host.no_wait => {
+            console.print(&format!("{name} is in {word}; see what is still there with: belay status\n"))?;
+            Ok(0)
+        }
+        Submitted::TimedOut(_) => {
+            let waited = timeouts.wait.map(|wait| Span::from(wait).to_string()).unwrap_or_default();
+            let text = format!(
+                "belay: {name} is in {word}, but is not empty after {waited}; its VMs are still leaving, see: belay status"
+            );
+            Err(Failure::new(TIMEOUT_STATUS, text))
+        }
+    }
+}
+
+/// Puts a host into a mode for this reason, and waits at most `wait` until it is empty. Without a reason, ends the mode.
+pub(crate) fn set(
+    socket: &Path,
+    mode: NodeMode,
+    name: &str,
+    reason: Option<&str>,
+    wait: Span,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let (node, reason) = (name.to_owned(), reason.map(str::to_owned));
+    run(socket, mode, &Host { node, off: reason.is_none(), reason, wait: Some(wait), no_wait: false }, console)
+}
+
+/// The request of `belay maintenance` or `belay standby`.
+pub(crate) fn request(request_for: NodeMode, host: &Host, member: &MemberStatus) -> Result<Request, Failure> {
+    let mode = if host.off { NodeMode::Active } else { request_for };
+    if host.off && member.mode != request_for && member.mode != NodeMode::Active {
+        let is = member.mode.word();
+        let text = format!("belay: {0} is in {is}: end that with: belay {is} {0} --off", member.name);
+        return Err(Failure::new(2, text));
+    }
+    let reason = host.reason.clone().unwrap_or_default();
+    Ok(ClusterRequest::SetMode { node: member.id, mode, reason }.into())
+}
+
+fn done(name: &str, mode: NodeMode, verdict: &Verdict) -> String {
+    let because = if verdict.reason.is_empty() { String::new() } else { format!(": {}", verdict.reason) };
+    match mode {
+        NodeMode::Active => format!("{name} is active again{because}\n"),
+        NodeMode::Maintenance | NodeMode::Standby => format!("{name} is in {}{because}\n", mode.word()),
+    }
+}
