@@ -1,10 +1,11 @@
 //! `belay shutdown`: ends all VMs in order, and then all hosts. The cluster does the work, so it goes on without this command.
 
-use super::request::{TIMEOUT_STATUS, progress, run_for_cluster};
-use super::{ask, refused};
-use crate::console::{Console, Failure};
-use crate::submit::{Submitted, Timeouts, submit_and_watch};
-use crate::warning;
+use crate::shared::checks::several;
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::{ask, connect, refused};
+use crate::shared::request::{TIMEOUT_STATUS, progress, run_for_cluster};
+use crate::shared::submit::{Submitted, Timeouts, submit_and_watch};
+use crate::shared::warning;
 use belay_proto::control::{ServiceStatus, Status};
 use belay_proto::{ClusterRequest, Code, ServiceState};
 use clap::Args;
@@ -12,12 +13,11 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How many VMs a line names before it only counts.
-const NAMED: usize = 8;
 /// The battery does not wait, so the caller must get to its own way to shut down.
 const STANDS_STILL_AFTER: Duration = Duration::from_secs(15);
 const ALONE: &str = "Each host ends its own VMs with: systemctl poweroff";
 
+/// Shut down all VMs in order, and then all hosts
 #[derive(Debug, Args)]
 #[command(after_help = "\
 No VM migrates. Each guest is asked to end before the VM that it depends on. Then
@@ -46,13 +46,13 @@ pub(super) fn run(socket: &Path, options: &Shutdown, console: &mut Console) -> R
         let (_, status) = ask(socket, console)?;
         confirm(&status, console)?;
     }
-    let (client, _) = super::connect(socket)?;
+    let (client, _) = connect(socket)?;
     // The journal of a UPS program gets the progress too.
     console.hints = true;
     let (request, mut show) = (ClusterRequest::ShutDown {}.into(), progress(socket, left));
     let mut worked = Instant::now();
     let mut watcher = |console: &mut Console| {
-        if super::connect(socket).is_ok_and(|(_, status)| status.quorate && warning::age(&status).is_none()) {
+        if connect(socket).is_ok_and(|(_, status)| status.quorate && warning::age(&status).is_none()) {
             worked = Instant::now();
         }
         if worked.elapsed() > STANDS_STILL_AFTER { ControlFlow::Break(()) } else { show(console) }
@@ -79,16 +79,14 @@ fn confirm(status: &Status, console: &mut Console) -> Result<(), Failure> {
     let frozen = running(status, |service| service.frozen)
         .map(|names| format!("Frozen VMs end with their hosts, without a shutdown. Unfreeze them first: {names}\n"));
     let locked = if status.locked { "The services are locked: no VM starts again before belay unlock.\n" } else { "" };
-    console.print_now(&format!(
+    let answer = console.typed(&format!(
         "This shuts down all VMs of the cluster {}, and switches off {}.\n{}{locked}To go on, type the name of the cluster: ",
         status.cluster,
         hosts.join(", "),
         frozen.unwrap_or_default()
     ))?;
-    let mut answer = String::new();
-    console.input.read_line(&mut answer)?;
-    if answer.trim().is_empty() || !answer.trim().eq_ignore_ascii_case(&status.cluster) {
-        return Err(Failure::new(1, "belay: nothing is shut down without the name of the cluster, or --yes"));
+    if answer.is_empty() || !answer.eq_ignore_ascii_case(&status.cluster) {
+        return Err(Failure::of("nothing is shut down without the name of the cluster, or --yes"));
     }
     Ok(())
 }
@@ -102,11 +100,7 @@ fn left(status: &Status) -> Option<String> {
 
 /// The names of such services that have a host.
 fn running(status: &Status, such: impl Fn(&ServiceStatus) -> bool) -> Option<String> {
-    let mut all = status.services.iter().filter(|service| service.owner.is_some() && such(service));
-    let names: Vec<&str> = all.by_ref().take(NAMED).map(|service| service.name.as_str()).collect();
-    match all.count() {
-        _ if names.is_empty() => None,
-        0 => Some(names.join(", ")),
-        more => Some(format!("{} and {more} more", names.join(", "))),
-    }
+    let all = status.services.iter().filter(|service| service.owner.is_some() && such(service));
+    let names: Vec<String> = all.map(|service| service.name.as_str().to_owned()).collect();
+    (!names.is_empty()).then(|| several(&names))
 }

@@ -1,54 +1,18 @@
 //! `belay config history`: the versions that were in force, and what each changed.
 
-use super::versions::Versions;
-use crate::console::{Console, Failure};
-use crate::times::to_the_minute;
-use belay_config::{Cluster, Validated};
-use belay_proto::Timestamp;
-use belay_proto::text::clean;
-use serde::Serialize;
+use crate::shared::config::findings::cluster_of;
+use crate::shared::config::history;
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
+use crate::shared::names::at_most;
+use belay_config::Cluster;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 pub(super) fn run(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
+    let read = |version| Ok(cluster_of(&versions.text(version)?).ok());
     // Without a daemon, the history is still worth reading.
-    let in_force = versions.in_force().ok();
-    let mut before: Option<Validated> = None;
-    let mut history = Vec::new();
-    for (version, time) in versions.all()? {
-        let cluster = belay_config::read("cluster.conf", &versions.text(version)?).cluster;
-        let changed = match (&before, &cluster) {
-            (Some(before), Some(cluster)) => changes(before, cluster),
-            _ => String::new(),
-        };
-        history.push(PastVersion { version, time, in_force: in_force == Some(version), changed });
-        before = cluster;
-    }
-    print(&history, console)
-}
-
-/// A version of the configuration, or of a VM's definition.
-#[derive(Serialize)]
-pub(in crate::belay) struct PastVersion {
-    pub(in crate::belay) version: u64,
-    /// When it came into force.
-    pub(in crate::belay) time: Timestamp,
-    pub(in crate::belay) in_force: bool,
-    /// What it changed, in words.
-    pub(in crate::belay) changed: String,
-}
-
-pub(in crate::belay) fn print(history: &[PastVersion], console: &mut Console) -> Result<u8, Failure> {
-    console.print_result(&history, |history, console| {
-        let line = |past: &PastVersion| {
-            let mark = if past.in_force { "*" } else { " " };
-            let time = to_the_minute(past.time, &console.zone);
-            let line = format!("{mark} {:>4}  {time}  {}", past.version, clean(&past.changed));
-            console.fold(line.trim_end(), 26) + "\n"
-        };
-        history.iter().map(line).collect()
-    })?;
-    Ok(0)
+    history::print(versions, versions.in_force().ok(), read, changes, console)
 }
 
 /// The names that the list shows of each kind of change.
@@ -63,11 +27,7 @@ fn changes(old: &Cluster, new: &Cluster) -> String {
     let changed = new_items.iter().filter(differs).map(|(name, _)| name.clone()).collect();
     let kinds = [("added", added), ("removed", removed), ("changed", changed)];
     let kinds = kinds.into_iter().filter(|(_, names): &(_, Vec<String>)| !names.is_empty());
-    let words = kinds.map(|(verb, names)| {
-        let more = names.len().saturating_sub(NAMES);
-        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        format!("{verb} {}{more}", names.iter().take(NAMES).cloned().collect::<Vec<_>>().join(", "))
-    });
+    let words = kinds.map(|(verb, names)| format!("{verb} {}", at_most(NAMES, &names)));
     words.collect::<Vec<_>>().join("; ")
 }
 

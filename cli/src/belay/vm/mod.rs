@@ -1,30 +1,35 @@
 //! `belay vm`: the VMs in the configuration, and their definitions.
 
 mod add;
-pub(super) mod check;
+mod check;
 mod definition;
 mod disk;
 mod objections;
 mod options;
 mod permit;
 
-use super::config::change::{Definitions, Outcome};
-use super::config::elements::{make_with, set};
-use super::config::versions::Versions;
-use super::lists;
-use crate::client::Client;
-use crate::console::{Console, Failure};
-use crate::names::find_service;
+pub(super) use options::VmCommand;
+
+use crate::shared::client::status_at;
+use crate::shared::config::change::{Definitions, Outcome};
+use crate::shared::config::difference::print_text;
+use crate::shared::config::edits::{make, make_with, set};
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::ask;
+use crate::shared::names::find_service;
+use crate::shared::tables;
 use belay_config::edit::{Edit, Subject};
 use belay_proto::ServiceName;
+use belay_proto::control::ServiceStatus;
 use belay_proto::text::word;
-pub(super) use options::VmCommand;
 use std::path::{Path, PathBuf};
 
 pub(super) fn run(socket: PathBuf, command: VmCommand, console: &mut Console) -> Result<u8, Failure> {
     let versions = Versions::new(socket.clone());
+    let defined = |name: &str| vm(name, &socket).map(|vm| definition::Vm::new(vm, socket.clone()));
     match command {
-        VmCommand::List => lists::vms(&socket, console),
+        VmCommand::List => list(&socket, console),
         VmCommand::Add { name, settings, file, approval } => {
             let vm = named(name.strip_prefix("vm:").unwrap_or(&name))?;
             let outcome = add::run(&versions, &vm, settings, file.as_deref(), approval, console)?;
@@ -35,8 +40,7 @@ pub(super) fn run(socket: PathBuf, command: VmCommand, console: &mut Console) ->
             Ok(outcome.status())
         }
         VmCommand::Set { name, settings, approval } => {
-            let edits = set(&Subject::Vm(bare(&name, &socket)), settings);
-            make_with(&versions, |_| edits, Definitions::new(), approval, console).map(Outcome::status)
+            make(&versions, |_| set(&Subject::Vm(bare(&name, &socket)), settings), approval, console)
         }
         VmCommand::Remove { name, approval } => {
             let name = bare(&name, &socket);
@@ -51,25 +55,20 @@ pub(super) fn run(socket: PathBuf, command: VmCommand, console: &mut Console) ->
             add::define(&versions, &vm(&name, &socket)?, &file, approval, console)
         }
         VmCommand::Show { name, version, with_passwords } => {
-            definition::Vm::new(vm(&name, &socket)?, socket).show(version, with_passwords, console)
+            print_text(&defined(&name)?.text(version)?.1, with_passwords, console)
         }
-        VmCommand::Diff { name, version, with } => {
-            definition::Vm::new(vm(&name, &socket)?, socket).diff(version, with, console)
-        }
-        VmCommand::Adopt { name, from } => {
-            definition::Vm::new(vm(&name, &socket)?, socket).adopt(from.as_deref(), console)
-        }
-        VmCommand::Revert { name } => definition::Vm::new(vm(&name, &socket)?, socket).revert(console),
-        VmCommand::Edit { name } => definition::Vm::new(vm(&name, &socket)?, socket).edit(console),
+        VmCommand::Diff { name, version, with } => defined(&name)?.diff(version, with, console),
+        VmCommand::Adopt { name, from } => defined(&name)?.adopt(from.as_deref(), console),
+        VmCommand::Revert { name } => defined(&name)?.revert(console),
+        VmCommand::Edit { name } => defined(&name)?.edit(console),
         VmCommand::UseDisk { name, disk, file, format } => {
             disk::use_disk(&socket, vm(&name, &socket)?, (disk, &file, format), console)
         }
         VmCommand::Permit { name, yes_i_am_sure } => {
-            let vm = vm(&name, &socket)?;
-            permit::run(socket, &vm, yes_i_am_sure, console)
+            permit::run(socket.clone(), &vm(&name, &socket)?, yes_i_am_sure, console)
         }
         VmCommand::Check(options) => check::run(&socket, &options, console),
-        VmCommand::History { name } => definition::Vm::new(vm(&name, &socket)?, socket).history(console),
+        VmCommand::History { name } => defined(&name)?.history(console),
     }
 }
 
@@ -77,7 +76,7 @@ pub(super) fn run(socket: PathBuf, command: VmCommand, console: &mut Console) ->
 fn bare(name: &str, socket: &Path) -> String {
     let bare = name.strip_prefix("vm:").unwrap_or(name);
     let plain = || {
-        let status = Client::connect(socket).ok()?.status().ok()?;
+        let status = status_at(socket).ok()?;
         find_service(&status, &format!("vm:{bare}")).ok()
     };
     let found = if bare.contains(['%', '~']) { plain() } else { None };
@@ -92,4 +91,12 @@ fn named(name: &str) -> Result<ServiceName, Failure> {
     let wrong =
         |_| Failure::new(2, format!("belay: '{name}' cannot be the name of a VM: libvirt accepts no such name"));
     ServiceName::vm(name).map_err(wrong)
+}
+
+fn list(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+    let (_, now) = ask(socket, console)?;
+    let vms = now.services.iter().filter(|service| service.name.kind() == ServiceName::VM);
+    let vms: Vec<&ServiceStatus> = vms.collect();
+    console.print_result(&vms, |vms, console| tables::services(vms, &now, false, console))?;
+    Ok(0)
 }

@@ -1,0 +1,243 @@
+//! The client of the daemon's control socket.
+//!
+//! Calls block, because a command does one thing at a time. Every wait has a time limit, unless the caller wants none.
+
+use belay_proto::control::{ControlError, INTERFACE_NAME, Status};
+use belay_proto::text;
+use nix::errno::Errno;
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, UnixAddr, connect, getsockopt, setsockopt, socket, sockopt};
+use nix::sys::time::TimeVal;
+use nix::unistd::Pid;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::io::{self, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The time limit for a connection, and for calls that the daemon answers at once.
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why a call to the daemon failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// No daemon listens on the socket.
+    #[error("cannot reach the daemon on {path}: {}; {}", describe(.error), advice(.error))]
+    Unreachable {
+        /// The socket.
+        path: PathBuf,
+        /// The kernel's error.
+        error: io::Error,
+    },
+    /// The connection broke before the reply.
+    #[error("the connection to the daemon broke: {0}; it may be restarting, look with: systemctl status belayd")]
+    Broken(String),
+    /// The daemon did not reply in time.
+    #[error("the daemon does not answer: it may hang, look with: journalctl -u belayd")]
+    TimedOut,
+    /// The daemon refused the call.
+    #[error(transparent)]
+    Refused(#[from] ControlError),
+    /// The daemon is older than this command.
+    #[error("the daemon is older than this command, and cannot do this: upgrade Belay there, and restart belayd")]
+    UnknownMethod,
+    /// The reply or error is unknown to this build.
+    #[error("this command does not understand the daemon's answer ({0}): check that both have the same version")]
+    Unexpected(String),
+}
+
+/// The status of the cluster, over a connection of its own.
+pub(crate) fn status_at(socket: &Path) -> Result<Status, ClientError> {
+    Client::connect(socket)?.status()
+}
+
+/// The kernel's text for an error, without the number that Rust adds.
+pub(crate) fn describe(error: &io::Error) -> String {
+    // An error about a temporary file has its number only in the text, before the name of that file.
+    let text = || error.to_string().split(" (os error ").next().unwrap_or_default().to_owned();
+    error.raw_os_error().map_or_else(text, |number| Errno::from_raw(number).desc().to_owned())
+}
+
+/// What to do if the socket does not answer.
+pub(crate) fn advice(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::NotFound => "start the daemon with: systemctl start belayd (or name its socket in BELAY_SOCKET)",
+        io::ErrorKind::ConnectionRefused => "the daemon died, see why with: systemctl status belayd",
+        io::ErrorKind::PermissionDenied => "you have no access to the socket or its folder: try as root",
+        _ => "look at the daemon with: systemctl status belayd",
+    }
+}
+
+#[derive(Serialize)]
+struct Call<'a, P> {
+    method: String,
+    parameters: &'a P,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    more: bool,
+}
+
+#[derive(Deserialize)]
+struct Reply {
+    #[serde(default)]
+    error: Option<String>,
+    #[serde(default)]
+    parameters: Value,
+    #[serde(default)]
+    continues: bool,
+}
+
+/// A connection to the daemon.
+#[derive(Debug)]
+pub struct Client {
+    stream: UnixStream,
+    bytes: Vec<u8>,
+}
+
+impl Client {
+    /// Connects to the daemon.
+    ///
+    /// If no daemon listens, or it does not accept in time.
+    pub fn connect(path: &Path) -> Result<Self, ClientError> {
+        let failed = |error: Errno| ClientError::Unreachable { path: path.to_owned(), error: error.into() };
+        let address = UnixAddr::new(path).map_err(failed)?;
+        let made = socket(AddressFamily::Unix, SockType::Stream, SockFlag::SOCK_CLOEXEC, None).map_err(failed)?;
+        // This also limits `connect`: the connection queue of a stopped daemon may be full.
+        let seconds = i64::try_from(REPLY_TIMEOUT.as_secs()).unwrap_or(i64::MAX);
+        setsockopt(&made, sockopt::SendTimeout, &TimeVal::new(seconds, 0)).map_err(failed)?;
+        match connect(made.as_raw_fd(), &address) {
+            Ok(()) => Ok(Self::of(UnixStream::from(made))),
+            Err(Errno::EAGAIN) => Err(ClientError::TimedOut),
+            Err(error) => Err(failed(error)),
+        }
+    }
+
+    /// Uses an open connection.
+    pub(crate) fn of(stream: UnixStream) -> Self {
+        Self { stream, bytes: Vec::new() }
+    }
+
+    /// The process of the daemon.
+    pub(crate) fn daemon(&self) -> Result<Pid, ClientError> {
+        let peer = getsockopt(&self.stream, sockopt::PeerCredentials);
+        peer.map(|peer| Pid::from_raw(peer.pid())).map_err(|error| ClientError::Broken(error.desc().to_owned()))
+    }
+
+    /// Returns the status of the cluster.
+    pub(crate) fn status(&mut self) -> Result<Status, ClientError> {
+        self.call("Status", &Value::Object(serde_json::Map::new()), Some(REPLY_TIMEOUT))
+    }
+
+    /// Calls a method and waits for its single reply, without a time limit if `timeout` is `None`.
+    ///
+    /// # Errors
+    /// When the daemon refuses, or its answer does not come.
+    pub fn call<P: Serialize, T: DeserializeOwned>(
+        &mut self,
+        method: &str,
+        parameters: &P,
+        timeout: Option<Duration>,
+    ) -> Result<T, ClientError> {
+        self.send(method, parameters, false)?;
+        Ok(self.receive(timeout)?.0)
+    }
+
+    /// Calls a method with several replies. Read each with [`Client::receive`].
+    pub(crate) fn call_for_more<P: Serialize>(&mut self, method: &str, parameters: &P) -> Result<(), ClientError> {
+        self.send(method, parameters, true)
+    }
+
+    /// Sends a call. Read its reply with [`Client::receive`].
+    pub(crate) fn send<P: Serialize>(&mut self, method: &str, parameters: &P, more: bool) -> Result<(), ClientError> {
+        let call = Call { method: format!("{INTERFACE_NAME}.{method}"), parameters, more };
+        let mut bytes = serde_json::to_vec(&call).map_err(|error| ClientError::Unexpected(error.to_string()))?;
+        bytes.push(0);
+        match self.stream.write_all(&bytes) {
+            // The daemon closed the connection before it read the call. Its reason may be readable.
+            Err(error) if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => Ok(()),
+            Err(error) if timed_out(&error) => Err(ClientError::TimedOut),
+            other => other.map_err(|error| ClientError::Broken(describe(&error))),
+        }
+    }
+
+    /// Returns the next reply, and whether more follow.
+    pub(crate) fn receive<T: DeserializeOwned>(&mut self, timeout: Option<Duration>) -> Result<(T, bool), ClientError> {
+        self.receive_reply(timeout, true)
+    }
+
+    /// Like [`Client::call`], but the texts in the reply are word for word. They are not safe to print.
+    pub(crate) fn call_verbatim<P: Serialize, T: DeserializeOwned>(
+        &mut self,
+        method: &str,
+        parameters: &P,
+    ) -> Result<T, ClientError> {
+        self.send(method, parameters, false)?;
+        Ok(self.receive_reply(Some(REPLY_TIMEOUT), false)?.0)
+    }
+
+    fn receive_reply<T: DeserializeOwned>(
+        &mut self,
+        timeout: Option<Duration>,
+        safe_to_print: bool,
+    ) -> Result<(T, bool), ClientError> {
+        let message = self.message(timeout)?;
+        let strange = |error: serde_json::Error| ClientError::Unexpected(error.to_string());
+        let mut reply: Reply = serde_json::from_slice(&message).map_err(strange)?;
+        if safe_to_print || reply.error.is_some() {
+            clean(&mut reply.parameters);
+        }
+        let Some(name) = reply.error else {
+            return Ok((T::deserialize(reply.parameters).map_err(strange)?, reply.continues));
+        };
+        if name == "org.varlink.service.MethodNotFound" {
+            return Err(ClientError::UnknownMethod);
+        }
+        let parameters =
+            if reply.parameters.is_null() { Value::Object(serde_json::Map::new()) } else { reply.parameters };
+        let known = serde_json::json!({ "error": name, "parameters": parameters });
+        match ControlError::deserialize(known) {
+            Ok(error) => Err(error.into()),
+            Err(_) => Err(ClientError::Unexpected(format!("{name} {parameters}"))),
+        }
+    }
+
+    fn message(&mut self, timeout: Option<Duration>) -> Result<Vec<u8>, ClientError> {
+        // The socket does not accept a time limit of zero.
+        let timeout = timeout.map(|timeout| timeout.max(Duration::from_millis(1)));
+        let broken = |error: io::Error| ClientError::Broken(describe(&error));
+        self.stream.set_read_timeout(timeout).map_err(broken)?;
+        let mut chunk = vec![0; 64 * 1024];
+        let mut searched = 0;
+        loop {
+            if let Some(end) = self.bytes[searched..].iter().position(|byte| *byte == 0) {
+                let rest = self.bytes.split_off(searched + end + 1);
+                let mut message = std::mem::replace(&mut self.bytes, rest);
+                message.pop();
+                return Ok(message);
+            }
+            searched = self.bytes.len();
+            match self.stream.read(&mut chunk) {
+                Ok(0) => return Err(ClientError::Broken("it was closed before the answer came".to_owned())),
+                Ok(count) => self.bytes.extend_from_slice(&chunk[..count]),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if timed_out(&error) => return Err(ClientError::TimedOut),
+                Err(error) => return Err(broken(error)),
+            }
+        }
+    }
+}
+
+/// Makes all texts of a reply safe to print. They may come from fence agents, libvirt and users of other hosts.
+fn clean(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = text::clean(text),
+        Value::Array(items) => items.iter_mut().for_each(clean),
+        Value::Object(fields) => fields.values_mut().for_each(clean),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}
+
+fn timed_out(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+}
