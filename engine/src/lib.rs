@@ -7,6 +7,8 @@
 pub mod life;
 pub mod mutant;
 pub mod node;
+mod overview;
 pub mod placement;
+mod plan;
 pub mod rehearsal;
 pub mod state;

@@ -27,11 +27,13 @@ impl Protocol {
     pub const WIRING: Self = Self(7);
     /// Large texts travel in parts, and hosts renew their secrets together.
     pub const TRUST: Self = Self(8);
+    /// A waiting service's record has the hindrance as data.
+    pub const PLANS: Self = Self(9);
     /// The newest one of the last release.
     pub const RELEASED: Self = Self::FIRST;
     /// Only builds for tests know it.
     #[cfg(feature = "next-protocol")]
-    pub const NEXT: Self = Self(9);
+    pub const NEXT: Self = Self(10);
 }
 
 impl fmt::Display for Protocol {
@@ -59,7 +61,7 @@ impl Software {
         #[cfg(feature = "next-protocol")]
         let (version, newest) = (version + "+next", Protocol::NEXT);
         #[cfg(not(feature = "next-protocol"))]
-        let newest = Protocol::TRUST;
+        let newest = Protocol::PLANS;
         Self { version, oldest: Protocol::FIRST, newest }
     }
 

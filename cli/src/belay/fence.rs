@@ -105,7 +105,7 @@ fn test(socket: &Path, test: &FenceTest, console: &mut Console) -> Result<u8, Fa
 /// Without quorum, the others could neither confirm that the host is off nor switch it on again.
 fn keeps_quorum(state: &State, status: &Status, member: &MemberStatus) -> Result<(), Failure> {
     let others = status.members.iter().filter(|other| other.online && other.id != member.id);
-    if state.decide(&others.map(|other| other.id).collect::<Vec<_>>()) {
+    if state.are_majority(&others.map(|other| other.id).collect::<Vec<_>>()) {
         return Ok(());
     }
     let absent = status.members.iter().filter(|other| other.configured && !other.online);

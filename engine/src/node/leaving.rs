@@ -108,7 +108,7 @@ impl Node {
             self.actions.push(Action::StopAlone(assigned));
             self.shutdown.stops = stops;
         }
-        !self.shutdown.stops.is_empty() && passed < self.state.shutdown_timeout()
+        !self.shutdown.stops.is_empty() && passed < self.state.overview().context.shutdown_timeout()
     }
 
     /// The services of the cluster that may still run on this host.

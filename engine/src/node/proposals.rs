@@ -329,7 +329,7 @@ impl Node {
     /// after its grace period although it answers. The checks of the night need an entry too.
     fn propose_sign_of_life(&mut self, now: Now) {
         let absent = |record: &NodeRecord| matches!(record.standing, Standing::Lost { .. });
-        let checks = self.state.checks_are_due(self.clock(now));
+        let checks = crate::plan::checks::is_due(&self.state, self.clock(now));
         if self.quorate && (checks || self.state.node(self.identity.node).is_some_and(absent)) {
             self.send(now, What::Tick);
         }

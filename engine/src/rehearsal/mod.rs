@@ -313,7 +313,8 @@ impl Rehearsal {
             .filter(|(_, record)| !record.frozen || matches!(record.phase, Phase::EndedFrozen { .. }));
         let without_host = services.filter_map(|(name, record)| match &record.phase {
             Phase::Stopped { wanted: Wanted::Now | Wanted::InTurn } => {
-                let reason = record.waiting.clone().unwrap_or_else(|| "there is no place for it".into());
+                let reason =
+                    record.waiting.as_ref().map_or("there is no place for it", |waiting| waiting.words()).to_owned();
                 Some((name.clone(), reason))
             }
             Phase::Failed { at, .. } => {

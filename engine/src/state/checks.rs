@@ -10,22 +10,20 @@ use super::State;
 use super::context::Context;
 use super::membership::Membership;
 use super::membership::record::NodeRecord;
-use super::overview::Overview;
 use super::work::CheckOrder;
+use crate::overview::Overview;
 use belay_config::corosync;
 use belay_config::model::Policy;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::check::{Finding, FindingKind, Found};
 use belay_proto::control::{CheckReport, ChecksReply, QuorumDevice, Unprotected};
-use belay_proto::{Incarnation, NodeId, ServiceName, Span, Timestamp};
+use belay_proto::{Incarnation, NodeId, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// When the round of the night begins: 2:00 UTC. The cluster's time has no time zone.
 const NIGHT_MS: u64 = 2 * 3600 * 1000;
-/// When to check again while a host lacks something, or VMs cannot migrate. The hosts may only have been slow to boot.
-const AGAIN_AFTER: Span = Span::seconds(900);
 /// How many VMs an alarm names.
 const NAMED: usize = 3;
 
@@ -43,11 +41,11 @@ pub struct HostCheck {
     /// The run of the daemon that made it.
     by: Option<Incarnation>,
     #[serde(deserialize_with = "belay_proto::since::known_items")]
-    found: Vec<Found>,
+    pub(crate) found: Vec<Found>,
 }
 
 /// Whether the problem does no harm before another host fails.
-fn threatens_failover(kind: FindingKind) -> bool {
+pub(crate) fn threatens_failover(kind: FindingKind) -> bool {
     matches!(kind, FindingKind::Link | FindingKind::QuorumDevice | FindingKind::Name | FindingKind::Watchdog)
 }
 
@@ -58,34 +56,19 @@ impl Checks {
         self.begun = context.time;
     }
 
-    /// Begins a round if it is time for that.
-    pub(super) fn begin_when_due(&mut self, context: &Context, membership: &Membership) {
-        if self.is_due(context.time, membership) {
-            self.begin(context);
-        }
-    }
-
-    fn is_due(&self, time: Timestamp, membership: &Membership) -> bool {
-        let passes =
-            |kind: FindingKind| kind.prevents_start() || kind == FindingKind::Migration || threatens_failover(kind);
-        let found = |record: &NodeRecord| record.check.found.iter().any(|found| passes(found.finding.kind));
-        let again = || membership.iter().any(|(_, record)| record.in_view() && found(record));
-        self.night().is_some_and(|night| night <= time || self.begun + AGAIN_AFTER <= time && again())
-    }
-
     /// When the round of the next night begins. Without a configuration there is nothing to check.
-    fn night(&self) -> Option<Timestamp> {
+    pub(crate) fn night(&self) -> Option<Timestamp> {
         let nights = |time: u64| time.saturating_sub(NIGHT_MS) / DAY_MS;
         (self.round > 0).then(|| Timestamp((nights(self.begun.0.saturating_add(DAY_MS))) * DAY_MS + NIGHT_MS))
     }
 
     /// When the present round began.
-    pub(super) fn begun(&self) -> Timestamp {
+    pub(crate) fn begun(&self) -> Timestamp {
         self.begun
     }
 
     /// Whether a host has found in the present round that nothing keeps a VM from it.
-    pub(super) fn has_passed(&self, record: &NodeRecord, name: &ServiceName) -> bool {
+    pub(crate) fn has_passed(&self, record: &NodeRecord, name: &ServiceName) -> bool {
         let HostCheck { round, by, found } = &record.check;
         let about = |found: &Found| found.vms.is_empty() || found.vms.iter().any(|vm| vm == name.name());
         let unclear = |found: &Found| found.finding.kind == FindingKind::NotChecked && about(found);
@@ -125,11 +108,6 @@ impl State {
         let mut found = found.cloned().unwrap_or_else(|| record.check.found.clone());
         found.iter_mut().for_each(|found| found.vms.sort());
         self.membership.note_check(from, HostCheck { round, by: record.incarnation, found });
-    }
-
-    /// Whether a round of checks should begin. In an idle cluster, no entry would begin it.
-    pub(crate) fn checks_are_due(&self, time: Timestamp) -> bool {
-        self.checks.is_due(time, &self.membership)
     }
 
     /// Updates what a host has to check, and returns whether that changed.
@@ -182,12 +160,12 @@ impl State {
 
 impl<'a> Overview<'a> {
     /// What a VM would lack on a host.
-    pub(super) fn lacks(self, name: &ServiceName, node: NodeId) -> Option<&'a Finding> {
+    pub(crate) fn lacks(self, name: &ServiceName, node: NodeId) -> Option<&'a Finding> {
         self.membership.get(node)?.check.lacks(name)
     }
 
     /// The hosts that would lack something for a VM.
-    pub(super) fn unfit_hosts(self, name: &ServiceName) -> BTreeSet<NodeId> {
+    pub(crate) fn unfit_hosts(self, name: &ServiceName) -> BTreeSet<NodeId> {
         let lacks = |record: &NodeRecord| record.check.lacks(name).is_some();
         self.membership.iter().filter(|(_, record)| lacks(record)).map(|(id, _)| id).collect()
     }

@@ -184,6 +184,16 @@ impl State {
         self.services.insert(name, record);
     }
 
+    /// Looks at all running services again, since the rules may have changed.
+    fn doubt_all_places(&mut self) {
+        let has_rules = |config: &belay_config::model::Cluster| {
+            !config.placement.affinities.is_empty() || config.failover_domains.values().any(|domain| domain.restricted)
+        };
+        if self.context.cluster().is_some_and(has_rules) {
+            self.services.change_each(|record| record.misplaced = record.phase.owner().is_some());
+        }
+    }
+
     /// A VM that was removed from the configuration keeps running, as in the original.
     fn drop_removed(&mut self, services: &[(ServiceName, bool)], nodes: &[NodeId]) {
         let removed: Vec<ServiceName> =

@@ -20,44 +20,44 @@ use std::sync::Arc;
 pub(crate) struct Context {
     /// The protocol in force. A snapshot names it before the state.
     #[serde(skip)]
-    pub(super) protocol: Protocol,
+    pub(crate) protocol: Protocol,
     /// The number of applied entries.
-    pub(super) index: Index,
+    pub(crate) index: Index,
     /// The latest time that any entry carried.
-    pub(super) time: Timestamp,
-    pub(super) config_text: String,
+    pub(crate) time: Timestamp,
+    pub(crate) config_text: String,
     /// The entry that put it into force.
-    pub(super) configured: Index,
+    pub(crate) configured: Index,
     #[serde(skip)]
     config: Option<Arc<Validated>>,
     /// The configuration's rules between services, in a form that placement can look up.
     #[serde(skip)]
     rules: Arc<Rules>,
     /// The administrator locked the services (`clusvcadm -l`): Belay starts and recovers none.
-    pub(super) locked: bool,
+    pub(crate) locked: bool,
     /// Until then, Belay fences no host and recovers no lost one.
-    pub(super) disarmed: Option<Disarmed>,
+    pub(crate) disarmed: Option<Disarmed>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) shutdown: Option<Shutdown>,
+    pub(crate) shutdown: Option<Shutdown>,
     /// The hosts that shut down, or have done so and are not back.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(super) hosts_shut_down: BTreeSet<NodeId>,
+    pub(crate) hosts_shut_down: BTreeSet<NodeId>,
     /// Hosts shut down one after the other, and too few stay.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) hosts_go_in_a_row: bool,
+    pub(crate) hosts_go_in_a_row: bool,
     #[serde(default, skip_serializing_if = "Calendar::is_default")]
-    pub(super) calendar: Calendar,
-    pub(super) journal: Journal,
+    pub(crate) calendar: Calendar,
+    pub(crate) journal: Journal,
 }
 
 impl Context {
     /// Whether all members can read what came with this protocol. Without one in force, there are no members yet.
-    pub(super) fn follows(&self, protocol: Protocol) -> bool {
+    pub(crate) fn follows(&self, protocol: Protocol) -> bool {
         protocol <= self.protocol || self.protocol == Protocol::default()
     }
 
     /// Whether the whole cluster shuts down, so that no service starts or moves.
-    pub(super) fn goes_down(&self) -> bool {
+    pub(crate) fn goes_down(&self) -> bool {
         self.shutdown.is_some() || self.hosts_go_in_a_row
     }
 
@@ -82,60 +82,65 @@ impl Context {
     }
 
     /// The configuration in force.
-    pub(super) fn config(&self) -> Option<&Arc<Validated>> {
+    pub(crate) fn config(&self) -> Option<&Arc<Validated>> {
         self.config.as_ref()
     }
 
-    pub(super) fn cluster(&self) -> Option<&Cluster> {
+    pub(crate) fn cluster(&self) -> Option<&Cluster> {
         self.config.as_deref().map(std::ops::Deref::deref)
     }
 
-    pub(super) fn rules(&self) -> &Arc<Rules> {
+    pub(crate) fn rules(&self) -> &Arc<Rules> {
         &self.rules
     }
 
     /// The policy of a service.
-    pub(super) fn policy(&self, name: &ServiceName) -> Option<&Policy> {
+    pub(crate) fn policy(&self, name: &ServiceName) -> Option<&Policy> {
         self.cluster()?.policy(name)
     }
 
     /// The abilities of a service's kind. A service that the configuration does not have has none.
-    pub(super) fn abilities(&self, name: &ServiceName) -> Abilities {
+    pub(crate) fn abilities(&self, name: &ServiceName) -> Abilities {
         let service = self.cluster().and_then(|config| config.services.get(name));
         service.map(|service| service.kind.abilities()).unwrap_or_default()
     }
 
     /// The kinds of service that each host must report: those in the configuration, and always VMs.
-    pub(super) fn kinds(&self) -> BTreeSet<&str> {
+    pub(crate) fn kinds(&self) -> BTreeSet<&str> {
         let configured = self.cluster().into_iter().flat_map(|config| config.services.keys());
         configured.map(ServiceName::kind).chain([ServiceName::VM]).collect()
     }
 
     /// A limit from the configuration, at least 1: with zero, no service would ever start or move.
-    pub(super) fn limit(&self, of: impl Fn(&Placement) -> u32) -> u32 {
+    pub(crate) fn limit(&self, of: impl Fn(&Placement) -> u32) -> u32 {
         let configured = self.cluster().map(|config| of(&config.placement));
         configured.unwrap_or_else(|| of(&Placement::default())).max(1)
     }
 
     /// Whether the failover domain of a service allows a host.
-    pub(super) fn allows(&self, policy: &Policy, node: NodeId) -> bool {
+    pub(crate) fn allows(&self, policy: &Policy, node: NodeId) -> bool {
         self.cluster().is_some_and(|config| {
             config.nodes.contains_key(&node) && (permits(config, policy, node) || mutant::is(Mutant::DomainIgnored))
         })
     }
 
     /// Whether the configuration is for two hosts of which each is quorate alone.
-    pub(super) fn two_node(&self) -> bool {
+    pub(crate) fn two_node(&self) -> bool {
         self.cluster().is_some_and(|config| config.two_node)
     }
 
     /// The host's name, or its number if the configuration has no name.
-    pub(super) fn node_name(&self, id: NodeId) -> String {
+    pub(crate) fn node_name(&self, id: NodeId) -> String {
         self.cluster().map_or_else(|| format!("node {id}"), |config| config.node_name(id))
     }
 
+    /// The names of hosts, for a sentence.
+    pub(crate) fn node_names(&self, ids: &[NodeId]) -> String {
+        ids.iter().map(|id| self.node_name(*id)).collect::<Vec<_>>().join(", ")
+    }
+
     /// Where the other hosts reach a host.
-    pub(super) fn node_address(&self, id: NodeId) -> String {
+    pub(crate) fn node_address(&self, id: NodeId) -> String {
         let node = self.cluster().and_then(|config| config.nodes.get(&id));
         node.map(belay_config::corosync::address).unwrap_or_default().to_owned()
     }

@@ -108,7 +108,7 @@ impl State {
 
     /// Whether these hosts are a majority.
     #[must_use]
-    pub fn decide(&self, hosts: &[NodeId]) -> bool {
+    pub fn are_majority(&self, hosts: &[NodeId]) -> bool {
         self.electorates().iter().all(|electorate| electorate.decides(hosts))
     }
 

@@ -8,19 +8,15 @@
 //! ```
 //!
 //! The VMs cannot start elsewhere before the host is down: its kernel may still write what it has accepted from them, also
-//! after the end of their processes.
-//!
-//! What must never happen here: hosts end because the storage itself has failed, which no other host can help, or so many
-//! hosts give up that the others lose their quorum.
+//! after the end of their processes. `plan/give_up.rs` decides when a host gives up.
 
 use super::State;
 use super::journal::node_event;
-use super::membership::record::{NodeRecord, Standing};
-use crate::life::Phase;
+use super::membership::record::NodeRecord;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::DomainName;
 use belay_proto::history::{EventKind, Severity};
-use belay_proto::{Index, NodeId, ServiceName, Span, Timestamp};
+use belay_proto::{Index, NodeId, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,9 +27,9 @@ const NAMED: usize = 3;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HangingStorage {
     /// The services whose disks do not answer, with the mount point or the device.
-    services: BTreeMap<ServiceName, String>,
+    pub(crate) services: BTreeMap<ServiceName, String>,
     /// The entry that made the host give up.
-    gives_up: Option<Index>,
+    pub(super) gives_up: Option<Index>,
 }
 
 impl HangingStorage {
@@ -80,69 +76,6 @@ impl State {
         self.membership.note_hanging_storage(from, now);
         // The others find out whether they can use it.
         self.checks.begin(&self.context);
-    }
-
-    /// Makes a host give up if others could run its VMs for some time.
-    pub(super) fn give_up_when_due(&mut self) {
-        if self.gives_up_at().is_none_or(|at| at > self.context.time) || self.fencing.victims().next().is_some() {
-            return;
-        }
-        let found = self.membership.iter().find_map(|(id, record)| Some((id, self.reason_to_give_up(id, record)?)));
-        let Some((id, reason)) = found else { return };
-        self.context.note(node_event(EventKind::Member, Severity::Error, id, reason), None);
-        if let Some(record) = self.membership.get(id) {
-            let hanging = HangingStorage { gives_up: Some(self.context.index), ..record.hanging_storage.clone() };
-            self.membership.note_hanging_storage(id, hanging);
-        }
-    }
-
-    /// When a host may give up next.
-    pub(super) fn storage_due(&self) -> Option<Timestamp> {
-        // Later, only another entry makes a difference.
-        self.gives_up_at().filter(|at| *at > self.context.time)
-    }
-
-    /// When the present checks have stood for long enough. While a host gives up, no other one does.
-    fn gives_up_at(&self) -> Option<Timestamp> {
-        let timeout = self.context.cluster()?.fence_daemon.storage_timeout;
-        let present = || self.membership.iter().filter(|(_, record)| record.in_view()).map(|(_, r)| &r.hanging_storage);
-        let hangs = present().any(|hanging| !hanging.services.is_empty());
-        let waits = timeout != Span::ZERO && hangs && present().all(|hanging| hanging.gives_up.is_none());
-        waits.then(|| self.checks.begun() + timeout)
-    }
-
-    fn reason_to_give_up(&self, id: NodeId, record: &NodeRecord) -> Option<String> {
-        let hanging = &record.hanging_storage;
-        if hanging.services.is_empty() || record.standing != Standing::Online || self.context.disarmed.is_some() {
-            return None;
-        }
-        let rest: Vec<NodeId> = self.membership.online().into_iter().filter(|other| *other != id).collect();
-        let methods = &self.context.cluster()?.nodes.get(&id)?.methods;
-        let has_method = methods.iter().any(|method| !self.is_wrong(id, method));
-        let can_be_proven_down =
-            record.watchdog.timeout.is_some() || has_method && self.unusable(id, methods).is_none();
-        if !self.decide(&rest) || !can_be_proven_down {
-            return None;
-        }
-        let mut owned = hanging.services.iter().filter(|(name, _)| {
-            let record = self.services.get(name);
-            record.is_some_and(|record| record.phase == Phase::Started { owner: id } && !record.frozen)
-        });
-        let (service, place, other) = owned
-            .find_map(|(name, place)| Some((name, place, rest.iter().find(|other| self.could_run(name, **other))?)))?;
-        let (name, other) = (self.context.node_name(id), self.context.node_name(*other));
-        Some(format!(
-            "{name} gives up its VMs, and has to be fenced: {place} does not answer there, and {other} could run {service}"
-        ))
-    }
-
-    /// Whether a member has found in the present round of checks that it can run a service.
-    fn could_run(&self, name: &ServiceName, node: NodeId) -> bool {
-        let allowed = self.context.policy(name).is_some_and(|policy| self.context.allows(policy, node));
-        let record = self.membership.get(node).filter(|record| allowed && record.takes_services());
-        record.is_some_and(|record| {
-            self.checks.has_passed(record, name) && !record.hanging_storage.services.contains_key(name)
-        })
     }
 
     /// Hosts on which storage hangs.

@@ -20,10 +20,21 @@ const FOREIGN_LINKS: usize = 6;
 pub(crate) enum Cause {
     /// No recorded event. It begins a new chain.
     Root,
-    /// The last event of the same service.
+    /// The last event about the same service or host.
     Before,
     /// This event.
     Event(EventId),
+}
+
+impl Cause {
+    /// The event, if `last` is the last one about the same subject.
+    pub(super) fn or_last(self, last: Option<EventId>) -> Option<EventId> {
+        match self {
+            Self::Root => None,
+            Self::Before => last,
+            Self::Event(id) => Some(id),
+        }
+    }
 }
 
 impl From<Option<EventId>> for Cause {
@@ -122,11 +133,7 @@ impl Journal {
         cause: Cause,
     ) {
         event.service = Some(name.clone());
-        event.cause = match cause {
-            Cause::Root => None,
-            Cause::Before => chain.last().map(|last| last.id),
-            Cause::Event(id) => Some(id),
-        };
+        event.cause = cause.or_last(chain.last().map(|last| last.id));
         let event = self.number(event);
         self.link(chain, &event);
         self.write(event);

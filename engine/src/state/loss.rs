@@ -30,7 +30,7 @@ pub(super) struct Loss {
 
 impl ServiceRecord {
     /// Whether its state was lost, and it was neither found running, enabled, disabled nor stopped since.
-    pub(super) fn is_unknown(&self) -> bool {
+    pub(crate) fn is_unknown(&self) -> bool {
         self.state_lost && self.transition.is_none()
     }
 }

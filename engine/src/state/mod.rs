@@ -27,30 +27,27 @@ mod belongings;
 mod calendar;
 pub mod checks;
 pub mod config;
-mod context;
+pub(crate) mod context;
 pub mod corosync;
+pub(crate) mod decision;
 pub mod definitions;
 pub mod delays;
 mod electorate;
-mod explain;
 pub mod fencing;
 pub mod first_format;
 pub mod guard;
 pub mod hanging_storage;
 mod journal;
-mod limits;
 mod loss;
 pub mod membership;
-mod moves;
-mod overview;
+mod needless_tick;
 mod protocol;
 mod renewal;
-mod requests;
+pub(crate) mod requests;
 pub mod services;
-mod shutdown;
+pub(crate) mod shutdown;
 pub mod snapshot;
 mod split;
-pub mod starts;
 mod status;
 mod switches;
 #[cfg(test)]
@@ -59,6 +56,8 @@ mod view;
 pub mod work;
 
 use crate::life::Phase;
+use crate::overview::Overview;
+use crate::plan;
 use belay_config::Validated;
 use belay_proto::control::{Disarmed, Verdict};
 use belay_proto::entry::{DomainName, Entry, Request, View, What};
@@ -70,13 +69,13 @@ use belongings::AllBelongings;
 use checks::Checks;
 use context::Context;
 use corosync::Corosync;
+use decision::Draft;
 use definitions::Definitions;
 pub(crate) use electorate::Electorate;
 use electorate::FormerElectorates;
 use fencing::{Attempt, Fencing, Victim};
 use membership::Membership;
 use membership::record::NodeRecord;
-use overview::Overview;
 use requests::Requests;
 use serde::{Deserialize, Serialize};
 use services::Services;
@@ -194,39 +193,9 @@ impl State {
         self.review_loss(&entry.what);
 
         // What is due now, and what follows from all this.
-        self.arm_when_due();
-        self.review_shutdown();
-        self.checks.begin_when_due(&self.context, &self.membership);
-        self.give_up_when_due();
-        self.answer_stuck_requests();
-        self.empty_leaving_hosts();
-        self.end_waits_for_reboots();
-        self.end_fence_requests();
-        self.doubt_awaited_hosts();
-        self.advance_fencing();
-        self.advance_unfencing();
-        self.review_copies();
-        self.note_better_hosts();
-        loop {
-            self.run_queues();
-            self.settle();
-            self.advance_moves();
-            // An attempt that failed in this entry may let a queued request begin. Each pass takes at least one request
-            // off a queue, so this ends.
-            if !self.queues_ready() {
-                break;
-            }
-        }
-        // A service that found no host to migrate to is stopped now.
-        self.empty_leaving_hosts();
-        self.advance_shutdown();
-        self.stop_dependants();
-        self.fail_back();
-        self.review_watchdogs();
-
+        plan::run(plan::PLANS, &mut Draft::of(self));
         self.guard(&evidence);
-        // The guards may have taken back that a host is down.
-        self.answer_lock_managers();
+        plan::run(plan::AFTER_GUARDS, &mut Draft::of(self));
         self.requests.prune(&self.context);
         while self.rounds.len() > ROUNDS_KEPT {
             self.rounds.pop_first();
@@ -248,28 +217,24 @@ impl State {
     /// It may be in the past if no entry has come since.
     #[must_use]
     pub fn wake_at_or_due(&self) -> Option<Timestamp> {
-        let overview = self.overview();
-        let services = self.services.under_review().map(|(_, record)| record);
-        let of_services = services.filter_map(ServiceRecord::retry_at);
-        let others = [
-            starts::hypervisor_wait_ends(overview),
-            limits::turn_due(overview),
-            moves::move_retry_due(overview),
-            self.membership.drain_due(),
-            self.membership.missing_due(&self.context),
-            self.membership.unfencing_due(self.context.time),
-            self.context.disarmed_until(),
-            self.stuck_due(),
-            self.lock_managers_due(),
-            self.storage_due(),
-            self.shutdown_due(),
-        ];
-        let due = self.fencing.due(&self.context).chain(overview.leaving_due());
-        due.chain(of_services).chain(others.into_iter().flatten()).min()
+        let plans = [plan::PLANS, plan::AFTER_GUARDS].map(|plans| plan::due(plans, self));
+        plans.into_iter().flatten().chain(self.membership.missing_due(&self.context)).min()
     }
 
-    fn overview(&self) -> Overview<'_> {
+    pub(crate) fn overview(&self) -> Overview<'_> {
         Overview { context: &self.context, membership: &self.membership, services: &self.services }
+    }
+
+    pub(crate) fn fencing(&self) -> &Fencing {
+        &self.fencing
+    }
+
+    pub(crate) fn checks(&self) -> &Checks {
+        &self.checks
+    }
+
+    pub(crate) fn requests(&self) -> &Requests {
+        &self.requests
     }
 
     /// Changes one service, together with the parts that its change uses. `None` if there is no such service.
@@ -361,25 +326,6 @@ impl State {
         for (domain, size) in domains {
             let Ok(name) = ServiceName::of_kind(kind, domain) else { continue };
             self.services.change(&name, |record| record.size = Some(*size));
-        }
-    }
-
-    /// Decides again about every known extra copy.
-    fn review_copies(&mut self) {
-        for name in self.services.names_under_review(|record| !record.extra_copies.is_empty()) {
-            self.change(&name, |service| service.review_extra_copies());
-        }
-    }
-
-    /// Whether any queued request can begin.
-    fn queues_ready(&self) -> bool {
-        self.services.under_review().any(|(_, record)| requests::next_is_ready(&self.requests, record))
-    }
-
-    /// Begins the queued requests that can be carried out.
-    fn run_queues(&mut self) {
-        for name in self.services.names_under_review(|record| requests::next_is_ready(&self.requests, record)) {
-            self.change(&name, |service| service.run_queue());
         }
     }
 }

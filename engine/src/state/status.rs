@@ -5,9 +5,9 @@ use super::context::Context;
 use super::guard::Tripped;
 use super::membership::LONG_MISSING;
 use super::membership::record::{NodeRecord, Standing};
-use super::overview::size_of;
 use super::services::record::{ExtraCopy, ServiceRecord};
 use crate::life::{Failure, Phase, moved_away};
+use crate::overview::size_of;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{Copy, CopyFate, MemberStatus, ServiceStatus, WhyReply};
 use belay_proto::entry::Departure;
@@ -179,8 +179,12 @@ impl State {
 
     /// What a service waits for, or what is wrong with it.
     fn waits_for(&self, name: &ServiceName, record: &ServiceRecord) -> Option<String> {
-        let noted = record.waiting.clone().or_else(|| self.overview().standstill_words(name, record));
-        let noted = noted.or_else(|| record.trouble.clone());
+        let noted = record
+            .waiting
+            .as_ref()
+            .map(|waiting| waiting.words().to_owned())
+            .or_else(|| self.overview().standstill_words(name, record));
+        let noted = noted.or_else(|| record.trouble.as_ref().map(ToString::to_string));
         noted.or_else(|| waits_to_move(record)).or_else(|| self.waits_for_owner(record))
     }
 

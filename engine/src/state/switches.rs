@@ -14,22 +14,20 @@
 
 use super::State;
 use super::context::Context;
-use super::journal::{Cause, event};
+use super::journal::event;
 use super::requests::Refusal;
-use super::services::managed::ManagedService;
 use super::shutdown::GOES_DOWN;
 use crate::life::Event;
-use crate::mutant::{self, Mutant};
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::Disarmed;
 use belay_proto::history::{EventKind, Severity};
-use belay_proto::{Code, RequestId, Span, Timestamp};
+use belay_proto::{Code, RequestId, Span};
 
 /// The longest time for which an administrator can disarm the cluster at once.
 const DISARMED_MAX: Span = Span::seconds(24 * 3600);
 
 /// What a locked service waits for.
-const LOCKED: &str = "the services are locked; unlock them with: belay unlock";
+pub(super) const LOCKED: &str = "the services are locked; unlock them with: belay unlock";
 
 impl Context {
     /// Refuses a request that would start a service, before the service is stopped for it.
@@ -38,13 +36,8 @@ impl Context {
         if self.locked { Err((Code::Again, LOCKED.into())) } else { Ok(()) }
     }
 
-    pub(super) fn refuse_while_going_down(&self) -> Result<(), Refusal> {
+    pub(crate) fn refuse_while_going_down(&self) -> Result<(), Refusal> {
         if self.goes_down() { Err((Code::Again, GOES_DOWN.into())) } else { Ok(()) }
-    }
-
-    /// When the cluster is armed without a request.
-    pub(super) fn disarmed_until(&self) -> Option<Timestamp> {
-        self.disarmed.as_ref().map(|disarmed| disarmed.until)
     }
 
     /// What the services of lost hosts wait for while the cluster is disarmed.
@@ -67,18 +60,6 @@ impl Context {
             AlarmKind::ServicesLocked.alarm("the services are locked: nothing is started until: belay unlock")
         });
         disarmed.into_iter().chain(locked)
-    }
-}
-
-impl ManagedService<'_> {
-    /// The service should run, waits for the unlock, and its request is answered.
-    pub(super) fn wait_for_unlock(&mut self) {
-        if self.record.waiting.as_deref() != Some(LOCKED) {
-            let text = format!("cannot be started: {LOCKED}");
-            self.note(EventKind::Blocked, Severity::Warning, text, Cause::Before);
-            self.record.waiting = Some(LOCKED.into());
-        }
-        self.answer(Code::Again, format!("it will be started when it can: {LOCKED}"));
     }
 }
 
@@ -126,15 +107,7 @@ impl State {
         }
     }
 
-    /// Arms the cluster when the time is over.
-    pub(super) fn arm_when_due(&mut self) {
-        let due = self.context.disarmed_until().is_some_and(|until| until <= self.context.time);
-        if due && !mutant::is(Mutant::DisarmedForEver) {
-            self.arm_again("the disarmed time is over: the cluster is armed again");
-        }
-    }
-
-    fn arm_again(&mut self, text: &str) {
+    pub(super) fn arm_again(&mut self, text: &str) {
         self.context.disarmed = None;
         self.context.note(event(EventKind::Request, Severity::Notice, text), None);
         self.fencing.resume(&self.context, &self.membership);

@@ -3,7 +3,8 @@
 use super::State;
 use super::fencing::proof::FencedProof;
 use super::journal::{Cause, event};
-use super::membership::record::Standing;
+use super::membership::record::{NodeRecord, Standing};
+use super::services::record::ExtraCopy;
 use crate::life::{Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use belay_proto::entry::{Member, View};
@@ -110,6 +111,34 @@ impl State {
         }
     }
 
+    /// Whether a leaving member has nothing left to wait for.
+    #[must_use]
+    pub fn may_leave(&self, me: NodeId) -> bool {
+        // A failed service needs an administrator, so the member does not wait for it. A missing service has already left
+        // this host.
+        let is_empty = |host: NodeId| {
+            self.services.on(host).all(|(_, record)| {
+                record.frozen || matches!(record.phase, Phase::Failed { .. } | Phase::Seeking { .. })
+            })
+        };
+        let Some(how) = self.membership.get(me).and_then(NodeRecord::departure) else { return false };
+        if how.keeps_services() {
+            return true;
+        }
+        // When all hosts shut down, the first must not take the quorum from those that still have services.
+        let others = || self.membership.iter().filter(|(id, node)| *id != me && node.in_view());
+        let quorate = self.are_majority(&others().map(|(id, _)| id).collect::<Vec<_>>());
+        let said = self.membership.get(me).is_some_and(|node| node.ready || node.unresponsive.is_some());
+        let others_are_empty = || others().all(|(id, node)| node.departure().is_none() || is_empty(id));
+        said && is_empty(me) && !self.ends_extra_copy(me) && (quorate || others_are_empty())
+    }
+
+    /// Whether a host has a second copy of a service, and Belay is about to end that.
+    fn ends_extra_copy(&self, host: NodeId) -> bool {
+        let mut copies = self.services.under_review().filter_map(|(_, record)| record.extra_copies.get(&host));
+        self.context.follows(Protocol::WIRING) && copies.any(|copy| *copy != ExtraCopy::Tolerated)
+    }
+
     /// A host that was removed from the configuration has left. A service that was found there needs proof of its end.
     fn forget_removed_hosts(&mut self) {
         let Some(config) = self.context.config().cloned() else { return };
@@ -152,7 +181,7 @@ impl State {
                 service.record.suspects.extend(&absent);
                 let text = "its start waits: the other host may have started it meanwhile";
                 service.note(EventKind::Blocked, Severity::Warning, text, Cause::Root);
-                service.record.waiting = Some(text.to_owned());
+                service.record.waiting = Some(text.to_owned().into());
             });
         }
     }

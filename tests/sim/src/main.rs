@@ -2,6 +2,7 @@
 //! --trace`).
 
 use anyhow::{Context, Result, bail};
+use belay_proto::{Protocol, Software};
 use belay_sim::cut::Cut;
 use belay_sim::scenario;
 use belay_sim::seed::{Options, Report, run_seed};
@@ -43,6 +44,9 @@ struct Arguments {
     /// By default this is so in some of the seeds.
     #[arg(long)]
     definitions: bool,
+    /// Hosts know no newer protocol. With that of an earlier build, seeds must do exactly what they did there.
+    #[arg(long, value_name = "NUMBER", conflicts_with = "scenario")]
+    protocol: Option<u16>,
     /// How many seeds to run at the same time. By default as many as there are cores.
     #[arg(long)]
     jobs: Option<usize>,
@@ -153,6 +157,7 @@ fn run() -> Result<()> {
         trace: arguments.trace,
         wire: arguments.wire,
         definitions: arguments.definitions,
+        protocol: arguments.protocol.map_or(Software::this_build().newest, Protocol),
         cut: arguments.cut.clone(),
         ..Options::default()
     };

@@ -11,13 +11,12 @@ use crate::rng::Rng;
 use crate::shape::Shape;
 use crate::shape::service_of;
 use crate::sim::{Host, Sim};
-use crate::upgrades::Build;
 use crate::world::hypervisor::Origin;
 use belay_engine::life::{self, Phase, Wanted};
 use belay_engine::mutant::Mutant;
 use belay_engine::state::membership::record::Standing;
 use belay_engine::state::services::record::{ExtraCopy, Moves, ServiceRecord};
-use belay_proto::NodeId;
+use belay_proto::{NodeId, Protocol, Software};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -44,6 +43,8 @@ pub struct Options {
     pub definitions: bool,
     /// Fence hosts by a switch that cuts them off from their storage. Otherwise the seed decides.
     pub switch: bool,
+    /// The newest protocol that hosts know.
+    pub protocol: Protocol,
     /// What to leave out of the run.
     pub cut: Cut,
 }
@@ -61,6 +62,7 @@ impl Default for Options {
             processes: false,
             definitions: false,
             switch: false,
+            protocol: Software::this_build().newest,
             cut: Cut::default(),
         }
     }
@@ -147,6 +149,7 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     let hosts = shape.hosts;
     let has_watchdogs = !shape.watchdogs.is_empty();
     let mut sim = Sim::new(shape, rng.draw() ^ options.cut.variant);
+    sim.newest_protocol = options.protocol;
     sim.trace.live = options.trace;
     sim.trace.wire = options.wire;
     sim.trace.keep_all = options.keep_all;
@@ -349,7 +352,7 @@ impl Sim {
         if let Some(what) = self.virsh_migrates() {
             return Some(what);
         }
-        if self.upgrades && state.protocol() != Build::Newer.software().newest {
+        if self.upgrades && state.protocol() != self.newest_protocol {
             return Some(format!("all hosts are upgraded, but protocol {} is in force", state.protocol()));
         }
         let mut ids = hosts.iter().map(|h| h.id);

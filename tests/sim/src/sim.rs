@@ -197,6 +197,8 @@ pub struct Sim {
     pub(crate) after_faults: bool,
     /// Administrators upgrade the hosts in this run.
     pub(crate) upgrades: bool,
+    /// The newest protocol of the newer build.
+    pub(crate) newest_protocol: belay_proto::Protocol,
     /// The hosts that stay broken after the faults.
     pub(crate) broken: BTreeMap<NodeId, Broken>,
     /// The services of which nobody can find out whether they run before those hosts are repaired.
@@ -261,6 +263,7 @@ impl Sim {
             chaos: None,
             after_faults: false,
             upgrades: false,
+            newest_protocol: belay_proto::Software::this_build().newest,
             broken: BTreeMap::new(),
             unknown: BTreeSet::new(),
             definitions: Definitions::default(),

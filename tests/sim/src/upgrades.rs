@@ -17,11 +17,9 @@ pub enum Build {
 }
 
 impl Build {
-    pub(crate) fn software(self) -> Software {
-        match self {
-            Self::Older => Software { newest: Protocol::RELEASED, ..Software::this_build() },
-            Self::Newer => Software::this_build(),
-        }
+    /// `newest` is the newest protocol of the newer build.
+    pub(crate) fn software(self, newest: Protocol) -> Software {
+        Software { newest: if self == Self::Older { Protocol::RELEASED } else { newest }, ..Software::this_build() }
     }
 }
 

@@ -58,20 +58,25 @@ impl State {
         }
     }
 
-    /// Makes victims of all absent hosts that are not proven down, if a service waits for that.
+    /// Makes victims of all absent hosts that are not proven down, if a service waits for that. A new view or configuration
+    /// does not leave this to `plan/fencing.rs`, because it knows whether hosts are about to join.
     pub(in crate::state) fn find_victims(&mut self, joins: bool) {
-        for node in self.fencing.not_accounted_for(&self.context, &self.membership) {
-            if !self.is_waited_for(node) {
-                continue;
-            }
-            if let Some(proof) = self.fencing.add_victim(&mut self.context, &self.membership, node, joins) {
-                self.mark_down(node, &proof);
+        for node in self.fencing.not_accounted_for(self.overview()) {
+            if self.is_waited_for(node) {
+                self.account_for(node, joins);
             }
         }
     }
 
+    /// An absent host becomes a victim, or counts as off.
+    pub(in crate::state) fn account_for(&mut self, node: NodeId, joins: bool) {
+        if let Some(proof) = self.fencing.add_victim(&mut self.context, &self.membership, node, joins) {
+            self.mark_down(node, &proof);
+        }
+    }
+
     /// Whether a service cannot continue before this absent host is back or proven down.
-    pub(in crate::state) fn is_waited_for(&self, host: NodeId) -> bool {
+    pub(crate) fn is_waited_for(&self, host: NodeId) -> bool {
         let waits = |(_, record): (_, &ServiceRecord)| record.waits_for_proof(host);
         let unseen = self.membership.standing(host) == Some(&Standing::Unknown);
         // With `two_node`, the host may be quorate by itself, and start any service.
@@ -80,16 +85,6 @@ impl State {
             || self.fencing.is_awaited_by_lock_manager(host)
             || self.services.on(host).any(waits)
             || self.services.under_review().any(waits)
-    }
-
-    /// Begins the attempts to fence hosts, or to switch them on again, that are due.
-    pub(in crate::state) fn advance_fencing(&mut self) {
-        self.find_victims(false);
-        let survivor = self.fencing.victims().next().and_then(|_| self.survivor());
-        for (node, forged) in self.fencing.advance(&mut self.context, &self.membership, survivor) {
-            self.release(node, &forged);
-        }
-        self.fencing.advance_switching_on(&mut self.context, &self.membership);
     }
 
     /// An absent host is proven down.

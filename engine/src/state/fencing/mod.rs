@@ -4,14 +4,13 @@
 //! that member dies, the next member tries, without a limit. Only the victim's services wait. A [`FencedProof`] ends
 //! it; all ways to get one are constructors in [`proof`]. A host that was fenced is switched on again (`switch_on.rs`).
 
-mod awaited;
+pub(crate) mod awaited;
 mod doubts;
 mod lost_hosts;
 mod on_request;
 pub mod proof;
 pub(in crate::state) mod protection;
 mod signs;
-mod survivor;
 mod switch_on;
 mod unfencing;
 pub mod victim;
@@ -24,12 +23,13 @@ use super::membership::Membership;
 use super::membership::record::{NodeRecord, Standing};
 use super::work::{FenceWork, Work, WorkKind};
 use crate::mutant::{self, Mutant};
+use crate::overview::Overview;
 use awaited::Awaited;
-use belay_config::model::{Cluster, Device, Node};
+use belay_config::model::{Cluster, Device};
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::FenceOutcome;
 use belay_proto::history::{EventId, EventKind, Severity};
-use belay_proto::{NodeId, RequestId, Span, Timestamp};
+use belay_proto::{NodeId, RequestId, Span};
 use on_request::FenceRequest;
 use proof::FencedProof;
 use serde::{Deserialize, Serialize};
@@ -68,16 +68,16 @@ impl Fencing {
         self.victims.iter().map(|(id, victim)| (*id, victim))
     }
 
-    pub(super) fn victim(&self, node: NodeId) -> Option<&Victim> {
+    pub(crate) fn victim(&self, node: NodeId) -> Option<&Victim> {
         self.victims.get(&node)
     }
 
     /// The number of attempts on a host.
-    pub(super) fn attempts(&self, node: NodeId) -> u32 {
+    pub(crate) fn attempts(&self, node: NodeId) -> u32 {
         self.attempts.get(&node).copied().unwrap_or(0)
     }
 
-    fn next_attempt(&mut self, node: NodeId) -> u32 {
+    pub(super) fn next_attempt(&mut self, node: NodeId) -> u32 {
         let attempts = self.attempts.entry(node).or_default();
         *attempts = attempts.saturating_add(1);
         *attempts
@@ -100,7 +100,7 @@ impl Fencing {
 
     /// The lost hosts that are not proven down, and that Belay does not fence yet. With `clean_start`, also the hosts that
     /// have never joined, which count as off then. Otherwise those are left alone: they may be about to join.
-    pub(super) fn not_accounted_for(&self, context: &Context, membership: &Membership) -> Vec<NodeId> {
+    pub(crate) fn not_accounted_for(&self, Overview { context, membership, .. }: Overview<'_>) -> Vec<NodeId> {
         let clean_start = context.cluster().is_some_and(|config| config.fence_daemon.clean_start);
         let absent = |standing: &Standing| match standing {
             Standing::Unknown => clean_start,
@@ -174,13 +174,6 @@ impl Fencing {
         self.attempts(node) >= victim.first_attempt
     }
 
-    /// Whether a member fences a host with this device right now.
-    pub(super) fn uses(&self, context: &Context, device: &str) -> bool {
-        let trying = self.victims.iter().filter(|(_, victim)| victim.attempt.is_some());
-        let mut nodes = trying.filter_map(|(id, _)| context.cluster()?.nodes.get(id));
-        nodes.any(|node| node.fence_devices().any(|used| used == device))
-    }
-
     /// A host is proven down. Belay does not switch it on again, unless a fence device switched it off
     /// ([`Fencing::order_switch_on`]).
     pub(super) fn end(&mut self, node: NodeId) {
@@ -218,76 +211,24 @@ impl Fencing {
         }
     }
 
-    /// Begins the attempts that are due, and replaces members that left during an attempt. `survivor` is the host that
-    /// survives a split. Returns false proofs, if a mutant makes any.
-    pub(super) fn advance(
-        &mut self,
-        context: &mut Context,
-        membership: &Membership,
-        survivor: Option<NodeId>,
-    ) -> Vec<(NodeId, FencedProof)> {
-        if context.disarmed.is_some() && !mutant::is(Mutant::DisarmedIsForgotten) {
-            return Vec::new();
-        }
-        let fencers = membership.online();
-        let due = |victim: &Victim| match &victim.attempt {
-            Some(attempt) => !fencers.contains(&attempt.by),
-            None => victim.not_before <= context.time,
-        };
-        let due: Vec<NodeId> = self.victims.iter().filter(|(_, victim)| due(victim)).map(|(id, _)| *id).collect();
-        let begun = |node| {
-            let survives = survivor == Some(node);
-            Some((node, self.begin_attempt(context, membership, node, &fencers, survives)?))
-        };
-        due.into_iter().filter_map(begun).collect()
-    }
-
-    fn begin_attempt(
+    /// A member begins to fence a victim. Returns a false proof, if a mutant makes one.
+    pub(super) fn begin_attempt(
         &mut self,
         context: &mut Context,
         membership: &Membership,
         node: NodeId,
-        fencers: &[NodeId],
-        survives: bool,
+        (by, head_start): (NodeId, Option<Span>),
+        cause: Option<EventId>,
     ) -> Option<FencedProof> {
-        let methods = methods_words(context, membership, node);
-        let name = context.node_name(node);
-        let failures = self.victims.get(&node)?.failures as usize;
-        // The next member tries, since the previous one may have no connection to the device.
-        let by = fencers.get(failures % fencers.len().max(1)).copied();
-        let number = match (&methods, by) {
-            (Some(_), Some(by)) if self.device_is_in_use(context, node, by) => {
-                self.victims.get_mut(&node)?.attempt = None;
-                return None;
-            }
-            (Some(_), Some(_)) => self.next_attempt(node),
-            _ => 0,
-        };
-        let asked = self.is_asked_for(node);
+        let number = self.next_attempt(node);
         let victim = self.victims.get_mut(&node)?;
-        let Some(methods) = methods else {
-            if !victim.no_method {
-                let text = format!(
-                    "{name} has no fence method: its services stay down until it returns, or until you make sure that \
-                     it is off and run: belay ack-fence {name}"
-                );
-                context.note(node_event(EventKind::Blocked, Severity::Critical, node, text), victim.cause);
-            }
-            victim.no_method = true;
-            victim.attempt = None;
-            return None;
-        };
-        let by = by?;
-        // Its daemon alone cannot fence this host.
-        let may_run = membership.standing(node) == Some(&Standing::Lost { host_alive: false });
-        let yields = survives && !asked && may_run && number == victim.first_attempt;
-        let head_start = context.cluster().map(|config| config.fence_daemon.survivor_delay).filter(|_| yields);
+        let (name, by_name) = (context.node_name(node), context.node_name(by));
         let waits = head_start.map_or_else(String::new, |delay| {
             format!(", in {delay} unless {name} is off: if the hosts have lost each other, {name} is to survive")
         });
-        let by_name = context.node_name(by);
+        let methods = methods_words(context, membership, node);
         let text = format!("{by_name} fences {name} (attempt {}): {methods}{waits}", victim.nth(number));
-        let id = context.note(node_event(EventKind::Fence, Severity::Warning, node, text), victim.cause);
+        let id = context.note(node_event(EventKind::Fence, Severity::Warning, node, text), cause);
         victim.no_method = false;
         victim.cause = Some(id);
         let reset_at = membership.get(node).and_then(watchdog::reset_within).map(|within| context.time + within);
@@ -296,14 +237,25 @@ impl Fencing {
         FencedProof::forged(Mutant::StartBeforeFenced, id)
     }
 
-    /// Whether another member fences a victim with one of the devices of this one. A device may allow one session only.
-    /// The driver of one member takes turns.
-    fn device_is_in_use(&self, context: &Context, node: NodeId, by: NodeId) -> bool {
-        let elsewhere = |victim: &Victim| victim.attempt.as_ref().is_some_and(|attempt| attempt.by != by);
-        let busy = self.victims.iter().filter(|(id, victim)| **id != node && elsewhere(victim));
-        let Some(config) = context.cluster() else { return false };
-        let devices = |id: &NodeId| config.nodes.get(id).into_iter().flat_map(Node::fence_devices);
-        busy.into_iter().any(|(id, _)| devices(id).any(|device| devices(&node).any(|own| own == device)))
+    /// Nothing can fence a victim.
+    pub(super) fn lacks_methods(&mut self, context: &mut Context, node: NodeId, cause: Option<EventId>) {
+        let Some(victim) = self.victims.get_mut(&node) else { return };
+        victim.attempt = None;
+        if !std::mem::replace(&mut victim.no_method, true) {
+            let name = context.node_name(node);
+            let text = format!(
+                "{name} has no fence method: its services stay down until it returns, or until you make sure that it is \
+                 off and run: belay ack-fence {name}"
+            );
+            context.note(node_event(EventKind::Blocked, Severity::Critical, node, text), cause);
+        }
+    }
+
+    /// No member fences a victim for now.
+    pub(super) fn drop_attempt(&mut self, node: NodeId) {
+        if let Some(victim) = self.victims.get_mut(&node) {
+            victim.attempt = None;
+        }
     }
 
     /// An attempt succeeded. Any successful attempt since this loss proves it, even one that another member replaced.
@@ -418,13 +370,6 @@ impl Fencing {
         of_victims.chain(self.switch_on_work(context, me)).chain(membership.unfence_work(context, me)).collect()
     }
 
-    /// The moments at which something is due.
-    pub(super) fn due(&self, context: &Context) -> impl Iterator<Item = Timestamp> {
-        let (time, armed) = (context.time, context.disarmed.is_none());
-        let victims = self.victims.values().filter_map(move |victim| victim.wake_at(time));
-        victims.chain(self.switch_on_due(time, armed)).chain(self.leaves_ring_until())
-    }
-
     /// The progress of fencing a host or switching it on again, and what an administrator can do.
     pub(super) fn words(&self, context: &Context, node: NodeId) -> Option<String> {
         self.victim_words(context, node).or_else(|| self.switch_on_words(context, node))
@@ -519,8 +464,8 @@ fn delay(context: &Context, record: &NodeRecord, joins: bool) -> Span {
 }
 
 /// The fence methods in order, with their devices, so that an administrator can find a broken one, and last the
-/// watchdog. `None` without any.
-fn methods_words(context: &Context, membership: &Membership, node: NodeId) -> Option<String> {
+/// watchdog.
+fn methods_words(context: &Context, membership: &Membership, node: NodeId) -> String {
     let methods = context.cluster().and_then(|config| config.nodes.get(&node)).map(|node| &node.methods);
     let words = methods.into_iter().flatten().map(|method| {
         let devices: Vec<&str> = method.devices.iter().map(|device| device.fence_device.as_str()).collect();
@@ -528,8 +473,7 @@ fn methods_words(context: &Context, membership: &Membership, node: NodeId) -> Op
     });
     let reset = membership.get(node).and_then(watchdog::reset_within);
     let reset = reset.map(|within| format!("its own watchdog resets it within {within}"));
-    let words: Vec<String> = words.chain(reset).collect();
-    (!words.is_empty()).then(|| words.join(", then "))
+    words.chain(reset).collect::<Vec<_>>().join(", then ")
 }
 
 belay_proto::since! {

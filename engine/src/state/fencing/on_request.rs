@@ -6,17 +6,17 @@
 //!                                      └─► the attempt fails: it is a member again ◄────────┘ it still answers
 //! ```
 //!
-//! What must never happen here: the services of a host that runs start elsewhere, because a device that belongs to another
-//! machine says "off". So a host that answered before counts as down only after it has left the ring too.
+//! `plan/fence_requests.rs` decides how a request ends.
 
 use super::victim::Victim;
 use super::{Evidence, Fencing};
 use crate::mutant::{self, Mutant};
 use crate::state::State;
+use crate::state::decision::FenceEnd;
 use crate::state::journal::node_event;
-use crate::state::membership::record::{NodeRecord, Standing};
+use crate::state::membership::record::Standing;
 use belay_proto::entry::FenceOutcome;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::{EventId, EventKind, Severity};
 use belay_proto::{Code, NodeId, Protocol, RequestId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -45,7 +45,7 @@ struct ReportedOff {
 
 impl Fencing {
     /// Whether an administrator asked to fence the host, and its end is open.
-    pub(in crate::state) fn is_asked_for(&self, node: NodeId) -> bool {
+    pub(crate) fn is_asked_for(&self, node: NodeId) -> bool {
         self.asked.contains_key(&node)
     }
 
@@ -54,9 +54,14 @@ impl Fencing {
         self.asked.get(&node).is_some_and(|asked| asked.tests.contains(method))
     }
 
-    /// When the next host must have left the ring.
-    pub(super) fn leaves_ring_until(&self) -> impl Iterator<Item = Timestamp> {
-        self.asked.values().filter_map(|asked| asked.off.as_ref()).map(|off| off.until)
+    /// The hosts that administrators asked to fence.
+    pub(crate) fn asked_for(&self) -> impl Iterator<Item = NodeId> {
+        self.asked.keys().copied()
+    }
+
+    /// When such a host must have left the ring, if its devices have said that it is off.
+    pub(crate) fn leaves_ring_until(&self, node: NodeId) -> Option<Timestamp> {
+        Some(self.asked.get(&node)?.off.as_ref()?.until)
     }
 }
 
@@ -144,30 +149,23 @@ impl State {
         })
     }
 
-    /// Ends the requests whose hosts are down, have returned, or could not be fenced.
-    pub(in crate::state) fn end_fence_requests(&mut self) {
-        for node in self.fencing.asked.keys().copied().collect::<Vec<_>>() {
-            self.end_fence_request(node);
+    /// A host has left the ring after its devices said that it is off, so their report counts now.
+    pub(in crate::state) fn believe_off(&mut self, node: NodeId) {
+        if let Some(off) = self.fencing.asked.get_mut(&node).and_then(|asked| asked.off.take()) {
+            self.apply_fence_outcome(off.from, node, off.attempt, &off.outcome);
         }
     }
 
-    fn end_fence_request(&mut self, node: NodeId) {
-        let Some(asked) = self.fencing.asked.get(&node).cloned() else { return };
-        let (name, standing) = (self.context.node_name(node), self.membership.standing(node).cloned());
-        if let (Some(off), Some(Standing::Lost { host_alive: false })) = (&asked.off, &standing) {
-            // It has left the ring too.
-            self.fencing.asked.insert(node, FenceRequest { off: None, ..asked.clone() });
-            self.apply_fence_outcome(off.from, node, off.attempt, &off.outcome);
-            return self.end_fence_request(node);
-        }
-        let failure = self.fencing.victim(node).and_then(|victim| victim.last_failure.clone());
-        let disarmed = self.context.disarmed.is_some().then(|| "the cluster was disarmed meanwhile".to_owned());
-        let (code, text) = match (standing, failure.or(disarmed)) {
-            (Some(Standing::Down(proof)), _) => (Code::Success, format!("{name} {}", proof.verb())),
-            (Some(Standing::Lost { host_alive: true }), None) if asked.off.is_some() => {
-                if asked.off.as_ref().is_some_and(|off| off.until > self.context.time) {
-                    return;
-                }
+    /// Answers the request to fence a host.
+    pub(in crate::state) fn end_fence_request(&mut self, node: NodeId, end: FenceEnd, cause: Option<EventId>) {
+        let Some(asked) = self.fencing.asked.remove(&node) else { return };
+        let name = self.context.node_name(node);
+        let (code, text) = match end {
+            FenceEnd::Down(proof) => {
+                return self.answer(&asked.request, Code::Success, format!("{name} {}", proof.verb()));
+            }
+            FenceEnd::Failed(failure) => (Code::Failure, failure),
+            FenceEnd::StillAnswers => {
                 if let Some(method) = asked.off.as_ref().and_then(|off| method_of(&off.outcome)) {
                     self.fencing.wrong_devices.add(&self.context, node, method, Evidence::Answered);
                 }
@@ -177,56 +175,30 @@ impl State {
                 );
                 (Code::Failure, text)
             }
-            (Some(Standing::Lost { .. } | Standing::Left { .. } | Standing::Unknown), None)
-                if self.fencing.victim(node).is_some() =>
-            {
-                return;
-            }
-            (_, Some(failure)) => (Code::Failure, failure),
-            // The ring changes when the device switches another member off.
-            (Some(Standing::Online), None) if !self.lost_instead_of(node).is_empty() => {
-                (Code::Failure, self.hit_another_host(node))
-            }
-            _ => (Code::Again, format!("{name} came back before it was fenced")),
+            FenceEnd::HitOthers(lost) => (Code::Failure, self.hit_another_host(node, &lost)),
+            FenceEnd::CameBack => (Code::Again, format!("{name} came back before it was fenced")),
         };
-        self.fencing.asked.remove(&node);
-        if code != Code::Success {
-            let text = format!("{name} was not fenced: {text}");
-            self.context.note(node_event(EventKind::Fence, Severity::Error, node, text), None);
-            if self.membership.standing(node) != Some(&Standing::Lost { host_alive: false }) {
-                // Its next entry makes it a member again, or it still has its grace period.
-                self.fencing.victims.remove(&node);
-            } else if self.context.follows(Protocol::ELECTORATE) {
-                self.fencing.restore_delay(&self.context, &self.membership, node);
-            }
+        self.context
+            .note(node_event(EventKind::Fence, Severity::Error, node, format!("{name} was not fenced: {text}")), cause);
+        if self.membership.standing(node) != Some(&Standing::Lost { host_alive: false }) {
+            // Its next entry makes it a member again, or it still has its grace period.
+            self.fencing.victims.remove(&node);
+        } else if self.context.follows(Protocol::ELECTORATE) {
+            self.fencing.restore_delay(&self.context, &self.membership, node);
         }
         self.answer(&asked.request, code, text);
     }
 
-    /// The hosts that were lost in the view that brings this host back with its old boot.
-    fn lost_instead_of(&self, node: NodeId) -> Vec<NodeId> {
-        let (now, lost) = (self.context.time, Standing::Lost { host_alive: false });
-        let ran_on = self.context.follows(Protocol::POWER)
-            && self.membership.get(node).is_some_and(|record| record.ended_at != Some(now));
-        let others = self.membership.iter().filter(|(_, other)| ran_on && other.standing == lost && other.since == now);
-        // Belay has switched it off itself, or it said that it would leave.
-        let is_explained = |id: NodeId, other: &NodeRecord| {
-            let tried = self.fencing.victim(id).is_some_and(|victim| self.fencing.attempts(id) >= victim.first_attempt);
-            self.context.follows(Protocol::WIRING) && (tried || other.announced.is_some())
-        };
-        others.filter(|(id, other)| !is_explained(*id, other)).map(|(id, _)| id).collect()
-    }
-
     /// Keeps Belay from fencing the lost host, whose device would switch this one off. Returns the answer to the request.
-    fn hit_another_host(&mut self, node: NodeId) -> String {
-        let (name, lost) = (self.context.node_name(node), self.lost_instead_of(node));
+    fn hit_another_host(&mut self, node: NodeId, lost: &[NodeId]) -> String {
+        let name = self.context.node_name(node);
         if !self.context.follows(Protocol::WIRING) {
             return format!(
                 "{name} still runs, and another host is lost instead: the fence device may belong to that one. Stop all \
                  fencing at once with: belay disarm --for 1h --reason devices"
             );
         }
-        for hit in &lost {
+        for hit in lost {
             self.note_hit(node, *hit);
         }
         let lost: Vec<String> = lost.iter().map(|hit| self.context.node_name(*hit)).collect();

@@ -70,7 +70,7 @@ impl State {
         if methods.iter().all(|method| self.needs_crash(config, method)) {
             return Some("fence_kdump proves only a crash of its kernel: add a method that cuts its power".to_owned());
         }
-        if methods.iter().all(|method| self.needs_crash(config, method) || self.is_wrong(node, method)) {
+        if methods.iter().all(|method| self.needs_crash(config, method) || self.fencing.is_wrong(node, method)) {
             return Some(format!(
                 "its fence devices may switch another machine; correct them, then: belay fence test {name}"
             ));
@@ -102,13 +102,14 @@ impl State {
     }
 
     /// The first problem, if no other member could use any method.
-    pub(in crate::state) fn unusable(&self, node: NodeId, methods: &[Method]) -> Option<&DeviceProblem> {
+    pub(crate) fn unusable(&self, node: NodeId, methods: &[Method]) -> Option<&DeviceProblem> {
         let config = self.context.cluster()?;
         let mut first = None;
         for (_, member) in self.membership.iter().filter(|(id, record)| *id != node && record.in_view()) {
             let report = member.devices.as_ref()?;
-            for method in
-                methods.iter().filter(|method| !self.needs_crash(config, method) && !self.is_wrong(node, method))
+            for method in methods
+                .iter()
+                .filter(|method| !self.needs_crash(config, method) && !self.fencing.is_wrong(node, method))
             {
                 let uses = |problem: &&DeviceProblem| method.devices.iter().any(|d| d.fence_device == problem.device);
                 let mut problems =

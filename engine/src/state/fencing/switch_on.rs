@@ -10,14 +10,13 @@
 //! method that fenced the host, as the fencing member named them, and only while the host is proven down.
 
 use super::victim::{Attempt, SwitchOn, SwitchOnStage};
-use super::{Context, Fencing, Membership, Standing};
-use crate::mutant::{self, Mutant};
+use super::{Context, Fencing};
 use crate::state::journal::node_event;
 use crate::state::work::{SwitchOnWork, Work, WorkKind};
 use belay_config::model::Device;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::{EventId, EventKind, Severity};
-use belay_proto::{NodeId, NodeMode, Span, Timestamp};
+use belay_proto::{NodeId, Span, Timestamp};
 use std::collections::BTreeMap;
 
 /// The number of attempts to switch a fenced host on, by all members together.
@@ -66,53 +65,31 @@ impl Fencing {
         }
     }
 
-    /// Ends work that is not needed any more, begins the attempts that are due, and replaces members that left.
-    pub(in crate::state) fn advance_switching_on(&mut self, context: &mut Context, membership: &Membership) {
-        let hosts: Vec<NodeId> = self.switch_ons.keys().copied().collect();
-        for node in hosts {
-            let Some(record) = membership.get(node) else { continue };
-            if !matches!(record.standing, Standing::Down(_)) {
-                self.end_for_returned_host(context, node, record.in_view());
-            } else if record.mode == NodeMode::Maintenance && !self.switch_ons.get(&node).is_some_and(|task| task.asked)
-            {
-                // An administrator may be working on the host.
-                if self.is_being_switched_on(node) {
-                    self.cancel_switch_on(context, node, "it is in maintenance");
-                }
-            } else if context.disarmed.is_none() {
-                self.advance_switch_on(context, node, &membership.online());
-            }
-        }
+    /// The hosts that must be switched on again, or were.
+    pub(crate) fn switch_ons(&self) -> &BTreeMap<NodeId, SwitchOn> {
+        &self.switch_ons
     }
 
-    fn advance_switch_on(&mut self, context: &mut Context, node: NodeId, members: &[NodeId]) {
-        let Some(task) = self.switch_ons.get(&node) else { return };
-        match &task.stage {
-            SwitchOnStage::Waits { not_before } if *not_before <= context.time => {}
-            SwitchOnStage::Tried(attempt)
-                if !members.contains(&attempt.by) && !mutant::is(Mutant::SwitchOnDiesWithFencer) => {}
-            _ => return,
-        }
-        if task.tries >= SWITCH_ON_ATTEMPTS {
-            return self.give_up_switching_on(context, node);
-        }
-        // The next member tries, since the previous one may have no connection to the device.
-        let Some(by) = members.iter().find(|id| **id >= task.next).or(members.first()).copied() else { return };
+    /// A member begins an attempt.
+    pub(in crate::state) fn begin_switching_on(
+        &mut self,
+        context: &mut Context,
+        node: NodeId,
+        by: NodeId,
+        cause: Option<EventId>,
+    ) {
+        let number = self.next_attempt(node);
+        let Some(task) = self.switch_ons.get_mut(&node) else { return };
         let (fencer, name) = (context.node_name(by), context.node_name(node));
         let text = match task.tries {
             0 => format!("{fencer} switches {name} on again"),
             tries => format!("{fencer} switches {name} on again (attempt {} of {SWITCH_ON_ATTEMPTS})", tries + 1),
         };
-        let id = context.note(node_event(EventKind::Fence, Severity::Notice, node, text), task.cause);
-        let number = self.next_attempt(node);
-        if let Some(task) = self.switch_ons.get_mut(&node) {
-            task.tries += 1;
-            task.next = NodeId(by.0.saturating_add(1));
-            task.cause = Some(id);
-            let (decided, since) = (context.index, context.time);
-            let attempt = Attempt { number, by, decided, since, reset_at: None, head_start: None };
-            task.stage = SwitchOnStage::Tried(attempt);
-        }
+        task.cause = Some(context.note(node_event(EventKind::Fence, Severity::Notice, node, text), cause));
+        task.tries += 1;
+        task.next = NodeId(by.0.saturating_add(1));
+        let (decided, since) = (context.index, context.time);
+        task.stage = SwitchOnStage::Tried(Attempt { number, by, decided, since, reset_at: None, head_start: None });
     }
 
     /// An attempt ended.
@@ -148,7 +125,7 @@ impl Fencing {
         }
     }
 
-    fn give_up_switching_on(&mut self, context: &mut Context, node: NodeId) {
+    pub(in crate::state) fn give_up_switching_on(&mut self, context: &mut Context, node: NodeId) {
         let Some(task) = self.switch_ons.get_mut(&node) else { return };
         task.stage = SwitchOnStage::GivenUp;
         let text = format!(
@@ -159,7 +136,7 @@ impl Fencing {
     }
 
     /// Cancels the work: the host stays off.
-    fn cancel_switch_on(&mut self, context: &mut Context, node: NodeId, because: &str) {
+    pub(in crate::state) fn cancel_switch_on(&mut self, context: &mut Context, node: NodeId, because: &str) {
         if let Some(task) = self.switch_ons.remove(&node) {
             let name = context.node_name(node);
             let text = format!("{name} is fenced and stays off: {because}; switch it on by hand");
@@ -168,7 +145,7 @@ impl Fencing {
     }
 
     /// The host is a member again, or may be running: either way it must not be switched on.
-    fn end_for_returned_host(&mut self, context: &mut Context, node: NodeId, in_view: bool) {
+    pub(in crate::state) fn end_for_returned_host(&mut self, context: &mut Context, node: NodeId, in_view: bool) {
         let Some(task) = self.switch_ons.remove(&node) else { return };
         // A host boots with one power supply, and an administrator may not notice that the other is off.
         if task.uses.len() < 2 || !in_view || matches!(task.stage, SwitchOnStage::Done { .. }) {
@@ -213,14 +190,6 @@ impl Fencing {
         for task in self.switch_ons.values_mut().filter(|task| matches!(task.stage, SwitchOnStage::Tried(_))) {
             task.stage = SwitchOnStage::Waits { not_before: time };
         }
-    }
-
-    /// When the next attempts may begin.
-    pub(super) fn switch_on_due(&self, time: Timestamp, armed: bool) -> impl Iterator<Item = Timestamp> {
-        self.switch_ons.values().filter_map(move |task| match task.stage {
-            SwitchOnStage::Waits { not_before } if armed && not_before > time => Some(not_before),
-            _ => None,
-        })
     }
 
     /// Whether Belay is about to switch on a host that is off.

@@ -6,20 +6,6 @@ use belay_proto::history::{EventId, EventKind, Severity};
 use belay_proto::{Code, NodeId, RequestId};
 
 impl State {
-    /// Lets the members unfence themselves whose turn has come.
-    pub(in crate::state) fn advance_unfencing(&mut self) {
-        self.membership.review_storage(&self.context);
-        for id in self.membership.forsaken_unfencing() {
-            self.answer(&id, Code::Failure, "the host has left; it unfences itself when it returns");
-        }
-        // Fencing comes first.
-        let in_use = |device: &str| self.fencing.uses(&self.context, device);
-        for node in self.membership.next_to_unfence(&self.context, in_use) {
-            let number = self.fencing.next_attempt(node);
-            self.membership.begin_unfencing(&mut self.context, node, number);
-        }
-    }
-
     /// A member reports how it unfenced itself. Returns whether the report was about that.
     pub(in crate::state) fn apply_unfenced(&mut self, node: NodeId, number: u32, failure: Option<&str>) -> bool {
         let Some(requests) = self.membership.unfencing_ended(&mut self.context, node, number, failure) else {

@@ -95,25 +95,25 @@ impl Victim {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SwitchOn {
     /// The method that fenced it.
-    pub(in crate::state) method: String,
+    pub(crate) method: String,
     /// The positions of the devices in that method.
-    pub(in crate::state) uses: Vec<u32>,
+    pub(crate) uses: Vec<u32>,
     /// An administrator asked to fence it, and expects it back also while it is in maintenance.
     #[serde(default)]
-    pub(in crate::state) asked: bool,
+    pub(crate) asked: bool,
     /// The member that tries next, or the first one after it. It begins with the member that fenced the host, which
     /// can reach the devices.
-    pub(in crate::state) next: NodeId,
+    pub(crate) next: NodeId,
     /// The number of attempts.
-    pub(in crate::state) tries: u32,
-    pub(in crate::state) stage: SwitchOnStage,
-    pub(in crate::state) last_failure: Option<String>,
-    pub(in crate::state) cause: Option<EventId>,
+    pub(crate) tries: u32,
+    pub(crate) stage: SwitchOnStage,
+    pub(crate) last_failure: Option<String>,
+    pub(crate) cause: Option<EventId>,
 }
 
 /// The progress of switching a host on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(in crate::state) enum SwitchOnStage {
+pub(crate) enum SwitchOnStage {
     /// The next attempt may begin then.
     Waits { not_before: Timestamp },
     /// A member is trying.

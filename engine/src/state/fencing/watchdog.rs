@@ -17,9 +17,9 @@
 use super::super::State;
 use super::super::context::Context;
 use super::super::journal::node_event;
-use super::super::membership::record::{NodeRecord, Standing};
+use super::super::membership::record::NodeRecord;
 use belay_proto::history::{EventKind, Severity};
-use belay_proto::{Index, NodeId, NodeMode, Protocol, Span};
+use belay_proto::{Index, NodeId, Protocol, Span};
 use serde::{Deserialize, Serialize};
 
 /// How old the proof may be with which a host feeds its watchdog.
@@ -55,30 +55,6 @@ pub(super) fn reset_within(record: &NodeRecord) -> Option<Span> {
 }
 
 impl State {
-    /// Asks the members to arm or to disarm their watchdogs, if the answer has changed. What was agreed with a host that is
-    /// lost stays as it was.
-    pub(in crate::state) fn review_watchdogs(&mut self) {
-        let Some(config) = self.context.cluster() else { return };
-        let uses = |id: NodeId| config.uses_watchdog(id) && self.context.disarmed.is_none();
-        let concerned = |(id, record): (NodeId, &NodeRecord)| record.in_view() && (record.watchdog.wanted || uses(id));
-        if !self.membership.iter().any(concerned) {
-            return;
-        }
-        // The last members of a cluster whose other hosts have left on purpose go on without quorum, and must not reset
-        // themselves. They disarm their watchdogs before the others leave.
-        let quorate = self.decide(&self.membership.online());
-        let wanted = |id: NodeId, record: &NodeRecord| {
-            let leaves = matches!(record.standing, Standing::Leaving { .. }) && self.may_leave(id);
-            let emptied = record.mode == NodeMode::Maintenance && record.drain.as_ref().is_none_or(|drain| drain.empty);
-            uses(id) && quorate && !leaves && !emptied
-        };
-        let members = self.membership.iter().filter(|(_, record)| record.in_view());
-        let changed = members.filter(|(id, record)| record.watchdog.wanted != wanted(*id, record));
-        for (id, wanted) in changed.map(|(id, record)| (id, !record.watchdog.wanted)).collect::<Vec<_>>() {
-            self.membership.ask_for_watchdog(&self.context, id, wanted);
-        }
-    }
-
     /// A member has armed its watchdog.
     pub(in crate::state) fn apply_watchdog(&mut self, from: NodeId, asked: Index, timeout: Span) {
         if self.membership.note_watchdog(from, asked, timeout) {

@@ -86,6 +86,11 @@ impl Fencing {
     pub(super) fn bars(&self, context: &Context, node: NodeId, method: &str) -> Option<String> {
         self.wrong_devices.words(context, node, method).filter(|_| !self.tests(node, method))
     }
+
+    /// Whether Belay would not use this method if its host were lost.
+    pub(crate) fn is_wrong(&self, node: NodeId, method: &Method) -> bool {
+        self.wrong_devices.methods.get(&node).is_some_and(|methods| methods.contains_key(&method.name))
+    }
 }
 
 impl State {
@@ -132,11 +137,6 @@ impl State {
                 }
             }
         }
-    }
-
-    /// Whether Belay would not use this method if its host were lost.
-    pub(in crate::state) fn is_wrong(&self, node: NodeId, method: &Method) -> bool {
-        self.fencing.wrong_devices.methods.get(&node).is_some_and(|methods| methods.contains_key(&method.name))
     }
 
     /// One alarm for each wrong method.

@@ -13,7 +13,7 @@ const SECOND: Span = Span::seconds(1);
 
 /// What happened to a host since it failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::state) enum Fate {
+pub(crate) enum Fate {
     /// It is proven that all that ran there has ended.
     Ended,
     /// It runs, or has never been a member.
@@ -26,7 +26,7 @@ pub(in crate::state) enum Fate {
 
 impl Membership {
     /// What happened to a host since it failed. `None` if there is no such host.
-    pub(in crate::state) fn fate(&self, node: NodeId, failed: Timestamp) -> Option<Fate> {
+    pub(crate) fn fate(&self, node: NodeId, failed: Timestamp) -> Option<Fate> {
         let record = self.nodes.get(&node)?;
         let in_ring = self.view.as_ref().is_some_and(|view| view.hosts.contains(&node));
         if record.ended_at.is_some_and(|at| at >= failed + SECOND) {

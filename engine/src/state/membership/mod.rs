@@ -4,7 +4,7 @@
 //! down.
 
 mod arrival;
-pub(super) mod ending;
+pub(crate) mod ending;
 pub mod mode;
 pub mod record;
 pub mod storage;
@@ -42,15 +42,15 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    pub(super) fn get(&self, node: NodeId) -> Option<&NodeRecord> {
+    pub(crate) fn get(&self, node: NodeId) -> Option<&NodeRecord> {
         self.nodes.get(&node)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
         self.nodes.iter().map(|(id, record)| (*id, record))
     }
 
-    pub(super) fn view(&self) -> Option<&View> {
+    pub(crate) fn view(&self) -> Option<&View> {
         self.view.as_ref()
     }
 
@@ -58,32 +58,42 @@ impl Membership {
         self.inquiry
     }
 
-    pub(super) fn standing(&self, node: NodeId) -> Option<&Standing> {
+    pub(crate) fn standing(&self, node: NodeId) -> Option<&Standing> {
         self.nodes.get(&node).map(|record| &record.standing)
     }
 
     /// Whether the host's daemon is in the view.
-    pub(super) fn is_present(&self, node: NodeId) -> bool {
+    pub(crate) fn is_present(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(NodeRecord::in_view)
     }
 
     /// Whether the host's daemon is in the view and not about to leave.
-    pub(super) fn is_online(&self, node: NodeId) -> bool {
+    pub(crate) fn is_online(&self, node: NodeId) -> bool {
         self.standing(node) == Some(&Standing::Online)
     }
 
+    /// Whether the host can say what runs there: its daemon is in the view, and its hypervisor answers.
+    pub(crate) fn can_look(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|record| record.in_view() && record.unresponsive.is_none())
+    }
+
+    /// The boots of the members.
+    pub(crate) fn boots(&self) -> BTreeMap<NodeId, BootId> {
+        self.iter().filter(|(_, record)| record.in_view()).filter_map(|(id, r)| Some((id, r.boot.clone()?))).collect()
+    }
+
     /// Whether services may be placed on the host.
-    pub(super) fn takes_services(&self, node: NodeId) -> bool {
+    pub(crate) fn takes_services(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(NodeRecord::takes_services)
     }
 
     /// The members that are not about to leave, ascending.
-    pub(super) fn online(&self) -> Vec<NodeId> {
+    pub(crate) fn online(&self) -> Vec<NodeId> {
         self.iter().filter(|(_, record)| record.standing == Standing::Online).map(|(id, _)| id).collect()
     }
 
     /// The last event about a host.
-    pub(super) fn last_event(&self, node: NodeId) -> Option<EventId> {
+    pub(crate) fn last_event(&self, node: NodeId) -> Option<EventId> {
         self.nodes.get(&node).and_then(|record| record.last_event)
     }
 
@@ -245,6 +255,13 @@ impl Membership {
     pub(super) fn note_hanging_storage(&mut self, node: NodeId, hanging: HangingStorage) {
         if let Some(record) = self.nodes.get_mut(&node) {
             record.hanging_storage = hanging;
+        }
+    }
+
+    /// A host on which storage hangs ends its daemon.
+    pub(super) fn give_up(&mut self, context: &Context, node: NodeId) {
+        if let Some(record) = self.nodes.get_mut(&node) {
+            record.hanging_storage.gives_up = Some(context.index);
         }
     }
 
@@ -437,17 +454,11 @@ impl Membership {
         }
     }
 
-    /// Updates which hosts take services, and returns those that began to.
-    pub(super) fn newly_available(&mut self) -> Vec<NodeId> {
-        let mut came = Vec::new();
-        for (id, record) in &mut self.nodes {
-            let now = record.takes_services();
-            if now && !record.available {
-                came.push(*id);
-            }
-            record.available = now;
+    /// A host has begun or ended to take services.
+    pub(super) fn note_available(&mut self, node: NodeId, available: bool) {
+        if let Some(record) = self.nodes.get_mut(&node) {
+            record.available = available;
         }
-        came
     }
 
     /// All hosts except the owner and those known to run nothing. A host may have taken a service in before it was lost

@@ -3,8 +3,10 @@
 use super::Membership;
 use super::record::Drain;
 use crate::state::context::Context;
-use belay_proto::history::EventId;
-use belay_proto::{NodeId, NodeMode, RequestId, Span, Timestamp};
+use crate::state::decision::DrainState;
+use crate::state::journal::node_event;
+use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::{Code, NodeId, NodeMode, RequestId, Span};
 
 /// After this time without progress, a drain is reported as blocked. It is longer than the time limit of a migration
 /// (600 s), so that a slow migration does not count as blocked.
@@ -42,21 +44,36 @@ impl Membership {
         }
     }
 
-    /// Notes the result of a look at a drain. Returns the request that waits for its end, if this is the end.
+    /// Notes how far a drain is. Returns the request that waits for its end, and the answer, if this is the end.
     pub(in crate::state) fn note_drain(
         &mut self,
+        context: &mut Context,
         node: NodeId,
-        empty: bool,
-        blocked: Option<String>,
-    ) -> Option<RequestId> {
-        let drain = self.drain_mut(node)?;
-        drain.empty = empty;
-        let ends = empty || blocked.is_some();
-        // While a VM is tried again, the last reason stays, so that it is not reported a second time.
-        if ends {
-            drain.blocked = blocked;
-        }
-        drain.request.take_if(|_| ends)
+        state: &DrainState,
+        cause: Option<EventId>,
+    ) -> Option<(RequestId, Code, String)> {
+        let (drain, name) = (self.drain_mut(node)?, context.node_name(node));
+        drain.empty = matches!(state, DrainState::Empty);
+        let (code, reason) = match state {
+            // While a VM is tried again, the last reason stays, so that it is not reported a second time.
+            DrainState::UnderWay => return None,
+            DrainState::Empty => {
+                drain.blocked = None;
+                let text = format!("{name} is empty: no VM is left there");
+                context.note(node_event(EventKind::Member, Severity::Notice, node, text), cause);
+                (Code::Success, "no VM is left there".into())
+            }
+            DrainState::Blocked(left) => {
+                let (words, count) = (left.words(), left.count());
+                let text = format!("{name} cannot be emptied: {words}");
+                if drain.blocked.replace(text.clone()).as_ref() != Some(&text) {
+                    context.note(node_event(EventKind::Blocked, Severity::Warning, node, text), cause);
+                }
+                let stay = if count == 1 { "1 VM stays".to_owned() } else { format!("{count} VMs stay") };
+                (Code::Warning, format!("{stay} there: {words}"))
+            }
+        };
+        Some((drain.request.take()?, code, reason))
     }
 
     /// The request that waits for a drain, which another request replaces.
@@ -66,11 +83,5 @@ impl Membership {
 
     fn drain_mut(&mut self, node: NodeId) -> Option<&mut Drain> {
         self.nodes.get_mut(&node)?.drain.as_mut()
-    }
-
-    /// When the next drain with a waiting request counts as blocked.
-    pub(in crate::state) fn drain_due(&self) -> Option<Timestamp> {
-        let drains = self.nodes.values().filter_map(|record| record.drain.as_ref());
-        drains.filter(|drain| drain.request.is_some()).map(|drain| drain.deadline).min()
     }
 }

@@ -183,6 +183,21 @@ impl NodeRecord {
         matches!(self.standing, Standing::Online | Standing::Leaving { .. })
     }
 
+    /// How it leaves, if it is about to.
+    pub(crate) fn departure(&self) -> Option<Departure> {
+        if let Standing::Leaving { how } = self.standing { Some(how) } else { None }
+    }
+
+    /// Whether its services leave it before its daemon does.
+    pub(crate) fn is_emptied(&self) -> bool {
+        self.departure().is_some_and(|how| !how.keeps_services())
+    }
+
+    /// Whether it shuts down, so that its services are migrated away.
+    pub(crate) fn shuts_down(&self) -> bool {
+        self.departure() == Some(Departure::ShutDown)
+    }
+
     /// Whether it is absent, and neither was shut down in order nor is in maintenance.
     #[must_use]
     pub fn is_missed(&self) -> bool {

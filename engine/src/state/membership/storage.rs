@@ -17,7 +17,6 @@ use crate::state::context::Context;
 use crate::state::fencing::Attempt;
 use crate::state::journal::node_event;
 use crate::state::work::{SwitchOnWork, Work, WorkKind};
-use belay_config::model::Node;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::{EventId, EventKind, Severity};
 use belay_proto::{NodeId, Protocol, RequestId, Span, Timestamp};
@@ -40,7 +39,7 @@ pub struct Storage {
     last_failure: Option<String>,
     /// The requests that wait for the end of the attempt.
     requests: Vec<RequestId>,
-    cause: Option<EventId>,
+    pub(crate) cause: Option<EventId>,
     /// The configuration has a key for SCSI reservations that the host has not registered yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     old_key: bool,
@@ -79,6 +78,16 @@ impl Storage {
     #[must_use]
     pub fn is_about_to_open(&self) -> bool {
         self.needed && self.failures == 0 && matches!(self.access, Access::Waits { .. } | Access::Tried(_))
+    }
+
+    /// When the next attempt may begin, if the host waits for one.
+    pub(crate) fn not_before(&self) -> Option<Timestamp> {
+        if let Access::Waits { not_before } = self.access { Some(not_before) } else { None }
+    }
+
+    /// Whether an attempt is under way.
+    pub(crate) fn is_tried(&self) -> bool {
+        matches!(self.access, Access::Tried(_))
     }
 
     /// Whether only a restart of the host, or an administrator, gives it its storage back.
@@ -125,50 +134,57 @@ impl Storage {
     }
 }
 
-impl Membership {
-    /// Decides which members have to unfence themselves. Members whose services may still write are left alone.
-    pub(in crate::state) fn review_storage(&mut self, context: &Context) {
-        for (id, record) in &mut self.nodes {
-            let node = context.cluster().and_then(|config| config.nodes.get(id));
-            record.storage.needed = node.is_some_and(|node| !node.unfence.is_empty());
-            let present = record.standing == Standing::Online;
-            match record.storage.access {
-                Access::Unknown if present && record.storage.needed => {
-                    record.storage.access = Access::Waits { not_before: context.time };
-                }
-                // It begins anew when the host returns.
-                Access::Waits { .. } | Access::Tried(_) if !record.in_view() || !record.storage.needed => {
-                    record.storage.access = Access::Unknown;
-                }
-                _ => {}
-            }
-        }
+impl NodeRecord {
+    /// Whether [`Membership::update_storage`] would change anything.
+    pub(crate) fn storage_is_outdated(&self, context: &Context, id: NodeId) -> bool {
+        self.storage.needed != needs_unfencing(context, id)
+            || self.next_access(context).is_some()
+            || !self.can_unfence() && !self.storage.requests.is_empty()
     }
 
-    /// The members whose next attempt may begin. A switch may allow one session only, so members that share a device take
-    /// turns.
-    pub(in crate::state) fn next_to_unfence(&self, context: &Context, is_in_use: impl Fn(&str) -> bool) -> Vec<NodeId> {
-        let configured = |id: &NodeId| context.cluster()?.nodes.get(id);
-        let devices = |node: &Node| -> Vec<String> { node.unfence.iter().map(|d| d.fence_device.clone()).collect() };
-        let trying = self.nodes.iter().filter(|(_, record)| matches!(record.storage.access, Access::Tried(_)));
-        let mut busy: Vec<String> = trying.filter_map(|(id, _)| configured(id)).flat_map(devices).collect();
-        let mut next = Vec::new();
-        for (id, record) in &self.nodes {
-            let due = matches!(record.storage.access, Access::Waits { not_before } if not_before <= context.time);
-            let Some(node) = configured(id).filter(|_| due && record.standing == Standing::Online) else { continue };
-            if !devices(node).iter().any(|device| busy.contains(device) || is_in_use(device)) {
-                busy.extend(devices(node));
-                next.push(*id);
+    fn can_unfence(&self) -> bool {
+        self.in_view() && self.storage.needed
+    }
+
+    /// Members whose services may still write are left alone.
+    fn next_access(&self, context: &Context) -> Option<Access> {
+        match self.storage.access {
+            Access::Unknown if self.standing == Standing::Online && self.storage.needed => {
+                Some(Access::Waits { not_before: context.time })
             }
+            // It begins anew when the host returns.
+            Access::Waits { .. } | Access::Tried(_) if !self.can_unfence() => Some(Access::Unknown),
+            _ => None,
         }
-        next
+    }
+}
+
+fn needs_unfencing(context: &Context, id: NodeId) -> bool {
+    context.cluster().and_then(|config| config.nodes.get(&id)).is_some_and(|node| !node.unfence.is_empty())
+}
+
+impl Membership {
+    /// Whether a host has to unfence itself follows its standing and the configuration again. Returns the requests that waited
+    /// for an attempt which does not take place.
+    pub(in crate::state) fn update_storage(&mut self, context: &Context, node: NodeId) -> Vec<RequestId> {
+        let Some(record) = self.nodes.get_mut(&node) else { return Vec::new() };
+        record.storage.needed = needs_unfencing(context, node);
+        if let Some(access) = record.next_access(context) {
+            record.storage.access = access;
+        }
+        if record.can_unfence() { Vec::new() } else { std::mem::take(&mut record.storage.requests) }
     }
 
     /// A member begins to unfence itself.
-    pub(in crate::state) fn begin_unfencing(&mut self, context: &mut Context, node: NodeId, number: u32) {
+    pub(in crate::state) fn begin_unfencing(
+        &mut self,
+        context: &mut Context,
+        node: NodeId,
+        number: u32,
+        cause: Option<EventId>,
+    ) {
         let Some(record) = self.nodes.get_mut(&node) else { return };
         let text = format!("{} unfences itself", context.node_name(node));
-        let cause = record.storage.cause.or(record.last_event);
         // After a failure, the history has said so.
         if record.storage.failures == 0 {
             let event = node_event(EventKind::Fence, Severity::Info, node, text);
@@ -260,12 +276,6 @@ impl Membership {
         Ok(())
     }
 
-    /// The requests to members that left before they could unfence themselves.
-    pub(in crate::state) fn forsaken_unfencing(&mut self) -> Vec<RequestId> {
-        let gone = self.nodes.values_mut().filter(|record| !record.in_view() || !record.storage.needed);
-        gone.flat_map(|record| std::mem::take(&mut record.storage.requests)).collect()
-    }
-
     /// The work of a member that unfences itself.
     pub(in crate::state) fn unfence_work(&self, context: &Context, me: NodeId) -> Option<Work> {
         let Access::Tried(attempt) = &self.nodes.get(&me).filter(|record| record.in_view())?.storage.access else {
@@ -282,17 +292,8 @@ impl Membership {
         Some(Work { decided: attempt.decided, what: WorkKind::Unfence(work) })
     }
 
-    /// When the next attempts may begin.
-    pub(in crate::state) fn unfencing_due(&self, time: Timestamp) -> Option<Timestamp> {
-        let due = self.nodes.values().filter_map(|record| match record.storage.access {
-            Access::Waits { not_before } if not_before > time => Some(not_before),
-            _ => None,
-        });
-        due.min()
-    }
-
     /// Whether the host was fenced, and has not been restarted since.
-    pub(in crate::state) fn is_cut_off(&self, node: NodeId) -> bool {
+    pub(crate) fn is_cut_off(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|record| record.storage.needed && record.storage.access == Access::CutOff)
     }
 

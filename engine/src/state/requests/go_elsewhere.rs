@@ -3,12 +3,11 @@
 use super::Refusal;
 use super::service::Progress;
 use crate::life::{AfterStop, Event, Phase, Wanted};
+use crate::overview::{Place, Turns};
 use crate::placement::Obstacle;
 use crate::state::journal::Cause;
-use crate::state::limits::Turns;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::{Moves, Search, ServiceRecord};
-use crate::state::starts::Place;
 use belay_proto::{Code, NodeId};
 
 impl ManagedService<'_> {
@@ -47,13 +46,13 @@ impl ManagedService<'_> {
         let probe = ServiceRecord { search: Search { tried, ..search.clone() }, ..self.record.clone() };
         let overview = self.overview();
         let Some(input) = overview.placement_input() else { return Ok(()) };
-        match overview.place(self.name, &probe, &input) {
+        match overview.place(self.name, &probe, &input).0 {
             Place::On(place) if search.prefer.is_some_and(|prefer| prefer != place) => {
                 let prefer = search.prefer.map(|prefer| self.place(prefer)).unwrap_or_default();
                 Err((Code::Depend, left(format!("{prefer} cannot take it now"))))
             }
             Place::On(_) => Ok(()),
-            Place::Wait { code, reason } => Err((code, reason)),
+            Place::Wait(wait) => Err(wait.refusal(self.context)),
             Place::Exhausted => Err((Code::RunningOnOriginal, left(overview.why_nowhere(self.name, &probe)))),
         }
     }
@@ -111,7 +110,7 @@ impl ManagedService<'_> {
         if Turns::of_migrations(self.overview()).free([from, to]) {
             self.begin_move(from, to, Cause::Before);
         } else {
-            // `advance_moves` notes in this same entry what it waits for.
+            // `plan/moves.rs` notes in this same entry what it waits for.
             self.record.moves.asked = Some(to);
         }
     }

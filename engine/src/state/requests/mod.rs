@@ -6,11 +6,11 @@
 mod cluster;
 mod flags;
 mod go_elsewhere;
+mod mode;
 mod record;
 mod service;
 mod start;
 mod stop;
-mod stuck;
 
 use super::context::Context;
 use belay_proto::control::Verdict;
@@ -18,7 +18,6 @@ use belay_proto::entry::{ClusterRequest, Request, ServiceRequest};
 use belay_proto::{Code, DefinitionText, Index, NodeId, RequestId};
 use record::RequestRecord;
 use serde::{Deserialize, Serialize};
-pub(super) use service::next_is_ready;
 use std::collections::BTreeMap;
 
 /// Why a request is refused.

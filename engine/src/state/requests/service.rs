@@ -60,7 +60,7 @@ impl ManagedService<'_> {
         }
     }
 
-    pub(super) fn answer_request(&mut self, id: &RequestId, code: Code, reason: impl Into<String>) {
+    pub(in crate::state) fn answer_request(&mut self, id: &RequestId, code: Code, reason: impl Into<String>) {
         self.requests.answer(self.context, id, code, reason, self.record.phase.owner());
     }
 
@@ -105,7 +105,7 @@ impl ManagedService<'_> {
     fn wait_for_turn(&mut self, id: &RequestId) {
         if self.record.queue.len() >= QUEUE_MAX {
             self.answer_request(id, Code::Again, format!("{QUEUE_MAX} requests wait for it already"));
-        } else if let Some(reason) = self.cannot_end() {
+        } else if let Some(reason) = self.overview().cannot_end(self.name, self.record) {
             self.answer_request(id, Code::Again, reason);
         } else {
             self.record.queue.push(id.clone());
@@ -114,7 +114,7 @@ impl ManagedService<'_> {
 
     /// Begins the queued requests that can be carried out.
     pub(in crate::state) fn run_queue(&mut self) {
-        while next_is_ready(self.requests, self.record) {
+        while self.requests.next_is_ready(self.record) {
             let id = self.record.queue.remove(0);
             if let Some(request) = self.requests.about_service(&id).cloned() {
                 self.accept_or_queue(&id, &request);
@@ -191,8 +191,10 @@ fn is_its_turn(record: &ServiceRecord, request: &ServiceRequest) -> bool {
     }
 }
 
-/// Whether the first request in a service's queue can begin. One that the state has dropped only has to leave the queue.
-pub(in crate::state) fn next_is_ready(requests: &Requests, record: &ServiceRecord) -> bool {
-    let ready = |id| requests.about_service(id).is_none_or(|request| is_its_turn(record, request));
-    record.queue.first().is_some_and(ready)
+impl Requests {
+    /// Whether the first request in a service's queue can begin. One that the state has dropped only has to leave the queue.
+    pub(crate) fn next_is_ready(&self, record: &ServiceRecord) -> bool {
+        let ready = |id| self.about_service(id).is_none_or(|request| is_its_turn(record, request));
+        record.queue.first().is_some_and(ready)
+    }
 }

@@ -3,12 +3,11 @@
 use super::Refusal;
 use super::service::Progress;
 use crate::life::{AfterStop, Event, Phase};
+use crate::overview::Overview;
 use crate::placement::Obstacle;
 use crate::state::journal::Cause;
-use crate::state::overview::Overview;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::Search;
-use crate::state::starts::Place;
 use belay_proto::{Code, NodeId, NodeMode, ServiceName};
 
 /// The host where an administrator wants a service to start.
@@ -101,8 +100,8 @@ impl ManagedService<'_> {
                     return Err((Code::Domain, format!("{reason}; relocate it")));
                 }
                 let policy = self.context.policy(self.name);
-                if let Some(Place::Wait { code, reason }) = policy.and_then(|p| self.overview().dependency_missing(p)) {
-                    return Err((code, reason));
+                if let Some(wait) = policy.and_then(|p| self.overview().dependency_missing(p)) {
+                    return Err(wait.refusal(self.context));
                 }
                 self.begin_stop(AfterStop::Start { prefer: Some(owner), avoid: None });
                 Ok(Progress::UnderWay)
@@ -142,7 +141,7 @@ impl Overview<'_> {
     }
 
     /// Refuses the target of a migration.
-    pub(in crate::state) fn refuse_migration_to(self, name: &ServiceName, to: NodeId) -> Result<(), Refusal> {
+    pub(crate) fn refuse_migration_to(self, name: &ServiceName, to: NodeId) -> Result<(), Refusal> {
         self.refuse_target(name, to).map_err(|(code, reason)| {
             let code = if code == Code::Domain { Code::Depend } else { code };
             (code, reason)

@@ -42,7 +42,8 @@ impl ManagedService<'_> {
         if self.record.frozen {
             self.happens(&Event::EndedFrozen { how: GoneReason::Halted }, Cause::Before);
             let place = self.place(owner);
-            self.record.waiting = Some(format!("stands still on {place} while frozen; unfreeze it to have it resumed"));
+            self.record.waiting =
+                Some(format!("stands still on {place} while frozen; unfreeze it to have it resumed").into());
             return;
         }
         match self.membership.standing(owner) {

@@ -18,6 +18,7 @@
 
 use super::managed::ManagedService;
 use super::record::Search;
+use super::trouble::Trouble;
 use crate::life::recovery::{self, Decision};
 use crate::life::{AfterStop, Event, Phase, moved_away};
 use crate::mutant::{self, Mutant};
@@ -79,7 +80,7 @@ impl ManagedService<'_> {
         self.record.restarts.clear();
         self.happens(&Event::Saved, Cause::Before);
         self.record.saved_on = Some(owner);
-        self.record.waiting = Some(format!("to be enabled, since it was saved on {place}"));
+        self.record.waiting = Some(format!("to be enabled, since it was saved on {place}").into());
     }
 
     /// The guest switched itself off, and its policy accepts that.
@@ -89,7 +90,7 @@ impl ManagedService<'_> {
         self.record.search = Search::default();
         self.record.restarts.clear();
         self.happens(&Event::PoweredOff, Cause::Before);
-        self.record.waiting = Some("to be enabled, since its guest powered itself off".into());
+        self.record.waiting = Some("to be enabled, since its guest powered itself off".to_owned().into());
     }
 
     /// The service died on its owner.
@@ -98,12 +99,14 @@ impl ManagedService<'_> {
         self.observe(owner, Severity::Warning, format!("died on {place}: {why}"), Cause::Root);
         if self.record.frozen && !mutant::is(Mutant::FrozenIsRecovered) {
             self.happens(&Event::EndedFrozen { how }, Cause::Before);
-            self.record.waiting = Some(format!("died on {place} while frozen; unfreeze it to have it recovered"));
+            self.record.waiting =
+                Some(format!("died on {place} while frozen; unfreeze it to have it recovered").into());
             return;
         }
         let policy = self.context.policy(self.name).cloned().unwrap_or_default();
         let decision = recovery::decide(&policy, &mut self.record.restarts, self.context.time);
-        let in_place = matches!(decision, Decision::Restart(_)) && self.may_start_in_place(owner);
+        let in_place = matches!(decision, Decision::Restart(_))
+            && self.overview().may_start_in_place(self.name, self.record, owner);
         self.happens(&Event::Died { decision, policy: &policy, in_place }, Cause::Before);
         self.record.search = match decision {
             Decision::Restart(_) if !in_place => Search { prefer: Some(owner), ..Search::default() },
@@ -113,8 +116,7 @@ impl ManagedService<'_> {
         // Before it starts on another host, its owner looks again. The report may be old: a daemon that hung reports
         // late, and an administrator may have started the VM again meanwhile.
         // Without its hypervisor, the owner cannot look, and nobody can have started it again there.
-        let can_look = self.membership.get(owner).is_some_and(|node| node.in_view() && node.unresponsive.is_none());
-        if self.record.phase.needs_host() && can_look && !mutant::is(Mutant::LateDeathCounts) {
+        if self.record.phase.needs_host() && self.membership.can_look(owner) && !mutant::is(Mutant::LateDeathCounts) {
             self.ask_hosts(BTreeSet::from([owner]));
         }
     }
@@ -139,14 +141,14 @@ impl ManagedService<'_> {
         }
         self.ask_hosts(hosts);
         self.happens(&Event::Left { how }, Cause::Before);
-        self.record.trouble = Some(format!("{trouble}; {others}"));
+        self.record.trouble = Some(Trouble::Said(format!("{trouble}; {others}")));
         if self.record.unanswered.is_empty() {
             self.found_nowhere();
         }
     }
 
     /// Asks hosts whether the service runs there. Belay starts it on no host until each has answered or is proven down.
-    fn ask_hosts(&mut self, hosts: BTreeSet<NodeId>) {
+    pub(in crate::state) fn ask_hosts(&mut self, hosts: BTreeSet<NodeId>) {
         self.record.unanswered = hosts;
         // The question gets a new epoch, so that only a look that began after the copy left can answer it.
         self.record.epoch = self.record.epoch.next();
@@ -158,17 +160,6 @@ impl ManagedService<'_> {
     pub(in crate::state) fn forbid_starts_by_hand(&mut self) {
         let place = self.record.only_place().filter(|_| self.context.protocol >= Protocol::BELONGINGS);
         self.record.by_hand_on = place.or(self.record.by_hand_on);
-    }
-
-    /// Whether that host must say first that the service does not run there. It forbids such starts before it answers.
-    pub(in crate::state) fn asks_before_start_on(&mut self, owner: NodeId) -> bool {
-        let place = self.record.by_hand_on.take().filter(|place| *place != owner);
-        // Without its hypervisor that host can neither start the service nor answer.
-        let answers =
-            |id: &NodeId| self.membership.get(*id).is_some_and(|node| node.in_view() && node.unresponsive.is_none());
-        let Some(place) = place.filter(answers) else { return false };
-        self.ask_hosts(BTreeSet::from([place]));
-        true
     }
 
     /// The owner was to stop a service that did not run there. An administrator may have moved it with `virsh`, so the
@@ -227,7 +218,7 @@ impl ManagedService<'_> {
             // It was migrated, so it runs on a host that is no member. A start would run it twice.
             Phase::Seeking { owner, left, .. } if left.may_run_elsewhere() => {
                 self.happens(&Event::FoundNowhere, Cause::Before);
-                self.record.waiting = Some(moved_away(&self.place(owner)));
+                self.record.waiting = Some(moved_away(&self.place(owner)).into());
             }
             Phase::Seeking { owner, left, .. } => self.end_is_certain(owner, left),
             _ => {}

@@ -1,7 +1,7 @@
 //! Copies on hosts other than the owner, and what Belay does about each (design S1).
 //!
 //! A host reports a copy at any time: in an event, a list or an inventory. What the copy means depends on the phase of
-//! its service, which changes. So the engine looks at every known copy again after each entry.
+//! its service, which changes. So `plan/copies.rs` looks at every known copy again after each entry.
 //!
 //! | the service is | what Belay does about the copy |
 //! |---|---|
@@ -30,8 +30,8 @@ use belay_proto::entry::ServiceRequest;
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::{Code, NodeId};
 
-const CUT_OFF: &str = "though that host is cut off from its storage; it is destroyed";
-const BESIDES_OWNER: &str = "besides its owner; the owner is asked";
+pub(in crate::state) const CUT_OFF: &str = "though that host is cut off from its storage; it is destroyed";
+pub(in crate::state) const BESIDES_OWNER: &str = "besides its owner; the owner is asked";
 
 impl ManagedService<'_> {
     /// A host has a copy. The service's phase decides what that means.
@@ -91,7 +91,7 @@ impl ManagedService<'_> {
         }
     }
 
-    fn note_extra_copy(&mut self, from: NodeId, copy: ExtraCopy, words: &str) {
+    pub(in crate::state) fn note_extra_copy(&mut self, from: NodeId, copy: ExtraCopy, words: &str) {
         if self.record.extra_copies.insert(from, copy) == Some(copy) {
             return;
         }
@@ -103,44 +103,6 @@ impl ManagedService<'_> {
         }
         let text = format!("a copy runs on {} {words}", self.place(from));
         self.observe(from, Severity::Critical, text, Cause::Before);
-    }
-
-    /// Decides again about every known copy.
-    pub(in crate::state) fn review_extra_copies(&mut self) {
-        if self.record.frozen {
-            self.record.change_copies(ExtraCopy::BeingStopped, ExtraCopy::Tolerated);
-        } else {
-            for other in self
-                .record
-                .tolerated_copies()
-                .into_iter()
-                .filter(|id| self.membership.is_cut_off(*id))
-                .collect::<Vec<_>>()
-            {
-                self.note_extra_copy(other, ExtraCopy::BeingStopped, CUT_OFF);
-            }
-        }
-        match self.record.phase {
-            Phase::Started { owner } | Phase::EndedFrozen { owner, .. } | Phase::Seeking { owner, then: None, .. } => {
-                self.record.extra_copies.remove(&owner);
-                if !self.record.frozen {
-                    for other in self.record.tolerated_copies() {
-                        self.note_extra_copy(other, ExtraCopy::AskingOwner, BESIDES_OWNER);
-                    }
-                }
-            }
-            // The service should run, and copies were seen some time ago. Their hosts are asked whether they still have
-            // them.
-            Phase::Stopped { .. } if !self.record.frozen && self.record.unanswered.is_empty() => {
-                let present = |id: &NodeId| self.membership.is_present(*id);
-                self.record.unanswered = self.record.tolerated_copies().into_iter().filter(present).collect();
-                if !self.record.unanswered.is_empty() {
-                    self.record.epoch = self.record.epoch.next();
-                    self.record.decided = self.context.index;
-                }
-            }
-            _ => {}
-        }
     }
 
     /// The owner answered whether it has its own copy.
@@ -217,7 +179,7 @@ impl ServiceRecord {
         self.extra_copies.iter().find(|(_, copy)| **copy == ExtraCopy::AskingOwner).map(|(id, _)| *id)
     }
 
-    fn tolerated_copies(&self) -> Vec<NodeId> {
+    pub(crate) fn tolerated_copies(&self) -> Vec<NodeId> {
         self.extra_copies.iter().filter(|(_, copy)| **copy == ExtraCopy::Tolerated).map(|(id, _)| *id).collect()
     }
 
@@ -226,7 +188,7 @@ impl ServiceRecord {
         self.copy_in_question().or_else(|| self.tolerated_copies().first().copied().filter(|_| self.frozen))
     }
 
-    pub(super) fn change_copies(&mut self, from: ExtraCopy, to: ExtraCopy) {
+    pub(in crate::state) fn change_copies(&mut self, from: ExtraCopy, to: ExtraCopy) {
         self.extra_copies.values_mut().filter(|copy| **copy == from).for_each(|copy| *copy = to);
     }
 }

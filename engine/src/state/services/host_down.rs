@@ -42,7 +42,7 @@ impl ManagedService<'_> {
         self.record.search = Search { avoid: self.record.search.avoid, ..Search::default() };
         let event = Event::HostDown { host, proof: proof.verb(), disarmed };
         self.happens(&event, Cause::Event(proof.event()));
-        self.record.waiting = self.context.disarmed_reason().filter(|_| disarmed);
+        self.record.waiting = self.context.disarmed_reason().filter(|_| disarmed).map(Into::into);
     }
 
     /// One end of the migration is proven to run nothing. If both are, the source counts, because the service ran there.

@@ -3,10 +3,10 @@
 use super::Services;
 use crate::life::{self, Event, Phase, Wanted};
 use crate::mutant::{self, Mutant};
+use crate::overview::Overview;
 use crate::state::context::Context;
 use crate::state::journal::{Cause, event};
 use crate::state::membership::Membership;
-use crate::state::overview::Overview;
 use crate::state::requests::Requests;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_proto::history::{EventKind, HistoryEvent, Severity};
@@ -20,15 +20,10 @@ pub(crate) struct ManagedService<'a> {
     pub(in crate::state) membership: &'a mut Membership,
     pub(in crate::state) requests: &'a mut Requests,
     /// All other services.
-    pub(in crate::state) others: &'a mut Services,
+    pub(in crate::state) others: &'a Services,
 }
 
 impl ManagedService<'_> {
-    /// Changes another service.
-    pub(in crate::state) fn change_other(&mut self, name: &ServiceName, change: impl FnOnce(&mut ManagedService<'_>)) {
-        self.others.change_managed(name, self.context, self.membership, self.requests, change);
-    }
-
     pub(in crate::state) fn overview(&self) -> Overview<'_> {
         Overview { context: self.context, membership: self.membership, services: self.others }
     }

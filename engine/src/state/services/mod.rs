@@ -10,7 +10,7 @@
 
 mod by_hand;
 mod ending;
-mod extra_copies;
+pub(super) mod extra_copies;
 mod host_down;
 pub(crate) mod managed;
 mod migration;
@@ -20,6 +20,8 @@ mod reports;
 mod standstill;
 #[cfg(test)]
 mod tests;
+pub mod trouble;
+pub mod wait;
 
 use super::context::Context;
 use super::guard::Watch;
@@ -149,7 +151,7 @@ impl Services {
     }
 
     /// The names of those for which this holds.
-    pub(super) fn names_under_review(&self, holds: impl Fn(&ServiceRecord) -> bool) -> Vec<ServiceName> {
+    pub(crate) fn names_under_review(&self, holds: impl Fn(&ServiceRecord) -> bool) -> Vec<ServiceName> {
         self.under_review().filter(|(_, record)| holds(record)).map(|(name, _)| name.clone()).collect()
     }
 
@@ -235,14 +237,6 @@ impl Services {
         }
         for (name, before, after) in changed {
             self.update_sets(&name, before, after);
-        }
-    }
-
-    /// Changes the records that need a review in place, by name.
-    pub(crate) fn change_each_under_review(&mut self, mut change: impl FnMut(&ServiceName, &mut ServiceRecord)) {
-        let names: Vec<ServiceName> = self.needs_review.iter().cloned().collect();
-        for name in names {
-            self.change(&name, |record| change(&name, record));
         }
     }
 
@@ -370,7 +364,7 @@ mod set_tests {
     proptest! {
         #[test]
         fn the_sets_agree_with_the_records_after_any_change(
-            changes in proptest::collection::vec((0u8..6, 0usize..4, 0u8..12, 1..=HOSTS), 1..60)
+            changes in proptest::collection::vec((0u8..5, 0usize..4, 0u8..12, 1..=HOSTS), 1..60)
         ) {
             let mut services = Services::default();
             for (how, name, which, host) in changes {
@@ -380,7 +374,6 @@ mod set_tests {
                     1 => drop(services.remove(&name)),
                     2 => drop(services.change(&name, |record| disturb(record, which, host))),
                     3 => services.change_each(|record| disturb(record, which, host)),
-                    4 => services.change_each_under_review(|_, record| disturb(record, which, host)),
                     _ => {
                         let (mut context, mut membership) = (Context::default(), Membership::default());
                         services.change_managed(

@@ -7,6 +7,7 @@
 
 use super::managed::ManagedService;
 use super::standstill::Standstill;
+use super::trouble::Trouble;
 use crate::life::recovery::{self, Decision};
 use crate::life::{AfterStop, Phase};
 use crate::state::journal::Cause;
@@ -18,7 +19,7 @@ impl ManagedService<'_> {
     /// Its guest panicked. `restarted`: libvirt or the guest itself has reset it since.
     pub(super) fn panicked(&mut self, owner: NodeId, restarted: bool) {
         if self.record.frozen && !restarted {
-            return self.show_trouble(owner, Some("paused (crashed)".to_owned()));
+            return self.show_trouble(owner, Some(Trouble::Paused("crashed".to_owned())));
         }
         let place = self.place(owner);
         let policy = self.context.policy(self.name).cloned().unwrap_or_default();

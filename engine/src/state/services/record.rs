@@ -1,10 +1,14 @@
 //! One service's record: its phase, its last decision, and what is left to try.
 
-use crate::life::{self, Event, Failure, Phase};
+use super::trouble::Trouble;
+use super::wait::Waiting;
+use crate::life::{self, Event, Failure, MigrationStage, Phase};
+use crate::state::context::Context;
 use crate::state::fencing::proof::FencedProof;
 use crate::state::guard::tripped::Tripped;
-use belay_proto::history::HistoryEvent;
-use belay_proto::{DefinitionText, Index, NodeId, OwnershipEpoch, RequestId, Size, Timestamp};
+use belay_config::model::Policy;
+use belay_proto::history::{EventId, HistoryEvent};
+use belay_proto::{DefinitionText, Index, NodeId, OwnershipEpoch, Protocol, RequestId, Size, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -157,9 +161,9 @@ pub struct ServiceRecord {
     #[serde(default)]
     pub lost_end: Option<LostEnd>,
     /// Why it does not run although it should.
-    pub waiting: Option<String>,
+    pub waiting: Option<Waiting>,
     /// What its hypervisor reports: paused, an I/O error, not answering.
-    pub trouble: Option<String>,
+    pub trouble: Option<Trouble>,
     /// The hosts that have yet to say whether they have it, because it left its owner or is new to the configuration.
     pub unanswered: BTreeSet<NodeId>,
     /// The size of its domain, as a host last reported it.
@@ -243,7 +247,48 @@ impl ServiceRecord {
         self.search.retry_at.filter(|_| self.needs_host())
     }
 
-    /// Whether `advance_moves` has to look at it.
+    /// The host that runs it, or will run it after its migration.
+    pub(crate) fn destination(&self) -> Option<NodeId> {
+        match self.phase {
+            Phase::Migrating { to, .. } => Some(to),
+            _ => self.phase.owner(),
+        }
+    }
+
+    /// The last event that led to its present state.
+    pub(crate) fn last_event(&self) -> Option<EventId> {
+        self.chain.last().map(|last| last.id)
+    }
+
+    /// Whether a shutdown waits for it. A frozen one stays untouched (design S7), and a failed one needs an administrator.
+    pub(crate) fn is_to_stop(&self) -> bool {
+        !self.frozen && self.phase.owner().is_some()
+    }
+
+    /// Whether an administrator waits for it.
+    pub(crate) fn has_requests(&self) -> bool {
+        self.request.is_some() || !self.queue.is_empty()
+    }
+
+    /// The hosts that must report before its present work can end. A start also waits for hosts that may have a copy.
+    pub(crate) fn awaited_hosts(&self, context: &Context) -> impl Iterator<Item = NodeId> {
+        let starts = matches!(self.phase, Phase::Starting { .. }) && context.follows(Protocol::ELECTORATE);
+        self.phase.hosts().into_iter().flatten().chain(self.suspects.iter().copied().filter(move |_| starts))
+    }
+
+    /// When the time for its present work is over.
+    pub(crate) fn work_due(&self, policy: &Policy) -> Option<Timestamp> {
+        let within = match self.phase {
+            Phase::Starting { .. } => policy.start_timeout,
+            Phase::Stopping { .. } => policy.stop_timeout,
+            Phase::Migrating { stage: MigrationStage::Moving, .. } => policy.migrate_timeout,
+            Phase::Migrating { .. } => Span::ZERO,
+            _ => return None,
+        };
+        Some(self.transition? + within)
+    }
+
+    /// Whether the plans of migrations have to look at it.
     pub(crate) fn has_moves(&self) -> bool {
         self.home.is_some() || self.misplaced || self.moves != Moves::default()
     }

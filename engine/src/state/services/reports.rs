@@ -5,15 +5,13 @@
 use super::managed::ManagedService;
 use super::record::{ExtraCopy, Search};
 use super::standstill::Standstill;
+use super::trouble::Trouble;
 use crate::life::{AfterStop, Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
 use belay_proto::entry::{GoneReason, Seen, WorkOutcome};
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::{Code, NodeId, OwnershipEpoch, Protocol};
-
-/// Begins the text about a service whose hypervisor does not answer.
-const UNKNOWN: &str = "its state is unknown";
 
 impl ManagedService<'_> {
     /// A host finished a piece of work.
@@ -102,7 +100,7 @@ impl ManagedService<'_> {
             AfterStop::Return { .. } => {
                 self.record.search = Search { prefer: owner, ..Search::default() };
                 let place = owner.map(|owner| self.place(owner)).unwrap_or_default();
-                self.record.waiting = Some(format!("{place} shuts down; it starts when that host is back"));
+                self.record.waiting = Some(format!("{place} shuts down; it starts when that host is back").into());
             }
             AfterStop::Start { prefer, avoid } => {
                 self.record.search = Search { prefer, avoid, ..Search::default() };
@@ -116,16 +114,16 @@ impl ManagedService<'_> {
     /// Starts the service again on the host that just stopped it, without waiting for other hosts.
     fn restart_in_place(&mut self, owner: NodeId) {
         let ready = self.membership.get(owner).is_some_and(|node| node.ready);
-        if ready && self.may_start_in_place(owner) {
-            self.start_on(owner);
+        if ready && self.overview().may_start_in_place(self.name, self.record, owner) {
+            self.start_on(owner, Cause::Before);
         }
     }
 
     /// Starts the service on the host that placement chose. A service of a lost host gets here only after a
     /// `FencedProof` took it from that host.
-    pub(in crate::state) fn start_on(&mut self, owner: NodeId) {
+    pub(in crate::state) fn start_on(&mut self, owner: NodeId, cause: Cause) {
         self.record.search.retry_at = None;
-        self.happens(&Event::Placed { on: owner }, Cause::Before);
+        self.happens(&Event::Placed { on: owner }, cause);
     }
 
     /// Tells the owner to stop the service.
@@ -181,12 +179,9 @@ impl ManagedService<'_> {
                     self.panicked(from, *restarted);
                 }
             }
-            Seen::Paused { why } => self.show_trouble(from, Some(format!("paused ({why})"))),
-            Seen::IoError { detail } => self.show_trouble(from, Some(format!("I/O error: {detail}"))),
-            Seen::Unknown { reason } => {
-                let text = format!("{UNKNOWN}, so Belay leaves it alone: {reason}");
-                self.show_trouble(from, Some(text));
-            }
+            Seen::Paused { why } => self.show_trouble(from, Some(Trouble::Paused(why.clone()))),
+            Seen::IoError { detail } => self.show_trouble(from, Some(Trouble::IoError(detail.clone()))),
+            Seen::Unknown { reason } => self.show_trouble(from, Some(Trouble::Unknown(reason.clone()))),
             Seen::Resumed => self.show_trouble(from, None),
             Seen::Rebooted => self.observe(from, Severity::Info, "the guest rebooted itself", Cause::Before),
         }
@@ -195,7 +190,7 @@ impl ManagedService<'_> {
     /// A host listed everything it runs, and this service is in the list.
     pub(in crate::state) fn listed_on(&mut self, from: NodeId) {
         // A driver that marked the service as unknown ends the mark itself, unless its daemon has restarted since.
-        let unknown = self.record.trouble.as_ref().is_some_and(|trouble| trouble.starts_with(UNKNOWN));
+        let unknown = matches!(self.record.trouble, Some(Trouble::Unknown(_)));
         if unknown && self.record.phase.owner() == Some(from) {
             self.show_trouble(from, None);
         }
@@ -205,7 +200,7 @@ impl ManagedService<'_> {
         }
     }
 
-    pub(super) fn show_trouble(&mut self, from: NodeId, trouble: Option<String>) {
+    pub(super) fn show_trouble(&mut self, from: NodeId, trouble: Option<Trouble>) {
         if self.record.trouble == trouble {
             return;
         }

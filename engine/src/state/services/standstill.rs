@@ -1,7 +1,8 @@
 //! Guests that stand still although their processes run: why, and what an administrator can do about it.
 
 use super::record::ServiceRecord;
-use crate::state::overview::Overview;
+use super::trouble::Trouble;
+use crate::overview::Overview;
 use belay_proto::ServiceName;
 use belay_proto::alarm::AlarmKind;
 use belay_proto::text::word;
@@ -28,11 +29,11 @@ pub(in crate::state) enum Standstill<'a> {
 impl ServiceRecord {
     /// Why its guest stands still, if it does.
     pub(in crate::state) fn standstill(&self) -> Option<Standstill<'_>> {
-        let trouble = self.trouble.as_deref()?;
-        if let Some(error) = trouble.strip_prefix("I/O error: ").and_then(|text| text.strip_suffix(" paused")) {
-            return Some(Standstill::DiskFailed(Some(error)));
-        }
-        let why = trouble.strip_prefix("paused (")?.strip_suffix(')')?;
+        let why = match self.trouble.as_ref()? {
+            Trouble::Paused(why) => why.as_str(),
+            Trouble::IoError(detail) => return Some(Standstill::DiskFailed(Some(detail.strip_suffix(" paused")?))),
+            Trouble::Unknown(_) | Trouble::Said(_) => return None,
+        };
         Some(match why {
             "crashed" => Standstill::Panicked,
             "pmsuspended" => Standstill::Sleeps,

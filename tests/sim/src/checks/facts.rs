@@ -222,11 +222,24 @@ impl Sim {
             self.check_term_start(host, record);
         }
         self.decided(host, &record.entry.what, first);
-        if !first {
+        if first {
+            self.check_plans(host);
+        } else {
             self.check_same_state(host);
         }
         if record.index.0.is_multiple_of(8) {
             self.mark_adopted_domains();
+        }
+    }
+
+    /// The plans have left nothing undecided, and know when they are due. Older protocols keep their faults of order.
+    fn check_plans(&mut self, host: NodeId) {
+        let state = self.daemon(host).map(|daemon| daemon.node.state());
+        if let Some(what) = state.filter(|s| s.protocol() >= Protocol::PLANS).and_then(State::needless_tick_decides) {
+            if std::env::var_os("ONLY_LOG").is_some() {
+                return println!("TICK {what}");
+            }
+            self.report_violation("plans", what);
         }
     }
 
@@ -270,7 +283,7 @@ impl Sim {
         let (text, alarms) = (state.snapshot(), state.alarms());
         let read = State::restore(&text).map(|state| state.snapshot());
         self.trace.mix_text(&text);
-        alarms.iter().for_each(|alarm| self.trace.mix_text(alarm));
+        alarms.iter().for_each(|alarm| self.trace.mix_text(&alarm.text));
         if read.as_ref().ok() != Some(&text) {
             let reason = read.err().map_or_else(|| "it reads otherwise".to_owned(), |e| e.to_string());
             self.report_violation("S4", format!("the snapshot of node{host} at entry {index}: {reason}"));

@@ -230,7 +230,7 @@ impl Sim {
         };
         // As the daemon does: the store itself notes that its state is old, until it has a new entry.
         h.disk.lost |= std::mem::take(&mut h.disk.incomplete);
-        if h.disk.protocol() > h.build.software().newest {
+        if h.disk.protocol() > h.build.software(self.newest_protocol).newest {
             h.disk.damage();
         }
         let (version, conf) = h.conf.clone();
@@ -241,8 +241,12 @@ impl Sim {
             Err(error) => return self.report_violation("the simulator", error.to_string()),
         };
         let service_executor = ServiceExecutor::new(&self.kinds, &boot, self.now);
-        let identity =
-            Identity { node: host, boot, incarnation: Incarnation(h.incarnations), software: h.build.software() };
+        let identity = Identity {
+            node: host,
+            boot,
+            incarnation: Incarnation(h.incarnations),
+            software: h.build.software(self.newest_protocol),
+        };
         self.trace.note(self.now, host, || format!("daemon starts with entry {}", state.index()));
         let node = Node::new(identity, state, now).having_promised(h.disk.promised);
         h.daemon = Some(Daemon {

@@ -1,9 +1,9 @@
 //! Explains placement: the obstacle on each host, and the sentence that says what a service waits for.
 
-use super::overview::Overview;
-use super::services::record::ServiceRecord;
-use super::starts::{Place, wait};
+use super::Overview;
 use crate::placement::{Obstacle, Weighed, makes_group};
+use crate::state::services::record::ServiceRecord;
+use crate::state::services::wait::{Hindrance, Wait};
 use belay_config::model::Policy;
 use belay_proto::control::HostVerdict;
 use belay_proto::{Code, NodeId, NodeMode, ServiceName};
@@ -13,7 +13,7 @@ const NAMED: usize = 8;
 
 impl<'a> Overview<'a> {
     /// What keeps a service from each host, as if it had to start now.
-    pub(super) fn obstacles(self, name: &ServiceName) -> Vec<HostVerdict> {
+    pub(crate) fn obstacles(self, name: &ServiceName) -> Vec<HostVerdict> {
         let known = self.services.get(name).zip(self.context.policy(name)).zip(self.placement_input());
         let Some(((record, policy), mut input)) = known else { return Vec::new() };
         record.remove_from(&mut input, name, Some(policy));
@@ -25,7 +25,7 @@ impl<'a> Overview<'a> {
 
     /// What other services on a host keep this one from it, for a request that names the host. A host that has not
     /// reported yet what runs there has no such obstacle.
-    pub(super) fn no_room_on(
+    pub(crate) fn no_room_on(
         self,
         name: &ServiceName,
         record: &ServiceRecord,
@@ -36,7 +36,7 @@ impl<'a> Overview<'a> {
 
     /// The first obstacle on a host, for a request that names the host. A service that migrates from a host takes its
     /// group along.
-    pub(super) fn against(
+    pub(crate) fn against(
         &self,
         name: &ServiceName,
         record: &ServiceRecord,
@@ -61,20 +61,17 @@ impl<'a> Overview<'a> {
     }
 
     /// Why no other host can take a running service.
-    pub(super) fn why_nowhere(self, name: &ServiceName, record: &ServiceRecord) -> String {
+    pub(crate) fn why_nowhere(self, name: &ServiceName, record: &ServiceRecord) -> String {
         let no_member = || "no other member can run it".to_owned();
         let Some(policy) = self.context.policy(name) else { return no_member() };
         let Some(input) = self.placement_input() else { return no_member() };
         let weighed = self.weigh(name, record, policy, &input);
         let about_room = weighed.iter().any(|host| host.obstacle.is_some_and(Obstacle::is_about_room));
-        match self.no_place(name, policy, &weighed) {
-            Place::Wait { reason, .. } if about_room => reason,
-            _ => no_member(),
-        }
+        if about_room { self.no_place(name, policy, &weighed).words(self.context) } else { no_member() }
     }
 
     /// An obstacle as a sentence about the host.
-    pub(super) fn in_words(self, name: &ServiceName, node: NodeId, obstacle: Obstacle) -> String {
+    pub(crate) fn in_words(self, name: &ServiceName, node: NodeId, obstacle: Obstacle) -> String {
         let here = self.context.node_name(node);
         match obstacle {
             Obstacle::Offline => format!("{here} is not online"),
@@ -86,8 +83,8 @@ impl<'a> Overview<'a> {
             Obstacle::Suspect(other) => {
                 format!("a copy may have been left on {}, so it may not start on {here}", self.context.node_name(other))
             }
-            Obstacle::NotEmpty => format!("{here} runs {}, and it has to be alone", self.occupant(node, false)),
-            Obstacle::Exclusive => format!("{here} runs {}, which has to be alone", self.occupant(node, true)),
+            Obstacle::NotEmpty => format!("{here} runs {}, and it has to be alone", self.occupant(name, node, false)),
+            Obstacle::Exclusive => format!("{here} runs {}, which has to be alone", self.occupant(name, node, true)),
             Obstacle::Together(other) => {
                 format!(
                     "rule {} requires it on {}, not on {here}",
@@ -118,12 +115,12 @@ impl<'a> Overview<'a> {
         rules.find(|rule| makes_group(rule) && rule.vms.contains(name)).map_or("", |rule| &rule.name)
     }
 
-    fn occupant(self, node: NodeId, exclusive: bool) -> String {
-        let wanted = |name: &ServiceName| {
-            !exclusive || self.context.policy(name).is_some_and(|policy| policy.exclusive.is_some())
-        };
-        let mut there = self.services.iter().filter(|(name, record)| record.phase.may_run_on(node) && wanted(name));
-        there.next().map_or_else(|| "another VM".to_owned(), |(name, _)| name.to_string())
+    fn occupant(self, own: &ServiceName, node: NodeId, exclusive: bool) -> String {
+        let is_exclusive = |name| self.context.policy(name).is_some_and(|policy| policy.exclusive.is_some());
+        let mut others = self.services.on(node).map(|(name, _)| name).filter(|name| *name != own);
+        others
+            .find(|name| !exclusive || is_exclusive(name))
+            .map_or_else(|| "another VM".to_owned(), ToString::to_string)
     }
 
     fn kept_apart(self, rule: usize, own: &ServiceName, node: NodeId) -> String {
@@ -134,27 +131,27 @@ impl<'a> Overview<'a> {
     }
 
     /// Why no host can take a service.
-    pub(super) fn no_place(self, name: &ServiceName, policy: &Policy, weighed: &[Weighed]) -> Place {
+    pub(crate) fn no_place(self, name: &ServiceName, policy: &Policy, weighed: &[Weighed]) -> Wait {
         let about_room: Vec<&Weighed> =
             weighed.iter().filter(|host| host.obstacle.is_some_and(Obstacle::is_about_room)).collect();
-        let not_ready = self.named(weighed, |what| what == Obstacle::NotReady);
+        let not_ready = kept_by(weighed, Obstacle::NotReady);
         if about_room.is_empty() && !not_ready.is_empty() {
-            return wait(Code::Domain, format!("the hypervisor of {} has not answered yet", not_ready.join(", ")));
+            return Wait::new(Code::Domain, Hindrance::Hypervisors(not_ready));
         }
-        let cut_off = self.named(weighed, |what| what == Obstacle::CutOff);
+        let cut_off = kept_by(weighed, Obstacle::CutOff);
         if about_room.is_empty() && !cut_off.is_empty() {
-            return wait(Code::Domain, format!("no access to storage yet: {}", cut_off.join(", ")));
+            return Wait::new(Code::Domain, Hindrance::Storage).with(self.context.node_names(&cut_off));
         }
         let Some(first) = about_room.first().and_then(|host| host.obstacle) else {
-            return wait(Code::Domain, self.no_member_available(policy, weighed));
+            return self.no_member_available(policy, weighed);
         };
         let only = |kind: fn(Obstacle) -> bool| about_room.iter().all(|host| host.obstacle.is_some_and(kind));
         let of_one_kind =
             only(|what| matches!(what, Obstacle::Memory { .. })) || only(|what| matches!(what, Obstacle::Vcpus { .. }));
-        let opening = match first {
-            Obstacle::Memory { needs, .. } if of_one_kind => format!("no host has {needs} MiB free"),
-            Obstacle::Vcpus { needs, .. } if of_one_kind => format!("no host has {needs} CPUs free"),
-            _ => "no host can take it now".to_owned(),
+        let hindrance = match first {
+            Obstacle::Memory { needs, .. } if of_one_kind => Hindrance::Memory(needs),
+            Obstacle::Vcpus { needs, .. } if of_one_kind => Hindrance::Cpus(needs),
+            _ => Hindrance::NoRoom,
         };
         let mut parts: Vec<String> = about_room
             .iter()
@@ -172,29 +169,26 @@ impl<'a> Overview<'a> {
         }
         let rules_only = only(|what| what.code() == Code::Depend);
         let code = if rules_only { Code::Depend } else { Code::Domain };
-        wait(code, format!("{opening}: {}", parts.join(", ")))
+        Wait::new(code, hindrance).with(parts.join(", "))
     }
 
-    fn named(self, weighed: &[Weighed], wanted: impl Fn(Obstacle) -> bool) -> Vec<String> {
-        let hosts = weighed.iter().filter(|host| host.obstacle.is_some_and(&wanted));
-        hosts.map(|host| self.context.node_name(host.node)).collect()
-    }
-
-    /// The reason if no host that the failover domain allows is available.
-    fn no_member_available(self, policy: &Policy, weighed: &[Weighed]) -> String {
+    /// No host that the failover domain allows is available.
+    fn no_member_available(self, policy: &Policy, weighed: &[Weighed]) -> Wait {
         let legal: Vec<Weighed> =
             weighed.iter().filter(|host| self.context.allows(policy, host.node)).copied().collect();
         let kept: Vec<String> = [NodeMode::Maintenance, NodeMode::Standby]
-            .iter()
-            .map(|mode| (mode, self.named(&legal, |what| what == Obstacle::Mode(*mode))))
-            .filter(|(_, names)| !names.is_empty())
-            .map(|(mode, names)| format!("{} in {}", names.join(", "), mode.word()))
+            .into_iter()
+            .map(|mode| (mode, kept_by(&legal, Obstacle::Mode(mode))))
+            .filter(|(_, hosts)| !hosts.is_empty())
+            .map(|(mode, hosts)| format!("{} in {}", self.context.node_names(&hosts), mode.word()))
             .collect();
-        let domain = policy.domain.as_ref().filter(|_| legal.len() < weighed.len());
-        let no_member = domain.map_or_else(
-            || "no member can run it".to_owned(),
-            |domain| format!("no member of its restricted failover domain {domain} is online"),
-        );
-        if kept.is_empty() { no_member } else { format!("{no_member}: {}", kept.join(", ")) }
+        let domain = policy.domain.clone().filter(|_| legal.len() < weighed.len());
+        let wait = Wait::new(Code::Domain, Hindrance::NoMember(domain));
+        if kept.is_empty() { wait } else { wait.with(kept.join(", ")) }
     }
+}
+
+/// The hosts with this obstacle.
+fn kept_by(weighed: &[Weighed], obstacle: Obstacle) -> Vec<NodeId> {
+    weighed.iter().filter(|host| host.obstacle == Some(obstacle)).map(|host| host.node).collect()
 }

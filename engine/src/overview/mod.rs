@@ -1,30 +1,50 @@
-//! What decisions read: the hosts, the services, and the configuration. It builds the input of
-//! [`placement`](crate::placement).
+//! Questions about hosts and services that plans, requests and commands have in common. Nothing here changes the state.
 
-use super::context::Context;
-use super::membership::Membership;
-use super::membership::record::{NodeRecord, Standing};
-use super::services::Services;
-use super::services::record::ServiceRecord;
+mod depend;
+mod explain;
+mod left;
+mod rules;
+mod turns;
+mod waiting;
+
 use crate::life::Phase;
 use crate::mutant::{self, Mutant};
-use crate::placement::{Host, HostLoad, Input, Obstacle, Preference, Wanted, Weighed, preference};
+use crate::placement::{Host, HostLoad, Input, Obstacle, Preference, Wanted, Weighed, best, preference};
+use crate::state::context::Context;
+use crate::state::membership::Membership;
+use crate::state::membership::record::{NodeRecord, Standing};
+use crate::state::services::Services;
+use crate::state::services::record::ServiceRecord;
+use crate::state::services::wait::{Hindrance, Wait};
 use belay_config::model::{Policy, Service};
-use belay_proto::{NodeId, NodeMode, ServiceName, Size};
+use belay_proto::{Code, NodeId, NodeMode, ServiceName, Size};
+pub(crate) use left::Left;
+pub(crate) use turns::Turns;
 
 /// The parts of the state that decisions about services read. Nothing here changes them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Overview<'a> {
-    pub(super) context: &'a Context,
-    pub(super) membership: &'a Membership,
+    pub(crate) context: &'a Context,
+    pub(crate) membership: &'a Membership,
     /// All services, without one that is being changed.
-    pub(super) services: &'a Services,
+    pub(crate) services: &'a Services,
+}
+
+/// The result of the search for a host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// Start it on this host.
+    On(NodeId),
+    /// Something else must happen first.
+    Wait(Wait),
+    /// All hosts that may run it have failed to start it.
+    Exhausted,
 }
 
 impl<'a> Overview<'a> {
     /// All services with their configuration, by name. Both maps are sorted by name, so walking them side by side
     /// avoids a search for each of ten thousand services.
-    pub(super) fn configured_services(
+    pub(crate) fn configured_services(
         self,
     ) -> impl Iterator<Item = (&'a ServiceName, &'a ServiceRecord, Option<&'a Service>)> {
         let mut configured = self.context.cluster().into_iter().flat_map(|config| &config.services).peekable();
@@ -36,7 +56,7 @@ impl<'a> Overview<'a> {
     }
 
     /// The memory and CPUs that a host offers: from the configuration, else as the host reported; `None` if unknown.
-    pub(super) fn capacity(self, node: NodeId) -> (Option<u64>, Option<u32>) {
+    pub(crate) fn capacity(self, node: NodeId) -> (Option<u64>, Option<u32>) {
         let configured = self.context.cluster().and_then(|config| config.nodes.get(&node));
         let facts = self.membership.get(node).and_then(|record| record.facts);
         let memory = configured.and_then(|node| node.memory_mib).or(facts.map(|facts| facts.memory_mib));
@@ -45,7 +65,7 @@ impl<'a> Overview<'a> {
     }
 
     /// All hosts and what they run. `None` without a configuration.
-    pub(super) fn placement_input(self) -> Option<Input> {
+    pub(crate) fn placement_input(self) -> Option<Input> {
         let config = self.context.config()?;
         let host = |(id, node): (NodeId, &NodeRecord)| {
             let (memory_mib, cpus) = self.capacity(id);
@@ -63,14 +83,42 @@ impl<'a> Overview<'a> {
         Some(input)
     }
 
+    /// Removes a service from the input, so that it does not stand in its own way.
+    pub(crate) fn take_out(self, input: &mut Input, name: &ServiceName) {
+        if let Some(record) = self.services.get(name) {
+            record.remove_from(input, name, self.context.policy(name));
+        }
+    }
+
+    /// Counts it again, where it is now.
+    pub(crate) fn put_in(self, input: &mut Input, name: &ServiceName) {
+        if let Some(record) = self.services.get(name) {
+            record.add_to(input, name, self.context.policy(name));
+        }
+    }
+
+    /// The host where a stopped service should start, and the rank of each host. The service must not be counted in the input.
+    pub(crate) fn place(self, name: &ServiceName, record: &ServiceRecord, input: &Input) -> (Place, Vec<Weighed>) {
+        let Some(policy) = self.context.policy(name) else {
+            return (Place::Wait(Wait::new(Code::NoService, Hindrance::NotConfigured)), Vec::new());
+        };
+        let wait = self.must_wait(record).or_else(|| self.dependency_missing(policy));
+        if let Some(wait) = wait.or_else(|| self.await_hypervisors(policy, record)) {
+            return (Place::Wait(wait), Vec::new());
+        }
+        let weighed = self.weigh(name, record, policy, input);
+        let free = |node: NodeId| weighed.iter().any(|host| host.node == node && host.obstacle.is_none());
+        let tried = weighed.iter().any(|host| host.obstacle == Some(Obstacle::Tried));
+        let place = match record.search.prefer.filter(|prefer| free(*prefer)).or_else(|| best(&weighed)) {
+            Some(node) => Place::On(node),
+            None if tried => Place::Exhausted,
+            None => Place::Wait(self.no_place(name, policy, &weighed)),
+        };
+        (place, weighed)
+    }
+
     /// Ranks every host for a service that is not counted in the input.
-    pub(super) fn weigh(
-        self,
-        name: &ServiceName,
-        record: &ServiceRecord,
-        policy: &Policy,
-        input: &Input,
-    ) -> Vec<Weighed> {
+    fn weigh(self, name: &ServiceName, record: &ServiceRecord, policy: &Policy, input: &Input) -> Vec<Weighed> {
         input.weigh(&record.wanted(name, policy), &self.companions(name, input), &self.unfit_hosts(name))
     }
 
@@ -92,9 +140,15 @@ impl<'a> Overview<'a> {
     }
 
     /// How good a host is for a service that runs on `owner`, by its failover domain.
-    pub(super) fn preference(self, policy: &Policy, node: NodeId, owner: Option<NodeId>) -> Option<Preference> {
+    pub(crate) fn preference(self, policy: &Policy, node: NodeId, owner: Option<NodeId>) -> Option<Preference> {
         let available = |id: NodeId| self.membership.takes_services(id);
         Some(preference(self.context.cluster()?, policy, node, owner, available))
+    }
+
+    /// Whether its failover domain prefers a host to the one that a service has.
+    pub(crate) fn is_better(self, name: &ServiceName, at: NodeId, to: NodeId) -> bool {
+        let Some(policy) = self.context.policy(name).filter(|policy| policy.domain.is_some()) else { return false };
+        self.context.allows(policy, to) && self.preference(policy, to, Some(at)) > self.preference(policy, at, Some(at))
     }
 }
 
@@ -111,7 +165,7 @@ fn unavailable(node: &NodeRecord) -> Option<Obstacle> {
 }
 
 /// The size of a service: from the configuration, else as its host last reported it, else zero.
-pub(super) fn size_of(policy: Option<&Policy>, record: &ServiceRecord) -> Size {
+pub(crate) fn size_of(policy: Option<&Policy>, record: &ServiceRecord) -> Size {
     let reported = record.size.unwrap_or_default();
     Size {
         memory_mib: policy.and_then(|policy| policy.memory_mib).unwrap_or(reported.memory_mib),
@@ -121,7 +175,7 @@ pub(super) fn size_of(policy: Option<&Policy>, record: &ServiceRecord) -> Size {
 
 impl ServiceRecord {
     /// What placement needs to know of this service.
-    pub(super) fn wanted<'a>(&'a self, name: &'a ServiceName, policy: &'a Policy) -> Wanted<'a> {
+    pub(crate) fn wanted<'a>(&'a self, name: &'a ServiceName, policy: &'a Policy) -> Wanted<'a> {
         Wanted {
             name,
             policy,
@@ -136,13 +190,13 @@ impl ServiceRecord {
 
     /// Counts the service on every host that may have a copy: during a start or stop, at both ends of a migration,
     /// after a failed stop, and where an extra copy was seen.
-    pub(super) fn add_to(&self, input: &mut Input, name: &ServiceName, policy: Option<&Policy>) {
+    fn add_to(&self, input: &mut Input, name: &ServiceName, policy: Option<&Policy>) {
         let size = size_of(policy, self);
         self.each_host(|node| input.add(name, policy, size, node));
     }
 
     /// Removes the service from those hosts.
-    pub(super) fn remove_from(&self, input: &mut Input, name: &ServiceName, policy: Option<&Policy>) {
+    fn remove_from(&self, input: &mut Input, name: &ServiceName, policy: Option<&Policy>) {
         let size = size_of(policy, self);
         self.each_host(|node| input.remove(name, policy, size, node));
     }

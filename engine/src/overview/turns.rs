@@ -11,27 +11,27 @@
 //! A service that died is restarted on its owner without waiting for a turn: it is known to fit there, and its users
 //! are waiting. Its restart does count as a turn of that host.
 
-use super::overview::Overview;
+use super::Overview;
 use crate::life::{MigrationStage, Phase, Wanted};
 use crate::mutant::{self, Mutant};
+use crate::state::context::Context;
 use belay_proto::{NodeId, Timestamp};
 use std::collections::BTreeMap;
 
 /// How many starts or migrations are under way at each host, and how many may be.
 #[derive(Clone, Debug)]
-pub(super) struct Turns {
+pub(crate) struct Turns {
     max: u32,
     taken: BTreeMap<NodeId, u32>,
-    verb: &'static str,
     unlimited: bool,
 }
 
 impl Turns {
     /// The starts that are under way.
-    pub(super) fn of_starts(overview: Overview<'_>) -> Self {
+    pub(crate) fn of_starts(overview: Overview<'_>) -> Self {
         let max = overview.context.limit(|placement| placement.max_starts);
         let unlimited = mutant::is(Mutant::StartTurnsIgnored);
-        let mut turns = Self { max, taken: BTreeMap::new(), verb: "starts", unlimited };
+        let mut turns = Self { max, taken: BTreeMap::new(), unlimited };
         for (owner, _) in starts(overview).filter(|(_, end)| *end > overview.context.time) {
             turns.take([owner]);
         }
@@ -39,10 +39,10 @@ impl Turns {
     }
 
     /// The migrations that are under way. One whose call has ended puts no load on its hosts and does not count.
-    pub(super) fn of_migrations(overview: Overview<'_>) -> Self {
+    pub(crate) fn of_migrations(overview: Overview<'_>) -> Self {
         let max = overview.context.limit(|placement| placement.max_migrations);
         let unlimited = mutant::is(Mutant::MigrationTurnsIgnored);
-        let mut turns = Self { max, taken: BTreeMap::new(), verb: "migrates", unlimited };
+        let mut turns = Self { max, taken: BTreeMap::new(), unlimited };
         for (_, record) in overview.services.under_review() {
             if let Phase::Migrating { from, to, stage: MigrationStage::Moving } = record.phase {
                 turns.take([from, to]);
@@ -52,18 +52,31 @@ impl Turns {
     }
 
     /// Whether all these hosts have a turn left.
-    pub(super) fn free<const N: usize>(&self, nodes: [NodeId; N]) -> bool {
+    pub(crate) fn free<const N: usize>(&self, nodes: [NodeId; N]) -> bool {
         self.unlimited || nodes.iter().all(|node| self.taken.get(node).is_none_or(|taken| *taken < self.max))
     }
 
-    pub(super) fn take<const N: usize>(&mut self, nodes: [NodeId; N]) {
+    pub(crate) fn take<const N: usize>(&mut self, nodes: [NodeId; N]) {
         nodes.into_iter().for_each(|node| *self.taken.entry(node).or_default() += 1);
     }
 
-    /// What a service waits for while this host has no turn left. The sentence contains no changing number, because
-    /// each change of the reason writes an event.
-    pub(super) fn reason(&self, called: &str) -> String {
-        format!("waits for its turn: {called} {} {} at once", self.verb, self.max)
+    /// What a service waits for while this host has no turn left for a start.
+    pub(crate) fn no_start(context: &Context, host: NodeId) -> String {
+        let max = context.limit(|placement| placement.max_starts);
+        format!("waits for its turn: {} starts {max} at once", context.node_name(host))
+    }
+
+    /// The same for a migration.
+    pub(crate) fn no_migration(context: &Context, host: NodeId) -> String {
+        let max = context.limit(|placement| placement.max_migrations);
+        format!("waits for its turn: {} migrates {max} at once", context.node_name(host))
+    }
+
+    /// When the next turn ends without an outcome, if a service waits for one.
+    pub(crate) fn next_start_ends(overview: Overview<'_>) -> Option<Timestamp> {
+        let in_turn = Phase::Stopped { wanted: Wanted::InTurn };
+        let waits = overview.services.under_review().any(|(_, record)| record.phase == in_turn && !record.frozen);
+        starts(overview).map(|(_, end)| end).filter(|end| waits && *end > overview.context.time).min()
     }
 }
 
@@ -73,12 +86,4 @@ fn starts(overview: Overview<'_>) -> impl Iterator<Item = (NodeId, Timestamp)> {
         let Phase::Starting { owner } = record.phase else { return None };
         Some((owner, record.transition? + overview.context.policy(name)?.start_timeout))
     })
-}
-
-/// When the next turn ends without an outcome, if a service waits for one.
-pub(super) fn turn_due(overview: Overview<'_>) -> Option<Timestamp> {
-    let in_turn = Phase::Stopped { wanted: Wanted::InTurn };
-    let waits = overview.services.under_review().any(|(_, record)| record.phase == in_turn && !record.frozen);
-    let ends = starts(overview).map(|(_, end)| end).filter(|end| waits && *end > overview.context.time);
-    ends.min()
 }

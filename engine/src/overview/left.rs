@@ -1,0 +1,100 @@
+//! What is left on a host that should be empty, and why.
+
+use super::Overview;
+use crate::life::Phase;
+use crate::state::membership::record::NodeRecord;
+use crate::state::services::record::{MoveWait, ServiceRecord};
+use belay_proto::{NodeId, NodeMode, ServiceName};
+
+/// How many names a sentence lists before it only counts.
+const NAMES_MAX: usize = 5;
+
+/// The services that are left on a host that should be empty.
+#[derive(Debug, Default)]
+pub(crate) struct Left {
+    moving: Vec<String>,
+    waiting: Vec<String>,
+    blocked: Vec<String>,
+}
+
+impl Left {
+    pub(crate) fn count(&self) -> usize {
+        self.moving.len() + self.waiting.len() + self.blocked.len()
+    }
+
+    /// Whether no service is on its way, or will be.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.moving.is_empty() && self.waiting.is_empty()
+    }
+
+    pub(crate) fn words(&self) -> String {
+        let mut parts = Vec::new();
+        for (list, verb) in [(&self.moving, ""), (&self.blocked, ""), (&self.waiting, "waiting: ")] {
+            if list.is_empty() {
+                continue;
+            }
+            let shown: Vec<&str> = list.iter().take(NAMES_MAX).map(String::as_str).collect();
+            let more = list.len().saturating_sub(NAMES_MAX);
+            let more = if more == 0 { String::new() } else { format!(" and {more} more") };
+            parts.push(format!("{verb}{}{more}", shown.join(", ")));
+        }
+        parts.join("; ")
+    }
+}
+
+impl Overview<'_> {
+    pub(crate) fn left_on(self, node: NodeId) -> Left {
+        let mut left = Left::default();
+        for (name, record) in self.services.on(node) {
+            self.add_left(node, name, record, &mut left);
+        }
+        left
+    }
+
+    fn add_left(self, node: NodeId, name: &ServiceName, record: &ServiceRecord, left: &mut Left) {
+        let place = |node: NodeId| self.context.node_name(node);
+        let counts_as_started = record.phase.counts_as_started();
+        match (&record.phase, &record.moves.waits) {
+            (Phase::Migrating { from, to, .. }, _) if *from == node => {
+                left.moving.push(format!("{name} is moving to {}", place(*to)));
+            }
+            (Phase::Failed { .. }, _) => left.blocked.push(format!("{name} could not be stopped there")),
+            _ if counts_as_started && record.frozen => left.blocked.push(format!("{name} is frozen")),
+            _ if !self.membership.is_present(node) => {
+                left.blocked.push(format!("{name} may run there, and {} is absent", place(node)));
+            }
+            (_, Some(MoveWait::Blocked(reason))) if counts_as_started => left.blocked.push(format!("{name} {reason}")),
+            _ if counts_as_started => left.waiting.push(name.to_string()),
+            (phase, _) => left.waiting.push(format!("{name} ({})", phase.shown())),
+        }
+    }
+
+    /// The mode of a host that is not active, its reason, and what still runs there.
+    pub(crate) fn mode_detail(self, node: NodeId) -> Option<String> {
+        let record = self.membership.get(node).filter(|record| record.mode != NodeMode::Active)?;
+        let because = if record.mode_reason.is_empty() { String::new() } else { format!(" ({})", record.mode_reason) };
+        let left = self.left_on(node);
+        let here = match left.count() {
+            0 => "no VM is left here".to_owned(),
+            1 => format!("1 VM still here: {}", left.words()),
+            count => format!("{count} VMs still here: {}", left.words()),
+        };
+        Some(format!("{}{because}: {here}", record.mode.word()))
+    }
+
+    /// What a leaving host waits for, and how long that may take from its beginning. The time that is left would be wrong
+    /// until the next entry.
+    pub(crate) fn leaving_words(self, host: NodeId) -> String {
+        let left = self.left_on(host);
+        let limit = self.context.shutdown_timeout();
+        let verb =
+            if self.membership.get(host).is_some_and(NodeRecord::shuts_down) { "shutting down" } else { "leaving" };
+        match left.count() {
+            0 => format!("{verb}, no VM is left there"),
+            count => {
+                let vms = if count == 1 { "1 VM is".to_owned() } else { format!("{count} VMs are") };
+                format!("{verb}, which may take {limit}; {vms} left there: {}", left.words())
+            }
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! What a start must wait for: first the certainty that the service runs on no host, then, for moments, hosts that are
+//! just joining.
+//!
+//! The first wait has no time limit (design S1, S2). The second one has. When a whole cluster is switched on, one
+//! hypervisor answers milliseconds before the others, and would otherwise get all services.
+
+use super::Overview;
+use crate::life::Phase;
+use crate::mutant::{self, Mutant};
+use crate::state::membership::record::{NodeRecord, Standing};
+use crate::state::services::record::ServiceRecord;
+use crate::state::services::wait::{Hindrance, NEW_HOST_TIMEOUT, Wait};
+use belay_config::model::Policy;
+use belay_proto::{Code, NodeId, NodeMode, ServiceName, Span, Timestamp};
+
+/// How long a service waits for the hypervisor of the host it was asked to start on.
+const PREFERRED_HOST_TIMEOUT: Span = Span::seconds(30);
+/// How long a service waits for the hypervisors of hosts that have just joined.
+const JOINING_HOST_TIMEOUT: Span = Span::seconds(5);
+
+impl Overview<'_> {
+    /// What must be known before a service may start on any host.
+    pub(super) fn must_wait(self, record: &ServiceRecord) -> Option<Wait> {
+        let (long, short) = (|on| Some(Wait::new(Code::Fencing, on)), |on| Some(Wait::new(Code::Again, on)));
+        if record.is_unknown() {
+            return Some(Wait::new(Code::Failure, Hindrance::StateLost));
+        }
+        for (id, node) in self.membership.iter() {
+            if self.is_other_half(id, node) {
+                return long(Hindrance::OtherHalf(id));
+            }
+            if unseen_until(node).is_some_and(|until| until > self.context.time && record.last_owner.is_none()) {
+                return long(if node.unheard { Hindrance::Unheard(id) } else { Hindrance::NeverJoined(id) });
+            }
+            if node.unverified && !mutant::is(Mutant::JoinersHaveNothing) {
+                let is_silent = node.unresponsive.is_some();
+                return if is_silent { long(Hindrance::Unresponsive(id)) } else { short(Hindrance::JustJoined(id)) };
+            }
+        }
+        if !record.unanswered.is_empty() {
+            return self.cannot_say(record).or_else(|| short(Hindrance::Asked));
+        }
+        if let Some(id) = record.extra_copies.keys().next() {
+            // A copy on a present member is gone in moments. Without the member or its hypervisor it may take long.
+            return if self.membership.can_look(*id) {
+                short(Hindrance::Copy(*id))
+            } else {
+                long(Hindrance::Copy(*id))
+            };
+        }
+        if mutant::is(Mutant::SuspectsIgnored) {
+            return None;
+        }
+        // With one suspect, the service may start on that host, whose libvirt refuses a second copy. With two suspects
+        // it may start on neither.
+        let alone = record.suspects.len() == 1;
+        long(Hindrance::Suspect(*record.suspects.iter().find(|id| !alone || !self.membership.takes_services(**id))?))
+    }
+
+    /// Why one of the hosts that were asked for the service may not answer for a long time.
+    fn cannot_say(self, record: &ServiceRecord) -> Option<Wait> {
+        record.unanswered.iter().find_map(|id| {
+            if !self.membership.is_present(*id) {
+                return Some(Wait::new(Code::Fencing, Hindrance::AskedAbsent(*id)));
+            }
+            let reason = self.membership.get(*id)?.unresponsive.clone()?;
+            Some(Wait::new(Code::Fencing, Hindrance::AskedSilent(*id)).with(reason))
+        })
+    }
+
+    /// Why the present work on a service does not end, although its time is over: a host that works on it, or was asked for
+    /// it, cannot report.
+    pub(crate) fn cannot_end(self, name: &ServiceName, record: &ServiceRecord) -> Option<String> {
+        if matches!(record.phase, Phase::Seeking { .. }) {
+            return Some(self.cannot_say(record)?.words(self.context));
+        }
+        let due = record.work_due(self.context.policy(name)?)?;
+        let mut hosts = record.awaited_hosts(self.context).filter(|_| due <= self.context.time);
+        hosts.find_map(|host| {
+            let reason = self.membership.get(host)?.cannot_report()?;
+            Some(format!("{} cannot say whether it runs there: {reason}", self.context.node_name(host)))
+        })
+    }
+
+    /// With `two_node`, each of two hosts is quorate alone. An absent host that is not proven down may start the same
+    /// service at this moment, if the service ran on neither.
+    fn is_other_half(self, id: NodeId, node: &NodeRecord) -> bool {
+        let absent =
+            matches!(node.standing, Standing::Unknown | Standing::Lost { .. } | Standing::Left { stopped: false });
+        let two_node = self.context.cluster().is_some_and(|config| config.two_node && config.nodes.contains_key(&id));
+        two_node && absent && !mutant::is(Mutant::TwoNodeBothStart)
+    }
+
+    /// Whether Belay can restart a service on its owner at once. Placement would make it wait for hosts that do not
+    /// matter here.
+    pub(crate) fn may_start_in_place(self, name: &ServiceName, record: &ServiceRecord, owner: NodeId) -> bool {
+        let Some(policy) = self.context.policy(name) else { return false };
+        let node = self.membership.get(owner);
+        // Whether a start has worked could not be found out on a host whose hypervisor does not answer.
+        let answers = |node: &NodeRecord| node.standing == Standing::Online && node.unresponsive.is_none();
+        node.is_some_and(|node| answers(node) && node.storage.is_open() && node.mode == NodeMode::Active)
+            && !self.context.goes_down()
+            && self.context.allows(policy, owner)
+            && self.dependency_missing(policy).is_none()
+            // A copy on another host must be gone first, and so must one that a failed stop may have left there.
+            && (record.extra_copies.is_empty() || mutant::is(Mutant::InPlaceBesideCopies))
+            && record.suspects.iter().all(|id| *id == owner)
+            && self.was_there_before_any_split(record)
+    }
+
+    /// With `two_node`, the other half of a split may start services that ran on neither half. It may also have
+    /// started a service that this half adopted or started since then. A service that has been here since before is
+    /// safe, however often it died, because the other half needs proof that this host is down.
+    fn was_there_before_any_split(self, record: &ServiceRecord) -> bool {
+        // The other host is back, and has not said yet what it runs.
+        if self.context.two_node() && self.membership.iter().any(|(_, node)| node.diverged) {
+            return false;
+        }
+        let mut other_halves = self.membership.iter().filter(|(id, node)| self.is_other_half(*id, node));
+        other_halves.all(|(_, node)| record.owned_since.is_some_and(|since| since < node.since))
+    }
+
+    /// Whether a service should wait for a hypervisor that may answer at any moment.
+    pub(super) fn await_hypervisors(self, policy: &Policy, record: &ServiceRecord) -> Option<Wait> {
+        if let Some(prefer) = record.search.prefer
+            && self.awaited_until(prefer, PREFERRED_HOST_TIMEOUT).is_some()
+        {
+            // An administrator who asked for this host does not want another one because of a second.
+            return Some(Wait::new(Code::Again, Hindrance::Hypervisors(vec![prefer])));
+        }
+        let preferred_is_there = record.search.prefer.is_some_and(|id| self.membership.takes_services(id));
+        if preferred_is_there || !matches!(record.phase, Phase::Stopped { .. }) {
+            return None;
+        }
+        let coming =
+            |id: &NodeId| self.awaited_until(*id, JOINING_HOST_TIMEOUT).is_some() && self.context.allows(policy, *id);
+        let hosts = self.membership.iter().map(|(id, _)| id).filter(coming);
+        let (ready, silent): (Vec<NodeId>, Vec<NodeId>) =
+            hosts.partition(|id| self.membership.get(*id).is_some_and(|node| node.ready));
+        if !silent.is_empty() {
+            return Some(Wait::new(Code::Again, Hindrance::Hypervisors(silent)));
+        }
+        (!ready.is_empty()).then(|| Wait::new(Code::Again, Hindrance::Storage).with(self.context.node_names(&ready)))
+    }
+
+    /// When the next wait for a hypervisor ends.
+    pub(crate) fn hypervisor_wait_ends(self) -> Option<Timestamp> {
+        let mut pending = self.services.under_review().filter(|(_, record)| record.needs_host()).peekable();
+        pending.peek()?;
+        let joins = self.membership.iter().filter_map(|(id, _)| self.awaited_until(id, JOINING_HOST_TIMEOUT));
+        let unseen = self.membership.iter().filter_map(|(_, node)| unseen_until(node));
+        let preferred = pending.filter_map(|(_, r)| self.awaited_until(r.search.prefer?, PREFERRED_HOST_TIMEOUT));
+        preferred.chain(joins).chain(unseen.filter(|until| *until > self.context.time)).min()
+    }
+
+    /// Until when to wait for a host's hypervisor and storage. `None` if the host has both or the time is over.
+    fn awaited_until(self, node: NodeId, patience: Span) -> Option<Timestamp> {
+        let node = self.membership.get(node)?;
+        let until = node.since + patience;
+        let comes = !node.ready || node.storage.is_about_to_open();
+        let awaited = node.standing == Standing::Online && node.mode == NodeMode::Active && comes;
+        (awaited && until > self.context.time).then_some(until)
+    }
+}
+
+/// Until when first starts wait for a host that has never joined, or has never said what it runs.
+fn unseen_until(node: &NodeRecord) -> Option<Timestamp> {
+    ((node.standing == Standing::Unknown || node.unheard) && !mutant::is(Mutant::UnseenHostsAreDown))
+        .then(|| node.since + NEW_HOST_TIMEOUT)
+}

@@ -1,0 +1,38 @@
+//! Remembers each host that has become available, for all services that it suits better by their failover domain.
+//!
+//! A host becomes available when it joins, when its hypervisor answers, or when it leaves maintenance or standby.
+//! `failback.rs` migrates the services.
+
+use super::{Plan, never};
+use crate::overview::Overview;
+use crate::state::decision::{Cause, Decision, Draft, HostOrder, ServiceOrder};
+use belay_config::model::Cluster;
+use belay_proto::{NodeId, ServiceName};
+
+pub(super) const PLAN: Plan = Plan { run, due: never };
+
+fn run(draft: &mut Draft<'_>) {
+    let changed = draft.overview().membership.iter().filter(|(_, record)| record.available != record.takes_services());
+    let changed: Vec<(NodeId, bool)> = changed.map(|(id, record)| (id, !record.available)).collect();
+    for (node, available) in &changed {
+        draft.decide(Decision::Host(*node, HostOrder::Available(*available)), Cause::Before);
+    }
+    let came: Vec<NodeId> = changed.into_iter().filter_map(|(id, available)| available.then_some(id)).collect();
+    for (name, host) in suited(draft.overview(), &came) {
+        // Only live migration takes a service to a better host. To stop one for that is the administrator's decision.
+        let migrates = draft.overview().context.abilities(&name).migrates;
+        let order = if migrates { ServiceOrder::Better { host } } else { ServiceOrder::StaysDespite { host } };
+        draft.decide(Decision::Service(name, order), Cause::Root);
+    }
+}
+
+fn suited(overview: Overview<'_>, came: &[NodeId]) -> Vec<(ServiceName, NodeId)> {
+    let has_domains = |config: &Cluster| config.services.values().any(|service| service.policy.domain.is_some());
+    if came.is_empty() || !overview.context.cluster().is_some_and(has_domains) {
+        return Vec::new();
+    }
+    let managed = overview.services.iter().filter(|(_, record)| !record.frozen);
+    let placed = managed.filter_map(|(name, record)| Some((name, record.destination()?)));
+    let pairs = placed.flat_map(|(name, at)| came.iter().map(move |to| (name, at, *to)));
+    pairs.filter(|(name, at, to)| overview.is_better(name, *at, *to)).map(|(name, _, to)| (name.clone(), to)).collect()
+}

@@ -1,0 +1,46 @@
+//! Decides again about every known extra copy, since its meaning changes with the phase of its service.
+//! `state/services/extra_copies.rs` has the table.
+//!
+//! What must never happen here: Belay destroys a copy before the owner has said that it has its own, unless its host is cut
+//! off from its storage.
+
+use super::{Plan, never};
+use crate::life::Phase;
+use crate::overview::Overview;
+use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
+use crate::state::services::record::{ExtraCopy, ServiceRecord};
+use belay_proto::NodeId;
+use std::collections::BTreeSet;
+
+pub(super) const PLAN: Plan = Plan { run, due: never };
+
+fn run(draft: &mut Draft<'_>) {
+    for name in draft.overview().services.names_under_review(|record| !record.extra_copies.is_empty()) {
+        let Some(record) = draft.service(&name) else { continue };
+        for order in orders(draft.overview(), record) {
+            draft.decide(Decision::Service(name.clone(), order), Cause::Before);
+        }
+    }
+}
+
+fn orders(Overview { membership, .. }: Overview<'_>, record: &ServiceRecord) -> Vec<ServiceOrder> {
+    let tolerated = record.tolerated_copies().into_iter().filter(|_| !record.frozen);
+    let (cut_off, others): (Vec<NodeId>, Vec<NodeId>) = tolerated.partition(|id| membership.is_cut_off(*id));
+    let mut orders: Vec<_> = cut_off.into_iter().map(|on| ServiceOrder::DestroyCutOffCopy { on }).collect();
+    if record.frozen && record.extra_copies.values().any(|copy| *copy == ExtraCopy::BeingStopped) {
+        orders.push(ServiceOrder::SpareCopies);
+    }
+    match record.phase {
+        Phase::Started { owner } | Phase::EndedFrozen { owner, .. } | Phase::Seeking { owner, then: None, .. } => {
+            orders.extend(record.extra_copies.contains_key(&owner).then_some(ServiceOrder::OwnCopy { on: owner }));
+            orders.extend(others.into_iter().filter(|on| *on != owner).map(|on| ServiceOrder::AskOwner { on }));
+        }
+        // The service should run, and copies were seen some time ago. Their hosts are asked whether they still have them.
+        Phase::Stopped { .. } if record.unanswered.is_empty() => {
+            let hosts: BTreeSet<NodeId> = others.into_iter().filter(|id| membership.is_present(*id)).collect();
+            orders.extend((!hosts.is_empty()).then_some(ServiceOrder::AskHosts(hosts)));
+        }
+        _ => {}
+    }
+    orders
+}

@@ -1,0 +1,23 @@
+//! Stops services whose hard dependency is gone. They start again when it is back.
+
+use super::{Plan, never};
+use crate::life::AfterStop;
+use crate::mutant::{self, Mutant};
+use crate::state::decision::{Cause, Decision, Draft, ServiceOrder, StopReason};
+use crate::state::services::record::ServiceRecord;
+
+pub(super) const PLAN: Plan = Plan { run, due: never };
+
+fn run(draft: &mut Draft<'_>) {
+    if draft.locked() || draft.disarmed().is_some() || mutant::is(Mutant::DependantsRunOn) {
+        return;
+    }
+    let overview = draft.overview();
+    let dependants = overview.context.rules().dependants().iter();
+    let alone = dependants.filter_map(|name| Some((name.clone(), overview.hard_dependency_gone(name)?)));
+    for (name, other) in alone.collect::<Vec<_>>() {
+        let cause = Cause::from(draft.service(&other).and_then(ServiceRecord::last_event));
+        let then = AfterStop::Start { prefer: None, avoid: None };
+        draft.decide(Decision::Service(name, ServiceOrder::Stop { then, why: StopReason::Without(other) }), cause);
+    }
+}

@@ -1,0 +1,79 @@
+//! Migrates services to the better hosts that `better_hosts.rs` has remembered, as far as those have room and turns.
+//!
+//! A migration uses up the target, even if it fails, so Belay does not repeat it until the host becomes available again. So a
+//! service also stays where an administrator moved it. While the better host has no room, the target is kept.
+
+use super::{Plan, never};
+use crate::life::Phase;
+use crate::overview::{Overview, Turns};
+use crate::placement::Input;
+use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
+use crate::state::services::record::ServiceRecord;
+use belay_proto::{NodeId, ServiceName};
+use std::cmp::Reverse;
+
+pub(super) const PLAN: Plan = Plan { run, due: never };
+
+/// A running service that has a better host.
+struct Move {
+    priority: u32,
+    service: ServiceName,
+    from: NodeId,
+    to: NodeId,
+}
+
+fn run(draft: &mut Draft<'_>) {
+    let moves = wanted(draft.overview());
+    if moves.is_empty() {
+        return;
+    }
+    let mut turns = Turns::of_migrations(draft.overview());
+    let Some(mut input) = draft.overview().placement_input() else { return };
+    for Move { service, from, to, .. } in moves {
+        if !turns.free([from, to]) {
+            continue;
+        }
+        draft.overview().take_out(&mut input, &service);
+        if fits(draft.overview(), &service, (from, to), &input) {
+            turns.take([from, to]);
+            let cause = Cause::from(draft.overview().membership.last_event(to));
+            draft.decide(Decision::Service(service.clone(), ServiceOrder::FailBack { from, to }), cause);
+        }
+        draft.overview().put_in(&mut input, &service);
+    }
+}
+
+fn fits(overview: Overview<'_>, name: &ServiceName, (from, to): (NodeId, NodeId), input: &Input) -> bool {
+    let Some((record, policy)) = overview.services.get(name).zip(overview.context.policy(name)) else { return false };
+    let (wanted, companions) = overview.wanted_with_group(name, record, policy, from);
+    let is_still_there = record.phase == Phase::Started { owner: from };
+    is_still_there && input.obstacle(&wanted, to).is_none() && !input.splits(&wanted, &companions, to)
+}
+
+/// The running services with a better host, the most important first.
+fn wanted(overview: Overview<'_>) -> Vec<Move> {
+    let Overview { context, services, .. } = overview;
+    if context.locked || context.disarmed.is_some() || context.goes_down() {
+        return Vec::new();
+    }
+    let services = services.under_review().filter(|(_, record)| !record.failback_targets.is_empty());
+    let mut moves: Vec<Move> = services.flat_map(|(name, record)| of_service(overview, name, record)).collect();
+    // A stable sort keeps each service's hosts in their order.
+    moves.sort_by(|one, other| (one.priority, &one.service).cmp(&(other.priority, &other.service)));
+    moves
+}
+
+/// The better hosts of a service, the best first.
+fn of_service(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord) -> Vec<Move> {
+    let (&Phase::Started { owner: from }, Some(policy)) = (&record.phase, overview.context.policy(name)) else {
+        return Vec::new();
+    };
+    let busy = record.frozen || record.request.is_some() || !record.extra_copies.is_empty();
+    if busy || record.trouble.is_some() || !overview.membership.is_online(from) {
+        return Vec::new();
+    }
+    let is_better = |to: &NodeId| overview.is_better(name, from, *to) && overview.lacks(name, *to).is_none();
+    let mut better: Vec<NodeId> = record.failback_targets.iter().copied().filter(is_better).collect();
+    better.sort_by_key(|to| (Reverse(overview.preference(policy, *to, Some(from))), *to));
+    better.into_iter().map(|to| Move { priority: policy.priority, service: name.clone(), from, to }).collect()
+}

@@ -1,0 +1,66 @@
+//! Ends the requests to fence a host (`belay fence`) when it is down, has returned, or could not be fenced.
+//!
+//! What must never happen here: the services of a host that runs start elsewhere, because a device that belongs to another
+//! machine says "off". So a host that answered before counts as down only after it has left the ring too.
+
+use super::Plan;
+use crate::overview::Overview;
+use crate::state::State;
+use crate::state::decision::{Cause, Decision, Draft, FenceEnd, HostOrder};
+use crate::state::membership::record::{NodeRecord, Standing};
+use belay_proto::{NodeId, Protocol, Timestamp};
+
+pub(super) const PLAN: Plan = Plan { run, due };
+
+const GONE: Standing = Standing::Lost { host_alive: false };
+
+fn run(draft: &mut Draft<'_>) {
+    for node in draft.fencing().asked_for().collect::<Vec<_>>() {
+        let is_gone = draft.overview().membership.standing(node) == Some(&GONE);
+        if is_gone && draft.fencing().leaves_ring_until(node).is_some() {
+            draft.decide(Decision::Host(node, HostOrder::BelieveOff), Cause::Before);
+        }
+        if let Some(end) = end(draft, node) {
+            draft.decide(Decision::Host(node, HostOrder::EndFenceRequest(end)), Cause::Root);
+        }
+    }
+}
+
+fn due(state: &State) -> Option<Timestamp> {
+    state.fencing().asked_for().filter_map(|node| state.fencing().leaves_ring_until(node)).min()
+}
+
+/// How a request ends, if it does now.
+fn end(state: &State, node: NodeId) -> Option<FenceEnd> {
+    let (victim, until) = (state.fencing().victim(node), state.fencing().leaves_ring_until(node));
+    let failure = victim.and_then(|victim| victim.last_failure.clone());
+    let failure = failure.or_else(|| state.disarmed().map(|_| "the cluster was disarmed meanwhile".to_owned()));
+    match (state.overview().membership.standing(node), failure, until) {
+        (Some(Standing::Down(proof)), ..) => Some(FenceEnd::Down(proof.clone())),
+        (_, Some(failure), _) => Some(FenceEnd::Failed(failure)),
+        (Some(Standing::Lost { host_alive: true }), _, Some(until)) => {
+            (until <= state.time()).then_some(FenceEnd::StillAnswers)
+        }
+        (Some(Standing::Lost { .. } | Standing::Left { .. } | Standing::Unknown), ..) if victim.is_some() => None,
+        // The ring changes when the device switches another member off.
+        (Some(Standing::Online), ..) => {
+            let hit = lost_instead_of(state, node);
+            Some(if hit.is_empty() { FenceEnd::CameBack } else { FenceEnd::HitOthers(hit) })
+        }
+        _ => Some(FenceEnd::CameBack),
+    }
+}
+
+/// The hosts that were lost in the view that brings this host back with its old boot.
+fn lost_instead_of(state: &State, node: NodeId) -> Vec<NodeId> {
+    let (Overview { context, membership, .. }, fencing) = (state.overview(), state.fencing());
+    let now = context.time;
+    let ran_on = context.follows(Protocol::POWER) && state.node(node).is_some_and(|host| host.ended_at != Some(now));
+    let others = membership.iter().filter(|(_, other)| ran_on && other.standing == GONE && other.since == now);
+    // Belay has switched it off itself, or it said that it would leave.
+    let is_explained = |id: NodeId, other: &NodeRecord| {
+        let tried = fencing.victim(id).is_some_and(|victim| fencing.attempts(id) >= victim.first_attempt);
+        context.follows(Protocol::WIRING) && (tried || other.announced.is_some())
+    };
+    others.filter(|(id, other)| !is_explained(*id, other)).map(|(id, _)| id).collect()
+}

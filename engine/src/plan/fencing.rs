@@ -1,0 +1,87 @@
+//! Makes victims of the absent hosts that a service waits for, begins the attempts to fence them that are due, and replaces
+//! members that left during an attempt.
+
+use super::Plan;
+use crate::mutant::{self, Mutant};
+use crate::overview::Overview;
+use crate::state::State;
+use crate::state::decision::{Cause, Decision, Draft, HostOrder};
+use crate::state::fencing::Victim;
+use crate::state::membership::record::Standing;
+use belay_config::model::{Node, Survivor};
+use belay_proto::{NodeId, Timestamp};
+use std::cmp::Reverse;
+
+pub(super) const PLAN: Plan = Plan { run, due };
+
+fn run(draft: &mut Draft<'_>) {
+    for node in draft.fencing().not_accounted_for(draft.overview()) {
+        if draft.is_waited_for(node) {
+            draft.decide(Decision::Host(node, HostOrder::AccountFor), Cause::Before);
+        }
+    }
+    if draft.victims().next().is_none() || draft.disarmed().is_some() && !mutant::is(Mutant::DisarmedIsForgotten) {
+        return;
+    }
+    let fencers = draft.overview().membership.online();
+    let is_due = |victim: &Victim| match &victim.attempt {
+        Some(attempt) => !fencers.contains(&attempt.by),
+        None => victim.not_before <= draft.time(),
+    };
+    let due: Vec<NodeId> = draft.victims().filter(|(_, victim)| is_due(victim)).map(|(id, _)| id).collect();
+    for node in due {
+        let Some(victim) = draft.fencing().victim(node) else { continue };
+        if let Some(order) = next_step(draft, node, victim, &fencers) {
+            let cause = Cause::from(victim.cause);
+            draft.decide(Decision::Host(node, order), cause);
+        }
+    }
+}
+
+fn due(state: &State) -> Option<Timestamp> {
+    state.victims().filter_map(|(_, victim)| victim.wake_at(state.time())).min()
+}
+
+fn next_step(state: &State, node: NodeId, victim: &Victim, fencers: &[NodeId]) -> Option<HostOrder> {
+    let config = state.overview().context.cluster();
+    let has_methods = config.and_then(|config| config.nodes.get(&node)).is_some_and(|node| !node.methods.is_empty());
+    if !has_methods && state.node(node).is_none_or(|record| record.watchdog.timeout.is_none()) {
+        return (!victim.no_method || victim.attempt.is_some()).then_some(HostOrder::CannotFence);
+    }
+    // The next member tries, since the previous one may have no connection to the device.
+    let by = *fencers.get(victim.failures as usize % fencers.len().max(1))?;
+    if device_is_in_use(state, node, by) {
+        return victim.attempt.as_ref().map(|_| HostOrder::WaitForDevice);
+    }
+    // Its daemon alone cannot fence this host.
+    let may_run = state.overview().membership.standing(node) == Some(&Standing::Lost { host_alive: false });
+    let is_first = state.fencing().attempts(node).saturating_add(1) == victim.first_attempt;
+    let yields = may_run && is_first && !state.fencing().is_asked_for(node) && survivor(state.overview()) == Some(node);
+    let head_start = config.map(|config| config.fence_daemon.survivor_delay).filter(|_| yields);
+    Some(HostOrder::Fence { by, head_start })
+}
+
+/// Whether another member fences a victim with one of the devices of this one. A device may allow one session only.
+/// The driver of one member takes turns.
+fn device_is_in_use(state: &State, node: NodeId, by: NodeId) -> bool {
+    let Some(config) = state.overview().context.cluster() else { return false };
+    let elsewhere = |victim: &Victim| victim.attempt.as_ref().is_some_and(|attempt| attempt.by != by);
+    let mut busy = state.victims().filter(|(id, victim)| *id != node && elsewhere(victim));
+    let devices = |id: NodeId| config.nodes.get(&id).into_iter().flat_map(Node::fence_devices);
+    busy.any(|(id, _)| devices(id).any(|device| devices(node).any(|own| own == device)))
+}
+
+/// Which of two hosts is to survive if they lose each other; `None` if only one side of a split is quorate. With `two_node`
+/// both fence each other, and both could be switched off. So the other host waits before it switches this one off.
+///
+/// Both hosts choose from the state that they had in common. If their last entries differ, both can choose themselves or
+/// each other. Then the faster host survives, as without a choice.
+fn survivor(Overview { context, services, .. }: Overview<'_>) -> Option<NodeId> {
+    let config = context.cluster()?;
+    let count = |id: NodeId| services.on(id).filter(|(_, record)| record.phase.owner() == Some(id)).count();
+    match config.fence_daemon.survivor {
+        Survivor::None => None,
+        Survivor::Node(node) => Some(node),
+        Survivor::Auto => config.nodes.keys().copied().max_by_key(|id| (count(*id), Reverse(*id))),
+    }
+}

@@ -1,0 +1,71 @@
+//! Makes a host give up if storage hangs there, and other hosts could run its VMs for some time.
+//!
+//! What must never happen here: hosts end because the storage itself has failed, which no other host can help, or so many
+//! hosts give up that the others lose their quorum.
+
+use super::Plan;
+use crate::life::Phase;
+use crate::overview::Overview;
+use crate::state::State;
+use crate::state::decision::{Cause, Decision, Draft, HostOrder};
+use crate::state::membership::record::{NodeRecord, Standing};
+use belay_proto::{NodeId, ServiceName, Span, Timestamp};
+
+pub(super) const PLAN: Plan = Plan { run, due };
+
+fn run(draft: &mut Draft<'_>) {
+    if earliest(draft).is_none_or(|at| at > draft.time()) || draft.victims().next().is_some() {
+        return;
+    }
+    let found = draft.overview().membership.iter().find_map(|(id, record)| Some((id, reason(draft, id, record)?)));
+    if let Some((id, order)) = found {
+        draft.decide(Decision::Host(id, order), Cause::Root);
+    }
+}
+
+/// Later, only another entry makes a difference.
+fn due(state: &State) -> Option<Timestamp> {
+    earliest(state).filter(|at| *at > state.time())
+}
+
+/// When the present checks have stood for long enough. While a host gives up, no other one does.
+fn earliest(state: &State) -> Option<Timestamp> {
+    let Overview { context, membership, .. } = state.overview();
+    let timeout = context.cluster()?.fence_daemon.storage_timeout;
+    let present = || membership.iter().filter(|(_, record)| record.in_view()).map(|(_, r)| &r.hanging_storage);
+    let hangs = present().any(|hanging| !hanging.services.is_empty());
+    let waits = timeout != Span::ZERO && hangs && present().all(|hanging| hanging.gives_up().is_none());
+    waits.then(|| state.checks().begun() + timeout)
+}
+
+fn reason(state: &State, id: NodeId, record: &NodeRecord) -> Option<HostOrder> {
+    let Overview { context, membership, services } = state.overview();
+    let hanging = &record.hanging_storage.services;
+    if hanging.is_empty() || record.standing != Standing::Online || context.disarmed.is_some() {
+        return None;
+    }
+    let rest: Vec<NodeId> = membership.online().into_iter().filter(|other| *other != id).collect();
+    let methods = &context.cluster()?.nodes.get(&id)?.methods;
+    let has_method = methods.iter().any(|method| !state.fencing().is_wrong(id, method));
+    let can_be_proven_down = record.watchdog.timeout.is_some() || has_method && state.unusable(id, methods).is_none();
+    if !state.are_majority(&rest) || !can_be_proven_down {
+        return None;
+    }
+    let mut owned = hanging.iter().filter(|(name, _)| {
+        services.get(name).is_some_and(|record| record.phase == Phase::Started { owner: id } && !record.frozen)
+    });
+    owned.find_map(|(name, place)| {
+        let other = *rest.iter().find(|other| could_run(state, name, **other))?;
+        Some(HostOrder::GiveUp { place: place.clone(), service: name.clone(), other })
+    })
+}
+
+/// Whether a member has found in the present round of checks that it can run a service.
+fn could_run(state: &State, name: &ServiceName, node: NodeId) -> bool {
+    let context = state.overview().context;
+    let allowed = context.policy(name).is_some_and(|policy| context.allows(policy, node));
+    let record = state.node(node).filter(|record| allowed && record.takes_services());
+    record.is_some_and(|record| {
+        state.checks().has_passed(record, name) && !record.hanging_storage.services.contains_key(name)
+    })
+}

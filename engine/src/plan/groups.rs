@@ -1,0 +1,77 @@
+//! Decides which services follow the rest of their group, and forgets those that are where they may be.
+//!
+//! Services that must run together form a group. When one of them migrates, the others on its host follow it.
+
+use super::{Plan, never};
+use crate::life::Phase;
+use crate::overview::Overview;
+use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
+use crate::state::services::record::ServiceRecord;
+use belay_proto::{NodeId, ServiceName};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+pub(super) const PLAN: Plan = Plan { run, due: never };
+
+fn run(draft: &mut Draft<'_>) {
+    for (name, to) in followers(draft.overview()) {
+        if draft.service(&name).is_some_and(|record| record.moves.follows != to || to.is_some() && !record.misplaced) {
+            draft.decide(Decision::Service(name, ServiceOrder::Follow { to }), Cause::Before);
+        }
+    }
+    let overview = draft.overview();
+    let right = overview.services.under_review().filter(|(name, record)| {
+        let is_idle = matches!(record.phase, Phase::Disabled | Phase::Stopped { .. });
+        record.misplaced && (is_idle || overview.broken_by(name, record).is_none())
+    });
+    for name in right.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        draft.decide(Decision::Service(name, ServiceOrder::KeepsRules), Cause::Before);
+    }
+}
+
+/// The services that may have to follow their group, each with the host to which it has to go.
+fn followers(overview: Overview<'_>) -> BTreeMap<ServiceName, Option<NodeId>> {
+    let mut follow = BTreeMap::new();
+    for (name, record) in overview.services.under_review() {
+        if let Phase::Migrating { from, to, .. } = record.phase {
+            let others = overview.group(name).filter(|(_, other)| other.phase == Phase::Started { owner: from });
+            follow.extend(others.map(|(other, _)| (other.clone(), Some(to))));
+        }
+    }
+    for (name, record) in overview.services.under_review().filter(|(_, record)| record.needs_host()) {
+        let Some(to) = record.search.meets_at else { continue };
+        let elsewhere = |phase: &Phase| matches!(phase, Phase::Started { owner } if *owner != to);
+        let others = overview.group(name).filter(|(_, other)| elsewhere(&other.phase));
+        follow.extend(others.map(|(other, _)| (other.clone(), Some(to))));
+    }
+    for (name, record) in overview.services.under_review() {
+        if (record.misplaced || record.moves.follows.is_some()) && !follow.contains_key(name) {
+            follow.insert(name.clone(), meeting_place(overview, name, record));
+        }
+    }
+    follow
+}
+
+/// The host to which a running service of a divided group must go: where another of the group is on its way to, or
+/// where most of them run, if all of them may run there. `None` if it need not go.
+fn meeting_place<'a>(overview: Overview<'a>, name: &'a ServiceName, record: &ServiceRecord) -> Option<NodeId> {
+    let Overview { context, membership, .. } = overview;
+    let Phase::Started { owner } = record.phase else { return None };
+    let others: Vec<_> = overview.group(name).filter_map(|(n, other)| Some((n, other.destination()?))).collect();
+    if others.iter().all(|(_, at)| *at == owner) {
+        return None;
+    }
+    if let Some(to) = record.moves.follows.filter(|to| others.iter().any(|(_, at)| at == to)) {
+        return Some(to);
+    }
+    let everyone = || others.iter().copied().chain([(name, owner)]);
+    let fits_all = |host: NodeId| {
+        let allowed = |other| context.policy(other).is_none_or(|policy| context.allows(policy, host));
+        membership.takes_services(host) && everyone().all(|(other, _)| allowed(other))
+    };
+    let mut count: BTreeMap<NodeId, usize> = BTreeMap::new();
+    everyone().for_each(|(_, at)| *count.entry(at).or_default() += 1);
+    let possible = count.into_iter().filter(|(host, _)| fits_all(*host));
+    let best = possible.max_by_key(|(host, count)| (*count, Reverse(*host)));
+    best.map(|(host, _)| host).filter(|host| *host != owner)
+}

@@ -1,0 +1,90 @@
+//! Stops the services that must be stopped because their host leaves on purpose.
+//!
+//! A host that shuts down leaves like a host in maintenance: its services are migrated. One that cannot migrate, or has
+//! not done so in time, is stopped and starts elsewhere. `on_shutdown` can say otherwise. Then the host counts as empty,
+//! so it is neither fenced nor switched on, and its services return when it is back.
+
+use super::{Plan, never};
+use crate::life::{AfterStop, MigrationStage, Phase};
+use crate::overview::Overview;
+use crate::state::State;
+use crate::state::decision::{Cause, Decision, Draft, ServiceOrder, StopReason};
+use crate::state::membership::record::{NodeRecord, Standing};
+use crate::state::services::record::{MoveWait, ServiceRecord};
+use belay_config::model::OnShutdown;
+use belay_proto::entry::Departure;
+use belay_proto::{NodeId, Protocol, ServiceName, Timestamp};
+
+pub(super) const PLAN: Plan = Plan { run, due };
+pub(super) const AGAIN: Plan = Plan { run, due: never };
+
+fn run(draft: &mut Draft<'_>) {
+    let overview = draft.overview();
+    let mut stops = Vec::new();
+    for (host, node) in overview.membership.iter().filter(|(_, node)| node.is_emptied()) {
+        for (name, record) in overview.services.on(host) {
+            let why = StopReason::HostLeaves { host, comes_back: node.shuts_down() };
+            let then = after_stop(overview, name, record, (host, node));
+            stops.extend(then.map(|then| (name.clone(), ServiceOrder::Stop { then, why })));
+        }
+    }
+    stops.sort_by(|one, other| one.0.cmp(&other.0));
+    for (name, stop) in stops {
+        draft.decide(Decision::Service(name, stop), Cause::Before);
+    }
+}
+
+fn due(state: &State) -> Option<Timestamp> {
+    let overview = state.overview();
+    let hosts = overview.membership.iter().filter(|(_, node)| node.shuts_down());
+    let moments = hosts.flat_map(|(id, node)| {
+        let started = overview.services.on(id).filter(|(_, record)| record.phase.counts_as_started() && !record.frozen);
+        started.map(move |(name, _)| last_moment_to_migrate(overview, name, node))
+    });
+    moments.min()
+}
+
+/// What follows after the stop, if a service must be stopped now.
+fn after_stop(
+    overview: Overview<'_>,
+    name: &ServiceName,
+    record: &ServiceRecord,
+    (host, node): (NodeId, &NodeRecord),
+) -> Option<AfterStop> {
+    let Overview { context, membership, .. } = overview;
+    let elsewhere = AfterStop::Start { prefer: None, avoid: Some(host) };
+    match record.phase {
+        _ if record.frozen => None,
+        // This start waits for another host, which may take longer than this member should take to leave.
+        Phase::Starting { owner } => record.suspects.iter().any(|other| *other != owner).then_some(elsewhere),
+        Phase::Started { .. } if node.departure() == Some(Departure::Stop) => Some(elsewhere),
+        // `shutdown.rs` knows the order.
+        Phase::Started { .. } if context.goes_down() => None,
+        Phase::Started { .. } => {
+            let placement = &context.cluster()?.placement;
+            match context.policy(name).and_then(|policy| policy.on_shutdown).unwrap_or(placement.on_shutdown) {
+                OnShutdown::Return => Some(AfterStop::Return { until: context.time + placement.return_timeout }),
+                OnShutdown::Stop => Some(elsewhere),
+                OnShutdown::Migrate => {
+                    let blocked = matches!(record.moves.waits, Some(MoveWait::Blocked(_)));
+                    let late = last_moment_to_migrate(overview, name, node) <= context.time;
+                    (blocked || late || !context.abilities(name).migrates).then_some(elsewhere)
+                }
+            }
+        }
+        // Only members that stay could prove that the target is down, and there may be none. Its libvirt may never answer.
+        Phase::Migrating { from, to, stage: MigrationStage::Looking { source: Some(true), target: None } }
+            if from == host && context.follows(Protocol::ELECTORATE) =>
+        {
+            let lost = matches!(membership.standing(to), Some(Standing::Lost { .. }));
+            let silent = membership.get(to).is_some_and(|target| target.cannot_report().is_some());
+            (lost || silent).then_some(elsewhere)
+        }
+        _ => None,
+    }
+}
+
+/// When a service that has not migrated must be stopped, so that its host can shut down in time.
+fn last_moment_to_migrate(overview: Overview<'_>, name: &ServiceName, node: &NodeRecord) -> Timestamp {
+    node.since + overview.context.time_before_stop(name)
+}

@@ -1,0 +1,53 @@
+//! Gets lock managers their proof that a host is down, and answers them.
+//!
+//! What must never happen here: an old proof answers for a later failure. A host that was proven down may have booted
+//! again and taken locks, without its `belayd`.
+
+use super::{Plan, never};
+use crate::state::State;
+use crate::state::decision::{Cause, ClusterOrder, Decision, Draft, HostOrder};
+use crate::state::fencing::awaited::{ALARM_AFTER, Awaited};
+use crate::state::membership::ending::Fate;
+use belay_proto::{Code, Span, Timestamp};
+
+pub(super) const DOUBT: Plan = Plan { run: doubt, due: never };
+pub(super) const ANSWER: Plan = Plan { run: answer, due };
+
+/// How long a request about a running host waits. The lock manager may notice a loss before Belay does.
+const PATIENCE: Span = Span::seconds(30);
+
+/// A host that was down or shut down has been in the ring since, and is gone. Nothing proves what it did meanwhile.
+fn doubt(draft: &mut Draft<'_>) {
+    for awaited in draft.fencing().awaited().clone().into_values() {
+        if fate(draft, &awaited) == Some(Fate::Doubtful) {
+            draft.decide(Decision::Host(awaited.node, HostOrder::CountAsLost), Cause::Root);
+        }
+    }
+}
+
+/// Answers the requests whose host is proven down, and those that have waited long for a host that runs.
+fn answer(draft: &mut Draft<'_>) {
+    for (id, awaited) in draft.fencing().awaited().clone() {
+        let name = draft.node_name(awaited.node);
+        let (code, reason) = match fate(draft, &awaited) {
+            None => (Code::NoNode, format!("there is no member {name}")),
+            Some(Fate::Ended) => (Code::Success, String::new()),
+            Some(Fate::Runs) if awaited.since + PATIENCE <= draft.time() => {
+                (Code::Again, format!("{name} runs, and only its lock manager has failed: restart {name}"))
+            }
+            Some(Fate::Runs | Fate::Lost | Fate::Doubtful) => continue,
+        };
+        draft.decide(Decision::Cluster(ClusterOrder::AnswerLockManager { id, code, reason }), Cause::Root);
+    }
+}
+
+/// When the next request about a running host is answered, or becomes an alarm.
+fn due(state: &State) -> Option<Timestamp> {
+    let awaited = state.fencing().awaited().values().filter(|awaited| fate(state, awaited) == Some(Fate::Runs));
+    let due = awaited.flat_map(|awaited| [ALARM_AFTER, PATIENCE].map(|after| awaited.since + after));
+    due.filter(|due| *due > state.time()).min()
+}
+
+fn fate(state: &State, awaited: &Awaited) -> Option<Fate> {
+    state.overview().membership.fate(awaited.node, awaited.failed)
+}

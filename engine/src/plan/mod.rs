@@ -1,0 +1,85 @@
+//! Plans: what follows from the state after each entry, and when time alone makes something due.
+//!
+//! A plan reads all of the state and writes nothing. It hands each [`Decision`](crate::state::decision::Decision) to the
+//! [`Draft`], which applies it at once, so the next decision sees its effect. A plan keeps nothing between entries.
+
+mod asked_moves;
+mod better_hosts;
+pub(crate) mod checks;
+mod copies;
+mod dependants;
+mod drains;
+mod exclusive;
+mod failback;
+mod fence_requests;
+mod fencing;
+mod give_up;
+mod going_down;
+mod groups;
+mod homes;
+mod leaving;
+mod lock_managers;
+mod moves;
+mod place;
+mod rearm;
+mod reboots;
+mod shutdown;
+mod starts;
+mod stuck;
+mod switch_on;
+mod unfencing;
+mod watchdogs;
+
+use crate::state::State;
+use crate::state::decision::Draft;
+use belay_proto::Timestamp;
+
+/// One kind of decision.
+#[derive(Clone, Copy)]
+pub(crate) struct Plan {
+    run: fn(&mut Draft<'_>),
+    /// The next moment at which the plan decides something although no entry arrives. The node proposes a `Tick` then.
+    due: fn(&State) -> Option<Timestamp>,
+}
+
+/// For a plan that does not read the time.
+fn never(_: &State) -> Option<Timestamp> {
+    None
+}
+
+/// The plans in their order: the cluster, then hosts, then services. Watchdogs depend on all of them.
+pub(crate) const PLANS: &[Plan] = &[
+    rearm::PLAN,
+    going_down::PLAN,
+    checks::PLAN,
+    give_up::PLAN,
+    stuck::PLAN,
+    leaving::PLAN,
+    reboots::PLAN,
+    fence_requests::PLAN,
+    lock_managers::DOUBT,
+    fencing::PLAN,
+    switch_on::PLAN,
+    unfencing::PLAN,
+    copies::PLAN,
+    better_hosts::PLAN,
+    place::PLAN,
+    // A service that found no host to migrate to is stopped now.
+    leaving::AGAIN,
+    shutdown::PLAN,
+    dependants::PLAN,
+    failback::PLAN,
+    watchdogs::PLAN,
+];
+
+/// The plans that wait for the guards, which may take back that a host is down. They only answer requests.
+pub(crate) const AFTER_GUARDS: &[Plan] = &[lock_managers::ANSWER];
+
+pub(crate) fn run(plans: &[Plan], draft: &mut Draft<'_>) {
+    plans.iter().for_each(|plan| (plan.run)(draft));
+}
+
+/// When the first of these plans is due.
+pub(crate) fn due(plans: &[Plan], state: &State) -> Option<Timestamp> {
+    plans.iter().filter_map(|plan| (plan.due)(state)).min()
+}

@@ -1,0 +1,222 @@
+//! Begins the migrations whose turn it is, and notes what the others wait for.
+//!
+//! Each entry builds the list of wanted migrations again from the state. They begin in the order of [`MoveReason`], and
+//! within it by priority, as far as `max_migrations` allows at both ends. Migrations to better hosts (`failback.rs`) get the
+//! remaining turns. Only what an administrator asked for is stored, so a migration whose reason has gone disappears from the
+//! list.
+//!
+//! A failed migration leaves the VM where it runs, and Belay never stops a VM to move it. The next member is tried.
+//! After all have failed, the VM is reported as blocking, and tried again later.
+
+use super::Plan;
+use crate::life::Phase;
+use crate::mutant::{self, Mutant};
+use crate::overview::{Overview, Turns};
+use crate::placement::{Input, Obstacle, best};
+use crate::state::State;
+use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
+use crate::state::membership::record::NodeRecord;
+use crate::state::services::record::{MoveWait, Search, ServiceRecord};
+use belay_proto::history::EventId;
+use belay_proto::{Code, NodeId, NodeMode, ServiceName, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) const PLAN: Plan = Plan { run, due };
+
+/// Why a service should move, in the order in which migrations begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum MoveReason {
+    /// The rest of its group went there.
+    Follow,
+    /// An administrator asked for it.
+    Asked,
+    /// Its host is in maintenance or standby, or shuts down.
+    Drain,
+    /// The host that it left for maintenance is active again.
+    Home,
+    /// It breaks a required rule where it is.
+    Rule,
+}
+
+/// A wanted migration. The field order is the order in which migrations begin.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct WantedMove {
+    why: MoveReason,
+    priority: u32,
+    service: ServiceName,
+    from: NodeId,
+    /// The target; `None` for any other host.
+    to: Option<NodeId>,
+    /// The event that caused it.
+    cause: Option<EventId>,
+}
+
+/// Why a migration has no target.
+enum NoTarget {
+    /// Something else must happen first. With [`Code::Again`], it does in moments.
+    Wait(Code, String),
+    /// The migrations to all hosts that may run the service have failed.
+    Exhausted,
+}
+
+fn run(draft: &mut Draft<'_>) {
+    let wanted = wanted(draft.overview());
+    let named: BTreeSet<&ServiceName> = wanted.iter().map(|wanted| &wanted.service).collect();
+    for name in draft.overview().services.names_under_review(|record| record.moves.waits.is_some()) {
+        if !named.contains(&name) {
+            draft.decide(Decision::Service(name, ServiceOrder::MoveWaits(None)), Cause::Before);
+        }
+    }
+    if wanted.is_empty() {
+        return;
+    }
+    let mut turns = Turns::of_migrations(draft.overview());
+    let Some(mut input) = draft.overview().placement_input() else { return };
+    for wanted in wanted {
+        let name = &wanted.service;
+        let retry_at = draft.service(name).and_then(|record| record.moves.retry_at);
+        if retry_at.is_some_and(|at| at <= draft.time()) && !mutant::is(Mutant::MovesNotTriedAgain) {
+            draft.decide(Decision::Service(name.clone(), ServiceOrder::MoveAgain), Cause::Before);
+        }
+        draft.overview().take_out(&mut input, name);
+        if let Some(order) = next_step(draft.overview(), &wanted, &mut turns, &input) {
+            draft.decide(Decision::Service(name.clone(), order), wanted.cause.map_or(Cause::Before, Cause::Event));
+        }
+        draft.overview().put_in(&mut input, name);
+    }
+}
+
+/// When the next round of migrations begins for a service that no member could take.
+fn due(state: &State) -> Option<Timestamp> {
+    let Overview { context, services, .. } = state.overview();
+    let started = services.under_review().filter(|(_, record)| record.phase.counts_as_started());
+    started.filter_map(|(_, record)| record.moves.retry_at).min().filter(|_| !context.goes_down())
+}
+
+/// All wanted migrations, in order.
+fn wanted(Overview { context, membership, services }: Overview<'_>) -> Vec<WantedMove> {
+    if context.goes_down() {
+        return Vec::new();
+    }
+    let drained =
+        membership.iter().filter(|(_, node)| node.mode != NodeMode::Active && node.in_view() || node.shuts_down());
+    let draining: BTreeMap<NodeId, Option<EventId>> =
+        drained.map(|(id, node)| (id, node.drain.as_ref().map(|drain| drain.cause).or(node.last_event))).collect();
+    // Idle services on hosts that stay in use need no migration.
+    let concerned: BTreeMap<_, _> =
+        services.under_review().chain(draining.keys().flat_map(|id| services.on(*id))).collect();
+    let mut wanted = Vec::new();
+    for (name, record) in concerned {
+        let Phase::Started { owner: from } = record.phase else { continue };
+        if record.frozen && !mutant::is(Mutant::FrozenIsMoved) {
+            continue;
+        }
+        let home = record.home.filter(|home| membership.takes_services(*home));
+        let (why, to, cause) = if let Some(to) = record.moves.follows {
+            (MoveReason::Follow, Some(to), None)
+        } else if let Some(to) = record.moves.asked {
+            (MoveReason::Asked, Some(to), None)
+        } else if record.request.is_some() {
+            continue;
+        } else if let Some(cause) = draining.get(&from) {
+            (MoveReason::Drain, home, *cause)
+        } else if let Some(home) = home {
+            (MoveReason::Home, Some(home), membership.get(home).and_then(|node| node.mode_event))
+        } else if record.misplaced && !context.locked && context.disarmed.is_none() {
+            (MoveReason::Rule, None, None)
+        } else {
+            continue;
+        };
+        let priority = context.policy(name).map_or(0, |policy| policy.priority);
+        wanted.push(WantedMove { why, priority, service: name.clone(), from, to, cause });
+    }
+    wanted.sort();
+    wanted
+}
+
+fn next_step(overview: Overview<'_>, wanted: &WantedMove, turns: &mut Turns, input: &Input) -> Option<ServiceOrder> {
+    let (record, from) = (overview.services.get(&wanted.service)?, wanted.from);
+    // The migrations that began before this one may have put it right.
+    if wanted.why == MoveReason::Rule {
+        overview.broken_by(&wanted.service, record)?;
+    }
+    // Without a free turn at the source, do not search for a target: the host may have a thousand services.
+    let target = if turns.free([from]) { target(overview, wanted, record, input) } else { Ok(from) };
+    let waits = match target {
+        Ok(to) if turns.free([from, to]) => {
+            turns.take([from, to]);
+            let comes_back = |node: &NodeRecord| node.mode == NodeMode::Maintenance || node.shuts_down();
+            let returns = matches!(wanted.why, MoveReason::Drain | MoveReason::Follow)
+                && overview.membership.get(from).is_some_and(comes_back)
+                && !mutant::is(Mutant::HomeForgotten);
+            return Some(ServiceOrder::Move { from, to, returns });
+        }
+        Ok(busy) => MoveWait::Turn(Turns::no_migration(overview.context, busy)),
+        Err(NoTarget::Wait(code, reason)) if wanted.why == MoveReason::Asked => {
+            return Some(ServiceOrder::DropMove(Some((code, reason))));
+        }
+        Err(NoTarget::Wait(Code::Again, reason)) => MoveWait::Turn(reason),
+        Err(NoTarget::Wait(_, reason)) => MoveWait::Blocked(reason),
+        Err(NoTarget::Exhausted) => return Some(ServiceOrder::MoveLater),
+    };
+    (record.moves.waits.as_ref() != Some(&waits)).then_some(ServiceOrder::MoveWaits(Some(waits)))
+}
+
+/// Chooses the target of a migration. The service must not be counted in the input.
+///
+/// The checks before a start (`overview/waiting.rs`) do not apply, since the service is known to run at the source.
+fn target(
+    overview: Overview<'_>,
+    wanted: &WantedMove,
+    record: &ServiceRecord,
+    input: &Input,
+) -> Result<NodeId, NoTarget> {
+    let (Overview { context, membership, .. }, name) = (overview, &wanted.service);
+    let wait = |code, reason| Err(NoTarget::Wait(code, reason));
+    let Some(policy) = context.policy(name) else {
+        return wait(Code::NoService, "it is not in the configuration".into());
+    };
+    if !context.abilities(name).migrates {
+        let reason = format!("a {} cannot move while it runs; relocate it, which stops it first", name.kind());
+        return wait(Code::Invalid, reason);
+    }
+    if membership.get(wanted.from).is_some_and(|node| node.unresponsive.is_some()) {
+        return wait(Code::Depend, format!("the hypervisor of {} does not answer", context.node_name(wanted.from)));
+    }
+    if let Some(other) = record.extra_copies.keys().chain(&record.suspects).next() {
+        let reason = format!("a copy of it may be on {}, and must be gone first", context.node_name(*other));
+        return wait(Code::Depend, reason);
+    }
+    let mut tried = record.moves.failed.clone();
+    tried.insert(wanted.from);
+    let search = Search { prefer: wanted.to, avoid: Some(wanted.from), tried, ..Search::default() };
+    let mut probe = ServiceRecord { search, size: record.size, ..ServiceRecord::new(record.phase.clone()) };
+    probe.moves.follows = record.moves.follows.filter(|_| wanted.why == MoveReason::Follow);
+    let (probe, companions) = overview.wanted_with_group(name, &probe, policy, wanted.from);
+    let if_all_fit = |to: NodeId| match input.splits(&probe, &companions, to) {
+        true => wait(Code::Depend, "no host has room for it and for those that must run with it".into()),
+        false => Ok(to),
+    };
+    if let (Some(to), MoveReason::Follow | MoveReason::Asked | MoveReason::Home) = (wanted.to, wanted.why) {
+        // The administrator, the service's home or its group names this target, so Belay tries no other.
+        return match input.obstacle(&probe, to) {
+            None => if_all_fit(to),
+            Some(Obstacle::Tried) => Err(NoTarget::Exhausted),
+            Some(what) => wait(Code::Depend, overview.in_words(name, to, what)),
+        };
+    }
+    let weighed = input.weigh(&probe, &companions, &overview.unfit_hosts(name));
+    let free = |node: NodeId| weighed.iter().any(|host| host.node == node && host.obstacle.is_none());
+    match wanted.to.filter(|to| free(*to)).or_else(|| best(&weighed)) {
+        Some(to) => if_all_fit(to),
+        // A hypervisor may answer in a moment, so the service waits instead of being reported as blocked.
+        None if weighed.iter().any(|host| host.obstacle == Some(Obstacle::NotReady)) => {
+            wait(Code::Again, "the other hypervisors have not answered yet".into())
+        }
+        None if !record.moves.failed.is_empty() => Err(NoTarget::Exhausted),
+        None => {
+            let (code, reason) = overview.no_place(name, policy, &weighed).refusal(context);
+            wait(code, reason)
+        }
+    }
+}

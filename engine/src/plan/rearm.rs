@@ -1,0 +1,19 @@
+//! Arms the cluster when the time is over for which an administrator disarmed it.
+
+use super::Plan;
+use crate::mutant::{self, Mutant};
+use crate::state::State;
+use crate::state::decision::{Cause, ClusterOrder, Decision, Draft};
+use belay_proto::Timestamp;
+
+pub(super) const PLAN: Plan = Plan { run, due };
+
+fn run(draft: &mut Draft<'_>) {
+    if due(draft).is_some_and(|until| until <= draft.time()) && !mutant::is(Mutant::DisarmedForEver) {
+        draft.decide(Decision::Cluster(ClusterOrder::Arm), Cause::Root);
+    }
+}
+
+fn due(state: &State) -> Option<Timestamp> {
+    state.disarmed().map(|disarmed| disarmed.until)
+}

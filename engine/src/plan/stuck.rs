@@ -1,0 +1,31 @@
+//! Answers requests whose work cannot end, because libvirt on a host does not answer or `belayd` does not run there. That may
+//! take days, so administrators get their answers when the time for the work is over.
+
+use super::Plan;
+use crate::overview::Overview;
+use crate::state::State;
+use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
+use crate::state::services::record::ServiceRecord;
+use belay_proto::{NodeId, Timestamp};
+
+pub(super) const PLAN: Plan = Plan { run, due };
+
+fn run(draft: &mut Draft<'_>) {
+    if draft.overview().membership.iter().all(|(_, node)| node.in_view() && node.cannot_report().is_none()) {
+        return;
+    }
+    for name in draft.overview().services.names_under_review(ServiceRecord::has_requests) {
+        if let Some(reason) = draft.service(&name).and_then(|record| draft.overview().cannot_end(&name, record)) {
+            draft.decide(Decision::Service(name, ServiceOrder::FailRequests { reason }), Cause::Before);
+        }
+    }
+}
+
+fn due(state: &State) -> Option<Timestamp> {
+    let Overview { context, membership, services } = state.overview();
+    let silent = |id: NodeId| membership.get(id).is_some_and(|node| node.cannot_report().is_some());
+    let asked = services.under_review().filter(|(_, record)| record.has_requests());
+    let stuck = asked.filter(|(_, record)| record.awaited_hosts(context).any(silent));
+    let due = stuck.filter_map(|(name, record)| record.work_due(context.policy(name)?));
+    due.filter(|due| *due > context.time).min()
+}

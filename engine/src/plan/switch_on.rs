@@ -1,0 +1,54 @@
+//! Has fenced hosts switched on again: ends work that is not needed any more, begins the attempts that are due, and replaces
+//! members that left.
+
+use super::Plan;
+use crate::mutant::{self, Mutant};
+use crate::state::State;
+use crate::state::decision::{Cause, Decision, Draft, HostOrder};
+use crate::state::fencing::SWITCH_ON_ATTEMPTS;
+use crate::state::fencing::victim::{SwitchOn, SwitchOnStage};
+use crate::state::membership::record::Standing;
+use belay_proto::{NodeId, NodeMode, Timestamp};
+
+pub(super) const PLAN: Plan = Plan { run, due };
+
+fn run(draft: &mut Draft<'_>) {
+    let step = |(node, task): (&NodeId, &SwitchOn)| Some((*node, next_step(draft, *node, task)?, task.cause));
+    for (node, order, cause) in draft.fencing().switch_ons().iter().filter_map(step).collect::<Vec<_>>() {
+        draft.decide(Decision::Host(node, order), Cause::from(cause));
+    }
+}
+
+fn due(state: &State) -> Option<Timestamp> {
+    let moments = state.fencing().switch_ons().values().filter_map(|task| match task.stage {
+        SwitchOnStage::Waits { not_before } if not_before > state.time() => Some(not_before),
+        _ => None,
+    });
+    moments.min().filter(|_| state.disarmed().is_none())
+}
+
+fn next_step(state: &State, node: NodeId, task: &SwitchOn) -> Option<HostOrder> {
+    let record = state.node(node)?;
+    if !matches!(record.standing, Standing::Down(_)) {
+        return Some(HostOrder::EndSwitchOn);
+    }
+    if record.mode == NodeMode::Maintenance && !task.asked {
+        // An administrator may be working on the host.
+        return state.is_being_switched_on(node).then_some(HostOrder::LeaveOff { because: "it is in maintenance" });
+    }
+    let members = state.overview().membership.online();
+    let is_due = match &task.stage {
+        SwitchOnStage::Waits { not_before } => *not_before <= state.time(),
+        SwitchOnStage::Tried(attempt) => !members.contains(&attempt.by) && !mutant::is(Mutant::SwitchOnDiesWithFencer),
+        SwitchOnStage::Done { .. } | SwitchOnStage::GivenUp => false,
+    };
+    if !is_due || state.disarmed().is_some() {
+        return None;
+    }
+    if task.tries >= SWITCH_ON_ATTEMPTS {
+        return Some(HostOrder::GiveUpSwitchOn);
+    }
+    // The next member tries, since the previous one may have no connection to the device.
+    let by = *members.iter().find(|id| **id >= task.next).or(members.first())?;
+    Some(HostOrder::SwitchOn { by })
+}

@@ -1,0 +1,31 @@
+//! Asks the members to arm or to disarm their watchdogs, if the answer has changed. What was agreed with a host that is lost
+//! stays as it was.
+
+use super::{Plan, never};
+use crate::overview::Overview;
+use crate::state::decision::{Cause, Decision, Draft, HostOrder};
+use crate::state::membership::record::NodeRecord;
+use belay_proto::{NodeId, NodeMode};
+
+pub(super) const PLAN: Plan = Plan { run, due: never };
+
+fn run(draft: &mut Draft<'_>) {
+    let Overview { context, membership, .. } = draft.overview();
+    let Some(config) = context.cluster() else { return };
+    let uses = |id: NodeId| config.uses_watchdog(id) && context.disarmed.is_none();
+    let members = || membership.iter().filter(|(_, record)| record.in_view());
+    if !members().any(|(id, record)| record.watchdog.wanted || uses(id)) {
+        return;
+    }
+    // The last members of a cluster whose other hosts have left on purpose go on without quorum, and must not reset
+    // themselves. They disarm their watchdogs before the others leave.
+    let quorate = draft.are_majority(&membership.online());
+    let wanted = |id: NodeId, record: &NodeRecord| {
+        let emptied = record.mode == NodeMode::Maintenance && record.drain.as_ref().is_none_or(|drain| drain.empty);
+        uses(id) && quorate && !draft.may_leave(id) && !emptied
+    };
+    let changed = members().filter(|(id, record)| record.watchdog.wanted != wanted(*id, record));
+    for (id, armed) in changed.map(|(id, record)| (id, !record.watchdog.wanted)).collect::<Vec<_>>() {
+        draft.decide(Decision::Host(id, HostOrder::Watchdog { armed }), Cause::Before);
+    }
+}

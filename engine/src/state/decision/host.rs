@@ -1,0 +1,108 @@
+//! Decisions about a host.
+
+use crate::overview::Left;
+use crate::state::State;
+use crate::state::fencing::proof::FencedProof;
+use crate::state::journal::node_event;
+use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::{Code, NodeId, ServiceName, Span};
+
+#[derive(Debug)]
+pub(crate) enum HostOrder {
+    /// It ends its daemon, so that the others fence it: this place does not answer there, and `other` could run the service.
+    GiveUp { place: String, service: ServiceName, other: NodeId },
+    /// Nothing proves any more that it is down.
+    CountAsLost,
+    /// It is absent, and becomes a victim. With `clean_start`, a host that was never seen counts as off instead.
+    AccountFor,
+    /// A member fences it. With a head start, the victim has that long to fence the member first.
+    Fence { by: NodeId, head_start: Option<Span> },
+    /// It has neither a fence method nor a watchdog.
+    CannotFence,
+    /// The member that fenced it has left, and another one uses its device.
+    WaitForDevice,
+    /// Its devices said "off" while it was in the ring, and it has left the ring since.
+    BelieveOff,
+    /// The request to fence it gets its answer.
+    EndFenceRequest(FenceEnd),
+    /// A member switches it on again.
+    SwitchOn { by: NodeId },
+    /// All attempts to switch it on have failed.
+    GiveUpSwitchOn,
+    /// No member switches it on.
+    LeaveOff { because: &'static str },
+    /// It is a member again, or may be running, and must not be switched on.
+    EndSwitchOn,
+    /// Whether it has to unfence itself follows its standing and the configuration again.
+    UpdateStorage,
+    /// It unfences itself.
+    Unfence,
+    /// It has begun or ended to take services.
+    Available(bool),
+    /// Its drain has come so far.
+    Drain(DrainState),
+    /// It arms or disarms its watchdog.
+    Watchdog { armed: bool },
+}
+
+/// How a request to fence a host ends.
+#[derive(Debug)]
+pub(crate) enum FenceEnd {
+    Down(FencedProof),
+    Failed(String),
+    /// Its devices say "off", but it stays in the ring.
+    StillAnswers,
+    /// These hosts were lost instead.
+    HitOthers(Vec<NodeId>),
+    CameBack,
+}
+
+#[derive(Debug)]
+pub(crate) enum DrainState {
+    UnderWay,
+    Empty,
+    Blocked(Left),
+}
+
+pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Option<EventId>) {
+    let State { context, membership, fencing, requests, .. } = state;
+    match order {
+        HostOrder::GiveUp { place, service, other } => {
+            let (name, other) = (context.node_name(node), context.node_name(other));
+            let text = format!(
+                "{name} gives up its VMs, and has to be fenced: {place} does not answer there, and {other} could run {service}"
+            );
+            context.note(node_event(EventKind::Member, Severity::Error, node, text), cause);
+            membership.give_up(context, node);
+        }
+        HostOrder::CountAsLost => membership.count_as_lost(context, node),
+        HostOrder::AccountFor => state.account_for(node, false),
+        HostOrder::Fence { by, head_start } => {
+            if let Some(forged) = fencing.begin_attempt(context, membership, node, (by, head_start), cause) {
+                state.release(node, &forged);
+            }
+        }
+        HostOrder::CannotFence => fencing.lacks_methods(context, node, cause),
+        HostOrder::WaitForDevice => fencing.drop_attempt(node),
+        HostOrder::BelieveOff => state.believe_off(node),
+        HostOrder::EndFenceRequest(end) => state.end_fence_request(node, end, cause),
+        HostOrder::SwitchOn { by } => fencing.begin_switching_on(context, node, by, cause),
+        HostOrder::GiveUpSwitchOn => fencing.give_up_switching_on(context, node),
+        HostOrder::LeaveOff { because } => fencing.cancel_switch_on(context, node, because),
+        HostOrder::EndSwitchOn => fencing.end_for_returned_host(context, node, membership.is_present(node)),
+        HostOrder::UpdateStorage => {
+            for id in membership.update_storage(context, node) {
+                let reason = "the host has left; it unfences itself when it returns";
+                requests.answer(context, &id, Code::Failure, reason, None);
+            }
+        }
+        HostOrder::Unfence => membership.begin_unfencing(context, node, fencing.next_attempt(node), cause),
+        HostOrder::Available(available) => membership.note_available(node, available),
+        HostOrder::Drain(drain) => {
+            if let Some((id, code, reason)) = membership.note_drain(context, node, &drain, cause) {
+                requests.answer(context, &id, code, reason, None);
+            }
+        }
+        HostOrder::Watchdog { armed } => membership.ask_for_watchdog(context, node, armed),
+    }
+}

@@ -1,0 +1,56 @@
+//! The decisions of [plans](crate::plan) as data, and the one place that applies them.
+//!
+//! Plans get a [`Draft`], through which they can read the state and decide, and nothing else. A decision says what is to
+//! happen. Its effects on the records, its events and its sentences are here.
+
+mod cluster;
+mod host;
+mod service;
+
+use super::State;
+pub(crate) use super::journal::Cause;
+use belay_proto::{NodeId, ServiceName};
+pub(crate) use cluster::ClusterOrder;
+pub(crate) use host::{DrainState, FenceEnd, HostOrder};
+pub(crate) use service::{ServiceOrder, StopReason};
+
+/// What a plan has decided.
+#[derive(Debug)]
+pub(crate) enum Decision {
+    Service(ServiceName, ServiceOrder),
+    Host(NodeId, HostOrder),
+    Cluster(ClusterOrder),
+}
+
+/// The state while plans decide about an entry.
+pub(crate) struct Draft<'a> {
+    state: &'a mut State,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn of(state: &'a mut State) -> Self {
+        Self { state }
+    }
+
+    /// Applies a decision. Its first event names the cause.
+    pub(crate) fn decide(&mut self, decision: Decision, cause: Cause) {
+        match decision {
+            Decision::Service(name, order) => {
+                self.state.change(&name, |service| service::apply(service, order, cause));
+            }
+            Decision::Host(node, order) => {
+                let cause = cause.or_last(self.state.membership.last_event(node));
+                host::apply(self.state, node, order, cause);
+            }
+            Decision::Cluster(order) => cluster::apply(self.state, order, cause.or_last(None)),
+        }
+    }
+}
+
+impl std::ops::Deref for Draft<'_> {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        self.state
+    }
+}

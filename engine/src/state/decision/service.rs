@@ -1,0 +1,252 @@
+//! Decisions about a service.
+
+use crate::life::{AfterStop, Event, Phase};
+use crate::mutant::{self, Mutant};
+use crate::overview::Turns;
+use crate::state::journal::{Cause, event};
+use crate::state::requests::Refusal;
+use crate::state::services::extra_copies::{BESIDES_OWNER, CUT_OFF};
+use crate::state::services::managed::ManagedService;
+use crate::state::services::record::{ExtraCopy, MoveWait, Moves, Search};
+use crate::state::services::wait::{Hindrance, Wait, Waiting};
+use crate::state::shutdown::GOES_DOWN;
+use belay_proto::history::{EventKind, HistoryEvent, Severity};
+use belay_proto::{Code, NodeId, ServiceName, Span};
+use std::collections::BTreeSet;
+
+/// The pauses after the first round in which no member could start a service, or take it by migration. They double each time.
+const START_AGAIN_AFTER: Span = Span::seconds(10);
+const MOVE_AGAIN_AFTER: Span = Span::seconds(30);
+const LONGEST_PAUSE: Span = Span::seconds(300);
+
+#[derive(Debug)]
+pub(crate) enum ServiceOrder {
+    /// This host starts it.
+    Start { on: NodeId },
+    /// This host starts it when its turn comes.
+    Queue { on: NodeId },
+    /// This host must say first that it does not run there.
+    AskFirst { host: NodeId },
+    /// Something else must happen before it starts.
+    Wait(Wait),
+    /// All hosts have failed to start it. The rest of its group may go to a host where it has not failed.
+    StartLater { failed_on: BTreeSet<NodeId>, meets_at: Option<NodeId> },
+    /// The pause after that is over.
+    SearchAgain,
+    /// It does not wait for its host's reboot any more.
+    Resume,
+    /// Its host stops it.
+    Stop { then: AfterStop, why: StopReason },
+
+    /// Its host migrates it. If it `returns`, that host becomes its home.
+    Move { from: NodeId, to: NodeId, returns: bool },
+    /// Its migration waits, or is not wanted any more.
+    MoveWaits(Option<MoveWait>),
+    /// The migrations to all hosts have failed.
+    MoveLater,
+    /// The pause after that is over.
+    MoveAgain,
+    /// The migration that an administrator asked for does not take place.
+    DropMove(Option<Refusal>),
+    /// Its failed migrations do not count any more.
+    ForgetMoves,
+    /// It does not return to its home.
+    ForgetHome,
+    /// It goes where the rest of its group is, or need not.
+    Follow { to: Option<NodeId> },
+    /// It breaks no required rule where it is.
+    KeepsRules,
+    /// It migrates to this host of its failover domain as soon as it can.
+    Better { host: NodeId },
+    /// This host would be better, but its kind cannot migrate.
+    StaysDespite { host: NodeId },
+    /// Its host migrates it to a better one.
+    FailBack { from: NodeId, to: NodeId },
+
+    /// Its copy on a host that is cut off from its storage is destroyed.
+    DestroyCutOffCopy { on: NodeId },
+    /// It is frozen, so no copy is destroyed.
+    SpareCopies,
+    /// The copy on this host is the owner's.
+    OwnCopy { on: NodeId },
+    /// There is a copy on this host, so the owner is asked whether it has its own.
+    AskOwner { on: NodeId },
+    /// These hosts are asked whether they still have their copies.
+    AskHosts(BTreeSet<NodeId>),
+
+    /// Its queued requests begin, as far as they can.
+    BeginQueued,
+    /// Its present work cannot end, so all its requests get their answers.
+    FailRequests { reason: String },
+}
+
+#[derive(Debug)]
+pub(crate) enum StopReason {
+    /// If the host `comes_back`, it becomes the service's home.
+    HostLeaves { host: NodeId, comes_back: bool },
+    /// The whole cluster goes down.
+    GoesDown,
+    /// Its hard dependency is gone.
+    Without(ServiceName),
+    /// A more important exclusive service needs its host.
+    MakesRoom { host: NodeId, service: ServiceName },
+}
+
+pub(super) fn apply(service: &mut ManagedService<'_>, order: ServiceOrder, cause: Cause) {
+    let record = &mut *service.record;
+    match order {
+        ServiceOrder::Start { on } => {
+            record.by_hand_on = None;
+            service.start_on(on, cause);
+        }
+        ServiceOrder::Queue { on } => {
+            record.by_hand_on = None;
+            record.quietly(&Event::Queued);
+            record.waiting = Some(Turns::no_start(service.context, on).into());
+        }
+        ServiceOrder::AskFirst { host } => {
+            record.by_hand_on = None;
+            record.quietly(&Event::Unqueued);
+            record.waiting = Some("the host that ran it last is asked whether it runs already".to_owned().into());
+            service.ask_hosts(BTreeSet::from([host]));
+        }
+        ServiceOrder::Wait(wait) => keep_waiting(service, wait, cause),
+        ServiceOrder::StartLater { failed_on, meets_at } => start_later(service, failed_on, meets_at, cause),
+        ServiceOrder::SearchAgain => (record.search.retry_at, record.search.tried) = (None, BTreeSet::new()),
+        ServiceOrder::Resume => drop(record.quietly(&Event::WaitOver)),
+        ServiceOrder::Stop { then, why } => stop(service, then, why, cause),
+
+        ServiceOrder::Move { from, to, returns } => {
+            record.home = record.home.or(returns.then_some(from));
+            service.begin_move(from, to, cause);
+        }
+        ServiceOrder::MoveWaits(waits) => record.moves.waits = waits,
+        ServiceOrder::MoveLater => {
+            let moves = &mut record.moves;
+            if moves.retry_at.is_none() {
+                moves.retry_at = Some(service.context.time + pause(MOVE_AGAIN_AFTER, moves.rounds));
+                moves.rounds = moves.rounds.saturating_add(1);
+            }
+            let failure = moves.failure.as_deref().unwrap_or("no other member can take it");
+            moves.waits = Some(MoveWait::Blocked(format!("could not be migrated ({failure})")));
+        }
+        ServiceOrder::MoveAgain => (record.moves.retry_at, record.moves.failed) = (None, BTreeSet::new()),
+        ServiceOrder::DropMove(refusal) => {
+            record.moves.asked = None;
+            if let Some((code, reason)) = refusal {
+                service.answer(code, reason);
+            }
+        }
+        ServiceOrder::ForgetMoves => record.moves = Moves::default(),
+        ServiceOrder::ForgetHome => {
+            (record.home, record.moves) = (None, Moves { asked: record.moves.asked, ..Moves::default() });
+        }
+        ServiceOrder::Follow { to } => (record.misplaced, record.moves.follows) = (true, to),
+        ServiceOrder::KeepsRules => record.misplaced = false,
+        ServiceOrder::Better { host } => drop(record.failback_targets.insert(host)),
+        ServiceOrder::StaysDespite { host } => {
+            let (better, name) = (is_better(service, host), service.name);
+            let text =
+                format!("{better}, but a {} cannot move while it runs; relocate it, which stops it first", name.kind());
+            let stays =
+                HistoryEvent { service: Some(name.clone()), ..event(EventKind::Service, Severity::Notice, text) };
+            service.context.note(stays, cause.or_last(None));
+        }
+        ServiceOrder::FailBack { from, to } => {
+            let mut others = std::mem::take(&mut record.failback_targets);
+            others.retain(|host| *host != to || mutant::is(Mutant::FailbackRepeated));
+            service.note(EventKind::Service, Severity::Notice, is_better(service, to), cause);
+            service.begin_move(from, to, Cause::Before);
+            service.record.failback_targets = others;
+        }
+
+        ServiceOrder::DestroyCutOffCopy { on } => service.note_extra_copy(on, ExtraCopy::BeingStopped, CUT_OFF),
+        ServiceOrder::SpareCopies => record.change_copies(ExtraCopy::BeingStopped, ExtraCopy::Tolerated),
+        ServiceOrder::OwnCopy { on } => drop(record.extra_copies.remove(&on)),
+        ServiceOrder::AskOwner { on } => service.note_extra_copy(on, ExtraCopy::AskingOwner, BESIDES_OWNER),
+        ServiceOrder::AskHosts(hosts) => service.ask_hosts(hosts),
+
+        ServiceOrder::BeginQueued => service.run_queue(),
+        ServiceOrder::FailRequests { reason } => {
+            for id in std::mem::take(&mut record.queue) {
+                service.answer_request(&id, Code::Again, reason.clone());
+            }
+            service.answer(Code::Failure, reason);
+        }
+    }
+}
+
+fn keep_waiting(service: &mut ManagedService<'_>, wait: Wait, cause: Cause) {
+    service.record.quietly(&Event::Unqueued);
+    let text = wait.words(service.context);
+    // A request waits if the hindrance passes in moments, and is answered if it may take long.
+    let lasts = wait.code != Code::Again || matches!(wait.on, Hindrance::Locked | Hindrance::GoesDown);
+    // The history has each hindrance once, whichever numbers change in its details. A shutdown has an event of its own.
+    let is_known = service.record.waiting.as_ref().is_some_and(|former| former.is_for(&wait.on, &text));
+    if lasts && !is_known && wait.on != Hindrance::GoesDown {
+        service.note(EventKind::Blocked, Severity::Warning, format!("cannot be started: {text}"), cause);
+    }
+    if lasts && service.record.request.is_some() {
+        service.answer(wait.code, format!("it will be started when it can: {text}"));
+    }
+    service.record.waiting = Some(Waiting::new(service.context, wait.on, text));
+}
+
+fn start_later(service: &mut ManagedService<'_>, failed_on: BTreeSet<NodeId>, meets_at: Option<NodeId>, cause: Cause) {
+    service.record.quietly(&Event::Unqueued);
+    let Search { rounds, tried, last_failure, .. } = std::mem::take(&mut service.record.search);
+    let pause = pause(START_AGAIN_AFTER, rounds);
+    let failure = last_failure.unwrap_or_else(|| "no member could start it".into());
+    let text = format!("no member could start it, trying again in {pause}: {failure}");
+    service.note(EventKind::Blocked, Severity::Error, text, cause);
+    service.record.search = Search {
+        failed_on,
+        meets_at,
+        tried,
+        rounds: rounds.saturating_add(1),
+        retry_at: Some(service.context.time + pause),
+        last_failure: Some(failure.clone()),
+        ..Search::default()
+    };
+    service.record.waiting = Some(format!("no member could start it: {failure}").into());
+    service.answer(Code::Failure, failure);
+}
+
+fn pause(first: Span, rounds: u32) -> Span {
+    Span(first.0.saturating_mul(1 << rounds.min(10))).min(LONGEST_PAUSE)
+}
+
+fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, cause: Cause) {
+    let record = &mut *service.record;
+    let (severity, text) = match why {
+        StopReason::HostLeaves { host, comes_back } => {
+            record.home = record.home.or(comes_back.then_some(host));
+            if let Phase::Migrating { to, .. } = record.phase {
+                // It may have a copy.
+                record.suspects.insert(to);
+            }
+            service.happens(&Event::ToStop { then }, cause);
+            return;
+        }
+        StopReason::GoesDown => {
+            record.home = record.home.or(record.phase.owner());
+            (Severity::Notice, format!("is stopped: {GOES_DOWN}"))
+        }
+        StopReason::Without(other) => {
+            (Severity::Warning, format!("is stopped, because {other}, which it depends on, is gone"))
+        }
+        StopReason::MakesRoom { host, service: other } => {
+            let here = service.place(host);
+            (
+                Severity::Warning,
+                format!("has to make room on {here} for {other}, which is exclusive with a higher priority"),
+            )
+        }
+    };
+    service.note(EventKind::Service, severity, text, cause);
+    service.begin_stop(then);
+}
+
+fn is_better(service: &ManagedService<'_>, host: NodeId) -> String {
+    format!("{} is available, which is better for it by its failover domain", service.place(host))
+}

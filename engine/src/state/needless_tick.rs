@@ -1,0 +1,58 @@
+//! A check of the plans, for tests and the simulator: a `Tick` decides nothing before the state says that something is due.
+//!
+//! If one at the time of the last entry does, a plan needed what a later plan decided. If a later one does, a plan has a wrong
+//! `due`. In both cases an idle cluster would wait for an entry that no member proposes.
+
+use super::State;
+use belay_proto::entry::{Entry, What};
+use belay_proto::{NodeId, Span, Timestamp};
+use std::fmt::Debug;
+
+/// How far to look ahead if nothing is due.
+const FAR: Span = Span::seconds(7 * 24 * 3600);
+
+impl State {
+    /// What a `Tick` would decide although nothing is due.
+    #[must_use]
+    pub fn needless_tick_decides(&self) -> Option<String> {
+        let due = self.wake_at_or_due().unwrap_or(self.time() + FAR);
+        let mut copy = self.clone();
+        if let Some(what) = tick(self, &mut copy, self.time()) {
+            return Some(format!("a tick at the same time decides: {what}"));
+        }
+        let last = Some(due - Span::millis(1)).filter(|last| *last > self.time())?;
+        let what = tick(self, &mut copy, last)?;
+        Some(format!("a tick after {}, before anything is due, decides: {what}", last.since(self.time())))
+    }
+}
+
+/// Applies a `Tick` to a copy of the state, and describes the first difference.
+fn tick(state: &State, copy: &mut State, time: Timestamp) -> Option<String> {
+    // An entry also shows that its proposer is alive, and no host has this number.
+    let events = copy.apply(&Entry::new(NodeId(0), time, What::Tick));
+    if let Some(event) = events.first() {
+        return Some(event.service.as_ref().map_or(event.text.clone(), |name| format!("{name} {}", event.text)));
+    }
+    let mut services = state.services.iter().zip(copy.services.iter());
+    let mut hosts = state.membership.iter().zip(copy.membership.iter());
+    let shutdown = |state: &'_ State| {
+        let context = &state.context;
+        (context.shutdown.clone(), context.hosts_shut_down.clone(), context.hosts_go_in_a_row)
+    };
+    services
+        .find_map(|((name, old), (_, new))| difference(name, old, new))
+        .or_else(|| hosts.find_map(|((id, old), (_, new))| difference(&id, old, new)))
+        .or_else(|| difference(&"fencing", &state.fencing, &copy.fencing))
+        .or_else(|| difference(&"shutdown", &shutdown(state), &shutdown(copy)))
+}
+
+/// The lines of `Debug` from the first one that differs.
+fn difference<T: PartialEq + Debug>(name: &impl std::fmt::Display, old: &T, new: &T) -> Option<String> {
+    if old == new {
+        return None;
+    }
+    let (old, new) = (format!("{old:#?}"), format!("{new:#?}"));
+    let same = old.lines().zip(new.lines()).take_while(|(old, new)| old == new).count();
+    let part = |text: &str| text.lines().skip(same).take(4).map(str::trim).collect::<Vec<_>>().join(" ");
+    Some(format!("{name}: {} becomes {}", part(&old), part(&new)))
+}

@@ -1,0 +1,59 @@
+//! Requests for maintenance and standby. Belay empties such a host by live migration and places nothing on it, until an
+//! administrator changes the mode. The mode outlasts restarts.
+//!
+//! A host in maintenance gets its VMs back when it is active again (each service's record knows its home); a host in
+//! standby does not. The request is answered when the host is empty or blocked (`plan/drains.rs`).
+//!
+//! The mode does not change fencing: a host that disappears in maintenance may still run a VM. An empty host that
+//! leaves in an orderly way is not fenced.
+
+use crate::mutant::{self, Mutant};
+use crate::state::State;
+use crate::state::journal::node_event;
+use crate::state::services::record::Moves;
+use belay_proto::history::{EventKind, Severity};
+use belay_proto::{Code, NodeId, NodeMode, RequestId};
+
+impl State {
+    /// An administrator changes the mode of a host.
+    pub(super) fn set_mode(&mut self, id: &RequestId, by: &str, node: NodeId, mode: NodeMode, reason: &str) {
+        let name = self.context.node_name(node);
+        let Some(before) = self.membership.get(node).map(|record| record.mode) else {
+            return self.answer(id, Code::NoNode, format!("there is no member {name}"));
+        };
+        if let Some(former) = self.membership.take_drain_request(node) {
+            self.answer(&former, Code::Again, "superseded by a later request");
+        }
+        let because = if reason.is_empty() { String::new() } else { format!(": {reason}") };
+        let text = if mode == before {
+            format!("{by} asked for {name} to be {}, which it is{because}", mode.word())
+        } else {
+            format!("{name} is {} by {by}{because}", mode.verb())
+        };
+        let cause = self.context.note(node_event(EventKind::Request, Severity::Notice, node, text), None);
+        self.membership.set_mode(&self.context, node, mode, reason, id, cause);
+        self.set_homes(node, mode);
+        if mode == NodeMode::Active {
+            let back = self.services.under_review().filter(|(_, record)| record.home == Some(node)).count();
+            let reason = if back == 0 { String::new() } else { format!("{back} VMs are brought back") };
+            self.answer(id, Code::Success, reason);
+        }
+    }
+
+    fn set_homes(&mut self, node: NodeId, mode: NodeMode) {
+        self.services.change_each(|record| {
+            let here = record.phase.owner() == Some(node);
+            match mode {
+                NodeMode::Maintenance if here && !mutant::is(Mutant::HomeForgotten) => {
+                    record.home.get_or_insert(node);
+                }
+                NodeMode::Standby if record.home == Some(node) => record.home = None,
+                _ => {}
+            }
+            if here || record.home == Some(node) {
+                // An administrator is looking after this host, so failed migrations are tried again.
+                record.moves = Moves { asked: record.moves.asked, ..Moves::default() };
+            }
+        });
+    }
+}

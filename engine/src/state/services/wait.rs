@@ -1,0 +1,218 @@
+//! What keeps a service from starting: as data, by which the engine decides, and as a sentence for administrators.
+
+use crate::state::context::Context;
+use crate::state::loss::UNKNOWN;
+use crate::state::requests::Refusal;
+use crate::state::shutdown::GOES_DOWN;
+use crate::state::switches::LOCKED;
+use belay_proto::{Code, NodeId, Protocol, ServiceName, ServiceState, Since, Span};
+use serde::{Deserialize, Serialize};
+
+/// How long the first start of a service waits for hosts that are in the configuration and have never joined. On the first
+/// day of a cluster, one of them may run it already.
+pub(crate) const NEW_HOST_TIMEOUT: Span = Span::seconds(600);
+
+/// What must change before a service can start.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Hindrance {
+    /// The services are locked.
+    Locked,
+    /// The cluster shuts down.
+    GoesDown,
+    /// The configuration does not have it.
+    NotConfigured,
+    /// The cluster lost its state, and it may have been disabled.
+    StateLost,
+    /// With `two_node`, this absent host may start it too.
+    OtherHalf(NodeId),
+    /// This host has never joined.
+    NeverJoined(NodeId),
+    /// The hypervisor of this host has never answered.
+    Unheard(NodeId),
+    /// This host has joined, and has not said yet what it runs.
+    JustJoined(NodeId),
+    /// This host has joined, and its hypervisor does not answer.
+    Unresponsive(NodeId),
+    /// Members are asked for it.
+    Asked,
+    /// This host was asked for it, and is absent.
+    AskedAbsent(NodeId),
+    /// This host was asked for it, and its hypervisor does not answer.
+    AskedSilent(NodeId),
+    /// A copy runs on this host.
+    Copy(NodeId),
+    /// A failed stop may have left a copy on this host.
+    Suspect(NodeId),
+    /// The service that it depends on does not run.
+    Dependency {
+        /// That service.
+        service: ServiceName,
+        /// Its state.
+        state: ServiceState,
+    },
+    /// The service that it depends on is about to be stopped, because its own dependency is gone.
+    DependencyStops(ServiceName),
+    /// The service that it depends on is about to leave its host.
+    DependencyLeaves(ServiceName),
+    /// The hypervisors of these hosts have not answered yet.
+    Hypervisors(Vec<NodeId>),
+    /// Hosts have no access to their storage yet.
+    Storage,
+    /// No host is available, or none of this restricted failover domain.
+    NoMember(Option<String>),
+    /// No host has so many MiB free.
+    Memory(u64),
+    /// No host has so many CPUs free.
+    Cpus(u64),
+    /// Other services or rules keep it from all hosts.
+    NoRoom,
+    /// A less important exclusive service must stop first.
+    TakesOver {
+        /// That service.
+        service: ServiceName,
+        /// Its host.
+        host: NodeId,
+    },
+}
+
+/// A hindrance, with what a request gets as its answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Wait {
+    pub(crate) on: Hindrance,
+    /// [`Code::Again`] if the hindrance passes in moments.
+    pub(crate) code: Code,
+    /// More about it, which may change with each entry.
+    pub(crate) details: Option<String>,
+}
+
+impl Wait {
+    pub(crate) fn new(code: Code, on: Hindrance) -> Self {
+        Self { on, code, details: None }
+    }
+
+    pub(crate) fn with(self, details: String) -> Self {
+        Self { details: Some(details), ..self }
+    }
+
+    pub(crate) fn refusal(&self, context: &Context) -> Refusal {
+        (self.code, self.words(context))
+    }
+
+    pub(crate) fn words(&self, context: &Context) -> String {
+        let name = |id: &NodeId| context.node_name(*id);
+        let first = match &self.on {
+            Hindrance::Locked => LOCKED.to_owned(),
+            Hindrance::GoesDown => GOES_DOWN.to_owned(),
+            Hindrance::NotConfigured => "it is not in the configuration".to_owned(),
+            Hindrance::StateLost => UNKNOWN.to_owned(),
+            Hindrance::OtherHalf(id) => {
+                format!("{} may be quorate by itself and start it too, until it is back or proven to be down", name(id))
+            }
+            Hindrance::NeverJoined(id) => format!(
+                "{0} has never joined and may run it already: start belayd there; if nothing runs there, type: belay \
+                 ack-fence {0}; otherwise it starts after {NEW_HOST_TIMEOUT}",
+                name(id)
+            ),
+            Hindrance::Unheard(id) => format!(
+                "the hypervisor of {} has never answered, and it may run it already; otherwise it starts after \
+                 {NEW_HOST_TIMEOUT}",
+                name(id)
+            ),
+            Hindrance::JustJoined(id) => format!("{} has just joined and has not said yet what it runs", name(id)),
+            Hindrance::Unresponsive(id) => {
+                format!("the hypervisor of {0} does not answer, and {0} may run it already", name(id))
+            }
+            Hindrance::Asked => "the members are asked whether it runs already".to_owned(),
+            Hindrance::AskedAbsent(id) => format!("it may run on {}, which has to come back or be fenced", name(id)),
+            Hindrance::AskedSilent(id) => format!("it may run on {}, which cannot say so", name(id)),
+            Hindrance::Copy(id) => format!("a copy runs on {}, and must be gone first", name(id)),
+            Hindrance::Suspect(id) => {
+                format!("a copy may have been left on {}, which has to come back or be fenced", name(id))
+            }
+            Hindrance::Dependency { service, state } => format!("it depends on {service}, which is {state}"),
+            Hindrance::DependencyStops(service) => format!("it depends on {service}, which is to be stopped itself"),
+            Hindrance::DependencyLeaves(service) => {
+                format!("it depends on {service}, which is to leave a host that shuts down")
+            }
+            Hindrance::Hypervisors(ids) => {
+                format!("the hypervisor of {} has not answered yet", context.node_names(ids))
+            }
+            Hindrance::Storage => "no access to storage yet".to_owned(),
+            Hindrance::NoMember(None) => "no member can run it".to_owned(),
+            Hindrance::NoMember(Some(domain)) => {
+                format!("no member of its restricted failover domain {domain} is online")
+            }
+            Hindrance::Memory(needs) => format!("no host has {needs} MiB free"),
+            Hindrance::Cpus(needs) => format!("no host has {needs} CPUs free"),
+            Hindrance::NoRoom => "no host can take it now".to_owned(),
+            Hindrance::TakesOver { service, host } => {
+                format!("{service} is being stopped on {}, which it takes over", name(host))
+            }
+        };
+        match &self.details {
+            Some(details) => format!("{first}: {details}"),
+            None => first,
+        }
+    }
+}
+
+/// Why a service does not run, as its record has it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Waiting {
+    /// Only a sentence.
+    Said(String),
+    /// Placement has found a hindrance.
+    For {
+        /// The hindrance.
+        hindrance: Hindrance,
+        /// The sentence about it.
+        text: String,
+    },
+}
+
+impl Waiting {
+    pub(crate) fn new(context: &Context, hindrance: Hindrance, text: String) -> Self {
+        if context.protocol >= Protocol::PLANS { Self::For { hindrance, text } } else { Self::Said(text) }
+    }
+
+    /// The sentence.
+    #[must_use]
+    pub fn words(&self) -> &str {
+        let (Self::Said(text) | Self::For { text, .. }) = self;
+        text
+    }
+
+    /// Whether this is about the same hindrance, which has this sentence now.
+    pub(crate) fn is_for(&self, on: &Hindrance, text: &str) -> bool {
+        match self {
+            Self::For { hindrance, .. } => hindrance == on,
+            // Members with an older protocol have only the sentence, and all must decide the same.
+            Self::Said(said) => said.split(": ").next() == text.split(": ").next(),
+        }
+    }
+}
+
+impl From<String> for Waiting {
+    fn from(text: String) -> Self {
+        Self::Said(text)
+    }
+}
+
+impl Since for Waiting {
+    fn since(&self) -> Protocol {
+        match self {
+            Self::Said(_) => Protocol::FIRST,
+            Self::For { hindrance, .. } => hindrance.since(),
+        }
+    }
+}
+
+belay_proto::since! {
+    enum Hindrance {
+        PLANS: Locked, GoesDown, NotConfigured, StateLost, OtherHalf(host), NeverJoined(host), Unheard(host),
+            JustJoined(host), Unresponsive(host), Asked, AskedAbsent(host), AskedSilent(host), Copy(host), Suspect(host),
+            Dependency { service, state }, DependencyStops(service), DependencyLeaves(service), Hypervisors(hosts),
+            Storage, NoMember(domain), Memory(needs), Cpus(needs), NoRoom, TakesOver { service, host };
+    }
+}
