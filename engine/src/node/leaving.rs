@@ -5,7 +5,7 @@
 
 use super::{Action, HEARTBEAT_MS, Node, Now};
 use crate::state::membership::record::Standing;
-use crate::state::work::{Work, WorkKind};
+use crate::work::{Work, WorkKind};
 use belay_proto::entry::{Departure, What};
 use belay_proto::history::Severity;
 use belay_proto::{Index, OwnershipEpoch, ServiceName, Span};

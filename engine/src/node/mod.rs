@@ -37,7 +37,7 @@ mod waiting;
 use crate::mutant::{self, Mutant};
 use crate::state::State;
 pub use crate::state::config::FileRefusal;
-use crate::state::work::Assignments;
+use crate::work::Assignments;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{DefinitionReply, Disarmed, FoundDefinition, Phase, Rights, Status, Verdict, WhyReply};
 use belay_proto::entry::{Departure, Entry};

@@ -2,7 +2,7 @@
 
 use super::FileRefusal;
 use crate::state::corosync::CorosyncWork;
-use crate::state::work::Assignments;
+use crate::work::Assignments;
 use belay_proto::control::Verdict;
 use belay_proto::entry::{Departure, Entry, Request, What};
 use belay_proto::history::{HistoryEvent, Severity};

@@ -7,8 +7,8 @@
 use super::large::{PartialEntry, parts};
 use super::{Action, Node, Now, SILENT_AFTER_MS, survivor};
 use crate::mutant::{self, Mutant};
-use crate::state::work::Assignments;
 use crate::state::{Electorate, State};
+use crate::work::Assignments;
 use belay_config::Validated;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::{Entry, Member, View, What};

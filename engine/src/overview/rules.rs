@@ -7,9 +7,8 @@
 use super::Overview;
 use crate::life::Phase;
 use crate::placement::{Input, Wanted, best};
-use crate::state::services::record::{MoveWait, ServiceRecord};
+use crate::state::services::record::ServiceRecord;
 use belay_config::model::{Affinity, Policy};
-use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::{NodeId, ServiceName};
 use std::collections::BTreeSet;
 
@@ -98,22 +97,5 @@ impl<'a> Overview<'a> {
             Some(Wanted { group_comes: true, ..record.wanted(other, self.context.policy(other)?) })
         };
         (Wanted { group_comes: true, ..wanted }, others.into_iter().filter_map(companion).collect())
-    }
-
-    /// Running services that break a required rule and cannot be migrated.
-    pub(crate) fn rule_alarms(self) -> impl Iterator<Item = Alarm> {
-        let misplaced = self.services.under_review().filter(|(_, record)| record.misplaced);
-        misplaced.filter_map(move |(name, record)| {
-            let Phase::Started { owner } = record.phase else { return None };
-            let why = match &record.moves.waits {
-                _ if record.frozen => "it is frozen",
-                _ if self.context.locked => "the cluster is locked",
-                Some(MoveWait::Blocked(reason)) => reason,
-                _ => return None,
-            };
-            let (rule, host) = (self.broken_by(name, record)?, self.context.node_name(owner));
-            let text = format!("{name} runs on {host} against {rule}, and stays: {why}");
-            Some(AlarmKind::VmBreaksRule.alarm(text).on([host]).of([name]))
-        })
     }
 }

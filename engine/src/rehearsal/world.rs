@@ -2,7 +2,7 @@
 
 use crate::life::Phase;
 use crate::state::State;
-use crate::state::work::{Work, WorkKind};
+use crate::work::{Work, WorkKind};
 use belay_proto::entry::{FenceOutcome, Member, View, What, WorkOutcome};
 use belay_proto::ring::{RingId, RoundId};
 use belay_proto::{BootId, Incarnation, Index, NodeId, ServiceName, Term};

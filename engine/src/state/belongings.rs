@@ -11,14 +11,17 @@
 //! host does not know them.
 
 use super::State;
+use super::context::Context;
 use super::journal::Cause;
 use super::services::record::ServiceRecord;
-use super::work::AssignedBelongings;
 use crate::life::Phase;
+use crate::overview::Overview;
+use crate::work::AssignedBelongings;
 use belay_config::Cluster;
 use belay_config::model::Service;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::belongings::{Belongings, Carried, PackedFiles, Part};
+use belay_proto::disks::KnownDisks;
 use belay_proto::history::Severity;
 use belay_proto::{NodeId, OwnershipEpoch, Protocol, ServiceName};
 use serde::{Deserialize, Serialize};
@@ -98,30 +101,6 @@ impl AllBelongings {
 }
 
 impl State {
-    /// What the host must know that runs a VM, or ran it last. The others learn nothing of it.
-    pub(super) fn assigned_belongings(
-        &self,
-        me: NodeId,
-        name: &ServiceName,
-        record: &ServiceRecord,
-        configured: Option<&Service>,
-    ) -> Option<AssignedBelongings> {
-        configured?.kind.vm()?;
-        let reports = self.context.protocol >= Protocol::BELONGINGS && record.kept_on() == Some(me);
-        let has_moments = knows_moments(record, me, self.belongings.has_moments(name));
-        reports.then(|| AssignedBelongings { carried: self.belongings.of(name), has_moments })
-    }
-
-    /// What a VM had last, for a start or a migration.
-    pub(super) fn belongings(&self, me: NodeId, name: &ServiceName, record: &ServiceRecord) -> Belongings {
-        let ran_here = record.ran_on == Some(me);
-        let ran_on = record.ran_on.filter(|_| !ran_here).map(|host| self.context.node_name(host));
-        let resumes = record.resumes || record.saved_on == Some(me);
-        let (disks, carried) = (self.definitions.disks(name), self.belongings.of(name));
-        let older = self.belongings.older.get(name).cloned().unwrap_or_default();
-        Belongings { ran_here, resumes, ran_on, disks, carried, older, ..Belongings::default() }
-    }
-
     /// A host has booted before its VMs started elsewhere. It could not report what they wrote while it had no quorum, as the
     /// last host of a shutdown, so they start there if they can.
     pub(super) fn prefer_for_belongings(&mut self, host: NodeId) {
@@ -192,31 +171,6 @@ impl State {
             self.change(vm, |service| service.observe(from, Severity::Warning, text, Cause::Before));
         }
     }
-
-    /// What would be missing if a host were lost, and what is missing already.
-    pub(super) fn belongings_alarms(&self) -> impl Iterator<Item = Alarm> {
-        let all = self.belongings.parts.iter();
-        let all = all.flat_map(|(vm, parts)| parts.iter().map(move |(part, carried)| (vm, *part, carried)));
-        let only_on_one_host = all.filter_map(|(vm, part, carried)| {
-            let (why, words) = (only_there(carried)?, part.words());
-            let record = self.services.get(vm)?;
-            let host = self.context.node_name(record.kept_on()?);
-            let text = if part.precedes_start() {
-                format!("{vm} cannot start without {host}, the only host that has its {words}: {why}")
-            } else {
-                format!("{vm} loses its {words} without {host}: {why}")
-            };
-            Some(AlarmKind::VmFilesOnOneHost.alarm(text).on([host]).of([vm]))
-        });
-        let refused = self.belongings.refused.iter().filter_map(|(vm, why)| {
-            let record = self.services.get(vm)?;
-            let owner = record.phase.owner().filter(|owner| record.moments_on != Some(*owner))?;
-            let host = self.context.node_name(owner);
-            let text = format!("libvirt on {host} does not take the snapshots and checkpoints of {vm}: {why}");
-            Some(AlarmKind::SnapshotsRefused.alarm(text).on([host]).of([vm]))
-        });
-        only_on_one_host.chain(refused)
-    }
 }
 
 fn bytes(carried: &Carried) -> usize {
@@ -232,6 +186,65 @@ fn knows_moments(record: &ServiceRecord, host: NodeId, some: bool) -> bool {
 /// Why only one host has it.
 fn only_there(carried: &Carried) -> Option<&str> {
     carried.files.as_ref().err().filter(|_| carried.storage.is_none()).map(String::as_str)
+}
+
+impl AllBelongings {
+    /// What would be missing if a host were lost, and what is missing already.
+    pub(crate) fn alarms(&self, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
+        let all = self.parts.iter();
+        let all = all.flat_map(|(vm, parts)| parts.iter().map(move |(part, carried)| (vm, *part, carried)));
+        let only_on_one_host = all.filter_map(|(vm, part, carried)| {
+            let (why, words) = (only_there(carried)?, part.words());
+            let record = overview.services.get(vm)?;
+            let host = overview.context.node_name(record.kept_on()?);
+            let text = if part.precedes_start() {
+                format!("{vm} cannot start without {host}, the only host that has its {words}: {why}")
+            } else {
+                format!("{vm} loses its {words} without {host}: {why}")
+            };
+            Some(AlarmKind::VmFilesOnOneHost.alarm(text).on([host]).of([vm]))
+        });
+        let refused = self.refused.iter().filter_map(|(vm, why)| {
+            let record = overview.services.get(vm)?;
+            let owner = record.phase.owner().filter(|owner| record.moments_on != Some(*owner))?;
+            let host = overview.context.node_name(owner);
+            let text = format!("libvirt on {host} does not take the snapshots and checkpoints of {vm}: {why}");
+            Some(AlarmKind::SnapshotsRefused.alarm(text).on([host]).of([vm]))
+        });
+        only_on_one_host.chain(refused)
+    }
+
+    /// What the host must know that runs a VM, or ran it last. The others learn nothing of it.
+    pub(crate) fn assigned(
+        &self,
+        overview: Overview<'_>,
+        me: NodeId,
+        name: &ServiceName,
+        record: &ServiceRecord,
+        configured: Option<&Service>,
+    ) -> Option<AssignedBelongings> {
+        configured?.kind.vm()?;
+        let reports = overview.context.protocol >= Protocol::BELONGINGS && record.kept_on() == Some(me);
+        let has_moments = knows_moments(record, me, self.has_moments(name));
+        reports.then(|| AssignedBelongings { carried: self.of(name), has_moments })
+    }
+
+    /// What a VM had last, for a start or a migration.
+    pub(crate) fn for_work(
+        &self,
+        context: &Context,
+        disks: KnownDisks,
+        me: NodeId,
+        name: &ServiceName,
+        record: &ServiceRecord,
+    ) -> Belongings {
+        let ran_here = record.ran_on == Some(me);
+        let ran_on = record.ran_on.filter(|_| !ran_here).map(|host| context.node_name(host));
+        let resumes = record.resumes || record.saved_on == Some(me);
+        let carried = self.of(name);
+        let older = self.older.get(name).cloned().unwrap_or_default();
+        Belongings { ran_here, resumes, ran_on, disks, carried, older, ..Belongings::default() }
+    }
 }
 
 belay_proto::since! {

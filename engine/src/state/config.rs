@@ -7,6 +7,7 @@ use super::journal::{Cause, event, node_event};
 use super::membership::record::{NodeRecord, Standing};
 use super::services::record::ServiceRecord;
 use crate::life::{Phase, Wanted};
+use crate::overview::Overview;
 use belay_config::Validated;
 use belay_config::model::Node;
 use belay_proto::history::{EventKind, Severity};
@@ -85,7 +86,9 @@ impl State {
                     present.version
                 ));
             }
-            if let Some(why) = self.strands_services(&config).or_else(|| self.costs_quorum(present, &config)) {
+            if let Some(why) =
+                strands_services(self.overview(), &config).or_else(|| costs_quorum(self.overview(), present, &config))
+            {
                 return Err(why);
             }
         }
@@ -97,36 +100,6 @@ impl State {
         }
         self.configure(text, config);
         Ok(version)
-    }
-
-    /// A host that is removed leaves the cluster, and no other host may start what runs there. A lost host counts as off.
-    fn strands_services(&self, config: &Validated) -> Option<String> {
-        let lost = |record: &NodeRecord| matches!(record.standing, Standing::Lost { .. });
-        let removed = self.membership.iter().filter(|(id, record)| !config.nodes.contains_key(id) && !lost(record));
-        removed.into_iter().find_map(|(id, record)| {
-            let mut services =
-                self.services.on(id).map(|(name, _)| name).filter(|name| config.services.contains_key(*name));
-            let (service, name) = (services.next()?, self.context.node_name(id));
-            let start = if record.in_view() { "" } else { "start belayd there, and " };
-            Some(format!(
-                "{service} is on {name}, which this removes: first {start}move its VMs away with belay standby {name}"
-            ))
-        })
-    }
-
-    /// Corosync counts the votes of the new configuration as soon as it is in force.
-    fn costs_quorum(&self, present: &Validated, config: &Validated) -> Option<String> {
-        let votes = |config: &Validated| config.nodes.values().map(|node| (node.id, node.votes)).collect::<Vec<_>>();
-        let same = votes(present) == votes(config) && present.quorum() == config.quorum();
-        let online: u32 =
-            config.nodes.values().filter(|node| self.membership.is_present(node.id)).map(|node| node.votes).sum();
-        (!same && online < config.quorum()).then(|| {
-            format!(
-                "it would cost the quorum: the online hosts have {online} votes, and {} are needed; first start the other hosts, or \
-                 add one host at a time",
-                config.quorum()
-            )
-        })
     }
 
     fn configure(&mut self, text: &str, config: Validated) {
@@ -269,4 +242,34 @@ fn for_newer_members(config: &Validated) -> String {
     let new = |name: &&ServiceName| name.since() > Protocol::FIRST;
     let what = config.services.keys().find(new).map_or("this configuration", ServiceName::as_str);
     format!("Belay is older on some hosts, and cannot read {what}: upgrade it there first")
+}
+
+/// A host that is removed leaves the cluster, and no other host may start what runs there. A lost host counts as off.
+fn strands_services(overview: Overview<'_>, config: &Validated) -> Option<String> {
+    let lost = |record: &NodeRecord| matches!(record.standing, Standing::Lost { .. });
+    let removed = overview.membership.iter().filter(|(id, record)| !config.nodes.contains_key(id) && !lost(record));
+    removed.into_iter().find_map(|(id, record)| {
+        let mut services =
+            overview.services.on(id).map(|(name, _)| name).filter(|name| config.services.contains_key(*name));
+        let (service, name) = (services.next()?, overview.context.node_name(id));
+        let start = if record.in_view() { "" } else { "start belayd there, and " };
+        Some(format!(
+            "{service} is on {name}, which this removes: first {start}move its VMs away with belay standby {name}"
+        ))
+    })
+}
+
+/// Corosync counts the votes of the new configuration as soon as it is in force.
+fn costs_quorum(overview: Overview<'_>, present: &Validated, config: &Validated) -> Option<String> {
+    let votes = |config: &Validated| config.nodes.values().map(|node| (node.id, node.votes)).collect::<Vec<_>>();
+    let same = votes(present) == votes(config) && present.quorum() == config.quorum();
+    let online: u32 =
+        config.nodes.values().filter(|node| overview.membership.is_present(node.id)).map(|node| node.votes).sum();
+    (!same && online < config.quorum()).then(|| {
+        format!(
+            "it would cost the quorum: the online hosts have {online} votes, and {} are needed; first start the other hosts, or \
+             add one host at a time",
+            config.quorum()
+        )
+    })
 }

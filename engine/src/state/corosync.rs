@@ -12,6 +12,7 @@
 
 use super::State;
 use super::journal::{event, node_event};
+use crate::overview::Overview;
 use belay_config::corosync;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::{EventKind, Severity};
@@ -21,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What the hosts have reported.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Corosync {
+pub(crate) struct Corosync {
     hosts: BTreeMap<NodeId, Host>,
     /// Whether the hosts encrypt now.
     encrypted: bool,
@@ -78,78 +79,19 @@ impl State {
         let Some(config) = self.context.cluster().filter(|config| config.nodes.contains_key(&me)) else {
             return CorosyncWork { stop: self.corosync.removed.contains(&me), ..CorosyncWork::default() };
         };
-        let all_reported = self.corosync_members().all(|id| self.corosync.hosts.contains_key(&id));
-        let text = all_reported.then(|| corosync::write_for(self.protocol(), config, self.should_encrypt()));
-        let first = self.corosync_members().next() == Some(me);
+        let all_reported = members(self.overview()).all(|id| self.corosync.hosts.contains_key(&id));
+        let text = all_reported
+            .then(|| corosync::write_for(self.protocol(), config, self.corosync.should_encrypt(self.overview())));
+        let first = members(self.overview()).next() == Some(me);
         let replace = self.corosync.hosts.get(&me).is_some_and(|host| host.replace);
-        let read = text.as_ref().filter(|_| first).and_then(|text| self.readable(text));
+        let read = text.as_ref().filter(|_| first).and_then(|text| self.corosync.readable(self.overview(), text));
         CorosyncWork { text, replace, read, stop: false, renew: self.renewal_to_start(me) }
-    }
-
-    /// The members that are in the configuration, ascending.
-    fn corosync_members(&self) -> impl Iterator<Item = NodeId> {
-        let nodes = self.context.cluster().into_iter().flat_map(|config| config.nodes.keys().copied());
-        nodes.filter(|id| self.membership.is_present(*id))
-    }
-
-    fn all_hosts_are_members(&self) -> bool {
-        self.context.cluster().is_some_and(|config| config.nodes.len() == self.corosync_members().count())
-    }
-
-    /// A host that is off could not join again if the others began or ended to encrypt, and neither could one with another
-    /// key. So this waits until all hosts are there.
-    fn should_encrypt(&self) -> bool {
-        let wanted = self.context.cluster().is_some_and(|config| config.totem.secauth);
-        let ready = self.all_hosts_are_members() && (!wanted || self.common_key());
-        if ready { wanted } else { self.corosync.encrypted }
-    }
-
-    /// Whether all members have the same key.
-    fn common_key(&self) -> bool {
-        let keys: BTreeSet<Option<u64>> =
-            self.corosync_members().map(|id| self.corosync.hosts.get(&id).and_then(|host| host.file.key)).collect();
-        keys.len() == 1 && !keys.contains(&None)
-    }
-
-    /// Whether corosync has yet to use another key than this one on all members.
-    pub(super) fn corosync_awaits_other_key(&self, old: Option<u64>) -> bool {
-        let mut hosts = self.corosync_members().filter_map(|id| self.corosync.hosts.get(&id));
-        let awaits = |host: &Host| host.file.key == old || host.unread;
-        !self.common_key() || hosts.any(awaits)
-    }
-
-    /// Why corosync did not take the last file.
-    pub(super) fn corosync_trouble(&self) -> Option<&str> {
-        self.corosync.trouble.as_deref()
-    }
-
-    /// Whether QEMU can encrypt a migration between these hosts.
-    pub(super) fn encrypts_migrations(&self, hosts: [NodeId; 2]) -> bool {
-        hosts.iter().all(|id| self.corosync_file(*id).is_some_and(|file| file.migration_keys))
-    }
-
-    /// The hash of the text, if corosync has to read it and can do so now.
-    fn readable(&self, text: &str) -> Option<u64> {
-        let text = hash::of(text.as_bytes());
-        let view = self.membership.view()?;
-        let hosts: Vec<&Host> = self.corosync_members().filter_map(|id| self.corosync.hosts.get(&id)).collect();
-        let encrypted = hosts.first()?.file.encrypted;
-        let configured = |id: &NodeId| self.context.cluster().is_some_and(|config| config.nodes.contains_key(id));
-        // A daemon that does not run may not have written its host's file. One that was removed leaves first: with
-        // `two_node` its corosync would be quorate alone, and it must know that it does not count any more.
-        let settled = view.hosts.iter().all(|id| self.membership.is_present(*id) || !configured(id))
-            && view.members.iter().all(|member| configured(&member.node))
-            && !view.hosts.iter().any(|id| self.corosync.removed.contains(id));
-        let same = hosts.iter().all(|host| host.file.by_hand.is_none() && host.file.text == text);
-        let keys = !encrypted || self.common_key();
-        let may_change = encrypted == self.corosync.encrypted || self.all_hosts_are_members();
-        (settled && same && keys && may_change && hosts.iter().any(|host| host.unread)).then_some(text)
     }
 
     /// A new configuration comes into force. `quorum` is that of the old one, with which corosync still runs.
     pub(super) fn configure_corosync(&mut self, quorum: u32) {
         let Some(config) = self.context.config().cloned() else { return };
-        let stay: u32 = self.corosync_members().filter_map(|id| config.nodes.get(&id)).map(|node| node.votes).sum();
+        let stay: u32 = members(self.overview()).filter_map(|id| config.nodes.get(&id)).map(|node| node.votes).sum();
         // The others need the quorum until corosync has read the new file.
         let may_stop =
             |id: &NodeId, host: &Host| stay >= quorum && host.file.by_hand.is_none() && self.membership.is_present(*id);
@@ -217,7 +159,7 @@ impl State {
 
     /// An administrator lets Belay write `corosync.conf` from now on.
     pub(super) fn write_corosync(&mut self, id: &RequestId, by: &str) {
-        if !self.all_hosts_are_members() {
+        if !all_hosts_are_members(self.overview()) {
             let text =
                 "first start belayd on all hosts: one that is off could not join again with its old corosync.conf";
             return self.answer(id, Code::Again, text);
@@ -235,13 +177,86 @@ impl State {
         self.review_corosync();
         self.answer(id, Code::Success, format!("Belay writes corosync.conf on {}", names.join(", ")));
     }
+}
+
+fn trouble_text(name: &str, trouble: &str) -> String {
+    format!("corosync.conf on {name} is not up to date: {trouble}")
+}
+
+fn unread_text(trouble: &str) -> String {
+    format!(
+        "corosync does not use the new corosync.conf: {trouble}; if only a restart helps, run this on all hosts at the same time, \
+         which touches no VM: systemctl restart corosync"
+    )
+}
+
+/// The members that are in the configuration, ascending.
+fn members(overview: Overview<'_>) -> impl Iterator<Item = NodeId> {
+    let nodes = overview.context.cluster().into_iter().flat_map(|config| config.nodes.keys().copied());
+    nodes.filter(|id| overview.membership.is_present(*id))
+}
+
+fn all_hosts_are_members(overview: Overview<'_>) -> bool {
+    overview.context.cluster().is_some_and(|config| config.nodes.len() == members(overview).count())
+}
+
+impl Corosync {
+    /// A host that is off could not join again if the others began or ended to encrypt, and neither could one with another
+    /// key. So this waits until all hosts are there.
+    fn should_encrypt(&self, overview: Overview<'_>) -> bool {
+        let wanted = overview.context.cluster().is_some_and(|config| config.totem.secauth);
+        let ready = all_hosts_are_members(overview) && (!wanted || self.common_key(overview));
+        if ready { wanted } else { self.encrypted }
+    }
+
+    /// Whether all members have the same key.
+    fn common_key(&self, overview: Overview<'_>) -> bool {
+        let keys: BTreeSet<Option<u64>> =
+            members(overview).map(|id| self.hosts.get(&id).and_then(|host| host.file.key)).collect();
+        keys.len() == 1 && !keys.contains(&None)
+    }
+
+    /// Why corosync did not take the last file.
+    pub(super) fn trouble(&self) -> Option<&str> {
+        self.trouble.as_deref()
+    }
+
+    /// Whether QEMU can encrypt a migration between these hosts.
+    pub(crate) fn encrypts_migrations(&self, hosts: [NodeId; 2]) -> bool {
+        hosts.iter().all(|id| self.hosts.get(id).is_some_and(|host| host.file.migration_keys))
+    }
+
+    /// Whether corosync has yet to use another key than this one on all members.
+    pub(super) fn awaits_other_key(&self, overview: Overview<'_>, old: Option<u64>) -> bool {
+        let mut hosts = members(overview).filter_map(|id| self.hosts.get(&id));
+        let awaits = |host: &Host| host.file.key == old || host.unread;
+        !self.common_key(overview) || hosts.any(awaits)
+    }
+
+    /// The hash of the text, if corosync has to read it and can do so now.
+    fn readable(&self, overview: Overview<'_>, text: &str) -> Option<u64> {
+        let text = hash::of(text.as_bytes());
+        let view = overview.membership.view()?;
+        let hosts: Vec<&Host> = members(overview).filter_map(|id| self.hosts.get(&id)).collect();
+        let encrypted = hosts.first()?.file.encrypted;
+        let configured = |id: &NodeId| overview.context.cluster().is_some_and(|config| config.nodes.contains_key(id));
+        // A daemon that does not run may not have written its host's file. One that was removed leaves first: with
+        // `two_node` its corosync would be quorate alone, and it must know that it does not count any more.
+        let settled = view.hosts.iter().all(|id| overview.membership.is_present(*id) || !configured(id))
+            && view.members.iter().all(|member| configured(&member.node))
+            && !view.hosts.iter().any(|id| self.removed.contains(id));
+        let same = hosts.iter().all(|host| host.file.by_hand.is_none() && host.file.text == text);
+        let keys = !encrypted || self.common_key(overview);
+        let may_change = encrypted == self.encrypted || all_hosts_are_members(overview);
+        (settled && same && keys && may_change && hosts.iter().any(|host| host.unread)).then_some(text)
+    }
 
     /// What keeps corosync from doing what `cluster.conf` says.
-    pub(super) fn corosync_alarms(&self) -> Vec<Alarm> {
+    pub(crate) fn alarms(&self, overview: Overview<'_>, renews: bool) -> Vec<Alarm> {
         let mut differences: BTreeMap<&[String], Vec<String>> = BTreeMap::new();
         let mut alarms = Vec::new();
-        for (id, Host { file, .. }) in &self.corosync.hosts {
-            let name = self.context.node_name(*id);
+        for (id, Host { file, .. }) in &self.hosts {
+            let name = overview.context.node_name(*id);
             let outdated = file.trouble.as_ref().map(|trouble| trouble_text(&name, trouble));
             alarms.extend(outdated.map(|text| AlarmKind::CorosyncConfOutdated.alarm(text).on([&name])));
             if let Some(found) = file.by_hand.as_ref().filter(|found| !found.is_empty()) {
@@ -257,28 +272,26 @@ impl State {
             );
 AlarmKind::CorosyncConfDiffers.alarm(text).on(hosts)
         }));
-        alarms
-            .extend(self.corosync.trouble.as_deref().map(|why| AlarmKind::CorosyncConfNotUsed.alarm(unread_text(why))));
-        alarms.extend(self.key_alarm());
-        let hosts = self.membership.view().into_iter().flat_map(|view| &view.hosts);
-        alarms.extend(hosts.filter(|id| self.corosync.removed.contains(id)).map(|id| {
+        alarms.extend(self.trouble.as_deref().map(|why| AlarmKind::CorosyncConfNotUsed.alarm(unread_text(why))));
+        alarms.extend(self.key_alarm(overview).filter(|_| !renews));
+        let hosts = overview.membership.view().into_iter().flat_map(|view| &view.hosts);
+        alarms.extend(hosts.filter(|id| self.removed.contains(id)).map(|id| {
             let text = format!(
                 "node {id} was removed, but corosync runs there: stop it with systemctl disable --now belayd corosync"
             );
-            AlarmKind::RemovedHostRuns.alarm(text).on([self.context.node_name(*id)])
+            AlarmKind::RemovedHostRuns.alarm(text).on([overview.context.node_name(*id)])
         }));
         alarms
     }
 
     /// The hosts could encrypt, or could not after the next restart of corosync.
-    fn key_alarm(&self) -> Option<Alarm> {
-        let ours = self.corosync.hosts.values().all(|host| host.file.by_hand.is_none());
-        let wanted = self.context.cluster()?.totem.secauth || self.corosync.encrypted;
-        if !wanted || !ours || self.corosync.hosts.is_empty() || self.common_key() || self.renewal_runs() {
+    fn key_alarm(&self, overview: Overview<'_>) -> Option<Alarm> {
+        let ours = self.hosts.values().all(|host| host.file.by_hand.is_none());
+        let wanted = overview.context.cluster()?.totem.secauth || self.encrypted;
+        if !wanted || !ours || self.hosts.is_empty() || self.common_key(overview) {
             return None;
         }
-        let keys: Vec<(NodeId, Option<u64>)> =
-            self.corosync.hosts.iter().map(|(id, host)| (*id, host.file.key)).collect();
+        let keys: Vec<(NodeId, Option<u64>)> = self.hosts.iter().map(|(id, host)| (*id, host.file.key)).collect();
         let Some((from, key)) = keys.iter().find(|(_, key)| key.is_some()) else {
             return Some(AlarmKind::AuthkeyMissing.alarm(
                 "the hosts do not encrypt what they send to each other, because they have no key: run corosync-keygen on one \
@@ -286,29 +299,17 @@ AlarmKind::CorosyncConfDiffers.alarm(text).on(hosts)
             ));
         };
         let others: Vec<String> =
-            keys.iter().filter(|(_, other)| other != key).map(|(id, _)| self.context.node_name(*id)).collect();
-        let risk =
-            if self.corosync.encrypted { "do not restart corosync there before" } else { "then the hosts encrypt" };
+            keys.iter().filter(|(_, other)| other != key).map(|(id, _)| overview.context.node_name(*id)).collect();
+        let risk = if self.encrypted { "do not restart corosync there before" } else { "then the hosts encrypt" };
         (!others.is_empty()).then(|| {
             let text = format!(
                 "{} has not the same /etc/corosync/authkey as {}: copy it there with scp -p; {risk}",
                 others.join(", "),
-                self.context.node_name(*from)
+                overview.context.node_name(*from)
             );
             AlarmKind::AuthkeyDiffers.alarm(text).on(others)
         })
     }
-}
-
-fn trouble_text(name: &str, trouble: &str) -> String {
-    format!("corosync.conf on {name} is not up to date: {trouble}")
-}
-
-fn unread_text(trouble: &str) -> String {
-    format!(
-        "corosync does not use the new corosync.conf: {trouble}; if only a restart helps, run this on all hosts at the same time, \
-         which touches no VM: systemctl restart corosync"
-    )
 }
 
 belay_proto::since! {

@@ -9,8 +9,9 @@ mod disks;
 use super::State;
 use super::journal::Cause;
 use super::services::record::ServiceRecord;
-use super::work::AssignedDefinition;
 use crate::life::Phase;
+use crate::overview::Overview;
+use crate::work::AssignedDefinition;
 use belay_config::Cluster;
 use belay_config::definition::VmDefinition;
 use belay_config::model::{Definition as Place, Service, Vm};
@@ -65,7 +66,7 @@ pub struct FoundDefinition {
 
 impl Definitions {
     /// What a host must know of a VM's definition; none if the cluster does not keep it.
-    pub(super) fn assigned(
+    pub(crate) fn assigned(
         &self,
         me: NodeId,
         name: &ServiceName,
@@ -101,17 +102,17 @@ impl Definitions {
     }
 
     /// The text with which a service starts; none if it is no VM, or `cluster.conf` names a file.
-    pub(super) fn for_start(&self, name: &ServiceName, configured: &Service) -> Option<DefinitionText> {
+    pub(crate) fn for_start(&self, name: &ServiceName, configured: &Service) -> Option<DefinitionText> {
         in_cluster(configured).and_then(|_| self.text(name)).cloned()
     }
 
     /// The disks of a VM as they were last.
-    pub(super) fn disks(&self, name: &ServiceName) -> KnownDisks {
+    pub(crate) fn disks(&self, name: &ServiceName) -> KnownDisks {
         self.records.get(name).map(|record| record.disks.clone()).unwrap_or_default()
     }
 
     /// The same of all VMs.
-    pub(super) fn all_disks(&self) -> BTreeMap<ServiceName, KnownDisks> {
+    pub(crate) fn all_disks(&self) -> BTreeMap<ServiceName, KnownDisks> {
         self.records.iter().map(|(name, record)| (name.clone(), record.disks.clone())).collect()
     }
 
@@ -121,12 +122,12 @@ impl Definitions {
     }
 
     /// All texts in force.
-    pub(super) fn texts(&self) -> BTreeMap<ServiceName, DefinitionText> {
+    pub(crate) fn texts(&self) -> BTreeMap<ServiceName, DefinitionText> {
         self.records.iter().filter_map(|(name, record)| Some((name.clone(), record.text.clone()?))).collect()
     }
 
     /// Whether a majority has all versions on disk.
-    pub(super) fn settled(&self, committed: Index) -> bool {
+    pub(crate) fn settled(&self, committed: Index) -> bool {
         self.changed <= committed
     }
 
@@ -291,29 +292,6 @@ impl State {
         self.change(vm, |service| service.note(EventKind::Config, Severity::Notice, note, Cause::Before));
         version
     }
-
-    /// What an administrator should decide about definitions.
-    pub(super) fn definition_alarms(&self) -> impl Iterator<Item = Alarm> {
-        let found = self.definitions.records.iter().flat_map(|(vm, record)| {
-            let here = |id: &NodeId| self.membership.is_present(*id);
-            let open = record.found.iter().filter(move |(id, found)| !found.reverted && here(id));
-            open.map(move |(id, found)| (vm, record, *id, found))
-        });
-        found.map(|(vm, record, id, found)| {
-            let (place, name) = (self.context.node_name(id), word(vm.name()));
-            let alarm = if record.text.is_none() {
-                AlarmKind::DefinitionMissing.alarm(format!(
-                    "the cluster has no definition of {vm}, and libvirt on {place} has one; take it with: belay vm adopt {name}"
-                ))
-            } else {
-            AlarmKind::DefinitionDiffers.alarm(format!(
-                "libvirt on {place} has another definition of {vm} than the cluster: {}. See belay vm diff {name}, then \
-                 belay vm adopt {name} or belay vm revert {name}",
-                found.differences
-            ))};
-alarm.on([place]).of([vm])
-        })
-    }
 }
 
 /// The VM, if the cluster keeps its definition.
@@ -341,6 +319,31 @@ fn differences(own: &str, found: &str) -> String {
     let (Ok(own), Ok(found)) = (VmDefinition::read(own), VmDefinition::read(found)) else { return String::new() };
     let differences = own.differences(&found);
     if differences.is_empty() { "details differ".to_owned() } else { differences.join(", ") }
+}
+
+impl Definitions {
+    /// What an administrator should decide about definitions.
+    pub(crate) fn alarms(&self, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
+        let found = self.records.iter().flat_map(|(vm, record)| {
+            let here = |id: &NodeId| overview.membership.is_present(*id);
+            let open = record.found.iter().filter(move |(id, found)| !found.reverted && here(id));
+            open.map(move |(id, found)| (vm, record, *id, found))
+        });
+        found.map(|(vm, record, id, found)| {
+            let (place, name) = (overview.context.node_name(id), word(vm.name()));
+            let alarm = if record.text.is_none() {
+                AlarmKind::DefinitionMissing.alarm(format!(
+                    "the cluster has no definition of {vm}, and libvirt on {place} has one; take it with: belay vm adopt {name}"
+                ))
+            } else {
+            AlarmKind::DefinitionDiffers.alarm(format!(
+                "libvirt on {place} has another definition of {vm} than the cluster: {}. See belay vm diff {name}, then \
+                 belay vm adopt {name} or belay vm revert {name}",
+                found.differences
+            ))};
+alarm.on([place]).of([vm])
+        })
+    }
 }
 
 belay_proto::since! {

@@ -13,6 +13,7 @@
 use super::State;
 use super::journal::node_event;
 use super::membership::record::NodeRecord;
+use crate::overview::Overview;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::DomainName;
 use belay_proto::history::{EventKind, Severity};
@@ -77,16 +78,16 @@ impl State {
         // The others find out whether they can use it.
         self.checks.begin(&self.context);
     }
+}
 
-    /// Hosts on which storage hangs.
-    pub(super) fn storage_alarms(&self) -> impl Iterator<Item = Alarm> {
-        let hangs = |record: &&NodeRecord| record.in_view() && !record.hanging_storage.services.is_empty();
-        self.membership.iter().filter(move |(_, record)| hangs(record)).map(|(id, record)| {
-            let name = self.context.node_name(id);
-            let text = format!("{}; repair that, or run: belay fence {name}", record.hanging_storage.words(&name));
-            AlarmKind::StorageHangs.alarm(text).on([name]).of(record.hanging_storage.services.keys())
-        })
-    }
+/// Hosts on which storage hangs.
+pub(crate) fn alarms(overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
+    let hangs = |record: &&NodeRecord| record.in_view() && !record.hanging_storage.services.is_empty();
+    overview.membership.iter().filter(move |(_, record)| hangs(record)).map(|(id, record)| {
+        let name = overview.context.node_name(id);
+        let text = format!("{}; repair that, or run: belay fence {name}", record.hanging_storage.words(&name));
+        AlarmKind::StorageHangs.alarm(text).on([name]).of(record.hanging_storage.services.keys())
+    })
 }
 
 belay_proto::since! {

@@ -59,7 +59,7 @@ impl State {
         }
     }
 
-    pub(super) fn loss_alarms(&self) -> Vec<Alarm> {
+    pub(crate) fn loss_alarms(&self) -> Vec<Alarm> {
         let Some(since) = self.loss.and_then(|loss| loss.since) else { return Vec::new() };
         let unknown = self.services.iter().filter(|(_, record)| record.is_unknown());
         let alarm = |name| AlarmKind::ServiceStateLost.alarm(format!("{name} is not started: {UNKNOWN}")).of([name]);

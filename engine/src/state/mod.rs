@@ -22,8 +22,7 @@
 //! What must never happen here: Belay starts a service that may still run on a lost host. Only
 //! [`fencing::proof::FencedProof`] takes a service from a lost host.
 
-mod assign;
-mod belongings;
+pub(crate) mod belongings;
 mod calendar;
 pub mod checks;
 pub mod config;
@@ -38,7 +37,7 @@ pub mod first_format;
 pub mod guard;
 pub mod hanging_storage;
 mod journal;
-mod loss;
+pub(crate) mod loss;
 pub mod membership;
 mod needless_tick;
 mod protocol;
@@ -48,12 +47,11 @@ pub mod services;
 pub(crate) mod shutdown;
 pub mod snapshot;
 mod split;
-mod status;
+pub use crate::work;
 mod switches;
 #[cfg(test)]
 mod two_hosts;
 mod view;
-pub mod work;
 
 use crate::life::Phase;
 use crate::overview::Overview;
@@ -73,6 +71,7 @@ use decision::Draft;
 use definitions::Definitions;
 pub(crate) use electorate::Electorate;
 use electorate::FormerElectorates;
+use fencing::watchdog;
 use fencing::{Attempt, Fencing, Victim};
 use membership::Membership;
 use membership::record::NodeRecord;
@@ -168,7 +167,9 @@ impl State {
                 self.apply_carried(entry.from, vm, *epoch, *part, carried.as_ref());
             }
             What::PutBack { vm, epoch, trouble } => self.apply_put_back(entry.from, vm, *epoch, trouble.as_ref()),
-            What::DevicesChecked { problems } => self.apply_devices_checked(entry.from, problems),
+            What::DevicesChecked { problems } => {
+                fencing::protection::note_devices_checked(&mut self.membership, entry.from, problems)
+            }
             What::Checked { round, found } => self.apply_check(entry.from, *round, found.as_ref()),
             What::FenceOutcome { victim, attempt, outcome } => {
                 self.apply_fence_outcome(entry.from, *victim, *attempt, outcome);
@@ -176,9 +177,13 @@ impl State {
             What::SignOfLife { victim, attempt, sign } => {
                 self.fencing.note_sign(&mut self.context, &self.membership, entry.from, *victim, *attempt, sign);
             }
-            What::Watchdog { asked, timeout } => self.apply_watchdog(entry.from, *asked, *timeout),
-            What::WatchdogOutdated { asked } => self.apply_watchdog_outdated(entry.from, *asked),
-            What::WasReset { reason } => self.apply_was_reset(entry.from, reason),
+            What::Watchdog { asked, timeout } => {
+                watchdog::note_armed(&mut self.context, &mut self.membership, entry.from, *asked, *timeout)
+            }
+            What::WatchdogOutdated { asked } => {
+                watchdog::note_outdated(&self.context, &mut self.membership, entry.from, *asked)
+            }
+            What::WasReset { reason } => watchdog::note_reset(&mut self.context, entry.from, reason),
             What::Leave { how } => self.membership.leaves(&mut self.context, entry.from, *how),
             What::RingRuns => self.membership.ring_runs(&mut self.context, entry.from, self.term),
             What::Silent { node, incarnation } => self.apply_silent(*node, *incarnation),
@@ -235,6 +240,18 @@ impl State {
 
     pub(crate) fn requests(&self) -> &Requests {
         &self.requests
+    }
+
+    pub(crate) fn definitions(&self) -> &Definitions {
+        &self.definitions
+    }
+
+    pub(crate) fn belongings(&self) -> &AllBelongings {
+        &self.belongings
+    }
+
+    pub(crate) fn corosync(&self) -> &Corosync {
+        &self.corosync
     }
 
     /// Changes one service, together with the parts that its change uses. `None` if there is no such service.

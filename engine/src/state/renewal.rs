@@ -45,14 +45,15 @@ impl State {
     }
 
     /// Whether hosts still take steps, or corosync has yet to use the new key.
-    pub(super) fn renewal_runs(&self) -> bool {
+    pub(crate) fn renewal_runs(&self) -> bool {
         self.renewal.as_ref().is_some_and(|last| !last.finished) && self.renewal_trouble().is_none()
     }
 
     fn renewal_trouble(&self) -> Option<String> {
         let last = self.renewal.as_ref().filter(|last| !last.finished)?;
         let cause = if last.shared.reached == RenewalStep::Done {
-            let refusal = self.corosync_trouble().filter(|_| !self.corosync_awaits_other_key(last.old_key));
+            let refusal =
+                self.corosync.trouble().filter(|_| !self.corosync.awaits_other_key(self.overview(), last.old_key));
             refusal.map(|refusal| format!("corosync has not taken the new key: {refusal}"))
         } else {
             // The host that is furthest behind has the cause. The others only waited for it.
@@ -65,7 +66,7 @@ impl State {
 
     /// Notices that corosync uses the new key. Later changes of its files say nothing about the renewal.
     pub(super) fn finish_renewal(&mut self) {
-        let uses_key = |old| !self.corosync_awaits_other_key(old) && self.corosync_trouble().is_none();
+        let uses_key = |old| !self.corosync.awaits_other_key(self.overview(), old) && self.corosync.trouble().is_none();
         let is_due = self.renewal.as_ref().is_some_and(|last| {
             !last.finished
                 && last.shared.reached == RenewalStep::Done
@@ -78,7 +79,7 @@ impl State {
         }
     }
 
-    pub(super) fn renewal_alarm(&self) -> Option<Alarm> {
+    pub(crate) fn renewal_alarm(&self) -> Option<Alarm> {
         self.renewal_trouble().map(|trouble| {
             AlarmKind::RenewalFailed.alarm(format!(
                 "the renewal of secrets did not finish, so old ones may still count ({trouble}); run again: belay renew"

@@ -10,11 +10,10 @@
 use super::State;
 use super::context::Context;
 use super::journal::event;
-use super::work::{Work, WorkKind};
 use belay_config::model::DependMode;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::{EventKind, Severity};
-use belay_proto::{BootId, Code, Index, NodeId, OwnershipEpoch, RequestId};
+use belay_proto::{BootId, Code, Index, NodeId, RequestId};
 use belay_proto::{ServiceName, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,25 +107,6 @@ impl State {
     /// The entry that told this boot of a host to switch itself off.
     pub(crate) fn told_to_power_off(&self, node: NodeId, boot: &BootId) -> Option<Index> {
         self.context.shutdown.as_ref().filter(|shutdown| shutdown.boots.get(&node) == Some(boot))?.stopped
-    }
-
-    /// The stops whose turn it is on a host that has been shutting down without quorum for so long. None is left when all
-    /// services have `ended`.
-    pub(crate) fn stops_without_quorum(
-        &self,
-        me: NodeId,
-        passed: Span,
-        ended: &BTreeSet<(&ServiceName, OwnershipEpoch)>,
-    ) -> Vec<Work> {
-        let here = self.services.iter().filter(|(_, record)| record.is_to_stop() && record.phase.may_run_on(me));
-        let left: BTreeMap<_, _> = here.filter(|(name, record)| !ended.contains(&(*name, record.epoch))).collect();
-        let needed = self.context.needed_by(left.keys().copied());
-        left.into_iter()
-            .filter(|(name, _)| !needed.contains(name) || self.context.time_before_stop(name) <= passed)
-            .filter_map(|(name, record)| {
-                Some(Work { decided: record.decided, what: WorkKind::Stop(self.subject_of_work(me, name, record)?) })
-            })
-            .collect()
     }
 }
 

@@ -47,7 +47,7 @@ impl Context {
     }
 
     /// The first of all alarms.
-    pub(super) fn switch_alarms(&self) -> impl Iterator<Item = Alarm> {
+    pub(crate) fn switch_alarms(&self) -> impl Iterator<Item = Alarm> {
         let disarmed = self.disarmed.as_ref().map(|disarmed| {
             let left = Span::seconds(disarmed.until.since(self.time).0.div_ceil(1000));
             AlarmKind::ClusterDisarmed.alarm(format!(

@@ -6,6 +6,7 @@
 //! `plan/lock_managers.rs` gives the answers.
 
 use super::Fencing;
+use crate::overview::Overview;
 use crate::state::State;
 use crate::state::journal::node_event;
 use crate::state::membership::ending::Fate;
@@ -60,20 +61,23 @@ impl State {
         let failed = (time - failed_ago).max(earliest.unwrap_or_default());
         self.fencing.awaited.insert(id.clone(), Awaited { node, failed, since: time });
     }
+}
 
+impl Fencing {
     /// Alarms for running hosts that must be restarted.
-    pub(in crate::state) fn lock_manager_alarms(&self) -> Vec<Alarm> {
+    pub(crate) fn lock_manager_alarms(&self, overview: Overview<'_>) -> Vec<Alarm> {
         let waits_long = |a: &&Awaited| {
-            a.since + ALARM_AFTER <= self.context.time && self.membership.fate(a.node, a.failed) == Some(Fate::Runs)
+            a.since + ALARM_AFTER <= overview.context.time
+                && overview.membership.fate(a.node, a.failed) == Some(Fate::Runs)
         };
-        let mut nodes: Vec<NodeId> = self.fencing.awaited.values().filter(waits_long).map(|a| a.node).collect();
+        let mut nodes: Vec<NodeId> = self.awaited.values().filter(waits_long).map(|a| a.node).collect();
         nodes.sort_unstable();
         nodes.dedup();
         let alarm = |name: String| {
             let text = format!("the lock manager on {name} has failed, and its locks wait: restart {name}");
             AlarmKind::LockManagerFailed.alarm(text).on([name])
         };
-        nodes.into_iter().map(|node| alarm(self.context.node_name(node))).collect()
+        nodes.into_iter().map(|node| alarm(overview.context.node_name(node))).collect()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Context, Fencing, Membership, Victim};
 use crate::state::State;
-use crate::state::work::Doubts;
+use crate::work::Doubts;
 use belay_config::Validated;
 use belay_config::model::{Cluster, FenceEffect, Method, Node};
 use belay_proto::{NodeId, Protocol, Span};
@@ -78,8 +78,8 @@ impl State {
     /// Before a new configuration is in force: hosts register their new keys, and corrected devices count again.
     pub(in crate::state) fn review_fence_devices(&mut self, new: &Cluster) {
         let Some(old) = self.comparable_config() else { return };
-        self.follow_outlets(&old, new);
-        self.forget_outdated_tests(&old, new);
+        super::wrong_devices::follow_outlets(&mut self.fencing, &self.context, &old, new);
+        super::protection::forget_outdated_tests(&self.context, &mut self.membership, &old, new);
         for (was, node) in old.nodes.values().filter_map(|was| Some((was, new.nodes.get(&was.id)?))) {
             let keys = old.registered_keys(was);
             if !keys.is_empty() && new.registered_keys(node).iter().any(|key| !keys.contains(key)) {

@@ -43,7 +43,7 @@ impl State {
             }
             FenceOutcome::Confirmed { method, switch_on } => {
                 if let Some(proof) = self.fencing.confirmed(context, from, node, number, outcome) {
-                    self.note_method_works(node, method);
+                    super::wrong_devices::note_method_works(&mut self.fencing, node, method);
                     self.mark_down(node, &proof);
                     self.membership.note_fenced(&self.context, node);
                     let devices = (method.as_str(), switch_on.as_slice());

@@ -21,9 +21,9 @@ use super::context::Context;
 use super::journal::node_event;
 use super::membership::Membership;
 use super::membership::record::{NodeRecord, Standing};
-use super::work::{FenceWork, Work, WorkKind};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
+use crate::work::{FenceWork, Work, WorkKind};
 use awaited::Awaited;
 use belay_config::model::{Cluster, Device};
 use belay_proto::alarm::{Alarm, AlarmKind};
@@ -330,7 +330,7 @@ impl Fencing {
     }
 
     /// The fence work of one member.
-    pub(super) fn work(&self, context: &Context, membership: &Membership, me: NodeId) -> Vec<Work> {
+    pub(crate) fn work(&self, context: &Context, membership: &Membership, me: NodeId) -> Vec<Work> {
         let of_victims = self.victims.iter().filter_map(|(node, victim)| {
             let both = mutant::is(Mutant::TwoFencers);
             let helps = |attempt: &Attempt| {
@@ -371,12 +371,12 @@ impl Fencing {
     }
 
     /// The progress of fencing a host or switching it on again, and what an administrator can do.
-    pub(super) fn words(&self, context: &Context, node: NodeId) -> Option<String> {
+    pub(crate) fn words(&self, context: &Context, node: NodeId) -> Option<String> {
         self.victim_words(context, node).or_else(|| self.switch_on_words(context, node))
     }
 
     /// The progress of fencing a host.
-    pub(super) fn victim_words(&self, context: &Context, node: NodeId) -> Option<String> {
+    pub(crate) fn victim_words(&self, context: &Context, node: NodeId) -> Option<String> {
         let victim = self.victims.get(&node)?;
         let name = context.node_name(node);
         let confirm = format!("make sure that it is off, then: belay ack-fence {name}");
@@ -405,13 +405,13 @@ impl Fencing {
     }
 
     /// Whether an alarm says what Belay cannot do about a host.
-    pub(super) fn has_alarm(&self, node: NodeId) -> bool {
+    pub(crate) fn has_alarm(&self, node: NodeId) -> bool {
         let failed = |victim: &Victim| victim.no_method || victim.last_failure.is_some();
         self.victims.get(&node).is_some_and(failed) || self.stays_off(node)
     }
 
     /// What needs an administrator.
-    pub(super) fn alarms(&self, context: &Context) -> Vec<Alarm> {
+    pub(crate) fn alarms(&self, context: &Context) -> Vec<Alarm> {
         let of_victims = self.victims.iter().filter_map(|(node, victim)| {
             let name = context.node_name(*node);
             if victim.no_method {

@@ -11,6 +11,7 @@
 use super::victim::Victim;
 use super::{Evidence, Fencing};
 use crate::mutant::{self, Mutant};
+use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::FenceEnd;
 use crate::state::journal::node_event;
@@ -63,13 +64,19 @@ impl Fencing {
     pub(crate) fn leaves_ring_until(&self, node: NodeId) -> Option<Timestamp> {
         Some(self.asked.get(&node)?.off.as_ref()?.until)
     }
+
+    /// The hosts that a view without them proves down: their devices have said that they are off before.
+    pub(in crate::state) fn confirmed_by_ring(&self, hosts: &[NodeId]) -> Vec<NodeId> {
+        let off = self.asked.iter().filter(|(node, asked)| asked.off.is_some() && !hosts.contains(node));
+        off.map(|(node, _)| *node).collect()
+    }
 }
 
 impl State {
     /// An administrator asks to fence a host.
     pub(in crate::state) fn fence_on_request(&mut self, id: &RequestId, by: &str, node: NodeId) {
         let name = self.context.node_name(node);
-        if let Some((code, reason)) = self.refuses_to_fence(node) {
+        if let Some((code, reason)) = refuses_to_fence(self.overview(), node) {
             return self.answer(id, code, reason);
         }
         if let Some(former) = self.fencing.asked.get(&node).map(|asked| asked.request.clone()) {
@@ -93,26 +100,6 @@ impl State {
         self.fencing.asked.insert(node, FenceRequest { request: id.clone(), off: None, tests });
     }
 
-    fn refuses_to_fence(&self, node: NodeId) -> Option<(Code, String)> {
-        let name = self.context.node_name(node);
-        let Some(standing) = self.membership.standing(node) else {
-            return Some((Code::NoNode, format!("there is no member {name}")));
-        };
-        if self.context.disarmed.is_some() {
-            return Some((Code::Failure, "the cluster is disarmed: end that first, with: belay arm".to_owned()));
-        }
-        if matches!(standing, Standing::Down(_) | Standing::Left { stopped: true }) {
-            return Some((Code::Failure, format!("{name} is down already")));
-        }
-        let config = self.context.cluster()?;
-        let resets_itself = self.membership.get(node).is_some_and(|record| record.watchdog.timeout.is_some());
-        if !resets_itself && config.nodes.get(&node).is_none_or(|node| node.methods.is_empty()) {
-            return Some((Code::Invalid, format!("{name} has no fence method in cluster.conf")));
-        }
-        let others = self.membership.online().into_iter().any(|id| id != node);
-        (!others).then(|| (Code::NoNode, format!("no other member is here, which could fence {name}")))
-    }
-
     /// The devices of a host say that it is off. Returns whether that has to wait, because it is still in the ring.
     pub(in crate::state) fn waits_for_ring(
         &mut self,
@@ -121,7 +108,7 @@ impl State {
         attempt: u32,
         outcome: &FenceOutcome,
     ) -> bool {
-        let in_ring = !self.keeps_power(node, outcome)
+        let in_ring = !keeps_power(self.overview(), node, outcome)
             && self.membership.standing(node) == Some(&Standing::Lost { host_alive: true });
         let counts = self.fencing.victim(node).is_some_and(|victim| victim.first_attempt <= attempt)
             && attempt <= self.fencing.attempts(node);
@@ -138,15 +125,6 @@ impl State {
             }
         }
         true
-    }
-
-    /// Whether the devices only cut the host off from its storage, so that it stays in the ring.
-    fn keeps_power(&self, node: NodeId, outcome: &FenceOutcome) -> bool {
-        let Some(method) = method_of(outcome) else { return false };
-        self.context.cluster().and_then(|config| config.nodes.get(&node)).is_some_and(|node| {
-            let used = node.methods.iter().find(|known| known.name == method);
-            used.is_some_and(|method| method.devices.iter().all(|device| node.opens_with(&device.fence_device)))
-        })
     }
 
     /// A host has left the ring after its devices said that it is off, so their report counts now.
@@ -199,7 +177,7 @@ impl State {
             );
         }
         for hit in lost {
-            self.note_hit(node, *hit);
+            super::wrong_devices::note_hit(&mut self.fencing, &self.context, &self.membership, node, *hit);
         }
         let lost: Vec<String> = lost.iter().map(|hit| self.context.node_name(*hit)).collect();
         let acks: Vec<String> = lost.iter().map(|hit| format!("belay ack-fence {hit}")).collect();
@@ -209,12 +187,6 @@ impl State {
              neither now. Make sure that {lost} is off, and run: {acks}. Then switch it on yourself"
         )
     }
-
-    /// The hosts that a view without them proves down: their devices have said that they are off before.
-    pub(in crate::state) fn confirmed_by_ring(&self, hosts: &[NodeId]) -> Vec<NodeId> {
-        let off = self.fencing.asked.iter().filter(|(node, asked)| asked.off.is_some() && !hosts.contains(node));
-        off.map(|(node, _)| *node).collect()
-    }
 }
 
 /// The method whose devices say "off".
@@ -223,6 +195,35 @@ fn method_of(outcome: &FenceOutcome) -> Option<&str> {
         FenceOutcome::Confirmed { method, .. } | FenceOutcome::FoundOff { method } => Some(method),
         _ => None,
     }
+}
+
+fn refuses_to_fence(overview: Overview<'_>, node: NodeId) -> Option<(Code, String)> {
+    let name = overview.context.node_name(node);
+    let Some(standing) = overview.membership.standing(node) else {
+        return Some((Code::NoNode, format!("there is no member {name}")));
+    };
+    if overview.context.disarmed.is_some() {
+        return Some((Code::Failure, "the cluster is disarmed: end that first, with: belay arm".to_owned()));
+    }
+    if matches!(standing, Standing::Down(_) | Standing::Left { stopped: true }) {
+        return Some((Code::Failure, format!("{name} is down already")));
+    }
+    let config = overview.context.cluster()?;
+    let resets_itself = overview.membership.get(node).is_some_and(|record| record.watchdog.timeout.is_some());
+    if !resets_itself && config.nodes.get(&node).is_none_or(|node| node.methods.is_empty()) {
+        return Some((Code::Invalid, format!("{name} has no fence method in cluster.conf")));
+    }
+    let others = overview.membership.online().into_iter().any(|id| id != node);
+    (!others).then(|| (Code::NoNode, format!("no other member is here, which could fence {name}")))
+}
+
+/// Whether the devices only cut the host off from its storage, so that it stays in the ring.
+fn keeps_power(overview: Overview<'_>, node: NodeId, outcome: &FenceOutcome) -> bool {
+    let Some(method) = method_of(outcome) else { return false };
+    overview.context.cluster().and_then(|config| config.nodes.get(&node)).is_some_and(|node| {
+        let used = node.methods.iter().find(|known| known.name == method);
+        used.is_some_and(|method| method.devices.iter().all(|device| node.opens_with(&device.fence_device)))
+    })
 }
 
 belay_proto::since! {

@@ -1,9 +1,10 @@
 //! Whether fencing would work tonight: what the members found when they asked the fence devices, and when each host was
 //! last fenced.
 
-use crate::state::State;
+use super::{Context, Fencing, Membership};
+use crate::overview::Overview;
 use crate::state::membership::record::NodeRecord;
-use crate::state::work::{DeviceOrder, DeviceTarget};
+use crate::work::{DeviceOrder, DeviceTarget};
 use belay_config::model::{Cluster, FenceEffect, Method, Node};
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::DeviceProblem;
@@ -22,133 +23,6 @@ impl DeviceReport {
     /// another machine.
     pub(in crate::state) fn host_is_back(&mut self, node: NodeId) {
         self.problems.retain(|problem| problem.node != node || !problem.says_off);
-    }
-}
-
-impl State {
-    /// A member has asked the fence devices of the others.
-    pub(in crate::state) fn apply_devices_checked(&mut self, from: NodeId, problems: &[DeviceProblem]) {
-        let report = DeviceReport { problems: problems.to_vec() };
-        self.membership.note_devices(from, Some(report));
-    }
-
-    /// Updates which fence devices a host has to check, and returns whether that changed. Nothing is checked while a host has
-    /// to be fenced or opens its storage, because a device may allow one session only.
-    pub(in crate::state) fn order_devices(&self, me: NodeId, order: &mut Option<DeviceOrder>) -> bool {
-        let opens = self.membership.iter().any(|(_, record)| record.storage.is_about_to_open());
-        let idle = self.fencing.victims.is_empty() && self.fencing.switch_ons.is_empty() && !opens;
-        let record = self.membership.get(me).filter(|record| idle && record.in_view());
-        let Some((record, config)) = record.zip(self.context.cluster()) else { return order.take().is_some() };
-        let reported = record.devices.as_ref().map(|report| &report.problems);
-        if order.as_ref().is_some_and(|order| order.version == config.version && order.reported.as_ref() == reported) {
-            return false;
-        }
-        let place = config.nodes.keys().position(|id| *id == me).and_then(|place| u32::try_from(place).ok());
-        *order = Some(DeviceOrder {
-            version: config.version,
-            place: place.unwrap_or(0),
-            targets: targets(config, me),
-            reported: reported.cloned(),
-        });
-        true
-    }
-
-    /// Why the VMs of a member might not be recovered if it is lost, and what to do about that.
-    pub(in crate::state) fn unprotected(&self, node: NodeId, record: &NodeRecord) -> Option<String> {
-        let config = self.context.cluster().filter(|config| config.nodes.len() > 1 && record.in_view())?;
-        let methods = &config.nodes.get(&node)?.methods;
-        let name = self.context.node_name(node);
-        if record.watchdog.timeout.is_some() {
-            return None;
-        }
-        if methods.is_empty() {
-            return Some(
-                "it has no fence device and no watchdog that could prove it off: see belay fence-device add --help"
-                    .to_owned(),
-            );
-        }
-        if methods.iter().all(|method| self.needs_crash(config, method)) {
-            return Some("fence_kdump proves only a crash of its kernel: add a method that cuts its power".to_owned());
-        }
-        if methods.iter().all(|method| self.needs_crash(config, method) || self.fencing.is_wrong(node, method)) {
-            return Some(format!(
-                "its fence devices may switch another machine; correct them, then: belay fence test {name}"
-            ));
-        }
-        if let Some(problem) = self.unusable(node, methods) {
-            let DeviceProblem { device, reason, .. } = problem;
-            return Some(format!("no member could fence it: device {device}: {reason}"));
-        }
-        record
-            .fenced
-            .is_none()
-            .then(|| format!("it was never fenced so far with these devices; test that with: belay fence test {name}"))
-    }
-
-    /// Before a new configuration is in force: a host with another outlet counts as never fenced.
-    pub(super) fn forget_outdated_tests(&mut self, old: &Cluster, new: &Cluster) {
-        if !self.context.follows(Protocol::WIRING) {
-            return;
-        }
-        // The first method is the one that a test tries.
-        let first = |config: &Cluster, node: &Node| {
-            let method = node.methods.iter().find(|method| !self.needs_crash(config, method))?;
-            Some(config.outlets_of(node, method))
-        };
-        let changed = |node: &&Node| old.nodes.get(&node.id).is_some_and(|was| first(old, was) != first(new, node));
-        for node in new.nodes.values().filter(changed).map(|node| node.id).collect::<Vec<_>>() {
-            self.membership.forget_fenced(node);
-        }
-    }
-
-    /// The first problem, if no other member could use any method.
-    pub(crate) fn unusable(&self, node: NodeId, methods: &[Method]) -> Option<&DeviceProblem> {
-        let config = self.context.cluster()?;
-        let mut first = None;
-        for (_, member) in self.membership.iter().filter(|(id, record)| *id != node && record.in_view()) {
-            let report = member.devices.as_ref()?;
-            for method in methods
-                .iter()
-                .filter(|method| !self.needs_crash(config, method) && !self.fencing.is_wrong(node, method))
-            {
-                let uses = |problem: &&DeviceProblem| method.devices.iter().any(|d| d.fence_device == problem.device);
-                let mut problems =
-                    report.problems.iter().filter(|problem| problem.node == node && self.counts(problem));
-                first = Some(problems.find(uses)?);
-            }
-        }
-        first
-    }
-
-    /// Whether a method works only for a host whose kernel has crashed.
-    fn needs_crash(&self, config: &Cluster, method: &Method) -> bool {
-        let mut devices = method.devices.iter().filter_map(|used| config.fence_devices.get(&used.fence_device));
-        self.context.follows(Protocol::POWER) && devices.any(|device| device.effect() == FenceEffect::Dumps)
-    }
-
-    /// Whether it is a problem that a device says "off", or does not answer. An absent host may be off. A device that cuts hosts off
-    /// their storage says so of a host that runs, until the host has opened its storage.
-    fn counts(&self, problem: &DeviceProblem) -> bool {
-        let config = self.context.cluster().and_then(|config| config.nodes.get(&problem.node));
-        let only_storage = config.is_some_and(|node| node.opens_with(&problem.device));
-        !problem.says_off || self.membership.is_present(problem.node) && !only_storage
-    }
-
-    /// The fence devices that members cannot use.
-    pub(in crate::state) fn device_alarms(&self) -> impl Iterator<Item = Alarm> {
-        let mut members: BTreeMap<(NodeId, &str, &str), Vec<String>> = BTreeMap::new();
-        for (id, record) in self.membership.iter().filter(|(_, record)| record.in_view()) {
-            let report = record.devices.iter();
-            for problem in report.flat_map(|r| r.problems.iter().filter(|problem| self.counts(problem))) {
-                let alike = members.entry((problem.node, &problem.device, &problem.reason)).or_default();
-                alike.push(self.context.node_name(id));
-            }
-        }
-        self.wrong_device_alarms().chain(members.into_iter().map(|((node, device, reason), members)| {
-            let name = self.context.node_name(node);
-            let text = format!("{} could not fence {name} with the device {device}: {reason}", members.join(", "));
-            AlarmKind::FenceDeviceFails.alarm(text).on([name])
-        }))
     }
 }
 
@@ -178,6 +52,138 @@ fn targets(config: &Cluster, me: NodeId) -> Vec<DeviceTarget> {
         }
     }
     targets
+}
+
+/// Whether it is a problem that a device says "off", or does not answer. An absent host may be off. A device that cuts hosts off
+/// their storage says so of a host that runs, until the host has opened its storage.
+fn counts(overview: Overview<'_>, problem: &DeviceProblem) -> bool {
+    let config = overview.context.cluster().and_then(|config| config.nodes.get(&problem.node));
+    let only_storage = config.is_some_and(|node| node.opens_with(&problem.device));
+    !problem.says_off || overview.membership.is_present(problem.node) && !only_storage
+}
+
+impl Fencing {
+    /// Updates which fence devices a host has to check, and returns whether that changed. Nothing is checked while a host has
+    /// to be fenced or opens its storage, because a device may allow one session only.
+    pub(crate) fn order_devices(&self, overview: Overview<'_>, me: NodeId, order: &mut Option<DeviceOrder>) -> bool {
+        let opens = overview.membership.iter().any(|(_, record)| record.storage.is_about_to_open());
+        let idle = self.victims.is_empty() && self.switch_ons.is_empty() && !opens;
+        let record = overview.membership.get(me).filter(|record| idle && record.in_view());
+        let Some((record, config)) = record.zip(overview.context.cluster()) else { return order.take().is_some() };
+        let reported = record.devices.as_ref().map(|report| &report.problems);
+        if order.as_ref().is_some_and(|order| order.version == config.version && order.reported.as_ref() == reported) {
+            return false;
+        }
+        let place = config.nodes.keys().position(|id| *id == me).and_then(|place| u32::try_from(place).ok());
+        *order = Some(DeviceOrder {
+            version: config.version,
+            place: place.unwrap_or(0),
+            targets: targets(config, me),
+            reported: reported.cloned(),
+        });
+        true
+    }
+
+    /// Why the VMs of a member might not be recovered if it is lost, and what to do about that.
+    pub(crate) fn unprotected(&self, overview: Overview<'_>, node: NodeId, record: &NodeRecord) -> Option<String> {
+        let config = overview.context.cluster().filter(|config| config.nodes.len() > 1 && record.in_view())?;
+        let methods = &config.nodes.get(&node)?.methods;
+        let name = overview.context.node_name(node);
+        if record.watchdog.timeout.is_some() {
+            return None;
+        }
+        if methods.is_empty() {
+            return Some(
+                "it has no fence device and no watchdog that could prove it off: see belay fence-device add --help"
+                    .to_owned(),
+            );
+        }
+        if methods.iter().all(|method| needs_crash(overview.context, config, method)) {
+            return Some("fence_kdump proves only a crash of its kernel: add a method that cuts its power".to_owned());
+        }
+        if methods.iter().all(|method| needs_crash(overview.context, config, method) || self.is_wrong(node, method)) {
+            return Some(format!(
+                "its fence devices may switch another machine; correct them, then: belay fence test {name}"
+            ));
+        }
+        if let Some(problem) = self.unusable(overview, node, methods) {
+            let DeviceProblem { device, reason, .. } = problem;
+            return Some(format!("no member could fence it: device {device}: {reason}"));
+        }
+        record
+            .fenced
+            .is_none()
+            .then(|| format!("it was never fenced so far with these devices; test that with: belay fence test {name}"))
+    }
+
+    /// The first problem, if no other member could use any method.
+    pub(crate) fn unusable<'a>(
+        &self,
+        overview: Overview<'a>,
+        node: NodeId,
+        methods: &[Method],
+    ) -> Option<&'a DeviceProblem> {
+        let config = overview.context.cluster()?;
+        let mut first = None;
+        for (_, member) in overview.membership.iter().filter(|(id, record)| *id != node && record.in_view()) {
+            let report = member.devices.as_ref()?;
+            for method in methods
+                .iter()
+                .filter(|method| !needs_crash(overview.context, config, method) && !self.is_wrong(node, method))
+            {
+                let uses = |problem: &&DeviceProblem| method.devices.iter().any(|d| d.fence_device == problem.device);
+                let mut problems =
+                    report.problems.iter().filter(|problem| problem.node == node && counts(overview, problem));
+                first = Some(problems.find(uses)?);
+            }
+        }
+        first
+    }
+
+    /// The fence devices that members cannot use.
+    pub(crate) fn device_alarms(&self, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
+        let mut members: BTreeMap<(NodeId, &str, &str), Vec<String>> = BTreeMap::new();
+        for (id, record) in overview.membership.iter().filter(|(_, record)| record.in_view()) {
+            let report = record.devices.iter();
+            for problem in report.flat_map(|r| r.problems.iter().filter(|problem| counts(overview, problem))) {
+                let alike = members.entry((problem.node, &problem.device, &problem.reason)).or_default();
+                alike.push(overview.context.node_name(id));
+            }
+        }
+        self.wrong_device_alarms(overview).chain(members.into_iter().map(|((node, device, reason), members)| {
+            let name = overview.context.node_name(node);
+            let text = format!("{} could not fence {name} with the device {device}: {reason}", members.join(", "));
+            AlarmKind::FenceDeviceFails.alarm(text).on([name])
+        }))
+    }
+}
+
+/// Whether a method works only for a host whose kernel has crashed.
+fn needs_crash(context: &Context, config: &Cluster, method: &Method) -> bool {
+    let mut devices = method.devices.iter().filter_map(|used| config.fence_devices.get(&used.fence_device));
+    context.follows(Protocol::POWER) && devices.any(|device| device.effect() == FenceEffect::Dumps)
+}
+
+/// Before a new configuration is in force: a host with another outlet counts as never fenced.
+pub(super) fn forget_outdated_tests(context: &Context, membership: &mut Membership, old: &Cluster, new: &Cluster) {
+    if !context.follows(Protocol::WIRING) {
+        return;
+    }
+    // The first method is the one that a test tries.
+    let first = |config: &Cluster, node: &Node| {
+        let method = node.methods.iter().find(|method| !needs_crash(context, config, method))?;
+        Some(config.outlets_of(node, method))
+    };
+    let changed = |node: &&Node| old.nodes.get(&node.id).is_some_and(|was| first(old, was) != first(new, node));
+    for node in new.nodes.values().filter(changed).map(|node| node.id).collect::<Vec<_>>() {
+        membership.forget_fenced(node);
+    }
+}
+
+/// A member has asked the fence devices of the others.
+pub(in crate::state) fn note_devices_checked(membership: &mut Membership, from: NodeId, problems: &[DeviceProblem]) {
+    let report = DeviceReport { problems: problems.to_vec() };
+    membership.note_devices(from, Some(report));
 }
 
 belay_proto::since! {

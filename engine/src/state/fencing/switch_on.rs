@@ -12,7 +12,7 @@
 use super::victim::{Attempt, SwitchOn, SwitchOnStage};
 use super::{Context, Fencing};
 use crate::state::journal::node_event;
-use crate::state::work::{SwitchOnWork, Work, WorkKind};
+use crate::work::{SwitchOnWork, Work, WorkKind};
 use belay_config::model::Device;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::{EventId, EventKind, Severity};

@@ -20,7 +20,7 @@ impl State {
 
     /// A host that was to be fenced is back.
     pub(in crate::state) fn avert_fencing(&mut self, node: NodeId, event: EventId) {
-        self.note_not_hit(node);
+        super::wrong_devices::note_not_hit(&mut self.fencing, &self.membership, node);
         if self.fencing.cancel(&mut self.context, node, event) {
             self.membership.doubt_storage(&mut self.context, node);
             self.membership.delay_unfencing(&self.context, node);

@@ -18,6 +18,7 @@ use super::super::State;
 use super::super::context::Context;
 use super::super::journal::node_event;
 use super::super::membership::record::NodeRecord;
+use super::Membership;
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::{Index, NodeId, Protocol, Span};
 use serde::{Deserialize, Serialize};
@@ -55,30 +56,6 @@ pub(super) fn reset_within(record: &NodeRecord) -> Option<Span> {
 }
 
 impl State {
-    /// A member has armed its watchdog.
-    pub(in crate::state) fn apply_watchdog(&mut self, from: NodeId, asked: Index, timeout: Span) {
-        if self.membership.note_watchdog(from, asked, timeout) {
-            let name = self.context.node_name(from);
-            let text = format!("{name} resets itself if it is cut off: its watchdog fires after {timeout}");
-            self.context.note(node_event(EventKind::Fence, Severity::Info, from, text), None);
-        }
-    }
-
-    /// A member needs another timeout. It may set it when a majority has the new question on disk.
-    pub(in crate::state) fn apply_watchdog_outdated(&mut self, from: NodeId, asked: Index) {
-        let is_last =
-            |record: &NodeRecord| record.in_view() && record.watchdog.wanted && record.watchdog.asked == asked;
-        if self.context.follows(Protocol::POWER) && self.membership.get(from).is_some_and(is_last) {
-            self.membership.ask_for_watchdog(&self.context, from, true);
-        }
-    }
-
-    /// A host was reset by its watchdog, and its next daemon says why.
-    pub(in crate::state) fn apply_was_reset(&mut self, from: NodeId, reason: &str) {
-        let text = format!("{} was reset by its own watchdog: {reason}", self.context.node_name(from));
-        self.context.note(node_event(EventKind::Fence, Severity::Warning, from, text), None);
-    }
-
     /// Whether a member has an armed watchdog or has to arm it, so that all members must tell each other whom they count on.
     pub(crate) fn uses_watchdogs(&self) -> bool {
         self.membership
@@ -97,6 +74,35 @@ impl State {
 /// Whether a report about this question counts.
 pub(in crate::state) fn answers(watchdog: &Watchdog, asked: Index) -> bool {
     watchdog.wanted && watchdog.asked == asked && watchdog.timeout.is_none()
+}
+
+/// A member has armed its watchdog.
+pub(in crate::state) fn note_armed(
+    context: &mut Context,
+    membership: &mut Membership,
+    from: NodeId,
+    asked: Index,
+    timeout: Span,
+) {
+    if membership.note_watchdog(from, asked, timeout) {
+        let name = context.node_name(from);
+        let text = format!("{name} resets itself if it is cut off: its watchdog fires after {timeout}");
+        context.note(node_event(EventKind::Fence, Severity::Info, from, text), None);
+    }
+}
+
+/// A member needs another timeout. It may set it when a majority has the new question on disk.
+pub(in crate::state) fn note_outdated(context: &Context, membership: &mut Membership, from: NodeId, asked: Index) {
+    let is_last = |record: &NodeRecord| record.in_view() && record.watchdog.wanted && record.watchdog.asked == asked;
+    if context.follows(Protocol::POWER) && membership.get(from).is_some_and(is_last) {
+        membership.ask_for_watchdog(context, from, true);
+    }
+}
+
+/// A host was reset by its watchdog, and its next daemon says why.
+pub(in crate::state) fn note_reset(context: &mut Context, from: NodeId, reason: &str) {
+    let text = format!("{} was reset by its own watchdog: {reason}", context.node_name(from));
+    context.note(node_event(EventKind::Fence, Severity::Warning, from, text), None);
 }
 
 belay_proto::since! {

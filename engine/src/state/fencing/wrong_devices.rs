@@ -3,8 +3,9 @@
 //! Such a method may switch a healthy host off, and its "off" would let VMs run twice. So Belay does not use it again, until
 //! it has other outlets, or until a fencing on request shows that it works.
 
+use super::Membership;
 use super::{Context, Fencing, Victim};
-use crate::state::State;
+use crate::overview::Overview;
 use belay_config::model::{Cluster, Method};
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::{BootId, NodeId, Protocol, Span};
@@ -93,61 +94,61 @@ impl Fencing {
     }
 }
 
-impl State {
-    /// `hit` was lost instead of `meant`. The method that did it has not reported yet, so all count as wrong that cut power.
-    pub(super) fn note_hit(&mut self, meant: NodeId, hit: NodeId) {
-        let Some(config) = self.context.cluster() else { return };
-        let Some(boot) = self.node(hit).and_then(|record| record.boot.clone()) else { return };
-        let evidence = Evidence::LostInstead { meant, hit, boot };
-        for node in [meant, hit].iter().filter_map(|id| config.nodes.get(id)) {
-            for method in node.methods.iter().filter(|method| config.cuts_power(node, method)) {
-                self.fencing.wrong_devices.add(&self.context, node.id, &method.name, evidence.clone());
-            }
-        }
-    }
-
-    /// A host is back. If it has the boot in which it was lost, no device has switched it off.
-    pub(super) fn note_not_hit(&mut self, node: NodeId) {
-        let now = self.membership.get(node).and_then(|record| record.boot.as_ref());
-        self.fencing.wrong_devices.retain(|_, _, evidence| {
-            !matches!(evidence, Evidence::LostInstead { hit, boot, .. } if *hit == node && Some(boot) == now)
-        });
-    }
-
-    /// A method has fenced a host.
-    pub(super) fn note_method_works(&mut self, node: NodeId, method: &str) {
-        if self.fencing.tests(node, method) {
-            self.fencing.wrong_devices.retain(|id, name, _| id != node || name != method);
-        }
-    }
-
-    /// Before a new configuration is in force: what was seen of a method follows its outlets, and says nothing of others.
-    pub(super) fn follow_outlets(&mut self, old: &Cluster, new: &Cluster) {
-        for (id, wrong) in std::mem::take(&mut self.fencing.wrong_devices.methods) {
-            let Some((was, node)) = old.nodes.get(&id).zip(new.nodes.get(&id)) else { continue };
-            for (former, evidence) in was.methods.iter().filter_map(|method| Some((method, wrong.get(&method.name)?))) {
-                let (outlets, cut_power) = (old.outlets_of(was, former), old.cuts_power(was, former));
-                let follows = |method: &&Method| {
-                    new.outlets_of(node, method).is_superset(&outlets)
-                        && (!outlets.is_empty() || method == &former)
-                        && (!cut_power || new.cuts_power(node, method))
-                };
-                for method in node.methods.iter().filter(follows) {
-                    self.fencing.wrong_devices.add(&self.context, id, &method.name, evidence.clone());
-                }
-            }
-        }
-    }
-
+impl Fencing {
     /// One alarm for each wrong method.
-    pub(super) fn wrong_device_alarms(&self) -> impl Iterator<Item = Alarm> {
-        let wrong = &self.fencing.wrong_devices;
+    pub(super) fn wrong_device_alarms(&self, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
+        let wrong = &self.wrong_devices;
         let all = wrong.methods.iter().flat_map(|(node, methods)| methods.keys().map(|method| (*node, method)));
         all.filter_map(|(node, method)| {
-            let (name, why) = (self.context.node_name(node), wrong.words(&self.context, node, method)?);
+            let (name, why) = (overview.context.node_name(node), wrong.words(overview.context, node, method)?);
             let text = format!("Belay does not fence {name} by method {method}: {why}");
             Some(AlarmKind::FenceMethodWrong.alarm(text).on([name]))
         })
+    }
+}
+
+/// `hit` was lost instead of `meant`. The method that did it has not reported yet, so all count as wrong that cut power.
+pub(super) fn note_hit(fencing: &mut Fencing, context: &Context, membership: &Membership, meant: NodeId, hit: NodeId) {
+    let Some(config) = context.cluster() else { return };
+    let Some(boot) = membership.get(hit).and_then(|record| record.boot.clone()) else { return };
+    let evidence = Evidence::LostInstead { meant, hit, boot };
+    for node in [meant, hit].iter().filter_map(|id| config.nodes.get(id)) {
+        for method in node.methods.iter().filter(|method| config.cuts_power(node, method)) {
+            fencing.wrong_devices.add(context, node.id, &method.name, evidence.clone());
+        }
+    }
+}
+
+/// A host is back. If it has the boot in which it was lost, no device has switched it off.
+pub(super) fn note_not_hit(fencing: &mut Fencing, membership: &Membership, node: NodeId) {
+    let now = membership.get(node).and_then(|record| record.boot.as_ref());
+    fencing.wrong_devices.retain(|_, _, evidence| {
+        !matches!(evidence, Evidence::LostInstead { hit, boot, .. } if *hit == node && Some(boot) == now)
+    });
+}
+
+/// A method has fenced a host.
+pub(super) fn note_method_works(fencing: &mut Fencing, node: NodeId, method: &str) {
+    if fencing.tests(node, method) {
+        fencing.wrong_devices.retain(|id, name, _| id != node || name != method);
+    }
+}
+
+/// Before a new configuration is in force: what was seen of a method follows its outlets, and says nothing of others.
+pub(super) fn follow_outlets(fencing: &mut Fencing, context: &Context, old: &Cluster, new: &Cluster) {
+    for (id, wrong) in std::mem::take(&mut fencing.wrong_devices.methods) {
+        let Some((was, node)) = old.nodes.get(&id).zip(new.nodes.get(&id)) else { continue };
+        for (former, evidence) in was.methods.iter().filter_map(|method| Some((method, wrong.get(&method.name)?))) {
+            let (outlets, cut_power) = (old.outlets_of(was, former), old.cuts_power(was, former));
+            let follows = |method: &&Method| {
+                new.outlets_of(node, method).is_superset(&outlets)
+                    && (!outlets.is_empty() || method == &former)
+                    && (!cut_power || new.cuts_power(node, method))
+            };
+            for method in node.methods.iter().filter(follows) {
+                fencing.wrong_devices.add(context, id, &method.name, evidence.clone());
+            }
+        }
     }
 }
 

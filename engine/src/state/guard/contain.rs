@@ -24,7 +24,7 @@ impl State {
         what: String,
     ) {
         let held: BTreeSet<NodeId> =
-            before.holders().into_iter().filter(|node| !evidence.frees(self, name, before, *node)).collect();
+            before.holders().into_iter().filter(|node| !evidence.frees(&self.context, name, before, *node)).collect();
         self.change(name, |service| {
             let words = |phase: &Phase, epoch| {
                 let hosts: Vec<String> = phase.hosts().into_iter().flatten().map(|node| service.place(node)).collect();

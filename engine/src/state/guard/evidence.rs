@@ -4,6 +4,7 @@
 
 use super::Before;
 use crate::state::State;
+use crate::state::context::Context;
 use crate::state::fencing::Victim;
 use crate::state::membership::record::Standing;
 use belay_proto::entry::{ClusterRequest, Entry, FenceOutcome, Request, Seen, ServiceRequest, What, WorkOutcome};
@@ -46,10 +47,10 @@ impl<'a> Evidence<'a> {
     }
 
     /// Whether a host is proven to run nothing.
-    pub(super) fn proves(&self, state: &State, node: NodeId) -> bool {
+    pub(super) fn proves(&self, context: &Context, node: NodeId) -> bool {
         let removed = matches!(self.entry.what, What::Config { .. })
-            && state.context.cluster().is_some_and(|config| !config.nodes.contains_key(&node));
-        let clean_start = || state.context.cluster().is_some_and(|config| config.fence_daemon.clean_start);
+            && context.cluster().is_some_and(|config| !config.nodes.contains_key(&node));
+        let clean_start = || context.cluster().is_some_and(|config| config.fence_daemon.clean_start);
         self.proven.contains(&node)
             || match self.standing(node) {
                 Some(Standing::Down(_) | Standing::Left { stopped: true }) => true,
@@ -61,8 +62,8 @@ impl<'a> Evidence<'a> {
     }
 
     /// Whether a host does not have a service, by proof or because it says so in this entry.
-    pub(super) fn frees(&self, state: &State, name: &ServiceName, before: &Before, node: NodeId) -> bool {
-        self.proves(state, node) || self.entry.from == node && self.says_absent(name, before)
+    pub(super) fn frees(&self, context: &Context, name: &ServiceName, before: &Before, node: NodeId) -> bool {
+        self.proves(context, node) || self.entry.from == node && self.says_absent(name, before)
     }
 
     fn says_absent(&self, name: &ServiceName, before: &Before) -> bool {
@@ -127,7 +128,7 @@ fn proven(state: &State, entry: &Entry) -> Vec<NodeId> {
             };
             let answer = view.members.iter().chain(&view.cannot_follow);
             let reborn = answer.filter(|member| reborn(member.node, &member.boot)).map(|member| member.node);
-            reborn.chain(state.confirmed_by_ring(&view.hosts)).collect()
+            reborn.chain(state.fencing.confirmed_by_ring(&view.hosts)).collect()
         }
         _ => Vec::new(),
     }

@@ -47,7 +47,7 @@ impl State {
     fn guard_proofs(&mut self, evidence: &Evidence<'_>) {
         let newly_down = |(id, standing): (NodeId, &Standing)| {
             let was = matches!(evidence.standing(id), Some(Standing::Down(_)));
-            (matches!(standing, Standing::Down(_)) && !was && !evidence.proves(self, id)).then_some(id)
+            (matches!(standing, Standing::Down(_)) && !was && !evidence.proves(&self.context, id)).then_some(id)
         };
         let unproven = self.membership.iter().filter_map(|(id, node)| newly_down((id, &node.standing)));
         for node in unproven.collect::<Vec<_>>() {

@@ -146,12 +146,12 @@ impl State {
         let mut placed = Vec::new();
         for (name, before) in &changed {
             let Some(record) = self.services.get(name) else { continue };
-            match self.judge(name, before, record, evidence) {
+            match service::judge(self.overview(), name, before, record, evidence) {
                 Some((invariant, what)) => tripped.push((name, before, invariant, what)),
                 None => placed.extend(room::placed(name, before, record)),
             }
         }
-        for (name, what) in self.without_room(&placed) {
+        for (name, what) in room::without_room(self.overview(), &placed) {
             if let Some((name, before)) = changed.get_key_value(&name) {
                 tripped.push((name, before, Invariant::S13, what));
             }

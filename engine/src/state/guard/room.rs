@@ -5,7 +5,7 @@
 
 use super::{Before, holders_of};
 use crate::life::Phase;
-use crate::state::State;
+use crate::overview::Overview;
 use crate::state::membership::record::Standing;
 use crate::state::services::Services;
 use crate::state::services::record::ServiceRecord;
@@ -53,112 +53,6 @@ pub(super) fn placed(name: &ServiceName, before: &Before, after: &ServiceRecord)
     Some(Placed { name: name.clone(), to, starts: from.is_none(), from, again })
 }
 
-impl State {
-    /// The places that break a rule, with the reason.
-    pub(super) fn without_room(&self, placed: &[Placed]) -> Vec<(ServiceName, String)> {
-        let Some(config) = self.context.cluster().filter(|_| !placed.is_empty()) else { return Vec::new() };
-        let loads = self.loads(config, placed);
-        let broken = |placed: &Placed| Some((placed.name.clone(), self.broken(config, placed, &loads)?));
-        placed.iter().filter_map(broken).collect()
-    }
-
-    fn broken(&self, config: &Cluster, placed: &Placed, loads: &BTreeMap<NodeId, Load>) -> Option<String> {
-        let policy = config.policy(&placed.name)?;
-        let place = self.context.node_name(placed.to);
-        if let Some(other) = policy.depend.as_ref().filter(|other| placed.starts && is_missing(&self.services, other)) {
-            return Some(format!("it is to start on {place} without {other}, which it depends on"));
-        }
-        if placed.again {
-            return None;
-        }
-        let node = self.membership.get(placed.to)?;
-        if node.mode != NodeMode::Active || node.standing != Standing::Online {
-            return Some(format!("it is placed on {place}, which takes no VMs"));
-        }
-        let domain = policy.domain.as_ref().and_then(|domain| config.failover_domains.get(domain));
-        if domain.is_some_and(|domain| domain.restricted && !domain.members.iter().any(|(id, _)| *id == placed.to)) {
-            return Some(format!("it is placed on {place}, which its restricted failover domain does not contain"));
-        }
-        let load = loads.get(&placed.to)?;
-        if load.vms > 1 && load.loners > 0 {
-            return Some(format!("it is placed on {place}, where one VM has to be alone"));
-        }
-        self.overfull(config, policy, &placed.name, placed.to, load).or_else(|| self.against_rule(config, placed))
-    }
-
-    fn overfull(
-        &self,
-        config: &Cluster,
-        policy: &Policy,
-        name: &ServiceName,
-        to: NodeId,
-        load: &Load,
-    ) -> Option<String> {
-        if config.placement.overcommit {
-            return None;
-        }
-        let (memory, cpus) = self.overview().capacity(to);
-        let limit = cpus.and_then(|cpus| config.placement.most_vcpus(cpus));
-        let own = self.services.get(name).map(|record| size(Some(policy), record)).unwrap_or_default();
-        let place = self.context.node_name(to);
-        match (memory, limit) {
-            (Some(has), _) if own.0 > 0 && load.memory > has => {
-                Some(format!("{place} is given {} MiB and has {has}", load.memory))
-            }
-            (_, Some(has)) if own.1 > 0 && load.vcpus > has => {
-                Some(format!("{place} is given {} virtual CPUs and may have {has}", load.vcpus))
-            }
-            _ => None,
-        }
-    }
-
-    /// The reason if a place breaks a required affinity rule.
-    fn against_rule(&self, config: &Cluster, placed: &Placed) -> Option<String> {
-        let mut rules =
-            config.placement.affinities.iter().filter(|rule| rule.required && rule.vms.contains(&placed.name));
-        rules.find_map(|rule| {
-            let others = rule.vms.iter().filter(|other| **other != placed.name);
-            let mut hosts = others.filter_map(|other| self.services.get(other)).flat_map(everywhere);
-            let broken = hosts.any(|host| {
-                let follows = rule.together && placed.from == Some(host);
-                (host == placed.to) != rule.together && !follows && config.nodes.contains_key(&host)
-            });
-            let place = self.context.node_name(placed.to);
-            broken.then(|| format!("it is placed on {place} against the required rule {}", rule.name))
-        })
-    }
-
-    /// The load of the hosts that got a service. Both maps are sorted by name, so they are walked side by side.
-    fn loads(&self, config: &Cluster, placed: &[Placed]) -> BTreeMap<NodeId, Load> {
-        let new = placed.iter().filter(|placed| !placed.again);
-        let mut loads: BTreeMap<NodeId, Load> = new.map(|placed| (placed.to, Load::default())).collect();
-        if loads.is_empty() {
-            return loads;
-        }
-        let mut services = config.services.iter().peekable();
-        for (name, record) in self.services.iter() {
-            while services.next_if(|(other, _)| *other < name).is_some() {}
-            let policy = services.peek().filter(|(other, _)| *other == name).map(|(_, service)| &service.policy);
-            let (memory, vcpus) = size(policy, record);
-            let mut add = |host: NodeId| {
-                if let Some(load) = loads.get_mut(&host) {
-                    load.vms += 1;
-                    load.loners += u32::from(policy.is_some_and(|policy| policy.exclusive.is_some()));
-                    // A host may report any number.
-                    load.memory = load.memory.saturating_add(memory);
-                    load.vcpus = load.vcpus.saturating_add(vcpus);
-                }
-            };
-            match record.phase {
-                // The case of almost all services, without an allocation.
-                Phase::Started { owner } if record.extra_copies.is_empty() && record.suspects.is_empty() => add(owner),
-                _ => everywhere(record).into_iter().for_each(add),
-            }
-        }
-        loads
-    }
-}
-
 /// Every host where a service needs room, once.
 fn everywhere(record: &ServiceRecord) -> Vec<NodeId> {
     let mut hosts = holders_of(record);
@@ -187,4 +81,107 @@ fn size(policy: Option<&Policy>, record: &ServiceRecord) -> (u64, u64) {
 
 fn is_missing(services: &Services, other: &ServiceName) -> bool {
     services.get(other).is_some_and(|record| !record.phase.serves())
+}
+
+/// The places that break a rule, with the reason.
+pub(super) fn without_room(overview: Overview<'_>, placed: &[Placed]) -> Vec<(ServiceName, String)> {
+    let Some(config) = overview.context.cluster().filter(|_| !placed.is_empty()) else { return Vec::new() };
+    let loads = loads(overview, config, placed);
+    let broken = |placed: &Placed| Some((placed.name.clone(), broken(overview, config, placed, &loads)?));
+    placed.iter().filter_map(broken).collect()
+}
+
+fn broken(overview: Overview<'_>, config: &Cluster, placed: &Placed, loads: &BTreeMap<NodeId, Load>) -> Option<String> {
+    let policy = config.policy(&placed.name)?;
+    let place = overview.context.node_name(placed.to);
+    if let Some(other) = policy.depend.as_ref().filter(|other| placed.starts && is_missing(overview.services, other)) {
+        return Some(format!("it is to start on {place} without {other}, which it depends on"));
+    }
+    if placed.again {
+        return None;
+    }
+    let node = overview.membership.get(placed.to)?;
+    if node.mode != NodeMode::Active || node.standing != Standing::Online {
+        return Some(format!("it is placed on {place}, which takes no VMs"));
+    }
+    let domain = policy.domain.as_ref().and_then(|domain| config.failover_domains.get(domain));
+    if domain.is_some_and(|domain| domain.restricted && !domain.members.iter().any(|(id, _)| *id == placed.to)) {
+        return Some(format!("it is placed on {place}, which its restricted failover domain does not contain"));
+    }
+    let load = loads.get(&placed.to)?;
+    if load.vms > 1 && load.loners > 0 {
+        return Some(format!("it is placed on {place}, where one VM has to be alone"));
+    }
+    overfull(overview, config, policy, &placed.name, placed.to, load).or_else(|| against_rule(overview, config, placed))
+}
+
+fn overfull(
+    overview: Overview<'_>,
+    config: &Cluster,
+    policy: &Policy,
+    name: &ServiceName,
+    to: NodeId,
+    load: &Load,
+) -> Option<String> {
+    if config.placement.overcommit {
+        return None;
+    }
+    let (memory, cpus) = overview.capacity(to);
+    let limit = cpus.and_then(|cpus| config.placement.most_vcpus(cpus));
+    let own = overview.services.get(name).map(|record| size(Some(policy), record)).unwrap_or_default();
+    let place = overview.context.node_name(to);
+    match (memory, limit) {
+        (Some(has), _) if own.0 > 0 && load.memory > has => {
+            Some(format!("{place} is given {} MiB and has {has}", load.memory))
+        }
+        (_, Some(has)) if own.1 > 0 && load.vcpus > has => {
+            Some(format!("{place} is given {} virtual CPUs and may have {has}", load.vcpus))
+        }
+        _ => None,
+    }
+}
+
+/// The reason if a place breaks a required affinity rule.
+fn against_rule(overview: Overview<'_>, config: &Cluster, placed: &Placed) -> Option<String> {
+    let mut rules = config.placement.affinities.iter().filter(|rule| rule.required && rule.vms.contains(&placed.name));
+    rules.find_map(|rule| {
+        let others = rule.vms.iter().filter(|other| **other != placed.name);
+        let mut hosts = others.filter_map(|other| overview.services.get(other)).flat_map(everywhere);
+        let broken = hosts.any(|host| {
+            let follows = rule.together && placed.from == Some(host);
+            (host == placed.to) != rule.together && !follows && config.nodes.contains_key(&host)
+        });
+        let place = overview.context.node_name(placed.to);
+        broken.then(|| format!("it is placed on {place} against the required rule {}", rule.name))
+    })
+}
+
+/// The load of the hosts that got a service. Both maps are sorted by name, so they are walked side by side.
+fn loads(overview: Overview<'_>, config: &Cluster, placed: &[Placed]) -> BTreeMap<NodeId, Load> {
+    let new = placed.iter().filter(|placed| !placed.again);
+    let mut loads: BTreeMap<NodeId, Load> = new.map(|placed| (placed.to, Load::default())).collect();
+    if loads.is_empty() {
+        return loads;
+    }
+    let mut services = config.services.iter().peekable();
+    for (name, record) in overview.services.iter() {
+        while services.next_if(|(other, _)| *other < name).is_some() {}
+        let policy = services.peek().filter(|(other, _)| *other == name).map(|(_, service)| &service.policy);
+        let (memory, vcpus) = size(policy, record);
+        let mut add = |host: NodeId| {
+            if let Some(load) = loads.get_mut(&host) {
+                load.vms += 1;
+                load.loners += u32::from(policy.is_some_and(|policy| policy.exclusive.is_some()));
+                // A host may report any number.
+                load.memory = load.memory.saturating_add(memory);
+                load.vcpus = load.vcpus.saturating_add(vcpus);
+            }
+        };
+        match record.phase {
+            // The case of almost all services, without an allocation.
+            Phase::Started { owner } if record.extra_copies.is_empty() && record.suspects.is_empty() => add(owner),
+            _ => everywhere(record).into_iter().for_each(add),
+        }
+    }
+    loads
 }

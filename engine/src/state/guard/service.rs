@@ -2,7 +2,7 @@
 
 use super::{Before, Evidence, Invariant, holders_of};
 use crate::life::Phase;
-use crate::state::State;
+use crate::overview::Overview;
 use crate::state::membership::record::Standing;
 use crate::state::services::record::ServiceRecord;
 use belay_proto::entry::{Seen, What};
@@ -10,118 +10,6 @@ use belay_proto::{NodeId, Protocol, ServiceName};
 
 /// A broken promise, and how it is broken.
 type Broken = Option<(Invariant, String)>;
-
-impl State {
-    /// The first broken promise.
-    pub(super) fn judge(
-        &self,
-        name: &ServiceName,
-        before: &Before,
-        after: &ServiceRecord,
-        evidence: &Evidence<'_>,
-    ) -> Broken {
-        judge_epoch(before, after)
-            .or_else(|| judge_request(name, before, after, evidence))
-            .or_else(|| self.judge_release(name, before, after, evidence))
-            .or_else(|| judge_moved_away(name, before, after, evidence))
-            .or_else(|| self.judge_start(name, before, after, evidence))
-            .or_else(|| self.judge_migration(before, after, evidence))
-            .or_else(|| self.judge_restarts(name, after))
-    }
-
-    /// A host leaves the list of those that may have a copy only by its own report or by proof (S2). The other
-    /// promises depend on this, because a service without such hosts may start.
-    fn judge_release(
-        &self,
-        name: &ServiceName,
-        before: &Before,
-        after: &ServiceRecord,
-        evidence: &Evidence<'_>,
-    ) -> Broken {
-        let still = holders_of(after);
-        let struck = before.holders().into_iter().filter(|node| !still.contains(node));
-        let held_start = |node: NodeId| {
-            // An old state knew of this start. Another host was asked first, and has the service. A request that waited may
-            // begin at once.
-            before.phase == Phase::Starting { owner: node }
-                && before.suspects.contains(&evidence.entry.from)
-                && after.phase.owner() == Some(evidence.entry.from)
-        };
-        let node = struck.into_iter().find(|node| !evidence.frees(self, name, before, *node) && !held_start(*node))?;
-        let place = self.context.node_name(node);
-        let invariant = match (&before.phase, &after.phase) {
-            (Phase::Migrating { .. }, _) => Invariant::S10,
-            (Phase::Stopping { owner, .. }, _) if *owner == evidence.entry.from => Invariant::S8,
-            (Phase::Started { .. }, Phase::Started { .. }) => Invariant::S1,
-            _ => Invariant::S2,
-        };
-        Some((invariant, format!("there is no proof that {place} does not have it")))
-    }
-
-    /// A service does not start while another host may have it, nor on an absent host (S1, S2).
-    fn judge_start(
-        &self,
-        name: &ServiceName,
-        before: &Before,
-        after: &ServiceRecord,
-        evidence: &Evidence<'_>,
-    ) -> Broken {
-        let Phase::Starting { owner } = after.phase else { return None };
-        if before.phase == after.phase && before.epoch == after.epoch {
-            return None;
-        }
-        if let Some(other) = holders_of(after).into_iter().find(|node| *node != owner) {
-            let absent = !self.membership.is_present(other);
-            let invariant = if absent { Invariant::S2 } else { Invariant::S1 };
-            let (here, there) = (self.context.node_name(owner), self.context.node_name(other));
-            return Some((invariant, format!("it is to start on {here}, and {there} may have it")));
-        }
-        if !self.membership.is_online(owner) {
-            return Some((
-                Invariant::S2,
-                format!("it is to start on {}, which is absent", self.context.node_name(owner)),
-            ));
-        }
-        // Whether a host that was asked for the service is absent, and not proven down. One that is to be fenced may still answer.
-        let silent = |node: &&NodeId| {
-            matches!(self.membership.standing(**node), Some(Standing::Lost { .. }))
-                && !(self.context.follows(Protocol::BELONGINGS) && evidence.frees(self, name, before, **node))
-        };
-        let node = before.unanswered.iter().find(silent).filter(|_| matches!(before.phase, Phase::Stopped { .. }))?;
-        Some((Invariant::S2, format!("{} has not said whether it has it", self.context.node_name(*node))))
-    }
-
-    /// Only a running service is migrated, from the host that runs it, to a present host (S10).
-    fn judge_migration(&self, before: &Before, after: &ServiceRecord, evidence: &Evidence<'_>) -> Broken {
-        let Phase::Migrating { from, to, .. } = after.phase else { return None };
-        if !is_newly_told(&before.phase, &after.phase) {
-            return None;
-        }
-        let (here, there) = (self.context.node_name(from), self.context.node_name(to));
-        if from == to || !self.membership.is_online(to) {
-            return Some((Invariant::S10, format!("it is to migrate from {here} to {there}, which cannot take it")));
-        }
-        // The entry that begins the migration may also report the end of earlier work, or a copy.
-        let reported = evidence.entry.from == from;
-        let ran = before.phase.may_run_on(from) || before.extra_copies.contains_key(&from) || reported;
-        (!ran).then(|| (Invariant::S10, format!("it is to migrate from {here}, where it does not run")))
-    }
-
-    /// The window never holds more restarts than allowed (S6).
-    fn judge_restarts(&self, name: &ServiceName, after: &ServiceRecord) -> Broken {
-        let policy = self.context.cluster()?.policy(name)?;
-        let (max, window) = (policy.max_restarts as usize, policy.restart_expire_time);
-        if max == 0 || after.restarts.len() <= max {
-            return None;
-        }
-        let recent =
-            after.restarts.iter().filter(|at| window.is_zero() || self.context.time.since(**at) < window).count();
-        let newest = after.restarts.last().is_some_and(|at| *at == self.context.time);
-        (newest && recent > max).then(|| {
-            (Invariant::S6, format!("this would be restart {recent} within the window, and {max} are allowed"))
-        })
-    }
-}
 
 /// The epoch never decreases, and each new decision has a new one (S9).
 fn judge_epoch(before: &Before, after: &ServiceRecord) -> Broken {
@@ -179,4 +67,115 @@ fn judge_moved_away(name: &ServiceName, before: &Before, after: &ServiceRecord, 
     };
     (why.may_run_elsewhere() && ours && !looked_after)
         .then(|| (Invariant::S8, "it was migrated away, and the other hosts were not asked for it".to_owned()))
+}
+
+/// The first broken promise.
+pub(super) fn judge(
+    overview: Overview<'_>,
+    name: &ServiceName,
+    before: &Before,
+    after: &ServiceRecord,
+    evidence: &Evidence<'_>,
+) -> Broken {
+    judge_epoch(before, after)
+        .or_else(|| judge_request(name, before, after, evidence))
+        .or_else(|| judge_release(overview, name, before, after, evidence))
+        .or_else(|| judge_moved_away(name, before, after, evidence))
+        .or_else(|| judge_start(overview, name, before, after, evidence))
+        .or_else(|| judge_migration(overview, before, after, evidence))
+        .or_else(|| judge_restarts(overview, name, after))
+}
+
+/// A host leaves the list of those that may have a copy only by its own report or by proof (S2). The other
+/// promises depend on this, because a service without such hosts may start.
+fn judge_release(
+    overview: Overview<'_>,
+    name: &ServiceName,
+    before: &Before,
+    after: &ServiceRecord,
+    evidence: &Evidence<'_>,
+) -> Broken {
+    let still = holders_of(after);
+    let struck = before.holders().into_iter().filter(|node| !still.contains(node));
+    let held_start = |node: NodeId| {
+        // An old state knew of this start. Another host was asked first, and has the service. A request that waited may
+        // begin at once.
+        before.phase == Phase::Starting { owner: node }
+            && before.suspects.contains(&evidence.entry.from)
+            && after.phase.owner() == Some(evidence.entry.from)
+    };
+    let node =
+        struck.into_iter().find(|node| !evidence.frees(overview.context, name, before, *node) && !held_start(*node))?;
+    let place = overview.context.node_name(node);
+    let invariant = match (&before.phase, &after.phase) {
+        (Phase::Migrating { .. }, _) => Invariant::S10,
+        (Phase::Stopping { owner, .. }, _) if *owner == evidence.entry.from => Invariant::S8,
+        (Phase::Started { .. }, Phase::Started { .. }) => Invariant::S1,
+        _ => Invariant::S2,
+    };
+    Some((invariant, format!("there is no proof that {place} does not have it")))
+}
+
+/// A service does not start while another host may have it, nor on an absent host (S1, S2).
+fn judge_start(
+    overview: Overview<'_>,
+    name: &ServiceName,
+    before: &Before,
+    after: &ServiceRecord,
+    evidence: &Evidence<'_>,
+) -> Broken {
+    let Phase::Starting { owner } = after.phase else { return None };
+    if before.phase == after.phase && before.epoch == after.epoch {
+        return None;
+    }
+    if let Some(other) = holders_of(after).into_iter().find(|node| *node != owner) {
+        let absent = !overview.membership.is_present(other);
+        let invariant = if absent { Invariant::S2 } else { Invariant::S1 };
+        let (here, there) = (overview.context.node_name(owner), overview.context.node_name(other));
+        return Some((invariant, format!("it is to start on {here}, and {there} may have it")));
+    }
+    if !overview.membership.is_online(owner) {
+        return Some((
+            Invariant::S2,
+            format!("it is to start on {}, which is absent", overview.context.node_name(owner)),
+        ));
+    }
+    // Whether a host that was asked for the service is absent, and not proven down. One that is to be fenced may still answer.
+    let silent = |node: &&NodeId| {
+        matches!(overview.membership.standing(**node), Some(Standing::Lost { .. }))
+            && !(overview.context.follows(Protocol::BELONGINGS)
+                && evidence.frees(overview.context, name, before, **node))
+    };
+    let node = before.unanswered.iter().find(silent).filter(|_| matches!(before.phase, Phase::Stopped { .. }))?;
+    Some((Invariant::S2, format!("{} has not said whether it has it", overview.context.node_name(*node))))
+}
+
+/// Only a running service is migrated, from the host that runs it, to a present host (S10).
+fn judge_migration(overview: Overview<'_>, before: &Before, after: &ServiceRecord, evidence: &Evidence<'_>) -> Broken {
+    let Phase::Migrating { from, to, .. } = after.phase else { return None };
+    if !is_newly_told(&before.phase, &after.phase) {
+        return None;
+    }
+    let (here, there) = (overview.context.node_name(from), overview.context.node_name(to));
+    if from == to || !overview.membership.is_online(to) {
+        return Some((Invariant::S10, format!("it is to migrate from {here} to {there}, which cannot take it")));
+    }
+    // The entry that begins the migration may also report the end of earlier work, or a copy.
+    let reported = evidence.entry.from == from;
+    let ran = before.phase.may_run_on(from) || before.extra_copies.contains_key(&from) || reported;
+    (!ran).then(|| (Invariant::S10, format!("it is to migrate from {here}, where it does not run")))
+}
+
+/// The window never holds more restarts than allowed (S6).
+fn judge_restarts(overview: Overview<'_>, name: &ServiceName, after: &ServiceRecord) -> Broken {
+    let policy = overview.context.cluster()?.policy(name)?;
+    let (max, window) = (policy.max_restarts as usize, policy.restart_expire_time);
+    if max == 0 || after.restarts.len() <= max {
+        return None;
+    }
+    let recent =
+        after.restarts.iter().filter(|at| window.is_zero() || overview.context.time.since(**at) < window).count();
+    let newest = after.restarts.last().is_some_and(|at| *at == overview.context.time);
+    (newest && recent > max)
+        .then(|| (Invariant::S6, format!("this would be restart {recent} within the window, and {max} are allowed")))
 }

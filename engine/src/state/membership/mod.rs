@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A host that is absent for this long is an alarm.
-pub(super) const LONG_MISSING: Span = Span::seconds(600);
+pub(crate) const LONG_MISSING: Span = Span::seconds(600);
 
 /// All hosts, and the last quorate view.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -54,7 +54,7 @@ impl Membership {
         self.view.as_ref()
     }
 
-    pub(super) fn inquiry(&self) -> u64 {
+    pub(crate) fn inquiry(&self) -> u64 {
         self.inquiry
     }
 
@@ -376,7 +376,7 @@ impl Membership {
 
     /// The members whose hypervisors do not answer, whose stores cannot be written, that are cut off from their storage, or
     /// whose software is too old.
-    pub(super) fn alarms(&self, context: &Context) -> impl Iterator<Item = Alarm> {
+    pub(crate) fn alarms(&self, context: &Context) -> impl Iterator<Item = Alarm> {
         let of_members = self.nodes.iter().filter(|(_, record)| record.in_view()).flat_map(|(id, record)| {
             let name = context.node_name(*id);
             let silence =
@@ -419,7 +419,7 @@ impl Membership {
     }
 
     /// The hosts that should be members and have been absent for long, except those that were shut down in order.
-    pub(super) fn missing(&self, context: &Context) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
+    pub(crate) fn missing(&self, context: &Context) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
         self.iter().filter(|(_, record)| record.is_missed() && record.since + LONG_MISSING <= context.time)
     }
 

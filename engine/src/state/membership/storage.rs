@@ -16,7 +16,7 @@ use crate::mutant::{self, Mutant};
 use crate::state::context::Context;
 use crate::state::fencing::Attempt;
 use crate::state::journal::node_event;
-use crate::state::work::{SwitchOnWork, Work, WorkKind};
+use crate::work::{SwitchOnWork, Work, WorkKind};
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::{EventId, EventKind, Severity};
 use belay_proto::{NodeId, Protocol, RequestId, Span, Timestamp};
@@ -298,7 +298,7 @@ impl Membership {
     }
 
     /// What a present host lacks, to continue its name.
-    pub(in crate::state) fn storage_words(&self, context: &Context, node: NodeId) -> Option<String> {
+    pub(crate) fn storage_words(&self, context: &Context, node: NodeId) -> Option<String> {
         self.nodes.get(&node).filter(|record| record.in_view())?.storage.words(&context.node_name(node))
     }
 

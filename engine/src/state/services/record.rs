@@ -199,7 +199,7 @@ impl ServiceRecord {
 
     /// The host where a start by hand makes no second copy: the host that has the service, or that ran it last if Belay
     /// starts it nowhere.
-    pub(in crate::state) fn only_place(&self) -> Option<NodeId> {
+    pub(crate) fn only_place(&self) -> Option<NodeId> {
         let is_certain = self.extra_copies.is_empty() && self.suspects.is_empty() && self.tripped.is_none();
         let place = match self.phase {
             Phase::Started { owner } | Phase::EndedFrozen { owner, .. } => Some(owner),

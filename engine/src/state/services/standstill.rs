@@ -9,7 +9,7 @@ use belay_proto::text::word;
 
 /// Why a guest stands still. The texts are those of hosts and libvirt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::state) enum Standstill<'a> {
+pub(crate) enum Standstill<'a> {
     /// Its kernel panicked, and libvirt keeps it.
     Panicked,
     /// It sleeps.
@@ -28,7 +28,7 @@ pub(in crate::state) enum Standstill<'a> {
 
 impl ServiceRecord {
     /// Why its guest stands still, if it does.
-    pub(in crate::state) fn standstill(&self) -> Option<Standstill<'_>> {
+    pub(crate) fn standstill(&self) -> Option<Standstill<'_>> {
         let why = match self.trouble.as_ref()? {
             Trouble::Paused(why) => why.as_str(),
             Trouble::IoError(detail) => return Some(Standstill::DiskFailed(Some(detail.strip_suffix(" paused")?))),
@@ -51,7 +51,7 @@ impl Standstill<'_> {
     }
 
     /// The alarm that it raises. Belay neither restarts nor resumes a frozen service.
-    pub(in crate::state) fn alarm_kind(self, frozen: bool) -> AlarmKind {
+    pub(crate) fn alarm_kind(self, frozen: bool) -> AlarmKind {
         match self {
             Self::Panicked | Self::DiskFull(_) | Self::DiskFailed(_) if frozen => AlarmKind::FrozenGuestStandsStill,
             Self::Panicked => AlarmKind::GuestPanicked,
@@ -64,7 +64,7 @@ impl Standstill<'_> {
     }
 
     /// The reason, and what ends the pause. `place` is its host.
-    pub(in crate::state) fn words(self, name: &ServiceName, place: &str, frozen: bool) -> String {
+    pub(crate) fn words(self, name: &ServiceName, place: &str, frozen: bool) -> String {
         let domain = word(name.name());
         let belay = if frozen { "unfreeze it, and Belay" } else { "Belay" };
         match self {
@@ -89,7 +89,7 @@ impl Standstill<'_> {
 
 impl Overview<'_> {
     /// Why a service's guest stands still, and what ends that.
-    pub(in crate::state) fn standstill_words(self, name: &ServiceName, record: &ServiceRecord) -> Option<String> {
+    pub(crate) fn standstill_words(self, name: &ServiceName, record: &ServiceRecord) -> Option<String> {
         let owner = record.phase.owner()?;
         Some(record.standstill()?.words(name, &self.context.node_name(owner), record.frozen))
     }

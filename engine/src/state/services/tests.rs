@@ -1,7 +1,7 @@
 use crate::life::{AfterStop, Failure, MigrationStage, Phase, Wanted};
 use crate::state::State;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
-use crate::state::work::WorkKind;
+use crate::work::WorkKind;
 use belay_proto::entry::{Entry, GoneReason, Member, Seen, View, What, WorkOutcome};
 use belay_proto::ring::{RingId, RoundId};
 use belay_proto::{Incarnation, Index, NodeId, OwnershipEpoch, ServiceName, Term, Timestamp};

@@ -1,6 +1,8 @@
 //! The work of one host, derived from the state. A driver gets the whole list each time it changes, and begins what it
 //! is not yet doing. So a daemon that dies loses no work.
 
+mod assign;
+
 use belay_config::Validated;
 use belay_config::model::{Device, FenceDevice, Method, Service};
 use belay_proto::belongings::{Belongings, Carried, Part};
@@ -279,7 +281,7 @@ impl Eq for CheckOrder {}
 
 /// The position of a change in the history of one state.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct AsOf(pub(super) Option<u64>);
+pub struct AsOf(Option<u64>);
 
 /// Positions differ between equal assignments.
 impl PartialEq for AsOf {

@@ -1,0 +1,136 @@
+//! What needs an administrator. A part of the state that has private records makes its own alarms.
+
+use super::status::{member_detail, waits_for};
+use crate::life::{Failure, Phase, moved_away};
+use crate::overview::Overview;
+use crate::state::context::Context;
+use crate::state::membership::LONG_MISSING;
+use crate::state::services::record::{ExtraCopy, MoveWait, ServiceRecord};
+use crate::state::{State, hanging_storage};
+use belay_proto::alarm::{Alarm, AlarmKind};
+use belay_proto::{NodeId, ServiceName, Span};
+
+/// A service that should run and is down for this long is an alarm.
+const LONG_DOWN: Span = Span::seconds(600);
+
+impl State {
+    /// What needs an administrator, most urgent first.
+    #[must_use]
+    pub fn alarms(&self) -> Vec<Alarm> {
+        let overview @ Overview { context, membership, services } = self.overview();
+        let mut alarms: Vec<Alarm> = context.switch_alarms().collect();
+        alarms.extend(self.loss_alarms());
+        alarms.extend(guard_alarms(overview));
+        for (name, record) in services.iter() {
+            for (node, copy) in &record.extra_copies {
+                alarms.push(copy_alarm(context, name, record, *node, *copy));
+            }
+        }
+        alarms.extend(self.fencing().alarms(context));
+        alarms.extend(self.fencing().device_alarms(overview));
+        alarms.extend(self.fencing().lock_manager_alarms(overview));
+        alarms.extend(hanging_storage::alarms(overview));
+        alarms.extend(membership.alarms(context));
+        alarms.extend(self.corosync().alarms(overview, self.renewal_runs()));
+        alarms.extend(self.renewal_alarm());
+        for (id, record) in membership.missing(context).filter(|(id, _)| !self.fencing().has_alarm(*id)) {
+            let (name, detail) = (context.node_name(id), member_detail(self, id, record));
+            let detail = if detail.is_empty() { "start belayd there".to_owned() } else { detail };
+            let text = format!("{name} has been missing for more than {LONG_MISSING}: {detail}");
+            alarms.push(AlarmKind::HostMissing.alarm(text).on([name]));
+        }
+        alarms.extend(rule_alarms(overview));
+        alarms.extend(self.definitions().alarms(overview));
+        alarms.extend(self.belongings().alarms(overview));
+        alarms.extend(super::checks::alarms(overview));
+        for (name, record) in services.iter() {
+            let owner = || record.phase.owner().map(|owner| context.node_name(owner));
+            if let Some((why, words)) = record.standstill().zip(overview.standstill_words(name, record)) {
+                let text = format!("{name} stands still: {words}");
+                alarms.push(why.alarm_kind(record.frozen).alarm(text).on(owner()).of([name]));
+            }
+            let down = record.down_since.map(|since| context.time.since(since)).filter(|down| *down >= LONG_DOWN);
+            if let Some(down) = down.filter(|_| !matches!(record.phase, Phase::Failed { .. })) {
+                let reason = waits_for(self, name, record).unwrap_or_else(|| record.phase.shown().to_string());
+                let place = owner().map(|owner| format!(" on {owner}")).unwrap_or_default();
+                let text = format!("{name} has been down for {down}{place}: {reason}");
+                alarms.push(AlarmKind::VmDown.alarm(text).on(owner()).of([name]));
+            }
+            alarms.extend(failure_alarm(context, name, record));
+        }
+        alarms
+    }
+}
+
+/// Alarms for decisions that a guard took back. They are faults of Belay, and come first.
+fn guard_alarms(overview: Overview<'_>) -> Vec<Alarm> {
+    let services = overview.services.iter().filter_map(|(name, record)| {
+        let words = record.tripped.as_ref()?.words();
+        let text = format!("{name} was frozen by Belay itself, look where it runs and then unfreeze it: {words}");
+        Some(AlarmKind::VmFrozenByBelay.alarm(text).of([name]))
+    });
+    let hosts = overview.membership.iter().filter_map(|(id, node)| {
+        let (words, name) = (node.refused.as_ref()?.words(), overview.context.node_name(id));
+        let text = format!("Belay refused a decision of its own about {name}: {words}");
+        Some(AlarmKind::DecisionRefused.alarm(text).on([name]))
+    });
+    services.chain(hosts).collect()
+}
+
+/// Running services that break a required rule and cannot be migrated.
+fn rule_alarms(overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
+    let misplaced = overview.services.under_review().filter(|(_, record)| record.misplaced);
+    misplaced.filter_map(move |(name, record)| {
+        let Phase::Started { owner } = record.phase else { return None };
+        let why = match &record.moves.waits {
+            _ if record.frozen => "it is frozen",
+            _ if overview.context.locked => "the cluster is locked",
+            Some(MoveWait::Blocked(reason)) => reason,
+            _ => return None,
+        };
+        let (rule, host) = (overview.broken_by(name, record)?, overview.context.node_name(owner));
+        let text = format!("{name} runs on {host} against {rule}, and stays: {why}");
+        Some(AlarmKind::VmBreaksRule.alarm(text).on([host]).of([name]))
+    })
+}
+
+fn copy_alarm(context: &Context, name: &ServiceName, record: &ServiceRecord, node: NodeId, copy: ExtraCopy) -> Alarm {
+    let (place, owner) = (context.node_name(node), record.phase.owner().map(|owner| context.node_name(owner)));
+    let twice = |more: &str| {
+        let text = format!("{name} runs on {place} besides {}{more}", owner.as_deref().unwrap_or("its owner"));
+        AlarmKind::VmRunsTwice.alarm(text).on([&place].into_iter().chain(&owner))
+    };
+    let there = |kind: AlarmKind, words: String| kind.alarm(format!("{name} {words}")).on([&place]);
+    let alarm = match (copy, &record.phase) {
+        (ExtraCopy::AskingOwner, _) => twice(", which is asked for its own"),
+        (ExtraCopy::BeingStopped, _) => twice(&format!("; the copy on {place} is being destroyed")),
+        (ExtraCopy::Tolerated, _) if record.frozen => there(
+            AlarmKind::FrozenVmHasCopy,
+            format!("runs on {place} though it should not, and is frozen: stop it there, or unfreeze it"),
+        ),
+        (ExtraCopy::Tolerated, Phase::Disabled) => there(
+            AlarmKind::DisabledVmRuns,
+            format!("is disabled and runs on {place}: stop it there, or enable it to let Belay manage it"),
+        ),
+        (ExtraCopy::Tolerated, Phase::Stopped { .. }) => {
+            there(AlarmKind::StoppedVmRuns, format!("runs on {place}, which is asked whether it still has it"))
+        }
+        (ExtraCopy::Tolerated, Phase::Failed { .. }) => {
+            there(AlarmKind::FailedVmHasCopy, format!("has failed and a copy runs on {place}: stop it there"))
+        }
+        (ExtraCopy::Tolerated, _) => twice(""),
+    };
+    alarm.of([name])
+}
+
+/// The alarm of a failed service that may still run.
+fn failure_alarm(context: &Context, name: &ServiceName, record: &ServiceRecord) -> Option<Alarm> {
+    let Phase::Failed { at, why } = &record.phase else { return None };
+    let place = context.node_name(*at);
+    let alarm = match why {
+        Failure::MovedAway => AlarmKind::VmLeftCluster.alarm(format!("{name} {}", moved_away(&place))),
+        Failure::NotStopped { .. } => AlarmKind::VmNotStopped
+            .alarm(format!("{name} could not be stopped on {place}: look there, then disable it")),
+    };
+    Some(alarm.on([place]).of([name]))
+}

@@ -1,0 +1,154 @@
+//! What the checks of all hosts have found, for `belay vm check` and as alarms.
+
+use crate::overview::Overview;
+use crate::state::State;
+use crate::state::checks::threatens_failover;
+use crate::state::membership::record::NodeRecord;
+use belay_config::corosync;
+use belay_config::model::Policy;
+use belay_proto::alarm::{Alarm, AlarmKind};
+use belay_proto::check::{Finding, FindingKind, Found};
+use belay_proto::control::{CheckReport, ChecksReply, QuorumDevice, Unprotected};
+use belay_proto::{NodeId, ServiceName};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How many VMs an alarm names.
+const NAMED: usize = 3;
+
+impl State {
+    /// The results of all hosts, for `belay vm check`.
+    #[must_use]
+    pub fn check_results(&self) -> ChecksReply {
+        let overview @ Overview { context, membership, services } = self.overview();
+        let members = membership.iter().map(|(id, _)| id);
+        let waiting_for: Vec<NodeId> = members.filter(|id| self.checks().order(membership, *id).is_some()).collect();
+        let nodes = context.cluster().into_iter().flat_map(|config| config.nodes.keys());
+        let silent = nodes
+            .filter(|id| !waiting_for.contains(id))
+            .filter_map(|id| Some((*id, self.checks().lacks_result(membership, *id)?)));
+        let silent = silent.collect();
+        let unprotected = services.iter().filter_map(|(name, _)| unprotected(overview, name, &silent)).collect();
+        ChecksReply { waiting_for, findings: all_findings(overview), unprotected }
+    }
+
+    /// The quorum device, as the hosts found it when they last checked.
+    pub(crate) fn quorum_device(&self) -> Option<QuorumDevice> {
+        let Overview { context, membership, .. } = self.overview();
+        let host = corosync::quorum_device(context.cluster()?)?.to_owned();
+        let mut found = membership.iter().flat_map(|(_, record)| &record.check.found);
+        Some(QuorumDevice { host, votes: found.all(|found| found.finding.kind != FindingKind::QuorumDevice) })
+    }
+}
+
+/// Each finding once for all VMs that it concerns on the same hosts.
+fn all_findings(overview: Overview<'_>) -> Vec<CheckReport> {
+    let mut hosts: BTreeMap<(&Finding, Option<&String>), Vec<NodeId>> = BTreeMap::new();
+    for (id, record) in overview.membership.iter() {
+        for Found { finding, vms } in &record.check.found {
+            let concerned = vms.iter().map(Some).chain(vms.is_empty().then_some(None));
+            concerned.for_each(|vm| hosts.entry((finding, vm)).or_default().push(id));
+        }
+    }
+    let mut vms: BTreeMap<(&Finding, Vec<NodeId>), Vec<String>> = BTreeMap::new();
+    for ((finding, vm), hosts) in hosts {
+        vms.entry((finding, hosts)).or_default().extend(vm.cloned());
+    }
+    let report = |((finding, hosts), vms): ((&Finding, _), _)| CheckReport { finding: finding.clone(), vms, hosts };
+    vms.into_iter().map(report).collect()
+}
+
+/// Whether a VM has less than two hosts, and why. `silent` are the hosts that could not check it, with the reason.
+fn unprotected(overview: Overview<'_>, name: &ServiceName, silent: &BTreeMap<NodeId, &str>) -> Option<Unprotected> {
+    let (policy, config) = (overview.context.policy(name)?, overview.context.cluster()?);
+    let (unfit, allowed) = (overview.unfit_hosts(name), allowed_hosts(overview, policy));
+    let mut usable = allowed.iter().filter(|id| !unfit.contains(id) && !silent.contains_key(id));
+    let only = usable.next().copied();
+    if usable.next().is_some() {
+        return None;
+    }
+    let mut lacking: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let why = |id| overview.lacks(name, id).map(|finding| finding.text.as_str()).or_else(|| silent.get(&id).copied());
+    for (id, text) in allowed.iter().filter_map(|id| Some((*id, why(*id)?))) {
+        lacking.entry(text).or_default().push(overview.context.node_name(id));
+    }
+    let mut reasons: Vec<String> =
+        lacking.into_iter().map(|(text, hosts)| format!("{}: {text}", hosts.join(", "))).collect();
+    if allowed.len() < 2 {
+        reasons.push(match &policy.domain {
+            Some(domain) if config.nodes.len() > 1 => format!("its failover domain {domain} allows no other host"),
+            _ => "the cluster has no other host".to_owned(),
+        });
+    }
+    Some(Unprotected { service: name.clone(), only, reason: reasons.join("; ") })
+}
+
+fn allowed_hosts(overview: Overview<'_>, policy: &Policy) -> Vec<NodeId> {
+    let nodes = overview.context.cluster().into_iter().flat_map(|config| config.nodes.keys());
+    nodes.filter(|id| overview.context.allows(policy, **id)).copied().collect()
+}
+
+/// Conflicts between definitions, hosts from which VMs cannot migrate or that have other problems, and VMs that have less than two hosts because hosts
+/// lack something. A failover domain with one host is the administrator's decision, and no alarm.
+pub(super) fn alarms(overview: Overview<'_>) -> Vec<Alarm> {
+    let found = || overview.membership.iter().flat_map(|(_, record)| &record.check.found);
+    let conflicts = found().filter(|found| found.finding.kind == FindingKind::Conflict);
+    let conflicts: BTreeMap<String, _> =
+        conflicts.map(|found| (format!("{}: {}", found.vms.join(" and "), found.finding.text), &found.vms)).collect();
+    let conflicts = conflicts.into_iter().map(|(text, vms)| {
+        let vms: Vec<ServiceName> = vms.iter().filter_map(|vm| ServiceName::vm(vm).ok()).collect();
+        AlarmKind::VmsConflict.alarm(text).of(&vms)
+    });
+    let lacking = found().filter(|found| found.finding.kind.prevents_start()).flat_map(|found| &found.vms);
+    let lacking: BTreeSet<ServiceName> = lacking.filter_map(|vm| ServiceName::vm(vm).ok()).collect();
+    let unprotected: Vec<Unprotected> =
+        lacking.iter().filter_map(|name| unprotected(overview, name, &BTreeMap::new())).collect();
+    let of_volumes = overview.membership.iter().flat_map(|(id, record)| {
+        let found = record.check.found.iter().filter(|found| found.finding.kind == FindingKind::LockManager);
+        found.map(move |found| {
+            let host = overview.context.node_name(id);
+            AlarmKind::LockManagerProblem.alarm(format!("{host}: {}", found.finding.text)).on([host])
+        })
+    });
+    let mut alarms: Vec<Alarm> = conflicts.chain(of_volumes).collect();
+    alarms.extend(migration_alarm(overview).into_iter().chain(hosts_alarm(overview)));
+    if unprotected.len() > NAMED {
+        let count = unprotected.len();
+        let text = format!("{count} VMs can run on one host only, or on none; see why with: belay vm check");
+        alarms.push(AlarmKind::ManyVmsUnprotected.alarm(text).of(unprotected.iter().map(|vm| &vm.service)));
+    } else {
+        alarms.extend(unprotected.into_iter().map(|Unprotected { service, only, reason }| {
+            let only = only.map(|only| overview.context.node_name(only));
+            let place = only.as_ref().map_or("no host".to_owned(), |only| format!("{only} only"));
+            AlarmKind::VmUnprotected.alarm(format!("{service} can run on {place} ({reason})")).on(only).of([&service])
+        }));
+    }
+    alarms
+}
+
+/// Hosts with a problem that is not visible before another host fails.
+fn hosts_alarm(overview: Overview<'_>) -> Option<Alarm> {
+    let threatened =
+        |record: &NodeRecord| record.check.found.iter().any(|found| threatens_failover(found.finding.kind));
+    let hosts = overview.membership.iter().filter(|(_, record)| record.in_view() && threatened(record));
+    let hosts: Vec<String> = hosts.map(|(id, _)| overview.context.node_name(id)).collect();
+    (!hosts.is_empty()).then(|| {
+        let text = format!(
+            "a failover could go wrong because of problems on {}; see them with: belay doctor",
+            hosts.join(", ")
+        );
+        AlarmKind::FailoverAtRisk.alarm(text).on(hosts)
+    })
+}
+
+/// A cluster without VMs has nothing to migrate.
+fn migration_alarm(overview: Overview<'_>) -> Option<Alarm> {
+    let broken = |record: &NodeRecord| record.check.found.iter().any(|f| f.finding.kind == FindingKind::Migration);
+    let hosts = overview.membership.iter().filter(|(_, record)| record.in_view() && broken(record));
+    let hosts: Vec<String> = hosts.map(|(id, _)| overview.context.node_name(id)).collect();
+    let alarms = !hosts.is_empty() && overview.services.iter().next().is_some();
+    alarms.then(|| {
+        let text =
+            format!("VMs cannot migrate from {} to some other host; see why with: belay doctor", hosts.join(", "));
+        AlarmKind::MigrationBroken.alarm(text).on(hosts)
+    })
+}

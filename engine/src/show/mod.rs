@@ -1,0 +1,5 @@
+//! What commands show of the state. Nothing here changes it, and no decision reads it.
+
+mod alarms;
+mod checks;
+mod status;

@@ -1,0 +1,154 @@
+//! The status of hosts and services, and why a service is in its state.
+
+use crate::life::Phase;
+use crate::overview::{Overview, size_of};
+use crate::state::State;
+use crate::state::guard::Tripped;
+use crate::state::membership::record::{NodeRecord, Standing};
+use crate::state::services::record::{ExtraCopy, ServiceRecord};
+use belay_proto::control::{Copy, CopyFate, MemberStatus, ServiceStatus, WhyReply};
+use belay_proto::entry::Departure;
+use belay_proto::{NodeId, ServiceName};
+use std::collections::BTreeMap;
+
+impl State {
+    /// All members, ascending by id.
+    #[must_use]
+    pub fn member_statuses(&self, me: NodeId) -> Vec<MemberStatus> {
+        let membership = self.overview().membership;
+        let mut used_mib: BTreeMap<NodeId, u64> = BTreeMap::new();
+        for (_, record, service) in self.overview().configured_services() {
+            if let Some(owner) = record.phase.owner() {
+                let size = size_of(service.map(|service| &service.policy), record);
+                let used = used_mib.entry(owner).or_default();
+                *used = used.saturating_add(size.memory_mib);
+            }
+        }
+        let used = |id| used_mib.get(&id).copied().unwrap_or_default();
+        membership.iter().map(|(id, record)| member_status(self, id, record, me, used(id))).collect()
+    }
+
+    /// All services, in byte order of their names.
+    #[must_use]
+    pub fn service_statuses(&self) -> Vec<ServiceStatus> {
+        let services = self.overview().services;
+        services.iter().map(|(name, record)| service_status(self, name, record)).collect()
+    }
+
+    /// How a service got into its state, and what keeps it from each host.
+    #[must_use]
+    pub fn why(&self, name: &ServiceName) -> Option<WhyReply> {
+        let services = self.overview().services;
+        let name = &self.called(name);
+        let record = services.get(name)?;
+        let hosts = self.overview().obstacles(name);
+        Some(WhyReply { service: service_status(self, name, record), chain: record.chain.clone(), hosts })
+    }
+}
+
+fn member_status(state: &State, id: NodeId, record: &NodeRecord, me: NodeId, used_mib: u64) -> MemberStatus {
+    let context = state.overview().context;
+    MemberStatus {
+        id,
+        name: context.node_name(id),
+        online: record.in_view(),
+        local: id == me,
+        configured: context.cluster().is_some_and(|config| config.nodes.contains_key(&id)),
+        state: record.standing.shown(),
+        mode: record.mode,
+        since: Some(state.date(record.since)),
+        detail: member_detail(state, id, record),
+        fenced: record.fenced.map(|at| state.date(at)),
+        unprotected: state.fencing().unprotected(state.overview(), id, record),
+        memory_mib: state.capacity(id).0,
+        used_mib,
+    }
+}
+
+pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord) -> String {
+    let Overview { context, membership, .. } = state.overview();
+    if let Some(words) = state.fencing().words(context, id) {
+        return words;
+    }
+    if let Some(refused) = &record.refused {
+        return format!("a decision about it was refused by Belay itself: {}", refused.words());
+    }
+    if let Some(detail) = state.overview().mode_detail(id) {
+        return detail;
+    }
+    if !record.left_behind.is_empty() {
+        let names: Vec<&str> = record.left_behind.iter().map(ServiceName::as_str).collect();
+        return format!("left running there when taken out of the configuration: {}", names.join(", "));
+    }
+    match &record.standing {
+        Standing::Online if record.unresponsive.is_some() => "its hypervisor does not answer, so it gets no VMs".into(),
+        Standing::Online if !record.storage.is_open() => membership.storage_words(context, id).unwrap_or_default(),
+        Standing::Online if !record.ready => "its hypervisor has not answered yet".into(),
+        Standing::Down(proof) => proof.words().into(),
+        Standing::Leaving { how: Departure::Keep } => "leaving, its VMs keep running".into(),
+        Standing::Leaving { how: Departure::RingStops } => "corosync stops there, its VMs keep running".into(),
+        Standing::Leaving { .. } => state.overview().leaving_words(id),
+        Standing::Left { stopped: true } => "left, no VM runs there".into(),
+        Standing::Left { stopped: false } => "left, its VMs running without supervision".into(),
+        Standing::Unknown | Standing::Online | Standing::Lost { .. } => String::new(),
+    }
+}
+
+fn service_status(state: &State, name: &ServiceName, record: &ServiceRecord) -> ServiceStatus {
+    ServiceStatus {
+        name: name.clone(),
+        state: record.phase.shown(),
+        frozen: record.frozen,
+        guarded: record.tripped.as_ref().map(Tripped::words),
+        partial: false,
+        owner: record.phase.owner(),
+        last_owner: record.last_owner,
+        restarts: u32::try_from(record.restarts.len()).unwrap_or(u32::MAX),
+        transition: record.transition.map(|at| state.date(at)),
+        epoch: record.epoch,
+        paused: record.standstill().is_some(),
+        waiting: waits_for(state, name, record),
+        copies: copies(record),
+    }
+}
+
+/// What a service waits for, or what is wrong with it.
+pub(super) fn waits_for(state: &State, name: &ServiceName, record: &ServiceRecord) -> Option<String> {
+    let noted = record
+        .waiting
+        .as_ref()
+        .map(|waiting| waiting.words().to_owned())
+        .or_else(|| state.overview().standstill_words(name, record));
+    let noted = noted.or_else(|| record.trouble.as_ref().map(ToString::to_string));
+    noted.or_else(|| waits_to_move(record)).or_else(|| waits_for_owner(state, record))
+}
+
+/// A service on an absent host waits until that host returns or is proven down.
+fn waits_for_owner(state: &State, record: &ServiceRecord) -> Option<String> {
+    let Overview { context, membership, .. } = state.overview();
+    let owner = record.phase.owner()?;
+    let node = membership.get(owner).filter(|node| !node.in_view())?;
+    let name = context.node_name(owner);
+    match node.standing {
+        Standing::Left { .. } if record.phase.rests() => None,
+        Standing::Left { .. } => Some(format!("{name} has left: it has to come back, or be proven to be down")),
+        _ => Some(match state.fencing().victim_words(context, owner) {
+            Some(words) => format!("{name} is lost: it has to come back, or be proven to be down; {words}"),
+            None => format!("{name} is lost: it has to come back, or be proven to be down"),
+        }),
+    }
+}
+
+fn waits_to_move(record: &ServiceRecord) -> Option<String> {
+    record.moves.waits.as_ref().map(|wait| format!("is to be moved: {}", wait.words()))
+}
+
+fn copies(record: &ServiceRecord) -> Vec<Copy> {
+    let fate = |copy: ExtraCopy| match (copy, &record.phase) {
+        (ExtraCopy::AskingOwner, _) => CopyFate::AskingOwner,
+        (ExtraCopy::BeingStopped, _) => CopyFate::BeingDestroyed,
+        (ExtraCopy::Tolerated, Phase::Stopped { .. }) if !record.frozen => CopyFate::BeingAdopted,
+        (ExtraCopy::Tolerated, _) => CopyFate::LeftAlone,
+    };
+    record.extra_copies.iter().map(|(node, copy)| Copy { node: *node, fate: fate(*copy) }).collect()
+}
