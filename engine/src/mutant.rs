@@ -217,6 +217,10 @@ mutants! {
     ResetTooEarly,
     /// A host that is fenced on request counts as down as soon as a device says so, although it still answers.
     DeviceIsBelieved,
+    /// The plans run only once for each entry, although one needs what a later one decided.
+    PlansRunOnce,
+    /// A plan that depends on the time does not say when it is due.
+    PlanIsNeverDue,
 }
 
 #[cfg(feature = "mutants")]

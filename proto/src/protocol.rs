@@ -27,7 +27,7 @@ impl Protocol {
     pub const WIRING: Self = Self(7);
     /// Large texts travel in parts, and hosts renew their secrets together.
     pub const TRUST: Self = Self(8);
-    /// A waiting service's record has the hindrance as data.
+    /// The plans repeat until none decides more, and a waiting service's record has the hindrance as data.
     pub const PLANS: Self = Self(9);
     /// The newest one of the last release.
     pub const RELEASED: Self = Self::FIRST;

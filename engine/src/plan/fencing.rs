@@ -15,12 +15,14 @@ use std::cmp::Reverse;
 pub(super) const PLAN: Plan = Plan { run, due };
 
 fn run(draft: &mut Draft<'_>) {
+    let is_armed = draft.disarmed().is_none() || mutant::is(Mutant::DisarmedIsForgotten);
     for node in draft.fencing().not_accounted_for(draft.overview()) {
-        if draft.is_waited_for(node) {
+        let is_unseen = draft.overview().membership.standing(node) == Some(&Standing::Unknown);
+        if (is_armed || is_unseen) && draft.is_waited_for(node) {
             draft.decide(Decision::Host(node, HostOrder::AccountFor), Cause::Before);
         }
     }
-    if draft.victims().next().is_none() || draft.disarmed().is_some() && !mutant::is(Mutant::DisarmedIsForgotten) {
+    if draft.victims().next().is_none() || !is_armed {
         return;
     }
     let fencers = draft.overview().membership.online();

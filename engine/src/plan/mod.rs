@@ -32,11 +32,12 @@ mod watchdogs;
 
 use crate::state::State;
 use crate::state::decision::Draft;
-use belay_proto::Timestamp;
+use crate::mutant::{self, Mutant};
+use belay_proto::{Protocol, Timestamp};
 
 /// One kind of decision.
 #[derive(Clone, Copy)]
-pub(crate) struct Plan {
+struct Plan {
     run: fn(&mut Draft<'_>),
     /// The next moment at which the plan decides something although no entry arrives. The node proposes a `Tick` then.
     due: fn(&State) -> Option<Timestamp>,
@@ -48,7 +49,7 @@ fn never(_: &State) -> Option<Timestamp> {
 }
 
 /// The plans in their order: the cluster, then hosts, then services. Watchdogs depend on all of them.
-pub(crate) const PLANS: &[Plan] = &[
+const PLANS: &[Plan] = &[
     rearm::PLAN,
     going_down::PLAN,
     checks::PLAN,
@@ -64,7 +65,7 @@ pub(crate) const PLANS: &[Plan] = &[
     copies::PLAN,
     better_hosts::PLAN,
     place::PLAN,
-    // A service that found no host to migrate to is stopped now.
+    // A service that found no host to migrate to is stopped now, also where an older protocol allows only one pass.
     leaving::AGAIN,
     shutdown::PLAN,
     dependants::PLAN,
@@ -73,13 +74,36 @@ pub(crate) const PLANS: &[Plan] = &[
 ];
 
 /// The plans that wait for the guards, which may take back that a host is down. They only answer requests.
-pub(crate) const AFTER_GUARDS: &[Plan] = &[lock_managers::ANSWER];
+const AFTER_GUARDS: &[Plan] = &[lock_managers::ANSWER];
 
-pub(crate) fn run(plans: &[Plan], draft: &mut Draft<'_>) {
+/// Plans that still decide after so many passes undo each other's decisions, which is a fault.
+const PASSES_MAX: usize = 8;
+
+/// Decides all that follows from an entry. A plan may need what a later one decides, so they run until none has more to do.
+pub(crate) fn decide(draft: &mut Draft<'_>) {
+    let repeats = draft.protocol() >= Protocol::PLANS && !mutant::is(Mutant::PlansRunOnce);
+    for _ in 0..PASSES_MAX {
+        run(PLANS, draft);
+        if !draft.end_pass() || !repeats {
+            return;
+        }
+    }
+}
+
+/// Answers the requests that wait for the guards.
+pub(crate) fn answer(draft: &mut Draft<'_>) {
+    run(AFTER_GUARDS, draft);
+}
+
+/// When the next plan is due.
+pub(crate) fn next_due(state: &State) -> Option<Timestamp> {
+    due(PLANS, state).into_iter().chain(due(AFTER_GUARDS, state)).min()
+}
+
+fn run(plans: &[Plan], draft: &mut Draft<'_>) {
     plans.iter().for_each(|plan| (plan.run)(draft));
 }
 
-/// When the first of these plans is due.
-pub(crate) fn due(plans: &[Plan], state: &State) -> Option<Timestamp> {
+fn due(plans: &[Plan], state: &State) -> Option<Timestamp> {
     plans.iter().filter_map(|plan| (plan.due)(state)).min()
 }

@@ -9,11 +9,11 @@ use belay_proto::Timestamp;
 pub(super) const PLAN: Plan = Plan { run, due };
 
 fn run(draft: &mut Draft<'_>) {
-    if due(draft).is_some_and(|until| until <= draft.time()) && !mutant::is(Mutant::DisarmedForEver) {
+    if draft.disarmed().is_some_and(|disarmed| disarmed.until <= draft.time()) && !mutant::is(Mutant::DisarmedForEver) {
         draft.decide(Decision::Cluster(ClusterOrder::Arm), Cause::Root);
     }
 }
 
 fn due(state: &State) -> Option<Timestamp> {
-    state.disarmed().map(|disarmed| disarmed.until)
+    state.disarmed().map(|disarmed| disarmed.until).filter(|_| !mutant::is(Mutant::PlanIsNeverDue))
 }

@@ -198,9 +198,9 @@ impl State {
         self.review_loss(&entry.what);
 
         // What is due now, and what follows from all this.
-        plan::run(plan::PLANS, &mut Draft::of(self));
+        plan::decide(&mut Draft::of(self));
         self.guard(&evidence);
-        plan::run(plan::AFTER_GUARDS, &mut Draft::of(self));
+        plan::answer(&mut Draft::of(self));
         self.requests.prune(&self.context);
         while self.rounds.len() > ROUNDS_KEPT {
             self.rounds.pop_first();
@@ -222,8 +222,7 @@ impl State {
     /// It may be in the past if no entry has come since.
     #[must_use]
     pub fn wake_at_or_due(&self) -> Option<Timestamp> {
-        let plans = [plan::PLANS, plan::AFTER_GUARDS].map(|plans| plan::due(plans, self));
-        plans.into_iter().flatten().chain(self.membership.missing_due(&self.context)).min()
+        plan::next_due(self).into_iter().chain(self.membership.missing_due(&self.context)).min()
     }
 
     pub(crate) fn overview(&self) -> Overview<'_> {

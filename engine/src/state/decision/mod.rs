@@ -25,15 +25,20 @@ pub(crate) enum Decision {
 /// The state while plans decide about an entry.
 pub(crate) struct Draft<'a> {
     state: &'a mut State,
+    /// Whether a service was told to wait in this pass of the plans.
+    has_waits: bool,
+    /// Whether a decision of this pass may matter to a plan that ran before it.
+    is_unsettled: bool,
 }
 
 impl<'a> Draft<'a> {
     pub(super) fn of(state: &'a mut State) -> Self {
-        Self { state }
+        Self { state, has_waits: false, is_unsettled: false }
     }
 
     /// Applies a decision. Its first event names the cause.
     pub(crate) fn decide(&mut self, decision: Decision, cause: Cause) {
+        self.is_unsettled |= self.unsettles(&decision);
         match decision {
             Decision::Service(name, order) => {
                 self.state.change(&name, |service| service::apply(service, order, cause));
@@ -43,6 +48,27 @@ impl<'a> Draft<'a> {
                 host::apply(self.state, node, order, cause);
             }
             Decision::Cluster(order) => cluster::apply(self.state, order, cause.or_last(None)),
+        }
+    }
+
+    /// Ends a pass of the plans, and returns whether they need another one.
+    pub(crate) fn end_pass(&mut self) -> bool {
+        self.has_waits = false;
+        std::mem::take(&mut self.is_unsettled)
+    }
+
+    /// Any decision does, unless it is listed here. Those that plans repeat with each entry must be.
+    fn unsettles(&mut self, decision: &Decision) -> bool {
+        match decision {
+            Decision::Service(_, ServiceOrder::Wait(_)) => {
+                self.has_waits = true;
+                false
+            }
+            // It changes what others wait for. A second pass for each of a thousand plain starts would be too slow.
+            Decision::Service(_, ServiceOrder::Start { .. }) => self.has_waits,
+            Decision::Service(_, ServiceOrder::Queue { .. } | ServiceOrder::MoveWaits(_) | ServiceOrder::MoveLater)
+            | Decision::Host(_, HostOrder::Drain(DrainState::Blocked(_))) => false,
+            _ => true,
         }
     }
 }
