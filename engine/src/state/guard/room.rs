@@ -10,7 +10,7 @@ use crate::state::membership::record::Standing;
 use crate::state::services::Services;
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::{Cluster, Policy};
-use belay_proto::{NodeId, NodeMode, ServiceName};
+use belay_proto::{NodeId, NodeMode, Protocol, ServiceName};
 use std::collections::BTreeMap;
 
 /// A place that an entry gave to a service.
@@ -145,6 +145,9 @@ fn overfull(
 fn against_rule(overview: Overview<'_>, config: &Cluster, placed: &Placed) -> Option<String> {
     let mut rules = config.placement.affinities.iter().filter(|rule| rule.required && rule.vms.contains(&placed.name));
     rules.find_map(|rule| {
+        if rule.together && joins_its_group(overview, placed) {
+            return None;
+        }
         let others = rule.vms.iter().filter(|other| **other != placed.name);
         let mut hosts = others.filter_map(|other| overview.services.get(other)).flat_map(everywhere);
         let broken = hosts.any(|host| {
@@ -154,6 +157,14 @@ fn against_rule(overview: Overview<'_>, config: &Cluster, placed: &Placed) -> Op
         let place = overview.context.node_name(placed.to);
         broken.then(|| format!("it is placed on {place} against the required rule {}", rule.name))
     })
+}
+
+/// Whether a service migrates to another one of its group. A group that is divided comes together one by one.
+fn joins_its_group(overview: Overview<'_>, placed: &Placed) -> bool {
+    let mut others = overview.group(&placed.name);
+    overview.context.follows(Protocol::PLANS)
+        && placed.from.is_some()
+        && others.any(|(_, other)| other.destination() == Some(placed.to))
 }
 
 /// The load of the hosts that got a service. Both maps are sorted by name, so they are walked side by side.

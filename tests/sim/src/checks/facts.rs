@@ -236,9 +236,6 @@ impl Sim {
     fn check_plans(&mut self, host: NodeId) {
         let state = self.daemon(host).map(|daemon| daemon.node.state());
         if let Some(what) = state.filter(|s| s.protocol() >= Protocol::PLANS).and_then(State::needless_tick_decides) {
-            if std::env::var_os("ONLY_LOG").is_some() {
-                return println!("TICK {what}");
-            }
             self.report_violation("plans", what);
         }
     }

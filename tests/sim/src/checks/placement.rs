@@ -6,6 +6,7 @@
 use crate::rng::Rng;
 use crate::shape::Shape;
 use crate::sim::Sim;
+use belay_config::model::Affinity;
 use belay_engine::life::Phase;
 use belay_engine::state::State;
 use belay_engine::state::membership::record::Standing;
@@ -96,7 +97,8 @@ fn rule(rng: &mut Rng, shape: &Shape) -> String {
 
 /// The rule that forbids a service on a host while all other services stay where they are.
 ///
-/// A service that migrates takes the others that must run with it along, so those may still be on its present host.
+/// A service that migrates takes the others that must run with it along, so those may still be on its present host. One
+/// that joins others of a divided group breaks no rule either.
 pub(crate) fn violated_rule(state: &State, name: &ServiceName, node: NodeId) -> Option<String> {
     let from = state.service(name).and_then(|record| match record.phase {
         Phase::Migrating { from, .. } => Some(from),
@@ -117,16 +119,29 @@ pub(crate) fn violated_rule(state: &State, name: &ServiceName, node: NodeId) -> 
     if let Some(room) = overfull(state, name, node) {
         return Some(room);
     }
+    let group = group_of(&config.placement.affinities, name);
+    let joins = from.is_some() && others(node).any(|(other, _)| group.contains(other));
     for rule in config.placement.affinities.iter().filter(|rule| rule.required && rule.vms.contains(name)) {
         let of_rule = |other: &ServiceName| rule.vms.contains(other);
         let here = others(node).any(|(other, _)| of_rule(other));
         let hosts = config.nodes.keys().filter(|id| **id != node && Some(**id) != from);
         let elsewhere = hosts.copied().any(|id| others(id).any(|(other, _)| of_rule(other)));
-        if rule.together && elsewhere || !rule.together && here {
+        if rule.together && elsewhere && !joins || !rule.together && here {
             return Some(format!("rule {} is broken", rule.name));
         }
     }
     None
+}
+
+/// The services that required rules bind to this one, also through others.
+fn group_of<'a>(rules: &'a [Affinity], name: &'a ServiceName) -> BTreeSet<&'a ServiceName> {
+    let mut group = BTreeSet::from([name]);
+    for _ in rules {
+        let binds = |rule: &&Affinity| rule.required && rule.together && rule.vms.iter().any(|vm| group.contains(vm));
+        let bound: Vec<&ServiceName> = rules.iter().filter(binds).flat_map(|rule| &rule.vms).collect();
+        group.extend(bound);
+    }
+    group
 }
 
 fn may_be_on(record: &ServiceRecord, node: NodeId) -> bool {
