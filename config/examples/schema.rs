@@ -1,5 +1,4 @@
-//! Prints the RelaxNG schema of `cluster.conf`:
-//! `cargo run -p belay-config --example schema > packaging/cluster.rng`.
+//! Prints the RelaxNG schema of `cluster.conf`: `cargo run -p belay-config --example schema`.
 
 fn main() {
     print!("{}", belay_config::relax_ng());

@@ -1,6 +1,7 @@
 //! The model of a `cluster.conf`: members, fence methods, failover domains and virtual machines.
 //!
-//! The data has a fixed order, so that every member makes the same decisions from the same file.
+//! The data has a fixed order, so that every member makes the same decisions from the same file. The defaults are in
+//! `reader/rows.rs`.
 
 mod detection;
 mod fence_agents;
@@ -42,7 +43,7 @@ impl Deref for Validated {
 }
 
 /// A whole configuration.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     /// `cluster/@name`.
     pub name: String,
@@ -76,7 +77,7 @@ pub struct Cluster {
 }
 
 /// A member.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
     /// `@nodeid`.
     pub id: NodeId,
@@ -86,7 +87,7 @@ pub struct Node {
     pub address: Option<String>,
     /// `altname/@name`: its address in a second network.
     pub altname: Option<String>,
-    /// `@votes`, 1 unless given.
+    /// `@votes`.
     pub votes: u32,
     /// `fence/method` in document order.
     pub methods: Vec<Method>,
@@ -145,23 +146,23 @@ impl fmt::Debug for FenceDevice {
 /// `fence_daemon`: delays before fencing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceDaemon {
-    /// How long to wait for absent members after one has joined (6 s).
+    /// How long to wait for absent members after one has joined.
     pub post_join_delay: Span,
-    /// How long to wait after the loss of a member (0 s).
+    /// How long to wait after the loss of a member.
     pub post_fail_delay: Span,
-    /// How long the daemon of a running host may be absent before the host is fenced (30 s).
+    /// How long the daemon of a running host may be absent before the host is fenced.
     pub daemon_grace: Span,
     /// Whether to skip fencing of absent members when the cluster forms.
     pub clean_start: bool,
     /// Which members reset themselves when they are lost.
     pub watchdog: WatchdogUse,
-    /// How long after its last feeding a watchdog resets its host, at least (5 s).
+    /// How long after its last feeding a watchdog resets its host, at least.
     pub watchdog_timeout: Span,
     /// Which of two separated hosts survives.
     pub survivor: Survivor,
-    /// How long the other host waits before it switches that one off (5 s).
+    /// How long the other host waits before it switches that one off.
     pub survivor_delay: Span,
-    /// How long storage may hang on one host only, until that host gives its VMs up (60 s). 0 for ever.
+    /// How long storage may hang on one host only, until that host gives its VMs up. 0 for ever.
     pub storage_timeout: Span,
 }
 
@@ -176,22 +177,6 @@ pub enum WatchdogUse {
     Always,
     /// None.
     Never,
-}
-
-impl Default for FenceDaemon {
-    fn default() -> Self {
-        Self {
-            post_join_delay: Span::seconds(6),
-            post_fail_delay: Span::ZERO,
-            daemon_grace: Span::seconds(30),
-            clean_start: false,
-            watchdog: WatchdogUse::default(),
-            watchdog_timeout: Span::seconds(5),
-            survivor: Survivor::default(),
-            survivor_delay: Span::seconds(5),
-            storage_timeout: Span::seconds(60),
-        }
-    }
 }
 
 /// A set of members that a service prefers or is restricted to.
@@ -295,7 +280,7 @@ pub struct Service {
 pub struct Policy {
     /// Its failover domain's key in [`Cluster::failover_domains`].
     pub domain: Option<String>,
-    /// Whether to start it when the cluster forms (1).
+    /// Whether to start it when the cluster forms.
     pub autostart: bool,
     /// Set if it needs a host of its own. The number is its priority.
     pub exclusive: Option<u32>,
@@ -305,7 +290,7 @@ pub struct Policy {
     pub max_restarts: u32,
     /// The time after which a restart no longer counts; zero means never.
     pub restart_expire_time: Span,
-    /// `@priority`: the start order, lower first (0).
+    /// `@priority`: the start order, lower first.
     pub priority: u32,
     /// `@depend`: the service that must run first.
     pub depend: Option<ServiceName>,
@@ -321,36 +306,12 @@ pub struct Policy {
     pub vcpus: Option<u32>,
     /// Whether to leave it running if it does not stop, instead of killing it.
     pub no_kill: bool,
-    /// The time limit of a start (300 s).
+    /// The time limit of a start.
     pub start_timeout: Span,
-    /// The time to stop before it is killed (120 s, as in rgmanager).
+    /// The time to stop before it is killed.
     pub stop_timeout: Span,
-    /// The time limit of a migration (600 s).
+    /// The time limit of a migration.
     pub migrate_timeout: Span,
-}
-
-impl Default for Policy {
-    fn default() -> Self {
-        Self {
-            domain: None,
-            autostart: true,
-            exclusive: None,
-            recovery: Recovery::Restart,
-            max_restarts: 0,
-            restart_expire_time: Span::ZERO,
-            priority: 0,
-            depend: None,
-            depend_mode: DependMode::Hard,
-            guest_shutdown: GuestShutdown::Recover,
-            on_shutdown: None,
-            memory_mib: None,
-            vcpus: None,
-            no_kill: false,
-            start_timeout: Span::seconds(300),
-            stop_timeout: Span::seconds(120),
-            migrate_timeout: Span::seconds(600),
-        }
-    }
 }
 
 /// The kinds of services. Each has an agent, and its own part of `cluster.conf`.
@@ -406,7 +367,7 @@ impl ServiceKind {
 }
 
 /// The settings of a virtual machine, as in rgmanager's `vm`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vm {
     /// `@xmlfile` or `@path`.
     pub definition: Definition,

@@ -325,7 +325,7 @@ impl<'a> Change<'a> {
     }
 
     fn add_node(&mut self, node: &Node) -> Result<(), EditError> {
-        let votes = (node.votes != 1).then_some(u64::from(node.votes));
+        let votes = (node.votes != Node::default().votes).then_some(u64::from(node.votes));
         let numbers = [
             ("nodeid", Some(u64::from(node.id.0))),
             ("votes", votes),

@@ -6,21 +6,15 @@ use serde::{Deserialize, Serialize};
 /// `totem`: the settings of corosync that a cluster may need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totem {
-    /// `@token`, or that of the `@profile`: how long corosync waits for a silent host, in milliseconds (1000). After 2.2 times as
+    /// `@token`, or that of the `@profile`: how long corosync waits for a silent host, in milliseconds. After 2.2 times as
     /// long, the host is lost.
     pub token_ms: u32,
-    /// `@secauth`: whether the hosts encrypt what they send to each other, once all have the same key (yes).
+    /// `@secauth`: whether the hosts encrypt what they send to each other, once all have the same key.
     pub secauth: bool,
 }
 
 /// The values of `totem/@profile`, each with its token in milliseconds.
 pub const PROFILES: [(&str, u32); 3] = [("fast", 500), ("normal", 1000), ("patient", 3000)];
-
-impl Default for Totem {
-    fn default() -> Self {
-        Self { token_ms: 1000, secauth: true }
-    }
-}
 
 /// The shortest token, in milliseconds, with which no host counts as lost if none is held up for longer than this. Below the
 /// shortest profile, a busy host was taken for a lost one.

@@ -8,37 +8,22 @@ use std::collections::BTreeSet;
 /// `rm/placement`: limits and rules for all services.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// Whether VMs may need more memory or CPUs than their host has (no).
+    /// Whether VMs may need more memory or CPUs than their host has.
     pub overcommit: bool,
     /// The most virtual CPUs per logical CPU. `None` (the default) sets no limit.
     pub cpu_ratio: Option<u32>,
-    /// The most VMs that a host starts at once (8).
+    /// The most VMs that a host starts at once.
     pub max_starts: u32,
-    /// The most VMs that a host migrates at once, in either direction (2).
+    /// The most VMs that a host migrates at once, in either direction.
     pub max_migrations: u32,
-    /// What happens to VMs before their host shuts down (migrate).
+    /// What happens to VMs before their host shuts down.
     pub on_shutdown: OnShutdown,
-    /// How long the VMs of a host that shuts down may take to leave it (300 s).
+    /// How long the VMs of a host that shuts down may take to leave it.
     pub shutdown_timeout: Span,
-    /// How long a VM that was stopped for a reboot waits for its host before it starts elsewhere (600 s).
+    /// How long a VM that was stopped for a reboot waits for its host before it starts elsewhere.
     pub return_timeout: Span,
     /// `affinity` and `anti-affinity`, in document order.
     pub affinities: Vec<Affinity>,
-}
-
-impl Default for Placement {
-    fn default() -> Self {
-        Self {
-            overcommit: false,
-            cpu_ratio: None,
-            max_starts: 8,
-            max_migrations: 2,
-            on_shutdown: OnShutdown::Migrate,
-            shutdown_timeout: Span::seconds(300),
-            return_timeout: Span::seconds(600),
-            affinities: Vec::new(),
-        }
-    }
 }
 
 impl Placement {
@@ -56,7 +41,7 @@ pub struct Affinity {
     pub name: String,
     /// Whether the VMs share one host (`affinity`), or each has its own (`anti-affinity`).
     pub together: bool,
-    /// `@required`: whether a VM stays stopped rather than break the rule (no).
+    /// `@required`: whether a VM stays stopped rather than break the rule.
     pub required: bool,
     /// `@vms`.
     pub vms: BTreeSet<ServiceName>,

@@ -30,7 +30,7 @@ pub(super) fn check(rules: &Rules<'_, '_>, findings: &mut Findings<'_>) {
             (most, "their restricted failover domains have no more hosts".to_owned())
         };
         if most < wanted {
-            let at = rules.place(index, findings);
+            let at = rules.place(index);
             findings
                 .warning(at, format!("only {most} of the {wanted} VMs of rule {called} can run at a time: {why}"))
                 .help("leave required out to let VMs share a host when there are not enough");

@@ -6,7 +6,6 @@
 use super::affinity_groups::{AffinityGroups, VmIndex};
 use super::findings::Findings;
 use super::rules::Rules;
-use super::values::Values;
 use super::xml;
 use crate::model::{Node, Placement};
 use belay_proto::ServiceName;
@@ -115,7 +114,7 @@ pub(super) fn check(
         if let Some(shortage) = Need::of(rules, name).shortage_on(host_sizes.of(name)) {
             too_large.insert(name);
             let attribute = if matches!(shortage, Shortage::Memory { .. }) { "memory" } else { "vcpus" };
-            let at = Values::of(*element, findings).at(attribute).unwrap_or_else(|| xml::tag(*element));
+            let at = xml::place(*element, attribute);
             findings
                 .warning(at, format!("{name} needs {shortage}: it will not be started"))
                 .help("overcommit=\"1\" in <placement> lets a host be given more than it has");
@@ -131,7 +130,7 @@ pub(super) fn check(
         let shortage = names.iter().find_map(|name| sum.shortage_on(host_sizes.of(name)));
         let rule = group.first().and_then(|vm| affinity_groups.rule_of(*vm));
         if let (Some(shortage), Some(rule)) = (shortage, rule) {
-            let (at, called) = (rules.place(rule, findings), rules.called(rule));
+            let (at, called) = (rules.place(rule), rules.called(rule));
             findings
                 .warning(at, format!("what rule {called} keeps together needs {shortage}: not all of it can run"))
                 .help("leave required out, or write overcommit=\"1\" in <placement>");

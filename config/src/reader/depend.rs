@@ -3,12 +3,13 @@
 //! This runs after all VMs are known. As in RHCS, a service that the file does not have counts as running. A circle is
 //! an error, because none of its VMs could ever start.
 
+use super::attribute::Model;
 use super::findings::{Findings, quoted};
 use super::names::Names;
 use super::values::Values;
 use super::vms::Elements;
 use super::xml::{self, Xml};
-use crate::model::{DependMode, Service};
+use crate::model::Service;
 use belay_proto::ServiceName;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,9 +22,12 @@ pub(super) fn read(vms: &mut BTreeMap<ServiceName, Service>, elements: &Elements
     for (name, element) in elements {
         let mut values = Values::of(*element, findings);
         let depend = depend(name, &mut values, elements, &names);
-        let depend_mode = mode(&mut values);
+        if let (Some(mode), None) = (values.text("depend_mode"), values.text("depend")) {
+            values.info(mode.at, "depend_mode has no effect without depend");
+        }
         if let Some(vm) = vms.get_mut(name) {
-            (vm.policy.depend, vm.policy.depend_mode) = (depend, depend_mode);
+            vm.policy.depend = depend;
+            vm.policy.read("depend_mode", &mut values);
         }
     }
     circles(vms, elements, findings);
@@ -41,7 +45,6 @@ fn depend(
     let known = names.find(wanted, values.findings());
     if known.as_ref() == Some(name) {
         values
-            .findings()
             .error(value.at, format!("{name} depends on itself: it could never start"))
             .help("name the VM that has to run first, or leave depend out");
         return None;
@@ -57,32 +60,10 @@ fn depend(
             None => "write vm: and the name of a VM of this file".to_owned(),
         };
         values
-            .findings()
             .warning(value.at, format!("there is no {} here: {name} does not wait for it", quoted(wanted)))
             .help(help);
     }
     known
-}
-
-/// `@depend_mode`.
-fn mode(values: &mut Values<'_, '_, '_>) -> DependMode {
-    let Some(value) = values.text("depend_mode") else {
-        return DependMode::Hard;
-    };
-    if values.text("depend").is_none() {
-        values.findings().info(value.at.clone(), "depend_mode has no effect without depend");
-    }
-    match value.value.trim().to_ascii_lowercase().as_str() {
-        "hard" => DependMode::Hard,
-        "soft" => DependMode::Soft,
-        _ => {
-            values
-                .findings()
-                .warning(value.at, format!("depend_mode={} is not known: taken for hard", quoted(value.value)))
-                .help("hard stops the VM when the other one stops, soft only lets it wait for the start");
-            DependMode::Hard
-        }
-    }
 }
 
 /// Reports each circle once, at its first VM in the file.
@@ -114,7 +95,7 @@ fn report(circle: &[&ServiceName], elements: &Elements<'_>, findings: &mut Findi
     }
     names.push(circle[first].as_str());
     let Some(element) = elements.get(circle[first]) else { return };
-    let at = Values::of(*element, findings).at("depend").unwrap_or_else(|| xml::tag(*element));
+    let at = xml::place(*element, "depend");
     findings
         .error(at, format!("these VMs wait for each other and could never start: {}", names.join(" -> ")))
         .help("take depend out of one of them");

@@ -1,9 +1,10 @@
 //! Reads the failover domains: the members that a service prefers or is restricted to.
 
+use super::attribute::Model;
 use super::findings::{Findings, quoted};
 use super::members::Members;
 use super::schema;
-use super::values::{OldMeaning, Values};
+use super::values::Values;
 use super::xml::{self, Xml};
 use crate::model::FailoverDomain;
 use belay_proto::NodeId;
@@ -33,27 +34,23 @@ pub(super) fn read(rm: &[Xml<'_>], nodes: &Members, findings: &mut Findings<'_>)
 }
 
 fn domain(element: Xml<'_>, name: &str, nodes: &Members, findings: &mut Findings<'_>) -> FailoverDomain {
-    let mut values = Values::of(element, findings);
-    let ordered = values.flag("ordered", false, OldMeaning::Integer);
-    let restricted = values.flag("restricted", false, OldMeaning::Integer);
-    let nofailback = values.flag("nofailback", false, OldMeaning::Integer);
-    let mut members: Vec<(NodeId, u8)> = Vec::new();
+    let mut domain = FailoverDomain { name: name.to_owned(), ..FailoverDomain::default() };
+    domain.read_all(&mut Values::of(element, findings));
     let mut seen = BTreeSet::new();
     for member in schema::listed(&[element], "failoverdomainnode", findings) {
         let Some((node_name, id)) = node(member, name, nodes, findings) else {
             continue;
         };
-        let priority = priority(member, ordered, findings);
+        let priority = priority(member, domain.ordered, findings);
         if !seen.insert(node_name) {
-            let at = Values::of(member, findings).at("name").unwrap_or_else(|| xml::tag(member));
+            let at = xml::place(member, "name");
             findings
                 .error(at, format!("{} is in failover domain {} already", quoted(node_name), quoted(name)))
                 .help("keep the line with the priority that is meant");
             continue;
         }
-        members.extend(id.map(|id| (id, priority)));
+        domain.members.extend(id.map(|id| (id, priority)));
     }
-    let domain = FailoverDomain { name: name.to_owned(), ordered, restricted, nofailback, members };
     if seen.is_empty() {
         warn_if_empty(element, &domain, findings);
     } else {
@@ -111,11 +108,7 @@ fn node<'a>(
     if nodes.knows(name.value) {
         return Some((name.value, nodes.id(name.value)));
     }
-    let near = findings.near(name.value, nodes.names());
-    let help = near.map_or_else(
-        || "write a node's name exactly as its <clusternode> has it".to_owned(),
-        |near| format!("did you mean '{near}'?"),
-    );
+    let help = findings.meant(name.value, nodes.names(), "write a node's name exactly as its <clusternode> has it");
     let (domain, node) = (quoted(domain), quoted(name.value));
     findings
         .warning(name.at, format!("failover domain {domain} names {node}, which is not a node; it is left out"))
@@ -126,7 +119,7 @@ fn node<'a>(
 /// `@priority`, 1 to 100, lower first. A missing or invalid one becomes 0 and comes last. In RHCS it came first, so a
 /// forgotten priority made a node the best; in RHCS's central mode it came last.
 fn priority(element: Xml<'_>, ordered: bool, findings: &mut Findings<'_>) -> u8 {
-    let mut values = Values::of(element, findings);
+    let values = Values::of(element, findings);
     let Some(value) = values.text("priority") else {
         if ordered {
             findings.info(xml::tag(element), "without a priority this node comes last in the ordered domain").help(

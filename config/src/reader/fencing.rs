@@ -1,4 +1,4 @@
-//! Reads fence devices, the fence methods of nodes, and the delays before fencing.
+//! Reads fence devices and the fence methods of nodes.
 //!
 //! A method that succeeds without switching the node off would make its VMs run twice. So an action left from a test
 //! (`action="status"`) is an error. A method with a device that cannot fence is left out as a whole: without the second
@@ -6,11 +6,10 @@
 
 use super::findings::{Findings, quoted};
 use super::schema;
-use super::survivor;
-use super::values::{OldMeaning, Value, Values};
+use super::values::{Value, Values};
 use super::xml::{self, Xml};
-use crate::model::{Device, FenceDaemon, FenceDevice, Method, WatchdogUse};
-use belay_proto::{Span, value};
+use crate::model::{Device, FenceDevice, Method};
+use belay_proto::value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Actions that do not stop a node.
@@ -26,12 +25,6 @@ const GONE: [(&str, &str); 3] = [
 
 /// The parameters for which the agents of the package fence-agents accept only a whole number of seconds.
 const SECONDS: [&str; 5] = ["delay", "login_timeout", "power_timeout", "power_wait", "shell_timeout"];
-
-/// A killed daemon restarts within a second or two, on a busy host within some more.
-const SHORTEST_GRACE: Span = Span::seconds(5);
-
-/// A shorter time resets healthy hosts on a busy network. Watchdogs count in seconds, and many end at 63 or 255.
-const WATCHDOG_TIMEOUTS: [Span; 2] = [Span::seconds(5), Span::seconds(60)];
 
 /// `fencedevices/fencedevice` by name.
 pub(super) fn devices(lists: &[Xml<'_>], findings: &mut Findings<'_>) -> BTreeMap<String, FenceDevice> {
@@ -61,7 +54,6 @@ pub(super) fn devices(lists: &[Xml<'_>], findings: &mut Findings<'_>) -> BTreeMa
 fn agent(values: &mut Values<'_, '_, '_>, element: Xml<'_>, device: &str) -> String {
     let Some(agent) = values.text("agent") else {
         values
-            .findings()
             .warning(xml::tag(element), format!("fence device {} has no agent and cannot fence", quoted(device)))
             .help("write agent=\"fence_ipmilan\", or whichever program talks to this device");
         return String::new();
@@ -70,12 +62,10 @@ fn agent(values: &mut Values<'_, '_, '_>, element: Xml<'_>, device: &str) -> Str
     let starts_well = agent.value.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
     if !starts_well || !agent.value.chars().all(plain) {
         values
-            .findings()
             .error(agent.at, format!("{} is not a fence agent's name", quoted(agent.value)))
             .help("write the program's name alone, without a folder or options; it is found through PATH");
     } else if let Some((_, instead)) = GONE.iter().find(|(gone, _)| *gone == agent.value) {
         values
-            .findings()
             .warning(agent.at, format!("{} does not exist any more, so {} cannot fence", agent.value, quoted(device)))
             .help(*instead);
         return String::new();
@@ -184,16 +174,7 @@ fn method_devices(
         let Some(name) = Values::of(element, findings).required_name("name") else {
             return Some(devices);
         };
-        let Some(device) = known.get(name.value) else {
-            let near = findings.near(name.value, known.keys().map(String::as_str));
-            findings
-                .warning(name.at, format!("there is no fence device {}: this method is left out", quoted(name.value)))
-                .help(near.map_or_else(
-                    || "describe it with a <fencedevice> in <fencedevices>".to_owned(),
-                    |near| format!("did you mean '{near}'?"),
-                ));
-            return None;
-        };
+        let device = named(&name, known, "this method is left out", findings)?;
         if device.agent.is_empty() {
             findings
                 .once(name.at, format!("{} cannot fence: this method is left out", quoted(name.value)))
@@ -218,6 +199,22 @@ fn method_devices(
     Some(devices)
 }
 
+/// The fence device that a `device` names; none, with a warning that ends with the consequence, if it does not exist.
+pub(super) fn named<'k>(
+    name: &Value<'_>,
+    known: &'k BTreeMap<String, FenceDevice>,
+    consequence: &str,
+    findings: &mut Findings<'_>,
+) -> Option<&'k FenceDevice> {
+    known.get(name.value).or_else(|| {
+        let names = known.keys().map(String::as_str);
+        let help = findings.meant(name.value, names, "describe it with a <fencedevice> in <fencedevices>");
+        let message = format!("there is no fence device {}: {consequence}", quoted(name.value));
+        findings.warning(name.at.clone(), message).help(help);
+        None
+    })
+}
+
 /// The action that the agent carries out. It uses the last value, and the device's own arguments come last.
 pub(super) fn action(here: &[(String, String)], device: &[(String, String)]) -> Option<String> {
     let all = here.iter().chain(device);
@@ -235,87 +232,4 @@ pub(super) fn unused(lists: &[Xml<'_>], nodes: &[Xml<'_>], findings: &mut Findin
             findings.info(xml::tag(element), format!("no fence method uses fence device {}", quoted(name.value)));
         }
     }
-}
-
-/// `fence_daemon`.
-pub(super) fn fence_daemon(element: Option<Xml<'_>>, two_node: bool, findings: &mut Findings<'_>) -> FenceDaemon {
-    let default = FenceDaemon::default();
-    let Some(element) = element else {
-        return default;
-    };
-    let mut values = Values::of(element, findings);
-    FenceDaemon {
-        post_join_delay: delay(&mut values, "post_join_delay", default.post_join_delay),
-        post_fail_delay: delay(&mut values, "post_fail_delay", default.post_fail_delay),
-        daemon_grace: daemon_grace(&mut values, default.daemon_grace),
-        clean_start: values.flag("clean_start", default.clean_start, OldMeaning::Integer),
-        watchdog: watchdog(&mut values, two_node),
-        watchdog_timeout: watchdog_timeout(&mut values, default.watchdog_timeout),
-        // Read after the nodes and their fence methods.
-        survivor: default.survivor,
-        survivor_delay: survivor::delay(&mut values, default.survivor_delay),
-        storage_timeout: values.span("storage_timeout").unwrap_or(default.storage_timeout),
-    }
-}
-
-/// `@watchdog`.
-fn watchdog(values: &mut Values<'_, '_, '_>, two_node: bool) -> WatchdogUse {
-    let Some(value) = values.text("watchdog") else { return WatchdogUse::default() };
-    match value.value.trim().to_ascii_lowercase().as_str() {
-        "auto" => WatchdogUse::Auto,
-        "always" => {
-            if two_node {
-                values
-                    .findings()
-                    .warning(value.at, "watchdog=always has no effect with two_node")
-                    .help("each host is quorate alone and does not reset itself; give both a fence device");
-            }
-            WatchdogUse::Always
-        }
-        "never" => WatchdogUse::Never,
-        _ => {
-            values.findings().error(value.at, format!("watchdog={} is not known", quoted(value.value))).help(
-                "write auto for hosts without a fence method, always to let every lost host reset itself, or never",
-            );
-            WatchdogUse::default()
-        }
-    }
-}
-
-/// `@watchdog_timeout`.
-fn watchdog_timeout(values: &mut Values<'_, '_, '_>, default: Span) -> Span {
-    let written = values.span("watchdog_timeout").unwrap_or(default);
-    let [shortest, longest] = WATCHDOG_TIMEOUTS;
-    let timeout = written.clamp(shortest, longest);
-    if let Some(at) = values.at("watchdog_timeout").filter(|_| timeout != written) {
-        values
-            .findings()
-            .warning(at, format!("a watchdog_timeout of {written} does not work: {timeout} is used"))
-            .help(format!("write a time from {shortest} to {longest}; the usual one is {default}"));
-    }
-    timeout
-}
-
-/// `@daemon_grace`. RHCS had no such attribute, and fenced a host without a daemon at once.
-fn daemon_grace(values: &mut Values<'_, '_, '_>, default: Span) -> Span {
-    let grace = values.span("daemon_grace").unwrap_or(default);
-    if let Some(at) = values.at("daemon_grace").filter(|_| grace < SHORTEST_GRACE) {
-        values
-            .findings()
-            .warning(at, format!("a daemon_grace of {grace} is shorter than a restart of belayd may take"))
-            .help("a host whose daemon is restarted would be fenced, with all its VMs; the usual grace is 30 s");
-    }
-    grace
-}
-
-/// A delay. Negative values are ignored, as in RHCS.
-fn delay(values: &mut Values<'_, '_, '_>, name: &str, default: Span) -> Span {
-    if let Some(value) = values.text(name).filter(|value| value.value.trim().starts_with('-')) {
-        values
-            .findings()
-            .warning(value.at, format!("{name}={} is ignored, as RHCS ignored it", quoted(value.value)))
-            .help(format!("it stays at {default}"));
-        return default;
-    }
-    values.span(name).unwrap_or(default)
 }

@@ -25,10 +25,10 @@ pub(super) struct Findings<'s> {
 pub(super) struct Finding<'f>(Option<&'f mut Diagnostic>);
 
 impl Finding<'_> {
-    /// Adds advice.
+    /// Adds advice, unless the text is empty.
     pub(super) fn help(self, text: impl Into<String>) {
         if let Some(finding) = self.0 {
-            finding.help = Some(text.into());
+            finding.help = Some(text.into()).filter(|text| !text.is_empty());
         }
     }
 }
@@ -100,6 +100,11 @@ impl<'s> Findings<'s> {
         }
     }
 
+    /// The advice for a name that does not exist: the nearest known one, or else this text.
+    pub(super) fn meant<'k>(&self, written: &str, known: impl IntoIterator<Item = &'k str>, otherwise: &str) -> String {
+        self.near(written, known).map_or_else(|| otherwise.to_owned(), |near| format!("did you mean '{near}'?"))
+    }
+
     /// The line of a byte, for messages that refer to another place.
     pub(super) fn line(&self, offset: usize) -> usize {
         self.source.line(offset)
@@ -160,4 +165,9 @@ pub(super) fn quoted(value: &str) -> String {
         text.push('…');
     }
     format!("'{text}'")
+}
+
+/// The same without the quotes, for the name of an element.
+pub(super) fn unquoted(name: &str) -> String {
+    quoted(name).trim_matches('\'').to_owned()
 }

@@ -1,18 +1,36 @@
 //! Reads how to run a virtual machine: its definition, hypervisor and migrations.
 
+use super::attribute::Model;
 use super::findings::quoted;
 use super::members::Members;
-use super::values::{OldMeaning, Values};
-use crate::model::{Definition, Migration, Vm};
+use super::values::Values;
+use crate::model::{Definition, Vm};
 use belay_proto::value::switch;
 use std::ops::Range;
 
+/// The settings of a VM. `vm` has those that `rm` gives to all VMs.
+pub(super) fn read(values: &mut Values<'_, '_, '_>, mut vm: Vm, members: &Members) -> Vm {
+    for row in Vm::ROWS {
+        vm.read(row.name, values);
+        match row.name {
+            "xmlfile" => vm.definition = definition(values),
+            "define" => {
+                check_define(values, &mut vm);
+                hypervisor(values, &mut vm);
+            }
+            _ => {}
+        }
+    }
+    migration(values, &mut vm, members);
+    vm
+}
+
 /// `@xmlfile` and `@path`.
-pub(super) fn definition(values: &mut Values<'_, '_, '_>) -> Definition {
+fn definition(values: &mut Values<'_, '_, '_>) -> Definition {
     let path = values.text("path");
     if let Some(file) = values.text("xmlfile") {
         if let Some(path) = path {
-            values.findings().warning(path.at, "path is not searched: xmlfile names the definition");
+            values.warning(path.at, "path is not searched: xmlfile names the definition");
         }
         absolute(values, "xmlfile", file.value, file.at);
         return Definition::File(file.value.to_owned());
@@ -29,37 +47,32 @@ pub(super) fn definition(values: &mut Values<'_, '_, '_>) -> Definition {
 }
 
 /// `@define`. Belay changes no definition whose text it does not have.
-pub(super) fn define(values: &mut Values<'_, '_, '_>, definition: &Definition) -> bool {
-    let define = values.flag("define", false, OldMeaning::Same);
-    if let Some(at) = values.at("define").filter(|_| define && *definition != Definition::InCluster) {
+fn check_define(values: &mut Values<'_, '_, '_>, vm: &mut Vm) {
+    if let Some(at) = values.at("define").filter(|_| vm.define && vm.definition != Definition::InCluster) {
         values
-            .findings()
             .warning(at, "define has no effect on a VM with path or xmlfile")
             .help("remove path and xmlfile, and give the definition to the cluster with: belay vm define");
-        return false;
+        vm.define = false;
     }
-    define
 }
 
 /// Warns of a relative path, because it depends on belayd's working directory, and of a list that is read as one path.
 fn absolute(values: &mut Values<'_, '_, '_>, name: &str, path: &str, at: Range<usize>) {
     if !path.starts_with('/') {
         values
-            .findings()
             .warning(at, format!("{name} {} does not begin with '/'", quoted(path)))
             .help("write the whole path; what it is relative to differs from host to host");
     } else if path.ends_with(' ') || [",/", ";", " /"].iter().any(|between| path.contains(between)) {
         values
-            .findings()
             .warning(at, format!("{name} {} is read as one path, with its blanks, commas and semicolons", quoted(path)))
             .help("write nothing after a path, and only a colon between two folders");
     }
 }
 
 /// `@hypervisor`, `@hypervisor_uri` and `@use_virsh`. Belay supports only libvirt.
-pub(super) fn hypervisor(values: &mut Values<'_, '_, '_>, vm: &mut Vm) {
+fn hypervisor(values: &mut Values<'_, '_, '_>, vm: &mut Vm) {
     if let Some(value) = values.text("use_virsh").filter(|value| !switch(value.value).is_ok_and(|on| on.value)) {
-        values.findings().warning(
+        values.warning(
             value.at,
             format!("use_virsh={} is ignored: VMs are run through libvirt only", quoted(value.value)),
         );
@@ -68,14 +81,13 @@ pub(super) fn hypervisor(values: &mut Values<'_, '_, '_>, vm: &mut Vm) {
         let known = ["auto", "qemu", "kvm"].iter().any(|known| value.value.trim().eq_ignore_ascii_case(known));
         if !known {
             values
-                .findings()
                 .warning(value.at, format!("hypervisor={} is not used by Belay yet", quoted(value.value)))
                 .help("QEMU/KVM is what Belay runs and is tested with");
         }
     }
     if let Some(uri) = values.text("hypervisor_uri").filter(|uri| !uri.value.trim().eq_ignore_ascii_case("auto")) {
         if uri.value.starts_with("xen") {
-            values.findings().warning(
+            values.warning(
                 uri.at,
                 format!("hypervisor_uri={} is not QEMU's: Belay is not tested with it", quoted(uri.value)),
             );
@@ -89,25 +101,14 @@ pub(super) fn migration_uri(values: &mut Values<'_, '_, '_>) -> Option<String> {
     let uri = values.text("migration_uri").filter(|uri| !uri.value.trim().eq_ignore_ascii_case("auto"))?;
     if !uri.value.contains("%s") {
         values
-            .findings()
             .warning(uri.at, "migration_uri has no %s: every migration would go to the same host")
             .help("%s stands for the target's address, for example qemu+ssh://%s/system");
     }
     Some(uri.value.trim().to_owned())
 }
 
-/// `@migrate`, `@migration_uri` and `@migration_mapping`.
-pub(super) fn migration(values: &mut Values<'_, '_, '_>, vm: &mut Vm, members: &Members) {
-    if let Some(value) = values.text("migrate") {
-        match value.value.trim().to_ascii_lowercase().as_str() {
-            "live" => {}
-            "pause" => vm.migrate = Migration::Pause,
-            _ => values
-                .findings()
-                .warning(value.at, format!("migrate={} is not known: taken for live", quoted(value.value)))
-                .help("write live or pause"),
-        }
-    }
+/// `@migration_uri` and `@migration_mapping`.
+fn migration(values: &mut Values<'_, '_, '_>, vm: &mut Vm, members: &Members) {
     if let Some(uri) = migration_uri(values) {
         vm.migration_uri = Some(uri);
     }
@@ -119,20 +120,18 @@ pub(super) fn migration(values: &mut Values<'_, '_, '_>, vm: &mut Vm, members: &
             pair.split_once(':').filter(|(member, target)| !member.is_empty() && !target.is_empty())
         else {
             values
-                .findings()
                 .error(mapping.at.clone(), format!("{} in migration_mapping is not member:target", quoted(pair)))
                 .help("write member:target pairs with commas between them");
             continue;
         };
         if !members.knows(member) {
-            values.findings().warning(
+            values.warning(
                 mapping.at.clone(),
                 format!("migration_mapping names {}, which is not a node", quoted(member)),
             );
         }
         if target.contains([' ', ';']) {
             values
-                .findings()
                 .warning(
                     mapping.at.clone(),
                     format!("migration_mapping has the target {}, which is no host", quoted(target)),

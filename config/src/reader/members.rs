@@ -1,22 +1,16 @@
 //! Reads the members and their votes.
 
+use super::attribute::Model;
 use super::fencing;
 use super::findings::{Findings, quoted};
 use super::network;
 use super::schema;
-use super::sizes;
 use super::unfencing;
 use super::values::Values;
 use super::xml::{self, Xml};
 use crate::model::{FenceDevice, Node};
 use belay_proto::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The most votes that cman accepted for one node.
-const MOST_VOTES: u32 = 255;
-
-/// The highest number that corosync accepts.
-const HIGHEST_ID: u32 = 65535;
 
 /// The nodes of the file, including those with errors, so that references to them cause no further errors.
 #[derive(Default)]
@@ -85,9 +79,7 @@ pub(super) fn read(
         lines.current = findings.line(element.range().start);
         let name = name(*element, &mut lines, findings);
         let id = id(*element, name.as_deref(), &mut lines, findings);
-        let votes = votes(*element, findings);
-        let (memory_mib, cpus) =
-            (sizes::memory(*element, sizes::OF_HOSTS, findings), sizes::processors(*element, "cpus", findings));
+        let node = settings(&mut Values::of(*element, findings));
         let (address, altname) = (network::address(*element, findings), network::altname(*element, findings));
         let methods = fencing::methods(*element, name.as_deref().unwrap_or("?"), devices, findings);
         let unfence = unfencing::devices(*element, devices, findings);
@@ -97,7 +89,7 @@ pub(super) fn read(
         };
         members.names.insert(name.clone(), id);
         if let Some(id) = id {
-            members.nodes.insert(id, Node { id, name, address, altname, votes, methods, unfence, memory_mib, cpus });
+            members.nodes.insert(id, Node { id, name, address, altname, methods, unfence, ..node });
         }
     }
     if elements.is_empty() {
@@ -150,18 +142,17 @@ fn name(element: Xml<'_>, lines: &mut Lines, findings: &mut Findings<'_>) -> Opt
 /// `@nodeid`, unless another node has it. In files of RHEL 4, which have none, the nodes are numbered in their order.
 fn id(element: Xml<'_>, name: Option<&str>, lines: &mut Lines, findings: &mut Findings<'_>) -> Option<NodeId> {
     let mut values = Values::of(element, findings);
-    let at = values.at("nodeid").unwrap_or_else(|| xml::tag(element));
+    let at = xml::place(element, "nodeid");
     if values.text("nodeid").is_none() {
         let id = (lines.next.0..).map(NodeId).find(|id| !lines.written.contains(id))?;
         lines.next = NodeId(id.0.saturating_add(1));
         let name = name.map_or_else(|| "this node".to_owned(), quoted);
         values
-            .findings()
             .warning(at, format!("{name} has no nodeid: it gets {id}, the next free one"))
             .help(format!("write nodeid=\"{id}\", so that it stays when nodes are added or removed"));
         return Some(id);
     }
-    let id = NodeId(values.number("nodeid", 1..=HIGHEST_ID)?);
+    let id = NodeId(values.get("nodeid")?);
     if let Some(other) = lines.ids.get(&id) {
         findings.error(at, format!("nodeid {id} is taken")).help(format!("the other one is in line {other}"));
         return None;
@@ -170,14 +161,16 @@ fn id(element: Xml<'_>, name: Option<&str>, lines: &mut Lines, findings: &mut Fi
     Some(id)
 }
 
-/// `@votes`.
-fn votes(element: Xml<'_>, findings: &mut Findings<'_>) -> u32 {
-    let mut values = Values::of(element, findings);
-    let votes = values.number("votes", 0..=MOST_VOTES).unwrap_or(1);
-    if let (0, Some(at)) = (votes, values.at("votes")) {
-        findings
-            .warning(at, "a node without a vote does not count for quorum")
-            .help("leave votes out for the usual one vote");
+/// A node with the attributes whose rows name a field.
+fn settings(values: &mut Values<'_, '_, '_>) -> Node {
+    let mut node = Node::default();
+    for row in Node::ROWS {
+        node.read(row.name, values);
+        if let ("votes", 0, Some(at)) = (row.name, node.votes, values.at("votes")) {
+            values
+                .warning(at, "a node without a vote does not count for quorum")
+                .help("leave votes out for the usual one vote");
+        }
     }
-    votes
+    node
 }

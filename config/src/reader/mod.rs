@@ -1,15 +1,17 @@
 //! Reads a configuration's text into a checked model.
 //!
 //! The order follows the references: [`fencing`] reads the fence devices, [`members`] the nodes with their fence
-//! methods, [`domains`] the failover domains, [`vms`] the virtual machines. Each part reads the names it knows;
-//! [`schema`] reports all others. The reader goes on after an error, to report all findings at once.
+//! methods, [`domains`] the failover domains, [`vms`] the virtual machines. Each part reads the attributes that have
+//! [`rows`]; [`schema`] reports all others. The reader goes on after an error, to report all findings at once.
 
 mod affinity_groups;
 mod agents;
 mod anti_affinity;
+mod attribute;
 mod capacity;
 mod depend;
 mod domains;
+mod fence_daemon;
 mod fencing;
 mod findings;
 mod machine;
@@ -25,9 +27,9 @@ mod policy;
 mod processes;
 mod quorum;
 mod relax_ng;
+mod rows;
 mod rules;
 mod schema;
-mod sizes;
 mod survivor;
 mod syntax_error;
 mod tables;
@@ -41,11 +43,14 @@ use crate::model::{Cluster, Validated};
 use crate::reading::Reading;
 use crate::source::Source;
 pub use agents::FenceAgent;
+pub use attribute::Attribute;
+use attribute::Model;
 use belay_proto::Protocol;
 use findings::Findings;
 pub use relax_ng::relax_ng;
 use rules::Rules;
-use values::{OldMeaning, Values};
+pub use tables::attributes;
+use values::Values;
 use xml::Xml;
 
 /// The largest accepted file, in bytes. A cluster of a thousand VMs needs 0.2 MB.
@@ -85,26 +90,27 @@ pub fn read_bytes(file_name: &str, bytes: &[u8]) -> Reading {
     }
     match decode(bytes) {
         Ok(text) => read(file_name, &text),
-        Err(error) => {
-            let source = Source::new(file_name, &error.readable);
-            let mut findings = Findings::new(&source);
-            findings.error(error.at..error.at, format!("this byte is not {} text", error.encoding)).help(
-                "convert the file, for example: iconv -f WINDOWS-1252 -t UTF-8; or name its encoding in the first line: \
-                 <?xml version=\"1.0\" encoding=\"windows-1252\"?>",
-            );
-            let diagnostics = findings.finish(&error.readable);
-            Reading { cluster: None, diagnostics, protocol: Protocol::FIRST, source }
-        }
+        Err(error) => refused(
+            file_name,
+            (&error.readable, error.at),
+            format!("this byte is not {} text", error.encoding),
+            "convert the file, for example: iconv -f WINDOWS-1252 -t UTF-8; or name its encoding in the first line: \
+             <?xml version=\"1.0\" encoding=\"windows-1252\"?>",
+        ),
     }
 }
 
 /// The result for a file that exceeds [`MAX_BYTES`].
 fn too_large(file_name: &str) -> Reading {
-    let source = Source::new(file_name, "");
+    refused(file_name, ("", 0), TooLarge.to_string(), "is this really a cluster.conf?")
+}
+
+/// The result for a file that is not parsed, because of an error at this byte of its text.
+fn refused(file_name: &str, (text, at): (&str, usize), message: String, help: &str) -> Reading {
+    let source = Source::new(file_name, text);
     let mut findings = Findings::new(&source);
-    findings.error(0..0, TooLarge.to_string()).help("is this really a cluster.conf?");
-    let diagnostics = findings.finish("");
-    Reading { cluster: None, diagnostics, protocol: Protocol::FIRST, source }
+    findings.error(at..at, message).help(help);
+    Reading { cluster: None, diagnostics: findings.finish(text), protocol: Protocol::FIRST, source }
 }
 
 /// Reads the model. Parts with errors are left out, because the model is used only if there are none.
@@ -134,6 +140,7 @@ fn cluster(root: Xml<'_>, findings: &mut Findings<'_>) -> Cluster {
     depend::read(&mut services, &elements, findings);
     let (placement, places) = placement::read(&parts.rm, &services, findings);
     let whole = members.complete();
+    #[allow(clippy::needless_update, reason = "rows of `rm` can name more fields")]
     let mut cluster = Cluster {
         name,
         version,
@@ -142,14 +149,16 @@ fn cluster(root: Xml<'_>, findings: &mut Findings<'_>) -> Cluster {
         expected_votes: quorum.expected_votes,
         totem: network::totem(parts.totem, findings),
         qdevice: network::qdevice(parts.qdevice, quorum.two_node, findings),
-        fence_daemon: fencing::fence_daemon(parts.fence_daemon, quorum.two_node, findings),
+        fence_daemon: fence_daemon::read(parts.fence_daemon, quorum.two_node, findings),
         fence_devices: devices,
         failover_domains,
         migration_uri,
         placement,
         services,
         notifications: notifications::read(parts.notifications, findings),
+        ..Cluster::default()
     };
+    parts.rm.iter().for_each(|rm| cluster.read_all(&mut Values::of(*rm, findings)));
     cluster.fence_daemon.survivor = survivor::read(parts.fence_daemon, &cluster, findings);
     network::conflicts(&cluster, &parts.nodes, findings);
     rules::check(&Rules { cluster: &cluster, places: &places, elements: &elements }, whole, findings);
@@ -165,11 +174,10 @@ fn disabled(rm: &[Xml<'_>], findings: &mut Findings<'_>) -> bool {
     let mut any = false;
     for element in rm {
         let mut values = Values::of(*element, findings);
-        if values.flag("disabled", false, OldMeaning::Same) {
+        if values.get("disabled") == Some(true) {
             any = true;
-            let at = values.at("disabled").unwrap_or_else(|| xml::tag(*element));
+            let at = xml::place(*element, "disabled");
             values
-                .findings()
                 .warning(at, "<rm> is disabled: Belay manages no VM, and leaves those that run alone")
                 .help("to manage the VMs again, remove this attribute");
         }
@@ -184,18 +192,16 @@ fn identity(root: Xml<'_>, findings: &mut Findings<'_>) -> (String, u64) {
     let length = name.chars().count();
     if let Some(at) = values.at("name").filter(|_| length > LONGEST_NAME) {
         values
-            .findings()
             .warning(at, format!("cluster name has {length} characters; RHCS allowed no more than {LONGEST_NAME}"))
             .help("Belay accepts it, but a GFS2 lock table or an old tool may not");
     }
     if let Some(at) = values.at("name").filter(|_| name.contains('{')) {
-        values.findings().error(at, "the cluster name has a {, which corosync cannot read");
+        values.error(at, "the cluster name has a {, which corosync cannot read");
     }
     let version = match values.find("config_version") {
-        Some(_) => values.number("config_version", 0..=u64::MAX).unwrap_or(0),
+        Some(_) => values.get("config_version").unwrap_or(0),
         None => {
             values
-                .findings()
                 .error(xml::tag(root), "<cluster> has no config_version")
                 .help("write config_version=\"1\" and increase it with every change: members take the newest");
             0

@@ -1,60 +1,53 @@
 //! Reads what corosync needs to know: the addresses of the hosts, and how fast it must notice the loss of one.
 
+use super::attribute::Model;
 use super::findings::{Findings, quoted};
 use super::members::Members;
 use super::schema;
-use super::values::{OldMeaning, Value, Values};
+use super::values::{Value, Values};
 use super::xml::{self, Xml};
 use crate::corosync;
 use crate::model::{Cluster, PROFILES, Totem};
 use belay_proto::value;
 use std::collections::BTreeMap;
 
-/// Corosync refuses a shorter token, because it could not repeat it often enough.
-const SHORTEST_TOKEN_MS: u32 = 127;
 /// Below this, a busy host was taken for a lost one.
 const SAFE_TOKEN_MS: u32 = 500;
 /// The default of corosync. RHCS waited longer, often for its quorum disk.
 const SLOW_TOKEN_MS: u32 = 3000;
-const LONGEST_TOKEN_MS: u32 = 600_000;
 
 /// `totem/@profile`, `@token` and `@secauth`.
 pub(super) fn totem(element: Option<Xml<'_>>, findings: &mut Findings<'_>) -> Totem {
-    let Some(element) = element else { return Totem::default() };
+    let mut totem = Totem::default();
+    let Some(element) = element else { return totem };
     let mut values = Values::of(element, findings);
-    let default = Totem::default();
-    let secauth = values.flag("secauth", default.secauth, OldMeaning::Same);
-    let of_profile = profile(&mut values).unwrap_or(default.token_ms);
-    let token_ms = values.number("token", SHORTEST_TOKEN_MS..=LONGEST_TOKEN_MS).unwrap_or(of_profile);
-    let Some(at) = values.at("token") else { return Totem { token_ms, secauth } };
+    for row in Totem::ROWS {
+        match row.name {
+            "profile" => totem.token_ms = profile(&mut values).unwrap_or(totem.token_ms),
+            name => totem.read(name, &mut values),
+        }
+    }
+    let (Some(at), token_ms) = (values.at("token"), totem.token_ms) else { return totem };
     if token_ms < SAFE_TOKEN_MS {
         values
-            .findings()
             .warning(at, format!("with token={token_ms}, a busy host can count as lost and be fenced"))
             .help("leave token out: with 1000, a lost host is noticed after 2.2 seconds");
     } else if token_ms > SLOW_TOKEN_MS {
         let seconds = u64::from(token_ms) * 22 / 10_000;
         values
-            .findings()
             .warning(at, format!("with token={token_ms}, a lost host is noticed only after {seconds} seconds"))
             .help("leave token out: with 1000, it takes 2.2 seconds");
     }
-    Totem { token_ms, secauth }
+    totem
 }
 
 /// The token of `@profile`.
 fn profile(values: &mut Values<'_, '_, '_>) -> Option<u32> {
-    let value = values.text("profile")?;
-    let found = PROFILES.iter().find(|(name, _)| name.eq_ignore_ascii_case(value.value.trim()));
-    if found.is_none() {
-        values
-            .findings()
-            .error(value.at, format!("profile={} is not known", quoted(value.value)))
-            .help("write fast, normal or patient");
-    } else if let Some(at) = values.text("token").map(|token| token.at) {
-        values.findings().warning(at, "token is used, and profile has no effect").help("remove one of them");
+    let profile: &str = values.get("profile")?;
+    if let Some(token) = values.text("token") {
+        values.warning(token.at, "token is used, and profile has no effect").help("remove one of them");
     }
-    found.map(|(_, token_ms)| *token_ms)
+    PROFILES.iter().find(|(name, _)| *name == profile).map(|(_, token_ms)| *token_ms)
 }
 
 /// `qdevice/@host`.
@@ -127,7 +120,7 @@ pub(super) fn conflicts(cluster: &Cluster, lists: &[Xml<'_>], findings: &mut Fin
         for link in links {
             let Some(node) = nodes.get(&link.name.as_deref()) else { continue };
             let element = xml::children(*node, "altname").find(|_| link.number > 0).unwrap_or(*node);
-            let at = Values::of(element, findings).at("address").unwrap_or_else(|| xml::tag(element));
+            let at = xml::place(element, "address");
             findings.mistake(at, why.clone());
         }
     }

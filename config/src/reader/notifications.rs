@@ -13,7 +13,6 @@ pub(super) fn read(element: Option<Xml<'_>>, findings: &mut Findings<'_>) -> Not
     if let Some(mail) = values.text("mail") {
         if mail.value.contains(['<', '>', '"', ';', '(', ')', ':']) {
             values
-                .findings()
                 .warning(mail.at, format!("{} is no list of mail addresses: no mail is sent", quoted(mail.value)))
                 .help("write plain addresses with blanks between them: admin@example.com oncall@example.com");
         } else {
@@ -27,7 +26,6 @@ pub(super) fn read(element: Option<Xml<'_>>, findings: &mut Findings<'_>) -> Not
         if notifications.webhook.is_none() {
             // The message must not contain the value, which may be a URL with a typing error.
             values
-                .findings()
                 .warning(webhook.at, "webhook is no URL: no message is sent there")
                 .help("write a URL that begins with https:// or http://, without blanks and quotes");
         }

@@ -1,126 +1,145 @@
-//! Writes `docs/settings.md` from the reader's tables, and tries the defaults that `docs/cluster-conf.md` gives.
+//! Writes `docs/settings.md` and the manual page from the reader's tables, for `make pages`.
 
-use super::relax_ng::values;
-use super::tables::{ELEMENTS, Rule};
-use std::fmt::Write;
+use super::attribute::{Attribute, Kind};
+use super::tables::{ELEMENTS, ONLY_IN_TESTS, Rule};
+use crate::model::Policy;
+use belay_proto::Span;
+use serde_json::Value;
 
-/// An element that only the simulator's build knows.
-const ONLY_IN_TESTS: &str = "process";
+/// The line of the manual page after which this module writes it, up to the next section.
+const SECTION: &str = ".\\\" `make pages` writes the rest of this section from config/src/reader/rows.rs.\n";
 
-/// A cluster with each element that has defaults. `@NAME@` stands for more attributes of the element.
-const CONF: &str = "<cluster name='c' config_version='1'><cman @cman@/><totem @totem@/><fence_daemon @fence_daemon@/>
-    <clusternodes><clusternode name='n1' nodeid='1' @clusternode@/></clusternodes>
-    <rm @rm@>
-      <failoverdomains>
-        <failoverdomain name='d' @failoverdomain@><failoverdomainnode name='n1'/></failoverdomain>
-      </failoverdomains>
-      <placement @placement@>
-        <affinity name='together' vms='a b' @affinity@/><anti-affinity name='apart' vms='a c' @anti-affinity@/>
-      </placement>
-      <vm name='a' depend='vm:b' @vm@/><vm name='b'/><vm name='c'/>
-    </rm></cluster>";
-
-/// The headings above the tables with a column for defaults, and their elements.
-const TABLES: [(&str, &str); 3] = [("## Placement", "placement"), ("## Who may write", "rm"), ("## `vm`", "vm")];
-
-fn rules() -> impl Iterator<Item = &'static Rule> {
+pub(super) fn rules() -> impl Iterator<Item = &'static Rule> {
     ELEMENTS.iter().filter(|rule| rule.name != ONLY_IN_TESTS)
 }
 
-fn row_of(rule: &Rule) -> String {
-    let named = |name: &str| if rule.required.contains(&name) { format!("**`{name}`**") } else { format!("`{name}`") };
-    let attribute = |name: &&str| match values(rule.name, name) {
-        // The schema counts it as a switch, but its number is a priority.
-        _ if *name == "exclusive" => format!("{} (switch or number)", named(name)),
-        Some(kind @ ("switch" | "number" | "duration" | "memory")) => format!("{} ({kind})", named(name)),
-        _ => named(name),
-    };
-    let others = rule.any_attribute.then(|| "all parameters of the fence agent".to_owned());
-    let attributes: Vec<String> = rule.read.iter().map(attribute).chain(others).collect();
-    let children: Vec<String> = rule.children.iter().filter(|name| **name != ONLY_IN_TESTS).map(|n| named(n)).collect();
-    format!("| `{}` | {} | {} |\n", rule.name, attributes.join(", "), children.join(", "))
-}
-
-/// One row for all names with the same replacement.
-fn unused_rows_of(rule: &Rule) -> String {
-    let attributes = rule.unused.iter().map(|(name, instead)| (format!("`{name}`"), *instead));
-    let children = rule.unused_children().map(|(name, instead)| (format!("`<{name}>`"), instead));
-    let mut groups: Vec<(&str, Vec<String>)> = Vec::new();
-    for (name, instead) in attributes.chain(children) {
-        match groups.iter_mut().find(|(known, _)| *known == instead) {
-            Some((_, names)) => names.push(name),
-            None => groups.push((instead, vec![name])),
-        }
+/// The default, as a file would have it.
+pub(super) fn default(row: &Attribute) -> Option<String> {
+    match ((row.default)(), &row.kind) {
+        (Value::Bool(on), _) => Some(u8::from(on).to_string()),
+        (Value::Number(millis), Kind::Duration) => Some(Span(millis.as_u64()?).to_string()),
+        (Value::Number(number), _) => Some(number.to_string()),
+        (word, _) => word.as_str().map(str::to_owned),
     }
-    groups.iter().fold(String::new(), |mut rows, (instead, names)| {
-        let _ = writeln!(rows, "| `{}` | {} | {} |", rule.name, names.join(", "), instead.replace('<', "&lt;"));
-        rows
-    })
 }
 
-#[test]
-fn the_generated_page_of_settings_has_the_names_that_the_reader_knows() {
-    let (used, unused): (String, String) = rules().map(|rule| (row_of(rule), unused_rows_of(rule))).unzip();
-    let page = format!(
-        "# All names of `cluster.conf`\n\n\
-         [cluster.conf](cluster-conf.md) explains the settings and their [values](cluster-conf.md#values). Required names are bold.\n\n\
-         | element | attributes | elements in it |\n|---|---|---|\n{used}\n\
-         ## Settings of the Cluster Suite that Belay ignores\n\n\
+/// The name, values, default and meaning of an attribute, as Markdown.
+fn cells(rule: &Rule, row: &Attribute) -> [String; 4] {
+    let values = match row.kind {
+        Kind::Switch(_) => "switch".to_owned(),
+        Kind::Number(low, high) if high >= u32::MAX.into() => format!("number from {low}"),
+        Kind::Number(low, high) => format!("{low} to {high}"),
+        Kind::Duration => "duration".to_owned(),
+        Kind::Memory(_) => "memory".to_owned(),
+        Kind::Host => "address".to_owned(),
+        Kind::Words(words, _) | Kind::OldWords(words, _) => format!("`{}`", words.join("`, `")),
+        Kind::Text | Kind::Name | Kind::Program | Kind::Mapping => "text".to_owned(),
+    };
+    let Policy { start_timeout: start, stop_timeout: stop, migrate_timeout: migrate, .. } = Policy::default();
+    let default = match (rule.name, row.name) {
+        _ if row.required => "required".to_owned(),
+        ("action", "timeout") => format!("start `{start}`, stop `{stop}`, migrate `{migrate}`"),
+        _ => default(row).map(|default| format!("`{default}`")).unwrap_or_default(),
+    };
+    [format!("`{}`{}", row.name, if row.new { "+" } else { "" }), values, default, row.help.trim().to_owned()]
+}
+
+/// What an element is for and what it contains, and its attributes in the order of the alphabet.
+fn described(rule: &Rule) -> (String, Vec<[String; 4]>) {
+    let named = |name: &&str| format!("`{name}`{}", if rule.required.contains(name) { " (required)" } else { "" });
+    let children: Vec<String> = rule.children.iter().filter(|name| **name != ONLY_IN_TESTS).map(named).collect();
+    let contains = if children.is_empty() { String::new() } else { format!(" It contains {}.", children.join(", ")) };
+    let others = if rule.any_attribute { " All other attributes go to the fence agent." } else { "" };
+    let mut rows: Vec<&Attribute> = rule.read().collect();
+    rows.sort_by_key(|row| (row.name != "name", row.name));
+    (format!("{}{contains}{others}", rule.help), rows.into_iter().map(|row| cells(rule, row)).collect())
+}
+
+fn settings() -> String {
+    let mut page =
+        "# All names of `cluster.conf`\n\n[cluster.conf](cluster-conf.md) has an example, and explains the kinds of \
+         [values](cluster-conf.md#values). Attributes marked + are new in Belay.\n"
+            .to_owned();
+    for rule in rules() {
+        let (text, rows) = described(rule);
+        let head = if rows.is_empty() { "" } else { "\n| attribute | value | default | |\n|---|---|---|---|\n" };
+        page += &format!("\n## `{}`\n\n{text}\n{head}", rule.name);
+        page.extend(rows.iter().map(|cells| format!("| {} |\n", cells.join(" | "))));
+    }
+    page += "\n## Settings of the Cluster Suite that Belay ignores\n\n\
          A file with these works. `belay check` names each of them once.\n\n\
-         | in | ignored | why, or what to use |\n|---|---|---|\n{unused}"
-    );
-    belay_tidy::generated_page("docs/settings.md", &page);
-}
-
-/// A default as the page writes it: `30 s` or a word in backticks. None for a description, such as "none".
-fn value_of(text: &str) -> Option<String> {
-    let word = text.strip_prefix('`').and_then(|text| text.strip_suffix('`')).filter(|word| !word.contains('`'));
-    let number = text.starts_with(|first: char| first.is_ascii_digit()) && text.split(' ').count() <= 2;
-    word.map(str::to_owned).or_else(|| number.then(|| text.replace(' ', "")))
-}
-
-/// The element, attribute and default of each row ``| `attribute` | default |`` and each `` `attribute` (default)`` in the row
-/// of an element.
-fn documented_defaults(page: &str) -> Vec<(&str, &str, String)> {
-    let (mut table, mut found) = (None, Vec::new());
-    for line in page.lines() {
-        if line.starts_with("## ") {
-            table = TABLES.iter().find(|(heading, _)| line.starts_with(heading)).map(|(_, element)| *element);
-        }
-        let Some((first, rest)) = line.strip_prefix("| `").and_then(|row| row.split_once(" | ")) else { continue };
-        let name = first.trim_end_matches(['`', '+']);
-        if rules().any(|rule| rule.name == name) {
-            let parts: Vec<&str> = rest.split(" (").collect();
-            found.extend(parts.iter().zip(parts.iter().skip(1)).filter_map(|(before, after)| {
-                let attribute = before.trim_end_matches('+').strip_suffix('`')?.rsplit('`').next()?;
-                Some((name, attribute, value_of(after.split(')').next()?)?))
+         | in | ignored | why, or what to use |\n|---|---|---|\n";
+    for rule in rules() {
+        for (groups, open, close) in [(rule.unused, "`", "`"), (rule.unused_children, "`<", ">`")] {
+            page.extend(groups.iter().map(|(names, instead)| {
+                let names = names.join(&format!("{close}, {open}"));
+                format!("| `{}` | {open}{names}{close} | {} |\n", rule.name, instead.replace('<', "&lt;"))
             }));
-        } else if let Some((element, value)) = table.zip(rest.split(" |").next().and_then(value_of)) {
-            found.push((element, name, value));
         }
     }
-    found
+    page
 }
 
-#[test]
-fn a_documented_default_changes_nothing() {
-    let read = |element: &str, setting: &str| {
-        let fill = |(at, part)| match (at % 2 == 0, part == element) {
-            (true, _) => part,
-            (false, true) => setting,
-            (false, false) => "",
-        };
-        let text: String = CONF.split('@').enumerate().map(fill).collect();
-        super::read("cluster.conf", &text).cluster
-    };
-    let plain = read("", "");
-    assert!(plain.is_some());
-    let defaults = documented_defaults(include_str!("../../../docs/cluster-conf.md"));
-    assert!(defaults.len() > 25, "this test does not understand the page any more: {defaults:?}");
-    let wrong = defaults.iter().filter(|(element, attribute, value)| {
-        let known = rules().any(|rule| rule.name == *element && rule.read.contains(attribute));
-        !known || !CONF.contains(&format!("@{element}@")) || read(element, &format!("{attribute}='{value}'")) != plain
+/// A line of Markdown for a manual page. Code is bold, and a link names its page.
+fn roff(markdown: &str) -> String {
+    let linked = markdown.split('[').map(|part| match part.split_once("](").zip(part.split_once(')')) {
+        Some(((text, page), (_, rest))) => {
+            format!("{text} (docs/{}){rest}", page.split(['#', ')']).next().unwrap_or(""))
+        }
+        None => part.to_owned(),
     });
-    let wrong: Vec<_> = wrong.collect();
-    assert!(wrong.is_empty(), "docs/cluster-conf.md gives defaults that the reader does not have: {wrong:?}");
+    let text = linked.collect::<String>().replace('-', "\\-");
+    text.split('`')
+        .enumerate()
+        .map(|(at, part)| if at % 2 == 0 { part.to_owned() } else { format!("\\fB{part}\\fR") })
+        .collect()
+}
+
+/// The manual page with a new section about the elements.
+fn manual(old: &str) -> Option<String> {
+    let (before, rest) = old.split_once(SECTION)?;
+    let mut page = format!("{before}{SECTION}");
+    for rule in rules() {
+        let (text, rows) = described(rule);
+        page += &format!(".SS <{}>\n{}\n", roff(rule.name), roff(&text));
+        for [name, values, default, help] in rows {
+            let between = match default.as_str() {
+                "" => "",
+                "required" => "; ",
+                _ => "; default ",
+            };
+            page += &format!(".TP\n{}\n{}\n", roff(&format!("{name} ({values}{between}{default})")), roff(&help));
+        }
+    }
+    Some(page + &rest[rest.find(".SH ")?..])
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    /// Compares a file with what `make` returns for its text. `make pages` rewrites it instead.
+    fn generated(path: &str, make: fn(&str) -> String) {
+        let file = belay_tidy::root().join(path);
+        let found = fs::read_to_string(&file).unwrap();
+        if std::env::var_os("BELAY_REWRITE_PAGES").is_some() {
+            return fs::write(file, make(&found)).unwrap();
+        }
+        assert!(found == make(&found), "{path} is out of date. Run: make pages");
+    }
+
+    #[test]
+    fn the_generated_page_of_settings_has_the_names_that_the_reader_knows() {
+        belay_tidy::generated_page("docs/settings.md", &super::settings());
+    }
+
+    #[test]
+    fn the_generated_page_of_the_manual_has_the_names_that_the_reader_knows() {
+        generated("packaging/man/cluster.conf.5", |old| super::manual(old).expect("the marked section is missing"));
+    }
+
+    #[test]
+    fn the_generated_page_of_the_schema_is_the_readers() {
+        generated("packaging/cluster.rng", |_| crate::relax_ng());
+    }
 }

@@ -2,21 +2,15 @@
 //!
 //! [`super::rules`] compares the rules with each other.
 
+use super::attribute::Model;
 use super::findings::{Findings, quoted};
 use super::names::Names;
-use super::policy;
 use super::schema;
-use super::values::{OldMeaning, Value, Values};
+use super::values::{Value, Values};
 use super::xml::{self, Xml};
 use crate::model::{Affinity, Placement, Service};
 use belay_proto::ServiceName;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// More than any host supports. The limit prevents overflows.
-const MOST_VCPUS_A_CPU: u32 = 1000;
-
-/// More than any host can do in parallel.
-const MOST_AT_ONCE: u32 = 10_000;
 
 /// Limits the time to compare all rules, here and in each decision of the engine.
 const MOST_RULES: usize = 1000;
@@ -32,14 +26,7 @@ pub(super) fn read<'a>(
     let Some(element) = schema::single(rm, "placement", findings) else {
         return (placement, places);
     };
-    let mut values = Values::of(element, findings);
-    placement.overcommit = values.flag("overcommit", placement.overcommit, OldMeaning::Same);
-    placement.cpu_ratio = values.number("cpu_ratio", 1..=MOST_VCPUS_A_CPU);
-    placement.max_starts = values.number("max_starts", 1..=MOST_AT_ONCE).unwrap_or(placement.max_starts);
-    placement.max_migrations = values.number("max_migrations", 1..=MOST_AT_ONCE).unwrap_or(placement.max_migrations);
-    placement.on_shutdown = policy::on_shutdown(&mut values).unwrap_or(placement.on_shutdown);
-    placement.shutdown_timeout = values.span("shutdown_timeout").unwrap_or(placement.shutdown_timeout);
-    placement.return_timeout = values.span("return_timeout").unwrap_or(placement.return_timeout);
+    placement.read_all(&mut Values::of(element, findings));
     let mut lines: BTreeMap<String, usize> = BTreeMap::new();
     let names = Names::of(vms);
     for element in rules(element) {
@@ -49,7 +36,7 @@ pub(super) fn read<'a>(
         };
         let line = findings.line(element.range().start);
         if let Some(other) = lines.insert(rule.name.clone(), line) {
-            let at = Values::of(element, findings).at("name").unwrap_or_else(|| xml::tag(element));
+            let at = xml::place(element, "name");
             findings
                 .error(at, format!("rule {} exists already", quoted(&rule.name)))
                 .help(format!("the other one is in line {other}; messages tell rules apart by their names"));
@@ -80,12 +67,12 @@ fn rule(
 ) -> Option<Affinity> {
     let mut values = Values::of(element, findings);
     let name = values.required_name("name").map(|name| name.value.to_owned());
-    let required = values.flag("required", false, OldMeaning::Same);
+    let mut rule = Affinity::default();
+    rule.read_all(&mut values);
     let kind = element.tag_name().name();
     let Some(list) = values.text("vms") else {
-        let at = values.at("vms").unwrap_or_else(|| xml::tag(element));
+        let at = xml::place(element, "vms");
         values
-            .findings()
             .error(at, format!("<{kind}> names no VMs"))
             .help("write vms=\"web1 web2\" with the names of two or more VMs");
         return None;
@@ -98,7 +85,7 @@ fn rule(
             .warning(list.at, format!("{named} is about {left}: it has no effect"))
             .help("a rule needs the names of two or more VMs, with blanks or commas between them");
     }
-    Some(Affinity { name: name?, together: kind == "affinity", required, vms })
+    Some(Affinity { name: name?, together: kind == "affinity", vms, ..rule })
 }
 
 /// The VMs in a list with blanks or commas between them, with or without `vm:`.

@@ -1,12 +1,13 @@
 //! Reads the quorum settings, and checks that the votes can make a quorum.
 
+use super::attribute::Model;
 use super::findings::{Findings, quoted};
 use super::members::Members;
-use super::values::{OldMeaning, Values};
+use super::values::Values;
 use super::xml::{self, Xml};
 
 /// The quorum settings of `cman`.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Quorum {
     pub(super) two_node: bool,
     pub(super) expected_votes: Option<u32>,
@@ -19,8 +20,7 @@ pub(super) fn read(cman: Option<Xml<'_>>, members: &Members, at: Xml<'_>, findin
     let sum = members.nodes().map(|node| node.votes).fold(0, u32::saturating_add);
     if let Some(cman) = cman {
         let mut values = Values::of(cman, findings);
-        quorum.two_node = values.flag("two_node", false, OldMeaning::Integer);
-        quorum.expected_votes = values.number("expected_votes", 1..=u32::MAX);
+        quorum.read_all(&mut values);
         if quorum.two_node {
             two_node(&mut values, members);
         }
@@ -43,14 +43,12 @@ fn expected_votes(values: &mut Values<'_, '_, '_>, quorum: &mut Quorum, sum: u32
     if quorum.two_node {
         if expected != 1 {
             values
-                .findings()
                 .warning(at, format!("two_node is set, but expected_votes is {expected}, not 1"))
                 .help("with two_node one vote makes quorum; write expected_votes=\"1\"");
         }
     } else if needed > sum && sum > 0 {
         quorum.expected_votes = None;
         values
-            .findings()
             .warning(
                 at,
                 format!("expected_votes is ignored: with {expected}, the {sum} votes of the nodes make no quorum"),
@@ -58,7 +56,6 @@ fn expected_votes(values: &mut Values<'_, '_, '_>, quorum: &mut Quorum, sum: u32
             .help("leave expected_votes out: it is the sum of the votes");
     } else if expected != sum {
         values
-            .findings()
             .warning(at, format!("expected_votes is {expected}, but the nodes have {sum} votes: quorum is {needed}"))
             .help("leave expected_votes out: it is the sum of the votes");
     }

@@ -7,7 +7,6 @@ use super::affinity_groups::{AffinityGroups, VmIndex};
 use super::anti_affinity;
 use super::capacity;
 use super::findings::{Findings, quoted};
-use super::values::Values;
 use super::vms::Elements;
 use super::xml::{self, Xml};
 use crate::model::{Affinity, Cluster, FailoverDomain, Policy};
@@ -36,9 +35,8 @@ impl<'c> Rules<'c, '_> {
     }
 
     /// The position of a rule's list of VMs.
-    pub(super) fn place(&self, rule: usize, findings: &mut Findings<'_>) -> Range<usize> {
-        let Some(element) = self.places.get(rule) else { return 0..0 };
-        Values::of(*element, findings).at("vms").unwrap_or_else(|| xml::tag(*element))
+    pub(super) fn place(&self, rule: usize) -> Range<usize> {
+        self.places.get(rule).map_or(0..0, |element| xml::place(*element, "vms"))
     }
 
     pub(super) fn policy(&self, name: &ServiceName) -> Option<&'c Policy> {
@@ -84,7 +82,7 @@ fn report_apart_and_together(
         let Some((one, other)) = pair else { continue };
         let chain = describe_chain(rules, affinity_groups, one, other);
         let (one, other, called) = (affinity_groups.name(one), affinity_groups.name(other), rules.called(index));
-        let at = rules.place(index, findings);
+        let at = rules.place(index);
         if rule.required {
             findings
                 .error(at, format!("rule {called} keeps {one} and {other} apart, but {chain} them together"))
@@ -136,7 +134,7 @@ fn report_contradicting_preferences(rules: &Rules<'_, '_>, findings: &mut Findin
         let Some((other, one, two)) = pairs.next() else { continue };
         let required = rules.cluster.placement.affinities.get(other).is_some_and(|rule| rule.required);
         let (called, against) = (rules.called(wish), rules.called(other));
-        let at = rules.place(wish, findings);
+        let at = rules.place(wish);
         findings
             .warning(
                 at,
@@ -161,7 +159,7 @@ fn check_exclusive(
         |vm: &&VmIndex| rules.policy(affinity_groups.name(**vm)).is_some_and(|policy| policy.exclusive.is_some());
     let Some(alone) = group.iter().find(alone) else { return };
     let Some(rule) = affinity_groups.rule_of(*alone) else { return };
-    let (name, called, at) = (affinity_groups.name(*alone), rules.called(rule), rules.place(rule, findings));
+    let (name, called, at) = (affinity_groups.name(*alone), rules.called(rule), rules.place(rule));
     findings
         .error(at, format!("rule {called} keeps {name} together with others, but {name} is exclusive: it runs alone"))
         .help("take it out of the rule, or take exclusive from the VM");
@@ -220,6 +218,6 @@ fn report_domains(
              with its own, {place}"
         ),
     };
-    let at = rules.place(rule, findings);
+    let at = rules.place(rule);
     findings.error(at, message).help("they could never run: give them one failover domain, or leave required out");
 }

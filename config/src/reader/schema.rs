@@ -4,8 +4,8 @@
 //! with the replacement, if there is one; and unknown names, which get a warning with the nearest known name. The tables are in
 //! [`super::tables`].
 
-use super::findings::{Findings, quoted};
-use super::tables::{ELEMENTS, Rule};
+use super::findings::{Findings, quoted, unquoted};
+use super::tables::{ELEMENTS, Rule, each, rule};
 use super::xml::{self, Xml};
 use crate::secret::is_secret_of;
 use belay_proto::value::{described, misleading};
@@ -34,31 +34,25 @@ pub(super) fn check(element: Xml<'_>, findings: &mut Findings<'_>) {
     }
 }
 
-fn rule(name: &str) -> Option<&'static Rule> {
-    ELEMENTS.iter().find(|rule| rule.name == name)
-}
-
 fn attributes(element: Xml<'_>, rule: &Rule, findings: &mut Findings<'_>) {
     for attribute in element.attributes() {
         let name = attribute.name();
         let plain = attribute.namespace().is_none();
-        if plain && (rule.any_attribute || rule.read.contains(&name) || rule.quiet.contains(&name)) {
+        if plain && (rule.any_attribute || rule.read().any(|row| row.name == name) || rule.quiet.contains(&name)) {
             characters(rule, attribute, findings);
             continue;
         }
-        let unused = rule.unused.iter().find(|(unused, _)| plain && *unused == name);
+        let unused = each(rule.unused).find(|(unused, _)| plain && *unused == name);
         if let Some((_, instead)) = unused {
             if attribute.value().trim().is_empty() {
                 continue;
             }
-            let finding =
-                findings.once(attribute.range(), format!("{name} of <{}> is not used by Belay yet", rule.name));
-            if !instead.is_empty() {
-                finding.help(*instead);
-            }
+            findings
+                .once(attribute.range(), format!("{name} of <{}> is not used by Belay yet", rule.name))
+                .help(instead);
             continue;
         }
-        let known = rule.read.iter().copied().chain(rule.unused.iter().map(|(name, _)| *name));
+        let known = rule.read().map(|row| row.name).chain(each(rule.unused).map(|(name, _)| name));
         let free = known.filter(|known| !element.has_attribute(*known));
         let message = format!("unknown attribute {} of <{}>", quoted(name), rule.name);
         match findings.near(name, free) {
@@ -94,20 +88,17 @@ fn child_element(child: Xml<'_>, parent: &Rule, findings: &mut Findings<'_>) {
     if ours && parent.children.contains(&name) {
         return;
     }
-    let unused = parent.unused_children().find(|(unused, _)| ours && *unused == name);
+    let unused = each(parent.unused_children).find(|(unused, _)| ours && *unused == name);
     if let Some((_, instead)) = unused {
         // Configuration tools write an empty <resources/> into every file. That needs no message.
         let empty = child.attributes().len() == 0 && !child.children().any(|inner| inner.is_element());
         if !empty {
-            let finding = findings.once(xml::tag(child), format!("<{name}> is not used by Belay yet"));
-            if !instead.is_empty() {
-                finding.help(instead);
-            }
+            findings.once(xml::tag(child), format!("<{name}> is not used by Belay yet")).help(instead);
         }
         return;
     }
     let home = ELEMENTS.iter().find(|rule| ours && rule.children.contains(&name));
-    let known = parent.children.iter().copied().chain(parent.unused_children().map(|(name, _)| name));
+    let known = parent.children.iter().copied().chain(each(parent.unused_children).map(|(name, _)| name));
     let near = findings.near(name, known);
     let (at, message) = (xml::tag(child), format!("unknown element <{}> in <{}>", unquoted(name), parent.name));
     match (home, near) {
@@ -115,10 +106,6 @@ fn child_element(child: Xml<'_>, parent: &Rule, findings: &mut Findings<'_>) {
         (None, Some(near)) => findings.warning(at, message).help(format!("did you mean <{near}>?")),
         (None, None) => drop(findings.once(at, message)),
     }
-}
-
-fn unquoted(name: &str) -> String {
-    quoted(name).trim_matches('\'').to_owned()
 }
 
 /// The element of this name. Warns of a second one, which is not read.

@@ -5,10 +5,6 @@ use super::findings::{Findings, quoted};
 use super::values::Values;
 use super::xml::Xml;
 use crate::model::{Cluster, Node, Survivor};
-use belay_proto::Span;
-
-/// A fence device needs about this long to switch a host off.
-const SHORTEST_DELAY: Span = Span::seconds(2);
 
 /// `fence_daemon/@survivor`, for a cluster whose other parts are read.
 pub(super) fn read(element: Option<Xml<'_>>, cluster: &Cluster, findings: &mut Findings<'_>) -> Survivor {
@@ -45,18 +41,6 @@ pub(super) fn read(element: Option<Xml<'_>>, cluster: &Cluster, findings: &mut F
             .help("remove the delay: it also delays the recovery of VMs");
     }
     survivor
-}
-
-/// `fence_daemon/@survivor_delay`.
-pub(super) fn delay(values: &mut Values<'_, '_, '_>, default: Span) -> Span {
-    let delay = values.span("survivor_delay").unwrap_or(default);
-    if let Some(at) = values.at("survivor_delay").filter(|_| delay < SHORTEST_DELAY) {
-        values
-            .findings()
-            .warning(at, format!("a survivor_delay of {delay} is shorter than a fence device may need"))
-            .help(format!("both hosts could be switched off; the usual delay is {default}"));
-    }
-    delay
 }
 
 /// Whether the fence agents of one node wait longer than those of the other, as RHCS recommended.

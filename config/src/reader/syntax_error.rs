@@ -3,7 +3,7 @@
 //! The parser's own messages are not used: they may quote parts of a password, and sometimes point to the beginning of
 //! the file.
 
-use super::findings::{Findings, quoted};
+use super::findings::{Findings, quoted, unquoted};
 use crate::scan;
 use crate::source::Source;
 use roxmltree::Error;
@@ -16,7 +16,7 @@ pub(super) fn report(error: &Error, text: &str, source: &Source, findings: &mut 
     let at = offset..here.map_or(offset, |c| offset + c.len_utf8());
     match error {
         Error::UnexpectedCloseTag(expected, actual, _) => {
-            let (open, closed) = (name(expected), name(actual));
+            let (open, closed) = (unquoted(expected), unquoted(actual));
             let opened = scan::innermost_open(&text[..offset]).map(|tag| findings.line(tag.span.start));
             let finding = findings.error(at, not_xml(&format!("</{closed}> closes nothing: <{open}> is still open")));
             if let Some(line) = opened {
@@ -63,7 +63,7 @@ pub(super) fn report(error: &Error, text: &str, source: &Source, findings: &mut 
 fn never_closed(text: &str, findings: &mut Findings<'_>) {
     match scan::innermost_open(text) {
         Some(tag) => {
-            let name = name(tag.name);
+            let name = unquoted(tag.name);
             findings
                 .error(tag.span, not_xml(&format!("<{name}> is opened here and never closed")))
                 .help(format!("write </{name}> at its end, or /> if it has no content"));
@@ -83,11 +83,6 @@ fn value_before(text: &str) -> Option<usize> {
 
 pub(super) fn not_xml(reason: &str) -> String {
     format!("not well-formed XML: {reason}")
-}
-
-/// Formats a tag's name for a message.
-fn name(name: &str) -> String {
-    quoted(name).trim_matches('\'').to_owned()
 }
 
 /// The errors that can be explained without the file's text.

@@ -1,287 +1,200 @@
-//! The names of `cluster.conf`: those that the reader uses, and those that only RHCS used.
+//! The elements of `cluster.conf` that the reader uses, and the names that only RHCS used. [`super::rows`] has the attributes.
+
+use super::attribute::{Attribute, Model};
+use super::quorum::Quorum;
+use super::rows;
+use crate::model::{Affinity, Cluster, FailoverDomain, FenceDaemon, Node, Placement, Policy, Totem, Vm};
+
+/// Groups of names that had an effect in RHCS, each with its replacement or an empty text.
+pub(super) type Unused = &'static [(&'static [&'static str], &'static str)];
 
 /// The known contents of an element.
 pub(super) struct Rule {
     /// The element's name.
     pub(super) name: &'static str,
+    /// What it is for, as Markdown.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only `make pages` uses it"))]
+    pub(super) help: &'static str,
     /// Attributes that the reader uses.
-    pub(super) read: &'static [&'static str],
-    /// Attributes among them, and child elements, without which the reader refuses the file.
-    pub(super) required: &'static [&'static str],
+    rows: &'static [&'static [Attribute]],
     /// Known attributes that never had an effect. They cause no message.
     pub(super) quiet: &'static [&'static str],
-    /// Attributes that had an effect in RHCS, with their replacement.
-    pub(super) unused: &'static [(&'static str, &'static str)],
+    /// Attributes that only RHCS used.
+    pub(super) unused: Unused,
     /// Whether all attributes are valid, because a fence agent gets them.
     pub(super) any_attribute: bool,
     /// Child elements that the reader uses.
     pub(super) children: &'static [&'static str],
-    /// Child elements that had an effect in RHCS, with their replacement.
-    pub(super) unused_children: &'static [(&'static str, &'static str)],
-    /// The replacement for resources among the child elements, if RHCS accepted them here.
-    pub(super) resources: Option<&'static str>,
+    /// Those among them without which the reader refuses the file.
+    pub(super) required: &'static [&'static str],
+    /// Child elements that only RHCS used.
+    pub(super) unused_children: Unused,
 }
 
 impl Rule {
-    /// All child elements that had an effect in RHCS, with their replacement.
-    pub(super) fn unused_children(&self) -> impl Iterator<Item = (&'static str, &'static str)> + use<> {
-        let resources =
-            self.resources.into_iter().flat_map(|instead| RESOURCES.iter().map(move |name| (*name, instead)));
-        self.unused_children.iter().copied().chain(resources)
+    /// The attributes that the reader uses.
+    pub(super) fn read(&self) -> impl Iterator<Item = &'static Attribute> + use<> {
+        self.rows.iter().copied().flatten()
     }
 }
 
-const PLAIN: Rule = Rule {
-    name: "",
-    read: &[],
-    required: &[],
-    quiet: &[],
-    unused: &[],
-    any_attribute: false,
-    children: &[],
-    unused_children: &[],
-    resources: None,
-};
+/// The rule of an element.
+pub(super) fn rule(element: &str) -> Option<&'static Rule> {
+    ELEMENTS.iter().find(|rule| rule.name == element)
+}
+
+/// The attributes of an element that Belay uses; none if it does not know the element.
+pub fn attributes(element: &str) -> impl Iterator<Item = &'static Attribute> + use<> {
+    rule(element).into_iter().flat_map(Rule::read)
+}
+
+/// Each name with its replacement.
+pub(super) fn each(unused: Unused) -> impl Iterator<Item = (&'static str, &'static str)> {
+    unused.iter().flat_map(|(names, instead)| names.iter().map(|name| (*name, *instead)))
+}
+
+const fn element(name: &'static str, rows: &'static [&'static [Attribute]], help: &'static str) -> Rule {
+    let any_attribute = false;
+    Rule {
+        name,
+        help,
+        rows,
+        quiet: &[],
+        unused: &[],
+        any_attribute,
+        children: &[],
+        required: &[],
+        unused_children: &[],
+    }
+}
+
+/// An element that only the simulator's build knows.
+pub(super) const ONLY_IN_TESTS: &str = "process";
 
 const UNICAST: &str = "corosync sends to the address of each host, with UDP port 5405";
 const KEY: &str = "the key is /etc/corosync/authkey";
-const TOKEN: &str = "corosync computes it from token";
 const EVENTS: &str = "Belay acts on events as they happen and does not poll";
 const JOURNAL: &str = "Belay logs to the journal";
 const DLM: &str = "set it in dlm.conf, which configures the lock manager";
-const TIMEOUTS: &str = "Belay enforces the time limits of every action";
+const ONLY_VMS: &str = "only virtual machines are managed so far";
 
 /// All elements that the reader uses.
 pub(super) const ELEMENTS: &[Rule] = &[
     Rule {
-        name: "cluster",
-        read: &["name", "config_version"],
-        required: &["name", "config_version", "clusternodes"],
         quiet: &["alias"],
         children: &["cman", "totem", "qdevice", "clusternodes", "fencedevices", "fence_daemon", "notifications", "rm"],
+        required: &["clusternodes"],
         unused_children: &[
-            ("quorumd", "with two hosts, a server can replace the quorum disk: <qdevice host=\"…\"/>"),
-            ("logging", JOURNAL),
-            ("uidgid", "only root uses corosync"),
-            ("dlm", DLM),
-            ("gfs_controld", DLM),
-            ("group", "the group daemon is gone"),
-            ("clvmd", "shared volumes are configured in lvm.conf (lvmlockd)"),
-            ("fence_xvmd", "fence_virtd has its own configuration, fence_virt.conf"),
-            ("gulm", "the gulm lock manager is gone"),
+            (&["quorumd"], "with two hosts, a server can replace the quorum disk: <qdevice host=\"…\"/>"),
+            (&["logging"], JOURNAL),
+            (&["uidgid"], "only root uses corosync"),
+            (&["dlm", "gfs_controld"], DLM),
+            (&["group"], "the group daemon is gone"),
+            (&["clvmd"], "shared volumes are configured in lvm.conf (lvmlockd)"),
+            (&["fence_xvmd"], "fence_virtd has its own configuration, fence_virt.conf"),
+            (&["gulm"], "the gulm lock manager is gone"),
         ],
-        ..PLAIN
+        ..element("cluster", &[rows::CLUSTER], "The outer element.")
     },
     Rule {
-        name: "cman",
-        read: &["two_node", "expected_votes"],
         unused: &[
-            ("transport", UNICAST),
-            ("broadcast", UNICAST),
-            ("port", UNICAST),
-            ("cluster_id", ""),
-            ("hash_cluster_id", ""),
-            ("keyfile", KEY),
-            ("nodename", "start belayd with --node NAME"),
-            ("quorum_dev_poll", ""),
-            ("shutdown_timeout", ""),
-            ("ccsd_poll", ""),
-            ("startup_config_timeout", ""),
-            ("disallowed", ""),
-            ("upgrading", ""),
-            ("disable_openais", ""),
-            ("max_queued", ""),
-            ("debug_mask", ""),
+            (&["transport", "broadcast", "port"], UNICAST),
+            (&["cluster_id", "hash_cluster_id"], ""),
+            (&["keyfile"], KEY),
+            (&["nodename"], "start belayd with --node NAME"),
+            (&["quorum_dev_poll", "shutdown_timeout", "ccsd_poll", "startup_config_timeout"], ""),
+            (&["disallowed", "upgrading", "disable_openais", "max_queued", "debug_mask"], ""),
         ],
-        unused_children: &[("multicast", UNICAST), ("altmulticast", UNICAST)],
-        ..PLAIN
+        unused_children: &[(&["multicast", "altmulticast"], UNICAST)],
+        ..element("cman", &[Quorum::ROWS], "The settings of quorum.")
     },
     Rule {
-        name: "totem",
-        read: &["profile", "token", "secauth"],
         unused: &[
-            ("consensus", TOKEN),
-            ("join", TOKEN),
-            ("token_retransmits_before_loss_const", TOKEN),
-            ("fail_recv_const", ""),
-            ("seqno_unchanged_const", ""),
-            ("rrp_mode", "corosync uses the second network while the first fails"),
-            ("rrp_problem_count_threshold", ""),
-            ("netmtu", "corosync finds the largest packet itself"),
-            ("window_size", ""),
-            ("max_messages", ""),
-            ("vsftype", ""),
-            ("version", ""),
-            ("keyfile", KEY),
+            (&["consensus", "join", "token_retransmits_before_loss_const"], "corosync computes it from token"),
+            (&["fail_recv_const", "seqno_unchanged_const"], ""),
+            (&["rrp_mode"], "corosync uses the second network while the first fails"),
+            (&["rrp_problem_count_threshold"], ""),
+            (&["netmtu"], "corosync finds the largest packet itself"),
+            (&["window_size", "max_messages", "vsftype", "version"], ""),
+            (&["keyfile"], KEY),
         ],
-        unused_children: &[("interface", UNICAST)],
-        ..PLAIN
+        unused_children: &[(&["interface"], UNICAST)],
+        ..element("totem", &[Totem::ROWS], "The settings of corosync.")
     },
-    Rule { name: "qdevice", read: &["host"], required: &["host"], ..PLAIN },
-    Rule { name: "clusternodes", required: &["clusternode"], children: &["clusternode"], ..PLAIN },
+    element("qdevice", &[rows::QDEVICE], "A quorum device for two hosts."),
+    Rule { children: &["clusternode"], required: &["clusternode"], ..element("clusternodes", &[], "The hosts.") },
     Rule {
-        name: "clusternode",
-        read: &["name", "nodeid", "address", "votes", "memory", "cpus"],
-        required: &["name"],
-        unused: &[("weight", DLM)],
+        unused: &[(&["weight"], DLM)],
         children: &["altname", "fence", "unfence"],
-        unused_children: &[("multicast", UNICAST)],
-        ..PLAIN
+        unused_children: &[(&["multicast"], UNICAST)],
+        ..element("clusternode", &[Node::ROWS], "A host.")
     },
     Rule {
-        name: "altname",
-        read: &["name"],
-        required: &["name"],
-        unused: &[("port", UNICAST), ("mcast", UNICAST), ("ttl", UNICAST)],
-        ..PLAIN
+        unused: &[(&["port", "mcast", "ttl"], UNICAST)],
+        ..element("altname", &[rows::ALTNAME], "A second network.")
     },
-    Rule { name: "fence", children: &["method"], ..PLAIN },
-    Rule { name: "unfence", children: &["device"], ..PLAIN },
-    Rule { name: "method", read: &["name"], children: &["device"], ..PLAIN },
-    Rule { name: "device", read: &["name"], required: &["name"], any_attribute: true, ..PLAIN },
-    Rule { name: "fencedevices", children: &["fencedevice"], ..PLAIN },
-    Rule { name: "fencedevice", read: &["name", "agent"], required: &["name"], any_attribute: true, ..PLAIN },
+    Rule { children: &["method"], ..element("fence", &[], "The host's fence methods, which Belay tries in order.") },
+    Rule { children: &["device"], ..element("unfence", &[], "Gives a host its storage back after a restart.") },
+    Rule { children: &["device"], ..element("method", &[rows::METHOD], "It succeeds if all its devices succeed.") },
+    Rule { any_attribute: true, ..element("device", &[rows::DEVICE], "A use of a fence device for this host.") },
+    Rule { children: &["fencedevice"], ..element("fencedevices", &[], "The fence devices.") },
+    Rule { any_attribute: true, ..element("fencedevice", &[rows::FENCE_DEVICE], "A fence device.") },
     Rule {
-        name: "fence_daemon",
-        read: &[
-            "post_join_delay",
-            "post_fail_delay",
-            "daemon_grace",
-            "clean_start",
-            "watchdog",
-            "watchdog_timeout",
-            "survivor",
-            "survivor_delay",
-            "storage_timeout",
-        ],
-        unused: &[("override_path", ""), ("override_time", ""), ("skip_undefined", "every lost node is fenced")],
-        ..PLAIN
+        unused: &[(&["override_path", "override_time"], ""), (&["skip_undefined"], "every lost node is fenced")],
+        ..element("fence_daemon", &[FenceDaemon::ROWS], "When and how Belay fences hosts.")
     },
-    Rule { name: "notifications", read: &["mail", "webhook"], ..PLAIN },
+    element("notifications", &[rows::NOTIFICATIONS], "Whom Belay tells about failovers and problems."),
     Rule {
-        name: "rm",
-        read: &["definition_writers", "disabled", "migration_uri"],
         unused: &[
-            ("log_level", JOURNAL),
-            ("log_facility", JOURNAL),
-            ("status_poll_interval", EVENTS),
-            ("status_child_max", EVENTS),
-            ("statusmax", EVENTS),
-            ("transition_throttling", EVENTS),
-            ("central_processing", "all members decide the same from the same state; there is no central one"),
+            (&["log_level", "log_facility"], JOURNAL),
+            (&["status_poll_interval", "status_child_max", "statusmax", "transition_throttling"], EVENTS),
+            (&["central_processing"], "all members decide the same from the same state; there is no central one"),
         ],
         children: &[
             "failoverdomains",
             "placement",
             "vm",
             #[cfg(feature = "process-kind")]
-            "process",
+            ONLY_IN_TESTS,
         ],
-        unused_children: RESOURCE_MANAGER,
-        resources: Some("only virtual machines are managed so far"),
-        ..PLAIN
+        unused_children: &[
+            (&["service", "resources"], ONLY_VMS),
+            (&["resource-defaults"], "write the values at each vm"),
+            (&["events"], ""),
+            (RESOURCES, ONLY_VMS),
+        ],
+        ..element("rm", &[Cluster::ROWS], "The VMs, and the settings for all of them.")
     },
-    Rule { name: "failoverdomains", children: &["failoverdomain"], ..PLAIN },
+    Rule { children: &["failoverdomain"], ..element("failoverdomains", &[], "The failover domains.") },
     Rule {
-        name: "failoverdomain",
-        read: &["name", "ordered", "restricted", "nofailback"],
-        required: &["name"],
         children: &["failoverdomainnode"],
-        ..PLAIN
+        ..element("failoverdomain", &[FailoverDomain::ROWS], "Hosts that a VM prefers or is restricted to.")
     },
-    Rule { name: "failoverdomainnode", read: &["name", "priority"], required: &["name"], ..PLAIN },
+    element("failoverdomainnode", &[rows::DOMAIN_NODE], "A host of a failover domain."),
     Rule {
-        name: "placement",
-        read: &[
-            "overcommit",
-            "cpu_ratio",
-            "max_starts",
-            "max_migrations",
-            "on_shutdown",
-            "shutdown_timeout",
-            "return_timeout",
-        ],
         children: &["affinity", "anti-affinity"],
-        ..PLAIN
+        ..element("placement", &[Placement::ROWS], "Limits and rules for all VMs.")
     },
-    Rule { name: "affinity", read: &["name", "vms", "required"], required: &["name", "vms"], ..PLAIN },
-    Rule { name: "anti-affinity", read: &["name", "vms", "required"], required: &["name", "vms"], ..PLAIN },
+    element("affinity", &[Affinity::ROWS], "A rule that keeps VMs on one host."),
+    element("anti-affinity", &[Affinity::ROWS], "A rule that keeps each of its VMs on a different host."),
     Rule {
-        name: "vm",
-        read: &[
-            "name",
-            "domain",
-            "autostart",
-            "exclusive",
-            "recovery",
-            "max_restarts",
-            "restart_expire_time",
-            "priority",
-            "depend",
-            "depend_mode",
-            "guest_shutdown",
-            "on_shutdown",
-            "memory",
-            "vcpus",
-            "use_virsh",
-            "xmlfile",
-            "path",
-            "define",
-            "migrate",
-            "tunnelled",
-            "migration_mapping",
-            "hypervisor",
-            "hypervisor_uri",
-            "migration_uri",
-            "no_kill",
-            "ref",
-        ],
         unused: &[
-            ("migrate_options", "virsh's words are not passed on; migrate and tunnelled are"),
-            ("snapshot", "the VM is shut down, not saved, when it is stopped"),
-            ("status_program", "the VM counts as running when its process runs and libvirt agrees"),
-            ("__independent_subtree", "a VM has no subtree"),
-            ("__enforce_timeouts", TIMEOUTS),
-            ("__max_failures", EVENTS),
-            ("__failure_expire_time", EVENTS),
-            ("__max_restarts", "use max_restarts"),
-            ("__restart_expire_time", "use restart_expire_time"),
+            (&["migrate_options"], "virsh's words are not passed on; migrate and tunnelled are"),
+            (&["snapshot"], "the VM is shut down, not saved, when it is stopped"),
+            (&["status_program"], "the VM counts as running when its process runs and libvirt agrees"),
+            (&["__independent_subtree"], "a VM has no subtree"),
+            (&["__enforce_timeouts"], "Belay enforces the time limits of every action"),
+            (&["__max_failures", "__failure_expire_time"], EVENTS),
+            (&["__max_restarts"], "use max_restarts"),
+            (&["__restart_expire_time"], "use restart_expire_time"),
         ],
         children: &["action"],
-        resources: Some("a VM starts without the resources nested in it"),
-        ..PLAIN
+        unused_children: &[(RESOURCES, "a VM starts without the resources nested in it")],
+        ..element("vm", &[Policy::ROWS, Vm::ROWS], "A virtual machine.")
     },
     #[cfg(feature = "process-kind")]
-    Rule {
-        name: "process",
-        read: &[
-            "name",
-            "domain",
-            "autostart",
-            "recovery",
-            "max_restarts",
-            "restart_expire_time",
-            "depend",
-            "depend_mode",
-        ],
-        children: &["action"],
-        ..PLAIN
-    },
-    Rule {
-        name: "action",
-        read: &["name", "timeout"],
-        required: &["name"],
-        unused: &[("depth", EVENTS), ("interval", EVENTS)],
-        ..PLAIN
-    },
-];
-
-/// The other elements that RHCS read in `rm`, beside resources.
-const RESOURCE_MANAGER: &[(&str, &str)] = &[
-    ("service", "only virtual machines are managed so far"),
-    ("resources", "only virtual machines are managed so far"),
-    ("resource-defaults", "write the values at each vm"),
-    ("events", ""),
+    Rule { children: &["action"], ..element(ONLY_IN_TESTS, &[Policy::ROWS], "A process.") },
+    Rule { unused: &[(&["depth", "interval"], EVENTS)], ..element("action", &[rows::ACTION], "A time limit of a VM.") },
 ];
 
 /// The types of resources.
@@ -314,17 +227,3 @@ const RESOURCES: &[&str] = &[
     "SAPInstance",
     "SAPDatabase",
 ];
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_page_about_cluster_conf_has_every_attribute() {
-        let page = include_str!("../../../docs/cluster-conf.md");
-        let known = ELEMENTS.iter().filter(|rule| rule.name != "process");
-        let read = known.flat_map(|rule| rule.read.iter().map(|attribute| (rule.name, *attribute)));
-        let missing: Vec<_> = read.filter(|(_, attribute)| !page.contains(&format!("`{attribute}`"))).collect();
-        assert!(missing.is_empty(), "docs/cluster-conf.md lacks {missing:?}");
-    }
-}

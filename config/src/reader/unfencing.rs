@@ -3,7 +3,7 @@
 //! A host that is cut off from its storage still runs its VMs, while they start elsewhere. So nothing but `<unfence>` may
 //! give it back, which Belay does only after a restart of the host.
 
-use super::fencing::{action, arguments};
+use super::fencing::{self, action, arguments};
 use super::findings::{Findings, quoted};
 use super::schema;
 use super::values::Values;
@@ -25,17 +25,7 @@ pub(super) fn devices(
     for element in schema::listed(&lists, "device", findings) {
         let arguments = arguments(element, &["name"], findings);
         let Some(name) = Values::of(element, findings).required_name("name") else { continue };
-        let Some(device) = known.get(name.value) else {
-            let near = findings.near(name.value, known.keys().map(String::as_str));
-            let help = near.map_or_else(
-                || "describe it with a <fencedevice> in <fencedevices>".to_owned(),
-                |near| format!("did you mean '{near}'?"),
-            );
-            findings
-                .warning(name.at, format!("there is no fence device {}: it opens no storage", quoted(name.value)))
-                .help(help);
-            continue;
-        };
+        let Some(device) = fencing::named(&name, known, "it opens no storage", findings) else { continue };
         if action(&arguments, &device.arguments).is_some_and(|action| !OPENING.contains(&action.as_str())) {
             findings
                 .error(xml::tag(element), "a device of <unfence> has to give the host its storage back")

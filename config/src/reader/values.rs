@@ -1,12 +1,18 @@
 //! Reads typed values from an element's attributes, with findings for invalid ones.
 
-use super::findings::{Findings, quoted};
+use super::attribute::{Attribute, Kind, OldMeaning};
+use super::findings::{Finding, Findings, quoted};
+use super::tables;
 use super::xml::{self, Xml};
+use crate::model::{DefinitionWriters, DependMode, GuestShutdown, Migration, OnShutdown, Recovery, WatchdogUse};
 use belay_proto::value::{self, ValueError};
 use belay_proto::{Protocol, Span};
+use serde::de::value::{Error, StrDeserializer};
 use std::fmt::Display;
-use std::ops::{Range, RangeInclusive};
-use std::str::FromStr;
+use std::ops::Range;
+
+/// An exbibyte, in MiB. The limit prevents overflows in the engine.
+const MOST_MEMORY_MIB: u64 = 1 << 40;
 
 /// An attribute as written.
 #[derive(Clone, Debug)]
@@ -17,15 +23,36 @@ pub(super) struct Value<'a> {
     pub(super) at: Range<usize>,
 }
 
-/// How RHCS read a switch. The reader warns if RHCS took the value for the opposite.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OldMeaning {
-    /// An integer other than zero was on. A word counted as 0.
-    Integer,
-    /// `no` and 0 were off, everything else was on.
-    OffIfNo,
-    /// RHCS read it like Belay.
-    Same,
+/// A type of the fields that rows name.
+pub(super) trait Setting: Sized {
+    /// The value; none if it is invalid, or if the row has another kind.
+    fn read(row: &Attribute, value: Value<'_>, values: &mut Values<'_, '_, '_>) -> Option<Self>;
+}
+
+/// Implements [`Setting`] for types with the same code.
+macro_rules! settings {
+    ($($type:ty),+: |$row:ident, $value:ident, $values:ident| $read:expr) => {$(
+        impl Setting for $type {
+            fn read($row: &Attribute, $value: Value<'_>, $values: &mut Values<'_, '_, '_>) -> Option<Self> {
+                $read
+            }
+        }
+    )+};
+}
+
+settings!(bool: |row, value, values| values.switch(row, value));
+settings!(Span: |row, value, values| values.span(row.name, value));
+settings!(u32: |row, value, values| values.number(row, value)?.try_into().ok());
+settings!(u64: |row, value, values| values.number(row, value));
+settings!(DefinitionWriters, DependMode, GuestShutdown, Migration, OnShutdown, Recovery, WatchdogUse: |row, value, values| {
+    serde::Deserialize::deserialize(StrDeserializer::<Error>::new(values.word(row, value)?)).ok()
+});
+settings!(&'static str: |row, value, values| values.word(row, value));
+
+impl<T: Setting> Setting for Option<T> {
+    fn read(row: &Attribute, value: Value<'_>, values: &mut Values<'_, '_, '_>) -> Option<Self> {
+        T::read(row, value, values).map(Some)
+    }
 }
 
 /// An element's attributes.
@@ -43,8 +70,23 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
         self.findings
     }
 
+    pub(super) fn error(&mut self, at: Range<usize>, message: impl Into<String>) -> Finding<'_> {
+        self.findings.error(at, message)
+    }
+
+    pub(super) fn warning(&mut self, at: Range<usize>, message: impl Into<String>) -> Finding<'_> {
+        self.findings.warning(at, message)
+    }
+
+    pub(super) fn info(&mut self, at: Range<usize>, message: impl Into<String>) -> Finding<'_> {
+        self.findings.info(at, message)
+    }
+
     /// The attribute, even if it is empty.
     pub(super) fn find(&self, name: &str) -> Option<Value<'a>> {
+        #[cfg(test)]
+        super::rows::tests::ASKED
+            .with_borrow_mut(|asked| asked.insert((self.element.tag_name().name().into(), name.into())));
         let attribute = self.element.attributes().find(|a| a.namespace().is_none() && a.name() == name)?;
         Some(Value { value: attribute.value(), at: attribute.range() })
     }
@@ -55,7 +97,7 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
     }
 
     /// The attribute; none if it is empty. Configuration tools write `domain=""` for "none".
-    pub(super) fn text(&mut self, name: &str) -> Option<Value<'a>> {
+    pub(super) fn text(&self, name: &str) -> Option<Value<'a>> {
         self.find(name).filter(|value| !value.value.trim().is_empty())
     }
 
@@ -65,54 +107,101 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
         match self.find(name) {
             None => {
                 let near = self.findings.near(name, self.element.attributes().map(|attribute| attribute.name()));
-                let finding = self.findings.error(xml::tag(self.element), format!("<{element}> has no {name}"));
+                let finding = self.error(xml::tag(self.element), format!("<{element}> has no {name}"));
                 if let Some(near) = near {
                     finding.help(format!("is {} meant to be {name}?", quoted(near)));
                 }
                 None
             }
             Some(value) if value.value.trim().is_empty() => {
-                self.findings.error(value.at, format!("the {name} of <{element}> is empty"));
+                self.error(value.at, format!("the {name} of <{element}> is empty"));
                 None
             }
             Some(value) if value.value.contains(char::is_control) => {
-                self.findings.error(value.at, format!("the {name} of <{element}> contains a control character"));
+                self.error(value.at, format!("the {name} of <{element}> contains a control character"));
                 None
             }
             Some(value) => {
-                if value.value.trim() != value.value {
-                    self.findings
-                        .warning(value.at.clone(), format!("{} begins or ends with a blank", quoted(value.value)))
-                        .help("names are compared letter by letter: blanks count");
-                }
+                self.warn_of_blanks(&value);
                 Some(value)
             }
         }
     }
 
-    /// A whole number within bounds; none if the attribute is missing, or invalid, which is an error.
-    pub(super) fn number<T>(&mut self, name: &str, bounds: RangeInclusive<T>) -> Option<T>
-    where
-        T: FromStr + PartialOrd + Display,
-    {
-        let value = self.text(name)?;
-        match value.value.trim().parse::<T>().ok().filter(|number| bounds.contains(number)) {
-            Some(number) => Some(number),
-            None => {
-                let (low, high) = (bounds.start(), bounds.end());
-                let message = format!("{name}={} is not a whole number from {low} to {high}", quoted(value.value));
-                let finding = self.findings.error(value.at, message);
-                if value.value.trim().parse::<i128>().is_err() {
-                    finding.help("write only digits: no unit, no fraction, and no mark between thousands");
-                }
-                None
-            }
+    /// Warns of a name with blanks around it.
+    pub(super) fn warn_of_blanks(&mut self, name: &Value<'_>) {
+        if name.value.trim() != name.value {
+            self.warning(name.at.clone(), format!("{} begins or ends with a blank", quoted(name.value)))
+                .help("names are compared letter by letter: blanks count");
         }
     }
 
-    /// A duration; none if the attribute is missing, or invalid, which is an error.
-    pub(super) fn span(&mut self, name: &str) -> Option<Span> {
+    /// The attribute, read as its row says; none if it is missing, or invalid, which is an error.
+    pub(super) fn get<T: Setting>(&mut self, name: &str) -> Option<T> {
         let value = self.text(name)?;
+        T::read(tables::attributes(self.element.tag_name().name()).find(|row| row.name == name)?, value, self)
+    }
+
+    fn word(&mut self, row: &Attribute, value: Value<'_>) -> Option<&'static str> {
+        let written = value.value.trim().to_ascii_lowercase();
+        if let Some(word) = row.words().iter().find(|word| **word == written) {
+            return Some(word);
+        }
+        let unknown = format!("{}={} is not known", row.name, quoted(value.value));
+        match row.kind {
+            Kind::OldWords([first, ..], advice) => {
+                // RHCS read any other word that contains "disable" in this way.
+                let taken =
+                    if row.name == "recovery" && written.contains("disable") { "restart-disable" } else { first };
+                self.warning(value.at, format!("{unknown}: taken for {taken}")).help(advice);
+                return Some(taken);
+            }
+            Kind::Words(_, advice) => self.error(value.at, unknown).help(advice),
+            _ => {}
+        }
+        None
+    }
+
+    fn number(&mut self, row: &Attribute, value: Value<'_>) -> Option<u64> {
+        let (low, high) = match &row.kind {
+            Kind::Number(low, high) => (*low, *high),
+            Kind::Memory(likely) => return self.memory(row.name, value, likely),
+            _ => return None,
+        };
+        let number = value.value.trim().parse().ok().filter(|number| (low..=high).contains(number));
+        if number.is_none() {
+            let message = format!("{}={} is not a whole number from {low} to {high}", row.name, quoted(value.value));
+            let finding = self.error(value.at, message);
+            if value.value.trim().parse::<i128>().is_err() {
+                finding.help("write only digits: no unit, no fraction, and no mark between thousands");
+            }
+        }
+        number
+    }
+
+    /// An amount of memory in MiB.
+    fn memory(&mut self, name: &str, value: Value<'_>, likely: &Range<u64>) -> Option<u64> {
+        let written = format!("{name}={}", quoted(value.value));
+        let cause = match value::mebibytes(value.value) {
+            Ok(read) if (1..=MOST_MEMORY_MIB).contains(&read.value) => {
+                let mib = read.value;
+                if !read.usual {
+                    self.unusual(name, &value, format_args!("{mib} MiB"));
+                } else if !likely.contains(&mib) && value.value.trim().parse::<u64>().is_ok() {
+                    let other = if mib < likely.start { format!("{mib}G") } else { format!("{}M", mib.div_ceil(1024)) };
+                    self.warning(value.at, format!("{written} is read as {mib} MiB"))
+                        .help(format!("write the unit: {other}, or {mib}M if that is meant"));
+                }
+                return Some(mib);
+            }
+            Ok(_) => ValueError::Other("write an amount from 1M to 1048576T"),
+            Err(cause) => cause,
+        };
+        self.error(value.at, format!("{written} is not an amount of memory")).help(cause.to_string());
+        None
+    }
+
+    fn span(&mut self, name: &str, value: Value<'_>) -> Option<Span> {
         let written = format!("{name}={}", quoted(value.value));
         let cause = match value::duration(value.value) {
             // Watchdogs and fence agents would round a fraction.
@@ -122,8 +211,7 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
                 if !read.usual {
                     self.unusual(name, &value, read.value);
                 } else if thousands && name != "restart_expire_time" {
-                    self.findings
-                        .warning(value.at, format!("{written} is read as {}", read.value))
+                    self.warning(value.at, format!("{written} is read as {}", read.value))
                         .help("a number without a unit counts seconds, not milliseconds: write the unit");
                 }
                 return Some(read.value);
@@ -134,29 +222,25 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
             }
             Err(cause) => cause,
         };
-        self.findings.error(value.at, format!("{written} is not a length of time")).help(cause.to_string());
+        self.error(value.at, format!("{written} is not a length of time")).help(cause.to_string());
         None
     }
 
     /// Says how an unusual spelling was understood. Members with an older protocol refuse it.
-    pub(super) fn unusual(&mut self, name: &str, value: &Value<'_>, understood: impl Display) {
+    fn unusual(&mut self, name: &str, value: &Value<'_>, understood: impl Display) {
         self.findings.needs(Protocol::TRUST);
-        self.findings
-            .info(value.at.clone(), format!("{name}={} is read as {understood}", quoted(value.value)))
+        self.info(value.at.clone(), format!("{name}={} is read as {understood}", quoted(value.value)))
             .help("write it in that way while a host has an older version of Belay");
     }
 
-    /// A switch: on or off.
-    pub(super) fn flag(&mut self, name: &str, default: bool, old: OldMeaning) -> bool {
-        let Some(value) = self.text(name) else {
-            return default;
-        };
+    fn switch(&mut self, row: &Attribute, value: Value<'_>) -> Option<bool> {
+        let (name, Kind::Switch(old)) = (row.name, &row.kind) else { return None };
         let read = match value::switch(value.value) {
             Ok(read) => read,
             Err(cause) => {
                 let message = format!("{name}={} is neither on nor off", quoted(value.value));
-                self.findings.error(value.at, message).help(cause.to_string());
-                return default;
+                self.error(value.at, message).help(cause.to_string());
+                return None;
             }
         };
         let on = read.value;
@@ -171,11 +255,10 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
         if before != on {
             let word = |on: bool| if on { "on" } else { "off" };
             let (now, then) = (word(on), word(before));
-            self.findings
-                .warning(value.at, format!("{name}={} means {now} here; RHCS took it for {then}", quoted(value.value)))
+            self.warning(value.at, format!("{name}={} means {now} here; RHCS took it for {then}", quoted(value.value)))
                 .help(format!("write {name}=\"{}\", which means the same to both", u8::from(on)));
         }
-        on
+        Some(on)
     }
 }
 

@@ -8,9 +8,9 @@ use super::machine;
 use super::members::Members;
 use super::policy;
 use super::schema;
-use super::values::{OldMeaning, Values};
+use super::values::Values;
 use super::xml::{self, Xml};
-use crate::model::{DefinitionWriters, FailoverDomain, Service, ServiceKind, Vm};
+use crate::model::{FailoverDomain, Service, ServiceKind, Vm};
 use belay_proto::{Protocol, ServiceName, Since};
 use std::collections::BTreeMap;
 
@@ -27,47 +27,26 @@ pub(super) fn read<'a>(
 ) -> (BTreeMap<ServiceName, Service>, Elements<'a>) {
     let mut vms = BTreeMap::new();
     let mut elements = Elements::new();
-    let defaults = Vm {
-        definition_writers: rm.iter().map(|rm| definition_writers(*rm, findings)).max().unwrap_or_default(),
-        migration_uri,
-        ..Vm::default()
-    };
+    let writers = rm.iter().filter_map(|rm| Values::of(*rm, findings).get("definition_writers")).max();
+    let defaults = Vm { definition_writers: writers.unwrap_or_default(), migration_uri, ..Vm::default() };
     for element in schema::listed(rm, "vm", findings) {
         let Some(service) = name(element, findings) else {
             continue;
         };
-        let vm = vm(element, &defaults, members, domains, findings);
+        let policy = policy::read(element, domains, findings);
+        let vm = machine::read(&mut Values::of(element, findings), defaults.clone(), members);
         if let Some(other) = elements.get(&service) {
             let line = findings.line(other.range().start);
-            let at = Values::of(element, findings).at("name").unwrap_or_else(|| xml::tag(element));
+            let at = xml::place(element, "name");
             findings
                 .error(at, format!("{service} exists already"))
                 .help(format!("the other one is in line {line}; one machine can be managed only once"));
             continue;
         }
         elements.insert(service.clone(), element);
-        vms.insert(service, vm);
+        vms.insert(service, Service { policy, kind: ServiceKind::Vm(vm) });
     }
     (vms, elements)
-}
-
-/// `rm/@definition_writers`. An unknown value is an error, because both possible meanings could be wrong.
-fn definition_writers(rm: Xml<'_>, findings: &mut Findings<'_>) -> DefinitionWriters {
-    let mut values = Values::of(rm, findings);
-    let Some(value) = values.text("definition_writers") else {
-        return DefinitionWriters::Root;
-    };
-    match value.value.trim().to_ascii_lowercase().as_str() {
-        "root" => DefinitionWriters::Root,
-        "any" => DefinitionWriters::Any,
-        _ => {
-            values
-                .findings()
-                .error(value.at, format!("definition_writers={} is not known", quoted(value.value)))
-                .help("write root to refuse definitions that other users can change, or any to accept them");
-            DefinitionWriters::Root
-        }
-    }
 }
 
 /// `@name`, as the service's name.
@@ -75,7 +54,6 @@ fn name(element: Xml<'_>, findings: &mut Findings<'_>) -> Option<ServiceName> {
     let mut values = Values::of(element, findings);
     if let (None, Some(reference)) = (values.find("name"), values.find("ref")) {
         values
-            .findings()
             .warning(reference.at, format!("{} is not managed: ref is not used by Belay yet", quoted(reference.value)))
             .help("write the vm with all its attributes here, instead of in <resources>");
         return None;
@@ -85,15 +63,10 @@ fn name(element: Xml<'_>, findings: &mut Findings<'_>) -> Option<ServiceName> {
         let _ = values.required_name("name");
         return None;
     };
-    let blank = name.value.trim() != name.value;
     match ServiceName::vm(name.value) {
         Ok(service) => {
+            values.warn_of_blanks(&name);
             findings.needs(if matches!(name.value, "." | "..") { Protocol::BELONGINGS } else { service.since() });
-            if blank {
-                findings
-                    .warning(name.at, format!("{} begins or ends with a blank", quoted(name.value)))
-                    .help("names are compared letter by letter: blanks count");
-            }
             Some(service)
         }
         // Not an error: belayd would not start, and protect none of the other VMs.
@@ -105,22 +78,4 @@ fn name(element: Xml<'_>, findings: &mut Findings<'_>) -> Option<ServiceName> {
             None
         }
     }
-}
-
-fn vm(
-    element: Xml<'_>,
-    defaults: &Vm,
-    members: &Members,
-    domains: &BTreeMap<String, FailoverDomain>,
-    findings: &mut Findings<'_>,
-) -> Service {
-    let policy = policy::read(element, domains, findings);
-    let mut values = Values::of(element, findings);
-    let tunnelled = values.flag("tunnelled", false, OldMeaning::Same);
-    let definition = machine::definition(&mut values);
-    let define = machine::define(&mut values, &definition);
-    let mut vm = Vm { definition, define, tunnelled, ..defaults.clone() };
-    machine::hypervisor(&mut values, &mut vm);
-    machine::migration(&mut values, &mut vm, members);
-    Service { policy, kind: ServiceKind::Vm(vm) }
 }

@@ -38,6 +38,12 @@ pub(crate) fn tag(element: Xml<'_>) -> Range<usize> {
     range.start..range.start + length
 }
 
+/// The position of an attribute, or else of the element's tag.
+pub(super) fn place(element: Xml<'_>, attribute: &str) -> Range<usize> {
+    let found = element.attributes().find(|found| found.namespace().is_none() && found.name() == attribute);
+    found.map_or_else(|| tag(element), |found| found.range())
+}
+
 /// Whether the element has this name and no other namespace.
 pub(crate) fn is(element: Xml<'_>, name: &str) -> bool {
     let home = element.document().root_element().tag_name().namespace();

@@ -29,13 +29,6 @@ fn valid(texts: &BTreeMap<String, Vec<u8>>) -> Vec<String> {
 }
 
 #[test]
-fn the_schema_in_the_packages_is_the_readers() {
-    let file = fs::read_to_string(root().join("packaging/cluster.rng")).unwrap();
-    let command = "cargo run -p belay-config --example schema > packaging/cluster.rng";
-    assert!(file == relax_ng(), "the reader's tables have changed; run: {command}");
-}
-
-#[test]
 fn files_of_rhel_4_to_6_are_valid_and_broken_ones_are_not() {
     let mut texts = BTreeMap::new();
     for entry in fs::read_dir(root().join("tests/data/conf")).unwrap() {

@@ -1,0 +1,74 @@
+//! Reads `fence_daemon`: the delays before fencing, and the use of watchdogs.
+
+use super::attribute::Model;
+use super::findings::{Findings, quoted};
+use super::values::Values;
+use super::xml::Xml;
+use crate::model::{FenceDaemon, WatchdogUse};
+use belay_proto::Span;
+
+/// A killed daemon restarts within a second or two, on a busy host within some more.
+const SHORTEST_GRACE: Span = Span::seconds(5);
+
+/// A shorter time resets healthy hosts on a busy network. Watchdogs count in seconds, and many end at 63 or 255.
+const WATCHDOG_TIMEOUTS: [Span; 2] = [Span::seconds(5), Span::seconds(60)];
+
+/// A fence device needs about this long to switch a host off.
+const SHORTEST_SURVIVOR_DELAY: Span = Span::seconds(2);
+
+/// `fence_daemon` without `@survivor`, which needs the nodes and their fence methods.
+pub(super) fn read(element: Option<Xml<'_>>, two_node: bool, findings: &mut Findings<'_>) -> FenceDaemon {
+    let mut daemon = FenceDaemon::default();
+    let Some(element) = element else { return daemon };
+    let mut values = Values::of(element, findings);
+    for name in FenceDaemon::ROWS.iter().map(|row| row.name) {
+        let Some(value) = values.find(name) else { continue };
+        let (message, help) = match name {
+            "post_join_delay" | "post_fail_delay" if value.value.trim().starts_with('-') => {
+                let stays = if name == "post_join_delay" { daemon.post_join_delay } else { daemon.post_fail_delay };
+                (
+                    format!("{name}={} is ignored, as RHCS ignored it", quoted(value.value)),
+                    format!("it stays at {stays}"),
+                )
+            }
+            _ => {
+                daemon.read(name, &mut values);
+                let Some(warning) = check(name, &mut daemon, two_node) else { continue };
+                warning
+            }
+        };
+        values.warning(value.at, message).help(help);
+    }
+    daemon
+}
+
+/// The warning about an attribute that was just read, with its advice. Corrects a time that watchdogs cannot use.
+fn check(name: &str, daemon: &mut FenceDaemon, two_node: bool) -> Option<(String, String)> {
+    let (default, [shortest, longest]) = (FenceDaemon::default(), WATCHDOG_TIMEOUTS);
+    let FenceDaemon { daemon_grace: grace, watchdog_timeout: written, survivor_delay: delay, .. } = *daemon;
+    Some(match name {
+        "daemon_grace" if grace < SHORTEST_GRACE => (
+            format!("a daemon_grace of {grace} is shorter than a restart of belayd may take"),
+            format!(
+                "a host whose daemon is restarted would be fenced, with all its VMs; the usual grace is {} s",
+                default.daemon_grace.0 / 1000
+            ),
+        ),
+        "watchdog" if daemon.watchdog == WatchdogUse::Always && two_node => (
+            "watchdog=always has no effect with two_node".to_owned(),
+            "each host is quorate alone and does not reset itself; give both a fence device".to_owned(),
+        ),
+        "watchdog_timeout" if !(shortest..=longest).contains(&written) => {
+            daemon.watchdog_timeout = written.clamp(shortest, longest);
+            (
+                format!("a watchdog_timeout of {written} does not work: {} is used", daemon.watchdog_timeout),
+                format!("write a time from {shortest} to {longest}; the usual one is {}", default.watchdog_timeout),
+            )
+        }
+        "survivor_delay" if delay < SHORTEST_SURVIVOR_DELAY => (
+            format!("a survivor_delay of {delay} is shorter than a fence device may need"),
+            format!("both hosts could be switched off; the usual delay is {}", default.survivor_delay),
+        ),
+        _ => return None,
+    })
+}

@@ -1,0 +1,86 @@
+//! The rows and the reader agree.
+
+use super::Kind;
+use crate::reader::tables::{ELEMENTS, Rule};
+use crate::reader::{Attribute, pages};
+use crate::{Reading, read};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+thread_local! {
+    /// Each element and attribute that the reader has looked for.
+    pub(in crate::reader) static ASKED: RefCell<BTreeSet<(String, String)>> = RefCell::default();
+}
+
+/// A cluster with each element. `@NAME@` stands for more attributes of the element.
+const CONF: &str = "<cluster name='c' config_version='1'><cman @cman@/><totem @totem@/><fence_daemon @fence_daemon@/>
+    <qdevice host='q'/><notifications/><fencedevices><fencedevice name='f' agent='fence_x'/></fencedevices>
+    <clusternodes>
+      <clusternode name='n1' nodeid='1' @clusternode@>
+        <altname name='m1'/><fence><method name='m'><device name='f'/></method></fence>
+      </clusternode>
+      <clusternode name='n2' nodeid='2'/>
+    </clusternodes>
+    <rm @rm@>
+      <failoverdomains>
+        <failoverdomain name='d' @failoverdomain@><failoverdomainnode name='n1'/></failoverdomain>
+      </failoverdomains>
+      <placement @placement@>
+        <affinity name='together' vms='a b' @affinity@/><anti-affinity name='apart' vms='a c' @anti-affinity@/>
+      </placement>
+      <vm name='a' depend='vm:b' @vm@><action name='start'/></vm><vm name='b'/><vm name='c'/>
+    </rm></cluster>";
+
+fn with(element: &str, setting: &str) -> Reading {
+    let fill = |(at, part)| match (at % 2 == 0, part == element) {
+        (true, _) => part,
+        (false, true) => setting,
+        (false, false) => "",
+    };
+    read("cluster.conf", &CONF.split('@').enumerate().map(fill).collect::<String>())
+}
+
+/// The rows of the elements that [`CONF`] lets a test change.
+fn rows() -> impl Iterator<Item = (&'static Rule, &'static Attribute)> {
+    let rules = ELEMENTS.iter().filter(|rule| CONF.contains(&format!("@{}@", rule.name)));
+    rules.flat_map(|rule| rule.read().map(move |row| (rule, row)))
+}
+
+#[test]
+fn the_reader_reads_each_row_and_no_attribute_without_one() {
+    ASKED.take();
+    assert!(!with("", "").has_errors());
+    let rows = pages::rules().flat_map(|rule| rule.read().map(|row| (rule.name.to_owned(), row.name.to_owned())));
+    let (rows, asked) = (rows.collect::<BTreeSet<_>>(), ASKED.take());
+    assert_eq!(asked.difference(&rows).collect::<Vec<_>>(), [] as [&(String, String); 0], "these have no row");
+    assert_eq!(rows.difference(&asked).collect::<Vec<_>>(), [] as [&(String, String); 0], "these are never read");
+}
+
+#[test]
+fn a_documented_default_changes_nothing() {
+    let plain = with("", "").cluster;
+    let defaults: Vec<_> = rows().filter_map(|(rule, row)| Some((rule, row, pages::default(row)?))).collect();
+    assert!(defaults.len() > 25, "{}", defaults.len());
+    for (rule, row, default) in defaults {
+        let setting = format!("{}='{default}'", row.name);
+        assert!(with(rule.name, &setting).cluster == plain, "<{} {setting}>", rule.name);
+    }
+}
+
+/// It fails if the type of a field does not fit the row's kind, or if a word is not in the field's enum.
+#[test]
+fn the_values_of_a_row_give_different_models() {
+    for (rule, row) in rows() {
+        let values = match row.kind {
+            // `CONF` has it already.
+            _ if row.name == "nodeid" => continue,
+            Kind::Number(low, high) => vec![low.max(2).to_string(), (low.max(2) + 1).min(high).to_string()],
+            Kind::Duration => vec!["10s".to_owned(), "20s".to_owned()],
+            Kind::Memory(_) => vec!["4G".to_owned(), "8G".to_owned()],
+            _ => row.words().iter().map(|word| (*word).to_owned()).collect(),
+        };
+        let model = |value| format!("{:?}", with(rule.name, &format!("{}='{value}'", row.name)).cluster);
+        let models: BTreeSet<String> = values.iter().map(model).collect();
+        assert_eq!(models.len(), values.len(), "{} of <{}> with {values:?}", row.name, rule.name);
+    }
+}
