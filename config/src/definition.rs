@@ -7,6 +7,7 @@ mod needs;
 mod part;
 mod values;
 
+use crate::edit::replaced;
 use crate::limits::{XmlError, parse_xml};
 use belay_proto::Size;
 use belay_proto::value::{bytes_per, visible};
@@ -227,9 +228,7 @@ pub fn with_accepted_firmware(running: &str) -> Option<String> {
     let document = parse_xml(running).ok()?;
     let os = child(document.root_element(), "os").filter(|os| os.attribute("firmware").is_none())?;
     child(os, "firmware")?;
-    let mut text = running.to_owned();
-    text.replace_range(os.range(), &text_without(running, os, |node| node.has_tag_name("firmware"))?);
-    Some(text)
+    Some(replaced(running, [(os.range(), text_without(running, os, |node| node.has_tag_name("firmware"))?)]))
 }
 
 /// Whether two definitions have the same text apart from their disks.
@@ -241,16 +240,8 @@ pub fn differ_only_in_disks(one: &str, other: &str) -> bool {
 
 fn without_devices(xml: &str, left_out: impl Fn(&Node<'_, '_>) -> bool) -> Option<String> {
     let document = parse_xml(xml).ok()?;
-    let domain = document.root_element();
-    match child(domain, "devices") {
-        Some(devices) => {
-            let kept = text_without(xml, devices, left_out)?;
-            let mut text = xml.to_owned();
-            text.replace_range(devices.range(), &kept);
-            Some(text)
-        }
-        None => Some(xml.to_owned()),
-    }
+    let Some(devices) = child(document.root_element(), "devices") else { return Some(xml.to_owned()) };
+    Some(replaced(xml, [(devices.range(), text_without(xml, devices, left_out)?)]))
 }
 
 /// The text of an element without some of its children.
@@ -272,27 +263,23 @@ fn secret(node: Node<'_, '_>) -> Option<Secret> {
 
 fn disk(node: Node<'_, '_>) -> Disk {
     Disk {
-        target: child(node, "target").and_then(|node| node.attribute("dev")).unwrap_or_default().to_owned(),
+        target: attribute_of(node, "target", "dev").unwrap_or_default().to_owned(),
         source: source(node, "file"),
         writable: node.attribute("device") != Some("cdrom") && child(node, "readonly").is_none(),
         shareable: child(node, "shareable").is_some(),
-        optional: child(node, "source")
-            .and_then(|source| source.attribute("startupPolicy"))
-            // With `requisite`, it can only migrate without it.
-            .is_some_and(|policy| policy == "optional"),
+        // With `requisite`, it can only migrate without it.
+        optional: attribute_of(node, "source", "startupPolicy") == Some("optional"),
     }
 }
 
 fn tpm(node: Node<'_, '_>) -> Option<Tpm> {
     let backend = child(node, "backend").filter(|backend| backend.attribute("type") == Some("emulator"))?;
-    let source = child(backend, "source");
-    let attribute = |name| source.and_then(|source| source.attribute(name));
+    let attribute = |name| attribute_of(backend, "source", name);
     Some(Tpm { state: attribute("path").map(str::to_owned), in_file: attribute("type") == Some("file") })
 }
 
 fn interface(node: Node<'_, '_>) -> Interface {
-    let mac = child(node, "mac").and_then(|mac| mac.attribute("address"));
-    Interface { mac: mac.map(str::to_lowercase), source: source(node, "") }
+    Interface { mac: attribute_of(node, "mac", "address").map(str::to_lowercase), source: source(node, "") }
 }
 
 /// The `<source>` of a device. `default` is the kind of a device without a type.
@@ -364,6 +351,11 @@ fn children<'a, 'i>(node: Node<'a, 'i>, tag: &'static str) -> impl Iterator<Item
 
 fn child<'a, 'i>(node: Node<'a, 'i>, tag: &'static str) -> Option<Node<'a, 'i>> {
     children(node, tag).next()
+}
+
+/// An attribute of the first child with this tag.
+fn attribute_of<'a>(node: Node<'a, '_>, tag: &'static str, key: &str) -> Option<&'a str> {
+    child(node, tag)?.attribute(key)
 }
 
 fn path(node: Node<'_, '_>) -> Option<String> {

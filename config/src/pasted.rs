@@ -1,6 +1,6 @@
 //! Finds what a word processor, a web page or the clipboard has added to XML. The parser reports only its consequences.
 
-use crate::scan;
+use crate::{scan, source};
 use belay_proto::value::{described, misleading};
 use roxmltree::Error;
 use std::ops::Range;
@@ -64,6 +64,5 @@ fn offset(text: &str, error: &Error) -> Option<usize> {
     else {
         return None;
     };
-    let start: usize = text.split_inclusive('\n').take((at.row as usize).saturating_sub(1)).map(str::len).sum();
-    text[start..].char_indices().nth((at.col as usize).saturating_sub(1)).map(|(column, _)| start + column)
+    Some(source::offset(text, *at))
 }

@@ -2,6 +2,7 @@
 
 use crate::secret;
 use miette::{MietteError, MietteSpanContents, SourceCode, SourceSpan, SpanContents};
+use roxmltree::TextPos;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -45,15 +46,6 @@ impl Source {
         (line, before.chars().count() + 1)
     }
 
-    /// The byte at a line and column, both counted from 1, as the XML parser reports them.
-    pub(crate) fn offset(&self, original: &str, line: usize, column: usize) -> usize {
-        let Some(start) = self.line_starts.get(line.saturating_sub(1)).copied() else {
-            return original.len();
-        };
-        let rest = original.get(start..).unwrap_or("");
-        rest.char_indices().nth(column.saturating_sub(1)).map_or(original.len(), |(at, _)| start + at)
-    }
-
     /// The bytes of a span's lines and of the given number of lines around it. Of very long lines, only the part near
     /// the span.
     fn excerpt(&self, span: &Range<usize>, before: usize, after: usize) -> Range<usize> {
@@ -86,6 +78,15 @@ impl Source {
         let line = self.shown[start..end].find('\n').map_or(end, |at| start + at);
         start..line
     }
+}
+
+/// The byte at a position that the XML parser reports; the end of the text if there is none.
+pub(crate) fn offset(text: &str, at: TextPos) -> usize {
+    let start: usize = text.split_inclusive('\n').take((at.row as usize).saturating_sub(1)).map(str::len).sum();
+    text[start..]
+        .char_indices()
+        .nth((at.col as usize).saturating_sub(1))
+        .map_or(text.len(), |(column, _)| start + column)
 }
 
 impl SourceCode for Source {
@@ -125,7 +126,7 @@ mod tests {
         let source = Source::new("f", text);
         for (offset, position) in [(0, (1, 1)), (2, (1, 3)), (3, (2, 1)), (7, (2, 3)), (8, (2, 4)), (9, (3, 1))] {
             assert_eq!(source.position(text, offset), position, "byte {offset}");
-            assert_eq!(source.offset(text, position.0, position.1), offset, "{position:?}");
+            assert_eq!(super::offset(text, TextPos::new(position.0 as u32, position.1 as u32)), offset, "{position:?}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! The CPU in the definition of a running domain.
 
 use super::child;
+use crate::edit::replaced;
 use crate::limits::parse_xml;
 use std::ops::Range;
 
@@ -16,10 +17,7 @@ pub fn with_cpu_of(started_with: &str, running: &str) -> String {
     };
     let (Some((own, _)), Some((shown, devices))) = (cpu(started_with), cpu(running)) else { return running.to_owned() };
     let own = own.and_then(|range| started_with.get(range)).unwrap_or_default();
-    let place = shown.unwrap_or(devices..devices);
-    let mut text = running.to_owned();
-    text.replace_range(place, own);
-    text
+    replaced(running, [(shown.unwrap_or(devices..devices), own)])
 }
 
 /// The definition, changed so that libvirt compares its CPU with the host's before a start. libvirt writes `check='full'` for
@@ -29,9 +27,7 @@ pub fn with_early_cpu_check(xml: &str) -> Option<String> {
     let document = parse_xml(xml).ok()?;
     let cpu = child(document.root_element(), "cpu")?;
     let check = cpu.attribute_node("check").filter(|check| check.value() == "full")?;
-    let mut text = xml.to_owned();
-    text.replace_range(check.range_value(), "partial");
-    Some(text)
+    Some(replaced(xml, [(check.range_value(), "partial")]))
 }
 
 /// The CPU of a running guest, which it keeps when it migrates.

@@ -1,10 +1,10 @@
 //! The disks of a running domain as they are now, and how its next start gets them.
 
-use super::{Disk, VmDefinition, child, children, disk, text_without};
+use super::{Disk, VmDefinition, attribute_of, child, children, disk, text_without};
+use crate::edit::replaced;
 use crate::limits::parse_xml;
 use belay_proto::DefinitionText;
 use belay_proto::disks::{DiskFacts, KnownDisk};
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -92,12 +92,7 @@ pub fn with_known_disks(text: &str, known: &[KnownDisk]) -> Option<String> {
         };
         edits.push((named.map_or(end..end, |node| node.range()), element));
     }
-    edits.sort_by_key(|(place, _)| Reverse(place.start));
-    let mut new = text.to_owned();
-    for (place, element) in &edits {
-        new.replace_range(place.clone(), element);
-    }
-    (!edits.is_empty()).then_some(new)
+    (!edits.is_empty()).then(|| replaced(text, edits))
 }
 
 /// The definition without the chains of images that it names below those disks whose images name the next one themselves. libvirt
@@ -110,13 +105,10 @@ pub fn without_chains(text: &str, names_its_own: impl Fn(&Disk) -> bool) -> Opti
     let chain = |node| {
         child(node, "backingStore")
             .filter(|chain| chain.first_element_child().is_some() && names_its_own(&disk(node)))
-            .map(|chain| chain.range())
+            .map(|chain| (chain.range(), ""))
     };
-    let mut chains: Vec<Range<usize>> = disks.filter_map(chain).collect();
-    chains.sort_by_key(|place| Reverse(place.start));
-    let mut new = text.to_owned();
-    chains.iter().for_each(|place| new.replace_range(place.clone(), ""));
-    (!chains.is_empty()).then_some(new)
+    let chains: Vec<_> = disks.filter_map(chain).collect();
+    (!chains.is_empty()).then(|| replaced(text, chains))
 }
 
 /// A `<disk>` with another file (`file /vms/web1.qcow2`) or device (`block /dev/vg/web1`) in this format.
@@ -136,10 +128,7 @@ pub fn with_file(element: &str, file: &str, format: Option<&str>) -> Option<Stri
     }
     // The images of the former file.
     edits.extend(child(document.root_element(), "backingStore").map(|chain| (chain.range(), "")));
-    edits.sort_by_key(|(place, _)| Reverse(place.start));
-    let mut new = element.to_owned();
-    edits.into_iter().for_each(|(place, value)| new.replace_range(place, value));
-    Some(new)
+    Some(replaced(element, edits))
 }
 
 /// The files to which block jobs are ready to switch disks, with their formats, by the disks' names.
@@ -155,7 +144,7 @@ pub fn ready_block_jobs(running: &str) -> ReadyJobs {
         let mirror =
             child(node, "mirror").filter(|mirror| matches!(mirror.attribute("ready"), Some("yes" | "pivot")))?;
         let file = child(mirror, "source").and_then(|source| source.attribute("file").or(source.attribute("dev")));
-        let format = child(mirror, "format").and_then(|format| format.attribute("type")).map(str::to_owned);
+        let format = attribute_of(mirror, "format", "type").map(str::to_owned);
         Some((disk(node).target, (file.unwrap_or("another image").to_owned(), format)))
     });
     ready.collect()

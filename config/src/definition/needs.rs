@@ -1,6 +1,6 @@
 //! The files, folders and devices that a domain needs from its host to start.
 
-use super::{children, path};
+use super::{attribute_of, child, children, path};
 use crate::limits::{XmlError, parse_xml};
 use roxmltree::Node;
 
@@ -56,7 +56,7 @@ impl Needs {
     pub fn read(xml: &str) -> Result<Self, XmlError> {
         let document = parse_xml(xml)?;
         let domain = document.root_element();
-        let inside = |tag| children(domain, tag).next().into_iter().flat_map(|node| node.children());
+        let inside = |tag| child(domain, tag).into_iter().flat_map(|node| node.children());
         let (os, devices) = (inside("os"), inside("devices").filter(Node::is_element));
         let mut needs = Self { files: os.flat_map(of_os).collect(), ..Self::default() };
         for device in devices {
@@ -88,7 +88,7 @@ fn of_os(node: Node<'_, '_>) -> Vec<NeededFile> {
 
 /// libvirt creates the file with the UEFI variables, but not its folder.
 fn variables(nvram: Node<'_, '_>) -> Option<NeededFile> {
-    let source = |key| children(nvram, "source").next()?.attribute(key).map(str::to_owned);
+    let source = |key| child(nvram, "source")?.attribute(key).map(str::to_owned);
     let device = source("dev").map(|path| NeededFile { what: "device for its UEFI variables", path });
     let file = || source("file").or_else(|| path(nvram)).as_deref().and_then(folder);
     device.or_else(|| file().map(|path| NeededFile { what: "folder for its UEFI variables", path }))
@@ -100,8 +100,8 @@ fn folder(file: &str) -> Option<String> {
 
 fn of_device(device: Node<'_, '_>) -> Vec<NeededFile> {
     let kind = device.attribute("type").unwrap_or_default();
-    let inside = |tag: &'static str, key: &str| children(device, tag).next()?.attribute(key).map(str::to_owned);
-    let text = |parent, tag| children(children(device, parent).next()?, tag).next().and_then(path);
+    let inside = |tag: &'static str, key: &str| child(device, tag)?.attribute(key).map(str::to_owned);
+    let text = |parent, tag| children(child(device, parent)?, tag).next().and_then(path);
     let found = match (device.tag_name().name(), kind) {
         ("filesystem", "" | "mount") => ("shared folder", inside("source", "dir")),
         ("serial" | "parallel" | "console", "file") => {
@@ -110,12 +110,10 @@ fn of_device(device: Node<'_, '_>) -> Vec<NeededFile> {
         ("serial" | "parallel" | "console", "dev") => ("device", inside("source", "path")),
         ("input", "evdev") => ("device", inside("source", "dev")),
         ("memory", _) => ("file for its memory", text("source", "path")),
-        ("tpm", _) => (
-            "TPM",
-            children(device, "backend")
-                .next()
-                .and_then(|backend| children(backend, "device").next()?.attribute("path").map(str::to_owned)),
-        ),
+        ("tpm", _) => {
+            let path = child(device, "backend").and_then(|backend| attribute_of(backend, "device", "path"));
+            ("TPM", path.map(str::to_owned))
+        }
         ("rng", _) => {
             let backend = children(device, "backend").find(|backend| backend.attribute("model") == Some("random"));
             ("source of random numbers", backend.and_then(path))
@@ -141,7 +139,7 @@ fn encryption(tpm: Node<'_, '_>) -> Option<String> {
 /// `None` for an empty drive, for a disk that the domain can start without, and for one that is not on this host.
 fn images(disk: Node<'_, '_>) -> Option<DiskImages> {
     // libvirt needs a medium with `requisite` for each start, but not for a migration.
-    if children(disk, "source").next()?.attribute("startupPolicy") == Some("optional") {
+    if child(disk, "source")?.attribute("startupPolicy") == Some("optional") {
         return None;
     }
     let (mut named, mut layer, mut goes_on) = (Vec::new(), Some(disk), false);
@@ -150,7 +148,7 @@ fn images(disk: Node<'_, '_>) -> Option<DiskImages> {
         let Some(image) = image(node) else { break };
         goes_on = image.format != "raw";
         named.push(image);
-        layer = children(node, "backingStore").next();
+        layer = child(node, "backingStore");
         goes_on &= layer.is_none();
     }
     let removable = matches!(disk.attribute("device"), Some("cdrom" | "floppy"));
@@ -158,10 +156,10 @@ fn images(disk: Node<'_, '_>) -> Option<DiskImages> {
 }
 
 fn image(layer: Node<'_, '_>) -> Option<Image> {
-    let source = children(layer, "source").next()?;
+    let source = child(layer, "source")?;
     let path = ["file", "dev", "dir"].into_iter().find_map(|key| source.attribute(key))?;
     // A disk has its format in `<driver>`, and the images below it in `<format>`.
-    let format = ["driver", "format"].into_iter().find_map(|tag| children(layer, tag).next()?.attribute("type"));
+    let format = ["driver", "format"].into_iter().find_map(|tag| child(layer, tag)?.attribute("type"));
     Some(Image { path: path.to_owned(), format: format.unwrap_or("raw").to_owned() })
 }
 

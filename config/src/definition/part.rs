@@ -1,5 +1,6 @@
 //! Finds the part of a definition to which something is due.
 
+use crate::edit::replaced;
 use crate::limits::parse_xml;
 use roxmltree::Node;
 use std::fmt;
@@ -20,11 +21,7 @@ impl fmt::Display for Part {
 /// The smallest element without which a definition is accepted. `None` if there is none, because several are wrong.
 pub fn deepest_part(xml: &str, is_accepted: impl Fn(&str) -> bool) -> Option<Part> {
     let document = parse_xml(xml).ok()?;
-    let without = |node: &Node<'_, '_>| {
-        let mut text = xml.to_owned();
-        text.replace_range(node.range(), "");
-        text
-    };
+    let without = |node: &Node<'_, '_>| replaced(xml, [(node.range(), "")]);
     let (mut outer, mut found) = (document.root_element(), None);
     while let Some(inner) = outer.children().filter(Node::is_element).find(|node| is_accepted(&without(node))) {
         let line = document.text_pos_at(inner.range().start).row;

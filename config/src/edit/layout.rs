@@ -3,6 +3,7 @@
 
 use super::{EditError, check, escaped};
 use crate::reader::xml::{self, Xml};
+use std::cmp::Reverse;
 use std::ops::Range;
 
 /// A new element.
@@ -71,13 +72,8 @@ impl<'a> Layout<'a> {
     }
 
     /// The changed text.
-    pub(super) fn finish(mut self) -> String {
-        self.changes.sort_by_key(|(at, _)| at.start);
-        let mut text = self.text.to_owned();
-        for (at, new) in self.changes.into_iter().rev() {
-            text.replace_range(at, &new);
-        }
-        text
+    pub(super) fn finish(self) -> String {
+        replaced(self.text, self.changes.into_iter().rev())
     }
 
     /// Sets an attribute, or removes it without a value.
@@ -203,6 +199,14 @@ impl<'a> Layout<'a> {
     fn line_end(&self, at: usize) -> usize {
         self.text[at..].find('\n').map_or(self.text.len(), |end| at + end + 1)
     }
+}
+
+/// The text with other parts in places that do not overlap. Of two parts for one empty place, the later one stands first.
+pub(crate) fn replaced(text: &str, parts: impl IntoIterator<Item = (Range<usize>, impl AsRef<str>)>) -> String {
+    let (mut text, mut parts) = (text.to_owned(), Vec::from_iter(parts));
+    parts.sort_by_key(|(place, _)| Reverse(place.start));
+    parts.into_iter().for_each(|(place, part)| text.replace_range(place, part.as_ref()));
+    text
 }
 
 /// The text without the line break at its end.

@@ -9,6 +9,7 @@ use crate::model::{Device, FenceDevice, Method, Node};
 use crate::reader::xml::{self, Xml};
 use crate::suggest;
 use belay_proto::ServiceName;
+pub(crate) use layout::replaced;
 use layout::{Element, Layout};
 
 /// The element whose attribute changes.

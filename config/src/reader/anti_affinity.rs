@@ -16,18 +16,12 @@ pub(super) fn check(rules: &Rules<'_, '_>, findings: &mut Findings<'_>) {
     let hosts = rules.cluster.nodes.len();
     for (index, rule) in rules.all().filter(|(_, rule)| rule.required && !rule.together) {
         let (wanted, called) = (rule.vms.len(), rules.called(index));
-        let (most, why) = if wanted > hosts {
-            (
-                hosts,
-                if hosts == 1 {
-                    "the cluster has one host".to_owned()
-                } else {
-                    format!("the cluster has {hosts} hosts")
-                },
-            )
-        } else {
-            let most = count_placeable(rules, rule);
-            (most, "their restricted failover domains have no more hosts".to_owned())
+        let (most, why) = match hosts {
+            _ if wanted <= hosts => {
+                (count_placeable(rules, rule), "their restricted failover domains have no more hosts".to_owned())
+            }
+            1 => (hosts, "the cluster has one host".to_owned()),
+            _ => (hosts, format!("the cluster has {hosts} hosts")),
         };
         if most < wanted {
             let at = rules.place(index);

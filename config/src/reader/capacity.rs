@@ -10,7 +10,6 @@ use super::xml;
 use crate::model::{Node, Placement};
 use belay_proto::ServiceName;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 /// The needs of a VM or a group.
 #[derive(Clone, Copy, Default)]
@@ -24,22 +23,6 @@ struct Need {
 struct Largest {
     memory_mib: Option<u64>,
     vcpus: Option<u64>,
-}
-
-/// The resource that is too small.
-enum Shortage {
-    Memory { need: u64, most: u64 },
-    Processors { need: u64, most: u64 },
-}
-
-impl fmt::Display for Shortage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (need, most, unit) = match self {
-            Self::Memory { need, most } => (need, most, "MiB of memory"),
-            Self::Processors { need, most } => (need, most, "virtual CPUs"),
-        };
-        write!(f, "{need} {unit}, and no host for it has more than {most}")
-    }
 }
 
 impl Need {
@@ -58,12 +41,13 @@ impl Need {
         }
     }
 
-    fn shortage_on(self, most: Largest) -> Option<Shortage> {
-        let memory = most.memory_mib.filter(|most| self.memory_mib > *most);
-        let processors = most.vcpus.filter(|most| self.vcpus > *most);
-        memory
-            .map(|most| Shortage::Memory { need: self.memory_mib, most })
-            .or_else(|| processors.map(|most| Shortage::Processors { need: self.vcpus, most }))
+    /// The attribute that asks for too much, and the end of a message about it.
+    fn shortage_on(self, most: Largest) -> Option<(&'static str, String)> {
+        let memory = ("memory", self.memory_mib, most.memory_mib, "MiB of memory");
+        [memory, ("vcpus", self.vcpus, most.vcpus, "virtual CPUs")].into_iter().find_map(|(name, need, most, unit)| {
+            let most = most.filter(|most| need > *most)?;
+            Some((name, format!("{need} {unit}, and no host for it has more than {most}")))
+        })
     }
 }
 
@@ -111,9 +95,8 @@ pub(super) fn check(
     let mut host_sizes = HostSizes { rules, found: BTreeMap::new() };
     let mut too_large: BTreeSet<&ServiceName> = BTreeSet::new();
     for (name, element) in rules.elements {
-        if let Some(shortage) = Need::of(rules, name).shortage_on(host_sizes.of(name)) {
+        if let Some((attribute, shortage)) = Need::of(rules, name).shortage_on(host_sizes.of(name)) {
             too_large.insert(name);
-            let attribute = if matches!(shortage, Shortage::Memory { .. }) { "memory" } else { "vcpus" };
             let at = xml::place(*element, attribute);
             findings
                 .warning(at, format!("{name} needs {shortage}: it will not be started"))
@@ -129,7 +112,7 @@ pub(super) fn check(
         // The group fits nowhere if it does not fit into the failover domain of one of its VMs.
         let shortage = names.iter().find_map(|name| sum.shortage_on(host_sizes.of(name)));
         let rule = group.first().and_then(|vm| affinity_groups.rule_of(*vm));
-        if let (Some(shortage), Some(rule)) = (shortage, rule) {
+        if let (Some((_, shortage)), Some(rule)) = (shortage, rule) {
             let (at, called) = (rules.place(rule), rules.called(rule));
             findings
                 .warning(at, format!("what rule {called} keeps together needs {shortage}: not all of it can run"))

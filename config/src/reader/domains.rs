@@ -131,7 +131,7 @@ fn priority(element: Xml<'_>, ordered: bool, findings: &mut Findings<'_>) -> u8 
     let number = value.value.trim().parse::<u8>().ok().filter(|number| (1..=100).contains(number));
     if number.is_none() {
         findings
-            .warning(value.at, format!("priority={} is not from 1 to 100: this node comes last", quoted(value.value)))
+            .warning(value.at.clone(), format!("{value} is not from 1 to 100: this node comes last"))
             .help("1 is the best place, 100 the last; RHCS took such a number for 0, better than 1");
     }
     number.unwrap_or(0)

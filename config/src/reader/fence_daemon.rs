@@ -1,9 +1,9 @@
 //! Reads `fence_daemon`: the delays before fencing, and the use of watchdogs.
 
 use super::attribute::Model;
-use super::findings::{Findings, quoted};
+use super::findings::Findings;
 use super::values::Values;
-use super::xml::Xml;
+use super::xml::{self, Xml};
 use crate::model::{FenceDaemon, WatchdogUse};
 use belay_proto::Span;
 
@@ -22,22 +22,19 @@ pub(super) fn read(element: Option<Xml<'_>>, two_node: bool, findings: &mut Find
     let Some(element) = element else { return daemon };
     let mut values = Values::of(element, findings);
     for name in FenceDaemon::ROWS.iter().map(|row| row.name) {
-        let Some(value) = values.find(name) else { continue };
-        let (message, help) = match name {
-            "post_join_delay" | "post_fail_delay" if value.value.trim().starts_with('-') => {
-                let stays = if name == "post_join_delay" { daemon.post_join_delay } else { daemon.post_fail_delay };
-                (
-                    format!("{name}={} is ignored, as RHCS ignored it", quoted(value.value)),
-                    format!("it stays at {stays}"),
-                )
-            }
-            _ => {
-                daemon.read(name, &mut values);
-                let Some(warning) = check(name, &mut daemon, two_node) else { continue };
-                warning
-            }
-        };
-        values.warning(value.at, message).help(help);
+        let delays = [("post_join_delay", daemon.post_join_delay), ("post_fail_delay", daemon.post_fail_delay)];
+        if let Some((_, stays)) = delays.iter().find(|(delay, _)| *delay == name)
+            && let Some(value) = values.text(name).filter(|value| value.value.trim().starts_with('-'))
+        {
+            values
+                .warning(value.at.clone(), format!("{value} is ignored, as RHCS ignored it"))
+                .help(format!("it stays at {stays}"));
+            continue;
+        }
+        daemon.read(name, &mut values);
+        if let Some((message, help)) = check(name, &mut daemon, two_node) {
+            values.warning(xml::place(element, name), message).help(help);
+        }
     }
     daemon
 }

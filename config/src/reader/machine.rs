@@ -72,25 +72,19 @@ fn absolute(values: &mut Values<'_, '_, '_>, name: &str, path: &str, at: Range<u
 /// `@hypervisor`, `@hypervisor_uri` and `@use_virsh`. Belay supports only libvirt.
 fn hypervisor(values: &mut Values<'_, '_, '_>, vm: &mut Vm) {
     if let Some(value) = values.text("use_virsh").filter(|value| !switch(value.value).is_ok_and(|on| on.value)) {
-        values.warning(
-            value.at,
-            format!("use_virsh={} is ignored: VMs are run through libvirt only", quoted(value.value)),
-        );
+        values.warning(value.at.clone(), format!("{value} is ignored: VMs are run through libvirt only"));
     }
     if let Some(value) = values.text("hypervisor") {
         let known = ["auto", "qemu", "kvm"].iter().any(|known| value.value.trim().eq_ignore_ascii_case(known));
         if !known {
             values
-                .warning(value.at, format!("hypervisor={} is not used by Belay yet", quoted(value.value)))
+                .warning(value.at.clone(), format!("{value} is not used by Belay yet"))
                 .help("QEMU/KVM is what Belay runs and is tested with");
         }
     }
     if let Some(uri) = values.text("hypervisor_uri").filter(|uri| !uri.value.trim().eq_ignore_ascii_case("auto")) {
         if uri.value.starts_with("xen") {
-            values.warning(
-                uri.at,
-                format!("hypervisor_uri={} is not QEMU's: Belay is not tested with it", quoted(uri.value)),
-            );
+            values.warning(uri.at.clone(), format!("{uri} is not QEMU's: Belay is not tested with it"));
         }
         vm.hypervisor_uri = Some(uri.value.trim().to_owned());
     }

@@ -72,7 +72,7 @@ pub fn read(file_name: &str, text: &str) -> Reading {
     }
     let source = Source::new(file_name, text);
     let mut findings = Findings::new(&source);
-    let cluster = match xml::parse(text, &source, &mut findings) {
+    let cluster = match xml::parse(text, &mut findings) {
         Some(document) => cluster(document.root_element(), &mut findings),
         None => Cluster::default(),
     };
@@ -123,22 +123,25 @@ fn cluster(root: Xml<'_>, findings: &mut Findings<'_>) -> Cluster {
     }
     schema::check(root, findings);
     let (name, version) = identity(root, findings);
-    let parts = Parts::of(root, findings);
-    let devices = fencing::devices(&parts.fence_devices, findings);
-    let members = members::read(&parts.nodes, &devices, root, findings);
-    fencing::unused(&parts.fence_devices, &parts.nodes, findings);
-    let nodes = parts.nodes.first().copied().unwrap_or(root);
+    let [node_lists, device_lists, rm] =
+        ["clusternodes", "fencedevices", "rm"].map(|name| schema::joined(root, name, findings));
+    let [cman, totem, qdevice, fence_daemon, notifications] =
+        ["cman", "totem", "qdevice", "fence_daemon", "notifications"]
+            .map(|name| schema::single(&[root], name, findings));
+    let devices = fencing::devices(&device_lists, findings);
+    let members = members::read(&node_lists, &devices, root, findings);
+    fencing::unused(&device_lists, &node_lists, findings);
+    let nodes = node_lists.first().copied().unwrap_or(root);
     network::second_link(&members, nodes, findings);
-    let quorum = quorum::read(parts.cman, &members, nodes, findings);
-    let failover_domains = domains::read(&parts.rm, &members, findings);
-    let migration_uri = parts.rm.iter().find_map(|rm| machine::migration_uri(&mut Values::of(*rm, findings)));
+    let quorum = quorum::read(cman, &members, nodes, findings);
+    let failover_domains = domains::read(&rm, &members, findings);
+    let migration_uri = rm.iter().find_map(|rm| machine::migration_uri(&mut Values::of(*rm, findings)));
     #[cfg_attr(not(feature = "process-kind"), expect(unused_mut, reason = "only VMs are in it"))]
-    let (mut services, mut elements) =
-        vms::read(&parts.rm, migration_uri.clone(), &members, &failover_domains, findings);
+    let (mut services, mut elements) = vms::read(&rm, migration_uri.clone(), &members, &failover_domains, findings);
     #[cfg(feature = "process-kind")]
-    processes::read(&parts.rm, &failover_domains, &mut services, &mut elements, findings);
+    processes::read(&rm, &failover_domains, &mut services, &mut elements, findings);
     depend::read(&mut services, &elements, findings);
-    let (placement, places) = placement::read(&parts.rm, &services, findings);
+    let (placement, places) = placement::read(&rm, &services, findings);
     let whole = members.complete();
     #[allow(clippy::needless_update, reason = "rows of `rm` can name more fields")]
     let mut cluster = Cluster {
@@ -147,22 +150,22 @@ fn cluster(root: Xml<'_>, findings: &mut Findings<'_>) -> Cluster {
         nodes: members.into_nodes(),
         two_node: quorum.two_node,
         expected_votes: quorum.expected_votes,
-        totem: network::totem(parts.totem, findings),
-        qdevice: network::qdevice(parts.qdevice, quorum.two_node, findings),
-        fence_daemon: fence_daemon::read(parts.fence_daemon, quorum.two_node, findings),
+        totem: network::totem(totem, findings),
+        qdevice: network::qdevice(qdevice, quorum.two_node, findings),
+        fence_daemon: fence_daemon::read(fence_daemon, quorum.two_node, findings),
         fence_devices: devices,
         failover_domains,
         migration_uri,
         placement,
         services,
-        notifications: notifications::read(parts.notifications, findings),
+        notifications: notifications::read(notifications, findings),
         ..Cluster::default()
     };
-    parts.rm.iter().for_each(|rm| cluster.read_all(&mut Values::of(*rm, findings)));
-    cluster.fence_daemon.survivor = survivor::read(parts.fence_daemon, &cluster, findings);
-    network::conflicts(&cluster, &parts.nodes, findings);
+    rm.iter().for_each(|rm| cluster.read_all(&mut Values::of(*rm, findings)));
+    cluster.fence_daemon.survivor = survivor::read(fence_daemon, &cluster, findings);
+    network::conflicts(&cluster, &node_lists, findings);
     rules::check(&Rules { cluster: &cluster, places: &places, elements: &elements }, whole, findings);
-    if disabled(&parts.rm, findings) {
+    if disabled(&rm, findings) {
         cluster.services.clear();
         cluster.placement.affinities.clear();
     }
@@ -208,31 +211,4 @@ fn identity(root: Xml<'_>, findings: &mut Findings<'_>) -> (String, u64) {
         }
     };
     (name, version)
-}
-
-/// The child elements of `cluster`. Repeated lists are joined.
-struct Parts<'a> {
-    nodes: Vec<Xml<'a>>,
-    fence_devices: Vec<Xml<'a>>,
-    rm: Vec<Xml<'a>>,
-    cman: Option<Xml<'a>>,
-    totem: Option<Xml<'a>>,
-    qdevice: Option<Xml<'a>>,
-    fence_daemon: Option<Xml<'a>>,
-    notifications: Option<Xml<'a>>,
-}
-
-impl<'a> Parts<'a> {
-    fn of(root: Xml<'a>, findings: &mut Findings<'_>) -> Self {
-        Self {
-            nodes: schema::joined(root, "clusternodes", findings),
-            fence_devices: schema::joined(root, "fencedevices", findings),
-            rm: schema::joined(root, "rm", findings),
-            cman: schema::single(&[root], "cman", findings),
-            totem: schema::single(&[root], "totem", findings),
-            qdevice: schema::single(&[root], "qdevice", findings),
-            fence_daemon: schema::single(&[root], "fence_daemon", findings),
-            notifications: schema::single(&[root], "notifications", findings),
-        }
-    }
 }

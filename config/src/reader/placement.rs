@@ -90,7 +90,7 @@ fn rule(
 
 /// The VMs in a list with blanks or commas between them, with or without `vm:`.
 fn listed(
-    Value { value: list, at }: &Value<'_>,
+    Value { value: list, at, .. }: &Value<'_>,
     rule: &Option<String>,
     known: &BTreeMap<ServiceName, Service>,
     names: &Names<'_, Service>,

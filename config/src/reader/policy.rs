@@ -51,7 +51,7 @@ fn exclusive(values: &mut Values<'_, '_, '_>) -> Option<u32> {
     let value = values.text("exclusive")?;
     if let Ok(number) = value.value.trim().parse::<i64>() {
         if number < 0 {
-            values.warning(value.at, format!("exclusive={} means not exclusive", quoted(value.value)));
+            values.warning(value.at.clone(), format!("{value} means not exclusive"));
             return None;
         }
         return (number > 0).then(|| u32::try_from(number).unwrap_or(u32::MAX));
@@ -66,9 +66,7 @@ fn exclusive(values: &mut Values<'_, '_, '_>) -> Option<u32> {
 fn restarts(values: &mut Values<'_, '_, '_>, policy: &mut Policy) {
     policy.read("recovery", values);
     match values.text("max_restarts").filter(|value| value.value.trim().parse::<i64>().is_ok_and(|n| n < 0)) {
-        Some(value) => {
-            drop(values.info(value.at, format!("max_restarts={} means no limit, like 0", quoted(value.value))))
-        }
+        Some(value) => drop(values.info(value.at.clone(), format!("{value} means no limit, like 0"))),
         None => policy.read("max_restarts", values),
     }
     policy.read("restart_expire_time", values);

@@ -209,7 +209,7 @@ rows! { Policy {
     "domain": Text;
     /// Belay starts the VM when it is added to the configuration.
     "autostart": Switch(OffIfNo) => autostart = true;
-    /// The VM needs a host of its own. A number is its priority, and 1 is highest.
+    /// With 1, the VM needs a host of its own. A higher number does the same with a lower priority.
     "exclusive": Switch(Integer);
     /// What Belay does after a failure.
     "recovery": OldWords(

@@ -1,7 +1,7 @@
 //! Reads which of two separated hosts is to survive. With `two_node`, both are quorate and fence each other. Without an
 //! order, both could be switched off.
 
-use super::findings::{Findings, quoted};
+use super::findings::Findings;
 use super::values::Values;
 use super::xml::Xml;
 use crate::model::{Cluster, Node, Survivor};
@@ -20,7 +20,7 @@ pub(super) fn read(element: Option<Xml<'_>>, cluster: &Cluster, findings: &mut F
         ("none", _) => Survivor::None,
         _ => {
             findings
-                .warning(value.at.clone(), format!("survivor={} is not a node: auto is used", quoted(value.value)))
+                .warning(value.at.clone(), format!("{value} is not a node: auto is used"))
                 .help("write the name of a node, auto for the one that runs more VMs, or none");
             Survivor::Auto
         }

@@ -4,14 +4,12 @@
 //! the file.
 
 use super::findings::{Findings, quoted, unquoted};
-use crate::scan;
-use crate::source::Source;
+use crate::{scan, source};
 use roxmltree::Error;
 
 /// Adds the parser's error to the findings.
-pub(super) fn report(error: &Error, text: &str, source: &Source, findings: &mut Findings<'_>) {
-    let pos = error.pos();
-    let offset = source.offset(text, pos.row as usize, pos.col as usize);
+pub(super) fn report(error: &Error, text: &str, findings: &mut Findings<'_>) {
+    let offset = source::offset(text, error.pos());
     let here = text.get(offset..).and_then(|rest| rest.chars().next());
     let at = offset..here.map_or(offset, |c| offset + c.len_utf8());
     match error {

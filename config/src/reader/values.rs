@@ -8,19 +8,26 @@ use crate::model::{DefinitionWriters, DependMode, GuestShutdown, Migration, OnSh
 use belay_proto::value::{self, ValueError};
 use belay_proto::{Protocol, Span};
 use serde::de::value::{Error, StrDeserializer};
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::ops::Range;
 
 /// An exbibyte, in MiB. The limit prevents overflows in the engine.
 const MOST_MEMORY_MIB: u64 = 1 << 40;
 
-/// An attribute as written.
+/// An attribute as written. It prints as `name='value'`, for messages.
 #[derive(Clone, Debug)]
 pub(super) struct Value<'a> {
+    name: &'a str,
     /// Its text.
     pub(super) value: &'a str,
     /// The position of the whole attribute.
     pub(super) at: Range<usize>,
+}
+
+impl Display for Value<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}", self.name, quoted(self.value))
+    }
 }
 
 /// A type of the fields that rows name.
@@ -41,7 +48,7 @@ macro_rules! settings {
 }
 
 settings!(bool: |row, value, values| values.switch(row, value));
-settings!(Span: |row, value, values| values.span(row.name, value));
+settings!(Span: |_row, value, values| values.span(value));
 settings!(u32: |row, value, values| values.number(row, value)?.try_into().ok());
 settings!(u64: |row, value, values| values.number(row, value));
 settings!(DefinitionWriters, DependMode, GuestShutdown, Migration, OnShutdown, Recovery, WatchdogUse: |row, value, values| {
@@ -88,7 +95,7 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
         super::rows::tests::ASKED
             .with_borrow_mut(|asked| asked.insert((self.element.tag_name().name().into(), name.into())));
         let attribute = self.element.attributes().find(|a| a.namespace().is_none() && a.name() == name)?;
-        Some(Value { value: attribute.value(), at: attribute.range() })
+        Some(Value { name: attribute.name(), value: attribute.value(), at: attribute.range() })
     }
 
     /// The attribute's position.
@@ -147,7 +154,7 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
         if let Some(word) = row.words().iter().find(|word| **word == written) {
             return Some(word);
         }
-        let unknown = format!("{}={} is not known", row.name, quoted(value.value));
+        let unknown = format!("{value} is not known");
         match row.kind {
             Kind::OldWords([first, ..], advice) => {
                 // RHCS read any other word that contains "disable" in this way.
@@ -165,12 +172,12 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
     fn number(&mut self, row: &Attribute, value: Value<'_>) -> Option<u64> {
         let (low, high) = match &row.kind {
             Kind::Number(low, high) => (*low, *high),
-            Kind::Memory(likely) => return self.memory(row.name, value, likely),
+            Kind::Memory(likely) => return self.memory(value, likely),
             _ => return None,
         };
         let number = value.value.trim().parse().ok().filter(|number| (low..=high).contains(number));
         if number.is_none() {
-            let message = format!("{}={} is not a whole number from {low} to {high}", row.name, quoted(value.value));
+            let message = format!("{value} is not a whole number from {low} to {high}");
             let finding = self.error(value.at, message);
             if value.value.trim().parse::<i128>().is_err() {
                 finding.help("write only digits: no unit, no fraction, and no mark between thousands");
@@ -180,16 +187,15 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
     }
 
     /// An amount of memory in MiB.
-    fn memory(&mut self, name: &str, value: Value<'_>, likely: &Range<u64>) -> Option<u64> {
-        let written = format!("{name}={}", quoted(value.value));
+    fn memory(&mut self, value: Value<'_>, likely: &Range<u64>) -> Option<u64> {
         let cause = match value::mebibytes(value.value) {
             Ok(read) if (1..=MOST_MEMORY_MIB).contains(&read.value) => {
                 let mib = read.value;
                 if !read.usual {
-                    self.unusual(name, &value, format_args!("{mib} MiB"));
+                    self.unusual(&value, format_args!("{mib} MiB"));
                 } else if !likely.contains(&mib) && value.value.trim().parse::<u64>().is_ok() {
                     let other = if mib < likely.start { format!("{mib}G") } else { format!("{}M", mib.div_ceil(1024)) };
-                    self.warning(value.at, format!("{written} is read as {mib} MiB"))
+                    self.warning(value.at.clone(), format!("{value} is read as {mib} MiB"))
                         .help(format!("write the unit: {other}, or {mib}M if that is meant"));
                 }
                 return Some(mib);
@@ -197,39 +203,38 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
             Ok(_) => ValueError::Other("write an amount from 1M to 1048576T"),
             Err(cause) => cause,
         };
-        self.error(value.at, format!("{written} is not an amount of memory")).help(cause.to_string());
+        self.error(value.at.clone(), format!("{value} is not an amount of memory")).help(cause.to_string());
         None
     }
 
-    fn span(&mut self, name: &str, value: Value<'_>) -> Option<Span> {
-        let written = format!("{name}={}", quoted(value.value));
+    fn span(&mut self, value: Value<'_>) -> Option<Span> {
         let cause = match value::duration(value.value) {
             // Watchdogs and fence agents would round a fraction.
             Ok(read) if !read.value.0.is_multiple_of(1000) => ValueError::Other("write whole seconds"),
             Ok(read) => {
                 let thousands = value.value.trim().parse::<u64>().is_ok_and(|n| n > 0 && n.is_multiple_of(1000));
                 if !read.usual {
-                    self.unusual(name, &value, read.value);
-                } else if thousands && name != "restart_expire_time" {
-                    self.warning(value.at, format!("{written} is read as {}", read.value))
+                    self.unusual(&value, read.value);
+                } else if thousands && value.name != "restart_expire_time" {
+                    self.warning(value.at.clone(), format!("{value} is read as {}", read.value))
                         .help("a number without a unit counts seconds, not milliseconds: write the unit");
                 }
                 return Some(read.value);
             }
             Err(cause @ ValueError::NoLastUnit(Some(sum))) => {
-                self.findings.mistake(value.at, format!("{written} is read as {sum}")).help(cause.to_string());
+                self.findings.mistake(value.at.clone(), format!("{value} is read as {sum}")).help(cause.to_string());
                 return Some(sum);
             }
             Err(cause) => cause,
         };
-        self.error(value.at, format!("{written} is not a length of time")).help(cause.to_string());
+        self.error(value.at.clone(), format!("{value} is not a length of time")).help(cause.to_string());
         None
     }
 
     /// Says how an unusual spelling was understood. Members with an older protocol refuse it.
-    fn unusual(&mut self, name: &str, value: &Value<'_>, understood: impl Display) {
+    fn unusual(&mut self, value: &Value<'_>, understood: impl Display) {
         self.findings.needs(Protocol::TRUST);
-        self.info(value.at.clone(), format!("{name}={} is read as {understood}", quoted(value.value)))
+        self.info(value.at.clone(), format!("{value} is read as {understood}"))
             .help("write it in that way while a host has an older version of Belay");
     }
 
@@ -238,14 +243,14 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
         let read = match value::switch(value.value) {
             Ok(read) => read,
             Err(cause) => {
-                let message = format!("{name}={} is neither on nor off", quoted(value.value));
+                let message = format!("{value} is neither on nor off");
                 self.error(value.at, message).help(cause.to_string());
                 return None;
             }
         };
         let on = read.value;
         if !read.usual {
-            self.unusual(name, &value, u8::from(on));
+            self.unusual(&value, u8::from(on));
         }
         let before = match old {
             OldMeaning::Integer => integer(value.value).is_some_and(|number| number != 0),
@@ -255,7 +260,7 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
         if before != on {
             let word = |on: bool| if on { "on" } else { "off" };
             let (now, then) = (word(on), word(before));
-            self.warning(value.at, format!("{name}={} means {now} here; RHCS took it for {then}", quoted(value.value)))
+            self.warning(value.at.clone(), format!("{value} means {now} here; RHCS took it for {then}"))
                 .help(format!("write {name}=\"{}\", which means the same to both", u8::from(on)));
         }
         Some(on)

@@ -3,7 +3,6 @@
 use super::findings::{Findings, quoted};
 use super::syntax_error;
 use crate::limits::{XmlError, parse_xml};
-use crate::source::Source;
 use roxmltree::Document;
 use std::ops::Range;
 
@@ -11,7 +10,7 @@ use std::ops::Range;
 pub(crate) type Xml<'a> = roxmltree::Node<'a, 'a>;
 
 /// The document; none after an error, which is in the findings.
-pub(super) fn parse<'t>(text: &'t str, source: &Source, findings: &mut Findings<'_>) -> Option<Document<'t>> {
+pub(super) fn parse<'t>(text: &'t str, findings: &mut Findings<'_>) -> Option<Document<'t>> {
     match parse_xml(text) {
         Ok(document) => Some(document),
         Err(XmlError::TooMany { element, span }) => {
@@ -23,7 +22,7 @@ pub(super) fn parse<'t>(text: &'t str, source: &Source, findings: &mut Findings<
             None
         }
         Err(XmlError::Syntax(error)) => {
-            syntax_error::report(&error, text, source, findings);
+            syntax_error::report(&error, text, findings);
             None
         }
     }
