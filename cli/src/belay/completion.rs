@@ -1,6 +1,8 @@
 //! Completion of the command line in a shell. It knows the names of hosts and services: it asks the daemon, and gives up
 //! soon if that does not answer.
 
+mod settings;
+
 use crate::shared::client::Client;
 use crate::shared::config::versions::Versions;
 use crate::shared::paths::default_socket;
@@ -18,7 +20,7 @@ const ANSWER: Duration = Duration::from_millis(250);
 
 /// Answers the shell if it asks, and ends the process.
 pub(crate) fn answer_shell(belay: fn() -> Command) {
-    let command = || with_names(belay(), "");
+    let command = || settings::with_settings(with_names(belay(), ""));
     clap_complete::CompleteEnv::with_factory(command).var("BELAY_COMPLETE").bin("belay").completer("belay").complete();
 }
 

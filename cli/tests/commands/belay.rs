@@ -511,17 +511,35 @@ fn a_typing_mistake_in_a_name_gets_a_suggestion_if_only_one_is_similar() {
 }
 
 #[test]
-fn the_shell_completes_the_names_of_hosts_and_vms() {
+fn the_shell_completes_hosts_vms_and_settings() {
     let world = TestCluster::new(Script::new(alpha()));
     let completed = |words: &[&str]| {
         let mut command = crate::support::binary(world.folder.path(), "belay");
         command.env("BELAY_COMPLETE", "bash").env("_CLAP_IFS", "\n").env("BELAY_SOCKET", world.socket());
-        command.env("_CLAP_COMPLETE_INDEX", (words.len() - 1).to_string());
+        command.env("_CLAP_COMPLETE_INDEX", (words.len() - 1).to_string()).env("_CLAP_COMPLETE_COMP_TYPE", "9");
         crate::support::said(&command.arg("--").args(words).output().unwrap()).out
     };
     assert!(completed(&["belay", "why", "node"]).contains("node2.example.com"));
     assert!(completed(&["belay", "migrate", "gue"]).contains("guest1"));
     assert!(completed(&["belay", "migr"]).contains("migrate"));
+    // Bash makes three words of `name=value`, and passes an empty word for an `=` at the cursor.
+    for (line, expected) in [
+        ("vm set guest1 rec", "recovery="),
+        ("vm set guest1 recovery=rel", "recovery=relocate"),
+        ("vm set guest1 recovery = res", "restart restart-disable"),
+        ("vm add new autostart ", "0 1"),
+        ("vm set guest1 memory = ", ""),
+        ("vm set guest1 on_shutdown = migrate mig", "migrate= migration_mapping= migration_uri="),
+        ("node set node1 vo", "votes="),
+        ("domain add west no", "nofailback="),
+        ("rule add shop affinity req", "required="),
+    ] {
+        let words: Vec<&str> = ["belay"].into_iter().chain(line.split(' ')).collect();
+        let said = completed(&words);
+        let without_flags: Vec<&str> = said.lines().filter(|word| !word.starts_with('-')).collect();
+        assert_eq!(without_flags.join(" "), expected, "{line}");
+    }
+    assert!(completed(&["belay", "rule", "add", "shop", "affinity", "gue"]).contains("guest1"));
 }
 
 #[test]

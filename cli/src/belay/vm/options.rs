@@ -25,7 +25,7 @@ Examples:
   belay vm add test --file /root/test.xml autostart=0 --dry-run
   belay vm add old path=/vms          use the file /vms/old.xml on shared storage
 
-docs/cluster-conf.md lists the settings.")]
+man cluster.conf lists the settings.")]
     Add {
         /// The VM's name, as virsh shows it
         name: String,

@@ -1,0 +1,71 @@
+//! Completes `SETTING=VALUE` from the attributes of `cluster.conf`: their names, and the values of switches and enumerations.
+
+use belay_config::{Attribute, attributes};
+use clap::{Arg, Command};
+use clap_complete::{ArgValueCompleter, CompletionCandidate};
+use std::env;
+use std::ffi::OsStr;
+
+/// The commands whose subcommands take settings, with their elements.
+const ELEMENTS: [(&str, &str); 4] =
+    [("vm", "vm"), ("node", "clusternode"), ("domain", "failoverdomain"), ("rule", "affinity")];
+
+/// Attributes that are other arguments of these commands, or of no use in them.
+const OTHERS: [&str; 3] = ["name", "vms", "ref"];
+
+/// Adds the settings to what the commands of `belay` complete.
+pub(super) fn with_settings(belay: Command) -> Command {
+    ELEMENTS.into_iter().fold(belay, |belay, (name, element)| {
+        belay.mut_subcommand(name, |group| {
+            group.mut_subcommands(|command| command.mut_args(|arg| completed(arg, element)))
+        })
+    })
+}
+
+fn completed(arg: Arg, element: &'static str) -> Arg {
+    if !matches!(arg.get_id().as_str(), "settings" | "items") {
+        return arg;
+    }
+    let names = arg.get::<ArgValueCompleter>().cloned();
+    arg.add(ArgValueCompleter::new(move |word: &OsStr| {
+        let typed = word.to_string_lossy();
+        let rows = || attributes(element).filter(|row| !OTHERS.contains(&row.name));
+        let values = |name: &str, before: &str| {
+            let words = rows().find(|row| row.name == name)?.words().iter().map(|value| format!("{before}{value}"));
+            Some(words.filter(|value| value.starts_with(&*typed)).map(CompletionCandidate::new).collect())
+        };
+        if let Some((name, _)) = typed.split_once('=') {
+            return values(name, &format!("{name}=")).unwrap_or_default();
+        }
+        name_in_bash(&typed).and_then(|name| values(&name, "")).unwrap_or_else(|| {
+            let settings = rows().filter(|row| row.name.starts_with(&*typed)).map(setting);
+            names.iter().flat_map(|names| names.complete(word)).chain(settings).collect()
+        })
+    }))
+}
+
+fn setting(row: &Attribute) -> CompletionCandidate {
+    let sentence = row.help.trim().split(". ").next().unwrap_or_default().trim_end_matches('.');
+    // A link has its target in parentheses, after its text in brackets.
+    let words = sentence.split("](").enumerate().map(|(at, part)| match part.split_once(')') {
+        Some((_, rest)) if at > 0 => rest,
+        _ => part,
+    });
+    let hint = words.collect::<String>().replace(['`', '['], "");
+    CompletionCandidate::new(format!("{}=", row.name)).help(Some(hint.into()))
+}
+
+/// The word whose value bash asks for. Bash makes three words of `name=value`, and passes an empty word for an `=` at the cursor.
+fn name_in_bash(typed: &str) -> Option<String> {
+    // Only clap's script for bash sets this variable.
+    env::var_os("_CLAP_COMPLETE_COMP_TYPE")?;
+    let index = env::var("_CLAP_COMPLETE_INDEX").ok()?.parse().ok()?;
+    let words = env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let before: Vec<String> = words.skip_while(|word| word != "--").skip(1).take(index).collect();
+    match &before[..] {
+        [.., name, sign] if sign == "=" => Some(name.clone()),
+        // The first four words end with the name of the VM, host, domain or rule.
+        [_, _, _, .., sign, name] if sign != "=" && typed.is_empty() => Some(name.clone()),
+        _ => None,
+    }
+}
