@@ -56,3 +56,19 @@ pub fn replace_text(path: &Path, text: &str, like: Option<&Metadata>) -> io::Res
     fs::rename(&new, path)?;
     File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_that_is_moved_away_replaces_no_earlier_one() {
+        let above = tempfile::tempdir().unwrap();
+        let folder = above.path().join("belay.left");
+        for name in ["belay.left.old1", "belay.left.old2"] {
+            fs::create_dir(&folder).unwrap();
+            assert_eq!(move_away(&folder).unwrap(), above.path().join(name));
+            assert!(!folder.exists() && above.path().join(name).is_dir());
+        }
+    }
+}
