@@ -1,8 +1,8 @@
 //! The replicated state: what every member knows, and how entries change it.
 //!
 //! [`State::apply`] takes the next entry of the replicated log and nothing else, so all members that have applied the
-//! same entries hold the same state (design S4). The work of each host follows from it ([`State::assignments`]), and
-//! so does everything that administrators see ([`State::service_statuses`], [`State::why`]).
+//! same entries hold the same state (design S4). The entry changes the parts that it concerns, then the plans decide
+//! what follows ([`decision`]), and last the [`guard`]s check it all.
 //!
 //! The state has these parts. Only a part itself changes its fields.
 //!
