@@ -52,6 +52,7 @@ impl Cluster {
     fn play(&mut self, event: &SimulatedEvent) -> Option<(Code, String)> {
         let played = self.rehearsal.play(event).unwrap();
         self.said = played.steps.into_iter().map(|step| step.event.text).collect();
+        assert_eq!(self.rehearsal.state().needless_tick_decides(), None);
         played.verdict.map(|verdict| (verdict.code, verdict.reason))
     }
 
@@ -120,6 +121,7 @@ impl Cluster {
 
     /// What a VM waits for.
     pub(crate) fn waits(&self, name: &str) -> String {
-        self.rehearsal.state().service(&vm(name)).unwrap().waiting.clone().unwrap_or_default()
+        let waiting = self.rehearsal.state().service(&vm(name)).unwrap().waiting.as_ref();
+        waiting.map_or("", |waiting| waiting.words()).to_owned()
     }
 }

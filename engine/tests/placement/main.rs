@@ -7,3 +7,4 @@ mod depend;
 mod domains;
 mod properties;
 mod room;
+mod waits;

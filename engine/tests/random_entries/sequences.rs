@@ -5,7 +5,8 @@ use super::entries::{EntryGenerator, KINDS, kind};
 use super::written::Dice;
 use belay_engine::state::State;
 use belay_proto::entry::Entry;
-use belay_proto::{Index, NodeId, OwnershipEpoch, ServiceName, ServiceState};
+use belay_proto::history::EventKind;
+use belay_proto::{Index, NodeId, OwnershipEpoch, Protocol, ServiceName, ServiceState};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,6 +41,10 @@ impl Members {
         self.no_epoch_goes_back();
         if self.one.index().0.is_multiple_of(4) {
             call_everything(&self.one);
+            // A guard takes decisions back after the plans have run.
+            if self.one.protocol() >= Protocol::PLANS && events.iter().all(|event| event.kind != EventKind::Guard) {
+                assert_eq!(self.one.needless_tick_decides(), None);
+            }
         }
     }
 
