@@ -2,6 +2,8 @@
 //! other pages name.
 
 #[cfg(test)]
+mod alarms;
+#[cfg(test)]
 mod overview;
 
 use crate::belay;
@@ -37,6 +39,7 @@ mod tests {
     use super::*;
     use crate::console::Console;
     use belay_proto::ServiceState;
+    use belay_proto::alarm::AlarmKind;
     use belay_proto::control::MemberState;
     use belay_tidy::root;
     use clap::error::ErrorKind;
@@ -62,6 +65,12 @@ mod tests {
         let complaint = if words[0] == "belay" {
             use ErrorKind::{DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand, DisplayVersion};
             use ErrorKind::{MissingRequiredArgument, MissingSubcommand};
+            if let [_, help, topic] = words
+                && help == "help"
+                && (["alarms", "NAME"].contains(&topic.as_str()) || AlarmKind::named(topic).is_some())
+            {
+                return None;
+            }
             let error = belay.try_get_matches_from_mut(words).err();
             let incomplete = [DisplayHelpOnMissingArgumentOrSubcommand, MissingRequiredArgument, MissingSubcommand];
             let fine =

@@ -27,7 +27,7 @@ use std::process::ExitCode;
 /// Runs the command that this process's name selects.
 #[must_use]
 pub fn main() -> ExitCode {
-    belay::completion::answer_shell(belay::command_line);
+    belay::answer_shell();
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let mut console = Console::of_process();
     let result = run(&arguments, &mut console);

@@ -3,12 +3,15 @@
 import { useState } from "preact/hooks";
 import { type Action, whyNot } from "./action";
 import type { Cluster } from "./cluster";
+import type { Alarm, Status } from "./interface";
 import { consoleOf } from "./other-consoles";
 import { Alert, Button, type Tone } from "./patternfly";
 import { untested } from "./protection";
-import { clock, short, unquoted, word } from "./words";
+import { clock, short, word } from "./words";
 
-interface Alarm {
+interface Shown {
+  /** Stays the same when the text changes, so that a button keeps the focus. */
+  subject: string;
   tone: Tone;
   text: string;
   actions: Action[];
@@ -16,35 +19,51 @@ interface Alarm {
   from?: string;
 }
 
-/** The commands that alarms name, with what the page makes of them. Others stay text. */
+const ARM: Action = { title: "Arm the cluster", words: ["arm"], simulated: "arm" };
+
+/** A request about a service or a host, whose effects the cluster can predict. */
+const request = (verb: string, title: string) => (name: string) => ({
+  title: `${title} ${short(name)}`,
+  words: [verb, name],
+  simulated: `${verb} ${word(name)}`,
+});
+
+/** What the page makes of the commands of `belay` that alarms have. `NAME` is their last word. Others get no button. */
 const COMMANDS: Record<string, (name: string) => Action> = {
-  "ack-fence": (name) => acknowledge(name),
+  "ack-fence NAME": (name) => acknowledge(name),
   arm: () => ARM,
   "config apply": () => ({ title: "Put the edited file into force", words: ["config", "apply"], change: true }),
   "config corosync": () => ({ title: "Let Belay write corosync.conf", words: ["config", "corosync"], change: true }),
   "config diff": () => ({ title: "See the difference", words: ["config", "diff"], reads: true, asRoot: true }),
   "config revert": () => ({ title: "Take the edit back", words: ["config", "revert"], asRoot: true }),
+  "disable NAME": request("disable", "Disable"),
   doctor: () => ({ title: "See why", words: ["doctor"], reads: true, asRoot: true }),
-  fence: (name) => ({ title: `Cut the power of ${name}`, words: ["fence", name, "--yes"], typed: name, danger: true }),
+  "enable NAME": request("enable", "Enable"),
+  "fence NAME": (name) => ({ title: `Cut the power of ${name}`, words: ["fence", name, "--yes"], typed: name, danger: true }),
+  "maintenance NAME": request("maintenance", "Move the VMs off"),
+  "restart NAME": request("restart", "Restart"),
+  "shutdown --cancel": () => ({ title: "Cancel the shutdown", words: ["shutdown", "--cancel"] }),
+  "unfreeze NAME": request("unfreeze", "Unfreeze"),
   unlock: () => ({ title: "Unlock the services", words: ["unlock"], simulated: "unlock" }),
-  "vm adopt": (name) => ({ title: "Take the changed definition", words: ["vm", "adopt", name], asRoot: true }),
+  "vm adopt NAME": (name) => ({ title: "Take the changed definition", words: ["vm", "adopt", name], asRoot: true }),
   "vm check": () => ({ title: "See why", words: ["vm", "check"], reads: true }),
-  "vm diff": (name) => ({ title: "See the difference", words: ["vm", "diff", name], reads: true, asRoot: true }),
-  "vm revert": (name) => ({ title: "Keep the cluster’s definition", words: ["vm", "revert", name], asRoot: true }),
+  "vm diff NAME": (name) => ({ title: "See the difference", words: ["vm", "diff", name], reads: true, asRoot: true }),
+  "vm revert NAME": (name) => ({ title: "Keep the cluster’s definition", words: ["vm", "revert", name], asRoot: true }),
+  "why NAME": (name) => ({ title: "See why", words: ["why", name], reads: true }),
 };
 
-const ARM: Action = { title: "Arm the cluster", words: ["arm"], simulated: "arm" };
-
-export function actionsOf(text: string, services: string[]): Action[] {
-  const named = [...text.matchAll(/belay ((?:vm |config )?[a-z-]+)(?: ('(?:[^']|'\\'')*'|[\p{L}\p{N}_.+:-]*[\p{L}\p{N}_+-]))?/gu)];
-  const actions = named.flatMap(([, command, name]) => COMMANDS[command!]?.(unquoted(name ?? "")) ?? []);
-  if (actions.length > 0) return actions;
-  // Some alarms about a VM say it in words. The name of one VM can be the beginning of another one's.
-  const [vm] = services.filter((name) => text.startsWith(`${name} `)).sort((a, b) => b.length - a.length);
-  const [, verb] = /\b(unfreeze|enable|disable) it/.exec(text.slice(vm?.length)) ?? [];
-  const title = `${verb?.replace(/^./, (first) => first.toUpperCase())} ${short(vm ?? "")}`;
-  return vm && verb ? [{ title, words: [verb, vm], simulated: `${verb} ${word(vm)}` }] : [];
+/** The buttons of an alarm: its commands, and the manual's section. */
+export function actionsOf({ name, commands }: Alarm): Action[] {
+  const actions = commands.flatMap(({ words: [program, ...words] }) => {
+    const make = COMMANDS[words.join(" ")] ?? COMMANDS[`${words.slice(0, -1).join(" ")} NAME`];
+    return program === "belay" && make ? [make(words.at(-1) ?? "")] : [];
+  });
+  return name ? [...actions, { title: `Help: ${name}`, words: ["help", name], reads: true }] : actions;
 }
+
+/** An older daemon sends only texts. */
+export const alarmsOf = ({ alarms, alarm_details }: Status): Alarm[] =>
+  alarm_details ?? alarms.map((text) => ({ name: "", hosts: [], services: [], commands: [], text }));
 
 /** The administrator confirms what fencing could not prove. */
 export function acknowledge(host: string): Action {
@@ -67,31 +86,32 @@ const SHOWN = 3;
 export function AlarmList({ cluster, act }: { cluster: Cluster; act: (action: Action) => void }) {
   const [all, showAll] = useState(false);
   const status = cluster.status!;
-  const alarms: Alarm[] = [];
+  const alarms: Shown[] = [];
   if (!status.quorate) {
     const missing = status.members.filter((member) => !member.online).map((member) => member.name);
     const text = `No quorum: VMs run on, but none is started or moved. Start ${missing.join(", ") || "the other hosts"}, or repair the network between them.`;
-    alarms.push({ tone: "danger", text, actions: [] });
+    alarms.push({ subject: "no-quorum", tone: "danger", text, actions: [] });
   }
   if (status.disarmed) {
     const { until, reason, by } = status.disarmed;
     const text = `Until ${clock(until)}, the cluster fences no host and starts no VM elsewhere: ${reason} (${by})`;
-    alarms.push({ tone: "warning", text, actions: [ARM] });
+    alarms.push({ subject: "cluster-disarmed", tone: "warning", text, actions: [ARM] });
   }
-  const services = status.services.map((service) => service.name);
-  for (const text of status.alarms) {
+  for (const alarm of alarmsOf(status)) {
     // The time in this one stands still while nothing happens.
-    if (!text.startsWith("the cluster is disarmed")) alarms.push({ tone: "warning", text, actions: actionsOf(text, services) });
+    if (alarm.name === "cluster-disarmed") continue;
+    const subject = [alarm.name, ...alarm.hosts, ...alarm.services].join(" ");
+    alarms.push({ subject, tone: "warning", text: alarm.text, actions: actionsOf(alarm) });
   }
   const notice = status.quorate && untested(status.members);
-  if (notice) alarms.push({ tone: "info", text: notice.text, actions: notice.action ? [notice.action] : [], from: notice.from });
+  if (notice) alarms.push({ subject: "untested", tone: "info", text: notice.text, actions: notice.action ? [notice.action] : [], from: notice.from });
   const shown = all ? alarms : alarms.slice(0, SHOWN);
   return (
     <div class="alarms" role="region" aria-label="What needs you" aria-live="polite">
-      {shown.map(({ tone, text, actions, from }) => (
+      {shown.map(({ subject, tone, text, actions, from }, at) => (
         <Alert
-          // A number in the text may change while a button has the focus.
-          key={text.replace(/\d+/g, "")}
+          // Several alarms can have the same subject.
+          key={`${subject} ${shown.slice(0, at).filter((other) => other.subject === subject).length}`}
           tone={tone}
           title={text}
           actions={

@@ -45,6 +45,14 @@ export interface Service {
   waiting: string | null;
 }
 
+export interface Alarm {
+  name: string;
+  hosts: string[];
+  services: string[];
+  commands: { words: string[]; on: string | null }[];
+  text: string;
+}
+
 export interface Status {
   cluster: string;
   config_version: number;
@@ -59,6 +67,8 @@ export interface Status {
   members: Member[];
   services: Service[];
   alarms: string[];
+  /** An older daemon sends none. */
+  alarm_details?: Alarm[];
   rights: Rights;
 }
 

@@ -9,10 +9,6 @@ export const short = (service: string) => service.replace(/^vm:/, "");
 export const word = (name: string) =>
   /^[\p{L}\p{N}_.+:-]+$/u.test(name) ? name : `'${name.replaceAll("'", String.raw`'\''`)}'`;
 
-/** The name that such a word stands for. */
-export const unquoted = (text: string) =>
-  text.startsWith("'") ? text.slice(1, -1).replaceAll(String.raw`'\''`, "'") : text;
-
 const HOST_WORDS: Record<HostState, string> = {
   unknown: "unknown",
   online: "online",

@@ -62,6 +62,15 @@ const status = () => ({
   members,
   services,
   alarms: ["5 VMs can run on one host only, or on none; see why with: belay vm check"],
+  alarm_details: [
+    {
+      name: "many-vms-unprotected",
+      hosts: [],
+      services: [],
+      commands: [{ words: ["belay", "vm", "check"], on: null }],
+      text: "5 VMs can run on one host only, or on none; see why with: belay vm check",
+    },
+  ],
   rights: "read",
 });
 const event = (index) => ({

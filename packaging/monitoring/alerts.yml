@@ -59,9 +59,10 @@ groups:
           summary: "VMs that should run and cannot: {{ $value }}"
           runbook_url: file://@DOCDIR@/docs/monitoring.md#belayservicewaits
       - alert: BelayAlarm
-        expr: max without (instance) (belay_alarms) > 0
+        expr: max without (instance) (belay_alarms_by_name) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Problems that need an administrator: {{ $value }}"
+          summary: "Alarms with the name {{ $labels.name }}: {{ $value }}"
+          manual: "file://@DOCDIR@/docs/alarms.md#{{ $labels.name }}"
           runbook_url: file://@DOCDIR@/docs/monitoring.md#belayalarm

@@ -7,6 +7,7 @@ mod kinds;
 use crate::name::ServiceName;
 pub use kinds::AlarmKind;
 use serde::{Deserialize, Serialize};
+use std::fmt;
 
 /// Something that needs an administrator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +60,15 @@ pub struct Row {
     pub commands: &'static [&'static str],
     /// The manual's section, in Markdown. Links lead to pages of the book.
     pub manual: &'static str,
+}
+
+impl Row {
+    /// The commands that help, each with whether it must run on the alarm's host.
+    pub fn patterns(self) -> impl Iterator<Item = (&'static str, bool)> {
+        self.commands
+            .iter()
+            .map(|pattern| pattern.strip_prefix("HOST: ").map_or((*pattern, false), |rest| (rest, true)))
+    }
 }
 
 impl Section {
@@ -114,25 +124,31 @@ impl Alarm {
     }
 
     fn with_commands(self) -> Self {
-        let patterns = self.kind().map_or(&[][..], |kind| kind.row().commands);
-        Self { commands: patterns.iter().flat_map(|pattern| self.fill(pattern)).collect(), ..self }
+        let patterns = self.kind().into_iter().flat_map(|kind| kind.row().patterns());
+        Self { commands: patterns.flat_map(|(pattern, there)| self.fill(pattern, there)).collect(), ..self }
     }
 
     /// The command for each host and service that its pattern asks for.
-    fn fill(&self, pattern: &str) -> Vec<Command> {
-        let there = pattern.strip_prefix("HOST: ");
-        let hosts = each_if(pattern.contains("HOST"), &self.hosts);
+    fn fill(&self, pattern: &str, there: bool) -> Vec<Command> {
+        let hosts = each_if(there || pattern.contains("HOST"), &self.hosts);
         let services = each_if(pattern.contains("SERVICE") || pattern.contains("VM"), &self.services);
         let command = |host: Option<&String>, service: Option<&ServiceName>| {
-            let words = there.unwrap_or(pattern).split(' ').map(|word| match (word, host, service) {
+            let words = pattern.split(' ').map(|word| match (word, host, service) {
                 ("HOST", Some(host), _) => host.as_str(),
                 ("SERVICE", _, Some(service)) => service.as_str(),
                 ("VM", _, Some(service)) => service.name(),
                 _ => word,
             });
-            Command { words: words.map(str::to_owned).collect(), on: there.and(host).cloned() }
+            Command { words: words.map(str::to_owned).collect(), on: host.filter(|_| there).cloned() }
         };
         hosts.iter().flat_map(|host| services.iter().map(|service| command(*host, *service))).collect()
+    }
+}
+
+/// The text, after the name under which `belay help` explains it.
+impl fmt::Display for Alarm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.name.is_empty() { f.write_str(&self.text) } else { write!(f, "[{}] {}", self.name, self.text) }
     }
 }
 

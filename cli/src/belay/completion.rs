@@ -17,13 +17,12 @@ use std::time::Duration;
 const ANSWER: Duration = Duration::from_millis(250);
 
 /// Answers the shell if it asks, and ends the process.
-pub(crate) fn answer_shell(belay: fn() -> Command) {
-    let command = || with_names(belay(), "");
-    clap_complete::CompleteEnv::with_factory(command).var("BELAY_COMPLETE").bin("belay").completer("belay").complete();
+pub(super) fn answer_shell(belay: fn() -> Command) {
+    clap_complete::CompleteEnv::with_factory(belay).var("BELAY_COMPLETE").bin("belay").completer("belay").complete();
 }
 
 /// Adds names to the arguments of a command and its subcommands.
-fn with_names(command: Command, parent: &str) -> Command {
+pub(super) fn with_names(command: Command, parent: &str) -> Command {
     let (parent, name) = (parent.to_owned(), command.get_name().to_owned());
     let of_new_thing = name == "add";
     command

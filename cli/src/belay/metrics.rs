@@ -4,6 +4,7 @@
 
 use crate::shared::client::{Client, ClientError, REPLY_TIMEOUT};
 use crate::shared::console::{Console, Failure, json};
+use belay_proto::alarm::AlarmKind;
 use belay_proto::control::{
     EventsParameters, EventsReply, MAX_EVENTS, MemberState, MemberStatus, ServiceStatus, Status,
 };
@@ -82,6 +83,7 @@ fn metrics(known: Option<&(Status, Vec<HistoryEvent>)>) -> Result<String, Failur
     let disarmed = number(&|status| status.disarmed.is_some().into());
     text.one("belay_disarmed", "Whether the cluster is disarmed: no host is fenced.", disarmed);
     text.one("belay_alarms", "Problems that need an administrator.", number(&|status| count(&status.alarms, |_| true)));
+    alarms(&mut text, status)?;
     members(&mut text, status)?;
     services(&mut text, status)?;
     let last = known.and_then(|(_, events)| last_failover(events)).unwrap_or_default();
@@ -96,6 +98,20 @@ fn metrics(known: Option<&(Status, Vec<HistoryEvent>)>) -> Result<String, Failur
         seconds(last.1.0),
     );
     Ok(text.0)
+}
+
+fn alarms(text: &mut Text, status: Option<&Status>) -> Result<(), Failure> {
+    let alarms = status.map(Status::all_alarms).unwrap_or_default();
+    // No status has these two. `belay_quorate` and `belay_hosts_unprotected` say the same.
+    let kinds = AlarmKind::ALL.iter().filter(|kind| !matches!(kind, AlarmKind::NoQuorum | AlarmKind::HostUnprotected));
+    let mut counts: BTreeMap<&str, u64> = kinds.map(|kind| (kind.row().name, 0)).collect();
+    for alarm in &alarms {
+        *counts.entry(if alarm.name.is_empty() { "unnamed" } else { &alarm.name }).or_default() += 1;
+    }
+    let samples = counts.into_iter().map(|(name, count)| Ok((format!("{{name={}}}", json(&name)?), count)));
+    let samples = samples.collect::<Result<Vec<_>, Failure>>()?;
+    text.several("belay_alarms_by_name", "Alarms by name; belay help NAME explains one.", samples);
+    Ok(())
 }
 
 fn members(text: &mut Text, status: Option<&Status>) -> Result<(), Failure> {

@@ -3,7 +3,7 @@
 
 mod ack_fence;
 mod check;
-pub(crate) mod completion;
+mod completion;
 mod config;
 mod disarm;
 mod doctor;
@@ -11,6 +11,7 @@ mod domain;
 mod events;
 mod fence;
 mod fence_device;
+mod help;
 mod import;
 mod init;
 mod invite;
@@ -40,6 +41,7 @@ use crate::shared::request::run_for_cluster;
 use crate::shared::{spans, warning};
 use belay_proto::Request;
 use belay_proto::control::{EventsReply, Status, WhyReply};
+use clap::error::ErrorKind;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -51,6 +53,7 @@ const EXAMPLES: &str = "\
 Examples:
   belay status                          show the state of the cluster
   belay why vm:web1                     show why this VM is where it is
+  belay help alarms                     list the alarms; belay help NAME explains one
   belay events --follow                 show events as they happen
   belay migrate vm:web1 --to node2      move a running VM
   belay clustat -x                      run the command clustat
@@ -151,6 +154,11 @@ pub(crate) fn run(arguments: &[OsString], old: RunOld, console: &mut Console) ->
     let (options, matches) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {
+            if error.kind() == ErrorKind::InvalidSubcommand
+                && let Some(topic) = help::topic(command_line(), arguments)
+            {
+                return help::run(&command_line(), &topic, console);
+            }
             let text = error.render();
             let help = !error.use_stderr();
             let text = if console.colour && help { text.ansi().to_string() } else { text.to_string() };
@@ -246,6 +254,11 @@ fn parse_request(words: &str, status: &Status) -> Result<Request, Failure> {
 /// All commands with their options and help texts.
 pub(crate) fn command_line() -> clap::Command {
     Options::command()
+}
+
+/// Answers a shell that asks for completions, and then ends the process.
+pub(crate) fn answer_shell() {
+    completion::answer_shell(|| help::with_topics(completion::with_names(command_line(), "")));
 }
 
 /// For the fuzz targets: whether `belay` accepts a command line. The first element is its name.

@@ -6,6 +6,7 @@ use crate::shared::names::members_by_id;
 use crate::shared::tables::{Paint, Urgency, members, paint, services, urgency};
 use crate::shared::times::rough;
 use crate::shared::warning;
+use belay_proto::alarm::Alarm;
 use belay_proto::control::{Phase, ServiceStatus, Status};
 use belay_proto::{NodeId, ServiceState, Span};
 use clap::Args;
@@ -24,7 +25,9 @@ const HEALTHY_SHOWN: usize = 20;
 pub(super) struct StatusOptions;
 
 pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
-    let (_, status) = connect(socket)?;
+    let (_, mut status) = connect(socket)?;
+    // Scripts find each alarm there, also those of an older daemon.
+    status.alarm_details = status.all_alarms();
     console.print_result(&status, screen)?;
     Ok(0)
 }
@@ -33,10 +36,15 @@ pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
 pub(super) fn screen(status: &Status, console: &Console) -> String {
     let colour = console.colour;
     let mut out = console.fold(&heading(status, &members_by_id(status), console), 2);
-    if !status.alarms.is_empty() {
+    let alarms = status.all_alarms();
+    if !alarms.is_empty() {
         out.push_str("\nNeeds attention\n");
-        for alarm in &status.alarms {
+        for alarm in &alarms {
             let _ = writeln!(out, "{}", console.fold(&paint(&format!("  ! {alarm}"), Paint::Bad, colour), 4));
+        }
+        if let Some(kind) = alarms.iter().find_map(Alarm::kind) {
+            let _ =
+                writeln!(out, "{}", console.fold(&format!("  More about an alarm: belay help {}", kind.row().name), 4));
         }
     }
     out.push_str("\nMembers\n");

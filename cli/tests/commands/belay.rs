@@ -38,7 +38,7 @@ fn an_old_status_and_one_without_quorum_say_so() {
     status.quorate = false;
     status.phase = Phase::Joining;
     status.age_ms = 125_000;
-    status.alarms.clear();
+    crate::support::set_alarms(&mut status, []);
     status.services.clear();
     snapshot("belay_status_alone", Script::new(status), "belay status");
 }
@@ -169,7 +169,8 @@ fn events_fetches_several_replies_to_show_the_requested_number() {
 fn control_characters_from_the_daemon_do_not_reach_the_terminal() {
     let harmful = "\u{1b}]0;owned\u{7}\u{9b}2J\u{202e}gnp\nvm:web1 is started";
     let mut status = alpha();
-    status.alarms.push(harmful.into());
+    let alarm = belay_proto::alarm::Alarm { name: harmful.into(), text: harmful.into(), ..Default::default() };
+    crate::support::set_alarms(&mut status, [alarm]);
     status.members[0].detail = harmful.into();
     status.members[1].name = harmful.into();
     status.services[0].waiting = Some(harmful.into());
@@ -522,6 +523,9 @@ fn the_shell_completes_the_names_of_hosts_and_vms() {
     assert!(completed(&["belay", "why", "node"]).contains("node2.example.com"));
     assert!(completed(&["belay", "migrate", "gue"]).contains("guest1"));
     assert!(completed(&["belay", "migr"]).contains("migrate"));
+    assert_eq!(completed(&["belay", "help", "host-not-f"]), "host-not-fenced");
+    assert_eq!(completed(&["belay", "help", "ala"]), "alarms");
+    assert_eq!(completed(&["belay", "help", "migrate"]), "migrate");
 }
 
 #[test]

@@ -38,7 +38,7 @@ fn an_edit_in_place_is_shown_and_applied_on_all_hosts() {
 #[test]
 fn an_edit_in_place_is_reverted() {
     let hosts = Hosts::start();
-    let alarm = || hosts.run(1, "belay status").out.contains("cluster.conf was edited on this host");
+    let alarm = || hosts.run(1, "belay status").out.contains("[config-edited] cluster.conf was edited on this host");
     hosts.write(1, "<cluster");
     hosts.until("the alarm", alarm);
     let reverted = hosts.run(1, "belay config revert");

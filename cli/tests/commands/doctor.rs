@@ -2,9 +2,10 @@
 
 use crate::hosts::{CONF, Hosts};
 use crate::simulate::ROOMY;
-use crate::support::{Script, TestCluster, alpha, binary, run, said};
+use crate::support::{Script, TestCluster, alpha, binary, run, said, set_alarms};
 use belay_engine::rehearsal::Rehearsal;
 use belay_proto::NodeId;
+use belay_proto::alarm::AlarmKind;
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::control::{CheckReport, ChecksReply};
 use std::collections::BTreeSet;
@@ -36,6 +37,18 @@ fn problems_are_listed_by_subject_with_the_commands_that_solve_them() {
     let found: serde_json::Value = serde_json::from_str(&output.out).unwrap();
     let texts = found["problems"].as_array().unwrap().iter().filter(|problem| problem["text"] == migration);
     assert_eq!((output.status, texts.count()), (3, 1));
+}
+
+#[test]
+fn an_alarm_is_left_out_by_its_name_and_not_by_its_words() {
+    let mut status = alpha();
+    let hidden = AlarmKind::MigrationBroken.alarm("other words");
+    set_alarms(&mut status, [hidden, AlarmKind::VmDown.alarm("see why with: belay why")]);
+    let snapshot = Rehearsal::cold(ROOMY, &BTreeSet::new()).unwrap().0.state().snapshot();
+    let world = TestCluster::new(Script { snapshot, ..Script::new(status) });
+    let found: serde_json::Value = serde_json::from_str(&run(world.socket(), 100, "belay doctor --json").out).unwrap();
+    let alarms = found["problems"].as_array().unwrap().iter().filter(|problem| problem["subject"] == "alarms");
+    assert_eq!(alarms.map(|problem| &problem["alarm"]).collect::<Vec<_>>(), ["vm-down"]);
 }
 
 #[test]

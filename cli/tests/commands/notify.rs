@@ -2,6 +2,7 @@
 
 use crate::support::{NOW, Script, TestCluster, alpha, binary, event, said};
 use belay_proto::Timestamp;
+use belay_proto::alarm::AlarmKind;
 use belay_proto::history::{EventKind, HistoryEvent, Severity};
 use serde_json::Value;
 use std::fs::{self, Permissions};
@@ -55,13 +56,15 @@ fn receive(listener: &TcpListener, secret: &str) -> Value {
 #[test]
 fn a_test_message_takes_all_ways_and_says_which_one_failed() {
     let mut status = alpha();
-    status.alarms = vec!["a \"quote\", a \\ and an ä".to_owned()];
+    crate::support::set_alarms(&mut status, [AlarmKind::HostMissing.alarm("a \"quote\", a \\ and an ä").on(["node3"])]);
     let world = TestCluster::new(Script::new(status));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}/s3cret", listener.local_addr().unwrap());
     let server = thread::spawn(move || receive(&listener, "s3cret"));
     let mut command = notify(&world, &address);
     script(&world.folder.path().join("hooks/broken"), "exit 3");
+    let names = world.folder.path().join("names");
+    script(&world.folder.path().join("hooks/names"), &format!("echo $BELAY_ALARMS > {}", names.display()));
     let output = said(&command.arg("--test").output().unwrap());
     let (folder, out) = (world.folder.path(), &output.out);
     assert_eq!(output.status, 1, "{output}");
@@ -69,6 +72,8 @@ fn a_test_message_takes_all_ways_and_says_which_one_failed() {
     assert!(out.contains("broken: FAILED: failed with exit status: 3; run the program by hand\n"), "{output}");
     let message = server.join().unwrap();
     assert_eq!(message["to_do"][0], "a \"quote\", a \\ and an ä");
+    assert_eq!(message["alarms"][0]["commands"][0]["on"], "node3");
+    assert_eq!(fs::read_to_string(names).unwrap(), "host-missing\n");
     assert_eq!(message, serde_json::from_slice::<Value>(&fs::read(folder.join("message")).unwrap()).unwrap());
     let mail = fs::read_to_string(folder.join("mail")).unwrap();
     let (head, body) = mail.split_once("\n\n").unwrap();

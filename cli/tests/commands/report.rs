@@ -1,6 +1,7 @@
 //! `belay report`.
 
 use crate::support::{Script, TestCluster, alpha, binary, event, said};
+use belay_proto::alarm::AlarmKind;
 use belay_proto::history::Severity;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -14,7 +15,8 @@ const CONF: &str = r#"<cluster name="alpha" config_version="7"><!-- s3cret --><c
 #[test]
 fn a_report_has_what_a_bug_report_needs_and_no_password() {
     let mut status = alpha();
-    status.alarms = vec!["the agent says: s3cret\"&1 is wrong".to_owned()];
+    let alarm = AlarmKind::FenceDeviceFails.alarm("the agent says: s3cret\"&1 is wrong");
+    crate::support::set_alarms(&mut status, [alarm]);
     let definition = "<domain><name>web1</name><devices><graphics passwd='vnc-s3cret'/></devices></domain>";
     let script =
         Script { events: vec![event(1, "failed with vnc-s3cret", None, Severity::Error)], ..Script::new(status) };

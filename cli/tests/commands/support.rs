@@ -2,6 +2,7 @@
 
 use belay_cli::console::Console;
 use belay_proto::agent::{DomainDefinition, Objections};
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{
     ChecksReply, DefinitionReply, HostVerdict, MAX_EVENTS, MemberState, MemberStatus, Phase, ServiceStatus, Status,
     SubmitParameters, Verdict, WhyReply,
@@ -18,6 +19,8 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use tokio::runtime::Runtime;
 use tokio::sync::{broadcast, mpsc};
+
+const NOT_FENCED: &str = "node3.example.com cannot be fenced: check its BMC, or: belay ack-fence node3";
 
 /// Tue Mar  6 10:15:02 2012 UTC.
 pub(crate) const NOW: Timestamp = Timestamp(1_331_028_902_000);
@@ -95,9 +98,15 @@ pub(crate) fn alpha() -> Status {
         locked: false,
         disarmed: None,
         quorum_device: None,
-        alarms: vec!["node3.example.com cannot be fenced: check its BMC, or: belay ack-fence node3".to_owned()],
+        alarms: vec![NOT_FENCED.to_owned()],
+        alarm_details: vec![AlarmKind::HostNotFenced.alarm(NOT_FENCED).on(["node3.example.com"])],
         rights: belay_proto::control::Rights::Configure,
     }
+}
+
+pub(crate) fn set_alarms(status: &mut Status, alarms: impl IntoIterator<Item = Alarm>) {
+    status.alarm_details = alarms.into_iter().collect();
+    status.alarms = status.alarm_details.iter().map(|alarm| alarm.text.clone()).collect();
 }
 
 pub(crate) fn event(index: u64, text: &str, cause: Option<u64>, severity: Severity) -> HistoryEvent {

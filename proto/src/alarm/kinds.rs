@@ -36,7 +36,7 @@ Urgent {
         "Make sure that the host is off, then confirm it. Afterwards add a device: `belay fence-device add --help`."
     NoQuorum "no-quorum" "A host has no quorum" ["belay doctor"]
         "Its VMs run on, but it starts none. Start the missing hosts, or repair the network between them. Only \
-         [messages](notifications.md) have this name. The status says it in its first line, and in `quorate`."
+         [messages](monitoring.md#messages) have this name. The status says it in its first line, and in `quorate`."
     RingSilent "ring-silent" "Corosync delivers nothing" ["belay doctor"]
         "The cluster stands still, and [the status is old](status.md#how-old-a-status-is). Run `belay doctor` on each host. \
          Jumbo frames that a switch drops are one cause."
@@ -119,7 +119,7 @@ Host {
         "Hosts have problems that do no harm before a host fails. `belay doctor` lists them."
     HostUnprotected "host-unprotected" "The VMs of a host would not fail over" ["belay doctor"]
         "Belay could not prove that this host is off, if it were lost. Set up and test its [fencing](fencing.md). Only \
-         [messages](notifications.md) have this name. The status says it beside the host, and in `unprotected`."
+         [messages](monitoring.md#messages) have this name. The status says it beside the host, and in `unprotected`."
     HostMissing "host-missing" "A host has been missing for ten minutes" ["HOST: systemctl start belayd"]
         "Switch it on, or start `belayd` there. If it will not return: [replace it](replace-host.md)."
     HostStaysOff "host-stays-off" "A fenced host could not be switched on again" []

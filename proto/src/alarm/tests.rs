@@ -28,3 +28,25 @@ fn an_alarm_of_a_newer_daemon_is_read_and_keeps_its_commands() {
     let alarm: Alarm = serde_json::from_str(text).unwrap();
     assert_eq!((alarm.kind(), alarm.commands), (None, vec![command(&["howl"], None)]));
 }
+
+/// Scripts and rules for alerts use these names. Add each new one, and never change one.
+const NAMES: &str = "
+    authkey-differs authkey-missing cluster-disarmed cluster-shuts-down config-edited config-refused
+    corosync-conf-differs corosync-conf-not-used corosync-conf-outdated decision-refused definition-differs
+    definition-missing disabled-vm-runs failed-vm-has-copy failover-at-risk fence-device-fails fence-method-wrong
+    frozen-guest-stands-still frozen-vm-has-copy guest-disk-failed guest-disk-full guest-held guest-panicked
+    guest-paused guest-sleeps host-cannot-read-state host-cut-off host-has-first-release host-is-older host-left-out
+    host-lost-state host-missing host-not-fenced host-not-unfenced host-stays-off host-unprotected hypervisor-silent
+    lock-manager-failed lock-manager-problem many-vms-unprotected migration-broken no-fence-method no-quorum
+    removed-host-runs renewal-failed ring-silent second-host-awaited service-state-lost services-locked
+    snapshots-refused state-lost stopped-vm-runs storage-hangs store-not-writable store-too-new too-few-daemons
+    vm-breaks-rule vm-down vm-files-on-one-host vm-frozen-by-belay vm-left-cluster vm-not-stopped vm-runs-twice
+    vm-unprotected vms-conflict";
+
+#[test]
+fn no_name_changes_and_none_is_there_twice() {
+    let mut names: Vec<&str> = AlarmKind::ALL.iter().map(|kind| kind.row().name).collect();
+    names.sort_unstable();
+    assert_eq!(names, NAMES.split_whitespace().collect::<Vec<_>>());
+    assert!(names.iter().all(|name| name.chars().all(|c| c.is_ascii_lowercase() || c == '-')));
+}

@@ -7,6 +7,7 @@ use crate::shared::paths::path_from;
 use belay_config::model::Notifications;
 use belay_proto::ServiceName;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -105,10 +106,22 @@ impl Way {
                 let plain =
                     |name: &String| name.parse::<ServiceName>().map_or_else(|_| name.clone(), |name| name.shown());
                 let services: Vec<String> = message.services.iter().map(plain).collect();
-                run(command.env("BELAY_SERVICES", services.join(" ")), &json)
+                let alarms = message.alarms.iter().map(|alarm| alarm.name.as_str()).filter(|name| !name.is_empty());
+                command.env("BELAY_ALARMS", Vec::from_iter(alarms.collect::<BTreeSet<_>>()).join(" "));
+                run(command.env("BELAY_SERVICES", fitting(&services).join(" ")), &json)
             }
         }
     }
+}
+
+/// The first names that fit into a variable. Linux starts no program with one of more than 128 KiB.
+fn fitting(names: &[String]) -> &[String] {
+    let mut bytes = 0;
+    let fits = |name: &&String| {
+        bytes += name.len() + 1;
+        bytes <= 100_000
+    };
+    names.split_at(names.iter().take_while(fits).count()).0
 }
 
 /// Runs a program with this input. What it prints goes to the journal, or to the terminal.

@@ -5,12 +5,13 @@ use crate::shared::checks::several;
 use crate::shared::names::{self, members_by_id};
 use crate::shared::tables::service_word;
 use crate::shared::times::clock;
+use belay_proto::alarm::Alarm;
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus, Status};
 use belay_proto::text::word;
 use belay_proto::{NodeId, ServiceName, ServiceState, Timestamp};
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 /// How many VMs that died are listed one by one.
@@ -47,22 +48,56 @@ pub(super) struct Message {
     pub(super) to_do: Vec<String>,
     pub(super) hosts: Vec<String>,
     pub(super) services: Vec<String>,
+    /// The alarms whose texts are the last items of `to_do`.
+    #[serde(default)]
+    pub(super) alarms: Vec<Alarm>,
 }
 
 impl Message {
     /// A message without hosts and services.
-    pub(super) fn new(id: String, kind: Kind, status: &Status, summary: String, to_do: Vec<String>) -> Self {
+    pub(super) fn new(id: String, kind: Kind, status: &Status, summary: String, alarms: Vec<Alarm>) -> Self {
         let (cluster, time) = (status.cluster.clone(), status.time);
-        Self { id, kind, cluster, time, summary, text: String::new(), to_do, hosts: Vec::new(), services: Vec::new() }
+        let to_do = alarms.iter().map(|alarm| alarm.text.clone()).collect();
+        Self {
+            id,
+            kind,
+            cluster,
+            time,
+            summary,
+            text: String::new(),
+            to_do,
+            hosts: Vec::new(),
+            services: Vec::new(),
+            alarms,
+        }
+    }
+
+    /// A message about alarms that stay, with their hosts and services.
+    pub(super) fn about_alarms(id: String, status: &Status, alarms: Vec<Alarm>) -> Self {
+        let summary = match alarms.as_slice() {
+            [only] => only.text.clone(),
+            several => format!("{} problems need an administrator", several.len()),
+        };
+        let hosts: BTreeSet<String> = alarms.iter().flat_map(|alarm| &alarm.hosts).cloned().collect();
+        let services: BTreeSet<String> =
+            alarms.iter().flat_map(|alarm| &alarm.services).map(ToString::to_string).collect();
+        let (hosts, services) = (Vec::from_iter(hosts), Vec::from_iter(services));
+        Self { hosts, services, ..Self::new(id, Kind::Problem, status, summary, alarms) }.with_text(String::new())
     }
 
     /// Writes the text: the details, and what to do.
     pub(super) fn with_text(mut self, mut text: String) -> Self {
         if !self.to_do.is_empty() {
             text.push_str("\nWhat you must do:\n");
-            for action in &self.to_do {
+            for action in self.to_do.iter().take(self.to_do.len().saturating_sub(self.alarms.len())) {
                 let _ = writeln!(text, "* {action}");
             }
+            for alarm in &self.alarms {
+                let _ = writeln!(text, "* {alarm}");
+            }
+        }
+        if let Some(kind) = self.alarms.iter().find_map(Alarm::kind) {
+            let _ = writeln!(text, "More about an alarm: belay help {}", kind.row().name);
         }
         let _ = writeln!(text, "\nCluster {}. Details: belay status, belay events", self.cluster);
         self.text = text;
@@ -70,12 +105,12 @@ impl Message {
     }
 }
 
-/// Describes a failover. `problems` are new alarms.
+/// Describes a failover. `alarms` are the new ones.
 pub(super) fn about_failover(
     failover: &Failover,
     over: bool,
     status: &Status,
-    problems: Vec<String>,
+    alarms: Vec<Alarm>,
     zone: &TimeZone,
 ) -> Message {
     let hosts: Vec<&MemberStatus> = failover.failed_hosts(status).collect();
@@ -91,10 +126,10 @@ pub(super) fn about_failover(
         let _ = writeln!(details, "The same for {more} more VMs.");
     }
     let down: Vec<&ServiceStatus> = failover.services(status).filter(|service| !runs(service)).collect();
-    let to_do = down.iter().filter_map(|service| action(service)).chain(problems).collect();
     let (id, kind) = if over { ("over", Kind::Failed) } else { ("open", Kind::Failing) };
     let summary = summary(&hosts, failover, down.len());
-    let mut message = Message::new(format!("{}-{id}", failover.first), kind, status, summary, to_do);
+    let mut message = Message::new(format!("{}-{id}", failover.first), kind, status, summary, alarms);
+    message.to_do.splice(0..0, down.iter().filter_map(|service| action(service)));
     message.time = failover.began;
     message.hosts = hosts.iter().map(|host| host.name.clone()).collect();
     message.services = failover.services.keys().map(ToString::to_string).collect();

@@ -3,6 +3,7 @@
 use super::message::{Kind, Message};
 use super::watch::Watch;
 use belay_engine::rehearsal::{Played, Rehearsal, SimulatedEvent};
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{Phase, Status};
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
 use belay_proto::{ClusterRequest, NodeId, Span, Timestamp};
@@ -28,7 +29,7 @@ fn cluster() -> Rehearsal {
 fn status(of: &Rehearsal, me: u32, events: &[HistoryEvent]) -> Status {
     let (state, me) = (of.state(), NodeId(me));
     let mut alarms = state.alarms();
-    alarms.retain(|alarm| !alarm.contains("has been missing"));
+    alarms.retain(|alarm| !alarm.is(AlarmKind::HostMissing));
     Status {
         cluster: "alpha".to_owned(),
         config_version: 1,
@@ -46,7 +47,8 @@ fn status(of: &Rehearsal, me: u32, events: &[HistoryEvent]) -> Status {
         services: state.service_statuses(),
         quorum_device: None,
         rights: belay_proto::control::Rights::Read,
-        alarms,
+        alarms: alarms.iter().map(|alarm| alarm.text.clone()).collect(),
+        alarm_details: alarms,
     }
 }
 
@@ -179,12 +181,13 @@ fn a_vm_that_dies_again_and_again_does_not_fill_a_mailbox() {
 }
 
 #[test]
-fn a_problem_that_stays_is_told_once() {
+fn a_problem_of_an_older_daemon_that_stays_is_told_once() {
     let cluster = cluster();
     let mut host = Host::new(1, &cluster);
     let mut look = |seconds: u64, alarm: Option<&str>| {
         host.now = host.now + Span::seconds(seconds);
-        let status = Status { alarms: alarm.map(str::to_owned).into_iter().collect(), ..status(&cluster, 1, &[]) };
+        let alarms = alarm.map(str::to_owned).into_iter().collect();
+        let status = Status { alarms, alarm_details: Vec::new(), ..status(&cluster, 1, &[]) };
         let messages = host.watch.look(&[], &status, host.now, &TimeZone::UTC);
         messages.into_iter().map(|message| message.summary).collect::<Vec<_>>()
     };
@@ -205,4 +208,69 @@ fn without_quorum_each_host_sends() {
         let sent = look(130);
         assert!(sent[0].summary.starts_with(&format!("node{} has no quorum", host.id)), "{sent:?}");
     }
+}
+
+impl Host {
+    /// The messages when it sees these alarms for five minutes. Without `names`, an older daemon answers.
+    fn sees(&mut self, cluster: &Rehearsal, alarms: &[Alarm], names: bool) -> Vec<Message> {
+        let texts = alarms.iter().map(|alarm| alarm.text.clone()).collect();
+        let alarm_details = if names { alarms.to_vec() } else { Vec::new() };
+        let status = Status { alarms: texts, alarm_details, ..status(cluster, self.id, &[]) };
+        let look = |_| {
+            self.now = self.now + Span::seconds(30);
+            self.watch.look(&[], &status, self.now, &TimeZone::UTC)
+        };
+        (0..10).flat_map(look).collect()
+    }
+}
+
+fn down(vm: &str, why: &str) -> Alarm {
+    AlarmKind::VmDown.alarm(format!("{vm} is down: {why}")).on(["node2"]).of([&vm.parse().unwrap()])
+}
+
+#[test]
+fn an_alarm_is_the_same_while_its_name_and_subject_are() {
+    let cluster = cluster();
+    let mut host = Host::new(1, &cluster);
+    let sent = host.sees(&cluster, &[down("vm:a", "no room")], true);
+    let [message] = sent.as_slice() else { panic!("{sent:#?}") };
+    assert_eq!((message.hosts.join(" "), message.services.join(" ")), ("node2".to_owned(), "vm:a".to_owned()));
+    assert_eq!((&message.alarms, &message.to_do), (&vec![down("vm:a", "no room")], &vec![message.summary.clone()]));
+    assert!(message.text.contains("* [vm-down] vm:a is down: no room\nMore about an alarm: belay help vm-down\n"));
+    assert_eq!(host.sees(&cluster, &[down("vm:a", "its disk is gone")], true), []);
+    let sent = host.sees(&cluster, &[down("vm:a", "no room"), down("vm:b", "no room")], true);
+    assert!(sent.len() == 1 && sent[0].services == ["vm:b"], "{sent:#?}");
+}
+
+#[test]
+fn new_alarms_with_the_same_name_and_subject_are_all_in_the_message() {
+    let cluster = cluster();
+    let alarms = ["bmc", "pdu"].map(|device| AlarmKind::FenceDeviceFails.alarm(device).on(["node2"]));
+    let sent = Host::new(1, &cluster).sees(&cluster, &alarms, true);
+    assert!(sent.len() == 1 && sent[0].to_do == ["bmc", "pdu"], "{sent:#?}");
+}
+
+#[test]
+fn an_alarm_is_not_told_again_when_the_daemon_has_another_version() {
+    let (cluster, alarms) = (cluster(), [down("vm:a", "no room")]);
+    for first in [false, true] {
+        let mut host = Host::new(1, &cluster);
+        assert_eq!(host.sees(&cluster, &alarms, first).len(), 1);
+        assert_eq!(host.sees(&cluster, &alarms, !first), []);
+        assert_eq!(host.sees(&cluster, &alarms, first), []);
+    }
+}
+
+#[test]
+fn the_memory_of_the_version_without_names_still_counts() {
+    let cluster = cluster();
+    let mut host = Host::new(1, &cluster);
+    let told = serde_json::json!({"since": 1, "gone": null, "witnesses": [1], "told": true});
+    let texts = super::watch::problems(&status(&cluster, 1, &[])).into_iter().map(|alarm| alarm.text);
+    let problems: serde_json::Map<_, _> =
+        texts.chain(["vm:a is down: no room".to_owned()]).map(|text| (text, told.clone())).collect();
+    let memory =
+        serde_json::json!({"seen": null, "failovers": [], "problems": problems, "outbox": [], "told_of_vms": null});
+    host.watch = serde_json::from_value(memory).unwrap();
+    assert_eq!(host.sees(&cluster, &[down("vm:a", "no room")], true), []);
 }

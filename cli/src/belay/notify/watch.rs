@@ -5,10 +5,11 @@
 //! id. A host that was away or has just booted does not know the matter, and sends nothing.
 
 use super::failover::Failover;
-use super::message::{Kind, Message, about_failover, runs};
+use super::message::{Message, about_failover, runs};
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{MemberStatus, Status};
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
-use belay_proto::{NodeId, Span, Timestamp, hash};
+use belay_proto::{NodeId, ServiceName, Span, Timestamp, hash};
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +33,7 @@ pub(super) struct Watch {
     seen: Option<EventId>,
     /// Those that are not over. The last one takes new failures until there is a message about it.
     failovers: Vec<Failover>,
+    /// By their [`key`].
     problems: BTreeMap<String, Problem>,
     outbox: Vec<Ready>,
     /// When the last message about VMs that run again was ready.
@@ -45,6 +47,9 @@ struct Problem {
     gone: Option<Timestamp>,
     witnesses: BTreeSet<NodeId>,
     told: bool,
+    /// Its key if the daemon is replaced by an older one.
+    #[serde(default)]
+    gist: String,
 }
 
 /// A message, and the hosts that may send it.
@@ -158,38 +163,52 @@ impl Watch {
 
     /// Updates since when there are which problems.
     fn note_problems(&mut self, status: &Status, now: Timestamp) {
-        let present: BTreeSet<String> = problems(status).iter().map(|problem| gist(problem)).collect();
-        for (gist, problem) in &mut self.problems {
-            problem.gone = if present.contains(gist) { None } else { problem.gone.or(Some(now)) };
+        let present: BTreeMap<String, Alarm> = problems(status).into_iter().map(|alarm| (key(&alarm), alarm)).collect();
+        for (key, alarm) in &present {
+            if let Some(problem) = self.remembered_otherwise(key, alarm) {
+                self.problems.insert(key.clone(), problem);
+            }
+        }
+        for (key, problem) in &mut self.problems {
+            problem.gone = if present.contains_key(key) { None } else { problem.gone.or(Some(now)) };
         }
         self.problems.retain(|_, problem| problem.gone.is_none_or(|gone| problem.told && now.since(gone) < SAME));
-        for gist in present {
-            let new = || Problem { since: now, gone: None, witnesses: online(status), told: false };
-            self.problems.entry(gist).or_insert_with(new);
+        for (key, alarm) in present {
+            let new =
+                || Problem { since: now, gone: None, witnesses: online(status), told: false, gist: String::new() };
+            self.problems.entry(key).or_insert_with(new).gist = gist(&alarm.text);
         }
     }
 
+    /// Takes out a problem that is known from a daemon of another version: without its name, or with it.
+    fn remembered_otherwise(&mut self, key: &str, alarm: &Alarm) -> Option<Problem> {
+        if self.problems.contains_key(key) {
+            return None;
+        }
+        let former = if alarm.name.is_empty() {
+            self.problems.iter().find(|(_, problem)| problem.gist == key)?.0.clone()
+        } else {
+            gist(&alarm.text)
+        };
+        self.problems.remove(&former)
+    }
+
     /// Those of the present problems that no message had so far. They count as told now.
-    fn not_told(&mut self, mut problems: Vec<String>) -> Vec<String> {
-        problems.retain(|text| {
-            let problem = self.problems.get_mut(&gist(text));
-            problem.is_some_and(|problem| !std::mem::replace(&mut problem.told, true))
-        });
-        problems
+    fn not_told(&mut self, mut alarms: Vec<Alarm>) -> Vec<Alarm> {
+        alarms.retain(|alarm| self.problems.get(&key(alarm)).is_some_and(|problem| !problem.told));
+        for alarm in &alarms {
+            self.problems.entry(key(alarm)).and_modify(|problem| problem.told = true);
+        }
+        alarms
     }
 
     fn review_problems(&mut self, status: &Status, now: Timestamp) {
         let stays = |(_, problem): &(&String, &Problem)| !problem.told && now.since(problem.since) >= STAYS;
-        let Some((gist, problem)) = self.problems.iter().find(stays) else { return };
+        let Some((key, problem)) = self.problems.iter().find(stays) else { return };
         // A problem that returns on another day has another id.
-        let id = format!("problem-{:x}-{}", hash::of(gist.as_bytes()), status.time.0 / SAME.0);
+        let id = format!("problem-{:x}-{}", hash::of(key.as_bytes()), status.time.0 / SAME.0);
         let witnesses = problem.witnesses.clone();
-        let new = self.not_told(problems(status));
-        let summary = match new.as_slice() {
-            [only] => only.clone(),
-            several => format!("{} problems need an administrator", several.len()),
-        };
-        let message = Message::new(id, Kind::Problem, status, summary, new).with_text(String::new());
+        let message = Message::about_alarms(id, status, self.not_told(problems(status)));
         self.outbox.push(Ready { message, witnesses, since: now });
     }
 }
@@ -201,22 +220,34 @@ fn online(status: &Status) -> BTreeSet<NodeId> {
 }
 
 /// What is wrong now.
-fn alarms(status: &Status) -> Vec<String> {
+fn alarms(status: &Status) -> Vec<Alarm> {
     let me = status.members.iter().find(|member| member.local).map_or("this host", |member| &member.name);
     let no_quorum =
         format!("{me} has no quorum and starts no VMs: start the missing hosts, or repair the network between them");
-    let no_quorum = (!status.quorate).then_some(no_quorum);
-    no_quorum.into_iter().chain(status.alarms.iter().cloned()).collect()
+    let no_quorum = (!status.quorate).then(|| AlarmKind::NoQuorum.alarm(no_quorum).on([me]));
+    no_quorum.into_iter().chain(status.all_alarms()).collect()
 }
 
 /// All that needs an administrator: what is wrong now, and what will be when a host fails.
-pub(super) fn problems(status: &Status) -> Vec<String> {
-    let unprotected =
-        |member: &MemberStatus| Some(format!("{} is unprotected: {}", member.name, member.unprotected.as_ref()?));
+pub(super) fn problems(status: &Status) -> Vec<Alarm> {
+    let unprotected = |member: &MemberStatus| {
+        let text = format!("{} is unprotected: {}", member.name, member.unprotected.as_ref()?);
+        Some(AlarmKind::HostUnprotected.alarm(text).on([&member.name]))
+    };
     alarms(status).into_iter().chain(status.members.iter().filter_map(unprotected)).collect()
 }
 
-/// A problem without the numbers in it, which may change while it is the same one.
+/// What stays the same while it is the same alarm: its name, hosts and services. An older daemon sends only texts.
+fn key(alarm: &Alarm) -> String {
+    if alarm.name.is_empty() {
+        return gist(&alarm.text);
+    }
+    let services = alarm.services.iter().map(ServiceName::as_str);
+    let subject: BTreeSet<&str> = alarm.hosts.iter().map(String::as_str).chain(services).collect();
+    format!("{}\n{}", alarm.name, Vec::from_iter(subject).join("\n"))
+}
+
+/// A text without the numbers in it, which may change while it is the same alarm.
 fn gist(problem: &str) -> String {
     let number = |word: &&str| word.starts_with(|c: char| c.is_ascii_digit());
     problem.split_whitespace().filter(|word| !number(word)).collect::<Vec<_>>().join(" ")

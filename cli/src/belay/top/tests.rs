@@ -2,6 +2,7 @@
 
 use super::draw;
 use super::view::{Effect, Event, View};
+use belay_proto::alarm::AlarmKind;
 use belay_proto::control::{MemberState, MemberStatus, Phase, ServiceStatus, Status};
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
 use belay_proto::{Index, NodeId, NodeMode, OwnershipEpoch, ServiceState, Span, Term, Timestamp};
@@ -9,6 +10,8 @@ use jiff::tz::TimeZone;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+
+const NOT_FENCED: &str = "node3.example.com cannot be fenced: check its BMC, or: belay ack-fence node3";
 
 const NOW: Timestamp = Timestamp(1_331_028_902_000);
 
@@ -76,7 +79,8 @@ fn view() -> View {
         ],
         services: (1..=20).map(service).collect(),
         quorum_device: None,
-        alarms: vec!["node3.example.com cannot be fenced: check its BMC, or: belay ack-fence node3".to_owned()],
+        alarms: vec![NOT_FENCED.to_owned()],
+        alarm_details: vec![AlarmKind::HostNotFenced.alarm(NOT_FENCED).on(["node3.example.com"])],
         rights: belay_proto::control::Rights::default(),
     };
     let event = |part, severity, text: &str| HistoryEvent {

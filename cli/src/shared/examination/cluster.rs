@@ -10,6 +10,7 @@ use crate::shared::times::rough;
 use crate::shared::{simulation, warning};
 use belay_engine::rehearsal::{Loss, Rehearsal, survival};
 use belay_engine::state::State;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::check::FindingKind;
 use belay_proto::control::{CheckReport, ChecksReply, MemberState, MemberStatus, Status, Unprotected};
 use belay_proto::{NodeId, Span};
@@ -40,7 +41,7 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
     problems.extend(of_members(&status));
     problems.extend(without_a_host(&state, &results.unprotected));
     let found: Vec<Problem> = results.findings.iter().map(|report| of_report(report, &status)).collect();
-    problems.extend(alarms(&status, &found));
+    problems.extend(alarms(&status));
     let is_complete = status.quorate && silent.is_none() && results.waiting_for.is_empty();
     let mut fine = if is_complete { fine(&found) } else { Vec::new() };
     let has_keys = |member: &MemberStatus| state.corosync_file(member.id).is_some_and(|file| file.migration_keys);
@@ -112,10 +113,22 @@ fn without_a_host(state: &State, unprotected: &[Unprotected]) -> Vec<Problem> {
     survival.losses.into_iter().filter_map(problem).collect()
 }
 
-/// The alarms that are not about a finding.
-fn alarms(status: &Status, found: &[Problem]) -> Vec<Problem> {
-    let shown = |alarm: &str| alarm.contains("see why with: belay") || found.iter().any(|p| alarm.contains(&p.text));
-    status.alarms.iter().filter(|alarm| !shown(alarm)).map(|alarm| Problem::new("alarms", alarm)).collect()
+/// The alarms that no other subject shows.
+fn alarms(status: &Status) -> impl Iterator<Item = Problem> {
+    let shown = [
+        AlarmKind::RingSilent,
+        AlarmKind::VmsConflict,
+        AlarmKind::LockManagerProblem,
+        AlarmKind::MigrationBroken,
+        AlarmKind::FailoverAtRisk,
+        AlarmKind::VmUnprotected,
+        AlarmKind::ManyVmsUnprotected,
+    ];
+    let others = status.all_alarms().into_iter().filter(move |alarm| !shown.iter().any(|kind| alarm.is(*kind)));
+    others.map(|Alarm { name, text, .. }| Problem {
+        alarm: (!name.is_empty()).then_some(name),
+        ..Problem::new("alarms", text)
+    })
 }
 
 fn of_report(report: &CheckReport, status: &Status) -> Problem {
@@ -124,6 +137,7 @@ fn of_report(report: &CheckReport, status: &Status) -> Problem {
     let hosts = report.hosts.iter().filter(|_| finding.kind != FindingKind::Conflict);
     Problem {
         subject: subject(finding.kind),
+        alarm: None,
         hosts: hosts.map(|host| names(&[*host], status)).collect(),
         vms: report.vms.clone(),
         text: finding.text.clone(),

@@ -27,6 +27,8 @@ const NEED: FindingKind = FindingKind::Definition;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Problem {
     pub(crate) subject: &'static str,
+    /// The name of the alarm, if it is one.
+    pub(crate) alarm: Option<String>,
     /// The hosts where it was found; none if it concerns the whole cluster.
     pub(crate) hosts: Vec<String>,
     pub(crate) vms: Vec<String>,
@@ -40,7 +42,7 @@ pub(crate) struct Problem {
 impl Problem {
     /// A problem of the whole cluster, or of the host that runs the command.
     pub(crate) fn new(subject: &'static str, text: impl Into<String>) -> Self {
-        Self { subject, hosts: Vec::new(), vms: Vec::new(), text: text.into(), fix: None, safe: false }
+        Self { subject, alarm: None, hosts: Vec::new(), vms: Vec::new(), text: text.into(), fix: None, safe: false }
     }
 
     pub(super) fn fixed_by(self, command: impl Into<String>) -> Self {
@@ -66,7 +68,7 @@ pub(crate) fn fine(problems: &[Problem]) -> Vec<&'static str> {
 /// The problems by subject.
 pub(crate) fn list(problems: &[Problem]) -> String {
     let (mut out, mut last) = (String::new(), "");
-    for Problem { subject, hosts, vms, text, fix, .. } in problems {
+    for Problem { subject, alarm, hosts, vms, text, fix, .. } in problems {
         if *subject != last {
             let gap = if last.is_empty() { "" } else { "\n" };
             let _ = writeln!(out, "{gap}{subject}");
@@ -79,6 +81,9 @@ pub(crate) fn list(problems: &[Problem]) -> String {
         if let Some(fix) = fix {
             let there = if hosts.is_empty() { "" } else { " there" };
             let _ = writeln!(out, "    run{there}: {fix}");
+        }
+        if let Some(alarm) = alarm {
+            let _ = writeln!(out, "    more: belay help {alarm}");
         }
     }
     out

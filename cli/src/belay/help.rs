@@ -1,0 +1,91 @@
+//! `belay help ALARM` and `belay help alarms`: the manual's sections about alarms. clap answers `belay help COMMAND`.
+
+use crate::shared::console::{Console, Failure};
+use belay_config::nearest;
+use belay_proto::alarm::{AlarmKind, Row};
+use belay_proto::value::visible;
+use clap::Command;
+use std::ffi::OsString;
+use std::fmt::Write;
+
+/// The topic that lists all alarms.
+const ALL: &str = "alarms";
+
+/// The words that may follow `belay help`, besides commands.
+fn topics<'a>() -> impl Iterator<Item = &'a str> {
+    AlarmKind::ALL.iter().map(|kind| kind.row().name).chain([ALL])
+}
+
+/// The command line for a shell that completes it.
+pub(super) fn with_topics(mut belay: Command) -> Command {
+    belay.build();
+    belay.mut_subcommand("help", |help| help.subcommands(topics().map(Command::new)))
+}
+
+/// The word after `belay help`, if the command line is just that.
+pub(super) fn topic(belay: Command, arguments: &[OsString]) -> Option<String> {
+    let open = belay.disable_help_subcommand(true).allow_external_subcommands(true);
+    let matches = open.try_get_matches_from(arguments).ok()?;
+    let mut words = matches.subcommand_matches("help")?.get_many::<OsString>("")?;
+    words.next().filter(|_| words.next().is_none()).map(|word| word.to_string_lossy().into_owned())
+}
+
+/// Prints the help about a word that is no command.
+pub(super) fn run(belay: &Command, topic: &str, console: &mut Console) -> Result<u8, Failure> {
+    let text = match AlarmKind::named(topic) {
+        Some(kind) => section(kind.row(), console),
+        None if topic == ALL => list(console),
+        None => {
+            let commands = belay.get_subcommands().filter(|command| !command.is_hide_set()).map(Command::get_name);
+            let advice = match nearest(topic, commands.chain(topics())) {
+                Some(near) => format!("did you mean {near}?"),
+                None => "list them with: belay help, belay help alarms".to_owned(),
+            };
+            return Err(Failure::new(2, format!("belay: there is no command or alarm {}; {advice}", visible(topic))));
+        }
+    };
+    console.print(&text)?;
+    Ok(0)
+}
+
+fn list(console: &Console) -> String {
+    let rows: Vec<Row> = AlarmKind::ALL.iter().map(|kind| kind.row()).collect();
+    let width = rows.iter().map(|row| row.name.len()).max().unwrap_or_default();
+    let (mut out, mut section) = ("To read about one of these alarms, run: belay help NAME\n".to_owned(), None);
+    for row in rows {
+        if section.replace(row.section) != Some(row.section) {
+            let _ = writeln!(out, "\n{}", row.section.title());
+        }
+        let _ = writeln!(out, "  {:width$}  {}", row.name, row.title);
+    }
+    console.fold(&out, width + 4)
+}
+
+fn section(row: Row, console: &Console) -> String {
+    let (text, pages) = without_markup(row.manual);
+    let mut out = console.fold(&format!("{}: {}\n\n{text}\n", row.name, row.title), 0);
+    if !row.commands.is_empty() {
+        out.push_str("\nCommands that help:\n");
+    }
+    for (command, there) in row.patterns() {
+        let _ = writeln!(out, "  {command}{}", if there { "    (on that host)" } else { "" });
+    }
+    if !pages.is_empty() {
+        let _ = writeln!(out, "\nMore in the manual:\n  {}", pages.join("\n  "));
+    }
+    out
+}
+
+/// Markdown as plain text, and the targets of its links.
+fn without_markup(mut markdown: &str) -> (String, Vec<&str>) {
+    let (mut text, mut pages) = (String::new(), Vec::new());
+    while let Some((before, link)) = markdown.split_once('[')
+        && let Some((words, rest)) = link.split_once("](")
+        && let Some((page, rest)) = rest.split_once(')')
+    {
+        text.extend([before, words]);
+        pages.push(page);
+        markdown = rest;
+    }
+    ((text + markdown).replace("**", ""), pages)
+}
