@@ -26,7 +26,8 @@ pub(super) fn with_topics(mut belay: Command) -> Command {
 pub(super) fn topic(belay: Command, arguments: &[OsString]) -> Option<String> {
     let open = belay.disable_help_subcommand(true).allow_external_subcommands(true);
     let matches = open.try_get_matches_from(arguments).ok()?;
-    let mut words = matches.subcommand_matches("help")?.get_many::<OsString>("")?;
+    let (_, help) = matches.subcommand().filter(|(name, _)| *name == "help")?;
+    let mut words = help.try_get_many::<OsString>("").ok()??;
     words.next().filter(|_| words.next().is_none()).map(|word| word.to_string_lossy().into_owned())
 }
 

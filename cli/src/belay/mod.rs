@@ -53,7 +53,7 @@ const EXAMPLES: &str = "\
 Examples:
   belay status                          show the state of the cluster
   belay why vm:web1                     show why this VM is where it is
-  belay help alarms                     list the alarms; belay help NAME explains one
+  belay help alarms                     list the alarms that help explains
   belay events --follow                 show events as they happen
   belay migrate vm:web1 --to node2      move a running VM
   belay clustat -x                      run the command clustat

@@ -56,7 +56,7 @@ fn the_command_line_accepts_each_command_of_an_alarm() {
             } else if let Some(result) = crate::old::run(&words[0], &words[1..], Path::new("/nowhere"), &mut console) {
                 // A valid command looks for the daemon, and finds none.
                 assert!(
-                    result.as_ref().is_err_and(|error| error.to_string().contains("connect")),
+                    result.as_ref().is_err_and(|error| error.to_string().contains("cannot reach")),
                     "{words:?}: {result:?}"
                 );
             } else {

@@ -95,9 +95,8 @@ fn head(view: &View, now: Timestamp, width: u16) -> Vec<Line<'static>> {
     if status.locked {
         warn("The services are LOCKED: the cluster starts none; end this with: belay unlock".to_owned());
     }
-    let alarms = status.all_alarms();
-    let more = alarms.len().saturating_sub(ALARMS);
-    for (at, alarm) in alarms.iter().take(ALARMS).enumerate() {
+    let more = status.alarms.len().saturating_sub(ALARMS);
+    for (at, alarm) in status.alarms.iter().take(ALARMS).enumerate() {
         let more = if at + 1 == ALARMS && more > 0 { format!("({more} more: belay status) ") } else { String::new() };
         warn(format!("! {more}{alarm}"));
     }
