@@ -19,9 +19,13 @@ use std::time::Duration;
 const ANSWER: Duration = Duration::from_millis(250);
 
 /// Answers the shell if it asks, and ends the process.
-pub(crate) fn answer_shell(belay: fn() -> Command) {
-    let command = || settings::with_settings(with_names(belay(), ""));
-    clap_complete::CompleteEnv::with_factory(command).var("BELAY_COMPLETE").bin("belay").completer("belay").complete();
+pub(super) fn answer_shell(belay: fn() -> Command) {
+    clap_complete::CompleteEnv::with_factory(belay).var("BELAY_COMPLETE").bin("belay").completer("belay").complete();
+}
+
+/// Adds names and settings to what the commands complete.
+pub(super) fn with_values(belay: Command) -> Command {
+    settings::with_settings(with_names(belay, ""))
 }
 
 /// Adds names to the arguments of a command and its subcommands.
