@@ -1,4 +1,4 @@
-//! `belayd`, the shell around the engine: ring adapters, executors, store, control server, systemd.
+//! `belayd`, the shell around the engine: ring adapters, executors, checks of the host, store, control server, systemd.
 //!
 //! It carries out the actions of the engine's node and reports the results to it. It decides nothing.
 
@@ -6,6 +6,8 @@ pub mod control;
 mod delays;
 pub mod executor;
 pub mod hook;
+mod host;
+mod program;
 mod reserves;
 pub mod ring;
 pub mod settings;

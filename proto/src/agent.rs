@@ -130,11 +130,12 @@ pub enum CallKind {
         /// The definition, verbatim.
         xml: DefinitionText,
     },
-    /// Find what is wrong with this host, and between it and the others.
+    /// Find what is wrong with libvirt on this host, and between it and libvirt on the others. The daemon adds its own checks
+    /// of the host to the answer.
     CheckHost {
         /// The other hosts that are online.
         others: Vec<OtherHost>,
-        /// Whether this host relies on its watchdog.
+        /// Whether this host relies on its watchdog. The daemon checks that one, but older agents refuse a call without this.
         watchdog: bool,
     },
 }

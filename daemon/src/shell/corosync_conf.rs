@@ -15,7 +15,6 @@ use belay_proto::{CorosyncFile, NodeId, Protocol, hash};
 use std::fs;
 use std::io;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
@@ -26,7 +25,7 @@ const KEY: &str = "/etc/corosync/authkey";
 const RENEWAL: &str = "belay-renew.service";
 
 /// Corosync's programs answer within milliseconds, or wait for a ring that has failed.
-const TIMEOUT_SECONDS: &str = "10";
+const TIMEOUT_SECONDS: u32 = 10;
 
 /// What `corosync-cfgtool` says while corosync does not run.
 const ABSENT: &str = "Could not initialize corosync configuration API";
@@ -194,7 +193,7 @@ fn read_again() -> Result<(), String> {
 
 /// Runs a program of corosync. The error is the first one that it prints.
 fn run(command: &[&str]) -> Result<(), String> {
-    let output = Command::new("timeout").arg(TIMEOUT_SECONDS).args(command).output();
+    let output = crate::program::run(TIMEOUT_SECONDS, command);
     let output = output.map_err(|error| format!("{} cannot be run: {error}", command.join(" ")))?;
     if output.status.success() {
         return Ok(());

@@ -58,7 +58,7 @@ impl CallHandler {
                 check::check(self, open_call, &Candidate { name, xml, kept_by_libvirt: *kept_by_libvirt, disks })
             }
             CallKind::Validate { name, xml } => check::validate(self, open_call, name, xml),
-            CallKind::CheckHost { others, watchdog } => Ok(check::check_host(self, others, *watchdog)),
+            CallKind::CheckHost { others, .. } => Ok(check::check_host(self, others)),
         }
     }
 

@@ -6,6 +6,7 @@ use super::{DomainQuestion, ServiceSettings};
 use crate::executor::agent::{Agent, Agents, Notice};
 use crate::executor::clock::Clock;
 use crate::hook::HookFiles;
+use crate::host::HostChecks;
 use crate::ring::QuorumProbe;
 use belay_config::model::ServiceKind;
 use belay_driver::service::{Call, CallId, Question, Reply, ServiceAction, ServiceDriver, ServiceEvent};
@@ -19,6 +20,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::sleep_until;
 
+/// The hypervisor that systemd starts. Only this one is that of a whole host.
+const SYSTEM: &str = "qemu:///system";
 /// How many notices may wait.
 const NOTICES: usize = 1024;
 /// How long libvirt may take for the definition of a domain.
@@ -35,6 +38,8 @@ pub(super) struct Actor {
     notices: mpsc::Receiver<Notice>,
     definitions: Definitions,
     hook: Option<HookFiles>,
+    /// `None` with a private hypervisor: such hosts share a machine.
+    host: Option<HostChecks>,
     /// The default hypervisor, where administrators ask for domains.
     hypervisor: String,
     domain_questions: mpsc::Receiver<DomainQuestion>,
@@ -55,6 +60,11 @@ impl Actor {
         Self {
             definitions: Definitions::new(settings.driver.definition_within),
             hook: settings.hook,
+            host: settings
+                .driver
+                .hypervisor
+                .starts_with(SYSTEM)
+                .then(|| HostChecks::new(settings.agent.program.clone())),
             hypervisor: settings.driver.hypervisor.clone(),
             domain_questions,
             domain_answers: JoinSet::new(),
@@ -127,8 +137,9 @@ impl Actor {
                 }
                 let id = call.id;
                 let (agent, quorate) = (self.agents.get(&call.uri), self.quorate.clone());
-                let (definitions, hook) = (self.definitions.clone(), self.hook.clone());
-                let task = self.tasks.spawn(async move { (id, ask(call, agent, quorate, definitions, hook).await) });
+                let (definitions, hook, host) = (self.definitions.clone(), self.hook.clone(), self.host.clone());
+                let task =
+                    self.tasks.spawn(async move { (id, ask(call, agent, quorate, definitions, hook, host).await) });
                 self.calls.insert(task.id(), id);
             }
             ServiceAction::Report(report) => {
@@ -185,6 +196,7 @@ async fn ask(
     quorate: QuorumProbe,
     definitions: Definitions,
     hook: Option<HookFiles>,
+    host: Option<HostChecks>,
 ) -> Reply {
     // Checked here, because the task may start some time after the driver's decision.
     if call.needs_quorum && !quorate() {
@@ -192,6 +204,11 @@ async fn ask(
     }
     match call.question {
         Question::Agent(CallKind::List) => Reply::List(agent.list(call.within).await),
+        Question::Agent(CallKind::CheckHost { others, watchdog }) => {
+            let calling = agent.call(CallKind::CheckHost { others: others.clone(), watchdog }, call.within);
+            let Some(host) = host else { return Reply::Answer(calling.await) };
+            Reply::Answer(Ok(host.beside(calling, others, watchdog, call.within).await))
+        }
         Question::Agent(what) => {
             let starts = if let CallKind::Start { name, .. } = &what { Some(name.clone()) } else { None };
             let calling = agent.call(what, call.within);

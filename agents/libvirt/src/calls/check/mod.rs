@@ -75,8 +75,7 @@ pub(super) fn validate(
     found.map(Answer::Validated).map_err(|error| handler.fault(&connection, &error))
 }
 
-/// What is wrong with this host. Only the hypervisor that systemd starts is one of a whole host.
-pub(super) fn check_host(handler: &CallHandler, others: &[OtherHost], watchdog: bool) -> Answer {
-    let findings = || host::findings(&handler.link, others, watchdog);
-    Answer::HostChecked(if handler.is_system { findings() } else { Vec::new() })
+/// What is wrong with libvirt on this host. Only the hypervisor that systemd starts is one of a whole host.
+pub(super) fn check_host(handler: &CallHandler, others: &[OtherHost]) -> Answer {
+    Answer::HostChecked(if handler.is_system { host::findings(&handler.link, others) } else { Vec::new() })
 }

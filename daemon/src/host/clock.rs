@@ -1,10 +1,10 @@
 //! The clock. The logs of hosts with different times cannot be compared.
 
-use super::program;
+use super::{Host, output};
 use belay_proto::check::{Finding, FindingKind};
 
-pub(super) fn finding() -> Option<Finding> {
-    of(&program::output("timedatectl", &["show"]).ok()?)
+pub(super) fn findings(_: &Host) -> Vec<Finding> {
+    Vec::from_iter(output(&["timedatectl", "show"]).and_then(|properties| of(&properties)))
 }
 
 fn of(properties: &str) -> Option<Finding> {

@@ -1,24 +1,23 @@
 //! Corosync's links to the other hosts. While one of two works, the cluster runs on, and does not show that the other
 //! is broken.
 
-use super::{names, program, side_by_side};
+use super::{Host, lasting, names, output, side_by_side};
 use belay_config::corosync;
 use belay_files::large_packets_lost;
 use belay_proto::agent::OtherHost;
 use belay_proto::check::{Finding, FindingKind};
 
-pub(super) fn findings(others: &[OtherHost]) -> Vec<Finding> {
-    let counts = program::output("corosync-cmapctl", &["-m", "stats"]);
-    counts.map(|counts| of(others, &counts)).unwrap_or_default()
+pub(super) fn broken(host: &Host) -> Vec<Finding> {
+    lasting(|| of(&host.others, &output(&["corosync-cmapctl", "-m", "stats"]).unwrap_or_default()))
 }
 
 /// The links that lose full-sized packets. Migrations need them, and corosync too if its file does not limit their size.
-pub(super) fn large_packets(others: &[OtherHost]) -> Vec<Finding> {
+pub(super) fn large_packets(host: &Host) -> Vec<Finding> {
     let links = corosync::links(&std::fs::read_to_string("/etc/corosync/corosync.conf").unwrap_or_default());
     side_by_side(&links, |link| {
-        let online = others.iter().find(|other| other.node == link.node);
+        let online = host.others.iter().find(|other| other.node == link.node);
         let lost = online.and_then(|_| large_packets_lost(&link.host(), link.ip(&names::addresses)?));
-        lost.map(|text| Finding::new(FindingKind::Link, text)).into_iter().collect()
+        lost.map(|text| Finding::new(FindingKind::Link, text))
     })
 }
 

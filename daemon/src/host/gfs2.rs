@@ -1,5 +1,6 @@
 //! A mounted GFS2 volume needs a lock manager that waits for Belay's fencing.
 
+use super::Host;
 use belay_proto::check::{Finding, FindingKind};
 use std::fs;
 use std::path::Path;
@@ -8,15 +9,15 @@ const MOUNTS: &str = "/proc/self/mounts";
 const DLM_CONF: &str = "/etc/dlm/dlm.conf";
 /// `dlm_controld` writes it when it starts.
 const DLM_PID: &str = "/run/dlm_controld/dlm_controld.pid";
-/// The program beside this one that asks Belay.
+/// The program beside the libvirt agent that asks Belay.
 const HELPER: &str = "dlm-fence";
 
-pub(super) fn finding() -> Option<Finding> {
+pub(super) fn findings(host: &Host) -> Vec<Finding> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let helper = std::env::current_exe().unwrap_or_default().with_file_name(HELPER);
+    let helper = host.agent.canonicalize().unwrap_or_else(|_| host.agent.clone()).with_file_name(HELPER);
     let written = |path: &str| fs::metadata(path).and_then(|file| file.modified()).ok();
     let is_unread = written(DLM_CONF).zip(written(DLM_PID)).is_some_and(|(changed, started)| changed > started);
-    of(&read(MOUNTS), &read(DLM_CONF), is_unread, &helper)
+    Vec::from_iter(of(&read(MOUNTS), &read(DLM_CONF), is_unread, &helper))
 }
 
 /// `dlm_controld` does not read `fence_all` again, and ignores a restart while a volume is mounted.

@@ -1,11 +1,12 @@
 //! The vote of the quorum device. While both hosts run, nothing else shows that it is missing.
 
-use super::program;
+use super::{Host, lasting, output};
 use belay_proto::check::{Finding, FindingKind};
 
-pub(super) fn finding() -> Option<Finding> {
-    let configured = program::output("corosync-cmapctl", &["-g", "quorum.device.net.host"]).ok()?;
-    of(&configured, &program::output("corosync-quorumtool", &["-s"]).ok()?)
+pub(super) fn findings(_: &Host) -> Vec<Finding> {
+    let configured = || output(&["corosync-cmapctl", "-g", "quorum.device.net.host"]);
+    let look = || of(&configured()?, &output(&["corosync-quorumtool", "-s"])?);
+    lasting(|| Vec::from_iter(look()))
 }
 
 /// Corosync says for each host whether its quorum device is alive (`A`) and votes (`V`).

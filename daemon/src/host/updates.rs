@@ -1,6 +1,7 @@
 //! `needrestart` restarts services after an update of their libraries. It leaves libvirt alone, but not corosync. Hosts
 //! that update at the same time would then have no quorum for some seconds, in which no VM is recovered.
 
+use super::Host;
 use belay_proto::check::{Finding, FindingKind};
 use std::fs;
 use std::path::Path;
@@ -9,9 +10,10 @@ const FOLDER: &str = "/etc/needrestart";
 /// `make install` writes the same file.
 const FIX: &str = r"echo '$nrconf{override_rc}{qr(^corosync)} = 0;' > /etc/needrestart/conf.d/belay.conf";
 
-pub(super) fn finding() -> Option<Finding> {
+pub(super) fn findings(_: &Host) -> Vec<Finding> {
     let text = "needrestart restarts corosync after updates, perhaps on all hosts at the same time";
-    restarts_corosync(Path::new(FOLDER)).then(|| Finding::new(FindingKind::Updates, text).fixed_safely_by(FIX))
+    let finding = || Finding::new(FindingKind::Updates, text).fixed_safely_by(FIX);
+    Vec::from_iter(restarts_corosync(Path::new(FOLDER)).then(finding))
 }
 
 fn restarts_corosync(folder: &Path) -> bool {

@@ -1,7 +1,6 @@
 //! The addresses of names. A name server that is down delays an answer by up to half a minute.
 
-use super::side_by_side;
-use belay_proto::agent::OtherHost;
+use super::{Host, side_by_side};
 use belay_proto::check::{Finding, FindingKind};
 use std::sync::mpsc;
 use std::time::Duration;
@@ -9,15 +8,12 @@ use std::time::Duration;
 /// After this time, a name counts as unknown.
 const WITHIN: Duration = Duration::from_secs(4);
 
-pub(super) fn findings(others: &[OtherHost]) -> Vec<Finding> {
-    side_by_side(others, |other| {
-        let wrong = check(&other.address).err();
-        wrong.map(|text| Finding::new(FindingKind::Name, text)).into_iter().collect()
-    })
+pub(super) fn findings(host: &Host) -> Vec<Finding> {
+    side_by_side(&host.others, |other| check(&other.address).err().map(|text| Finding::new(FindingKind::Name, text)))
 }
 
 /// Checks that the name of another host has an address here, and not one of this host.
-pub(super) fn check(name: &str) -> Result<(), String> {
+fn check(name: &str) -> Result<(), String> {
     let late = || format!("{name} cannot be resolved within {} s: check the name server", WITHIN.as_secs());
     in_time(name, belay_files::reachable).unwrap_or_else(|| Err(late()))
 }
@@ -30,13 +26,14 @@ pub(super) fn addresses(name: &str) -> Vec<std::net::IpAddr> {
 fn in_time<T: Send + 'static>(name: &str, ask: fn(&str) -> T) -> Option<T> {
     let (done, answer) = mpsc::channel();
     let asked = name.to_owned();
-    crate::spawn("name", move || drop(done.send(ask(&asked))));
+    std::thread::Builder::new().spawn(move || drop(done.send(ask(&asked)))).ok()?;
     answer.recv_timeout(WITHIN).ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use belay_proto::agent::OtherHost;
 
     #[test]
     fn a_name_without_an_address_of_another_host_is_found() {
@@ -46,7 +43,8 @@ mod tests {
             address: address.to_owned(),
             migration: Vec::new(),
         };
-        let found = findings(&["192.0.2.2", "127.0.1.1", "no such host"].map(other));
+        let others = ["192.0.2.2", "127.0.1.1", "no such host"].map(other).into();
+        let found = findings(&Host { others, watchdog: false, agent: Default::default() });
         let texts: Vec<&str> = found.iter().map(|finding| finding.text.as_str()).collect();
         assert_eq!(texts.len(), 2, "{texts:?}");
         assert!(texts[0].contains("127.0.1.1 on this host, which no other host can reach"), "{texts:?}");

@@ -1,0 +1,147 @@
+//! What is wrong with this host, and between it and the others, whatever kinds of service it runs (`belay doctor`).
+//!
+//! Each check is one file and one row of [`CHECKS`]. A check may wait for a program, a file or a name server, so each has a
+//! thread and a time limit. The libvirt agent adds what it finds about libvirt.
+
+mod clock;
+mod gfs2;
+mod links;
+mod names;
+mod power_button;
+mod quorum_device;
+#[cfg(test)]
+mod tests;
+mod updates;
+mod watchdog;
+
+use belay_proto::agent::{Answer, Fault, OtherHost};
+use belay_proto::check::{Finding, FindingKind, Found};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::{Instant, timeout_at};
+
+/// What a check looks at, and its function.
+type Check = (&'static str, fn(&Host) -> Vec<Finding>);
+
+const CHECKS: &[Check] = &[
+    ("the names of the other hosts", names::findings),
+    ("its links", links::broken),
+    ("full-sized packets", links::large_packets),
+    ("the quorum device", quorum_device::findings),
+    ("its clock", clock::findings),
+    ("its lock manager", gfs2::findings),
+    ("its automatic updates", updates::findings),
+    ("its power button", power_button::findings),
+    ("its watchdog", watchdog::findings),
+];
+
+/// An older libvirt agent finds these too, perhaps in other words. Only the daemon's findings count.
+const OF_OLDER_AGENTS: [FindingKind; 8] = {
+    use FindingKind::{Clock, Link, LockManager, Name, PowerButton, QuorumDevice, Updates, Watchdog};
+    [Name, Link, QuorumDevice, Clock, LockManager, Updates, PowerButton, Watchdog]
+};
+
+/// The time limit of one program, in seconds. A check has 20 s.
+const PROGRAM_SECONDS: u32 = 8;
+const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(6);
+
+/// What the checks know of this host.
+struct Host {
+    /// The other hosts that are online.
+    others: Vec<OtherHost>,
+    /// Whether the cluster relies on its watchdog.
+    watchdog: bool,
+    /// The libvirt agent. Belay's other helper programs are in the same folder.
+    agent: PathBuf,
+}
+
+/// Runs the checks.
+#[derive(Clone, Debug)]
+pub(crate) struct HostChecks {
+    checks: &'static [Check],
+    agent: PathBuf,
+    /// Nothing can end a thread that hangs. So its check does not begin again before it has ended.
+    overdue: Arc<Mutex<Vec<Running>>>,
+}
+
+type Running = (&'static str, JoinHandle<Vec<Finding>>);
+
+impl HostChecks {
+    pub(crate) fn new(agent: PathBuf) -> Self {
+        Self { checks: CHECKS, agent, overdue: Arc::default() }
+    }
+
+    /// All findings: those of the checks, and those of the agent's call, which runs at the same time.
+    pub(crate) async fn beside(
+        &self,
+        call: impl Future<Output = Result<Answer, Fault>>,
+        others: Vec<OtherHost>,
+        watchdog: bool,
+        within: Duration,
+    ) -> Answer {
+        let host = Arc::new(Host { others, watchdog, agent: self.agent.clone() });
+        let (own, answer) = tokio::join!(self.findings(host, within), call);
+        let of_host = |finding| Found { finding, vms: Vec::new() };
+        let mut found = match answer {
+            Ok(Answer::HostChecked(found)) => found,
+            // The agent of the last release answers so.
+            Ok(Answer::Checked(findings)) => findings.into_iter().map(of_host).collect(),
+            Ok(_) => Vec::new(),
+            Err(fault) => vec![of_host(Finding::new(FindingKind::NotChecked, fault.message))],
+        };
+        found.retain(|found| !OF_OLDER_AGENTS.contains(&found.finding.kind));
+        found.extend(own.into_iter().map(of_host));
+        Answer::HostChecked(found)
+    }
+
+    async fn findings(&self, host: Arc<Host>, within: Duration) -> Vec<Finding> {
+        let until = Instant::now() + within;
+        let overdue = || self.overdue.lock().unwrap_or_else(PoisonError::into_inner);
+        overdue().retain(|(_, thread)| !thread.is_finished());
+        let mut unfinished: Vec<&str> = overdue().iter().map(|(subject, _)| *subject).collect();
+        let start = |&(subject, check): &Check| {
+            let host = Arc::clone(&host);
+            (subject, spawn_blocking(move || check(&host)))
+        };
+        let running: Vec<Running> =
+            self.checks.iter().filter(|check| !unfinished.contains(&check.0)).map(start).collect();
+        let mut found = Vec::new();
+        for (subject, mut thread) in running {
+            if let Ok(Ok(findings)) = timeout_at(until, &mut thread).await {
+                found.extend(findings);
+            } else {
+                unfinished.push(subject);
+                overdue().push((subject, thread));
+            }
+        }
+        let text = |subject| format!("the check of {subject} has not finished: see journalctl -u belayd, and dmesg");
+        found.extend(unfinished.into_iter().map(|subject| Finding::new(FindingKind::NotChecked, text(subject))));
+        found
+    }
+}
+
+/// What a program prints. `None` if it is missing, fails or hangs.
+fn output(command: &[&str]) -> Option<String> {
+    let output = crate::program::run(PROGRAM_SECONDS, command).ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Looks again before it reports something: on a host that boots, links and the quorum device work some seconds later.
+fn lasting(check: impl Fn() -> Vec<Finding>) -> Vec<Finding> {
+    if check().is_empty() {
+        return Vec::new();
+    }
+    thread::sleep(LOOK_AGAIN_AFTER);
+    check()
+}
+
+/// Runs the checks of all items at the same time.
+fn side_by_side<T: Sync>(items: &[T], check: impl Fn(&T) -> Option<Finding> + Sync) -> Vec<Finding> {
+    thread::scope(|scope| {
+        let running: Vec<_> = items.iter().map(|item| scope.spawn(|| check(item))).collect();
+        running.into_iter().filter_map(|running| running.join().ok()?).collect()
+    })
+}

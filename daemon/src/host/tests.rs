@@ -1,0 +1,62 @@
+use super::*;
+use belay_proto::agent::FaultKind;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+
+const LONG: Duration = Duration::from_secs(600);
+
+const CLOCK: Check = ("its clock", |_| vec![Finding::new(FindingKind::Clock, "late")]);
+
+fn with(checks: &'static [Check]) -> HostChecks {
+    HostChecks { checks, ..HostChecks::new(PathBuf::new()) }
+}
+
+async fn texts(checks: &HostChecks, of_agent: Result<Answer, Fault>, within: Duration) -> Vec<String> {
+    let Answer::HostChecked(found) = checks.beside(async { of_agent }, Vec::new(), false, within).await else {
+        panic!("the driver needs this kind of answer")
+    };
+    found.into_iter().map(|found| found.finding.text).collect()
+}
+
+#[tokio::test]
+async fn no_finding_appears_twice_with_an_older_agent() {
+    let old = [Finding::new(FindingKind::Clock, "in other words"), Finding::new(FindingKind::Migration, "refused")];
+    let with_vms = old.clone().map(|finding| Found { finding, vms: Vec::new() });
+    for answer in [Answer::Checked(old.into()), Answer::HostChecked(with_vms.into())] {
+        assert_eq!(texts(&with(&[CLOCK]), Ok(answer), LONG).await, ["refused", "late"]);
+    }
+}
+
+#[tokio::test]
+async fn the_host_is_checked_although_the_agent_fails() {
+    let fault = Fault { kind: FaultKind::Deadline, message: "it hangs".to_owned() };
+    assert_eq!(texts(&with(&[CLOCK]), Err(fault), LONG).await, ["it hangs", "late"]);
+}
+
+#[tokio::test]
+async fn a_check_that_panics_is_reported_and_the_others_count() {
+    let checks = with(&[("its disk", |_| panic!("a defect")), CLOCK]);
+    let found = texts(&checks, Ok(Answer::HostChecked(Vec::new())), LONG).await;
+    assert!(found.len() == 2 && found[0] == "late" && found[1].contains("of its disk has not finished"), "{found:?}");
+}
+
+/// The runtime of this test has one thread, so a check that blocked it would never end.
+#[tokio::test]
+async fn a_check_that_hangs_ends_no_round_late_and_has_only_one_thread() {
+    static HANGS: AtomicBool = AtomicBool::new(true);
+    static BEGUN: AtomicU32 = AtomicU32::new(0);
+    let checks = with(&[("its disk", |_| {
+        BEGUN.fetch_add(1, SeqCst);
+        while HANGS.load(SeqCst) {
+            thread::sleep(Duration::from_millis(5));
+        }
+        Vec::new()
+    })]);
+    let round = |within| texts(&checks, Ok(Answer::HostChecked(Vec::new())), within);
+    let rounds = [round(Duration::from_millis(20)).await, round(Duration::from_millis(20)).await];
+    HANGS.store(false, SeqCst);
+    assert!(rounds.iter().all(|found| found.len() == 1 && found[0].contains("has not finished")), "{rounds:?}");
+    while !round(LONG).await.is_empty() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    assert_eq!(BEGUN.load(SeqCst), 2, "once before it hung, and once after");
+}
