@@ -100,9 +100,8 @@ impl<'a> Connection<'a> {
                 return Err(TooLong { limit: self.settings.message_bytes }.into());
             }
             drop(message);
-            self.slot.is_active();
             let result = tokio::select! {
-                result = answer(&call, self.slot, backend) => result,
+                result = answer(&call, self.slot.peer, backend) => result,
                 ending = self.until_gone() => return Err(ending),
             };
             if call.oneway {
@@ -150,7 +149,7 @@ impl<'a> Connection<'a> {
             Ok(written) => written?,
             Err(_) => return Err(Ending::DoesNotRead),
         }
-        self.slot.is_active();
+        self.slot.holds(0);
         Ok(())
     }
 

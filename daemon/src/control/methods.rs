@@ -1,10 +1,10 @@
 //! The methods of `io.belay.Cluster`, which ask the main loop, and of `org.varlink.service`, which do not.
 //!
-//! The main loop also recovers VMs, so users other than operators get only a small part of its time: each of them makes
-//! one call at a time, they share a copy of the status, and their other queries run one by one with a pause in between.
+//! The main loop also recovers VMs, so users other than operators get only a small part of its time: their calls
+//! begin in turn with a pause in between, they share a copy of the status, and their other queries run one by one.
 
 use super::message::{Call, CallError, ServiceError, reply};
-use super::slots::{RateLimit, Slot};
+use super::peer::Peer;
 use super::{Busy, ControlQuery, EventFeed, HostFiles};
 use belay_engine::state::State;
 use belay_proto::control::{
@@ -21,12 +21,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard, mpsc, oneshot};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 const SERVICE_INTERFACE_NAME: &str = "org.varlink.service";
 const SERVICE_INTERFACE: &str = include_str!("org.varlink.service.varlink");
 
 const READ_DEFINITIONS: &str = "read definitions of VMs, because they can contain passwords";
+
+/// The shortest time between two calls of users other than operators.
+const CALL_EVERY: Duration = Duration::from_millis(10);
+
+const STOPPING: &str = "the daemon is stopping: try again when it is back";
 
 /// The greatest age of the status that users other than operators get.
 const STATUS_AGE: Duration = Duration::from_millis(100);
@@ -39,8 +44,10 @@ pub(super) struct Backend {
     answer_within: Duration,
     /// The latest status reply for users other than operators, and when it was asked for.
     status: Mutex<Option<(Instant, Reply)>>,
-    /// Limits the other queries of all these users together.
-    others_queries: RateLimit,
+    /// When the next call of these users may begin.
+    next_call: Mutex<Instant>,
+    /// When their next query to the main loop may begin.
+    next_query: Mutex<Instant>,
 }
 
 /// The bytes of a reply. Connections can share them.
@@ -55,43 +62,43 @@ pub(super) enum Answer {
 
 /// Answers a call. When the client closes its connection, the caller drops this future. A request that the main loop has
 /// received takes effect nevertheless.
-pub(super) async fn answer(call: &Call, slot: &Slot, backend: &Backend) -> Result<Answer, CallError> {
+pub(super) async fn answer(call: &Call, peer: Peer, backend: &Backend) -> Result<Answer, CallError> {
     let Some((interface, method)) = call.method.rsplit_once('.') else {
         return Err(ServiceError::InterfaceNotFound { interface: call.method.clone() }.into());
     };
     let parameters = &call.parameters;
-    let _guard = backend.wait(slot, &slot.rate_limit).await?;
+    drop(backend.turn(peer, &backend.next_call).await?);
     match (interface, method) {
         (SERVICE_INTERFACE_NAME, "GetInfo") => Ok(once(&info())),
         (SERVICE_INTERFACE_NAME, "GetInterfaceDescription") => Ok(once(&description(parameters)?)),
-        (INTERFACE_NAME, "Status") => backend.status(slot).await.map(Answer::Once),
-        (INTERFACE_NAME, "Submit") => backend.submit(parameters, slot).await,
-        (INTERFACE_NAME, "Snapshot") => backend.snapshot(slot).await,
-        (INTERFACE_NAME, "Definition") => backend.definition(parameters, slot).await,
-        (INTERFACE_NAME, "Domain") => backend.domain(parameters, slot).await,
-        (INTERFACE_NAME, "Validate") => backend.validate(parameters, slot).await,
+        (INTERFACE_NAME, "Status") => backend.status(peer).await.map(Answer::Once),
+        (INTERFACE_NAME, "Submit") => backend.submit(parameters, peer).await,
+        (INTERFACE_NAME, "Snapshot") => backend.snapshot(peer).await,
+        (INTERFACE_NAME, "Definition") => backend.definition(parameters, peer).await,
+        (INTERFACE_NAME, "Domain") => backend.domain(parameters, peer).await,
+        (INTERFACE_NAME, "Validate") => backend.validate(parameters, peer).await,
         (INTERFACE_NAME, "Versions") => {
             let VersionsParameters { vm } =
                 if parameters.is_null() { VersionsParameters { vm: None } } else { all(parameters, "vm")? };
-            backend.read_files(slot, move |files| files.versions(vm.as_ref())).await
+            backend.read_files(peer, move |files| files.versions(vm.as_ref())).await
         }
         (INTERFACE_NAME, "Text") => {
             field::<Option<ServiceName>>(parameters, "vm")?;
             let TextParameters { vm, version } = all(parameters, "version")?;
-            backend.read_files(slot, move |files| files.text(vm.as_ref(), version)).await
+            backend.read_files(peer, move |files| files.text(vm.as_ref(), version)).await
         }
         (INTERFACE_NAME, "File") => {
             let FileParameters { file } = all(parameters, "file")?;
-            backend.read_files(slot, move |files| files.file(file)).await
+            backend.read_files(peer, move |files| files.file(file)).await
         }
-        (INTERFACE_NAME, "Reload") => backend.reload(parameters, slot).await,
-        (INTERFACE_NAME, "Why") => backend.why(parameters, slot).await,
-        (INTERFACE_NAME, "Checks") => Ok(once(&backend.ask_one_by_one(slot, ControlQuery::Checks).await?)),
+        (INTERFACE_NAME, "Reload") => backend.reload(parameters, peer).await,
+        (INTERFACE_NAME, "Why") => backend.why(parameters, peer).await,
+        (INTERFACE_NAME, "Checks") => Ok(once(&backend.ask_one_by_one(peer, ControlQuery::Checks).await?)),
         (INTERFACE_NAME, "Renewal") => {
-            only_operators(slot)?;
+            only_operators(peer)?;
             Ok(once(&backend.ask(ControlQuery::Renewal).await?))
         }
-        (INTERFACE_NAME, "Events") => backend.events(parameters, call.more, slot).await,
+        (INTERFACE_NAME, "Events") => backend.events(parameters, call.more, peer).await,
         (SERVICE_INTERFACE_NAME | INTERFACE_NAME, _) => {
             Err(ServiceError::MethodNotFound { method: call.method.clone() }.into())
         }
@@ -125,15 +132,16 @@ fn description(parameters: &Value) -> Result<Value, ServiceError> {
 
 impl Backend {
     pub(super) fn new(queries: mpsc::Sender<ControlQuery>, answer_within: Duration) -> Self {
-        Self { queries, answer_within, status: Mutex::default(), others_queries: RateLimit::default() }
+        let (next_call, next_query) = (Mutex::new(Instant::now()), Mutex::new(Instant::now()));
+        Self { queries, answer_within, status: Mutex::default(), next_call, next_query }
     }
 
-    async fn status(&self, slot: &Slot) -> Result<Reply, CallError> {
+    async fn status(&self, peer: Peer) -> Result<Reply, CallError> {
         let ask = async || {
             let status = self.ask(ControlQuery::Status).await?;
-            Ok::<_, CallError>(Arc::new(reply(&Status { rights: slot.peer.rights(), ..status }, false)))
+            Ok::<_, CallError>(Arc::new(reply(&Status { rights: peer.rights(), ..status }, false)))
         };
-        if slot.peer.operator {
+        if peer.operator {
             return ask().await;
         }
         let Ok(mut last) = timeout(self.answer_within, self.status.lock()).await else { return Err(self.too_slow()) };
@@ -148,11 +156,11 @@ impl Backend {
         Ok(status)
     }
 
-    async fn submit(&self, parameters: &Value, slot: &Slot) -> Result<Answer, CallError> {
-        only_operators(slot)?;
+    async fn submit(&self, parameters: &Value, peer: Peer) -> Result<Answer, CallError> {
+        only_operators(peer)?;
         field::<RequestId>(parameters, "id")?;
         let parameters: SubmitParameters = all(parameters, "request")?;
-        if gives_rights_of_root(&parameters.request) && slot.peer.rights() < Rights::Configure {
+        if gives_rights_of_root(&parameters.request) && peer.rights() < Rights::Configure {
             let reason = "only root may change the configuration and the definitions of VMs".to_owned();
             return Ok(once(&Verdict { code: Code::Permission, reason, owner: None }));
         }
@@ -160,7 +168,7 @@ impl Backend {
             return Ok(once(&Verdict { code: Code::Invalid, reason, owner: None }));
         }
         let (answer, verdict) = oneshot::channel();
-        self.hand_over(ControlQuery::Submit { parameters, by: slot.peer.name().await, answer }).await?;
+        self.hand_over(ControlQuery::Submit { parameters, by: peer.name().await, answer }).await?;
         let verdict = verdict.await.map_err(|_| {
             CallError::unavailable(
                 "the daemon is stopping or lost its place in the cluster: ask again with the same id",
@@ -169,46 +177,42 @@ impl Backend {
         Ok(once(&verdict))
     }
 
-    async fn why(&self, parameters: &Value, slot: &Slot) -> Result<Answer, CallError> {
+    async fn why(&self, parameters: &Value, peer: Peer) -> Result<Answer, CallError> {
         let WhyParameters { service } = all(parameters, "service")?;
         let name = service.to_string();
-        let found = self.ask_one_by_one(slot, |answer| ControlQuery::Why { service, answer }).await?;
+        let found = self.ask_one_by_one(peer, |answer| ControlQuery::Why { service, answer }).await?;
         let found = found.ok_or(ControlError::NoSuchService { name })?;
         Ok(once(&found))
     }
 
     /// Only for operators, because the state contains the addresses of fence devices. Their passwords are removed.
-    async fn snapshot(&self, slot: &Slot) -> Result<Answer, CallError> {
-        only_operators(slot)?;
+    async fn snapshot(&self, peer: Peer) -> Result<Answer, CallError> {
+        only_operators(peer)?;
         let snapshot = self.ask(ControlQuery::Snapshot).await?;
         // A large state takes long, so this runs on another thread.
         let cleared = spawn_blocking(move || State::without_secrets(&snapshot)).await;
-        match cleared {
-            Ok(Ok(snapshot)) => Ok(once(&SnapshotReply { snapshot })),
-            Ok(Err(error)) => {
-                Err(CallError::unavailable(&format!("cannot remove the passwords from the state: {error}")))
-            }
-            Err(_) => Err(CallError::unavailable("the daemon is stopping: try again when it is back")),
-        }
+        let failed = |error| CallError::unavailable(&format!("cannot remove the passwords from the state: {error}"));
+        let snapshot = cleared.map_err(|_| CallError::unavailable(STOPPING))?.map_err(failed)?;
+        Ok(once(&SnapshotReply { snapshot }))
     }
 
-    async fn definition(&self, parameters: &Value, slot: &Slot) -> Result<Answer, CallError> {
-        only_root(slot, READ_DEFINITIONS)?;
+    async fn definition(&self, parameters: &Value, peer: Peer) -> Result<Answer, CallError> {
+        only_root(peer, READ_DEFINITIONS)?;
         let DefinitionParameters { vm } = all(parameters, "vm")?;
         let name = vm.to_string();
         let found = self.ask(|answer| ControlQuery::Definition { vm, answer }).await?;
         Ok(once(&found.ok_or(ControlError::NoSuchService { name })?))
     }
 
-    async fn domain(&self, parameters: &Value, slot: &Slot) -> Result<Answer, CallError> {
-        only_root(slot, READ_DEFINITIONS)?;
+    async fn domain(&self, parameters: &Value, peer: Peer) -> Result<Answer, CallError> {
+        only_root(peer, READ_DEFINITIONS)?;
         let DomainParameters { name } = all(parameters, "name")?;
         let found = self.ask(|answer| ControlQuery::Domain { name, answer }).await?;
         found.map(|domain| once(&domain)).map_err(|fault| CallError::unavailable(&fault.message))
     }
 
-    async fn validate(&self, parameters: &Value, slot: &Slot) -> Result<Answer, CallError> {
-        only_root(slot, READ_DEFINITIONS)?;
+    async fn validate(&self, parameters: &Value, peer: Peer) -> Result<Answer, CallError> {
+        only_root(peer, READ_DEFINITIONS)?;
         let parameters: ValidateParameters = all(parameters, "definition")?;
         let found = self.ask(|answer| ControlQuery::Validate { parameters, answer }).await?;
         found.map(|objections| once(&objections)).map_err(|fault| CallError::unavailable(&fault.message))
@@ -217,23 +221,23 @@ impl Backend {
     /// Reads and encodes on another thread, because a disk may be slow and a text may be long.
     async fn read_files<T: serde::Serialize>(
         &self,
-        slot: &Slot,
+        peer: Peer,
         read: impl FnOnce(HostFiles) -> Result<T, CallError> + Send + 'static,
     ) -> Result<Answer, CallError> {
-        only_root(slot, "read the configuration and the definitions of VMs, which can contain passwords: try as root")?;
+        only_root(peer, "read the configuration and the definitions of VMs, which can contain passwords: try as root")?;
         let files = self.ask(ControlQuery::Files).await?;
         let answer = spawn_blocking(move || read(files).map(|found| once(&found))).await;
-        answer.map_err(|_| CallError::unavailable("the daemon is stopping: try again when it is back"))?
+        answer.map_err(|_| CallError::unavailable(STOPPING))?
     }
 
-    async fn reload(&self, parameters: &Value, slot: &Slot) -> Result<Answer, CallError> {
-        only_root(slot, "change the configuration")?;
+    async fn reload(&self, parameters: &Value, peer: Peer) -> Result<Answer, CallError> {
+        only_root(peer, "change the configuration")?;
         let ReloadParameters { revert } = all(parameters, "revert")?;
         let done = self.ask(|answer| ControlQuery::Reload { revert, answer }).await?;
         done.map(|reply| once(&reply)).map_err(|reason| CallError::unavailable(&reason))
     }
 
-    async fn events(&self, parameters: &Value, more: bool, slot: &Slot) -> Result<Answer, CallError> {
+    async fn events(&self, parameters: &Value, more: bool, peer: Peer) -> Result<Answer, CallError> {
         field::<Option<ServiceName>>(parameters, "service")?;
         field::<Option<NodeId>>(parameters, "node")?;
         field::<Option<Timestamp>>(parameters, "since")?;
@@ -241,7 +245,7 @@ impl Backend {
         let parameters: EventsParameters =
             if parameters.is_null() { EventsParameters::default() } else { all(parameters, "last")? };
         let filter = parameters.filter();
-        let feed = self.ask_one_by_one(slot, |answer| ControlQuery::Events { parameters, answer }).await?;
+        let feed = self.ask_one_by_one(peer, |answer| ControlQuery::Events { parameters, answer }).await?;
         let feed = feed.map_err(|Busy| CallError::unavailable("too many clients read the history now: try again"))?;
         if more {
             return Ok(Answer::Stream(feed, filter));
@@ -252,39 +256,41 @@ impl Backend {
     /// Asks at once for an operator. Queries of all other users run one by one.
     async fn ask_one_by_one<T>(
         &self,
-        slot: &Slot,
+        peer: Peer,
         query: impl FnOnce(oneshot::Sender<T>) -> ControlQuery,
     ) -> Result<T, CallError> {
-        let _guard = self.wait(slot, &self.others_queries).await?;
+        let _turn = self.turn(peer, &self.next_query).await?;
         self.ask(query).await
     }
 
-    /// Waits until the limit allows a call. Operators have no limit.
-    async fn wait<'a>(&self, slot: &Slot, limit: &'a RateLimit) -> Result<Option<MutexGuard<'a, Instant>>, CallError> {
-        if slot.peer.operator {
+    /// Waits for the turn of a client. The next one waits until the guard is dropped. Operators never wait.
+    async fn turn<'a>(
+        &self,
+        peer: Peer,
+        next: &'a Mutex<Instant>,
+    ) -> Result<Option<MutexGuard<'a, Instant>>, CallError> {
+        if peer.operator {
             return Ok(None);
         }
         let busy = |_| CallError::unavailable("too many calls at the same time: try again");
-        timeout(self.answer_within, limit.wait()).await.map(Some).map_err(busy)
+        let mut next = timeout(self.answer_within, next.lock()).await.map_err(busy)?;
+        sleep_until(*next).await;
+        // Set before the answer, so that a client that closes its connection early does not avoid the limit.
+        *next = Instant::now() + CALL_EVERY;
+        Ok(Some(next))
     }
 
     /// Asks the main loop, and gives up after [`Self::answer_within`].
     async fn ask<T>(&self, query: impl FnOnce(oneshot::Sender<T>) -> ControlQuery) -> Result<T, CallError> {
         let (answer, answered) = oneshot::channel();
         self.hand_over(query(answer)).await?;
-        match timeout(self.answer_within, answered).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(_)) => Err(CallError::unavailable("the daemon is stopping: try again when it is back")),
-            Err(_) => Err(self.too_slow()),
-        }
+        let answer = timeout(self.answer_within, answered).await.map_err(|_| self.too_slow())?;
+        answer.map_err(|_| CallError::unavailable(STOPPING))
     }
 
     async fn hand_over(&self, query: ControlQuery) -> Result<(), CallError> {
-        match timeout(self.answer_within, self.queries.send(query)).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(CallError::unavailable("the daemon is stopping: try again when it is back")),
-            Err(_) => Err(self.too_slow()),
-        }
+        let sent = timeout(self.answer_within, self.queries.send(query)).await.map_err(|_| self.too_slow())?;
+        sent.map_err(|_| CallError::unavailable(STOPPING))
     }
 
     fn too_slow(&self) -> CallError {
@@ -296,12 +302,12 @@ impl Backend {
     }
 }
 
-fn only_operators(slot: &Slot) -> Result<(), ControlError> {
-    if slot.peer.operator { Ok(()) } else { Err(ControlError::PermissionDenied {}) }
+fn only_operators(peer: Peer) -> Result<(), ControlError> {
+    if peer.operator { Ok(()) } else { Err(ControlError::PermissionDenied {}) }
 }
 
-fn only_root(slot: &Slot, action: &str) -> Result<(), CallError> {
-    if slot.peer.rights() == Rights::Configure {
+fn only_root(peer: Peer, action: &str) -> Result<(), CallError> {
+    if peer.rights() == Rights::Configure {
         return Ok(());
     }
     Err(CallError::unavailable(&format!("only root may {action}")))

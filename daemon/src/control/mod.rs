@@ -18,7 +18,6 @@ mod listener;
 mod message;
 mod methods;
 mod peer;
-mod refusals;
 mod server;
 mod settings;
 mod slots;

@@ -6,14 +6,13 @@ use super::listener::ControlListener;
 use super::message::{CallError, error};
 use super::methods::Backend;
 use super::peer::{Peer, group_id};
-use super::refusals::{REPORT_EVERY, Refusals};
 use super::settings::Settings;
 use super::slots::Slots;
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -21,6 +20,10 @@ use tokio::time::{sleep, timeout};
 
 /// How often the number of the operators' group is looked up again.
 const GROUP_EVERY: Duration = Duration::from_secs(30);
+
+/// The shortest time between two messages about refused connections. A local user can cause thousands a second, and journald
+/// drops messages of a service that logs too much, also the message that a VM died.
+const REFUSALS_EVERY: Duration = Duration::from_secs(60);
 
 /// How long the first lookup of the group may delay the start.
 const FIRST_GROUP_LOOKUP: Duration = Duration::from_secs(2);
@@ -61,7 +64,7 @@ pub async fn serve_with(listener: ControlListener, queries: mpsc::Sender<Control
         );
     }
     tasks.spawn(server.clone().watch_group());
-    tasks.spawn(server.clone().report_refusals());
+    let mut refusal_logged = None;
     let mut failing = false;
     loop {
         let accepted = tokio::select! {
@@ -77,7 +80,7 @@ pub async fn serve_with(listener: ControlListener, queries: mpsc::Sender<Control
         match accepted {
             Ok((stream, _)) => {
                 failing = false;
-                server.admit(stream, &mut tasks);
+                server.admit(stream, &mut tasks, &mut refusal_logged);
             }
             Err(error) => {
                 // The daemon is short of descriptors or memory. Without the pause this loop would take a whole CPU.
@@ -96,13 +99,12 @@ struct Server {
     /// The number of the operators' group.
     operators: Mutex<Option<u32>>,
     slots: Arc<Slots>,
-    refusals: Refusals,
 }
 
 impl Server {
     fn new(queries: mpsc::Sender<ControlQuery>, settings: Settings) -> Self {
         let (backend, slots) = (Backend::new(queries, settings.answer), Slots::new(&settings));
-        Self { backend, settings, operators: Mutex::default(), slots, refusals: Refusals::default() }
+        Self { backend, settings, operators: Mutex::default(), slots }
     }
 
     /// Uses a thread of its own, because a directory service may be slow.
@@ -120,15 +122,8 @@ impl Server {
         }
     }
 
-    async fn report_refusals(self: Arc<Self>) {
-        loop {
-            sleep(REPORT_EVERY).await;
-            self.refusals.report();
-        }
-    }
-
     /// Starts a task for the client, or tells it that there are too many connections.
-    fn admit(self: &Arc<Self>, stream: UnixStream, tasks: &mut JoinSet<()>) {
+    fn admit(self: &Arc<Self>, stream: UnixStream, tasks: &mut JoinSet<()>, refusal_logged: &mut Option<Instant>) {
         let operators = *self.operators.lock().unwrap_or_else(PoisonError::into_inner);
         let peer = match Peer::of(stream.as_fd(), operators) {
             Ok(peer) => peer,
@@ -138,7 +133,13 @@ impl Server {
             }
         };
         let Some(slot) = self.slots.take(peer) else {
-            self.refusals.count(peer.uid);
+            if refusal_logged.is_none_or(|at| at.elapsed() >= REFUSALS_EVERY) {
+                *refusal_logged = Some(Instant::now());
+                tracing::warn!(
+                    "refused a control connection of uid {}: too many connections (logged once a minute)",
+                    peer.uid
+                );
+            }
             let full = CallError::unavailable("too many connections to the daemon: try again when some have ended");
             // A new connection's buffer has room for this. If not, the client only sees the connection close.
             let _ = stream.try_write(&error(&full));

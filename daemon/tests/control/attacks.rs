@@ -126,7 +126,7 @@ async fn clients_that_read_the_history_again_and_again_do_not_delay_recovery() {
 }
 
 #[tokio::test]
-async fn thousands_of_refused_connections_are_two_lines_in_the_log() {
+async fn thousands_of_refused_connections_are_one_line_a_minute_in_the_log() {
     let daemon = Daemon::start().await;
     let connects = "my @held = map { client() } 1..16; for (1..5000) { my $s = client(); close $s }";
     daemon.serves_root_during(&format!("{TOOLS}{connects}")).await;
