@@ -9,18 +9,12 @@
 
 use crate::output::Output;
 use belay_proto::agent::{Answer, Call, CallKind, Fault, FaultKind};
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The most open calls. Further ones are refused.
 pub(crate) const CALLS_MAX: usize = 512;
-
-/// How many threads may be inside libvirt at once, by the kind of call.
-const SLOTS: [(CallClass, usize); 4] =
-    [(CallClass::Domain, 64), (CallClass::Migration, 16), (CallClass::Cancellation, 4), (CallClass::Check, 4)];
 
 /// The longest deadline. Longer ones are shortened to this.
 const DEADLINE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -68,8 +62,13 @@ impl CallClass {
         }
     }
 
+    /// How many threads may be inside libvirt at once.
     fn slots(self) -> usize {
-        SLOTS.iter().find(|(class, _)| *class == self).map_or(1, |(_, slots)| *slots)
+        match self {
+            Self::Domain => 64,
+            Self::Migration => 16,
+            Self::Cancellation | Self::Check => 4,
+        }
     }
 }
 
@@ -86,36 +85,14 @@ struct State {
     /// Those of them that wait for a guest or a migration.
     long_calls: usize,
     in_libvirt: Vec<LibvirtCall>,
-    deadlines: BinaryHeap<Reverse<Deadline>>,
-    numbered: u64,
+    /// The calls that may need an answer at their deadlines.
+    deadlines: Vec<Arc<OpenCall>>,
 }
 
 /// One thread inside libvirt. It is stuck if the deadline has answered its call.
 struct LibvirtCall {
     open_call: Arc<OpenCall>,
     doing: &'static str,
-}
-
-struct Deadline(Instant, u64, Arc<OpenCall>);
-
-impl PartialEq for Deadline {
-    fn eq(&self, other: &Self) -> bool {
-        (self.0, self.1) == (other.0, other.1)
-    }
-}
-
-impl Eq for Deadline {}
-
-impl PartialOrd for Deadline {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Deadline {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.0, self.1).cmp(&(other.0, other.1))
-    }
 }
 
 /// A call that may still be answered.
@@ -167,9 +144,7 @@ impl CallDispatcher {
         let long = !matches!(call.what, CallKind::List | CallKind::Start { .. });
         state.calls += 1;
         state.long_calls += usize::from(long);
-        state.numbered += 1;
-        let number = state.numbered;
-        state.deadlines.push(Reverse(Deadline(deadline, number, Arc::clone(&open_call))));
+        state.deadlines.push(Arc::clone(&open_call));
         drop(state);
         self.changed.notify_all();
         let dispatcher = Arc::clone(self);
@@ -199,29 +174,16 @@ impl CallDispatcher {
     /// Waits until all starts and lists have ended, because an interrupted start would leave half a domain. Does not
     /// wait for calls that wait for a guest or a migration.
     pub(crate) fn drain(&self, at_most: Duration) {
-        let until = Instant::now() + at_most;
-        let mut state = self.lock();
-        while state.calls > state.long_calls {
-            let Some(left) = until.checked_duration_since(Instant::now()) else { return };
-            state = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
-        }
+        drop(self.changed.wait_timeout_while(self.lock(), at_most, |state| state.calls > state.long_calls));
     }
 
     fn watch_deadlines(&self) {
         let mut state = self.lock();
         loop {
-            let now = Instant::now();
-            let Some(Reverse(next)) = state.deadlines.peek() else {
-                state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
-                continue;
-            };
-            if next.0 > now {
-                let left = next.0.duration_since(now);
-                state = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
-            } else if let Some(Reverse(due)) = state.deadlines.pop() {
-                due.2.expire(&state);
-            }
-            state.deadlines.retain(|Reverse(due)| !due.2.progress().answered);
+            state.deadlines.iter().filter(|call| call.left().is_zero()).for_each(|call| call.expire(&state));
+            state.deadlines.retain(|call| !call.progress().answered);
+            let left = state.deadlines.iter().map(|call| call.left()).min().unwrap_or(DEADLINE_MAX);
+            state = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
         }
     }
 

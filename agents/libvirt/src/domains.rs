@@ -264,13 +264,9 @@ impl Domains {
     /// Why a domain ended that ran at `since`. Waits for the reason, which may arrive after the end. `None` if none
     /// arrives.
     pub(crate) fn end_since(&self, uuid: &str, since: Instant) -> Option<GoneReason> {
-        let until = Instant::now() + REASON_WITHIN;
-        let mut inner = self.lock();
-        loop {
-            let why = inner.registry.end_since(uuid, since);
-            let Some(left) = until.checked_duration_since(Instant::now()).filter(|_| why.is_none()) else { return why };
-            inner = self.changed.wait_timeout(inner, left).unwrap_or_else(PoisonError::into_inner).0;
-        }
+        let unknown = |inner: &mut Inner| inner.registry.end_since(uuid, since).is_none();
+        let waited = self.changed.wait_timeout_while(self.lock(), REASON_WITHIN, unknown);
+        waited.unwrap_or_else(PoisonError::into_inner).0.registry.end_since(uuid, since)
     }
 
     fn tell(&self, inner: &mut Inner, events: Vec<AgentEvent>) {

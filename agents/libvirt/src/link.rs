@@ -211,16 +211,13 @@ impl Link {
                     }
                 }
                 Err(Failure::Passing(reason)) => {
-                    let mut state = self.lock();
-                    self.tell(&mut state, Err(reason));
+                    self.tell(&mut self.lock(), Err(reason));
                 }
                 Err(Failure::Final(reason)) => {
                     crate::log!(
                         "error: the embedded hypervisor does not start: {reason}; the agent exits, because only a new process can try again"
                     );
-                    let mut state = self.lock();
-                    self.tell(&mut state, Err(reason));
-                    drop(state);
+                    self.tell(&mut self.lock(), Err(reason));
                     self.output.flush(Duration::from_secs(1));
                     std::process::exit(EXIT_EMBEDDED);
                 }
@@ -240,9 +237,7 @@ impl Link {
         if let Ok(result) = result.recv_timeout(OPEN_WITHIN) {
             return result;
         }
-        let mut state = self.lock();
-        self.tell(&mut state, Err(format!("libvirt does not answer for {} s", OPEN_WITHIN.as_secs())));
-        drop(state);
+        self.tell(&mut self.lock(), Err(format!("libvirt does not answer for {} s", OPEN_WITHIN.as_secs())));
         let failed = || Failure::Passing("the attempt to connect failed; see the agent's log".into());
         result.recv().unwrap_or_else(|_| Err(failed()))
     }
@@ -254,8 +249,7 @@ impl Link {
         let rows = match native::active_domains(connection.connect()) {
             Ok(rows) => rows,
             Err(error) => {
-                let mut state = self.lock();
-                self.tell(&mut state, Err(error.message().to_owned()));
+                self.tell(&mut self.lock(), Err(error.message().to_owned()));
                 release(Arc::new(connection));
                 return false;
             }
@@ -282,10 +276,7 @@ impl Link {
         // libvirt may have reported its end before `state` had it, and does not report it twice.
         self.check(&connection);
         drop(connection);
-        let mut state = self.lock();
-        while state.connection.is_some() {
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
-        }
+        drop(self.changed.wait_while(self.lock(), |state| state.connection.is_some()));
         true
     }
 

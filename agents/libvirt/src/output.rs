@@ -9,7 +9,7 @@ use belay_proto::agent::{AgentEvent, AgentLine, Answer, Fault};
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// With this many events in the queue, a repeated event replaces the earlier one.
 const FOLD_FROM: usize = 256;
@@ -84,20 +84,14 @@ impl Output {
     /// Waits until the queue has room for more answers. So the agent stops reading from a daemon that does not read its
     /// answers.
     pub(crate) fn wait_for_room(&self) {
-        let mut queue = self.lock();
-        while queue.lines.len() - queue.events >= ANSWERS_MAX && !queue.broken {
-            queue = self.changed.wait(queue).unwrap_or_else(PoisonError::into_inner);
-        }
+        let is_full = |queue: &mut Queue| queue.lines.len() - queue.events >= ANSWERS_MAX && !queue.broken;
+        drop(self.changed.wait_while(self.lock(), is_full));
     }
 
     /// Waits until all lines are written.
     pub(crate) fn flush(&self, at_most: Duration) {
-        let until = Instant::now() + at_most;
-        let mut queue = self.lock();
-        while !(queue.broken || queue.lines.is_empty() && !queue.writing) {
-            let Some(left) = until.checked_duration_since(Instant::now()) else { return };
-            queue = self.changed.wait_timeout(queue, left).unwrap_or_else(PoisonError::into_inner).0;
-        }
+        let is_busy = |queue: &mut Queue| !queue.broken && (queue.writing || !queue.lines.is_empty());
+        drop(self.changed.wait_timeout_while(self.lock(), at_most, is_busy));
     }
 
     fn push(&self, line: AgentLine) {
@@ -138,8 +132,8 @@ impl Queue {
     /// Removes an earlier event that `event` replaces: a guest that reboots again and again must not fill the queue.
     /// Never removes starts and deaths.
     fn fold(&mut self, event: &AgentEvent) {
-        let Some((topic, name)) = topic(event) else { return };
-        let old = |line: &AgentLine| matches!(line, AgentLine::Event(e) if topic_is(e, topic, name));
+        let Some(new) = topic(event) else { return };
+        let old = |line: &AgentLine| matches!(line, AgentLine::Event(e) if topic(e) == Some(new));
         if let Some(position) = self.lines.iter().rposition(old) {
             self.lines.remove(position);
             self.events -= 1;
@@ -177,10 +171,6 @@ fn topic(event: &AgentEvent) -> Option<(u8, &str)> {
         AgentEvent::Carried { name, part, .. } => Some((5 + *part as u8, name)),
         _ => None,
     }
-}
-
-fn topic_is(event: &AgentEvent, number: u8, name: &str) -> bool {
-    topic(event) == Some((number, name))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! message on stderr if it has no id.
 
 use belay_proto::agent::{Call, MAX_LINE_BYTES};
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, Read};
 
 /// A line from the daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,13 +13,9 @@ pub enum Line {
     Bad(Option<u64>, String),
 }
 
-/// A buffer that needed more than this for one line is shrunk after it.
-const KEEP_BYTES: usize = 64 * 1024;
-
 /// Reads lines.
 pub struct Lines<R> {
     source: R,
-    buffer: Vec<u8>,
     limit: usize,
 }
 
@@ -31,7 +27,7 @@ impl<R: BufRead> Lines<R> {
 
     /// Lines of `source`, of at most `limit` bytes. Longer ones are [`Line::Bad`].
     pub fn within(limit: usize, source: R) -> Self {
-        Self { source, buffer: Vec::new(), limit }
+        Self { source, limit }
     }
 
     /// The next line that is not empty; `None` at the end.
@@ -40,44 +36,16 @@ impl<R: BufRead> Lines<R> {
     /// When the source cannot be read.
     pub fn next_line(&mut self) -> io::Result<Option<Line>> {
         loop {
-            self.buffer.clear();
-            if self.buffer.capacity() > KEEP_BYTES {
-                self.buffer.shrink_to(KEEP_BYTES);
+            let mut line = Vec::new();
+            if (&mut self.source).take(self.limit as u64 + 1).read_until(b'\n', &mut line)? == 0 {
+                return Ok(None);
             }
-            let Some(length) = self.read()? else { return Ok(None) };
-            if length > self.limit {
-                let id = leading_id(&self.buffer);
-                return Ok(Some(Line::Bad(
-                    id,
-                    format!("a line of {length} bytes is longer than {} allow", self.limit),
-                )));
+            if line.pop_if(|last| *last == b'\n').is_none() && line.len() > self.limit {
+                self.source.skip_until(b'\n')?;
+                return Ok(Some(Line::Bad(leading_id(&line), format!("the line is longer than {} bytes", self.limit))));
             }
-            if !self.buffer.trim_ascii().is_empty() {
-                return Ok(Some(parse(&self.buffer)));
-            }
-        }
-    }
-
-    /// Reads up to a newline, and returns the length of the whole line. The buffer keeps the part within the limit.
-    fn read(&mut self) -> io::Result<Option<usize>> {
-        let mut length = 0;
-        loop {
-            let chunk = match self.source.fill_buf() {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                other => other?,
-            };
-            if chunk.is_empty() {
-                return Ok((length > 0).then_some(length));
-            }
-            let end = chunk.iter().position(|byte| *byte == b'\n');
-            let part = &chunk[..end.unwrap_or(chunk.len())];
-            let room = self.limit.saturating_sub(self.buffer.len());
-            self.buffer.extend_from_slice(&part[..part.len().min(room)]);
-            length += part.len();
-            let used = part.len() + usize::from(end.is_some());
-            self.source.consume(used);
-            if end.is_some() {
-                return Ok(Some(length));
+            if !line.trim_ascii().is_empty() {
+                return Ok(Some(parse(&line)));
             }
         }
     }
@@ -121,18 +89,16 @@ mod tests {
         let lines = lines(&input, 100);
         assert!(matches!(&lines[0], Line::Bad(None, _)));
         assert!(matches!(&lines[1], Line::Bad(Some(3), why) if why.contains("not a call")));
-        assert!(matches!(&lines[2], Line::Bad(Some(4), why) if why.contains("508 bytes")), "{:?}", lines[2]);
+        assert!(matches!(&lines[2], Line::Bad(Some(4), why) if why.contains("than 100 bytes")), "{:?}", lines[2]);
         assert_eq!(lines[3], Line::Call(Call { id: 7, deadline_ms: 50, what: CallKind::List }));
         assert_eq!(lines.len(), 4);
     }
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_without_a_panic_and_without_growing(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
-            let mut lines = Lines::within(50, &bytes[..]);
-            while lines.next_line().expect("memory does not fail").is_some() {
-                prop_assert!(lines.buffer.len() <= 50);
-            }
+        fn any_bytes_are_read_without_a_panic_and_each_line_once(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
+            let counts = |line: &&[u8]| line.len() > 50 || !line.trim_ascii().is_empty();
+            prop_assert_eq!(lines(&bytes, 50).len(), bytes.split(|byte| *byte == b'\n').filter(counts).count());
         }
     }
 }

@@ -1,6 +1,6 @@
 //! `definition`, `define` and `undefine`: what libvirt keeps of a domain beyond its end.
 
-use super::{CallHandler, disks, failed, put_back, start};
+use super::{CallHandler, disks, failed, put_back, start, unless_missing};
 use crate::dispatcher::OpenCall;
 use crate::link::Connection;
 use crate::native;
@@ -32,17 +32,11 @@ pub(super) fn read(handler: &CallHandler, open_call: &Arc<OpenCall>, name: &str)
         let live = definition.running.is_some().then(|| domain.xml_desc(0)).transpose()?;
         Ok::<_, Error>((definition, live))
     })?;
-    match read {
-        Ok((mut definition, live)) => {
-            definition.disks = live.map(|text| disks::facts(&handler.paths, &text)).unwrap_or_default();
-            Ok(Answer::Definition(definition))
-        }
-        // It ended meanwhile, and libvirt has forgotten it.
-        Err(error) if error.code() == ErrorNumber::NoDomain.into() => {
-            Ok(Answer::Definition(DomainDefinition::default()))
-        }
-        Err(error) => Err(handler.fault(&connection, &error)),
-    }
+    // It may have ended meanwhile, and libvirt has forgotten it.
+    let read = unless_missing(read, ErrorNumber::NoDomain).map_err(|error| handler.fault(&connection, &error))?;
+    let (mut definition, live) = read.unwrap_or_default();
+    definition.disks = live.map(|text| disks::facts(&handler.paths, &text)).unwrap_or_default();
+    Ok(Answer::Definition(definition))
 }
 
 /// Reads what libvirt keeps of a domain. A saved memory that is older than the disks is removed first.
@@ -87,14 +81,12 @@ pub(super) fn define(handler: &CallHandler, open_call: &Arc<OpenCall>, name: &st
 
 /// The UUID and the definition of a domain that libvirt keeps; none if it does not.
 pub(super) fn persistent(connect: &Connect, name: &str) -> Result<Option<(String, String)>, Error> {
-    match connect.lookup_domain_by_name(name) {
-        Ok(domain) if domain.is_persistent()? => {
+    match unless_missing(connect.lookup_domain_by_name(name), ErrorNumber::NoDomain)? {
+        Some(domain) if domain.is_persistent()? => {
             let flags = virt_sys::VIR_DOMAIN_XML_INACTIVE | virt_sys::VIR_DOMAIN_XML_SECURE;
             Ok(Some((domain.uuid_string()?, domain.xml_desc(flags)?)))
         }
-        Ok(_) => Ok(None),
-        Err(error) if error.code() == ErrorNumber::NoDomain.into() => Ok(None),
-        Err(error) => Err(error),
+        _ => Ok(None),
     }
 }
 
@@ -155,9 +147,6 @@ fn find(
     open_call: &Arc<OpenCall>,
     name: &str,
 ) -> Result<Option<Domain>, Fault> {
-    match open_call.in_libvirt("looking the domain up", || connection.connect().lookup_domain_by_name(name))? {
-        Ok(domain) => Ok(Some(domain)),
-        Err(error) if error.code() == ErrorNumber::NoDomain.into() => Ok(None),
-        Err(error) => Err(handler.fault(connection, &error)),
-    }
+    let found = open_call.in_libvirt("looking the domain up", || connection.connect().lookup_domain_by_name(name))?;
+    unless_missing(found, ErrorNumber::NoDomain).map_err(|error| handler.fault(connection, &error))
 }

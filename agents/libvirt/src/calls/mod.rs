@@ -72,16 +72,15 @@ impl CallHandler {
             };
             Ok(Some(Active { uuid: domain.uuid_string()?, domain, state, paused }))
         })?;
-        match found {
-            Err(error) if error.code() == ErrorNumber::NoDomain.into() => Ok(None),
-            other => other.map_err(|error| self.fault(connection, &error)),
-        }
+        unless_missing(found, ErrorNumber::NoDomain)
+            .map(Option::flatten)
+            .map_err(|error| self.fault(connection, &error))
     }
 
     /// Translates an error of libvirt.
     fn fault(&self, connection: &Connection, error: &Error) -> Fault {
         let message = error.message().to_owned();
-        let is = |number: ErrorNumber| error.code() == number.into();
+        let is = |number| is(error, number);
         // Checks the connection itself: the error may be about a connection to the target of a migration.
         let kind = if !self.link.check(connection) {
             FaultKind::Unreachable
@@ -110,4 +109,13 @@ struct Active {
 
 fn failed(message: String) -> Fault {
     Fault { kind: FaultKind::Failed, message }
+}
+
+fn is(error: &Error, number: ErrorNumber) -> bool {
+    error.code() == number.into()
+}
+
+/// Turns libvirt's error about something that does not exist into `None`.
+fn unless_missing<T>(found: Result<T, Error>, missing: ErrorNumber) -> Result<Option<T>, Error> {
+    found.map(Some).or_else(|error| if is(&error, missing) { Ok(None) } else { Err(error) })
 }

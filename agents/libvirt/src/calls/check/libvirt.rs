@@ -1,6 +1,7 @@
 //! What libvirt knows about a domain that might start here.
 
 use super::{Candidate, emulator};
+use crate::calls::{is, unless_missing};
 use belay_config::definition::{Needs, Secret, VmDefinition};
 use belay_proto::check::{Finding, FindingKind, NAME};
 use virt::connect::Connect;
@@ -120,16 +121,4 @@ fn check_secret(connect: &Connect, secret: &Secret) -> Result<Option<Finding>, E
         Some(_) => return Ok(None),
     };
     Ok(Some(Finding::new(FindingKind::Secret, text)))
-}
-
-fn unless_missing<T>(found: Result<T, Error>, missing: ErrorNumber) -> Result<Option<T>, Error> {
-    match found {
-        Ok(found) => Ok(Some(found)),
-        Err(error) if is(&error, missing) => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-pub(super) fn is(error: &Error, number: ErrorNumber) -> bool {
-    error.code() == number.into()
 }

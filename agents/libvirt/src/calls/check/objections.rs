@@ -1,7 +1,7 @@
 //! What libvirt has against a definition that is to come into force.
 
 use super::emulator;
-use super::libvirt::is;
+use crate::calls::is;
 use belay_config::definition::deepest_part;
 use belay_proto::agent::Objections;
 use belay_proto::check::FindingKind;
