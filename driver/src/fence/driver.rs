@@ -29,7 +29,7 @@ impl VictimState {
 }
 
 /// Carries out one host's work on victims.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct FenceDriver {
     settings: Settings,
     wanted: Wanted,
@@ -47,17 +47,7 @@ impl FenceDriver {
     /// Creates a driver without victims.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
-        Self {
-            settings,
-            wanted: Wanted::new(),
-            victims: BTreeMap::new(),
-            default_actions: BTreeMap::new(),
-            report_again_at: Moment::default(),
-            last_run: 0,
-            sessions: Sessions::default(),
-            device_checks: DeviceChecks::default(),
-            out: Vec::new(),
-        }
+        Self { settings, ..Self::default() }
     }
 
     /// Handles an event and all timers that are due. Returns the actions in order.

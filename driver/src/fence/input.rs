@@ -68,7 +68,9 @@ pub(super) fn arguments(
     Ok(arguments)
 }
 
-pub(super) fn text(arguments: &[(String, String)]) -> String {
+/// The text that the agent reads on its standard input.
+#[must_use]
+pub fn text(arguments: &[(String, String)]) -> String {
     arguments.iter().map(|(key, value)| format!("{key}={value}\n")).collect()
 }
 

@@ -26,6 +26,7 @@ mod switch_on;
 mod tests;
 
 pub use driver::FenceDriver;
+pub use input::text as input_text;
 #[doc(hidden)] // For the fuzz targets.
 pub use power_cycle::default_action_in_metadata;
 
@@ -181,12 +182,6 @@ impl std::fmt::Debug for Run {
         let Self { id, agent, purpose, victim, attempt, .. } = self;
         write!(f, "Run({id:?}, {agent}, {purpose:?}, node{victim}, attempt {attempt})")
     }
-}
-
-/// The text that the agent reads on its standard input.
-#[must_use]
-pub fn input_text(arguments: &[(String, String)]) -> String {
-    input::text(arguments)
 }
 
 /// What an agent's run is for.

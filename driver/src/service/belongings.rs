@@ -17,7 +17,7 @@ use belay_proto::{OwnershipEpoch, ServiceName, ServiceState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct BelongingsReports {
     kind: String,
     assignments: Arc<Assignments>,
@@ -39,17 +39,7 @@ pub(super) struct BelongingsReports {
 
 impl BelongingsReports {
     pub(super) fn new(kind: &str) -> Self {
-        Self {
-            kind: kind.to_owned(),
-            assignments: Arc::default(),
-            present: BTreeMap::new(),
-            reported: BTreeMap::new(),
-            due: BTreeSet::new(),
-            lacking: BTreeSet::new(),
-            leaving: BTreeSet::new(),
-            asked: None,
-            refused: BTreeMap::new(),
-        }
+        Self { kind: kind.to_owned(), ..Self::default() }
     }
 
     /// Takes the host's new list of services.

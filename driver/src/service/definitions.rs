@@ -37,7 +37,7 @@ pub(super) enum Next {
 
 type Written = (u64, DefinitionText, Option<DefinitionText>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Definitions {
     kind: String,
     assignments: Arc<Assignments>,
@@ -62,20 +62,7 @@ pub(super) struct Definitions {
 
 impl Definitions {
     pub(super) fn new(kind: &str, check_every: Duration, now: Moment) -> Self {
-        Self {
-            kind: kind.to_owned(),
-            assignments: Arc::default(),
-            due: BTreeSet::new(),
-            asked: None,
-            failed: BTreeSet::new(),
-            refused: BTreeMap::new(),
-            defined: BTreeSet::new(),
-            written: BTreeMap::new(),
-            files: BTreeMap::new(),
-            checked: None,
-            check_every,
-            next_check: now + check_every,
-        }
+        Self { kind: kind.to_owned(), check_every, next_check: now + check_every, ..Self::default() }
     }
 
     /// Takes the host's new list of services.

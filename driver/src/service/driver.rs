@@ -305,16 +305,20 @@ impl ServiceDriver {
             ensure_agent(&mut self.agents, uri, &mut self.out);
         }
         for (uri, issued) in self.monitor.due_lists(now) {
-            let id = self.calls.begin(CallOwner::DomainMonitor { uri: uri.clone(), issued });
-            let (question, within) = (Question::Agent(CallKind::List), self.settings.list_within);
-            self.out.push(ServiceAction::Call(Call { id, uri, question, within, needs_quorum: false, work: None }));
+            self.call_agent(CallOwner::DomainMonitor { uri: uri.clone(), issued }, uri, CallKind::List);
         }
         for (uri, domain) in self.monitor.due_attempts(now) {
-            let id = self.calls.begin(CallOwner::Resume { uri: uri.clone(), domain: domain.clone() });
-            let (question, within) = (Question::Agent(CallKind::Resume { name: domain }), self.settings.list_within);
-            // Without quorum, another host may have the service.
-            self.out.push(ServiceAction::Call(Call { id, uri, question, within, needs_quorum: true, work: None }));
+            let owner = CallOwner::Resume { uri: uri.clone(), domain: domain.clone() };
+            self.call_agent(owner, uri, CallKind::Resume { name: domain });
         }
+    }
+
+    /// Makes a short call that belongs to no job.
+    fn call_agent(&mut self, owner: CallOwner, uri: String, what: CallKind) {
+        // Without quorum, another host may have the service.
+        let needs_quorum = matches!(what, CallKind::Resume { .. });
+        let (id, question, within) = (self.calls.begin(owner), Question::Agent(what), self.settings.list_within);
+        self.out.push(ServiceAction::Call(Call { id, uri, question, within, needs_quorum, work: None }));
     }
 
     /// Looks at the next VM whose definition may have changed in libvirt, unless a job works on it.
@@ -338,16 +342,13 @@ impl ServiceDriver {
             !jobs.contains_key(&assigned.service) && agents.get(&uri_of(assigned)).is_some_and(|up| *up)
         });
         if let Some((assigned, what)) = next {
-            let (id, uri) = (self.calls.begin(CallOwner::Belongings), uri_of(&assigned));
-            let (question, within) = (Question::Agent(what), self.settings.list_within);
-            self.out.push(ServiceAction::Call(Call { id, uri, question, within, needs_quorum: false, work: None }));
+            let uri = uri_of(&assigned);
+            self.call_agent(CallOwner::Belongings, uri, what);
         }
     }
 
     fn call_about_definition(&mut self, uri: String, what: CallKind) {
-        let id = self.calls.begin(CallOwner::Definitions { uri: uri.clone() });
-        let (question, within) = (Question::Agent(what), self.settings.list_within);
-        self.out.push(ServiceAction::Call(Call { id, uri, question, within, needs_quorum: false, work: None }));
+        self.call_agent(CallOwner::Definitions { uri: uri.clone() }, uri, what);
     }
 
     fn definition_answered(&mut self, uri: String, reply: Reply) {

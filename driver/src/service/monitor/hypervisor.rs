@@ -81,10 +81,6 @@ impl Hypervisor {
 
     /// Returns the domain's record, and creates it if needed.
     pub(super) fn known(&mut self, domain: &str) -> &mut DomainRecord {
-        // Look up first, so that events about known domains do not copy the name.
-        if !self.domains.contains_key(domain) {
-            self.domains.insert(domain.to_owned(), DomainRecord::default());
-        }
         self.domains.entry(domain.to_owned()).or_default()
     }
 
