@@ -34,11 +34,11 @@ impl DelayMeter {
             loop {
                 let before = Instant::now();
                 std::thread::sleep(EVERY);
-                let pause = span(before.elapsed().saturating_sub(EVERY));
+                let pause = Span::from(before.elapsed().saturating_sub(EVERY));
                 let late = token.as_mut().map_or(Duration::ZERO, TokenMeter::late);
                 let Some(longest) = shared.upgrade() else { return };
                 let mut longest = longest.lock().unwrap_or_else(PoisonError::into_inner);
-                *longest = longest.max(Delays { pause, token: span(late) });
+                *longest = longest.max(Delays { pause, token: Span::from(late) });
             }
         });
         if let Err(error) = started {
@@ -66,10 +66,6 @@ impl DelayMeter {
         self.report_at = now + REPORT_EVERY;
         is_new.then_some(delays)
     }
-}
-
-fn span(length: Duration) -> Span {
-    Span::millis(u64::try_from(length.as_millis()).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! The ring: delivers messages and views to all members in one order. It is a trait with two implementations; the
-//! simulator has a third.
+//! The ring: delivers messages and views to all members in one order. [`corosync`] and [`local`] each serve it
+//! on a thread; the simulator has a ring of its own.
 //!
-//! `tests/ring_contract` checks this contract for both implementations:
+//! `tests/ring_contract` checks this contract for both:
 //!
 //! * Members of the same view deliver the same messages in the same order.
 //! * They deliver a change of the view at the same place in that order.
@@ -16,8 +16,7 @@ mod thread;
 use belay_proto::NodeId;
 use belay_proto::ring::RingId;
 use std::sync::Arc;
-use std::time::Duration;
-pub use thread::RingThread;
+pub use thread::Ring;
 
 /// An event from the ring.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,36 +72,3 @@ pub enum RingError {
 
 /// Tells whether this host is quorate at this moment.
 pub type QuorumProbe = Arc<dyn Fn() -> bool + Send + Sync>;
-
-/// The daemon's interface to a ring.
-#[async_trait::async_trait]
-pub trait Ring: Send {
-    /// Waits for the next event. Cancel-safe.
-    async fn next(&mut self) -> RingEvent;
-
-    /// Queues a message to all members, including this one. Messages keep their order, and none is dropped while the
-    /// ring is up.
-    ///
-    /// # Errors
-    /// When the ring is down or the message is too large.
-    fn propose(&self, bytes: Vec<u8>) -> Result<(), RingError>;
-
-    /// Like [`Ring::propose`], but the message passes those of this member that are not sent yet.
-    ///
-    /// # Errors
-    /// When the ring is down or the message is too large.
-    fn propose_urgent(&self, bytes: Vec<u8>) -> Result<(), RingError>;
-
-    /// A function that tells whether this host is quorate at this moment. Executors call it right before they act,
-    /// because this process may have been frozen since the last event.
-    fn quorum_probe(&self) -> QuorumProbe;
-
-    /// How long the ring delivers nothing when a host is lost; `None` before it is up.
-    fn settles_within(&self) -> Option<Duration>;
-
-    /// Agrees to the end of the ring that [`RingEvent::Ends`] announced.
-    fn release(&self);
-
-    /// Leaves the ring, so that the other members get a new view at once.
-    async fn leave(&mut self);
-}

@@ -209,6 +209,16 @@ impl RingShared {
     }
 }
 
+/// Waits until one of the descriptors is ready, but not longer than this.
+pub(super) fn wait_for(descriptors: &mut [PollFd<'_>], at_most: Duration) {
+    // Rounded up: waking too early would mean to poll again at once.
+    let millis = u16::try_from(at_most.as_micros().div_ceil(1000)).unwrap_or(u16::MAX);
+    if poll(descriptors, PollTimeout::from(millis)).is_err_and(|error| error != nix::Error::EINTR) {
+        // Unexpected. Without the pause, the caller's loop would take a whole CPU.
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
 impl WakeReceiver {
     pub(super) fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
@@ -216,9 +226,7 @@ impl WakeReceiver {
 
     /// Waits until the daemon wakes the thread, but not longer than this.
     pub(super) fn wait(&mut self, at_most: Duration) {
-        let millis = u16::try_from(at_most.as_millis()).unwrap_or(u16::MAX);
-        // An error only ends the wait early.
-        let _ = poll(&mut [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)], PollTimeout::from(millis));
+        wait_for(&mut [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)], at_most);
         self.clear();
     }
 

@@ -2,7 +2,7 @@
 //! descriptors and make calls that block, which an asynchronous task must not do.
 
 use super::shared::{RingShared, WakeReceiver};
-use super::{QuorumProbe, Ring, RingError, RingEvent};
+use super::{QuorumProbe, RingError, RingEvent};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,9 +18,9 @@ const RECONNECT_AFTER_AT_MOST: Duration = Duration::from_secs(1);
 
 const LEFT: &str = "this member left the ring";
 
-/// The daemon's side of the thread.
+/// The daemon's interface to a ring.
 #[derive(Debug)]
-pub struct RingThread {
+pub struct Ring {
     shared: Arc<RingShared>,
     /// The largest message in bytes. The thread may lower it once it is connected.
     limit: Arc<AtomicUsize>,
@@ -47,7 +47,7 @@ pub(super) enum Ending {
     Stopped,
 }
 
-impl RingThread {
+impl Ring {
     /// Starts a thread that calls `connect` again each time a connection is lost.
     ///
     /// `fresh_for` says how long knowledge of quorum counts, `queue` how many events may wait for the daemon.
@@ -80,17 +80,9 @@ impl RingThread {
         // The thread may be waiting for room.
         self.events.close();
     }
-}
 
-impl Drop for RingThread {
-    fn drop(&mut self) {
-        self.stop();
-    }
-}
-
-#[async_trait::async_trait]
-impl Ring for RingThread {
-    async fn next(&mut self) -> RingEvent {
+    /// Waits for the next event. Cancel-safe.
+    pub async fn next(&mut self) -> RingEvent {
         match self.events.recv().await {
             Some(event) => {
                 self.shared.made_room();
@@ -104,28 +96,41 @@ impl Ring for RingThread {
         }
     }
 
-    fn propose(&self, bytes: Vec<u8>) -> Result<(), RingError> {
+    /// Queues a message to all members, including this one. Messages keep their order, and none is dropped while the
+    /// ring is up.
+    ///
+    /// # Errors
+    /// When the ring is down or the message is too large.
+    pub fn propose(&self, bytes: Vec<u8>) -> Result<(), RingError> {
         self.queue(bytes, false)
     }
 
-    fn propose_urgent(&self, bytes: Vec<u8>) -> Result<(), RingError> {
+    /// Like [`Ring::propose`], but the message passes those of this member that are not sent yet.
+    pub(crate) fn propose_urgent(&self, bytes: Vec<u8>) -> Result<(), RingError> {
         self.queue(bytes, true)
     }
 
-    fn quorum_probe(&self) -> QuorumProbe {
+    /// A function that tells whether this host is quorate at this moment. Executors call it right before they act,
+    /// because this process may have been frozen since the last event.
+    #[must_use]
+    pub fn quorum_probe(&self) -> QuorumProbe {
         let shared = Arc::clone(&self.shared);
         Arc::new(move || shared.quorate())
     }
 
-    fn settles_within(&self) -> Option<Duration> {
+    /// How long the ring delivers nothing when a host is lost; `None` before it is up.
+    #[must_use]
+    pub fn settles_within(&self) -> Option<Duration> {
         self.shared.settles_within()
     }
 
-    fn release(&self) {
+    /// Agrees to the end of the ring that [`RingEvent::Ends`] announced.
+    pub fn release(&self) {
         self.shared.release();
     }
 
-    async fn leave(&mut self) {
+    /// Leaves the ring, so that the other members get a new view at once.
+    pub async fn leave(&mut self) {
         self.shared.leave();
         // The daemon ignores these events, but the thread needs room for them to reach the end.
         let drained = async {
@@ -134,6 +139,12 @@ impl Ring for RingThread {
             }
         };
         let _ = tokio::time::timeout(LEAVE_WITHIN, drained).await;
+        self.stop();
+    }
+}
+
+impl Drop for Ring {
+    fn drop(&mut self) {
         self.stop();
     }
 }

@@ -217,7 +217,7 @@ fn replay(loaded: &Loaded) -> Result<State, String> {
     Ok(state)
 }
 
-pub(super) async fn join_ring(settings: &Settings, identity: &Identity, config: &Validated) -> Result<Box<dyn Ring>> {
+pub(super) async fn join_ring(settings: &Settings, identity: &Identity, config: &Validated) -> Result<Ring> {
     match settings.ring {
         RingKind::Local => {
             let settings = LocalSettings {
@@ -228,12 +228,11 @@ pub(super) async fn join_ring(settings: &Settings, identity: &Identity, config: 
                 token: settings.ring_token.into(),
             };
             // Joining may wait for the end of this node's last daemon.
-            let ring = tokio::task::spawn_blocking(move || local::join(settings)).await??;
-            Ok(Box::new(ring))
+            Ok(tokio::task::spawn_blocking(move || local::join(settings)).await??)
         }
         RingKind::Corosync => {
             let settings = CorosyncSettings { group: format!("belay:{}", config.name), node: Some(identity.node) };
-            Ok(Box::new(corosync::join(settings)?))
+            Ok(corosync::join(settings)?)
         }
     }
 }

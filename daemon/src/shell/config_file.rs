@@ -10,9 +10,9 @@ use belay_engine::node::{Event, FileRefusal};
 use belay_files::replace_text;
 use belay_proto::control::{KEPT_CONFIGURATIONS, ReloadReply};
 use std::borrow::Cow;
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 use std::sync::Mutex;
 use tokio::sync::oneshot;
@@ -141,10 +141,8 @@ fn read(path: &Path) -> String {
 
 /// Keeps a version of a text, and the newest ones before it.
 pub(super) fn keep(folder: &Path, version: u64, text: &str) -> io::Result<()> {
-    if !folder.exists() {
-        fs::create_dir(folder)?;
-        fs::set_permissions(folder, Permissions::from_mode(0o700))?;
-    }
+    // Only root may enter: the texts can contain passwords.
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let file = folder.join(version.to_string());
     // The time of the file says since when the version is in force, also after a restart.
     if read(&file) == text {
@@ -187,6 +185,8 @@ fn replace(path: &Path, version: u64, text: &str, known: &str, folder: &Path) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt;
 
     #[test]
     fn a_replaced_file_keeps_its_mode_and_an_edited_text_is_not_lost() {

@@ -21,7 +21,7 @@ use crate::control::{self, ControlQuery};
 use crate::delays::DelayMeter;
 use crate::executor::agent::AgentSettings;
 use crate::executor::fence::{FenceExecutor, FenceSettings};
-use crate::executor::service::{ServiceExecutor, ServiceExecutorHandle, ServiceSettings};
+use crate::executor::service::{ServiceExecutor, ServiceSettings};
 use crate::hook::HookFiles;
 use crate::reserves::Reserves;
 use crate::ring::corosync::{self, TokenMeter};
@@ -52,19 +52,19 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// How many reports or queries may wait in a queue. When it is full, the senders wait.
+/// How many queries of clients may wait. Further clients wait for room.
 const QUEUE: usize = 1024;
 
 struct Shell {
     settings: Settings,
     node: Node,
-    ring: Box<dyn Ring>,
+    ring: Ring,
     store: Arc<StoreHandle>,
     recorder: Recorder,
     /// What `cluster.conf` was when it was last looked at.
     seen_file: Option<Stamp>,
     corosync: CorosyncConf,
-    vms: ServiceExecutorHandle,
+    vms: ServiceExecutor,
     /// `None` if the hypervisor has no hooks.
     places: Option<Places>,
     fencing: FenceExecutor,
@@ -88,7 +88,7 @@ struct Shell {
 }
 
 struct EventSources {
-    reports: mpsc::Receiver<What>,
+    reports: mpsc::UnboundedReceiver<What>,
     queries: mpsc::Receiver<ControlQuery>,
     persisted: mpsc::UnboundedReceiver<Event>,
     health: watch::Receiver<Health>,
@@ -113,7 +113,7 @@ pub async fn run(settings: Settings) -> Result<()> {
     let store = Arc::new(StoreHandle::spawn(host.store)?);
     let ring = boot::join_ring(&settings, &host.identity, &host.config).await?;
     let may_act = Arc::new(AtomicBool::new(false));
-    let (report, reports) = mpsc::channel(QUEUE);
+    let (report, reports) = mpsc::unbounded_channel();
     // The node knows whether the view is quorate. The ring knows whether this is still so at this moment.
     let probe = {
         let (may_act, ring_quorate) = (Arc::clone(&may_act), ring.quorum_probe());
@@ -127,7 +127,8 @@ pub async fn run(settings: Settings) -> Result<()> {
     let vms = ServiceExecutor::spawn(service_settings, report.clone(), probe.clone());
     let mark = Some(settings.state_dir.clone().into_os_string());
     let links = (settings.ring == RingKind::Corosync).then_some(corosync::links as fn(_) -> _);
-    let fence = FenceSettings { time_limit: settings.fence_timeout.into(), mark, links, ..FenceSettings::default() };
+    let mut fence = FenceSettings { mark, links, ..FenceSettings::default() };
+    fence.driver.time_limit = settings.fence_timeout.into();
     let fencing = FenceExecutor::spawn(fence, report, Arc::new(probe));
     let (query, queries) = mpsc::channel(QUEUE);
     let serving = control::spawn(listener, query)?;

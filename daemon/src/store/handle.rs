@@ -7,7 +7,7 @@
 
 use super::error::StoreError;
 use super::history::HistoryFilter;
-use super::reader::{HistoryReader, QuerySlot, Reader};
+use super::reader::{QuerySlot, Reader};
 use super::{Record, SnapshotSource, Store};
 use belay_proto::history::HistoryEvent;
 use belay_proto::{Index, Term};
@@ -134,17 +134,10 @@ impl StoreHandle {
     /// # Errors
     /// When the file cannot be read.
     pub async fn history(&self, filter: HistoryFilter) -> Result<Vec<HistoryEvent>, StoreError> {
-        self.read(move |history| history.newest(&filter, &mut |_| true)).await
-    }
-
-    async fn read<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&HistoryReader) -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, StoreError> {
         let (answer, answered) = oneshot::channel();
         let slot = self.reader.wait_for_slot().await.ok_or(StoreError::Closed)?;
         // The caller may have stopped waiting.
-        slot.read(move |history| drop(answer.send(read(history))));
+        slot.read(move |history| drop(answer.send(history.newest(&filter, &mut |_| true))));
         answered.await.unwrap_or(Err(StoreError::Closed))
     }
 

@@ -2,7 +2,7 @@
 
 use super::WriteError;
 use super::error::StoreError;
-use super::row::{EVENT_COLUMNS, RawEvent, column, word};
+use super::row::{EVENT_COLUMNS, column, word};
 use belay_proto::ServiceName;
 use belay_proto::history::{EventFilter, EventId, HistoryEvent};
 use rusqlite::{Connection, Params, ToSql, Transaction, params, params_from_iter};
@@ -106,10 +106,10 @@ fn select(
 ) -> Result<Vec<HistoryEvent>, StoreError> {
     let failed = |e: rusqlite::Error| StoreError::from_sqlite(file, &e);
     let mut statement = conn.prepare_cached(query).map_err(failed)?;
-    let rows = statement.query_map(with, RawEvent::read).map_err(failed)?;
+    let mut rows = statement.query(with).map_err(failed)?;
     let mut events = Vec::new();
-    for row in rows {
-        let event = row.map_err(failed)?.check().map_err(|detail| StoreError::Damaged {
+    while let Some(row) = rows.next().map_err(failed)? {
+        let event = super::row::event(row).map_err(|detail| StoreError::Damaged {
             file: file.to_owned(),
             detail: format!("an event of the history: {detail}"),
         })?;

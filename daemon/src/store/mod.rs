@@ -236,11 +236,6 @@ impl Store {
         history::read(&self.conn, &self.file, filter, &mut |_| true)
     }
 
-    /// Replaces [`HISTORY_LIMIT`] from the next `append` on.
-    pub fn keep_events(&mut self, limit: u64) {
-        self.history_limit = limit;
-    }
-
     /// Runs `write` in a transaction.
     fn commit(&mut self, write: impl FnOnce(&Transaction<'_>) -> Result<(), WriteError>) -> Result<(), StoreError> {
         let file = &self.file;
@@ -286,7 +281,7 @@ fn insert_entry(tx: &Transaction<'_>, record: &Record) -> Result<(), WriteError>
         term,
         hash,
         column(entry.time.0)?,
-        kind(&entry.what),
+        kind(&text),
         entry.from.0,
         service(&entry.what),
         text,

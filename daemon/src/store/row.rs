@@ -71,42 +71,9 @@ pub(super) fn hash(text: &str) -> Result<u64, String> {
     u64::from_str_radix(text, 16).map_err(|_| format!("'{text}' is no hash"))
 }
 
-/// The kind of an entry, as the view `stream` shows it.
-pub(super) fn kind(what: &What) -> &'static str {
-    match what {
-        What::View(_) => "view",
-        What::Config { .. } => "config",
-        What::Request { .. } => "request",
-        What::Outcome { .. } => "outcome",
-        What::Observation { .. } => "observation",
-        What::Inventory { .. } => "inventory",
-        What::FenceOutcome { .. } => "fence_outcome",
-        What::Facts { .. } => "facts",
-        What::Delays(_) => "delays",
-        What::FoundDefinition { .. } => "found_definition",
-        What::Disks { .. } => "disks",
-        What::Carried { .. } => "carried",
-        What::PutBack { .. } => "put_back",
-        What::Checked { .. } => "checked",
-        What::DevicesChecked { .. } => "devices_checked",
-        What::StorageHangs { .. } => "storage_hangs",
-        What::Store { .. } => "store",
-        What::Unresponsive { .. } => "unresponsive",
-        What::SignOfLife { .. } => "sign_of_life",
-        What::Watchdog { .. } => "watchdog",
-        What::WatchdogOutdated { .. } => "watchdog_outdated",
-        What::WasReset { .. } => "was_reset",
-        What::Leave { .. } => "leave",
-        What::RingRuns => "ring_runs",
-        What::Silent { .. } => "silent",
-        What::CorosyncFile(_) => "corosync_file",
-        What::CorosyncRead { .. } => "corosync_read",
-        What::WallClock { .. } => "wall_clock",
-        What::VotesStored { .. } => "votes_stored",
-        What::Tick => "tick",
-        #[cfg(feature = "next-protocol")]
-        What::Greeting => "greeting",
-    }
+/// The kind of an entry, as the view `stream` shows it: the first word of `what` in its JSON, where only numbers come before.
+pub(super) fn kind(entry: &str) -> &str {
+    entry.split_once("\"what\":").and_then(|(_, what)| what.split('"').nth(1)).unwrap_or_default()
 }
 
 /// The service of an entry, as the view `stream` shows it.
@@ -165,60 +132,22 @@ impl RawEntry {
     }
 }
 
-/// The columns of an event, in the order of [`EVENT_COLUMNS`].
-pub(super) struct RawEvent {
-    id: (i64, i64),
-    time: i64,
-    kind: String,
-    severity: String,
-    node: Option<i64>,
-    service: Option<String>,
-    text: String,
-    cause: (Option<i64>, Option<i64>),
-    state: Option<String>,
-}
-
 pub(super) const EVENT_COLUMNS: &str =
     "idx, part, time_ms, kind, severity, node, service, text, cause_idx, cause_part, state";
 
-impl RawEvent {
-    pub(super) fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
-        Ok(Self {
-            id: (row.get(0)?, row.get(1)?),
-            time: row.get(2)?,
-            kind: row.get(3)?,
-            severity: row.get(4)?,
-            node: row.get(5)?,
-            service: row.get(6)?,
-            text: row.get(7)?,
-            cause: (row.get(8)?, row.get(9)?),
-            state: row.get(10)?,
-        })
-    }
-
-    pub(super) fn check(self) -> Result<HistoryEvent, String> {
-        let cause = match self.cause {
-            (Some(index), Some(part)) => Some(event_id(index, part)?),
-            _ => None,
-        };
-        Ok(HistoryEvent {
-            id: event_id(self.id.0, self.id.1)?,
-            time: Timestamp(number(self.time)?),
-            kind: from_word(self.kind)?,
-            severity: from_word(self.severity)?,
-            node: self.node.map(small).transpose()?.map(NodeId),
-            service: self.service.map(|name| name.parse()).transpose().map_err(|error| format!("{error}"))?,
-            state: self.state.map(from_word).transpose()?,
-            text: self.text,
-            cause,
-        })
-    }
-}
-
-fn event_id(index: i64, part: i64) -> Result<EventId, String> {
-    Ok(EventId { index: Index(number(index)?), part: small(part)? })
-}
-
-fn small(column: i64) -> Result<u32, String> {
-    u32::try_from(column).map_err(|_| format!("{column} does not fit"))
+/// Reads a row with [`EVENT_COLUMNS`].
+pub(super) fn event(row: &Row<'_>) -> Result<HistoryEvent, Box<dyn std::error::Error>> {
+    let id = |index: i64, part: u32| number(index).map(|index| EventId { index: Index(index), part });
+    let cause = row.get::<_, Option<i64>>(8)?.zip(row.get(9)?);
+    Ok(HistoryEvent {
+        id: id(row.get(0)?, row.get(1)?)?,
+        time: Timestamp(number(row.get(2)?)?),
+        kind: from_word(row.get(3)?)?,
+        severity: from_word(row.get(4)?)?,
+        node: row.get::<_, Option<u32>>(5)?.map(NodeId),
+        service: row.get::<_, Option<String>>(6)?.map(|name| name.parse()).transpose()?,
+        text: row.get(7)?,
+        cause: cause.map(|(index, part)| id(index, part)).transpose()?,
+        state: row.get::<_, Option<String>>(10)?.map(from_word).transpose()?,
+    })
 }

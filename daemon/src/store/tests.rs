@@ -224,7 +224,7 @@ fn events_from_a_peer_replace_events_with_the_same_ids() {
 fn snapshots_keep_the_history_and_only_the_oldest_events_are_deleted() {
     let dir = TempDir::new().unwrap();
     let (mut store, _) = open(&dir);
-    store.keep_events(10);
+    store.history_limit = 10;
     for i in 1..=30 {
         store.append(&[with_events(i, vec![event(i, 0, "vm:a", None)])]).unwrap();
     }
@@ -252,6 +252,14 @@ fn an_administrator_can_read_the_store_with_sqlite3_while_a_daemon_uses_it() {
     let shown = std::process::Command::new("sqlite3").arg(dir.path().join(FILE_NAME)).arg(sql).output().unwrap();
     let expected = "1970-01-01 00:00:01.000|service|vm:a\n1|1970-01-01 00:00:01.000|tick|1\n";
     assert_eq!(String::from_utf8_lossy(&shown.stdout), expected, "{}", String::from_utf8_lossy(&shown.stderr));
+}
+
+#[test]
+fn the_kind_of_an_entry_is_its_first_word() {
+    for (what, word) in [(What::RingRuns, "ring_runs"), (What::Config { text: "\"what\":\"x\"".into() }, "config")] {
+        let text = serde_json::to_string(&Entry::new(NodeId(1), Timestamp(1), what)).unwrap();
+        assert_eq!(row::kind(&text), word);
+    }
 }
 
 #[test]

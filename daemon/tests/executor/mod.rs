@@ -8,7 +8,7 @@ use belay_proto::belongings::Belongings;
 use belay_proto::entry::What;
 use belay_proto::{Index, NodeId, OwnershipEpoch, ServiceName, ServiceState, Span};
 use belayd::executor::agent::AgentSettings;
-use belayd::executor::service::{ServiceExecutor, ServiceExecutorHandle, ServiceSettings};
+use belayd::executor::service::{ServiceExecutor, ServiceSettings};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,8 +20,8 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// An executor under test.
 pub struct Host {
-    pub executor: ServiceExecutorHandle,
-    pub reports: mpsc::Receiver<What>,
+    pub executor: ServiceExecutor,
+    pub reports: mpsc::UnboundedReceiver<What>,
     pub quorate: Arc<AtomicBool>,
     pub assignments: Assignments,
     /// Reports of sizes, kept apart because they can arrive at any time.
@@ -34,7 +34,7 @@ impl Host {
         adjust(&mut settings);
         let quorate = Arc::new(AtomicBool::new(true));
         let asked = Arc::clone(&quorate);
-        let (sender, reports) = mpsc::channel(16);
+        let (sender, reports) = mpsc::unbounded_channel();
         let executor = ServiceExecutor::spawn(settings, sender, move || asked.load(Ordering::SeqCst));
         Self { executor, reports, quorate, assignments: Assignments::default(), facts: Vec::new() }
     }

@@ -118,7 +118,7 @@ struct Burst {
 }
 
 impl Burst {
-    fn propose(&mut self, ring: &dyn Ring) {
+    fn propose(&mut self, ring: &Ring) {
         for _ in 0..self.at_once.min(self.count - self.next) {
             self.next += 1;
             let text = format!("{}.{}", self.prefix, self.next);
@@ -131,7 +131,7 @@ impl Burst {
     }
 }
 
-fn open(role: &Role) -> Result<Box<dyn Ring>, String> {
+fn open(role: &Role) -> Result<Ring, String> {
     match role.ring.clone() {
         RingKind::Local { dir, nodes, token_ms } => {
             let settings = LocalSettings {
@@ -141,11 +141,11 @@ fn open(role: &Role) -> Result<Box<dyn Ring>, String> {
                 quorum: nodes / 2 + 1,
                 token: Duration::from_millis(token_ms),
             };
-            local::join(settings).map(|ring| Box::new(ring) as Box<dyn Ring>).map_err(|error| error.to_string())
+            local::join(settings).map_err(|error| error.to_string())
         }
         RingKind::Corosync { group } => {
             let settings = CorosyncSettings { group, node: Some(NodeId(role.node)) };
-            corosync::join(settings).map(|ring| Box::new(ring) as Box<dyn Ring>).map_err(|error| error.to_string())
+            corosync::join(settings).map_err(|error| error.to_string())
         }
     }
 }
@@ -194,7 +194,7 @@ async fn live(role: Role, mut instructions: mpsc::UnboundedReceiver<Instruction>
             },
             () = tokio::time::sleep(every) => {
                 if let Some(burst) = bursts.front_mut() {
-                    burst.propose(ring.as_ref());
+                    burst.propose(&ring);
                     if burst.next == burst.count {
                         bursts.pop_front();
                     }

@@ -42,12 +42,6 @@ impl Agent {
         Self { uri, calls, status }
     }
 
-    /// The URI of its hypervisor.
-    #[must_use]
-    pub fn uri(&self) -> &str {
-        &self.uri
-    }
-
     /// Whether it takes calls now.
     #[must_use]
     pub fn status(&self) -> Status {
@@ -86,14 +80,8 @@ impl Agent {
                 let connected = matches!(before, Status::Up { connection: Some(_) });
                 Ok(Listing { domains, complete: connected && self.status() == before })
             }
-            other => Err(self.not_the_protocol(&other)),
+            other => Err(unreachable(&self.uri, &format!("gave an answer that does not fit the call ({other:?})"))),
         }
-    }
-
-    /// The fault of an answer that belongs to another kind of call.
-    fn not_the_protocol(&self, answer: &Answer) -> Fault {
-        let what = format!("gave an answer that does not fit the call ({answer:?})");
-        unreachable(&self.uri, &what)
     }
 }
 
@@ -103,8 +91,4 @@ pub(super) fn unreachable(uri: &str, what: &str) -> Fault {
         kind: FaultKind::Unreachable,
         message: format!("the agent for {uri} {what}; whether the call had an effect is unknown"),
     }
-}
-
-pub(super) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

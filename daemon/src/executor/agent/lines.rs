@@ -1,10 +1,7 @@
 //! Reads lines from an agent's pipe. The length of a line is limited, so that an agent cannot fill the daemon's memory.
 
 use std::io;
-use tokio::io::{AsyncRead, AsyncReadExt};
-
-/// The size of one read.
-const CHUNK: usize = 64 * 1024;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LineError {
@@ -16,62 +13,39 @@ pub(super) enum LineError {
 
 /// Reads lines of at most `limit` bytes.
 pub(super) struct Lines<R> {
-    from: R,
+    from: BufReader<R>,
     limit: usize,
-    buffer: Vec<u8>,
-    /// The position of the first line that was not returned yet.
-    start: usize,
-    /// There is no newline from `start` up to here, so each byte is searched only once.
-    searched: usize,
+    /// The part of the next line that has arrived.
+    line: Vec<u8>,
 }
 
 impl<R: AsyncRead + Unpin> Lines<R> {
     pub(super) fn new(from: R, limit: usize) -> Self {
-        Self { from, limit, buffer: Vec::new(), start: 0, searched: 0 }
+        Self { from: BufReader::new(from), limit, line: Vec::new() }
     }
 
     /// The reader, to read on without lines.
     pub(super) fn into_inner(self) -> R {
-        self.from
+        self.from.into_inner()
     }
 
     /// The next line without its newline, or `None` at the end. Drops an unfinished last line: the agent died while it
     /// wrote it. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<u8>>, LineError> {
-        loop {
-            if let Some(line) = self.take_line()? {
-                return Ok(Some(line));
-            }
-            self.buffer.drain(..self.start);
-            self.searched -= self.start;
-            self.start = 0;
-            self.buffer.reserve(CHUNK);
-            if self.from.read_buf(&mut self.buffer).await? == 0 {
-                return Ok(None);
-            }
+        let room = (self.limit + 1).saturating_sub(self.line.len());
+        (&mut self.from).take(room as u64).read_until(b'\n', &mut self.line).await?;
+        if self.line.pop_if(|last| *last == b'\n').is_some() {
+            return Ok(Some(std::mem::take(&mut self.line)));
         }
-    }
-
-    fn take_line(&mut self) -> Result<Option<Vec<u8>>, LineError> {
-        let found = self.buffer[self.searched..].iter().position(|&b| b == b'\n').map(|at| self.searched + at);
-        let length = found.unwrap_or(self.buffer.len()) - self.start;
-        if length > self.limit {
-            return Err(LineError::TooLong { limit: self.limit });
-        }
-        let Some(end) = found else {
-            self.searched = self.buffer.len();
-            return Ok(None);
-        };
-        let line = self.buffer[self.start..end].to_vec();
-        self.start = end + 1;
-        self.searched = self.start;
-        Ok(Some(line))
+        if self.line.len() > self.limit { Err(LineError::TooLong { limit: self.limit }) } else { Ok(None) }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const CHUNK: usize = 64 * 1024;
 
     async fn all(text: &[u8], limit: usize) -> Result<Vec<Vec<u8>>, LineError> {
         let mut lines = Lines::new(text, limit);
@@ -93,6 +67,17 @@ mod tests {
         assert_eq!(all(b"12345\n", 5).await.unwrap().len(), 1);
         assert!(matches!(all(b"123456\n", 5).await, Err(LineError::TooLong { limit: 5 })));
         assert!(matches!(all(b"123456", 5).await, Err(LineError::TooLong { limit: 5 })));
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_read_loses_nothing() {
+        use tokio::io::AsyncWriteExt;
+        let (mut agent, output) = tokio::io::duplex(16);
+        let mut lines = Lines::new(output, 4);
+        agent.write_all(b"12").await.unwrap();
+        assert!(tokio::time::timeout(std::time::Duration::ZERO, lines.next()).await.is_err());
+        agent.write_all(b"34\n").await.unwrap();
+        assert_eq!(lines.next().await.unwrap().unwrap(), b"1234");
     }
 
     #[tokio::test]

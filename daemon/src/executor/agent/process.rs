@@ -3,7 +3,7 @@
 //! The process is killed when it closes its output, breaks the protocol, or does not answer a call before its deadline.
 //! This kills only the agent, no VM. Then every open call fails with "unknown".
 
-use super::client::{PendingCall, Status, millis, unreachable};
+use super::client::{PendingCall, Status, unreachable};
 use super::lines::{LineError, Lines};
 use super::supervisor::Supervisor;
 use super::{AgentSettings, NoticeKind};
@@ -165,7 +165,7 @@ impl AgentProcess {
     fn send(&mut self, pending: PendingCall) {
         let id = self.next_id;
         self.next_id += 1;
-        let call = Call { id, deadline_ms: millis(pending.deadline), what: pending.what };
+        let call = Call { id, deadline_ms: belay_proto::Span::from(pending.deadline).0, what: pending.what };
         let line = serde_json::to_vec(&call).unwrap_or_default();
         if line.is_empty() || line.len() >= MAX_LINE_BYTES {
             let message = format!("the call is {} bytes long, the protocol allows {MAX_LINE_BYTES}", line.len());

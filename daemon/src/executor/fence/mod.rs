@@ -27,7 +27,7 @@ use belay_proto::NodeId;
 use belay_proto::entry::{SignOfLife, What};
 use belay_proto::history::Severity;
 use starter::Starter;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,16 +38,12 @@ use tokio::time::sleep_until;
 /// The executor's settings.
 #[derive(Clone, Debug)]
 pub struct FenceSettings {
-    /// How long an agent may run, in addition to its own waits and longer timeouts (60 s).
-    pub time_limit: Duration,
+    /// The settings of the driver.
+    pub driver: fence::Settings,
     /// The time between SIGTERM and SIGKILL (1 s).
     pub kill_grace: Duration,
     /// The directories of agents, in the form of `PATH`. The default is the daemon's own `PATH`.
     pub path: Option<OsString>,
-    /// How often to check for quorum while there is none (100 ms).
-    pub quorum_poll: Duration,
-    /// How often to report an outcome again while its work stays on the list (5 s).
-    pub report_again: Duration,
     /// Marks the agents of this daemon in their environment. When it starts, the executor kills the processes that an
     /// earlier daemon with the same mark left.
     pub mark: Option<OsString>,
@@ -57,16 +53,7 @@ pub struct FenceSettings {
 
 impl Default for FenceSettings {
     fn default() -> Self {
-        let fence::Settings { time_limit, quorum_poll, report_again } = fence::Settings::default();
-        Self {
-            time_limit,
-            kill_grace: Duration::from_secs(1),
-            path: None,
-            quorum_poll,
-            report_again,
-            mark: None,
-            links: None,
-        }
+        Self { driver: Default::default(), kill_grace: Duration::from_secs(1), path: None, mark: None, links: None }
     }
 }
 
@@ -80,17 +67,15 @@ pub struct FenceExecutor {
 impl FenceExecutor {
     /// Starts the executor. Needs a tokio runtime. Outcomes go to `reports`.
     #[must_use]
-    pub fn spawn(settings: FenceSettings, reports: mpsc::Sender<What>, quorate: QuorumProbe) -> Self {
+    pub fn spawn(settings: FenceSettings, reports: mpsc::UnboundedSender<What>, quorate: QuorumProbe) -> Self {
         let (wanted, list) = watch::channel(Wanted::new());
         let (devices, order) = watch::channel(None);
-        let FenceSettings { time_limit, quorum_poll, report_again, .. } = settings;
         let actor = Actor {
             clock: Clock::start(),
-            driver: FenceDriver::new(fence::Settings { time_limit, quorum_poll, report_again }),
+            driver: FenceDriver::new(settings.driver.clone()),
             starter: Arc::new(Starter::new(settings.mark.clone())),
             settings: Arc::new(settings),
             reports,
-            unsent: VecDeque::new(),
             quorate,
             wanted: list,
             devices: order,
@@ -127,9 +112,7 @@ struct Actor {
     driver: FenceDriver,
     settings: Arc<FenceSettings>,
     starter: Arc<Starter>,
-    reports: mpsc::Sender<What>,
-    /// Reports that wait for room in the queue.
-    unsent: VecDeque<What>,
+    reports: mpsc::UnboundedSender<What>,
     quorate: QuorumProbe,
     wanted: watch::Receiver<Wanted>,
     devices: watch::Receiver<Option<DeviceOrder>>,
@@ -141,7 +124,6 @@ struct Actor {
 
 impl Actor {
     async fn run(mut self) {
-        let reports = self.reports.clone();
         loop {
             let now = self.clock.now();
             let wake_at = self.driver.wake_at();
@@ -158,14 +140,6 @@ impl Actor {
                     Some(event) => event,
                     None => continue,
                 },
-                permit = reports.reserve(), if !self.unsent.is_empty() => {
-                    // Fails only when the main loop has ended.
-                    let Ok(permit) = permit else { return };
-                    if let Some(report) = self.unsent.pop_front() {
-                        permit.send(report);
-                    }
-                    continue;
-                }
                 () = woken, if wake_at.is_some() => FenceEvent::Woken,
             };
             for action in self.driver.step(self.clock.now(), event) {
@@ -202,7 +176,8 @@ impl Actor {
                     running.cancel.send_replace(true);
                 }
             }
-            FenceAction::Report(what) => self.unsent.push_back(what),
+            // Fails only when the main loop has ended.
+            FenceAction::Report(what) => drop(self.reports.send(what)),
             FenceAction::Tell { severity, victim, attempt, text } => match severity {
                 Severity::Critical | Severity::Error => tracing::error!(belay_node = %victim, attempt, "{text}"),
                 Severity::Warning => tracing::warn!(belay_node = %victim, attempt, "{text}"),
@@ -226,7 +201,7 @@ impl Actor {
             let numbers = |links: Links| links.into_iter().map(|(number, _)| number).collect();
             let sign = SignOfLife::Links { up: numbers(up), down: numbers(down) };
             // Fails only when the main loop has ended.
-            let _ = reports.blocking_send(What::SignOfLife { victim, attempt, sign });
+            let _ = reports.send(What::SignOfLife { victim, attempt, sign });
         });
     }
 

@@ -25,7 +25,7 @@ pub(super) async fn run(
     settings: &FenceSettings,
     starter: &Starter,
     quorate: QuorumProbe,
-    reports: &mpsc::Sender<What>,
+    reports: &mpsc::UnboundedSender<What>,
     mut cancelled: watch::Receiver<bool>,
 ) -> RunEnd {
     // Checked here, because the task may start some time after the driver's decision.
@@ -52,15 +52,14 @@ async fn still_answers(
     run: &Run,
     answers: &Answers,
     silence: &Silence,
-    reports: &mpsc::Sender<What>,
+    reports: &mpsc::UnboundedSender<What>,
 ) -> Option<String> {
     if !answers.any() {
         tokio::time::sleep(silence.unseen_wait).await;
     }
     answers.outlast(LAST_ANSWER).await?;
     // Fails only when the main loop has ended.
-    let _ =
-        reports.send(What::SignOfLife { victim: run.victim, attempt: run.attempt, sign: SignOfLife::AfterOff }).await;
+    let _ = reports.send(What::SignOfLife { victim: run.victim, attempt: run.attempt, sign: SignOfLife::AfterOff });
     answers.outlast(silence.within).await
 }
 

@@ -82,8 +82,8 @@ impl Agents {
     }
 
     /// The executor with these settings, always quorate.
-    fn executor(&self, settings: FenceSettings) -> (FenceExecutor, mpsc::Receiver<What>) {
-        let (reports, outcomes) = mpsc::channel(100);
+    fn executor(&self, settings: FenceSettings) -> (FenceExecutor, mpsc::UnboundedReceiver<What>) {
+        let (reports, outcomes) = mpsc::unbounded_channel();
         (FenceExecutor::spawn(settings, reports, Arc::new(|| true)), outcomes)
     }
 }
@@ -122,7 +122,11 @@ fn list(works: &[FenceWork]) -> Assignments {
     Assignments { work, ..Assignments::default() }
 }
 
-async fn next(outcomes: &mut mpsc::Receiver<What>) -> (NodeId, u32, FenceOutcome) {
+fn limit(time_limit: Duration) -> fence::Settings {
+    fence::Settings { time_limit, ..Default::default() }
+}
+
+async fn next(outcomes: &mut mpsc::UnboundedReceiver<What>) -> (NodeId, u32, FenceOutcome) {
     loop {
         match tokio::time::timeout(PATIENCE, outcomes.recv()).await {
             Ok(Some(What::SignOfLife { .. })) => {}
@@ -298,7 +302,7 @@ async fn an_agent_that_hangs_is_killed_at_its_limit_with_all_its_children() {
     );
     // Long enough for the agent to get stuck on a busy machine.
     let settings = FenceSettings {
-        time_limit: Duration::from_secs(4),
+        driver: limit(Duration::from_secs(4)),
         kill_grace: Duration::from_millis(300),
         ..agents.settings()
     };
@@ -317,7 +321,7 @@ async fn an_agent_may_log_out_of_its_device_at_its_time_limit() {
     agents.add("fence_slow", "trap 'echo bye > bye; exit 1' TERM; while :; do sleep 0.05; done");
     // Long enough for the agent to set its trap, and then to run it.
     let settings = FenceSettings {
-        time_limit: Duration::from_secs(3),
+        driver: limit(Duration::from_secs(3)),
         kill_grace: Duration::from_secs(1000),
         ..agents.settings()
     };
@@ -338,7 +342,7 @@ async fn a_megabyte_of_output_neither_blocks_the_agent_nor_fills_the_history() {
 async fn an_agent_that_prints_without_end_is_killed_at_its_limit() {
     let agents = Agents::new();
     agents.add("fence_endless", "exec yes");
-    let settings = FenceSettings { time_limit: Duration::from_millis(300), ..agents.settings() };
+    let settings = FenceSettings { driver: limit(Duration::from_millis(300)), ..agents.settings() };
     let reason = reason(outcome_with(&agents, settings, work(&[&["fence_endless"]])).await);
     assert!(reason.contains("had not ended"), "{reason}");
 }
@@ -427,8 +431,10 @@ async fn an_attempt_that_is_assigned_again_runs_only_once() {
 async fn an_outcome_is_reported_again_while_its_work_stays_on_the_list() {
     let agents = Agents::new();
     agents.add("fence_a", "");
-    let (executor, mut outcomes) =
-        agents.executor(FenceSettings { report_again: Duration::from_millis(50), ..agents.settings() });
+    let (executor, mut outcomes) = agents.executor(FenceSettings {
+        driver: fence::Settings { report_again: Duration::from_millis(50), ..Default::default() },
+        ..agents.settings()
+    });
     executor.assign(&list(&[work(&[&["fence_a"]])]));
     let first = next(&mut outcomes).await;
     assert_eq!(next(&mut outcomes).await, first);
@@ -491,7 +497,7 @@ async fn without_quorum_no_agent_is_started_until_there_is_quorum_again() {
     let agents = Agents::new();
     agents.add("fence_a", "");
     let quorate = Arc::new(AtomicBool::new(false));
-    let (reports, mut outcomes) = mpsc::channel(100);
+    let (reports, mut outcomes) = mpsc::unbounded_channel();
     let probe = Arc::clone(&quorate);
     let executor = FenceExecutor::spawn(agents.settings(), reports, Arc::new(move || probe.load(Ordering::SeqCst)));
     executor.assign(&list(&[work(&[&["fence_a"]])]));
@@ -507,7 +513,7 @@ async fn after_a_loss_of_quorum_the_next_device_waits() {
     agents.add("fence_first", "echo > first");
     agents.add("fence_second", "");
     let first = agents.0.path().join("first");
-    let (reports, mut outcomes) = mpsc::channel(100);
+    let (reports, mut outcomes) = mpsc::unbounded_channel();
     let executor = FenceExecutor::spawn(agents.settings(), reports, Arc::new(move || !first.exists()));
     executor.assign(&list(&[work(&[&["fence_first", "fence_second"]])]));
     agents.wait_for_file("first").await;

@@ -11,10 +11,9 @@ use crate::ring::QuorumProbe;
 use belay_config::model::ServiceKind;
 use belay_driver::service::{Call, CallId, Question, Reply, ServiceAction, ServiceDriver, ServiceEvent};
 use belay_engine::state::work::Assignments;
-use belay_proto::agent::{Answer, CallKind, DomainDefinition, Fault, FaultKind};
-use belay_proto::control::ValidateParameters;
+use belay_proto::agent::{CallKind, Fault, FaultKind};
 use belay_proto::entry::What;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{self, JoinError, JoinSet};
@@ -30,9 +29,7 @@ const DOMAIN_WITHIN: Duration = Duration::from_secs(5);
 pub(super) struct Actor {
     clock: Clock,
     driver: ServiceDriver,
-    reports: mpsc::Sender<What>,
-    /// Reports that wait for room in the queue.
-    unsent: VecDeque<What>,
+    reports: mpsc::UnboundedSender<What>,
     quorate: QuorumProbe,
     agents: Agents,
     notices: mpsc::Receiver<Notice>,
@@ -51,7 +48,7 @@ pub(super) struct Actor {
 impl Actor {
     pub(super) fn new(
         settings: ServiceSettings,
-        reports: mpsc::Sender<What>,
+        reports: mpsc::UnboundedSender<What>,
         quorate: QuorumProbe,
         domain_questions: mpsc::Receiver<DomainQuestion>,
     ) -> Self {
@@ -71,7 +68,6 @@ impl Actor {
             driver: ServiceDriver::new(settings.driver, clock.now()),
             clock,
             reports,
-            unsent: VecDeque::new(),
             quorate,
             agents: Agents::new(settings.agent, sender),
             notices,
@@ -80,7 +76,7 @@ impl Actor {
         }
     }
 
-    /// Runs until the handle is dropped or the main loop has ended.
+    /// Runs until the handle is dropped.
     pub(super) async fn run(mut self, mut incoming: watch::Receiver<Assignments>) {
         self.serve(&mut incoming).await;
         // The tasks hold handles of agents, and `end` needs all handles to be dropped.
@@ -92,7 +88,6 @@ impl Actor {
     }
 
     async fn serve(&mut self, incoming: &mut watch::Receiver<Assignments>) {
-        let reports = self.reports.clone();
         loop {
             let wake_at = self.clock.instant(self.driver.wake_at());
             let event = tokio::select! {
@@ -103,9 +98,9 @@ impl Actor {
                     ServiceEvent::Assigned(incoming.borrow_and_update().clone())
                 }
                 Some(Notice { uri, what }) = self.notices.recv() => ServiceEvent::Notice { uri: uri.to_string(), what },
-                Some(question) = self.domain_questions.recv() => {
+                Some((what, reply)) = self.domain_questions.recv() => {
                     let agent = self.agents.get(&self.hypervisor);
-                    self.domain_answers.spawn(answer_about_domain(agent, question));
+                    self.domain_answers.spawn(async move { reply(agent.call(what, DOMAIN_WITHIN).await) });
                     continue;
                 }
                 Some(_) = self.domain_answers.join_next() => continue,
@@ -113,13 +108,6 @@ impl Actor {
                     Some(event) => event,
                     None => continue,
                 },
-                permit = reports.reserve(), if !self.unsent.is_empty() => {
-                    let Ok(permit) = permit else { return };
-                    if let Some(report) = self.unsent.pop_front() {
-                        permit.send(report);
-                    }
-                    continue;
-                }
                 () = sleep_until(wake_at) => ServiceEvent::Woken,
             };
             for action in self.driver.step(self.clock.now(), event) {
@@ -144,7 +132,8 @@ impl Actor {
             }
             ServiceAction::Report(report) => {
                 tracing::debug!(?report, "report");
-                self.unsent.push_back(report);
+                // Fails only when the main loop has ended.
+                let _ = self.reports.send(report);
             }
             ServiceAction::Warn { service, text } => tracing::warn!(%service, "{text}"),
         }
@@ -165,28 +154,6 @@ impl Actor {
             }
         };
         Some(ServiceEvent::Answered { call, reply })
-    }
-}
-
-async fn answer_about_domain(agent: Agent, question: DomainQuestion) {
-    let other = || Fault { kind: FaultKind::Unreachable, message: "the agent gave another answer".to_owned() };
-    // The client may have closed its connection.
-    match question {
-        DomainQuestion::Read { name, answer } => {
-            let found = agent.call(CallKind::Definition { name }, DOMAIN_WITHIN).await;
-            let _ = answer.send(found.and_then(|found| match found {
-                // Only the cluster needs the facts about its disks.
-                Answer::Definition(definition) => Ok(DomainDefinition { disks: BTreeMap::new(), ..definition }),
-                _ => Err(other()),
-            }));
-        }
-        DomainQuestion::Validate { parameters: ValidateParameters { name, definition: xml }, answer } => {
-            let found = agent.call(CallKind::Validate { name, xml }, DOMAIN_WITHIN).await;
-            let _ = answer.send(found.and_then(|found| match found {
-                Answer::Validated(objections) => Ok(objections),
-                _ => Err(other()),
-            }));
-        }
     }
 }
 

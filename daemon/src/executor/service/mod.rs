@@ -21,24 +21,18 @@ use crate::hook::HookFiles;
 use belay_driver::service::Settings;
 use belay_engine::state::work::Assignments;
 use belay_proto::BootId;
-use belay_proto::agent::{DomainDefinition, Fault, Objections};
+use belay_proto::agent::{Answer, CallKind, DomainDefinition, Fault, FaultKind, Objections};
 use belay_proto::control::ValidateParameters;
 use belay_proto::entry::What;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
+/// A call of an administrator to the default hypervisor, and the function that takes its result.
+type DomainQuestion = (CallKind, Box<dyn FnOnce(Result<Answer, Fault>) + Send>);
+
 /// How many questions about domains may wait.
 const DOMAIN_QUESTIONS: usize = 16;
-
-/// A question of an administrator to libvirt.
-#[derive(Debug)]
-enum DomainQuestion {
-    /// What it knows of a domain.
-    Read { name: String, answer: oneshot::Sender<Result<DomainDefinition, Fault>> },
-    /// What it has against a definition.
-    Validate { parameters: ValidateParameters, answer: oneshot::Sender<Result<Objections, Fault>> },
-}
 
 /// The executor's settings.
 #[derive(Clone, Debug)]
@@ -59,9 +53,13 @@ impl ServiceSettings {
     }
 }
 
-/// The service executor.
+/// Passes work to the executor.
 #[derive(Debug)]
-pub struct ServiceExecutor;
+pub struct ServiceExecutor {
+    assignments: watch::Sender<Assignments>,
+    domains: mpsc::Sender<DomainQuestion>,
+    actor: JoinHandle<()>,
+}
 
 impl ServiceExecutor {
     /// Starts the executor. Needs a tokio runtime. It calls `quorate` right before each start and migration. When the
@@ -69,39 +67,48 @@ impl ServiceExecutor {
     #[must_use]
     pub fn spawn(
         settings: ServiceSettings,
-        reports: mpsc::Sender<What>,
+        reports: mpsc::UnboundedSender<What>,
         quorate: impl Fn() -> bool + Send + Sync + 'static,
-    ) -> ServiceExecutorHandle {
+    ) -> Self {
         let (assignments, incoming) = watch::channel(Assignments::default());
         let (domains, asked) = mpsc::channel(DOMAIN_QUESTIONS);
         let actor = actor::Actor::new(settings, reports, Arc::new(quorate), asked);
         let actor = tokio::spawn(actor.run(incoming));
-        ServiceExecutorHandle { assignments, domains, actor }
+        Self { assignments, domains, actor }
     }
-}
 
-/// Passes work to the executor.
-#[derive(Debug)]
-pub struct ServiceExecutorHandle {
-    assignments: watch::Sender<Assignments>,
-    domains: mpsc::Sender<DomainQuestion>,
-    actor: JoinHandle<()>,
-}
-
-impl ServiceExecutorHandle {
     /// Replaces the list of this host's work. Never waits. Only the newest list counts.
     pub fn assign(&self, assignments: Assignments) {
         self.assignments.send_replace(assignments);
     }
 
-    /// Asks libvirt what it knows of a domain. Never waits. With too many questions, this one gets no answer.
+    /// Asks libvirt what it knows of a domain.
     pub fn read_domain(&self, name: String, answer: oneshot::Sender<Result<DomainDefinition, Fault>>) {
-        let _ = self.domains.try_send(DomainQuestion::Read { name, answer });
+        self.ask(CallKind::Definition { name }, answer, |found| match found {
+            // Only the cluster needs the facts about its disks.
+            Answer::Definition(definition) => Some(DomainDefinition { disks: Default::default(), ..definition }),
+            _ => None,
+        });
     }
 
-    /// Asks libvirt what it has against a definition. Never waits. With too many questions, this one gets no answer.
+    /// Asks libvirt what it has against a definition.
     pub fn validate(&self, parameters: ValidateParameters, answer: oneshot::Sender<Result<Objections, Fault>>) {
-        let _ = self.domains.try_send(DomainQuestion::Validate { parameters, answer });
+        let what = CallKind::Validate { name: parameters.name, xml: parameters.definition };
+        self.ask(what, answer, |found| if let Answer::Validated(objections) = found { Some(objections) } else { None });
+    }
+
+    /// Never waits. With too many questions, this one gets no answer.
+    fn ask<T: Send + 'static>(
+        &self,
+        what: CallKind,
+        to: oneshot::Sender<Result<T, Fault>>,
+        read: fn(Answer) -> Option<T>,
+    ) {
+        let other = || Fault { kind: FaultKind::Unreachable, message: "the agent gave another answer".to_owned() };
+        // The client may have closed its connection.
+        let reply =
+            move |result: Result<Answer, Fault>| drop(to.send(result.and_then(|it| read(it).ok_or_else(other))));
+        let _ = self.domains.try_send((what, Box::new(reply)));
     }
 
     /// Ends the executor and waits a few seconds for the end of its agents. VMs keep running.

@@ -5,9 +5,9 @@
 #![allow(unsafe_code)]
 
 use super::arrivals::{self, Arrival};
+use crate::ring::shared::wait_for;
 use belay_proto::NodeId;
-use nix::errno::Errno;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::poll::{PollFd, PollFlags};
 use rust_corosync::{CsError, DispatchFlags, TrackFlags, cfg, cmap, cpg, quorum};
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
@@ -117,13 +117,7 @@ impl Connection {
     pub(super) fn wait(&self, other: BorrowedFd<'_>, at_most: Duration) {
         // SAFETY: the descriptors belong to handles that `self` owns, and the borrows end with this function.
         let [cpg, quorum, cfg] = self.descriptors.map(|fd| unsafe { BorrowedFd::borrow_raw(fd) });
-        let mut waiting = [cpg, quorum, cfg, other].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
-        let timeout = PollTimeout::from(u16::try_from(at_most.as_millis()).unwrap_or(u16::MAX));
-        match poll(&mut waiting, timeout) {
-            Ok(_) | Err(Errno::EINTR) => {}
-            // Unexpected. Without the pause, the loop would take a whole CPU.
-            Err(_) => std::thread::sleep(PAUSE),
-        }
+        wait_for(&mut [cpg, quorum, cfg, other].map(|fd| PollFd::new(fd, PollFlags::POLLIN)), at_most);
     }
 }
 

@@ -15,7 +15,7 @@ mod stats;
 mod view_tracker;
 
 use super::shared::Unsent;
-use super::thread::{Ending, LEAVE_WITHIN, RingThread, RingWorker};
+use super::thread::{Ending, LEAVE_WITHIN, Ring, RingWorker};
 use belay_proto::NodeId;
 use connection::{Connection, Sent};
 pub use stats::{Broken, Links, TokenMeter, broken_reserves, links};
@@ -72,12 +72,12 @@ pub enum CorosyncError {
 ///
 /// # Errors
 /// When the settings cannot work, or the machine has no thread left.
-pub fn join(settings: CorosyncSettings) -> Result<RingThread, CorosyncError> {
+pub fn join(settings: CorosyncSettings) -> Result<Ring, CorosyncError> {
     if settings.group.is_empty() || settings.group.len() > 127 || settings.group.contains('\0') {
         return Err(CorosyncError::Group(settings.group));
     }
     let connect = move |worker: &mut RingWorker| connect(&settings, worker);
-    Ok(RingThread::start("ring-corosync", MAX_MESSAGE, QUORUM_FRESH, QUEUE, connect)?)
+    Ok(Ring::start("ring-corosync", MAX_MESSAGE, QUORUM_FRESH, QUEUE, connect)?)
 }
 
 fn connect(settings: &CorosyncSettings, worker: &mut RingWorker) -> Ending {

@@ -7,10 +7,11 @@ mod connection;
 mod sequencer;
 
 use super::RingEvent;
-use super::thread::{Ending, RingThread, RingWorker};
+use super::shared::wait_for;
+use super::thread::{Ending, Ring, RingWorker};
 use belay_proto::NodeId;
 use connection::{Connection, Frame, View};
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::poll::{PollFd, PollFlags};
 pub use sequencer::start_sequencer;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -74,15 +75,14 @@ pub enum LocalError {
 ///
 /// # Errors
 /// When the directory cannot be used, or the node has another daemon on the ring.
-pub fn join(settings: LocalSettings) -> Result<RingThread, LocalError> {
+pub fn join(settings: LocalSettings) -> Result<Ring, LocalError> {
     let (dir, token) = (settings.dir.clone(), settings.token);
     let mut first = Some(connect(&settings)?);
     let serve = move |worker: &mut RingWorker| match first.take().map_or_else(|| connect(&settings), Ok) {
         Ok((connection, frames)) => Member::new(&settings, worker, connection).run(frames),
         Err(error) => Ending::Down(error.to_string()),
     };
-    RingThread::start("ring-local", MAX_MESSAGE, token, QUEUE, serve)
-        .map_err(|source| LocalError::Directory { dir, source })
+    Ring::start("ring-local", MAX_MESSAGE, token, QUEUE, serve).map_err(|source| LocalError::Directory { dir, source })
 }
 
 /// Connects to the sequencer, and starts it if none runs. Returns the first frames that it sent.
@@ -116,11 +116,6 @@ fn connect(settings: &LocalSettings) -> Result<(Connection, Vec<Frame>), LocalEr
         }
         std::thread::sleep(Duration::from_millis(5));
     }
-}
-
-fn wait_for(descriptors: &mut [PollFd<'_>], at_most: Duration) {
-    // An error only ends the wait early.
-    let _ = poll(descriptors, PollTimeout::from(u16::try_from(at_most.as_millis()).unwrap_or(u16::MAX)));
 }
 
 /// One connection to the sequencer, as the ring's thread serves it.

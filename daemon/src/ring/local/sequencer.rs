@@ -2,11 +2,12 @@
 //! them in the order in which it reads them.
 
 use super::connection::{Connection, Frame, View};
+use crate::ring::shared::wait_for;
 use belay_proto::NodeId;
 use belay_proto::ring::RingId;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::poll::{PollFd, PollFlags};
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -99,10 +100,7 @@ impl Sequencer {
     fn wait(&self, until: Instant) {
         let mut waiting = vec![PollFd::new(self.listener.as_fd(), PollFlags::POLLIN)];
         waiting.extend(self.clients.iter().map(|client| client.connection.poll_fd()));
-        // Rounded up: waking too early would mean to poll again at once.
-        let millis = until.saturating_duration_since(Instant::now()).as_micros().div_ceil(1000);
-        // An error only ends the wait early.
-        let _ = poll(&mut waiting, PollTimeout::from(u16::try_from(millis).unwrap_or(u16::MAX)));
+        wait_for(&mut waiting, until.saturating_duration_since(Instant::now()));
     }
 
     fn read(&mut self, index: usize) {

@@ -19,7 +19,7 @@ async fn the_power_is_cut_only_if_no_crash_kernel_reports() {
     // The crash kernel reports after the normal time limit.
     let send = format!("sleep 1; exec /usr/libexec/fence-agents/fence_kdump_send -i 1 -p {port} 127.0.0.1");
     let mut sender = tokio::process::Command::new("sh").args(["-c", &send]).kill_on_drop(true).spawn().unwrap();
-    let settings = FenceSettings { time_limit: Duration::from_millis(100), ..agents.settings() };
+    let settings = FenceSettings { driver: limit(Duration::from_millis(100)), ..agents.settings() };
     assert_eq!(outcome_with(&agents, settings, cascade("120")).await, confirmed("m1"));
     assert_eq!(agents.runs("fence_power"), 0);
     sender.kill().await.unwrap();
