@@ -2,15 +2,14 @@
 //! host on the local ring.
 
 use anyhow::{Context, Result, bail};
-use belay_demo::layout::{HOST_VARIABLE, Host, Run};
+use belay_demo::layout::{Host, Run, built_programs};
 use belay_demo::reaper::{Ended, Reaper};
-use belay_demo::{client, process, shared_files};
+use belay_demo::{client, power, process, shared_files};
 use belay_proto::control::Status;
 use std::fmt::Write as _;
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
+use std::path::PathBuf;
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 /// The time limit for each step.
@@ -28,9 +27,7 @@ impl Programs {
     /// # Errors
     /// When they were not built.
     pub fn find() -> Result<Self> {
-        let own = std::env::current_exe()?;
-        // …/release/deps/budget-0123abcd
-        let folder = own.parent().and_then(Path::parent).context("this program lies in no folder")?.to_owned();
+        let folder = built_programs()?;
         for name in ["belayd", "belay", "belay-agent-libvirt", "belay-demo-host", "fence_belay_demo"] {
             if !folder.join(name).is_file() {
                 bail!("{} is missing: `make bench` builds it first", folder.join(name).display());
@@ -40,23 +37,13 @@ impl Programs {
     }
 }
 
-/// A process can have only one reaper.
-fn reaper() -> Result<&'static Reaper> {
-    static REAPER: OnceLock<Reaper> = OnceLock::new();
-    if let Some(reaper) = REAPER.get() {
-        return Ok(reaper);
-    }
-    let reaper = Reaper::start()?;
-    Ok(REAPER.get_or_init(|| reaper))
-}
-
 /// Runs a program to its end, and returns whether it succeeded.
 ///
 /// # Errors
 /// When it cannot be started or does not end.
 pub fn run(command: &mut Command) -> Result<bool> {
-    let pid = i32::try_from(reaper()?.spawn(command)?.id())?;
-    let ended = reaper()?.wait(pid, PATIENCE).context("it does not end")?;
+    let pid = i32::try_from(Reaper::start()?.spawn(command)?.id())?;
+    let ended = Reaper::start()?.wait(pid, PATIENCE).context("it does not end")?;
     Ok(ended == Ended::Code(0))
 }
 
@@ -78,19 +65,13 @@ impl OneHost {
     pub fn boot(programs: &Programs, vms: &[String], autostart: bool) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("bb").tempdir_in("/tmp")?;
         let run = Run::at(folder.path())?;
-        shared_files::build(&run, &programs.folder, &programs.folder.join("bench-qemu-cache"), reaper()?)?;
+        shared_files::build(&run, &programs.folder, &programs.folder.join("bench-qemu-cache"), &Reaper::start()?)?;
         let host = run.host(1);
         fs::write(host.config(), cluster_conf(&run, vms, autostart))?;
         fs::write(host.power(), "on\n")?;
-        let mut command = Command::new(programs.folder.join("belay-demo-host"));
-        command.arg("--run").arg(&run.dir).arg("--programs").arg(&programs.folder).args(["--host", "1"]);
-        command
-            .env(HOST_VARIABLE, &host.dir)
-            .env("RUST_LOG", "belayd=debug")
-            .env("NO_COLOR", "1")
-            .env_remove("NOTIFY_SOCKET");
-        command.stdin(Stdio::piped()).stdout(Stdio::null());
-        let supervisor = reaper()?.spawn(&mut command)?;
+        let mut command = power::supervisor(&run, &host, &programs.folder, Duration::ZERO);
+        command.env("RUST_LOG", "belayd=debug").env("NO_COLOR", "1");
+        let supervisor = Reaper::start()?.spawn(&mut command)?;
         let booted = Self { run, host, supervisor, _folder: folder };
         booted.wait("the host to be quorate", |status| {
             status.quorate && status.committed == status.index && status.services.len() == vms.len()
@@ -114,30 +95,12 @@ impl OneHost {
         }
     }
 
-    /// The process ids of the daemon and its agent.
-    #[must_use]
-    pub fn processes(&self) -> Vec<(String, i32)> {
-        let named = |pid: i32| Some((process::stat(pid)?.name, pid));
-        process::all()
-            .into_iter()
-            .filter(|pid| process::carries(*pid, &self.host.dir))
-            .filter_map(named)
-            .filter(|(name, _)| name.starts_with("belayd") || name.starts_with("belay-agent"))
-            .collect()
-    }
-
-    /// The daemon's log. Each line begins with a time of this machine's clock.
-    #[must_use]
-    pub fn log(&self) -> String {
-        fs::read_to_string(self.host.log()).unwrap_or_default()
-    }
-
     /// Runs a command against the daemon and waits for its end.
     ///
     /// # Errors
     /// When it fails.
     pub fn command(&self, words: &[&str]) -> Result<String> {
-        let printed = client::command(&self.run, reaper()?, &self.host, words, PATIENCE)?;
+        let printed = client::command(&self.run, &Reaper::start()?, &self.host, words, PATIENCE)?;
         if !printed.ok() {
             bail!("{words:?} ended with {}: {}", printed.ended, printed.text);
         }
@@ -150,7 +113,7 @@ impl Drop for OneHost {
         // The end of its standard input cuts the host's power.
         drop(self.supervisor.stdin.take());
         if let Ok(pid) = i32::try_from(self.supervisor.id())
-            && let Ok(reaper) = reaper()
+            && let Ok(reaper) = Reaper::start()
         {
             // The next step ends all processes that are left.
             let _ = reaper.wait(pid, PATIENCE);

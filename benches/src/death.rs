@@ -73,7 +73,7 @@ fn is_ours(host: &OneHost, pid: i32) -> bool {
 
 fn die(host: &OneHost, vm: &str) -> Result<Death> {
     let old = qemu(host, None).context("the VM has no process")?;
-    let logged = host.log().len();
+    let logged = host.host.logged().len();
     let (start, wall) = (Instant::now(), since_epoch());
     kill(Pid::from_raw(old), Signal::SIGKILL)?;
     let new = loop {
@@ -81,7 +81,7 @@ fn die(host: &OneHost, vm: &str) -> Result<Death> {
             break new;
         }
         if start.elapsed() > PATIENCE {
-            bail!("{vm} did not come back; the log: {}", host.log());
+            bail!("{vm} did not come back; the log: {}", host.host.logged());
         }
         std::thread::sleep(Duration::from_millis(1));
     };
@@ -91,7 +91,7 @@ fn die(host: &OneHost, vm: &str) -> Result<Death> {
     if qemu(host, None) != Some(new) {
         bail!("process {new} came first, and is not the one that runs {vm} now");
     }
-    let log = host.log();
+    let log = host.host.logged();
     let log = log.get(logged..).unwrap_or_default();
     let at = |words: &str| -> Result<Duration> {
         let line = log.lines().find(|line| line.contains(words));

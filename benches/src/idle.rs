@@ -28,15 +28,15 @@ pub fn measure(table: &mut Table, programs: &Programs) -> Result<()> {
 fn watch(table: &mut Table, host: &OneHost, words: &str) -> Result<()> {
     // The work that follows the start has ended by then.
     std::thread::sleep(Duration::from_secs(3));
-    let processes = host.processes();
+    let processes = process::daemons(&host.host.dir);
     if processes.len() != 2 {
         bail!("a daemon and an agent were expected, and these are there: {processes:?}");
     }
-    let used = || processes.iter().map(|(_, pid)| process::cpu_time(*pid)).sum::<Duration>();
+    let used = || processes.iter().map(|pid| process::cpu_time(*pid)).sum::<Duration>();
     let (start, before) = (Instant::now(), used());
     std::thread::sleep(WATCHED);
     let percent = used().saturating_sub(before).as_secs_f64() / start.elapsed().as_secs_f64() * 100.0;
-    let kib: u64 = processes.iter().filter_map(|(_, pid)| process::resident_kib(*pid)).sum();
+    let kib: u64 = processes.iter().filter_map(|pid| process::resident_kib(*pid)).sum();
     table.number(&format!("idle, {words}: CPU of daemon and agent, of one core"), percent, "%", Some(1.0));
     table.number(&format!("idle, {words}: memory of both"), kib as f64 / 1024.0, "MiB", Some(64.0));
     Ok(())

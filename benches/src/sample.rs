@@ -53,18 +53,6 @@ impl Sample {
     pub fn max(&self) -> Duration {
         self.sorted.last().copied().unwrap_or_default()
     }
-
-    /// The number of measurements.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.sorted.len()
-    }
-
-    /// Whether there are no measurements.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.sorted.is_empty()
-    }
 }
 
 impl fmt::Display for Sample {
@@ -102,6 +90,6 @@ mod tests {
     fn minimum_median_and_maximum_do_not_depend_on_the_order() {
         let ms = |list: &[u64]| Sample::new(list.iter().map(|ms| Duration::from_millis(*ms)).collect());
         assert_eq!(ms(&[9, 1, 5]).to_string(), "1.00 ms / 5.00 ms / 9.00 ms");
-        assert!(ms(&[]).is_empty());
+        assert_eq!(ms(&[]).median(), Duration::ZERO);
     }
 }

@@ -1,99 +1,107 @@
-//! `fence_belay_demo`: the fence agent for the hosts of the demo.
+//! `fence_belay_demo`: the fence agent for the hosts of the demo. No package has it.
 //!
-//! A demo host is a directory `<state_dir>/<host>/`. Its file `pid` has the process id of the host's supervisor, the
-//! ancestor of all processes of the host. Its file `power` says `on` or `off`; the demo starts a supervisor only for
-//! `on`. To switch a host off, the agent kills all its processes and checks that none is left.
+//! A demo host is a directory `<state_dir>/<host>/`. Its file `power` says `on` or `off`; the demo starts the host only for
+//! `on`. To switch a host off, the agent kills all its [processes](process) and checks that none is left.
 //!
-//! These processes belong to a host: the supervisor and its descendants; any process with
-//! `BELAY_DEMO_HOST=<state_dir>/<host>` in its environment; any process without a terminal whose arguments contain a
-//! path below that directory. The last rule finds emulators without a supervisor: libvirt clears their environment, but
-//! their sockets and logs are in the directory.
-//!
-//! Without arguments the agent reads `key=value` lines from standard input, as the cluster calls it. It takes the same
-//! keys as options.
+//! The agent reads `key=value` lines from standard input, and has only the actions and parameters that Belay uses.
 
 mod host;
-mod metadata;
-mod options;
-mod process;
+pub mod process;
 
-use host::{Host, HostError};
-use options::{Action, Options, OptionsError};
+use host::Host;
+use std::io::Read;
 use std::process::ExitCode;
+use std::time::Duration;
 
+const METADATA: &str = r#"<?xml version="1.0" ?>
+<resource-agent name="fence_belay_demo" shortdesc="Switches the hosts of Belay's demo off and on">
+<parameters>
+  <parameter name="action" required="1"><content type="string" default="reboot"/></parameter>
+  <parameter name="port" required="1"><content type="string"/></parameter>
+  <parameter name="state_dir" required="1"><content type="string"/></parameter>
+  <parameter name="power_timeout" required="0"><content type="second" default="20"/></parameter>
+</parameters>
+<actions>
+  <action name="on"/><action name="off"/><action name="reboot"/><action name="status"/><action name="metadata"/>
+</actions>
+</resource-agent>"#;
+
+/// The most input that is read.
+const MAX_INPUT: u64 = 64 * 1024;
 /// The exit status of `status` for a host that is off; 0 is on, 1 an error.
 const OFF: u8 = 2;
 
-/// The messages begin like those of other fence agents.
 #[derive(Debug, thiserror::Error)]
 enum Error {
+    #[error("Unrecognised action '{0}'; actions are off, on, reboot, status, metadata")]
+    Action(String),
+    #[error("power_timeout='{0}' is not a whole number of seconds")]
+    Seconds(String),
+    #[error("You have to enter {0}=")]
+    Missing(&'static str),
+    #[error("there is no demo host '{0}' in {1}; is the demo running?")]
+    NoHost(String, String),
+    #[error("this agent runs on that host itself: fence a host from another one")]
+    OwnHost,
+    #[error("Timed out waiting to power ON")]
+    StaysOff,
     #[error(transparent)]
-    Options(#[from] OptionsError),
+    Kill(#[from] process::KillError),
     #[error(transparent)]
-    Host(#[from] HostError),
+    Io(#[from] std::io::Error),
+}
+
+/// The value of a parameter. The last one counts, as with other agents.
+fn value<'a>(lines: &'a str, key: &str) -> Option<&'a str> {
+    lines.lines().rev().find_map(|line| line.trim().strip_prefix(key)?.strip_prefix('='))
+}
+
+/// The directory of the hosts, the name of one, and the time limit.
+fn parameters(lines: &str) -> Result<(&str, &str, Duration), Error> {
+    let needed = |key| value(lines, key).ok_or(Error::Missing(key));
+    let seconds = value(lines, "power_timeout").unwrap_or("20");
+    let seconds = seconds.parse().map_err(|_| Error::Seconds(seconds.to_owned()))?;
+    Ok((needed("state_dir")?, needed("port")?, Duration::from_secs(seconds)))
 }
 
 /// For the fuzz targets: parses the lines that the agent reads from standard input.
-///
-/// # Errors
-/// The agent's error message.
 #[doc(hidden)]
 pub fn understands(lines: &str) -> Result<(), String> {
-    Options::from_text(lines).map(drop).map_err(|error| error.to_string())
+    parameters(lines).map(drop).map_err(|error| error.to_string())
 }
 
 /// Runs the agent, and returns its exit status.
 #[must_use]
 pub fn main() -> ExitCode {
-    match Options::read().map_err(Error::from).and_then(|options| run(&options)) {
-        Ok(code) => code,
-        Err(error) => {
-            eprintln!("ERROR: Failed: {error}");
-            ExitCode::FAILURE
-        }
-    }
+    run().unwrap_or_else(|error| {
+        eprintln!("ERROR: Failed: {error}");
+        ExitCode::FAILURE
+    })
 }
 
-fn run(options: &Options) -> Result<ExitCode, Error> {
-    match options.action {
-        Action::Metadata => print!("{}", metadata::XML),
-        Action::List => {
-            for name in host::names(options.state_dir()?)? {
-                println!("{name},");
-            }
+fn run() -> Result<ExitCode, Error> {
+    let lines = std::io::read_to_string(std::io::stdin().take(MAX_INPUT))?;
+    let action = value(&lines, "action").unwrap_or("reboot");
+    let host = || parameters(&lines).and_then(|(state_dir, name, limit)| Host::open(state_dir, name, limit));
+    let said = match action {
+        "metadata" => METADATA,
+        "status" if host()?.is_on() => "Status: ON",
+        "status" => {
+            println!("Status: OFF");
+            return Ok(OFF.into());
         }
-        // `monitor` checks the fence device, not the power of a host.
-        Action::Monitor => drop(host::names(options.state_dir()?)?),
-        Action::ValidateAll => drop(open(options)?),
-        Action::Status => {
-            let on = open(options)?.is_on()?;
-            println!("Status: {}", if on { "ON" } else { "OFF" });
-            return Ok(if on { ExitCode::SUCCESS } else { OFF.into() });
-        }
-        Action::Off => {
-            let host = open(options)?;
-            std::thread::sleep(options.delay);
-            let changed = host.off(options.power_timeout)?;
-            println!("Success: {}", if changed { "Powered OFF" } else { "Already OFF" });
-        }
-        Action::On => {
-            let changed = open(options)?.on(options.power_timeout)?;
-            println!("Success: {}", if changed { "Powered ON" } else { "Already ON" });
-        }
-        Action::Reboot => {
-            let host = open(options)?;
-            std::thread::sleep(options.delay);
-            host.off(options.power_timeout)?;
+        "off" => host()?.off().map(|()| "Success: Powered OFF")?,
+        "on" => host()?.on().map(|()| "Success: Powered ON")?,
+        "reboot" => {
+            host()?.off()?;
             // The host was off, so the fencing has succeeded even if the host does not start again.
-            if let Err(error) = host.on(options.power_timeout) {
+            if let Err(error) = host()?.on() {
                 eprintln!("WARNING: {error}");
             }
-            println!("Success: Rebooted");
+            "Success: Rebooted"
         }
-    }
+        _ => return Err(Error::Action(action.to_owned())),
+    };
+    println!("{said}");
     Ok(ExitCode::SUCCESS)
-}
-
-fn open(options: &Options) -> Result<Host, Error> {
-    Ok(Host::open(options.state_dir()?, options.plug()?)?)
 }

@@ -1,4 +1,4 @@
-//! The program `fence_belay_demo`. Its code is in the library, for the fuzz targets.
+//! The program `fence_belay_demo`. Its code is in the library, for the demo and the fuzz targets.
 
 use std::process::ExitCode;
 

@@ -1,209 +1,240 @@
-//! Finds all processes of a host, and kills them so that none escapes.
+//! Reads the process table from `/proc`: which processes belong to a demo host, and how to end them.
+//!
+//! A process belongs to a host if its environment contains the host's directory, or if it is a QEMU that works below
+//! that directory (libvirt gives QEMU an environment of its own). Their descendants belong to it too. Other processes must
+//! survive the power cut of a demo host, for example a shell with `BELAY_SOCKET`, or `tail -f` on a log.
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, SysconfVar, sysconf};
+use nix::unistd::Pid;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
-/// The environment variable that marks the processes of a demo host.
-pub(crate) const MARK: &str = "BELAY_DEMO_HOST";
+/// The environment of every process of a host except its VMs contains this variable with the host's directory.
+pub const HOST_VARIABLE: &str = "BELAY_DEMO_HOST";
 
-/// One process. The pid and the start time together are unique.
+/// The pause before the process table is read again.
+pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+/// The parts of `/proc/PID/stat` that are needed here.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Process {
-    pub(crate) pid: i32,
+pub struct Stat {
+    /// The program's name, cut to 15 bytes.
+    pub name: String,
+    /// One letter: `R` runs, `S` sleeps, `T` was stopped, `Z` is dead and waits to be reaped.
+    pub state: char,
+    /// The start time in clock ticks since boot. Together with the process id it identifies a process for good.
+    pub started: u64,
     parent: i32,
-    /// It has a controlling terminal, so a person started it.
-    terminal: bool,
-    /// Clock ticks from the machine's boot to its start.
-    started: u64,
+    threads: u32,
 }
 
-/// All running processes. Zombies do not count.
-pub(crate) fn all() -> BTreeMap<i32, Process> {
-    let Ok(entries) = fs::read_dir("/proc") else { return BTreeMap::new() };
-    let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.filter_map(read).map(|process| (process.pid, process)).collect()
-}
-
-/// Reads one process. `None` if it has ended.
-pub(crate) fn read(pid: i32) -> Option<Process> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    parse(pid, &stat)
-}
-
-fn parse(pid: i32, stat: &str) -> Option<Process> {
-    // The name is in parentheses and may itself contain parentheses.
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
-    let number = |at: usize| fields.get(at)?.parse::<i64>().ok();
-    let ended = matches!(*fields.first()?, "Z" | "X" | "x");
-    // The first thread may have ended while others still run.
-    if ended && number(17)? <= 1 {
-        return None;
+impl Stat {
+    /// Whether it is neither dead nor a zombie.
+    #[must_use]
+    pub fn alive(&self) -> bool {
+        !matches!(self.state, 'Z' | 'X' | 'x')
     }
-    Some(Process {
-        pid,
-        parent: i32::try_from(number(1)?).ok()?,
-        terminal: number(4)? != 0,
-        started: u64::try_from(number(19)?).ok()?,
+}
+
+/// The ids of all processes.
+#[must_use]
+pub fn all() -> Vec<i32> {
+    let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
+    entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect()
+}
+
+/// The state of a process, or `None` if it does not exist.
+#[must_use]
+pub fn stat(pid: i32) -> Option<Stat> {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    // The name may contain blanks and brackets, but no later field does.
+    let (head, rest) = text.rsplit_once(')')?;
+    let fields: Vec<&str> = rest.split_whitespace().collect();
+    Some(Stat {
+        name: head.split_once('(')?.1.to_owned(),
+        state: fields.first()?.chars().next()?,
+        parent: fields.get(1)?.parse().ok()?,
+        threads: fields.get(17)?.parse().ok()?,
+        started: fields.get(19)?.parse().ok()?,
     })
 }
 
-impl Process {
-    /// The host directory in its environment.
-    fn mark(&self) -> Option<Vec<u8>> {
-        let environment = fs::read(format!("/proc/{}/environ", self.pid)).ok()?;
-        let variables = environment.split(|byte| *byte == 0);
-        variables
-            .filter_map(|v| v.strip_prefix(MARK.as_bytes())?.strip_prefix(b"=").map(trim_slash))
-            .next()
-            .map(Vec::from)
-    }
+/// The arguments of a process. A kernel thread and a dead process have none.
+#[must_use]
+pub fn arguments(pid: i32) -> Vec<Vec<u8>> {
+    zero_separated(&format!("/proc/{pid}/cmdline"))
+}
 
-    /// Whether it belongs to the host with this directory, by its environment or its arguments.
-    pub(crate) fn belongs_to(&self, dir: &[u8]) -> bool {
-        match self.mark() {
-            Some(mark) => mark == dir,
-            None => !self.terminal && self.names(dir),
-        }
-    }
+fn zero_separated(path: &str) -> Vec<Vec<u8>> {
+    let bytes = std::fs::read(path).unwrap_or_default();
+    bytes.split(|byte| *byte == 0).filter(|part| !part.is_empty()).map(<[u8]>::to_vec).collect()
+}
 
-    /// Whether its environment names another host.
-    pub(crate) fn belongs_to_another(&self, dir: &[u8]) -> bool {
-        self.mark().is_some_and(|mark| mark != dir)
-    }
+/// Whether `text` names a path below `folder`, or the folder itself.
+fn mentions(text: &[u8], folder: &Path) -> bool {
+    let folder = folder.as_os_str().as_bytes();
+    text.windows(folder.len()).enumerate().any(|(at, part)| {
+        let after = text.get(at + folder.len());
+        part == folder && after.is_none_or(|next| !(next.is_ascii_alphanumeric() || b"-_.".contains(next)))
+    })
+}
 
-    /// Whether its arguments contain a path below the directory. The slash makes sure that `node1` does not match
-    /// `node10`.
-    fn names(&self, dir: &[u8]) -> bool {
-        let arguments = fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
-        let below = [dir, b"/"].concat();
-        arguments.windows(below.len()).any(|window| window == below)
-    }
-
-    /// When it started, with an error of up to two seconds.
-    pub(crate) fn start_time(&self) -> Option<SystemTime> {
-        let stat = fs::read_to_string("/proc/stat").ok()?;
-        let boot: u64 = stat.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()?;
-        let ticks = sysconf(SysconfVar::CLK_TCK).ok().flatten().and_then(|ticks| u64::try_from(ticks).ok())?.max(1);
-        Some(UNIX_EPOCH + Duration::from_secs(boot) + Duration::from_millis(self.started * 1000 / ticks))
-    }
-
-    /// Sends it a signal. Returns `false` if it has ended. Sends nothing if another process has its pid now.
-    fn signal(&self, signal: Signal) -> Result<bool, Errno> {
-        if read(self.pid).is_none_or(|now| now.started != self.started) {
-            return Ok(false);
-        }
-        match kill(Pid::from_raw(self.pid), signal) {
-            Ok(()) => Ok(true),
-            Err(Errno::ESRCH) => Ok(false),
-            Err(errno) => Err(errno),
-        }
+/// Whether a process belongs to the host (or, given a run's folder, to any of its hosts).
+#[must_use]
+pub fn belongs_to(pid: i32, folder: &Path) -> bool {
+    carries(pid, folder) || {
+        let arguments = arguments(pid);
+        is_qemu(&arguments) && arguments.iter().any(|argument| mentions(argument, folder))
     }
 }
 
-pub(crate) fn trim_slash(path: &[u8]) -> &[u8] {
-    match path {
-        [rest @ .., b'/'] if !rest.is_empty() => trim_slash(rest),
-        path => path,
-    }
+/// Whether a process's environment contains the host's directory. That is so for the supervisor, the daemon and the
+/// agent, but not for VMs.
+#[must_use]
+pub fn carries(pid: i32, folder: &Path) -> bool {
+    let wanted = format!("{HOST_VARIABLE}=");
+    zero_separated(&format!("/proc/{pid}/environ"))
+        .iter()
+        .filter_map(|variable| variable.strip_prefix(wanted.as_bytes()))
+        .any(|value| mentions(value, folder) && value.starts_with(folder.as_os_str().as_bytes()))
 }
 
-/// This process and all its ancestors, which the agent must not kill.
-pub(crate) fn ancestors() -> BTreeSet<i32> {
-    let mut line = BTreeSet::new();
-    let mut next = i32::try_from(std::process::id()).ok();
-    while let Some(pid) = next.filter(|pid| *pid > 0 && !line.contains(pid)) {
-        line.insert(pid);
-        next = read(pid).map(|process| process.parent);
-    }
-    line
+/// Whether these are a QEMU's arguments.
+#[must_use]
+pub fn is_qemu(arguments: &[Vec<u8>]) -> bool {
+    arguments.first().is_some_and(|program| {
+        program.rsplit(|byte| *byte == b'/').next().is_some_and(|name| name.starts_with(b"qemu-system-"))
+    })
 }
 
-/// The processes for which `root` is true, and all their descendants.
-pub(crate) fn of_host(root: impl Fn(&Process) -> bool) -> BTreeMap<i32, Process> {
-    let all = all();
-    let mut found: BTreeSet<i32> = all.values().filter(|process| root(process)).map(|process| process.pid).collect();
+/// The start time of a process that runs. Its first thread may have ended while others still run.
+fn running_since(pid: i32) -> Option<u64> {
+    stat(pid).filter(|stat| stat.alive() || stat.threads > 1).map(|stat| stat.started)
+}
+
+/// All running processes of a host or a run, except the caller.
+#[must_use]
+pub fn below(folder: &Path) -> Vec<i32> {
+    let own = nix::unistd::getpid().as_raw();
+    let others = all().into_iter().filter(|pid| *pid != own);
+    let mut parents: BTreeMap<i32, i32> = others.filter_map(|pid| Some((pid, stat(pid)?.parent))).collect();
+    let mut found: Vec<i32> = parents.keys().copied().filter(|pid| belongs_to(*pid, folder)).collect();
     // Each round finds the children of the processes from the round before.
     loop {
-        let more: Vec<i32> =
-            all.values().filter(|p| found.contains(&p.parent) && !found.contains(&p.pid)).map(|p| p.pid).collect();
-        if more.is_empty() {
-            break;
+        parents.retain(|pid, _| !found.contains(pid));
+        let children: Vec<i32> =
+            parents.iter().filter(|(_, parent)| found.contains(parent)).map(|(pid, _)| *pid).collect();
+        if children.is_empty() {
+            found.retain(|pid| running_since(*pid).is_some());
+            return found;
         }
-        found.extend(more);
+        found.extend(children);
     }
-    all.into_iter().filter(|(pid, _)| found.contains(pid)).collect()
 }
 
-/// The processes to kill. The list must keep all of them: after the death of its parent, a child is no longer a
-/// descendant of the supervisor.
-#[derive(Debug, Default)]
-pub(crate) struct KillList(BTreeMap<(i32, u64), Process>);
+/// Why processes of a host still run.
+#[derive(Debug, thiserror::Error)]
+pub enum KillError {
+    /// They belong to another user.
+    #[error("not allowed to kill process {0}: {1}; run this as the user who runs the demo")]
+    Refused(i32, Errno),
+    /// The time is over.
+    #[error("Timed out waiting to power OFF: processes {0:?} do not end")]
+    Left(Vec<i32>),
+}
 
-impl KillList {
-    /// Stops and adds the processes that are not on the list yet, and returns their number. A stopped process starts no
-    /// other, so when this returns 0, all processes are on the list.
-    pub(crate) fn stop(&mut self, found: BTreeMap<i32, Process>) -> Result<usize, Errno> {
-        let mut new = 0;
-        for process in found.into_values() {
-            let key = (process.pid, process.started);
-            if self.0.contains_key(&key) {
-                continue;
-            }
-            new += 1;
-            process.signal(Signal::SIGSTOP)?;
-            self.0.insert(key, process);
+/// Kills all processes of a host or a run, waits for their end, and returns how many there were.
+///
+/// # Errors
+/// When some still run after `limit`, or belong to another user.
+pub fn kill_below(folder: &Path, limit: Duration) -> Result<usize, KillError> {
+    let signal = |pid, signal| match kill(Pid::from_raw(pid), signal) {
+        Ok(()) | Err(Errno::ESRCH) => Ok(()),
+        Err(errno) => Err(KillError::Refused(pid, errno)),
+    };
+    // The list keeps all of them: after the death of its parent, a child is no descendant any more.
+    let (start, mut list) = (Instant::now(), BTreeSet::new());
+    loop {
+        // A stopped process starts no other. So all are on the list when a look finds no new one.
+        let found = below(folder).into_iter().filter_map(|pid| Some((pid, running_since(pid)?)));
+        let new: Vec<(i32, u64)> = found.filter(|process| list.insert(*process)).collect();
+        new.iter().try_for_each(|(pid, _)| signal(*pid, Signal::SIGSTOP))?;
+        if !new.is_empty() && start.elapsed() <= limit {
+            continue;
         }
-        Ok(new)
-    }
-
-    pub(crate) fn kill(&self) -> Result<(), Errno> {
-        self.0.values().try_for_each(|process| process.signal(Signal::SIGKILL).map(|_| ()))
-    }
-
-    /// The processes that still run.
-    pub(crate) fn left(&self) -> Vec<i32> {
-        let lives = |p: &&Process| read(p.pid).is_some_and(|now| now.started == p.started);
-        self.0.values().filter(lives).map(|process| process.pid).collect()
+        // With another start time, another process has the id now.
+        let left: Vec<i32> =
+            list.iter().filter(|(pid, at)| running_since(*pid) == Some(*at)).map(|(pid, _)| *pid).collect();
+        if left.is_empty() {
+            return Ok(list.len());
+        }
+        left.iter().try_for_each(|pid| signal(*pid, Signal::SIGKILL))?;
+        if start.elapsed() > limit {
+            return Err(KillError::Left(left));
+        }
+        std::thread::sleep(LOOK_EVERY);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::process::{Command, Stdio};
 
     #[test]
-    fn a_process_name_may_contain_blanks_and_parentheses() {
-        let rest = "S 7 1 1 34816 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 4711 0";
-        let process = parse(42, &format!("42 (evil) Z 1) {rest}")).unwrap();
-        assert_eq!(process, Process { pid: 42, parent: 7, terminal: true, started: 4711 });
+    fn a_process_of_a_directory_with_a_similar_name_does_not_count() {
+        let folder = Path::new("/tmp/run/node1");
+        for text in ["/tmp/run/node1", "/tmp/run/node1/lib", "file=/tmp/run/node1,x"] {
+            assert!(mentions(text.as_bytes(), folder), "{text}");
+        }
+        for text in ["/tmp/run/node10", "/tmp/run/node1-old/lib", "/tmp/run", ""] {
+            assert!(!mentions(text.as_bytes(), folder), "{text}");
+        }
     }
 
     #[test]
-    fn a_zombie_does_not_count_unless_other_threads_still_run() {
-        let stat =
-            |state: &str, threads: u32| format!("42 (x) {state} 7 1 1 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 4711 0");
-        assert_eq!(parse(42, &stat("Z", 1)), None);
-        assert!(parse(42, &stat("Z", 3)).is_some());
-        assert!(parse(42, &stat("D", 1)).is_some());
-        assert_eq!(parse(42, "nonsense"), None);
-        assert_eq!(parse(42, "42 (x) S"), None);
+    fn a_power_cut_ends_the_hosts_processes_and_no_others() {
+        let folder = tempfile::tempdir().unwrap();
+        let host = folder.path().join("node1");
+        let sleep = |host: Option<&Path>| {
+            let mut command = Command::new("sleep");
+            command.arg("600").env("BELAY_SOCKET", folder.path().join("node1/control.sock")).stdin(Stdio::null());
+            host.map(|host| command.env(HOST_VARIABLE, host));
+            let child = command.spawn().unwrap();
+            // For a moment after `exec` the kernel shows no environment yet.
+            let environment = format!("/proc/{}/environ", child.id());
+            while std::fs::read(&environment).unwrap().is_empty() {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            child
+        };
+        let (mut daemon, mut other, mut shell) =
+            (sleep(Some(&host)), sleep(Some(&folder.path().join("node2"))), sleep(None));
+        let reaper = std::thread::spawn(move || daemon.wait().unwrap());
+        let killed = kill_below(&host, Duration::from_secs(10)).unwrap();
+        let spared = [&mut other, &mut shell].map(|child| child.try_wait().unwrap().is_none());
+        for child in [&mut other, &mut shell] {
+            child.kill().unwrap();
+            child.wait().unwrap();
+        }
+        reaper.join().unwrap();
+        assert_eq!((killed, spared), (1, [true, true]));
     }
 
     #[test]
-    fn the_ancestors_include_this_process_and_the_first_one() {
-        let line = ancestors();
-        assert!(line.contains(&1) || read(1).is_none());
-        assert!(line.contains(&i32::try_from(std::process::id()).unwrap()));
-    }
-
-    #[test]
-    fn the_start_time_is_about_right() {
-        let me = read(i32::try_from(std::process::id()).unwrap()).unwrap();
-        let age = SystemTime::now().duration_since(me.start_time().unwrap()).unwrap_or_default();
-        assert!(age < Duration::from_secs(600), "{age:?}");
+    fn a_zombie_does_not_count_as_alive() {
+        let mut child = Command::new("true").spawn().unwrap();
+        let pid = i32::try_from(child.id()).unwrap();
+        let deadline = Instant::now() + Duration::from_secs(10);
+        while stat(pid).unwrap().alive() {
+            assert!(Instant::now() < deadline, "the child never ended");
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        child.wait().unwrap();
+        assert_eq!(stat(pid), None);
+        assert!(stat(nix::unistd::getpid().as_raw()).unwrap().alive());
     }
 }

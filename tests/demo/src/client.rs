@@ -4,7 +4,7 @@
 use crate::layout::{Host, Run};
 use crate::reaper::{Printed, Reaper};
 use anyhow::{Context, Result, bail};
-use belay_proto::control::{EventsReply, Status};
+use belay_proto::control::{EventsReply, ServiceStatus, Status};
 use belay_proto::history::HistoryEvent;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -84,4 +84,10 @@ pub fn command(run: &Run, reaper: &Reaper, host: &Host, words: &[&str], limit: D
     let mut command = Command::new(run.bin().join(program));
     command.args(arguments).env("BELAY_SOCKET", host.socket()).env("COLUMNS", "80");
     reaper.run(&mut command, limit)
+}
+
+/// A VM in a status.
+#[must_use]
+pub fn service(status: &Status, vm: &str) -> Option<ServiceStatus> {
+    status.services.iter().find(|service| service.name.kind() == "vm" && service.name.name() == vm).cloned()
 }

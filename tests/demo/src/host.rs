@@ -32,7 +32,6 @@ pub fn run(run: &Run, host: &Host, programs: &Path, boot_time: Duration) -> Resu
     // Ctrl-C in the demo's terminal must reach only `belay-demo`, so each host has a session of its own.
     let _ = nix::unistd::setsid();
     let reaper = Reaper::start()?;
-    std::fs::write(host.pid(), format!("{}\n", std::process::id()))?;
     remove_runtime_files(host)?;
     end_with_power(host);
     std::thread::sleep(boot_time);

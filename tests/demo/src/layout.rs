@@ -6,7 +6,7 @@
 //!   bin/                   the programs under the names that people call them by
 //!   shared/                plays the shared storage: disk, definitions (xml_defs/), what the guests' consoles say
 //!   node1/ node2/ node3/
-//!     pid power            the supervisor, and the switch that the fence agent throws (on, off)
+//!     power                the switch that the fence agent throws (on, off)
 //!     cluster.conf control.sock belayd.log
 //!     options stopped      further options for its daemon; while `stopped` is there, the daemon is not started again
 //!     lib/                 belayd's store
@@ -16,9 +16,7 @@
 use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
 
-/// The environment of every process of a host except its VMs contains this variable with the host's directory. The
-/// fence agent and the cleanup find the processes by it.
-pub const HOST_VARIABLE: &str = "BELAY_DEMO_HOST";
+pub use fence_belay_demo::process::HOST_VARIABLE;
 
 /// The number of hosts.
 pub const HOSTS: u32 = 3;
@@ -72,6 +70,15 @@ impl Run {
         Host { id, name, dir }
     }
 
+    /// Prints the last lines of the daemons' logs after a failure.
+    pub fn print_last_log_lines(&self, count: usize) {
+        for host in self.hosts() {
+            eprintln!("\n---- the end of {} ----", host.log().display());
+            let text = host.logged();
+            text.lines().skip(text.lines().count().saturating_sub(count)).for_each(|line| eprintln!("{line:.400}"));
+        }
+    }
+
     /// The directory of the local ring.
     #[must_use]
     pub fn ring(&self) -> PathBuf {
@@ -122,6 +129,12 @@ impl Host {
         self.dir.join("belayd.log")
     }
 
+    /// The text of that log so far.
+    #[must_use]
+    pub fn logged(&self) -> String {
+        String::from_utf8_lossy(&std::fs::read(self.log()).unwrap_or_default()).into_owned()
+    }
+
     /// A file with further options for its daemon, one per line. It need not exist.
     #[must_use]
     pub fn options(&self) -> PathBuf {
@@ -152,12 +165,6 @@ impl Host {
         self.dir.join("power")
     }
 
-    /// The file with its supervisor's process id.
-    #[must_use]
-    pub fn pid(&self) -> PathBuf {
-        self.dir.join("pid")
-    }
-
     /// The URI of its hypervisor.
     #[must_use]
     pub fn hypervisor(&self) -> String {
@@ -177,4 +184,12 @@ mod tests {
         assert!(Run::at(&deep).unwrap_err().to_string().contains("TMPDIR"));
         assert!(Run::at(folder.path()).is_ok());
     }
+}
+
+/// The programs that Cargo built with this test or benchmark: they are in the parent of its directory.
+///
+/// # Errors
+/// When this program is not in such a directory.
+pub fn built_programs() -> Result<PathBuf> {
+    Ok(std::env::current_exe()?.ancestors().nth(2).context("this program is in no target folder")?.to_owned())
 }

@@ -82,7 +82,7 @@ impl PowerSupply {
         let mut outlets = self.outlets();
         // Without this list the thread starts no host any more.
         outlets.clear();
-        process::kill_below(&self.run.dir, CUT_LIMIT)
+        Ok(process::kill_below(&self.run.dir, CUT_LIMIT)?)
     }
 
     /// How often the host has booted.
@@ -119,25 +119,25 @@ impl PowerSupply {
         let host = &outlet.host;
         process::kill_below(&host.dir, CUT_LIMIT)?;
         let boot_time = if outlet.boots == 0 { Duration::ZERO } else { BOOT_TIME };
-        let path = std::env::var("PATH").unwrap_or_else(|_| "/usr/sbin:/usr/bin:/sbin:/bin".into());
-        let mut command = Command::new(self.programs.join("belay-demo-host"));
-        command
-            .arg("--run")
-            .arg(&self.run.dir)
-            .arg("--programs")
-            .arg(&self.programs)
-            .args(["--host", &host.id.to_string(), "--boot-seconds", &boot_time.as_secs().to_string()])
-            .env(HOST_VARIABLE, &host.dir)
-            // Fence agents are found through PATH.
-            .env("PATH", format!("{}:{path}", self.run.bin().display()))
-            .env_remove("NOTIFY_SOCKET")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null());
+        let mut command = supervisor(&self.run, host, &self.programs, boot_time);
         let child = self.reaper.spawn(&mut command).with_context(|| format!("cannot power on {}", host.name))?;
         outlet.supervisor = Some(child);
         outlet.boots += 1;
         Ok(())
     }
+}
+
+/// The command that boots a host. The end of its standard input cuts the power.
+#[must_use]
+pub fn supervisor(run: &Run, host: &Host, programs: &Path, boot_time: Duration) -> Command {
+    let path = std::env::var("PATH").unwrap_or_else(|_| "/usr/sbin:/usr/bin:/sbin:/bin".into());
+    let mut command = Command::new(programs.join("belay-demo-host"));
+    command.arg("--run").arg(&run.dir).arg("--programs").arg(programs);
+    command.args(["--host", &host.id.to_string(), "--boot-seconds", &boot_time.as_secs().to_string()]);
+    // Fence agents are found through PATH.
+    command.env(HOST_VARIABLE, &host.dir).env("PATH", format!("{}:{path}", run.bin().display()));
+    command.env_remove("NOTIFY_SOCKET").stdin(Stdio::piped()).stdout(Stdio::null());
+    command
 }
 
 fn switch_is_on(host: &Host) -> bool {

@@ -71,16 +71,22 @@ impl Shared {
 }
 
 impl Reaper {
-    /// Makes this process adopt the orphans among its descendants, and reaps them.
+    /// Makes this process adopt the orphans among its descendants, and reaps them. A process has only one reaper, so each
+    /// call returns the same.
     ///
     /// # Errors
     /// When the kernel refuses.
     pub fn start() -> Result<Self> {
+        static ONLY: Mutex<Option<Reaper>> = Mutex::new(None);
+        let mut only = ONLY.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(reaper) = &*only {
+            return Ok(reaper.clone());
+        }
         nix::sys::prctl::set_child_subreaper(true).context("cannot adopt orphaned processes")?;
         let reaper = Self { shared: Arc::default() };
         let shared = Arc::clone(&reaper.shared);
         std::thread::Builder::new().name("reaper".into()).spawn(move || reap_children(&shared))?;
-        Ok(reaper)
+        Ok(only.insert(reaper).clone())
     }
 
     /// Starts a child for [`Reaper::wait`]. Do not call the standard library's `wait` on it.

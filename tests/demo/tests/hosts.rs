@@ -12,13 +12,10 @@ use nix::unistd::Pid;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-/// A process can have only one reaper.
 fn reaper() -> Reaper {
-    static REAPER: OnceLock<Reaper> = OnceLock::new();
-    REAPER.get_or_init(|| Reaper::start().unwrap()).clone()
+    Reaper::start().unwrap()
 }
 
 fn until(what: &str, mut look: impl FnMut() -> bool) {

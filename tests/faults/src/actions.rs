@@ -75,7 +75,7 @@ impl Cluster {
                 .any(|argument| argument.rsplit(|byte| *byte == b'/').next() == Some(program.as_bytes()))
         };
         let alive = |pid: &i32| process::stat(*pid).is_some_and(|stat| stat.alive());
-        process::all().into_iter().filter(|pid| process::carries(*pid, &folder) && runs(pid) && alive(pid)).collect()
+        process::without_vms(&folder).into_iter().filter(|pid| runs(pid) && alive(pid)).collect()
     }
 
     /// Waits for the one process of a host that runs this program.
@@ -113,20 +113,12 @@ impl Cluster {
     /// # Errors
     /// When a process cannot be stopped.
     pub fn silence(&self, host: u32) -> Result<()> {
-        let folder = self.run.host(host).dir;
-        let mut there: Vec<i32> = process::all().into_iter().filter(|pid| process::carries(*pid, &folder)).collect();
-        // The supervisor stops first. Otherwise it would start the daemon again.
-        there.sort_unstable();
-        for pid in there {
-            kill(Pid::from_raw(pid), Signal::SIGSTOP).with_context(|| format!("cannot stop process {pid}"))?;
-        }
-        Ok(())
+        process::silence(&self.run.host(host).dir).map(drop)
     }
 
     /// Continues the processes that [`Cluster::silence`] stopped.
     pub fn wake(&self, host: u32) {
-        let folder = self.run.host(host).dir;
-        for pid in process::all().into_iter().filter(|pid| process::carries(*pid, &folder)) {
+        for pid in process::without_vms(&self.run.host(host).dir) {
             // Some of them may have died meanwhile.
             let _ = kill(Pid::from_raw(pid), Signal::SIGCONT);
         }

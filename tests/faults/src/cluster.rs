@@ -3,7 +3,7 @@
 use crate::configuration::Configuration;
 use crate::folder::Folder;
 use anyhow::{Context, Result, bail};
-use belay_demo::layout::Run;
+use belay_demo::layout::{Run, built_programs};
 use belay_demo::power::PowerSupply;
 use belay_demo::reaper::Reaper;
 use belay_demo::sampler::{Copy, Sampler, Seen};
@@ -15,8 +15,7 @@ use belay_proto::history::HistoryEvent;
 use belay_proto::service::ServiceState;
 use belayd::ring::local::start_sequencer;
 use std::fs;
-use std::path::PathBuf;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// How long a member may be silent before the others treat it as lost. Other tests run at the same time, so this is
@@ -49,7 +48,7 @@ impl Cluster {
     pub fn build(configuration: &Configuration) -> Result<Self> {
         let folder = Folder::new()?;
         let run = Run::at(folder.path())?;
-        let (programs, reaper) = (programs()?, reaper()?);
+        let (programs, reaper) = (built_programs()?, Reaper::start()?);
         {
             // The first host fills libvirt's cache for all.
             static CACHE: Mutex<()> = Mutex::new(());
@@ -227,7 +226,7 @@ impl Cluster {
     /// # Errors
     /// When no daemon answers or none knows the VM.
     pub fn service(&self, vm: &str) -> Result<ServiceStatus> {
-        let found = service_in(&self.any_status()?, vm);
+        let found = client::service(&self.any_status()?, vm);
         found.with_context(|| format!("there is no service vm:{vm}"))
     }
 
@@ -251,8 +250,7 @@ impl Cluster {
     /// A host's log.
     #[must_use]
     pub fn log(&self, host: u32) -> String {
-        let bytes = fs::read(self.run.host(host).log()).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).into_owned()
+        self.run.host(host).logged()
     }
 
     /// Waits until a host's log contains this text, since a daemon may log a step a moment after it.
@@ -297,21 +295,4 @@ impl Drop for Cluster {
             eprintln!("the hosts cannot be switched off: {error:#}");
         }
     }
-}
-
-/// A VM in a status.
-pub(crate) fn service_in(status: &Status, vm: &str) -> Option<ServiceStatus> {
-    status.services.iter().find(|service| service.name.kind() == "vm" && service.name.name() == vm).cloned()
-}
-
-/// A process can have only one reaper.
-fn reaper() -> Result<Reaper> {
-    static REAPER: OnceLock<Option<Reaper>> = OnceLock::new();
-    REAPER.get_or_init(|| Reaper::start().ok()).clone().context("the reaper does not start")
-}
-
-/// Cargo puts the programs into the parent of the tests' directory.
-fn programs() -> Result<PathBuf> {
-    let test = std::env::current_exe()?;
-    Ok(test.parent().and_then(|deps| deps.parent()).context("this test lies in no target folder")?.to_owned())
 }

@@ -91,7 +91,7 @@ pub fn fence_script(run: &Run, name: &str, body: &str) -> Result<()> {
     // `mkdir` counts the calls, since only one of two agents can create a directory.
     let text = format!(
         "#!/bin/bash\ncd {calls}\ninput=$(cat)\nfenced() {{ {bin}/fence_belay_demo <<<\"$input\"; }}\n\
-         grep -qxE 'action=(metadata|on|status|monitor|list)' <<<\"$input\" && {{ fenced; exit; }}\n\
+         grep -qxE 'action=(metadata|on|status)' <<<\"$input\" && {{ fenced; exit; }}\n\
          n=1; until mkdir $n 2>/dev/null; do n=$((n + 1)); done\n{body}\n",
         calls = calls.display(),
         bin = run.bin().display()

@@ -5,6 +5,7 @@
 //! it.
 
 use anyhow::{Context, Result};
+use belay_demo::layout::Run;
 use belay_demo::process;
 use nix::fcntl::{Flock, FlockArg};
 use nix::mount::{MntFlags, umount2};
@@ -17,9 +18,6 @@ const PREFIX: &str = "belay-f";
 
 /// How many lines of each daemon's log a failed test shows.
 const LAST_LOG_LINES: usize = 120;
-
-/// How much of each line.
-const LINE_CHARS: usize = 400;
 
 /// A directory that ends with its test.
 pub(crate) struct Folder {
@@ -50,25 +48,10 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if !self.done {
-            self.print_last_log_lines();
+            Run { dir: self.path.clone() }.print_last_log_lines(LAST_LOG_LINES);
         }
         if let Err(error) = end(&self.path).and_then(|()| Ok(fs::remove_dir_all(&self.path)?)) {
             eprintln!("{} could not be removed: {error:#}", self.path.display());
-        }
-    }
-}
-
-impl Folder {
-    /// Prints the last lines of the daemons' logs after a failure.
-    fn print_last_log_lines(&self) {
-        for host in ["node1", "node2", "node3"] {
-            let bytes = fs::read(self.path.join(host).join("belayd.log")).unwrap_or_default();
-            let text = String::from_utf8_lossy(&bytes);
-            let lines: Vec<&str> = text.lines().collect();
-            eprintln!("---- the end of the log of {host} ----");
-            for line in lines.iter().skip(lines.len().saturating_sub(LAST_LOG_LINES)) {
-                eprintln!("{}", line.chars().take(LINE_CHARS).collect::<String>());
-            }
         }
     }
 }

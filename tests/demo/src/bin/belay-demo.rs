@@ -1,7 +1,7 @@
 //! Runs three hosts with real VMs on this machine and shows their failover: `make demo`.
 
 use anyhow::{Context, Result, bail};
-use belay_demo::layout::{Host, Run};
+use belay_demo::layout::Run;
 use belay_demo::power::PowerSupply;
 use belay_demo::reaper::Reaper;
 use belay_demo::report::Report;
@@ -77,7 +77,7 @@ fn play(arguments: &Arguments) -> Result<()> {
     let told = steps::run_all(&mut demo);
     fs::write(cleanup.out.join("report.json"), serde_json::to_vec_pretty(&demo.report)?)?;
     if told.is_err() {
-        print_last_log_lines(&run);
+        run.print_last_log_lines(25);
     } else {
         conclude(&demo, &cleanup.out);
         if !arguments.once {
@@ -207,21 +207,4 @@ fn show_consoles(run: &Run, page: &Path) {
             Err(error) => say(&format!("   {}  {error:#}", host.name)),
         }
     }
-}
-
-/// Prints the last lines of the daemons' logs after a failure.
-fn print_last_log_lines(run: &Run) {
-    for host in run.hosts() {
-        eprintln!("\n---- the end of {} ----", host.log().display());
-        for line in tail(&host, 25) {
-            eprintln!("{line}");
-        }
-    }
-}
-
-fn tail(host: &Host, lines: usize) -> Vec<String> {
-    let text = fs::read(host.log()).unwrap_or_default();
-    let text = String::from_utf8_lossy(&text);
-    let all: Vec<&str> = text.lines().collect();
-    all.iter().skip(all.len().saturating_sub(lines)).map(|line| (*line).to_owned()).collect()
 }

@@ -9,8 +9,6 @@ use crate::waiting::until;
 use anyhow::{Context, Result, bail};
 use belay_proto::NodeId;
 use belay_proto::control::{MemberState, MemberStatus};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use std::time::Instant;
 
 pub(super) const ABOUT: &str = "belayd and its agent on one host are stopped, as on a host that hangs. Its VMs go \
@@ -55,12 +53,7 @@ fn hang(demo: &Demo) -> Result<Loss> {
         bail!("{} runs no VM: there is nothing to show", victim.name);
     }
     let start = Instant::now();
-    // The supervisor stops first. Otherwise it would start the daemon again.
-    let mut stopped: Vec<i32> = process::all().into_iter().filter(|pid| process::carries(*pid, &victim.dir)).collect();
-    stopped.sort_unstable();
-    for pid in &stopped {
-        kill(Pid::from_raw(*pid), Signal::SIGSTOP).with_context(|| format!("cannot stop process {pid}"))?;
-    }
+    let stopped = process::silence(&victim.dir)?;
     let names: Vec<String> = vms.iter().map(|(vm, ..)| vm.clone()).collect();
     demo.screen.event(&format!("{} hangs (kill -STOP {})", victim.name, ids(&stopped)));
     demo.screen.event(&format!("its VMs go on: {}", list(&names)));

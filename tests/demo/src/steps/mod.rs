@@ -7,7 +7,7 @@ mod relocation;
 mod start;
 mod vm_dies;
 
-use crate::client;
+use crate::client::{self, service};
 use crate::layout::{Host, Run};
 use crate::power::PowerSupply;
 use crate::reaper::{Printed, Reaper};
@@ -17,7 +17,7 @@ use crate::screen::Screen;
 use crate::waiting::{PATIENCE, until};
 use anyhow::{Context, Result, bail};
 use belay_proto::NodeId;
-use belay_proto::control::{ServiceStatus, Status};
+use belay_proto::control::Status;
 use belay_proto::service::ServiceState;
 use std::time::Instant;
 
@@ -124,11 +124,6 @@ impl Demo {
     fn times_up(&self, vm: &str) -> usize {
         self.sampler.seen().guest_up.get(vm).map_or(0, Vec::len)
     }
-}
-
-/// A VM in a status.
-fn service(status: &Status, vm: &str) -> Option<ServiceStatus> {
-    status.services.iter().find(|service| service.name.kind() == "vm" && service.name.name() == vm).cloned()
 }
 
 /// Whether all hosts are members of a quorate, working cluster.

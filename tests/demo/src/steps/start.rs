@@ -79,7 +79,8 @@ pub(super) fn vms(demo: &mut Demo) -> Result<()> {
 fn idle(demo: &mut Demo) -> Result<()> {
     // The daemons still write the last outcome to disk.
     std::thread::sleep(Duration::from_millis(500));
-    let hosts: Vec<_> = demo.run.hosts().into_iter().map(|host| (host.name.clone(), daemons(&host.dir))).collect();
+    let hosts: Vec<_> =
+        demo.run.hosts().into_iter().map(|host| (host.name.clone(), process::daemons(&host.dir))).collect();
     let cpu = |pids: &[i32]| pids.iter().map(|pid| process::cpu_time(*pid)).sum::<Duration>();
     let before: Vec<Duration> = hosts.iter().map(|(_, pids)| cpu(pids)).collect();
     let start = Instant::now();
@@ -99,15 +100,6 @@ fn idle(demo: &mut Demo) -> Result<()> {
         "while the cluster is idle, belayd and its agent take {resident} MiB and {cpu:.1} % of a core per host"
     ));
     Ok(())
-}
-
-/// belayd and its agent on one host.
-fn daemons(folder: &std::path::Path) -> Vec<i32> {
-    let wanted = |pid: &i32| {
-        process::carries(*pid, folder)
-            && process::stat(*pid).is_some_and(|stat| stat.name == "belayd" || stat.name.starts_with("belay-agent"))
-    };
-    process::all().into_iter().filter(wanted).collect()
 }
 
 /// The owner of a VM as the cluster reports it.

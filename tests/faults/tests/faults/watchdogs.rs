@@ -49,7 +49,7 @@ impl Pipe {
                     watched.resets.fetch_add(1, Ordering::SeqCst);
                     // The host stays off, because its return with a new boot would be another proof.
                     let off = fs::write(host.power(), "off\n").context("no switch");
-                    if let Err(error) = off.and_then(|()| process::kill_below(&host.dir, CUT_LIMIT)) {
+                    if let Err(error) = off.and_then(|()| Ok(process::kill_below(&host.dir, CUT_LIMIT)?)) {
                         eprintln!("{} cannot be reset: {error:#}", host.name);
                     }
                 }
