@@ -2,6 +2,7 @@
 
 use crate::{Error, process};
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -16,7 +17,13 @@ impl Host {
         // A name with a slash, or `..`, would leave the state directory.
         let is_name = Path::new(name).file_name().is_some_and(|last| last == name);
         let dir = Path::new(state_dir).join(name).canonicalize().ok().filter(|dir| is_name && dir.is_dir());
-        Ok(Self { dir: dir.ok_or_else(|| Error::NoHost(name.to_owned(), state_dir.to_owned()))?, limit })
+        let dir = dir.ok_or_else(|| Error::NoHost(name.to_owned(), state_dir.to_owned()))?;
+        // Another user cannot read the environments of its processes, and would take a running host for off.
+        let user = nix::unistd::geteuid();
+        if !user.is_root() && dir.metadata()?.uid() != user.as_raw() {
+            return Err(Error::OtherUser);
+        }
+        Ok(Self { dir, limit })
     }
 
     /// Whether the host has processes, or is switched on and may start some.

@@ -41,6 +41,8 @@ enum Error {
     Missing(&'static str),
     #[error("there is no demo host '{0}' in {1}; is the demo running?")]
     NoHost(String, String),
+    #[error("the host belongs to another user: run this agent as the user who runs the demo")]
+    OtherUser,
     #[error("this agent runs on that host itself: fence a host from another one")]
     OwnHost,
     #[error("Timed out waiting to power ON")]

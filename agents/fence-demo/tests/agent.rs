@@ -164,7 +164,7 @@ fn off_kills_all_processes_of_a_host_even_if_they_try_to_escape() {
              (trap '' TERM HUP; sleep 1002; sleep 1003) & \
              setsid sleep 1004 & \
              (setsid env -u BELAY_DEMO_HOST sleep 1005 & echo $! > unmarked) ; \
-             (env -i setsid bash -c 'exec -a qemu-system-x86_64 bash -c \"sleep 1006; :\" {dir}/libvirt/web1.sock' & ) ; \
+             (env -i setsid bash -c 'exec -a qemu-system-x86_64 tail -f /dev/null {dir}/libvirt/web1.sock' & ) ; \
              sleep 1007 & kill -STOP $! ; \
              (while :; do sleep 0.001 & done) & :"
         ),
@@ -197,7 +197,9 @@ fn processes_without_a_supervisor_are_found_by_environment_or_arguments() {
     let marked = demo.start("exec sleep 1000", &host, true);
     let path = host.display();
     demo.start(
-        &format!("exec env -i bash -c 'echo $$ > emulator; exec -a qemu-system-x86_64 bash -c \"sleep 1000; :\" {path}/a.sock'"),
+        &format!(
+            "exec env -i bash -c 'echo $$ > emulator; exec -a qemu-system-x86_64 tail -f /dev/null {path}/a.sock'"
+        ),
         &host,
         false,
     );
@@ -213,7 +215,9 @@ fn a_host_with_a_similar_name_keeps_its_processes() {
     let path = ten.display();
     demo.power_up("node10", "sleep 1000 & :");
     demo.start(
-        &format!("exec env -i bash -c 'echo $$ > emulator; exec -a qemu-system-x86_64 bash -c \"sleep 1000; :\" {path}/a.sock'"),
+        &format!(
+            "exec env -i bash -c 'echo $$ > emulator; exec -a qemu-system-x86_64 tail -f /dev/null {path}/a.sock'"
+        ),
         &ten,
         false,
     );
@@ -321,7 +325,7 @@ fn without_permission_to_kill_the_agent_fails_with_the_reason() {
     assert!(Command::new("cp").arg(AGENT).arg(&agent).status().unwrap().success());
     let text = format!("action=off\nport=node1\nstate_dir={}\n", demo.dir.path().display());
     let output = call(Command::new(agent).uid(65534).gid(65534), &text);
-    says(&output, 1, "not allowed to kill process");
+    says(&output, 1, "run this agent as the user who runs the demo");
     assert!(alive(pid_in(&host.join("pid"))));
 }
 
