@@ -9,7 +9,6 @@ use belay_proto::{Protocol, ServiceName, Timestamp};
 use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
 
 /// Where the daemon has its files, and what is in force. The server reads the files, so a slow disk does not delay the main loop.
 #[derive(Clone, Debug, Default)]
@@ -84,6 +83,5 @@ fn if_present<T>(read: io::Result<T>, path: &Path) -> Result<Option<T>, CallErro
 }
 
 fn modified(path: &Path) -> Option<Timestamp> {
-    let since = fs::metadata(path).ok()?.modified().ok()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-    Some(Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX)))
+    belay_files::modified_ms(path).ok().map(Timestamp)
 }

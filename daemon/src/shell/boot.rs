@@ -191,7 +191,7 @@ fn exposures(path: &Path, file: &File, config: &Validated) -> io::Result<Vec<Str
 fn boot_id(settings: &Settings) -> Result<BootId> {
     let text = match &settings.boot_id {
         Some(id) => id.clone(),
-        None => std::fs::read_to_string("/proc/sys/kernel/random/boot_id").context("cannot read the boot id")?,
+        None => belay_files::boot_id().context("cannot read the boot id")?,
     };
     Ok(text.trim().parse()?)
 }

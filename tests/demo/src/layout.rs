@@ -172,6 +172,14 @@ impl Host {
     }
 }
 
+/// The programs that Cargo built with this test or benchmark: they are in the parent of its directory.
+///
+/// # Errors
+/// When this program is not in such a directory.
+pub fn built_programs() -> Result<PathBuf> {
+    Ok(std::env::current_exe()?.ancestors().nth(2).context("this program is in no target folder")?.to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -184,12 +192,4 @@ mod tests {
         assert!(Run::at(&deep).unwrap_err().to_string().contains("TMPDIR"));
         assert!(Run::at(folder.path()).is_ok());
     }
-}
-
-/// The programs that Cargo built with this test or benchmark: they are in the parent of its directory.
-///
-/// # Errors
-/// When this program is not in such a directory.
-pub fn built_programs() -> Result<PathBuf> {
-    Ok(std::env::current_exe()?.ancestors().nth(2).context("this program is in no target folder")?.to_owned())
 }
