@@ -59,10 +59,11 @@ groups:
           summary: "VMs that should run and cannot: {{ $value }}"
           runbook_url: file://@DOCDIR@/docs/monitoring.md#belayservicewaits
       - alert: BelayAlarm
-        expr: max without (instance) (belay_alarms_by_name) > 0
+        expr: >-
+          max without (instance) (belay_alarms_by_name or (belay_alarms unless ignoring (name) belay_alarms_by_name)) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Alarms with the name {{ $labels.name }}: {{ $value }}"
+          summary: "Alarms that need an administrator: {{ $value }} {{ $labels.name }}"
           manual: "file://@DOCDIR@/docs/alarms.md#{{ $labels.name }}"
           runbook_url: file://@DOCDIR@/docs/monitoring.md#belayalarm

@@ -531,6 +531,7 @@ fn the_shell_completes_hosts_vms_and_settings() {
         ("vm add new autostart ", "0 1"),
         ("vm set guest1 memory = ", ""),
         ("vm set guest1 on_shutdown = migrate mig", "migrate= migration_mapping= migration_uri="),
+        ("vm set guest1 domain = max_r", "max_restarts="),
         ("node set node1 vo", "votes="),
         ("domain add west no", "nofailback="),
         ("rule add shop affinity req", "required="),

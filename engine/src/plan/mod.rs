@@ -83,11 +83,16 @@ const PASSES_MAX: usize = 8;
 pub(crate) fn decide(draft: &mut Draft<'_>) {
     let repeats = draft.protocol() >= Protocol::PLANS && !mutant::is(Mutant::PlansRunOnce);
     for _ in 0..PASSES_MAX {
-        run(PLANS, draft);
-        if !draft.end_pass() || !repeats {
+        if !pass(draft) || !repeats {
             return;
         }
     }
+}
+
+/// Runs the plans once, and returns whether they need another pass.
+pub(crate) fn pass(draft: &mut Draft<'_>) -> bool {
+    run(PLANS, draft);
+    draft.end_pass()
 }
 
 /// Answers the requests that wait for the guards.

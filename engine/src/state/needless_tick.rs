@@ -4,6 +4,8 @@
 //! `due`. In both cases an idle cluster would wait for an entry that no member proposes.
 
 use super::State;
+use super::decision::Draft;
+use crate::plan;
 use belay_proto::entry::{Entry, What};
 use belay_proto::{NodeId, Span, Timestamp};
 use std::fmt::Debug;
@@ -19,6 +21,9 @@ impl State {
         let mut copy = self.clone();
         if let Some(what) = tick(self, &mut copy, self.time()) {
             return Some(format!("a tick at the same time decides: {what}"));
+        }
+        if plan::pass(&mut Draft::of(&mut copy)) {
+            return Some("plans undo each other's decisions, or repeat one that has no effect".to_owned());
         }
         let last = Some(due - Span::millis(1)).filter(|last| *last > self.time())?;
         let what = tick(self, &mut copy, last)?;

@@ -37,7 +37,9 @@ fn completed(arg: Arg, element: &'static str) -> Arg {
         if let Some((name, _)) = typed.split_once('=') {
             return values(name, &format!("{name}=")).unwrap_or_default();
         }
-        name_in_bash(&typed).and_then(|name| values(&name, "")).unwrap_or_else(|| {
+        // Bash passes the same words for `name=value` and for `name= next`.
+        let of_value = name_in_bash(&typed).and_then(|name| values(&name, ""));
+        of_value.filter(|found: &Vec<_>| typed.is_empty() || !found.is_empty()).unwrap_or_else(|| {
             let settings = rows().filter(|row| row.name.starts_with(&*typed)).map(setting);
             names.iter().flat_map(|names| names.complete(word)).chain(settings).collect()
         })

@@ -243,11 +243,25 @@ fn an_alarm_is_the_same_while_its_name_and_subject_are() {
 }
 
 #[test]
-fn new_alarms_with_the_same_name_and_subject_are_all_in_the_message() {
+fn a_second_device_of_a_host_that_fails_later_gets_a_message_too() {
     let cluster = cluster();
+    let mut host = Host::new(1, &cluster);
     let alarms = ["bmc", "pdu"].map(|device| AlarmKind::FenceDeviceFails.alarm(device).on(["node2"]));
-    let sent = Host::new(1, &cluster).sees(&cluster, &alarms, true);
-    assert!(sent.len() == 1 && sent[0].to_do == ["bmc", "pdu"], "{sent:#?}");
+    assert_eq!(host.sees(&cluster, &alarms[..1], true).len(), 1);
+    let sent = host.sees(&cluster, &alarms, true);
+    assert!(sent.len() == 1 && sent[0].to_do == ["pdu"], "{sent:#?}");
+}
+
+#[test]
+fn one_more_of_many_unprotected_vms_is_no_new_message() {
+    let cluster = cluster();
+    let mut host = Host::new(1, &cluster);
+    let many = |count: u32| {
+        let vms: Vec<_> = (0..count).map(|number| format!("vm:v{number}").parse().unwrap()).collect();
+        [AlarmKind::ManyVmsUnprotected.alarm(format!("{count} VMs")).of(&vms)]
+    };
+    assert_eq!(host.sees(&cluster, &many(4), true).len(), 1);
+    assert_eq!(host.sees(&cluster, &many(5), true), []);
 }
 
 #[test]

@@ -239,12 +239,24 @@ pub(super) fn problems(status: &Status) -> Vec<Alarm> {
 
 /// What stays the same while it is the same alarm: its name, hosts and services. An older daemon sends only texts.
 fn key(alarm: &Alarm) -> String {
+    use AlarmKind::*;
     if alarm.name.is_empty() {
         return gist(&alarm.text);
     }
     let services = alarm.services.iter().map(ServiceName::as_str);
     let subject: BTreeSet<&str> = alarm.hosts.iter().map(String::as_str).chain(services).collect();
-    format!("{}\n{}", alarm.name, Vec::from_iter(subject).join("\n"))
+    let key = format!("{}\n{}", alarm.name, Vec::from_iter(subject).join("\n"));
+    match alarm.kind() {
+        // It stands for a set that changes.
+        Some(ManyVmsUnprotected) => alarm.name.clone(),
+        // One subject can have these for several devices, files or reasons, and each is news.
+        Some(
+            FenceDeviceFails | FenceMethodWrong | HostUnprotected | LockManagerProblem | VmFilesOnOneHost | VmsConflict,
+        ) => {
+            format!("{key}\n{}", gist(&alarm.text))
+        }
+        _ => key,
+    }
 }
 
 /// A text without the numbers in it, which may change while it is the same alarm.
