@@ -9,6 +9,7 @@ use crate::model::{Device, FenceDevice, Method, Node};
 use crate::reader::xml::{self, Xml};
 use crate::suggest;
 use belay_proto::ServiceName;
+pub(crate) use layout::replaced;
 use layout::{Element, Layout};
 
 /// The element whose attribute changes.
@@ -325,7 +326,7 @@ impl<'a> Change<'a> {
     }
 
     fn add_node(&mut self, node: &Node) -> Result<(), EditError> {
-        let votes = (node.votes != 1).then_some(u64::from(node.votes));
+        let votes = (node.votes != Node::default().votes).then_some(u64::from(node.votes));
         let numbers = [
             ("nodeid", Some(u64::from(node.id.0))),
             ("votes", votes),

@@ -1,14 +1,10 @@
 //! Reads which of two separated hosts is to survive. With `two_node`, both are quorate and fence each other. Without an
 //! order, both could be switched off.
 
-use super::findings::{Findings, quoted};
+use super::findings::Findings;
 use super::values::Values;
 use super::xml::Xml;
 use crate::model::{Cluster, Node, Survivor};
-use belay_proto::Span;
-
-/// A fence device needs about this long to switch a host off.
-const SHORTEST_DELAY: Span = Span::seconds(2);
 
 /// `fence_daemon/@survivor`, for a cluster whose other parts are read.
 pub(super) fn read(element: Option<Xml<'_>>, cluster: &Cluster, findings: &mut Findings<'_>) -> Survivor {
@@ -24,7 +20,7 @@ pub(super) fn read(element: Option<Xml<'_>>, cluster: &Cluster, findings: &mut F
         ("none", _) => Survivor::None,
         _ => {
             findings
-                .warning(value.at.clone(), format!("survivor={} is not a node: auto is used", quoted(value.value)))
+                .warning(value.at.clone(), format!("{value} is not a node: auto is used"))
                 .help("write the name of a node, auto for the one that runs more VMs, or none");
             Survivor::Auto
         }
@@ -45,18 +41,6 @@ pub(super) fn read(element: Option<Xml<'_>>, cluster: &Cluster, findings: &mut F
             .help("remove the delay: it also delays the recovery of VMs");
     }
     survivor
-}
-
-/// `fence_daemon/@survivor_delay`.
-pub(super) fn delay(values: &mut Values<'_, '_, '_>, default: Span) -> Span {
-    let delay = values.span("survivor_delay").unwrap_or(default);
-    if let Some(at) = values.at("survivor_delay").filter(|_| delay < SHORTEST_DELAY) {
-        values
-            .findings()
-            .warning(at, format!("a survivor_delay of {delay} is shorter than a fence device may need"))
-            .help(format!("both hosts could be switched off; the usual delay is {default}"));
-    }
-    delay
 }
 
 /// Whether the fence agents of one node wait longer than those of the other, as RHCS recommended.

@@ -3,20 +3,18 @@
 //! The parser's own messages are not used: they may quote parts of a password, and sometimes point to the beginning of
 //! the file.
 
-use super::findings::{Findings, quoted};
-use crate::scan;
-use crate::source::Source;
+use super::findings::{Findings, quoted, unquoted};
+use crate::{scan, source};
 use roxmltree::Error;
 
 /// Adds the parser's error to the findings.
-pub(super) fn report(error: &Error, text: &str, source: &Source, findings: &mut Findings<'_>) {
-    let pos = error.pos();
-    let offset = source.offset(text, pos.row as usize, pos.col as usize);
+pub(super) fn report(error: &Error, text: &str, findings: &mut Findings<'_>) {
+    let offset = source::offset(text, error.pos());
     let here = text.get(offset..).and_then(|rest| rest.chars().next());
     let at = offset..here.map_or(offset, |c| offset + c.len_utf8());
     match error {
         Error::UnexpectedCloseTag(expected, actual, _) => {
-            let (open, closed) = (name(expected), name(actual));
+            let (open, closed) = (unquoted(expected), unquoted(actual));
             let opened = scan::innermost_open(&text[..offset]).map(|tag| findings.line(tag.span.start));
             let finding = findings.error(at, not_xml(&format!("</{closed}> closes nothing: <{open}> is still open")));
             if let Some(line) = opened {
@@ -63,7 +61,7 @@ pub(super) fn report(error: &Error, text: &str, source: &Source, findings: &mut 
 fn never_closed(text: &str, findings: &mut Findings<'_>) {
     match scan::innermost_open(text) {
         Some(tag) => {
-            let name = name(tag.name);
+            let name = unquoted(tag.name);
             findings
                 .error(tag.span, not_xml(&format!("<{name}> is opened here and never closed")))
                 .help(format!("write </{name}> at its end, or /> if it has no content"));
@@ -83,11 +81,6 @@ fn value_before(text: &str) -> Option<usize> {
 
 pub(super) fn not_xml(reason: &str) -> String {
     format!("not well-formed XML: {reason}")
-}
-
-/// Formats a tag's name for a message.
-fn name(name: &str) -> String {
-    quoted(name).trim_matches('\'').to_owned()
 }
 
 /// The errors that can be explained without the file's text.

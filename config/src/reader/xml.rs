@@ -3,7 +3,6 @@
 use super::findings::{Findings, quoted};
 use super::syntax_error;
 use crate::limits::{XmlError, parse_xml};
-use crate::source::Source;
 use roxmltree::Document;
 use std::ops::Range;
 
@@ -11,7 +10,7 @@ use std::ops::Range;
 pub(crate) type Xml<'a> = roxmltree::Node<'a, 'a>;
 
 /// The document; none after an error, which is in the findings.
-pub(super) fn parse<'t>(text: &'t str, source: &Source, findings: &mut Findings<'_>) -> Option<Document<'t>> {
+pub(super) fn parse<'t>(text: &'t str, findings: &mut Findings<'_>) -> Option<Document<'t>> {
     match parse_xml(text) {
         Ok(document) => Some(document),
         Err(XmlError::TooMany { element, span }) => {
@@ -23,7 +22,7 @@ pub(super) fn parse<'t>(text: &'t str, source: &Source, findings: &mut Findings<
             None
         }
         Err(XmlError::Syntax(error)) => {
-            syntax_error::report(&error, text, source, findings);
+            syntax_error::report(&error, text, findings);
             None
         }
     }
@@ -36,6 +35,12 @@ pub(crate) fn tag(element: Xml<'_>) -> Range<usize> {
     let opening = text.get(range.clone()).unwrap_or("");
     let length = opening.find(|c: char| c.is_whitespace() || matches!(c, '>' | '/')).unwrap_or(opening.len());
     range.start..range.start + length
+}
+
+/// The position of an attribute, or else of the element's tag.
+pub(super) fn place(element: Xml<'_>, attribute: &str) -> Range<usize> {
+    let found = element.attributes().find(|found| found.namespace().is_none() && found.name() == attribute);
+    found.map_or_else(|| tag(element), |found| found.range())
 }
 
 /// Whether the element has this name and no other namespace.
