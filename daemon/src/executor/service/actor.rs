@@ -6,19 +6,21 @@ use super::{DomainQuestion, ServiceSettings};
 use crate::executor::agent::{Agent, Agents, Notice};
 use crate::executor::clock::Clock;
 use crate::hook::HookFiles;
+use crate::host::HostChecks;
 use crate::ring::QuorumProbe;
 use belay_config::model::ServiceKind;
 use belay_driver::service::{Call, CallId, Question, Reply, ServiceAction, ServiceDriver, ServiceEvent};
 use belay_engine::state::work::Assignments;
-use belay_proto::agent::{Answer, CallKind, DomainDefinition, Fault, FaultKind};
-use belay_proto::control::ValidateParameters;
+use belay_proto::agent::{CallKind, Fault, FaultKind};
 use belay_proto::entry::What;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::sleep_until;
 
+/// The hypervisor that systemd starts. Only this one is that of a whole host.
+const SYSTEM: &str = "qemu:///system";
 /// How many notices may wait.
 const NOTICES: usize = 1024;
 /// How long libvirt may take for the definition of a domain.
@@ -27,14 +29,14 @@ const DOMAIN_WITHIN: Duration = Duration::from_secs(5);
 pub(super) struct Actor {
     clock: Clock,
     driver: ServiceDriver,
-    reports: mpsc::Sender<What>,
-    /// Reports that wait for room in the queue.
-    unsent: VecDeque<What>,
+    reports: mpsc::UnboundedSender<What>,
     quorate: QuorumProbe,
     agents: Agents,
     notices: mpsc::Receiver<Notice>,
     definitions: Definitions,
     hook: Option<HookFiles>,
+    /// `None` with a private hypervisor: such hosts share a machine.
+    host: Option<HostChecks>,
     /// The default hypervisor, where administrators ask for domains.
     hypervisor: String,
     domain_questions: mpsc::Receiver<DomainQuestion>,
@@ -46,7 +48,7 @@ pub(super) struct Actor {
 impl Actor {
     pub(super) fn new(
         settings: ServiceSettings,
-        reports: mpsc::Sender<What>,
+        reports: mpsc::UnboundedSender<What>,
         quorate: QuorumProbe,
         domain_questions: mpsc::Receiver<DomainQuestion>,
     ) -> Self {
@@ -55,13 +57,17 @@ impl Actor {
         Self {
             definitions: Definitions::new(settings.driver.definition_within),
             hook: settings.hook,
+            host: settings
+                .driver
+                .hypervisor
+                .starts_with(SYSTEM)
+                .then(|| HostChecks::new(settings.agent.program.clone())),
             hypervisor: settings.driver.hypervisor.clone(),
             domain_questions,
             domain_answers: JoinSet::new(),
             driver: ServiceDriver::new(settings.driver, clock.now()),
             clock,
             reports,
-            unsent: VecDeque::new(),
             quorate,
             agents: Agents::new(settings.agent, sender),
             notices,
@@ -70,7 +76,7 @@ impl Actor {
         }
     }
 
-    /// Runs until the handle is dropped or the main loop has ended.
+    /// Runs until the handle is dropped.
     pub(super) async fn run(mut self, mut incoming: watch::Receiver<Assignments>) {
         self.serve(&mut incoming).await;
         // The tasks hold handles of agents, and `end` needs all handles to be dropped.
@@ -82,7 +88,6 @@ impl Actor {
     }
 
     async fn serve(&mut self, incoming: &mut watch::Receiver<Assignments>) {
-        let reports = self.reports.clone();
         loop {
             let wake_at = self.clock.instant(self.driver.wake_at());
             let event = tokio::select! {
@@ -93,9 +98,9 @@ impl Actor {
                     ServiceEvent::Assigned(incoming.borrow_and_update().clone())
                 }
                 Some(Notice { uri, what }) = self.notices.recv() => ServiceEvent::Notice { uri: uri.to_string(), what },
-                Some(question) = self.domain_questions.recv() => {
+                Some((what, reply)) = self.domain_questions.recv() => {
                     let agent = self.agents.get(&self.hypervisor);
-                    self.domain_answers.spawn(answer_about_domain(agent, question));
+                    self.domain_answers.spawn(async move { reply(agent.call(what, DOMAIN_WITHIN).await) });
                     continue;
                 }
                 Some(_) = self.domain_answers.join_next() => continue,
@@ -103,13 +108,6 @@ impl Actor {
                     Some(event) => event,
                     None => continue,
                 },
-                permit = reports.reserve(), if !self.unsent.is_empty() => {
-                    let Ok(permit) = permit else { return };
-                    if let Some(report) = self.unsent.pop_front() {
-                        permit.send(report);
-                    }
-                    continue;
-                }
                 () = sleep_until(wake_at) => ServiceEvent::Woken,
             };
             for action in self.driver.step(self.clock.now(), event) {
@@ -127,13 +125,15 @@ impl Actor {
                 }
                 let id = call.id;
                 let (agent, quorate) = (self.agents.get(&call.uri), self.quorate.clone());
-                let (definitions, hook) = (self.definitions.clone(), self.hook.clone());
-                let task = self.tasks.spawn(async move { (id, ask(call, agent, quorate, definitions, hook).await) });
+                let (definitions, hook, host) = (self.definitions.clone(), self.hook.clone(), self.host.clone());
+                let task =
+                    self.tasks.spawn(async move { (id, ask(call, agent, quorate, definitions, hook, host).await) });
                 self.calls.insert(task.id(), id);
             }
             ServiceAction::Report(report) => {
                 tracing::debug!(?report, "report");
-                self.unsent.push_back(report);
+                // Fails only when the main loop has ended.
+                let _ = self.reports.send(report);
             }
             ServiceAction::Warn { service, text } => tracing::warn!(%service, "{text}"),
         }
@@ -157,34 +157,13 @@ impl Actor {
     }
 }
 
-async fn answer_about_domain(agent: Agent, question: DomainQuestion) {
-    let other = || Fault { kind: FaultKind::Unreachable, message: "the agent gave another answer".to_owned() };
-    // The client may have closed its connection.
-    match question {
-        DomainQuestion::Read { name, answer } => {
-            let found = agent.call(CallKind::Definition { name }, DOMAIN_WITHIN).await;
-            let _ = answer.send(found.and_then(|found| match found {
-                // Only the cluster needs the facts about its disks.
-                Answer::Definition(definition) => Ok(DomainDefinition { disks: BTreeMap::new(), ..definition }),
-                _ => Err(other()),
-            }));
-        }
-        DomainQuestion::Validate { parameters: ValidateParameters { name, definition: xml }, answer } => {
-            let found = agent.call(CallKind::Validate { name, xml }, DOMAIN_WITHIN).await;
-            let _ = answer.send(found.and_then(|found| match found {
-                Answer::Validated(objections) => Ok(objections),
-                _ => Err(other()),
-            }));
-        }
-    }
-}
-
 async fn ask(
     call: Call,
     agent: Agent,
     quorate: QuorumProbe,
     definitions: Definitions,
     hook: Option<HookFiles>,
+    host: Option<HostChecks>,
 ) -> Reply {
     // Checked here, because the task may start some time after the driver's decision.
     if call.needs_quorum && !quorate() {
@@ -192,6 +171,11 @@ async fn ask(
     }
     match call.question {
         Question::Agent(CallKind::List) => Reply::List(agent.list(call.within).await),
+        Question::Agent(CallKind::CheckHost { others, watchdog }) => {
+            let calling = agent.call(CallKind::CheckHost { others: others.clone(), watchdog }, call.within);
+            let Some(host) = host else { return Reply::Answer(calling.await) };
+            Reply::Answer(Ok(host.beside(calling, others, watchdog, call.within).await))
+        }
         Question::Agent(what) => {
             let starts = if let CallKind::Start { name, .. } = &what { Some(name.clone()) } else { None };
             let calling = agent.call(what, call.within);
