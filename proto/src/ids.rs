@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 macro_rules! number {
-    ($(#[$doc:meta])* $name:ident($inner:ty)) => {
+    ($($(#[$doc:meta])* $name:ident($inner:ty))+) => {$(
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(transparent)]
@@ -16,27 +16,19 @@ macro_rules! number {
                 self.0.fmt(f)
             }
         }
-    };
+    )+};
 }
 
 number! {
     /// A cluster member's number: `clusternode/@nodeid`, and corosync's nodeid.
     NodeId(u32)
-}
-number! {
     /// The position of an entry in the replicated log: the number of applied entries, including this one.
     Index(u64)
-}
-number! {
     /// The number of times that this cluster became quorate. The state with the higher term is the more advanced one.
     Term(u64)
-}
-number! {
     /// Numbers the decisions about one service. Work carries the epoch of its decision. Reports for an older epoch have
     /// no effect (design S9).
     OwnershipEpoch(u64)
-}
-number! {
     /// Identifies one run of a daemon: its start time in microseconds. A restarted daemon has a higher one.
     Incarnation(u64)
 }
@@ -74,30 +66,14 @@ pub enum IdError {
     BootId(String),
 }
 
-macro_rules! token {
-    ($(#[$doc:meta])* $name:ident, $error:ident, $max:expr) => {
-        $(#[$doc])*
-        #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[serde(try_from = "String", into = "String")]
-        pub struct $name(String);
-
+/// The conversions of a type that wraps a `String` and has `FromStr`.
+macro_rules! as_text {
+    ($name:ident) => {
         impl $name {
-            /// The id as text.
+            /// The whole text.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
-            }
-        }
-
-        impl FromStr for $name {
-            type Err = IdError;
-
-            fn from_str(text: &str) -> Result<Self, IdError> {
-                let plain = text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
-                if text.is_empty() || text.len() > $max || !plain {
-                    return Err(IdError::$error(text.chars().take(80).collect()));
-                }
-                Ok(Self(text.to_owned()))
             }
         }
 
@@ -123,12 +99,35 @@ macro_rules! token {
     };
 }
 
+pub(crate) use as_text;
+
+macro_rules! token {
+    ($($(#[$doc:meta])* $name:ident)+) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[serde(try_from = "String", into = "String")]
+        pub struct $name(String);
+
+        as_text!($name);
+
+        impl FromStr for $name {
+            type Err = IdError;
+
+            fn from_str(text: &str) -> Result<Self, IdError> {
+                let plain = text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+                if text.is_empty() || text.len() > 64 || !plain {
+                    return Err(IdError::$name(text.chars().take(80).collect()));
+                }
+                Ok(Self(text.to_owned()))
+            }
+        }
+    )+};
+}
+
 token! {
     /// Identifies a request. The client chooses it. A repeated request with the same id changes nothing (design S12).
-    RequestId, RequestId, 64
-}
-token! {
+    RequestId
     /// Identifies one boot of a host, from `/proc/sys/kernel/random/boot_id`. A new boot id proves that all VMs of the
     /// earlier boot are gone (design S2).
-    BootId, BootId, 64
+    BootId
 }

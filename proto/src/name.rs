@@ -2,7 +2,7 @@
 //! names in columns and lists gets [`ServiceName::plain`]; what reads sentences gets [`ServiceName::shown`].
 
 use crate::hash;
-use crate::ids::IdError;
+use crate::ids::{IdError, as_text};
 use crate::protocol::Protocol;
 use crate::since::Since;
 use crate::text::is_printable;
@@ -45,12 +45,6 @@ impl ServiceName {
     /// As for parsing `kind:name`.
     pub fn of_kind(kind: &str, name: &str) -> Result<Self, IdError> {
         format!("{kind}:{name}").parse()
-    }
-
-    /// The whole name, `vm:web1`.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
     }
 
     /// The part before the colon, `vm`.
@@ -141,25 +135,7 @@ impl FromStr for ServiceName {
     }
 }
 
-impl TryFrom<String> for ServiceName {
-    type Error = IdError;
-
-    fn try_from(text: String) -> Result<Self, IdError> {
-        text.parse()
-    }
-}
-
-impl From<ServiceName> for String {
-    fn from(name: ServiceName) -> Self {
-        name.0
-    }
-}
-
-impl fmt::Display for ServiceName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
+as_text!(ServiceName);
 
 #[cfg(test)]
 mod tests {
