@@ -2,6 +2,7 @@
 
 use crate::definition::DefinitionText;
 use crate::disks::KnownDisks;
+use crate::table::table;
 use crate::{Protocol, Since};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -33,32 +34,25 @@ pub struct Belongings {
     pub older: BTreeMap<Part, PackedFiles>,
 }
 
-/// What libvirt keeps of a VM on the host that runs it, and the cluster carries to the next one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Part {
-    /// The state of its emulated TPM.
-    Tpm,
-    /// The variables of its UEFI firmware.
-    Variables,
-    /// What libvirt knows of its snapshots. Their data is in the disks.
-    Snapshots,
-    /// What libvirt knows of its checkpoints, on which incremental backups are based.
-    Checkpoints,
+table! {
+    /// What libvirt keeps of a VM on the host that runs it, and the cluster carries to the next one.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum Part {
+        /// The state of its emulated TPM.
+        Tpm => "TPM's state",
+        /// The variables of its UEFI firmware.
+        Variables => "UEFI variables",
+        /// What libvirt knows of its snapshots. Their data is in the disks.
+        Snapshots => "snapshots",
+        /// What libvirt knows of its checkpoints, on which incremental backups are based.
+        Checkpoints => "checkpoints",
+    }
+    /// The part in words, after "its".
+    pub fn words(self) -> &'static str;
 }
 
 impl Part {
-    /// The part in words, after "its".
-    #[must_use]
-    pub fn words(self) -> &'static str {
-        match self {
-            Self::Tpm => "TPM's state",
-            Self::Variables => "UEFI variables",
-            Self::Snapshots => "snapshots",
-            Self::Checkpoints => "checkpoints",
-        }
-    }
-
     /// Whether libvirt reads it from files when it starts the VM. The others are defined while the VM runs.
     #[must_use]
     pub fn precedes_start(self) -> bool {

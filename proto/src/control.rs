@@ -13,6 +13,7 @@ use crate::ids::{Index, NodeId, OwnershipEpoch, RequestId, Term};
 use crate::name::ServiceName;
 use crate::request::{NodeMode, Request};
 use crate::service::ServiceState;
+use crate::table::table;
 use crate::time::Timestamp;
 pub use files::{
     FileParameters, FileReply, HostFile, KeptVersion, ReloadParameters, ReloadReply, TextParameters, TextReply,
@@ -95,22 +96,12 @@ pub struct Status {
     pub services: Vec<ServiceStatus>,
     /// The texts of the alarms, for older clients.
     pub alarms: Vec<String>,
-    /// What needs an administrator, most urgent first. An older daemon sends none: read [`Status::all_alarms`].
+    /// What needs an administrator, most urgent first. An older daemon sends only `alarms`.
     #[serde(default)]
     pub alarm_details: Vec<Alarm>,
     /// What the caller may do.
     #[serde(default)]
     pub rights: Rights,
-}
-
-impl Status {
-    /// The alarms, most urgent first. Those of an older daemon have only a text.
-    #[must_use]
-    pub fn all_alarms(&self) -> Vec<Alarm> {
-        let texts = self.alarms.iter().skip(self.alarm_details.len());
-        let unnamed = texts.map(|text| Alarm { text: text.clone(), ..Alarm::default() });
-        self.alarm_details.iter().cloned().chain(unnamed).collect()
-    }
 }
 
 /// What a client of the control interface may do.
@@ -256,32 +247,23 @@ pub struct Copy {
     pub fate: CopyFate,
 }
 
-/// What the cluster does about a copy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum CopyFate {
-    /// The owner looks whether it runs the service. If so, the cluster destroys this copy. Otherwise this copy becomes
-    /// the service.
-    AskingOwner,
-    /// Its host destroys it, because the owner runs the service.
-    BeingDestroyed,
-    /// Its host looks whether it still runs. If so, it becomes the service.
-    BeingAdopted,
-    /// The cluster takes no action, for now or until an administrator decides.
-    LeftAlone,
-}
-
-impl CopyFate {
-    /// A phrase for the status.
-    #[must_use]
-    pub fn words(self) -> &'static str {
-        match self {
-            Self::AskingOwner => "is doubtful, and its owner is asked",
-            Self::BeingDestroyed => "is being destroyed",
-            Self::BeingAdopted => "is to be managed there if it still runs",
-            Self::LeftAlone => "is left alone",
-        }
+table! {
+    /// What the cluster does about a copy.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum CopyFate {
+        /// The owner looks whether it runs the service. If so, the cluster destroys this copy. Otherwise this copy becomes
+        /// the service.
+        AskingOwner => "is doubtful, and its owner is asked",
+        /// Its host destroys it, because the owner runs the service.
+        BeingDestroyed => "is being destroyed",
+        /// Its host looks whether it still runs. If so, it becomes the service.
+        BeingAdopted => "is to be managed there if it still runs",
+        /// The cluster takes no action, for now or until an administrator decides.
+        LeftAlone => "is left alone",
     }
+    /// A phrase for the status.
+    pub fn words(self) -> &'static str;
 }
 
 /// Parameters of `Submit`.

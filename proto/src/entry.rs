@@ -18,6 +18,7 @@ use crate::protocol::{Protocol, Software};
 pub use crate::request::{ClusterRequest, NodeMode, Request, ServiceRequest};
 use crate::ring::{RingId, RoundId};
 use crate::since::{Since, known_items_if_any};
+use crate::table::table;
 use crate::time::{Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -421,25 +422,29 @@ pub enum Seen {
     },
 }
 
-/// Why a domain's process ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum GoneReason {
-    /// The process was killed, crashed, or was destroyed from outside.
-    Died,
-    /// The guest powered off.
-    GuestShutdown,
-    /// The domain was missing from a list, and no event gave a reason.
-    Missing,
-    /// An administrator saved it, with `virsh managedsave` or `virsh save`.
-    Saved,
-    /// It was migrated away. The cluster looks for the domain on the other hosts before it starts anything.
-    Migrated,
-    /// Its process died while its guest stood still for a migration. The guest may run at the target.
-    Interrupted,
-    /// Its process lives, but its guest stands still since a migration that libvirt has given up. The guest may run at the
-    /// target.
-    Halted,
+table! {
+    /// Why a domain's process ended.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum GoneReason {
+        /// The process was killed, crashed, or was destroyed from outside.
+        Died => "its process died",
+        /// The guest powered off.
+        GuestShutdown => "the guest powered itself off",
+        /// The domain was missing from a list, and no event gave a reason.
+        Missing => "it was found not running",
+        /// An administrator saved it, with `virsh managedsave` or `virsh save`.
+        Saved => "it was saved with virsh",
+        /// It was migrated away. The cluster looks for the domain on the other hosts before it starts anything.
+        Migrated => "it left this host by a migration",
+        /// Its process died while its guest stood still for a migration. The guest may run at the target.
+        Interrupted => "its process died during a migration",
+        /// Its process lives, but its guest stands still since a migration that libvirt has given up. The guest may run at the
+        /// target.
+        Halted => "its guest stands still since a migration that was not ended",
+    }
+    /// The reason as a phrase for the history.
+    pub fn words(self) -> &'static str;
 }
 
 impl GoneReason {
@@ -447,20 +452,6 @@ impl GoneReason {
     #[must_use]
     pub fn may_run_elsewhere(self) -> bool {
         matches!(self, Self::Migrated | Self::Interrupted | Self::Halted)
-    }
-
-    /// The reason as a phrase for the history.
-    #[must_use]
-    pub fn words(self) -> &'static str {
-        match self {
-            Self::Died => "its process died",
-            Self::GuestShutdown => "the guest powered itself off",
-            Self::Missing => "it was found not running",
-            Self::Saved => "it was saved with virsh",
-            Self::Migrated => "it left this host by a migration",
-            Self::Interrupted => "its process died during a migration",
-            Self::Halted => "its guest stands still since a migration that was not ended",
-        }
     }
 }
 

@@ -4,6 +4,7 @@ use crate::control::MemberState;
 use crate::ids::{Index, NodeId};
 use crate::name::ServiceName;
 use crate::service::ServiceState;
+use crate::table::table;
 use crate::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -39,46 +40,32 @@ pub enum Severity {
     Info,
 }
 
-/// The kind of an event. Its word is stable, because scripts and alerts select by it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum EventKind {
-    /// The cluster became quorate.
-    Quorum,
-    /// The cluster accepted or refused a configuration.
-    Config,
-    /// A member joined, left, was lost or came back.
-    Member,
-    /// A step of fencing a host: decided, attempted, confirmed, failed or cancelled.
-    Fence,
-    /// An administrator's request.
-    Request,
-    /// An observation of an agent: a VM died, was paused, or had an I/O error.
-    Observation,
-    /// A service changed its state or its owner.
-    Service,
-    /// The cluster could not act, and why.
-    Blocked,
-    /// A guard stopped a decision that would have broken one of Belay's promises. This is a bug in Belay.
-    Guard,
-}
-
-impl EventKind {
-    /// The stable word.
-    #[must_use]
-    pub fn word(self) -> &'static str {
-        match self {
-            Self::Quorum => "quorum",
-            Self::Config => "config",
-            Self::Member => "member",
-            Self::Fence => "fence",
-            Self::Request => "request",
-            Self::Observation => "observation",
-            Self::Service => "service",
-            Self::Blocked => "blocked",
-            Self::Guard => "guard",
-        }
+table! {
+    /// The kind of an event. Its word is stable, because scripts and alerts select by it.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum EventKind {
+        /// The cluster became quorate.
+        Quorum => "quorum",
+        /// The cluster accepted or refused a configuration.
+        Config => "config",
+        /// A member joined, left, was lost or came back.
+        Member => "member",
+        /// A step of fencing a host: decided, attempted, confirmed, failed or cancelled.
+        Fence => "fence",
+        /// An administrator's request.
+        Request => "request",
+        /// An observation of an agent: a VM died, was paused, or had an I/O error.
+        Observation => "observation",
+        /// A service changed its state or its owner.
+        Service => "service",
+        /// The cluster could not act, and why.
+        Blocked => "blocked",
+        /// A guard stopped a decision that would have broken one of Belay's promises. This is a bug in Belay.
+        Guard => "guard",
     }
+    /// The stable word.
+    pub fn word(self) -> &'static str;
 }
 
 /// Selects events. A field that is not set selects all.

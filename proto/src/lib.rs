@@ -26,6 +26,7 @@ pub mod request;
 pub mod ring;
 pub mod service;
 pub mod since;
+mod table;
 pub mod text;
 pub mod time;
 pub mod value;
