@@ -8,9 +8,9 @@
 //!
 //! A report leaves before the one that the VM has stopped, so its next host gets what it had at its end.
 
-use super::job::shorten;
+use super::job::{may_have_worked, shorten};
 use belay_engine::state::work::{Assigned, AssignedBelongings, Assignments};
-use belay_proto::agent::{Answer, CallKind, Fault, FaultKind};
+use belay_proto::agent::{Answer, CallKind, Fault};
 use belay_proto::belongings::{Carried, Part};
 use belay_proto::entry::What;
 use belay_proto::{OwnershipEpoch, ServiceName, ServiceState};
@@ -125,7 +125,7 @@ impl BelongingsReports {
                 self.refused.remove(&vm);
                 None
             }
-            Err(fault) if matches!(fault.kind, FaultKind::Unreachable | FaultKind::Deadline) => return None,
+            Err(fault) if may_have_worked(&fault) => return None,
             Err(fault) => {
                 let now = (epoch, shorten(fault.message));
                 let known = self.refused.insert(vm.clone(), now.clone());
@@ -163,6 +163,7 @@ fn lacks_moments(assigned: &Assigned) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use belay_proto::agent::FaultKind;
 
     fn web1() -> ServiceName {
         ServiceName::vm("web1").unwrap()

@@ -10,10 +10,11 @@
 //!
 //! What must never happen here: a change that an administrator made in libvirt is lost without a decision.
 
+use super::job::may_have_worked;
 use crate::Moment;
 use belay_config::definition::{VmDefinition, differ_only_in_disks, known_disks, with_cpu_of, with_known_disks};
 use belay_engine::state::work::{Assigned, AssignedDefinition, Assignments};
-use belay_proto::agent::{Answer, CallKind, DomainDefinition, Fault, FaultKind};
+use belay_proto::agent::{Answer, CallKind, DomainDefinition, Fault};
 use belay_proto::disks::KnownDisks;
 use belay_proto::entry::What;
 use belay_proto::{DefinitionText, ServiceName, ServiceState};
@@ -57,7 +58,8 @@ pub(super) struct Definitions {
     /// The last VM that a regular check looked at.
     checked: Option<ServiceName>,
     check_every: Duration,
-    next_check: Moment,
+    /// When [`Definitions::timers`] has something to do.
+    pub(super) next_check: Moment,
 }
 
 impl Definitions {
@@ -70,12 +72,10 @@ impl Definitions {
         let before = std::mem::replace(&mut self.assignments, assignments);
         let kept = self.assignments.services.iter().filter(|(name, _)| name.kind() == self.kind);
         for (name, assigned) in kept.filter(|(_, assigned)| assigned.definition.is_some()) {
+            let has_news = |own: &AssignedDefinition| own.define || own.found.is_some();
             let concerned = runs_here(assigned)
                 || self.defined.contains(name)
-                || assigned
-                    .definition
-                    .as_ref()
-                    .is_some_and(|definition| definition.define || definition.found.is_some());
+                || assigned.definition.as_ref().is_some_and(has_news);
             if concerned && before.services.get(name) != Some(assigned) {
                 self.due.insert(name.clone());
             }
@@ -113,11 +113,6 @@ impl Definitions {
     pub(super) fn look_at_all(&mut self) {
         let here = self.assignments.services.iter().filter(|(_, assigned)| runs_here(assigned));
         self.due.extend(here.map(|(name, _)| name.clone()));
-    }
-
-    /// When [`Definitions::timers`] has something to do.
-    pub(super) fn wake_at(&self) -> Moment {
-        self.next_check
     }
 
     /// Returns whether the regular check is due.
@@ -173,8 +168,7 @@ impl Definitions {
             Ok(_) => Next::Nothing,
             Err(fault) => {
                 self.failed.insert(name.clone());
-                let unknown = matches!(fault.kind, FaultKind::Unreachable | FaultKind::Deadline);
-                if unknown || self.refused.get(&name) == Some(&fault.message) {
+                if may_have_worked(&fault) || self.refused.get(&name) == Some(&fault.message) {
                     return Next::Nothing;
                 }
                 self.refused.insert(name.clone(), fault.message.clone());

@@ -1,12 +1,12 @@
 //! Keeps one job per service running, and routes events to the jobs and to the monitor.
 
 use super::belongings::BelongingsReports;
-use super::checks::{Checks, StepAnswer};
+use super::checks::Checks;
 use super::definitions::{Definitions, Next};
 use super::job::{
     CallOwner, EndedJob, Input, Job, JobContext, Kind, PendingCalls, Task, WakeCause, WorkId, WorkStatus,
 };
-use super::monitor::DomainMonitor;
+use super::monitor::{DomainMonitor, uri_of};
 use super::slots::Slots;
 use super::{Call, CallId, NoticeKind, Question, Reply, ServiceAction, ServiceEvent, Settings};
 use crate::Moment;
@@ -83,8 +83,7 @@ impl ServiceDriver {
         self.run_jobs(now);
         self.run_timers(now);
         self.call_for_lists(now);
-        self.look_at_definitions();
-        self.put_back();
+        self.call_about_idle_vms();
         self.call_for_checks();
         self.out.extend(std::iter::from_fn(|| self.monitor.next_report()).map(ServiceAction::Report));
         std::mem::take(&mut self.out)
@@ -94,7 +93,7 @@ impl ServiceDriver {
     #[must_use]
     pub fn wake_at(&self) -> Moment {
         let jobs = self.jobs.values().filter_map(Job::due);
-        jobs.chain(self.retry_dropped_at).chain([self.definitions.wake_at()]).fold(self.monitor.wake_at(), Moment::min)
+        jobs.chain(self.retry_dropped_at).chain([self.definitions.next_check]).fold(self.monitor.wake_at(), Moment::min)
     }
 
     fn assign(&mut self, now: Moment, assignments: Assignments) {
@@ -131,7 +130,7 @@ impl ServiceDriver {
         for service in changed {
             self.wake_job(now, &service, WakeCause::StatusChanged);
         }
-        self.start_jobs(now);
+        self.start_jobs();
     }
 
     fn notice(&mut self, now: Moment, uri: &str, what: NoticeKind) {
@@ -177,16 +176,10 @@ impl ServiceDriver {
                     }
                     _ => {}
                 }
-                let ended = self.with_job(now, &service, |job, context| job.answered(context, call, reply));
-                self.end_job(now, ended);
+                self.with_job(now, &service, |job, context| job.answered(context, call, reply));
             }
             Some(CallOwner::Check { round, step }) => {
-                let answer = match reply {
-                    Reply::Definition(result) => StepAnswer::Definition(result),
-                    other => StepAnswer::Agent(other.answer()),
-                };
-                let report = self.checks.answered(now, round, step, answer);
-                self.out.extend(report.map(ServiceAction::Report));
+                self.out.extend(self.checks.answered(now, round, step, reply).map(ServiceAction::Report));
             }
             None => {}
         }
@@ -200,7 +193,7 @@ impl ServiceDriver {
     }
 
     /// Starts a job for each listed piece of work that is not done and whose service has no job.
-    fn start_jobs(&mut self, now: Moment) {
+    fn start_jobs(&mut self) {
         for task in &self.tasks {
             let id = &task.id;
             if self.jobs.contains_key(&id.service) || already_done(&self.done, id) || self.postponed.contains(id) {
@@ -213,15 +206,13 @@ impl ServiceDriver {
                 Kind::Start => self.starts.ask(id.service.clone()),
                 Kind::Stop => self.stops.ask(id.service.clone()),
                 // These are cheap or urgent, so they have no limit.
-                Kind::Migrate | Kind::Look | Kind::StopStray => {
-                    self.ready.push_back(id.service.clone());
-                }
+                Kind::Migrate | Kind::Look | Kind::StopStray => self.ready.push_back(id.service.clone()),
             }
             let mut task = task.clone();
             if task.id.kind == Kind::Start {
                 task.belongings.beside = self.definitions.files_beside(&task.id.service, &task.belongings.disks);
             }
-            self.jobs.insert(task.id.service.clone(), Job::new(now, task, uri.clone()));
+            self.jobs.insert(task.id.service.clone(), Job::new(task, uri.clone()));
         }
     }
 
@@ -229,8 +220,7 @@ impl ServiceDriver {
     fn run_jobs(&mut self, now: Moment) {
         loop {
             while let Some(service) = self.ready.pop_front() {
-                let ended = self.with_job(now, &service, |job, context| job.step(context, Input::Wake));
-                self.end_job(now, ended);
+                self.with_job(now, &service, |job, context| job.step(context, Input::Wake));
             }
             // Take slots only when the queue is empty: jobs that ended while they waited have left it by then.
             let Some(service) = self.starts.next().or_else(|| self.stops.next()) else { return };
@@ -238,32 +228,17 @@ impl ServiceDriver {
         }
     }
 
-    fn with_job<T>(
+    /// Runs a step of a service's job, and handles its end.
+    fn with_job(
         &mut self,
         now: Moment,
         service: &ServiceName,
-        act: impl FnOnce(&mut Job, &mut JobContext<'_>) -> Option<T>,
-    ) -> Option<T> {
-        let job = self.jobs.get_mut(service)?;
-        let agent_up = self.agents.get(job.uri()).is_some_and(|up| *up);
-        let mut unknown_states = Vec::new();
-        let mut context = JobContext {
-            now,
-            settings: &self.settings,
-            agent_up,
-            calls: &mut self.calls,
-            out: &mut self.out,
-            unknown_states: &mut unknown_states,
-        };
-        let result = act(job, &mut context);
-        for unknown in unknown_states {
-            self.monitor.unknown(unknown.service, unknown.epoch, unknown.reason);
-        }
-        result
-    }
-
-    fn end_job(&mut self, now: Moment, ended: Option<EndedJob>) {
-        let Some(ended) = ended else { return };
+        act: impl FnOnce(&mut Job, &mut JobContext<'_>) -> Option<EndedJob>,
+    ) {
+        let Self { jobs, agents, settings, calls, out, monitor, .. } = self;
+        let Some(job) = jobs.get_mut(service) else { return };
+        let agent_up = agents.get(job.uri()).is_some_and(|up| *up);
+        let Some(ended) = act(job, &mut JobContext { now, settings, agent_up, calls, out, monitor }) else { return };
         let Some(job) = self.jobs.remove(&ended.service) else { return };
         self.starts.leave(&ended.service);
         self.stops.leave(&ended.service);
@@ -279,19 +254,17 @@ impl ServiceDriver {
             self.postponed.insert(job.id().clone());
         }
         self.monitor.job_ended(now, ended);
-        self.start_jobs(now);
+        self.start_jobs();
     }
 
     /// Runs the timers that are due.
     fn run_timers(&mut self, now: Moment) {
         let due = self.jobs.iter().filter(|(_, job)| job.wakes_on(now, WakeCause::Time));
-        for service in due.map(|(service, _)| service.clone()).collect::<Vec<_>>() {
-            self.ready.push_back(service);
-        }
+        self.ready.extend(due.map(|(service, _)| service.clone()));
         if self.retry_dropped_at.is_some_and(|at| at <= now) {
             self.retry_dropped_at = None;
             self.postponed.clear();
-            self.start_jobs(now);
+            self.start_jobs();
         }
         self.run_jobs(now);
         if self.definitions.timers(now) {
@@ -321,28 +294,20 @@ impl ServiceDriver {
         self.out.push(ServiceAction::Call(Call { id, uri, question, within, needs_quorum, work: None }));
     }
 
-    /// Looks at the next VM whose definition may have changed in libvirt, unless a job works on it.
-    fn look_at_definitions(&mut self) {
+    /// Looks at the next VM whose definition may have changed in libvirt, and lets libvirt know the snapshots of the next VM
+    /// that came from another host. Both leave out VMs on which a job works.
+    fn call_about_idle_vms(&mut self) {
         let Self { jobs, agents, settings, .. } = self;
-        let uri_of = |assigned: &Assigned| assigned.agent_uri.clone().unwrap_or_else(|| settings.hypervisor.clone());
-        let next = self.definitions.next(|assigned| {
+        let uri_of = |assigned: &Assigned| uri_of(assigned, &settings.hypervisor).to_owned();
+        let ready = |assigned: &Assigned| {
             !jobs.contains_key(&assigned.service) && agents.get(&uri_of(assigned)).is_some_and(|up| *up)
-        });
-        if let Some(assigned) = next {
-            let uri = uri_of(&assigned);
-            self.call_about_definition(uri, CallKind::Definition { name: assigned.service.name().to_owned() });
+        };
+        let look = self.definitions.next(ready).map(|assigned| (uri_of(&assigned), assigned.service));
+        let put_back = self.belongings.next(ready).map(|(assigned, what)| (uri_of(&assigned), what));
+        if let Some((uri, service)) = look {
+            self.call_about_definition(uri, CallKind::Definition { name: service.name().to_owned() });
         }
-    }
-
-    /// Lets libvirt know the snapshots of the next VM that came from another host, unless a job works on it.
-    fn put_back(&mut self) {
-        let Self { jobs, agents, settings, .. } = self;
-        let uri_of = |assigned: &Assigned| assigned.agent_uri.clone().unwrap_or_else(|| settings.hypervisor.clone());
-        let next = self.belongings.next(|assigned| {
-            !jobs.contains_key(&assigned.service) && agents.get(&uri_of(assigned)).is_some_and(|up| *up)
-        });
-        if let Some((assigned, what)) = next {
-            let uri = uri_of(&assigned);
+        if let Some((uri, what)) = put_back {
             self.call_agent(CallOwner::Belongings, uri, what);
         }
     }

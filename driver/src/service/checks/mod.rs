@@ -6,7 +6,7 @@
 mod claims;
 pub(super) mod others;
 
-use super::{Question, Settings};
+use super::{Question, Reply, Settings};
 use crate::Moment;
 use belay_config::definition::VmDefinition;
 use belay_config::model::ServiceKind;
@@ -56,12 +56,6 @@ pub(super) enum Step {
     Ask(ServiceName, String),
 }
 
-/// The answer to a call of a round.
-pub(super) enum StepAnswer {
-    Definition(Result<String, String>),
-    Agent(Result<Answer, Fault>),
-}
-
 impl Checks {
     /// Takes the present order. A newer round replaces an older one.
     pub(super) fn assign(&mut self, now: Moment, order: Option<&CheckOrder>) {
@@ -84,10 +78,10 @@ impl Checks {
     }
 
     /// Handles an answer. Returns the report after the last one.
-    pub(super) fn answered(&mut self, now: Moment, number: u64, step: Step, answer: StepAnswer) -> Option<What> {
+    pub(super) fn answered(&mut self, now: Moment, number: u64, step: Step, reply: Reply) -> Option<What> {
         let round = self.round.as_mut().filter(|round| round.order.round == number)?;
         round.open -= 1;
-        round.note(step, answer);
+        round.note(step, reply);
         if now >= round.ends_at && !round.waiting.is_empty() {
             round.waiting.clear();
             let text = "the check took too long, so not all VMs were checked";
@@ -122,7 +116,7 @@ impl Round {
             let step = self.waiting.pop_front()?;
             let Step::Read(name) = &step else { return Some(step) };
             let Some(text) = self.order.definitions.get(name).map(|text| text.to_string()) else { return Some(step) };
-            self.note(step, StepAnswer::Definition(Ok(text)));
+            self.note(step, Reply::Definition(Ok(text)));
         }
     }
 
@@ -160,9 +154,10 @@ impl Round {
         config.policy(name).is_some_and(|policy| permits(config, policy, self.order.node))
     }
 
-    fn note(&mut self, step: Step, answer: StepAnswer) {
-        match (step, answer) {
-            (Step::Read(name), StepAnswer::Definition(Ok(xml))) => {
+    fn note(&mut self, step: Step, reply: Reply) {
+        let not_checked = |fault: Fault| Finding::new(FindingKind::NotChecked, fault.message);
+        match (step, reply) {
+            (Step::Read(name), Reply::Definition(Ok(xml))) => {
                 let allowed = self.is_allowed(&name);
                 if let Ok(definition) = VmDefinition::read_of(name.name(), &xml) {
                     self.claims.add(name.name(), &definition, allowed);
@@ -172,29 +167,29 @@ impl Round {
                     self.waiting.push_front(Step::Ask(name, xml));
                 }
             }
-            (Step::Read(name), StepAnswer::Definition(Err(reason))) if self.is_allowed(&name) => {
+            (Step::Read(name), Reply::Definition(Err(reason))) if self.is_allowed(&name) => {
                 self.add(Some(&name), Finding::new(FindingKind::Definition, reason));
             }
-            (Step::Ask(name, _), StepAnswer::Agent(Ok(Answer::Checked(found)))) => {
-                found.into_iter().for_each(|finding| self.add(Some(&name), finding));
-            }
-            (Step::Host, StepAnswer::Agent(Ok(Answer::HostChecked(found)))) => {
-                for Found { finding, vms } in found {
-                    // Other domains run here too.
-                    let own: Vec<ServiceName> = vms.iter().filter_map(|vm| self.managed(vm)).collect();
-                    own.iter().for_each(|name| self.add(Some(name), finding.clone()));
-                    if vms.is_empty() {
-                        self.add(None, finding);
-                    }
-                }
-            }
-            (Step::Ask(name, _), StepAnswer::Agent(Err(fault))) => {
-                self.add(Some(&name), Finding::new(FindingKind::NotChecked, fault.message));
-            }
-            (Step::Host, StepAnswer::Agent(Err(fault))) => {
-                self.add(None, Finding::new(FindingKind::NotChecked, fault.message));
-            }
-            _ => {}
+            (Step::Read(_), _) | (_, Reply::Definition(_)) => {}
+            (Step::Ask(name, _), reply) => match reply.answer() {
+                Ok(Answer::Checked(found)) => found.into_iter().for_each(|finding| self.add(Some(&name), finding)),
+                Ok(_) => {}
+                Err(fault) => self.add(Some(&name), not_checked(fault)),
+            },
+            (Step::Host, reply) => match reply.answer() {
+                Ok(Answer::HostChecked(found)) => found.into_iter().for_each(|found| self.add_of_host(found)),
+                Ok(_) => {}
+                Err(fault) => self.add(None, not_checked(fault)),
+            },
+        }
+    }
+
+    fn add_of_host(&mut self, Found { finding, vms }: Found) {
+        // Other domains run here too.
+        let own: Vec<ServiceName> = vms.iter().filter_map(|vm| self.managed(vm)).collect();
+        own.iter().for_each(|name| self.add(Some(name), finding.clone()));
+        if vms.is_empty() {
+            self.add(None, finding);
         }
     }
 

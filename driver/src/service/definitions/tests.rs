@@ -1,5 +1,6 @@
 use super::*;
 use belay_proto::OwnershipEpoch;
+use belay_proto::agent::FaultKind;
 use belay_proto::disks::KnownDisk;
 
 /// libvirt on one host, and the part of the state that concerns it.

@@ -14,7 +14,7 @@ pub(super) struct MigrationCancel {
 
 impl MigrationCancel {
     pub(super) fn begin(state: &mut JobState, context: &mut JobContext<'_>) -> Self {
-        let cancelling = Self { until: context.now + context.settings.slack, backoff: Backoff::new() };
+        let cancelling = Self { until: context.now + context.settings.slack, backoff: Backoff::default() };
         cancelling.attempt(state, context);
         cancelling
     }

@@ -3,11 +3,11 @@
 use super::{Backoff, JobEnd, Presence, Task, Wait, WorkId, WorkStatus, shorten};
 use crate::Moment;
 use crate::service::checks::Step;
-use crate::service::{Call, CallId, Question, Reply, ServiceAction, Settings, unexpected_answer};
+use crate::service::monitor::DomainMonitor;
+use crate::service::{Call, CallId, Question, Reply, ServiceAction, Settings};
 use belay_engine::mutant::{self, Mutant};
-use belay_proto::agent::{Answer, CallKind, Domain, DomainState, Fault};
-use belay_proto::entry::WorkOutcome;
-use belay_proto::{OwnershipEpoch, ServiceName};
+use belay_proto::ServiceName;
+use belay_proto::agent::{CallKind, Domain, DomainState};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -28,14 +28,6 @@ pub(in crate::service) enum CallOwner {
     Check { round: u64, step: Step },
 }
 
-/// A job reports that it cannot find out whether its domain runs.
-#[derive(Debug)]
-pub(in crate::service) struct UnknownState {
-    pub(in crate::service) service: ServiceName,
-    pub(in crate::service) epoch: OwnershipEpoch,
-    pub(in crate::service) reason: String,
-}
-
 /// The driver's data that a job may use during one step.
 #[derive(Debug)]
 pub(in crate::service) struct JobContext<'a> {
@@ -45,7 +37,7 @@ pub(in crate::service) struct JobContext<'a> {
     pub(in crate::service) agent_up: bool,
     pub(in crate::service) calls: &'a mut PendingCalls,
     pub(in crate::service) out: &'a mut Vec<ServiceAction>,
-    pub(in crate::service) unknown_states: &'a mut Vec<UnknownState>,
+    pub(in crate::service) monitor: &'a mut DomainMonitor,
 }
 
 /// The calls without an answer.
@@ -87,16 +79,6 @@ impl JobState {
         self.task.id.service.name().to_owned()
     }
 
-    /// Makes a call that the job does not wait for.
-    pub(super) fn call_agent_in_parallel(
-        &self,
-        context: &mut JobContext<'_>,
-        what: CallKind,
-        within: Duration,
-    ) -> CallId {
-        self.call(context, Question::Agent(what), within, false)
-    }
-
     /// Calls the agent, and waits for the answer.
     pub(super) fn ask(&mut self, context: &mut JobContext<'_>, what: CallKind, within: Duration) {
         self.wait = Wait::Call(self.call(context, Question::Agent(what), within, false));
@@ -113,7 +95,14 @@ impl JobState {
         self.wait = Wait::Call(self.call(context, question, context.settings.definition_within, false));
     }
 
-    fn call(&self, context: &mut JobContext<'_>, question: Question, within: Duration, needs_quorum: bool) -> CallId {
+    /// Makes a call, and does not wait for it.
+    pub(super) fn call(
+        &self,
+        context: &mut JobContext<'_>,
+        question: Question,
+        within: Duration,
+        needs_quorum: bool,
+    ) -> CallId {
         let work = self.task.id.clone();
         let id = context.calls.begin(CallOwner::Job(work.service.clone()));
         let uri = self.uri.clone();
@@ -143,34 +132,14 @@ impl JobState {
         }
     }
 
-    /// Stops the domain. A grace of zero destroys it at once.
-    pub(super) fn call_stop(&mut self, context: &mut JobContext<'_>, grace: Duration, destroy: bool) {
-        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        let what = CallKind::Stop { name: self.domain(), grace_ms, destroy };
-        self.ask(context, what, grace + context.settings.slack);
-    }
-
     pub(super) fn pause(&mut self, context: &JobContext<'_>, backoff: &mut Backoff) {
         self.wait = Wait::Pause(context.now + backoff.next());
     }
 
     /// Makes `belay status` show that the domain's state is unknown.
-    pub(super) fn report_unknown(&self, context: &mut JobContext<'_>, reason: &str) {
+    pub(super) fn report_unknown(&self, context: &mut JobContext<'_>, reason: String) {
         let WorkId { service, epoch, .. } = self.task.id.clone();
-        context.unknown_states.push(UnknownState { service, epoch, reason: shorten(reason.to_owned()) });
-    }
-}
-
-/// The outcome of a stop: the domain does not run here, because of this call or for another reason. A fault if it may
-/// still run.
-pub(super) fn stop_outcome(reply: Reply) -> Result<WorkOutcome, Fault> {
-    match reply.answer() {
-        Err(_) if mutant::is(Mutant::DeadAgentIsStopped) => Ok(WorkOutcome::Stopped),
-        Err(fault) => Err(fault),
-        Ok(Answer::Stopped { destroyed: false }) => Ok(WorkOutcome::Stopped),
-        Ok(Answer::Stopped { destroyed: true }) => Ok(WorkOutcome::Killed),
-        Ok(Answer::NothingToStop) => Ok(WorkOutcome::NothingToStop),
-        Ok(other) => Err(unexpected_answer(&other)),
+        context.monitor.unknown(service, epoch, shorten(reason));
     }
 }
 

@@ -30,7 +30,7 @@ pub(super) struct RepeatedLook {
 impl RepeatedLook {
     pub(super) fn begin(state: &mut JobState, context: &mut JobContext<'_>, until: Option<Moment>) -> Self {
         state.look(context);
-        Self { until, began: context.now, reported: false, backoff: Backoff::new() }
+        Self { until, began: context.now, reported: false, backoff: Backoff::default() }
     }
 
     pub(super) fn step(
@@ -52,7 +52,7 @@ impl RepeatedLook {
         }
         if !self.reported && context.now.since(self.began) >= context.settings.unknown_after {
             self.reported = true;
-            state.report_unknown(context, &reason);
+            state.report_unknown(context, reason);
         }
         state.pause(context, &mut self.backoff);
         None

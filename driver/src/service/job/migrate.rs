@@ -6,7 +6,7 @@ use super::cancel_migration::MigrationCancel;
 use super::context::{JobContext, JobState, WAITING};
 use super::{DROPPED, Input, JobEnd, Wait, WorkStatus};
 use crate::Moment;
-use crate::service::{CallId, Reply, ServiceAction, unexpected_answer};
+use crate::service::{CallId, Question, Reply, ServiceAction, unexpected_answer};
 use belay_config::model::{Migration, Vm};
 use belay_engine::mutant::{self, Mutant};
 use belay_proto::agent::{Answer, CallKind, Fault};
@@ -26,10 +26,7 @@ pub(in crate::service) fn target_uri(vm: &Vm, to: &Target) -> String {
 }
 
 #[derive(Debug)]
-pub(super) struct Migrate(Stage);
-
-#[derive(Debug)]
-enum Stage {
+pub(super) enum Migrate {
     WaitsForSlot,
     /// The job waits for an agent before it asks for quorum, so that the call follows the check at once.
     WaitsForAgent,
@@ -42,7 +39,7 @@ enum Stage {
 /// The migration call. The job cancels it after `migrate_timeout`, or when other work needs the domain. The call's own
 /// deadline is later, so that normally libvirt confirms the cancellation.
 #[derive(Debug)]
-struct MigrationCall {
+pub(super) struct MigrationCall {
     cancel_at: Moment,
     /// The call that cancels, until it is answered.
     cancelling: Option<CallId>,
@@ -51,40 +48,36 @@ struct MigrationCall {
 }
 
 impl Migrate {
-    pub(super) fn new() -> Self {
-        Self(Stage::WaitsForSlot)
-    }
-
     /// When to cancel the migration next.
     pub(super) fn cancel_at(&self) -> Option<Moment> {
-        match &self.0 {
-            Stage::Migrates(call_state) => Some(call_state.cancel_at),
+        match self {
+            Self::Migrates(call_state) => Some(call_state.cancel_at),
             _ => None,
         }
     }
 
     pub(super) fn step(&mut self, state: &mut JobState, context: &mut JobContext<'_>, input: Input) -> Option<JobEnd> {
-        match (&mut self.0, input) {
-            (Stage::WaitsForSlot, _) if state.is_listed() && !context.agent_up => {
-                self.0 = Stage::WaitsForAgent;
+        match (&mut *self, input) {
+            (Self::WaitsForSlot, _) if state.is_listed() && !context.agent_up => {
+                *self = Self::WaitsForAgent;
                 state.wait = Wait::Agent(context.now + context.settings.slack);
                 WAITING
             }
-            (Stage::WaitsForSlot | Stage::WaitsForAgent, _) => self.call_migrate(state, context),
-            (Stage::Migrates(_), Input::Reply(Reply::NotQuorate)) => Some(DROPPED),
-            (Stage::Migrates(_), Input::Reply(reply)) => match migration_result(reply) {
+            (Self::WaitsForSlot | Self::WaitsForAgent, _) => self.call_migrate(state, context),
+            (Self::Migrates(_), Input::Reply(Reply::NotQuorate)) => Some(DROPPED),
+            (Self::Migrates(_), Input::Reply(reply)) => match migration_result(reply) {
                 Ok(()) => Some(migration_ended(true, String::new())),
                 Err(fault) if mutant::is(Mutant::FailedMigrationGoesOn) => Some(migration_ended(false, fault.message)),
                 Err(fault) => {
-                    self.0 = Stage::Cancels(MigrationCancel::begin(state, context), fault.message);
+                    *self = Self::Cancels(MigrationCancel::begin(state, context), fault.message);
                     WAITING
                 }
             },
-            (Stage::Migrates(call_state), Input::Wake) => {
+            (Self::Migrates(call_state), Input::Wake) => {
                 call_state.wakes_on(state, context);
                 WAITING
             }
-            (Stage::Cancels(cancelling, reason), input) => {
+            (Self::Cancels(cancelling, reason), input) => {
                 cancelling.step(state, context, input).then(|| migration_ended(false, std::mem::take(reason)))
             }
         }
@@ -108,7 +101,7 @@ impl Migrate {
             snapshots: state.task.belongings.carried.get(&Part::Snapshots).cloned(),
         };
         state.call_agent_with_quorum(context, what, limit + context.settings.slack);
-        self.0 = Stage::Migrates(MigrationCall { cancel_at: context.now + limit, cancelling: None, superseded: false });
+        *self = Self::Migrates(MigrationCall { cancel_at: context.now + limit, cancelling: None, superseded: false });
         WAITING
     }
 
@@ -120,16 +113,15 @@ impl Migrate {
         call: CallId,
         reply: Reply,
     ) {
-        let Stage::Migrates(call_state) = &mut self.0 else { return };
+        let Self::Migrates(call_state) = self else { return };
         if call_state.cancelling != Some(call) {
             return;
         }
         call_state.cancelling = None;
         if let Err(fault) = reply.answer() {
             let service = state.task.id.service.clone();
-            context
-                .out
-                .push(ServiceAction::Warn { service, text: format!("the migration cannot be cancelled: {fault}") });
+            let text = format!("the migration cannot be cancelled: {fault}");
+            context.out.push(ServiceAction::Warn { service, text });
         }
     }
 }
@@ -147,7 +139,7 @@ impl MigrationCall {
         self.cancel_at = context.now + CANCEL_EVERY;
         if self.cancelling.is_none() {
             let what = CallKind::CancelMigration { name: state.domain() };
-            self.cancelling = Some(state.call_agent_in_parallel(context, what, context.settings.list_within));
+            self.cancelling = Some(state.call(context, Question::Agent(what), context.settings.list_within, false));
         }
     }
 }

@@ -9,7 +9,6 @@ mod look;
 mod migrate;
 mod start;
 mod stop;
-mod undo_start;
 
 pub(super) use context::{CallOwner, JobContext, PendingCalls};
 pub(super) use migrate::target_uri;
@@ -28,7 +27,7 @@ use migrate::Migrate;
 use start::Start;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use stop::{Stop, Stray};
+use stop::{Goal, Stop};
 
 /// The first pause between retries; it doubles up to [`PAUSE_LONGEST`].
 const PAUSE: Duration = Duration::from_millis(200);
@@ -89,12 +88,12 @@ pub(in crate::service) struct Target {
 impl Task {
     /// The task for a piece of work; none if the work is not about a VM.
     pub(super) fn of(work: &Work, services: &BTreeMap<ServiceName, Assigned>) -> Option<Self> {
-        let mut to = Target::default();
+        let (mut to, mut encrypted) = (Target::default(), false);
         let (kind, vm) = match &work.what {
             WorkKind::Start(vm) => (Kind::Start, vm),
             WorkKind::Stop(vm) => (Kind::Stop, vm),
-            WorkKind::Migrate { service: vm, to_name, to_address, .. } => {
-                to = Target { name: to_name.clone(), address: to_address.clone() };
+            WorkKind::Migrate { service: vm, to_name, to_address, encrypted: both_can, .. } => {
+                (to, encrypted) = (Target { name: to_name.clone(), address: to_address.clone() }, *both_can);
                 (Kind::Migrate, vm)
             }
             WorkKind::Look(vm) => (Kind::Look, vm),
@@ -103,15 +102,8 @@ impl Task {
         };
         let id = WorkId { service: vm.name.clone(), epoch: vm.epoch, kind };
         let migrates = services.get(&vm.name).is_some_and(|known| known.mine && known.state == ServiceState::Migrating);
-        Some(Self {
-            id,
-            encrypted: matches!(work.what, WorkKind::Migrate { encrypted: true, .. }),
-            service: vm.service.clone(),
-            definition: vm.definition.clone(),
-            belongings: vm.belongings.clone(),
-            to,
-            migrates,
-        })
+        let (service, definition, belongings) = (vm.service.clone(), vm.definition.clone(), vm.belongings.clone());
+        Some(Self { id, service, definition, belongings, to, encrypted, migrates })
     }
 }
 
@@ -184,7 +176,6 @@ pub(super) enum Input {
 enum JobKind {
     Start(Start),
     Stop(Stop),
-    StopStray(Stray),
     Migrate(Migrate),
     Look(Look),
 }
@@ -198,13 +189,13 @@ pub(super) struct Job {
 
 impl Job {
     /// Creates a job that waits for a slot.
-    pub(super) fn new(now: Moment, task: Task, uri: String) -> Self {
+    pub(super) fn new(task: Task, uri: String) -> Self {
         let kind = match task.id.kind {
-            Kind::Start => JobKind::Start(Start::new(now)),
-            Kind::Stop => JobKind::Stop(Stop::new(now)),
-            Kind::Migrate => JobKind::Migrate(Migrate::new()),
+            Kind::Start => JobKind::Start(Start::default()),
+            Kind::Stop => JobKind::Stop(Stop::new(Goal::ShutDown)),
+            Kind::Migrate => JobKind::Migrate(Migrate::WaitsForSlot),
             Kind::Look => JobKind::Look(Look::WaitsForSlot),
-            Kind::StopStray => JobKind::StopStray(Stray::new(now)),
+            Kind::StopStray => JobKind::Stop(Stop::new(Goal::DestroyStray)),
         };
         Self { state: JobState { task, uri, status: WorkStatus::Listed, wait: Wait::Slot }, kind }
     }
@@ -270,44 +261,28 @@ impl Job {
         let (outcome, pid) = match &mut self.kind {
             JobKind::Start(start) => start.step(state, context, input),
             JobKind::Stop(stop) => stop.step(state, context, input),
-            JobKind::StopStray(stray) => stray.step(state, context, input),
             JobKind::Migrate(migrate) => migrate.step(state, context, input),
             JobKind::Look(look) => look.step(state, context, input),
         }?;
-        Some(self.end(outcome, pid))
-    }
-
-    fn end(&self, outcome: Option<WorkOutcome>, pid: Option<u32>) -> EndedJob {
-        let JobState { task, uri, .. } = &self.state;
-        EndedJob {
-            service: task.id.service.clone(),
-            epoch: task.id.epoch,
-            domain: task.id.service.name().to_owned(),
-            uri: uri.clone(),
-            outcome: outcome.map(shorten_reason),
-            pid,
-        }
+        let WorkId { service, epoch, .. } = state.task.id.clone();
+        let (domain, uri) = (state.domain(), state.uri.clone());
+        Some(EndedJob { service, epoch, domain, uri, outcome: outcome.map(shorten_reason), pid })
     }
 }
 
 /// Pauses between retries, each twice as long as the last.
-#[derive(Debug)]
-struct Backoff(Duration);
+#[derive(Debug, Default)]
+pub(super) struct Backoff(Duration);
 
 impl Backoff {
-    fn new() -> Self {
-        Self(PAUSE)
-    }
-
-    fn next(&mut self) -> Duration {
-        let pause = self.0;
-        self.0 = (pause * 2).min(PAUSE_LONGEST);
-        pause
+    pub(super) fn next(&mut self) -> Duration {
+        self.0 = (self.0 * 2).clamp(PAUSE, PAUSE_LONGEST);
+        self.0
     }
 }
 
 /// Whether a call that failed like this may have taken effect.
-fn may_have_worked(fault: &Fault) -> bool {
+pub(super) fn may_have_worked(fault: &Fault) -> bool {
     matches!(fault.kind, FaultKind::Deadline | FaultKind::Unreachable)
 }
 

@@ -10,7 +10,7 @@
 //! ```
 
 use super::context::{JobContext, JobState, WAITING};
-use super::undo_start::UndoStart;
+use super::stop::Stop;
 use super::{Backoff, DROPPED, Input, JobEnd, Presence, RepeatedLook, Wait, may_have_worked};
 use crate::Moment;
 use crate::service::{Reply, unexpected_answer};
@@ -29,7 +29,7 @@ pub(super) fn failed(reason: String) -> JobEnd {
     (Some(WorkOutcome::StartFailed { reason }), None)
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Start {
     /// The deadline, counted from the moment the job got its slot.
     until: Moment,
@@ -39,8 +39,9 @@ pub(super) struct Start {
     stage: Stage,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 enum Stage {
+    #[default]
     WaitsForSlot,
     ReadsDefinition,
     /// The job waits for an agent before it asks for quorum, so that the call follows the check at once.
@@ -52,20 +53,10 @@ enum Stage {
     /// The agent refused the start. A copy may run already, so the job looks before it reports.
     LooksAfterRefusal(RepeatedLook, String),
     /// The deadline passed.
-    Undoes(UndoStart),
+    Undoes(Stop),
 }
 
 impl Start {
-    pub(super) fn new(now: Moment) -> Self {
-        Self {
-            until: now,
-            xml: DefinitionText::default(),
-            backoff: Backoff::new(),
-            last_error: String::new(),
-            stage: Stage::WaitsForSlot,
-        }
-    }
-
     pub(super) fn step(&mut self, state: &mut JobState, context: &mut JobContext<'_>, input: Input) -> Option<JobEnd> {
         match (&mut self.stage, input) {
             (Stage::WaitsForSlot, _) if !state.is_listed() => Some(DROPPED),
@@ -87,7 +78,7 @@ impl Start {
                 Err(reason) => self.refused(state, context, reason),
             },
             (Stage::CallsStart, Input::Reply(Reply::NotQuorate)) => Some(DROPPED),
-            (Stage::CallsStart, Input::Reply(reply)) => match started_pid(reply) {
+            (Stage::CallsStart, Input::Reply(reply)) => match reply.answer().and_then(started_pid) {
                 Ok(pid) => Some(started(pid)),
                 Err(fault) if mutant::is(Mutant::FailedStartIsNotLookedAt) => Some(failed(fault.message)),
                 Err(fault) if !may_have_worked(&fault) => self.refused(state, context, fault.message),
@@ -133,7 +124,7 @@ impl Start {
             if mutant::is(Mutant::LateStartIsNoStart) {
                 return Some(failed(reason));
             }
-            self.stage = Stage::Undoes(UndoStart::begin(state, context, reason));
+            self.stage = Stage::Undoes(Stop::undo_start(state, context, reason));
             return WAITING;
         }
         // If the work is not listed any more, another host may be about to start the domain.
@@ -165,8 +156,8 @@ fn timeout(state: &JobState) -> Duration {
     Duration::from(state.task.service.policy.start_timeout)
 }
 
-fn started_pid(reply: Reply) -> Result<Option<u32>, Fault> {
-    match reply.answer()? {
+fn started_pid(answer: Answer) -> Result<Option<u32>, Fault> {
+    match answer {
         Answer::Started { pid, .. } => Ok(pid),
         other => Err(unexpected_answer(&other)),
     }

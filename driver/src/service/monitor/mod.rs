@@ -403,7 +403,7 @@ fn domain_of(event: &AgentEvent) -> Option<&str> {
 }
 
 /// The hypervisor of a service's domain.
-fn uri_of<'a>(assigned: &'a Assigned, default: &'a str) -> &'a str {
+pub(super) fn uri_of<'a>(assigned: &'a Assigned, default: &'a str) -> &'a str {
     assigned.agent_uri.as_deref().unwrap_or(default)
 }
 
