@@ -3,14 +3,11 @@
 use super::pauses::Guest;
 use super::received::Received;
 use crate::Moment;
+use crate::service::job::Backoff;
 use belay_proto::agent::{Domain, DomainState};
 use belay_proto::entry::GoneReason;
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// The first pause after a failed list; it doubles up to [`LIST_PAUSE_LONGEST`].
-const LIST_PAUSE: Duration = Duration::from_millis(200);
-const LIST_PAUSE_LONGEST: Duration = Duration::from_secs(5);
 
 /// A domain whose guest stands still for a migration to another host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +45,7 @@ pub(super) struct Outage {
     pub(super) reported: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Hypervisor {
     pub(super) domains: BTreeMap<String, DomainRecord>,
     /// Set at first, and from the first failure until the next complete list.
@@ -58,7 +55,7 @@ pub(super) struct Hypervisor {
     requested: bool,
     wanted: bool,
     not_before: Moment,
-    failures: u32,
+    backoff: Backoff,
     /// Whether the cluster knows of the present outage.
     pub(super) announced: bool,
 }
@@ -67,16 +64,7 @@ impl Hypervisor {
     pub(super) fn new(now: Moment) -> Self {
         let outage =
             Outage { since: now, reason: "the libvirt agent has not answered yet".to_owned(), reported: false };
-        Self {
-            domains: BTreeMap::new(),
-            outage: Some(outage),
-            listed: None,
-            requested: false,
-            wanted: true,
-            not_before: now,
-            failures: 0,
-            announced: false,
-        }
+        Self { outage: Some(outage), wanted: true, not_before: now, ..Self::default() }
     }
 
     /// Returns the domain's record, and creates it if needed.
@@ -88,7 +76,7 @@ impl Hypervisor {
     pub(super) fn list_now(&mut self, now: Moment) {
         self.wanted = true;
         self.not_before = self.not_before.min(now);
-        self.failures = 0;
+        self.backoff = Backoff::default();
     }
 
     /// Requests a list after this time, unless one is wanted earlier.
@@ -122,9 +110,7 @@ impl Hypervisor {
     pub(super) fn list_failed(&mut self, now: Moment) {
         self.requested = false;
         self.wanted = true;
-        let pause = LIST_PAUSE * 2u32.saturating_pow(self.failures.min(10));
-        self.not_before = now + pause.min(LIST_PAUSE_LONGEST);
-        self.failures = self.failures.saturating_add(1);
+        self.not_before = now + self.backoff.next();
     }
 
     /// The hypervisor stopped answering.
@@ -145,7 +131,7 @@ impl Hypervisor {
     pub(super) fn apply_list(&mut self, issued: u64, list: &BTreeMap<&str, &Domain>, now: Moment) -> Option<Outage> {
         self.requested = false;
         self.announced = false;
-        self.failures = 0;
+        self.backoff = Backoff::default();
         self.not_before = now;
         self.listed = Some(issued);
         for (name, known) in &mut self.domains {

@@ -9,7 +9,6 @@ use super::{DomainMonitor, Settings, managed, service_of};
 use belay_engine::mutant::{self, Mutant};
 use belay_proto::entry::What;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 impl DomainMonitor {
     /// Reports the inventory, if the cluster asked for one and it is complete.
@@ -28,27 +27,22 @@ impl DomainMonitor {
         if self.services.values().any(|watched| watched.misses > 0) {
             return;
         }
+        let Settings { kind, boot, .. } = &*self.settings;
         let mut running = BTreeSet::new();
         for (uri, hypervisor) in self.hypervisors.iter().filter(|(uri, _)| needed.contains(uri.as_str())) {
             let names = hypervisor.domains.iter().filter(|(_, known)| known.running).map(|(name, _)| name);
             // A managed domain counts on its own hypervisor only. One of the same name on another hypervisor is not
             // managed.
-            running.extend(
-                names
-                    .filter(|name| {
-                        service_of(&self.assignments, &self.settings.kind, name).is_none_or(|a| self.uri_of(a) == uri)
-                    })
-                    .cloned(),
-            );
+            let counts =
+                |name: &&String| service_of(&self.assignments, kind, name).is_none_or(|a| self.uri_of(a) == uri);
+            running.extend(names.filter(counts).cloned());
         }
-        let assignments = Arc::clone(&self.assignments);
-        for assigned in managed(&assignments, &self.settings.kind) {
+        for assigned in managed(&self.assignments, kind) {
             if running.contains(assigned.service.name()) && must_not_run(assigned) {
                 self.services.entry(assigned.service.clone()).or_default().reported_copy = true;
             }
         }
         self.inventory_due = None;
-        let Settings { kind, boot, .. } = &*self.settings;
         let (kind, boot) = (kind.clone(), boot.clone());
         self.reports.push_back(What::Inventory { kind, boot, running: running.into_iter().collect() });
     }

@@ -320,11 +320,7 @@ impl DomainMonitor {
         let outages =
             outages.filter(|outage| !outage.reported).map(|outage| outage.since + self.settings.unknown_after);
         let strays = self.services.values().filter_map(ServiceRecord::stray_report_due);
-        asks.chain(outages)
-            .chain(strays)
-            .chain(self.pauses_due())
-            .min()
-            .map_or(self.next_check, |at| at.min(self.next_check))
+        asks.chain(outages).chain(strays).chain(self.pauses_due()).fold(self.next_check, Moment::min)
     }
 
     /// The hypervisors that need an agent.
@@ -346,9 +342,18 @@ impl DomainMonitor {
         (self.uri_of(assigned) == uri).then(|| assigned.clone())
     }
 
-    fn observe(&mut self, assigned: &Assigned, seen: Seen) {
-        self.reports.push_back(What::Observation { service: assigned.service.clone(), epoch: assigned.epoch, seen });
+    /// Whether the service's domain should run here.
+    fn expects(&self, assigned: &Assigned) -> bool {
+        self.services.get(&assigned.service).is_some_and(|watched| watched.expects(assigned))
     }
+
+    fn observe(&mut self, assigned: &Assigned, seen: Seen) {
+        self.reports.push_back(observation(assigned, seen));
+    }
+}
+
+fn observation(assigned: &Assigned, seen: Seen) -> What {
+    What::Observation { service: assigned.service.clone(), epoch: assigned.epoch, seen }
 }
 
 /// The services of a kind, in the order of their names.

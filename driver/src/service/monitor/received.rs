@@ -37,7 +37,7 @@ impl DomainMonitor {
     /// Notes what an event says about a migration to this host.
     pub(super) fn note_received(&mut self, now: Moment, uri: &str, domain: &str, event: &AgentEvent) {
         let Some(assigned) = self.assigned(uri, domain) else { return };
-        let adopted = self.services.get(&assigned.service).is_some_and(|watched| watched.expects(&assigned));
+        let adopted = self.expects(&assigned);
         let Some(hypervisor) = self.hypervisors.get_mut(uri) else { return };
         let known = hypervisor.known(domain);
         let ended = Some((now, assigned.epoch));

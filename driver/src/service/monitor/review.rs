@@ -1,8 +1,8 @@
 //! Compares the domains that run with the state of the services.
 
-use super::hypervisor::Leaves;
+use super::hypervisor::{Leaves, Outage};
 use super::pauses::Guest;
-use super::{DomainMonitor, managed, service_of, uri_of, why_gone};
+use super::{DomainMonitor, managed, observation, service_of, uri_of, why_gone};
 use crate::Moment;
 use belay_engine::state::work::Assigned;
 use belay_proto::agent::{AgentEvent, Domain, DomainState};
@@ -174,10 +174,7 @@ impl DomainMonitor {
                 known.leaves = None;
                 return hypervisor.list_now(now);
             }
-            AgentEvent::Panicked { .. } => {
-                known.guest.panicked();
-                return;
-            }
+            AgentEvent::Panicked { .. } => return known.guest.panicked(),
             AgentEvent::Rebooted { .. } => Some(known.guest.rebooted()),
             AgentEvent::IoError { detail, .. } => match known.guest.disk_failed(detail) {
                 Some(seen) => Some(seen),
@@ -204,10 +201,7 @@ impl DomainMonitor {
     fn gone(&mut self, now: Moment, uri: &str, domain: &str, why: GoneReason, pid: Option<u32>) {
         let clock = self.clock;
         let assigned = self.assigned(uri, domain);
-        let expected = assigned
-            .as_ref()
-            .and_then(|assigned| Some((assigned, self.services.get(&assigned.service)?)))
-            .is_some_and(|(assigned, watched)| watched.expects(assigned));
+        let expected = assigned.as_ref().is_some_and(|assigned| self.expects(assigned));
         let Some(hypervisor) = self.hypervisors.get_mut(uri) else { return };
         let known = hypervisor.known(domain);
         let certain = match (known.running, known.pid, pid) {
@@ -328,40 +322,28 @@ impl DomainMonitor {
 
     /// Reports, once per outage, that the state of a silent hypervisor's services is unknown.
     pub(super) fn report_outages(&mut self, now: Moment) {
-        let patience = self.settings.unknown_after;
-        let mut silent = Vec::new();
-        for (uri, hypervisor) in &mut self.hypervisors {
-            if let Some(outage) = &mut hypervisor.outage
-                && !outage.reported
-                && now >= outage.since + patience
-            {
-                outage.reported = true;
-                silent.push((uri.clone(), outage.reason.clone()));
-            }
-        }
-        let assignments = Arc::clone(&self.assignments);
-        let settings = Arc::clone(&self.settings);
-        for (uri, reason) in silent {
+        let Self { settings, assignments, hypervisors, services, reports, .. } = self;
+        for (uri, hypervisor) in hypervisors {
+            let is_due = |outage: &&mut Outage| !outage.reported && now >= outage.since + settings.unknown_after;
+            let Some(outage) = hypervisor.outage.as_mut().filter(is_due) else { continue };
+            outage.reported = true;
             let here = |assigned: &&Assigned| uri_of(assigned, &settings.hypervisor) == uri;
-            for assigned in managed(&assignments, &settings.kind).filter(here) {
-                let watched = self.services.get_mut(&assigned.service).filter(|watched| watched.expects(assigned));
-                if let Some(watched) = watched {
+            for assigned in managed(assignments, &settings.kind).filter(here) {
+                if let Some(watched) = services.get_mut(&assigned.service).filter(|watched| watched.expects(assigned)) {
                     watched.reported_unknown = true;
-                    self.observe(assigned, Seen::Unknown { reason: reason.clone() });
+                    reports.push_back(observation(assigned, Seen::Unknown { reason: outage.reason.clone() }));
                 }
             }
         }
     }
 
     pub(super) fn report_strays(&mut self, now: Moment) {
-        let assignments = Arc::clone(&self.assignments);
-        let settings = Arc::clone(&self.settings);
-        for assigned in managed(&assignments, &settings.kind) {
+        for assigned in managed(&self.assignments, &self.settings.kind) {
             let Some(watched) = self.services.get_mut(&assigned.service) else { continue };
             if let Some(stray) = watched.stray.as_mut().filter(|stray| !stray.reported && stray.tell_at <= now) {
                 stray.reported = true;
                 watched.reported_copy = true;
-                self.observe(assigned, Seen::Running);
+                self.reports.push_back(observation(assigned, Seen::Running));
             }
         }
     }

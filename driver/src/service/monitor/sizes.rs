@@ -3,7 +3,7 @@
 
 use belay_proto::entry::{DomainName, What};
 use belay_proto::{HostFacts, Size};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The known sizes, and the reported ones.
 #[derive(Debug, Default)]
@@ -43,13 +43,11 @@ impl SizeReports {
     /// The sizes that are new since the last report.
     pub(super) fn next_report(&mut self, kind: &str) -> Option<What> {
         let host = self.host?;
-        let changed: BTreeSet<&DomainName> =
-            self.sizes.iter().filter(|(name, size)| self.told_sizes.get(*name) != Some(size)).map(|(n, _)| n).collect();
-        if self.told_host == Some(host) && changed.is_empty() {
+        let changed = self.sizes.iter().filter(|(name, size)| self.told_sizes.get(*name) != Some(size));
+        let domains: BTreeMap<DomainName, Size> = changed.map(|(name, size)| (name.clone(), *size)).collect();
+        if self.told_host == Some(host) && domains.is_empty() {
             return None;
         }
-        let domains: BTreeMap<DomainName, Size> =
-            changed.into_iter().filter_map(|name| Some((name.clone(), *self.sizes.get(name)?))).collect();
         self.told_host = Some(host);
         self.told_sizes.extend(domains.iter().map(|(name, size)| (name.clone(), *size)));
         Some(What::Facts { kind: kind.to_owned(), host, domains })
