@@ -3,7 +3,7 @@
 use super::{FenceAction, Purpose, Run, RunEnd, RunId, Settings, Silence};
 use crate::Moment;
 use belay_engine::mutant::{self, Mutant};
-use belay_engine::state::work::{FenceWork, SwitchOnWork};
+use belay_engine::state::work::FenceWork;
 use belay_proto::NodeId;
 use belay_proto::entry::{FenceOutcome, SignOfLife, What};
 use belay_proto::history::Severity;
@@ -72,18 +72,6 @@ pub(super) struct AttemptTarget<'a> {
     pub(super) unfences: bool,
 }
 
-impl<'a> From<&'a FenceWork> for AttemptTarget<'a> {
-    fn from(work: &'a FenceWork) -> Self {
-        Self { victim: work.victim, name: &work.victim_name, attempt: work.attempt, unfences: false }
-    }
-}
-
-impl<'a> From<&'a SwitchOnWork> for AttemptTarget<'a> {
-    fn from(work: &'a SwitchOnWork) -> Self {
-        Self { victim: work.victim, name: &work.victim_name, attempt: work.attempt, unfences: false }
-    }
-}
-
 /// The driver's data that an attempt may use during one step.
 #[derive(Debug)]
 pub(super) struct AttemptContext<'a> {
@@ -129,6 +117,15 @@ impl AttemptContext<'_> {
         self.out.push(FenceAction::Stop(run));
     }
 
+    /// Does [`Attempt::cancel`] for an attempt that waits for this run, and stops the run only once.
+    pub(super) fn cancel(&mut self, run: Option<RunId>, cancelled: &mut bool) -> Option<AttemptEnd> {
+        let Some(run) = run else { return Some(AttemptEnd::Cancelled) };
+        if !std::mem::replace(cancelled, true) {
+            self.stop(run);
+        }
+        None
+    }
+
     pub(super) fn tell(&mut self, target: AttemptTarget<'_>, severity: Severity, text: String) {
         let (victim, attempt) = (target.name.to_owned(), target.attempt);
         self.out.push(FenceAction::Tell { severity, victim, attempt, text });
@@ -137,9 +134,5 @@ impl AttemptContext<'_> {
     pub(super) fn note_sign(&mut self, target: AttemptTarget<'_>, sign: SignOfLife) {
         let (victim, attempt) = (target.victim, target.attempt);
         self.out.push(FenceAction::Report(What::SignOfLife { victim, attempt, sign }));
-    }
-
-    pub(super) fn report(&mut self, victim: NodeId, attempt: u32, outcome: FenceOutcome) {
-        self.out.push(FenceAction::Report(What::FenceOutcome { victim, attempt, outcome }));
     }
 }

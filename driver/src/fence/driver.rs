@@ -8,7 +8,7 @@ use super::switch_on::SwitchOnAttempt;
 use super::{FenceAction, FenceEvent, RunEnd, RunId, Settings, Task, Wanted};
 use crate::Moment;
 use belay_proto::NodeId;
-use belay_proto::entry::FenceOutcome;
+use belay_proto::entry::{FenceOutcome, What};
 use belay_proto::history::Severity;
 use std::collections::BTreeMap;
 
@@ -151,9 +151,9 @@ impl FenceDriver {
                 (Severity::Warning, format!("{victim} is off and could not be switched on again: {reason}"))
             }
         };
-        let mut context = self.context(now);
-        context.tell(target, severity, text);
-        context.report(node, target.attempt, outcome.clone());
+        self.context(now).tell(target, severity, text);
+        let report = What::FenceOutcome { victim: node, attempt: target.attempt, outcome: outcome.clone() };
+        self.out.push(FenceAction::Report(report));
         if self.report_again_at <= now {
             self.report_again_at = now + self.settings.report_again;
         }
@@ -177,13 +177,11 @@ impl FenceDriver {
             self.with_attempt(now, node, |attempt, context| attempt.resume(context));
         }
         if self.report_again_at <= now {
-            let done = self.victims.iter().filter_map(|(node, victim)| match victim {
-                VictimState::Running(_) => None,
-                VictimState::Done { attempt, outcome } => Some((*node, *attempt, outcome.clone())),
-            });
-            for (node, attempt, outcome) in done.collect::<Vec<_>>() {
+            for (node, victim) in &self.victims {
+                let VictimState::Done { attempt, outcome } = victim else { continue };
                 self.report_again_at = now + self.settings.report_again;
-                self.context(now).report(node, attempt, outcome);
+                let (victim, attempt, outcome) = (*node, *attempt, outcome.clone());
+                self.out.push(FenceAction::Report(What::FenceOutcome { victim, attempt, outcome }));
             }
         }
     }

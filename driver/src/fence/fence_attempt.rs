@@ -10,7 +10,7 @@
 use super::attempt::{Attempt, AttemptContext, AttemptEnd, AttemptTarget};
 use super::input::{self, InputError};
 use super::power_cycle::{self, with_action};
-use super::{Purpose, RunEnd, RunId, Silence};
+use super::{Purpose, QUORUM_POLL, RunEnd, RunId, Silence};
 use crate::Moment;
 use belay_config::model::{Device, FenceDevice, FenceEffect};
 use belay_engine::mutant::{self, Mutant};
@@ -197,7 +197,7 @@ impl FenceAttempt {
                 "{} is reset by its own watchdog, since its fence methods failed: {reason}",
                 self.work.victim_name
             );
-            context.tell(AttemptTarget::from(&self.work), Severity::Error, text);
+            context.tell(self.target(), Severity::Error, text);
         }
         self.stage = Some(Stage::WaitsForWatchdog);
         None
@@ -242,15 +242,9 @@ impl FenceAttempt {
                     return None;
                 }
                 None => {
-                    let target = AttemptTarget::from(&self.work);
-                    let run = context.run(
-                        target,
-                        &call.agent,
-                        power_cycle::metadata_arguments(),
-                        METADATA_WITHIN,
-                        Purpose::Metadata,
-                        None,
-                    );
+                    let arguments = power_cycle::metadata_arguments();
+                    let run =
+                        context.run(self.target(), &call.agent, arguments, METADATA_WITHIN, Purpose::Metadata, None);
                     self.stage = Some(Stage::ReadsMetadata(call, run));
                     return None;
                 }
@@ -267,11 +261,10 @@ impl FenceAttempt {
         if self.cancelled {
             return Some(AttemptEnd::Cancelled);
         }
-        let method = self.work.methods.get(self.method);
-        let device = method.and_then(|method| method.devices.get(self.device));
+        let device = self.fence_device().map(|device| device.fence_device.clone()).unwrap_or_default();
         let has_status = !self.configured().is_some_and(FenceDevice::lacks_status);
         if (self.work.may_be_off || self.work.only_ask) && !self.asked && has_status {
-            let purpose = Purpose::Status { device: device.map(|d| d.fence_device.clone()).unwrap_or_default() };
+            let purpose = Purpose::Status { device };
             let arguments = with_action(&call.arguments, power_cycle::STATUS);
             let run = context.run(self.target(), &call.agent, arguments, STATUS_WITHIN, purpose, self.silence(&call));
             self.stage = Some(Stage::Asks(call, run));
@@ -281,10 +274,8 @@ impl FenceAttempt {
             self.stage = Some(Stage::Waits(call, self.may_fence_at));
             return None;
         }
-        let purpose = Purpose::Fence {
-            method: method.map(|method| method.name.clone()).unwrap_or_default(),
-            device: device.map(|device| device.fence_device.clone()).unwrap_or_default(),
-        };
+        let method = self.work.methods.get(self.method).map(|method| method.name.clone()).unwrap_or_default();
+        let purpose = Purpose::Fence { method, device };
         let run =
             context.run(self.target(), &call.agent, call.arguments.clone(), call.within, purpose, self.silence(&call));
         self.stage = Some(Stage::Fences(call, run));
@@ -399,7 +390,8 @@ impl FenceAttempt {
 
 impl Attempt for FenceAttempt {
     fn target(&self) -> AttemptTarget<'_> {
-        AttemptTarget::from(&self.work)
+        let FenceWork { victim, victim_name: name, attempt, .. } = &self.work;
+        AttemptTarget { victim: *victim, name, attempt: *attempt, unfences: false }
     }
 
     fn next(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
@@ -422,15 +414,7 @@ impl Attempt for FenceAttempt {
         if mutant::is(Mutant::FencingGoesOn) {
             return None;
         }
-        match &self.stage {
-            Some(Stage::ReadsMetadata(_, run) | Stage::Asks(_, run) | Stage::Fences(_, run)) => {
-                if !std::mem::replace(&mut self.cancelled, true) {
-                    context.stop(*run);
-                }
-                None
-            }
-            _ => Some(AttemptEnd::Cancelled),
-        }
+        context.cancel(self.run(), &mut self.cancelled)
     }
 
     fn update(&mut self, context: &mut AttemptContext<'_>, work: &FenceWork) -> Option<AttemptEnd> {
@@ -530,19 +514,13 @@ impl Attempt for FenceAttempt {
             (Some(Stage::Fences(..)), RunEnd::Succeeded { .. }) => self.device_succeeded(context),
             (Some(Stage::Fences(..)), RunEnd::Failed { why }) => self.device_failed(context, DeviceError::Failed(why)),
             (Some(Stage::Fences(..)), RunEnd::Cancelled) => Some(AttemptEnd::Cancelled),
+            (Some(Stage::Fences(..)), RunEnd::NotQuorate) if self.cancelled => Some(AttemptEnd::Cancelled),
             (Some(Stage::Fences(call, _)), RunEnd::NotQuorate) => {
-                if self.cancelled {
-                    return Some(AttemptEnd::Cancelled);
-                }
                 if !std::mem::replace(&mut self.reported_wait, true) {
-                    let victim = &self.work.victim_name;
-                    context.tell(
-                        AttemptTarget::from(&self.work),
-                        Severity::Warning,
-                        format!("fencing {victim} waits for quorum"),
-                    );
+                    let text = format!("fencing {} waits for quorum", self.work.victim_name);
+                    context.tell(self.target(), Severity::Warning, text);
                 }
-                self.stage = Some(Stage::Waits(call, context.now + context.settings.quorum_poll));
+                self.stage = Some(Stage::Waits(call, context.now + QUORUM_POLL));
                 None
             }
             (other, _) => {

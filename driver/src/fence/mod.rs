@@ -37,24 +37,21 @@ use belay_proto::history::Severity;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// How often to retry an agent while there is no quorum.
+const QUORUM_POLL: Duration = Duration::from_millis(100);
+
 /// Time limits of the fence driver.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The time limit of an agent, without its own waits and longer timeouts (60 s).
     pub time_limit: Duration,
-    /// How often to retry an agent while there is no quorum (100 ms).
-    pub quorum_poll: Duration,
     /// How often to repeat the report of an outcome while its work is listed (5 s).
     pub report_again: Duration,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self {
-            time_limit: Duration::from_secs(60),
-            quorum_poll: Duration::from_millis(100),
-            report_again: Duration::from_secs(5),
-        }
+        Self { time_limit: Duration::from_secs(60), report_again: Duration::from_secs(5) }
     }
 }
 

@@ -5,7 +5,7 @@ use super::attempt::{Attempt, AttemptContext, AttemptEnd, AttemptTarget};
 use super::fence_attempt::REASON_CHARS;
 use super::input;
 use super::power_cycle::{self, with_action};
-use super::{Purpose, RunEnd, RunId};
+use super::{Purpose, QUORUM_POLL, RunEnd, RunId};
 use crate::Moment;
 use belay_engine::state::work::SwitchOnWork;
 use belay_proto::entry::FenceOutcome;
@@ -39,7 +39,8 @@ impl SwitchOnAttempt {
 
 impl Attempt for SwitchOnAttempt {
     fn target(&self) -> AttemptTarget<'_> {
-        AttemptTarget { unfences: self.unfences, ..AttemptTarget::from(&self.work) }
+        let SwitchOnWork { victim, victim_name: name, attempt, .. } = &self.work;
+        AttemptTarget { victim: *victim, name, attempt: *attempt, unfences: self.unfences }
     }
 
     fn run(&self) -> Option<RunId> {
@@ -47,11 +48,7 @@ impl Attempt for SwitchOnAttempt {
     }
 
     fn cancel(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
-        let Some(run) = self.run else { return Some(AttemptEnd::Cancelled) };
-        if !std::mem::replace(&mut self.cancelled, true) {
-            context.stop(run);
-        }
-        None
+        context.cancel(self.run, &mut self.cancelled)
     }
 
     fn due(&self) -> Option<Moment> {
@@ -75,7 +72,7 @@ impl Attempt for SwitchOnAttempt {
             // The other hosts may be cutting this one off.
             RunEnd::NotQuorate => {
                 self.begun = self.begun.saturating_sub(1);
-                self.waits_until = Some(context.now + context.settings.quorum_poll);
+                self.waits_until = Some(context.now + QUORUM_POLL);
                 return None;
             }
         }
@@ -101,12 +98,9 @@ impl Attempt for SwitchOnAttempt {
                 Ok(arguments) => {
                     let arguments = with_action(&arguments, power_cycle::ON);
                     let within = context.settings.time_limit + input::longer_by(device, fence_device);
-                    let name = device.fence_device.clone();
-                    let purpose = if self.unfences {
-                        Purpose::Unfence { device: name }
-                    } else {
-                        Purpose::SwitchOn { device: name }
-                    };
+                    let device = device.fence_device.clone();
+                    let purpose =
+                        if self.unfences { Purpose::Unfence { device } } else { Purpose::SwitchOn { device } };
                     self.run = Some(context.run(self.target(), &fence_device.agent, arguments, within, purpose, None));
                     return None;
                 }
