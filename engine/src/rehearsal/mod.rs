@@ -17,8 +17,10 @@ mod world;
 
 pub use survival::{Loss, Survival, survival};
 
-use crate::life::{Phase, Wanted};
+use crate::life::Phase;
 use crate::state::State;
+use crate::state::services::record::ServiceRecord;
+use belay_config::Validated;
 use belay_proto::control::Verdict;
 use belay_proto::entry::{Entry, Request, What};
 use belay_proto::history::HistoryEvent;
@@ -94,6 +96,8 @@ pub struct Rehearsal {
     inventories: BTreeMap<NodeId, u64>,
     quorate: bool,
     serial: u64,
+    /// What the engine has recorded since the present event.
+    events: Vec<HistoryEvent>,
 }
 
 impl Rehearsal {
@@ -106,9 +110,7 @@ impl Rehearsal {
         if state.view().is_none() || state.config().is_none() {
             return Err(RehearsalError::NoState);
         }
-        let online: BTreeSet<NodeId> = state.online().collect();
-        let world = World::of(&state);
-        let mut rehearsal = Self { state, world, online, inventories: BTreeMap::new(), quorate: true, serial: 1 };
+        let mut rehearsal = Self::new(state.online().collect(), state);
         // The state already contains the inventories of the members.
         for node in rehearsal.online.clone() {
             if let Some(wanted) = rehearsal.state.assignments(node, Index(u64::MAX)).inventory_wanted
@@ -117,7 +119,8 @@ impl Rehearsal {
                 rehearsal.inventories.insert(node, wanted);
             }
         }
-        rehearsal.play_out(&mut Vec::new());
+        rehearsal.play_out();
+        rehearsal.events = Vec::new();
         Ok(rehearsal)
     }
 
@@ -128,27 +131,19 @@ impl Rehearsal {
     ///
     /// If the configuration is not valid.
     pub fn cold(config: &str, absent: &BTreeSet<NodeId>) -> Result<(Self, Played), RehearsalError> {
-        let reading = belay_config::read("cluster.conf", config);
-        let first = reading.of(belay_config::Severity::Error).next().map(ToString::to_string);
-        let cluster = reading.cluster.ok_or_else(|| RehearsalError::Config(first.unwrap_or_default()))?;
+        let cluster = read(config)?;
         let online = cluster.nodes.keys().copied().filter(|node| !absent.contains(node)).collect();
-        let mut rehearsal = Self {
-            state: State::new(),
-            world: World::default(),
-            online,
-            inventories: BTreeMap::new(),
-            quorate: true,
-            serial: 1,
-        };
-        let mut steps = Vec::new();
-        rehearsal.see(&mut steps);
-        rehearsal.apply(None, What::Config { text: config.to_owned() }, &mut steps);
+        let mut rehearsal = Self::new(online, State::new());
+        rehearsal.see();
+        rehearsal.apply(What::Config { text: config.to_owned() });
         rehearsal.quorate = rehearsal.votes() >= cluster.quorum();
-        if rehearsal.quorate {
-            rehearsal.play_out(&mut steps);
-        }
-        let played = rehearsal.played(steps, Timestamp(0), None);
+        let played = rehearsal.finish(Timestamp(0), None);
         Ok((rehearsal, played))
+    }
+
+    fn new(online: BTreeSet<NodeId>, state: State) -> Self {
+        let world = World::of(&state);
+        Self { state, world, online, inventories: BTreeMap::new(), quorate: true, serial: 1, events: Vec::new() }
     }
 
     /// The present state of the copy.
@@ -169,28 +164,30 @@ impl Rehearsal {
     /// If the event is not possible in this cluster. Then nothing changes.
     pub fn play(&mut self, event: &SimulatedEvent) -> Result<Played, RehearsalError> {
         let began = self.state.time();
-        let mut steps = Vec::new();
         let mut request_id = None;
         match event {
-            SimulatedEvent::Fail(nodes) => self.fail(nodes, &mut steps)?,
-            SimulatedEvent::Join(node) => self.join(*node, &mut steps)?,
-            SimulatedEvent::Request(request) => request_id = self.ask(request, &mut steps),
-            SimulatedEvent::Configure(text) => self.configure(text, &mut steps)?,
+            SimulatedEvent::Fail(nodes) => self.fail(nodes)?,
+            SimulatedEvent::Join(node) => self.join(*node)?,
+            SimulatedEvent::Request(request) => request_id = self.ask(request),
+            SimulatedEvent::Configure(text) => {
+                read(text)?;
+                self.apply(What::Config { text: text.clone() });
+            }
         }
+        Ok(self.finish(began, request_id))
+    }
+
+    /// Plays what follows from an event, and returns what the engine has recorded since it `began`.
+    fn finish(&mut self, began: Timestamp, request: Option<RequestId>) -> Played {
         if self.quorate {
-            self.play_out(&mut steps);
+            self.play_out();
         }
-        let verdict = request_id.and_then(|id| self.state.answer_to(&id).map(|(verdict, _)| verdict.clone()));
-        Ok(self.played(steps, began, verdict))
+        let verdict = request.and_then(|id| self.state.answer_to(&id).map(|(verdict, _)| verdict.clone()));
+        let step = |event: HistoryEvent| Step { after: event.time.since(self.state.date(began)), event };
+        Played { steps: self.events.drain(..).map(step).collect(), verdict, quorate: self.quorate }
     }
 
-    fn played(&self, events: Vec<HistoryEvent>, began: Timestamp, verdict: Option<Verdict>) -> Played {
-        let steps =
-            events.into_iter().map(|event| Step { after: event.time.since(self.state.date(began)), event }).collect();
-        Played { steps, verdict, quorate: self.quorate }
-    }
-
-    fn fail(&mut self, nodes: &BTreeSet<NodeId>, steps: &mut Vec<HistoryEvent>) -> Result<(), RehearsalError> {
+    fn fail(&mut self, nodes: &BTreeSet<NodeId>) -> Result<(), RehearsalError> {
         for node in nodes {
             self.known(*node)?;
             if !self.online.contains(node) {
@@ -199,17 +196,17 @@ impl Rehearsal {
         }
         self.online.retain(|node| !nodes.contains(node));
         nodes.iter().for_each(|node| self.world.lose(*node));
-        self.change_view(steps);
+        self.change_view();
         Ok(())
     }
 
-    fn join(&mut self, node: NodeId, steps: &mut Vec<HistoryEvent>) -> Result<(), RehearsalError> {
+    fn join(&mut self, node: NodeId) -> Result<(), RehearsalError> {
         self.known(node)?;
         if !self.online.insert(node) {
             return Err(RehearsalError::Online(self.state.node_name(node)));
         }
         self.world.boot(node);
-        self.change_view(steps);
+        self.change_view();
         Ok(())
     }
 
@@ -218,32 +215,21 @@ impl Rehearsal {
         if known { Ok(()) } else { Err(RehearsalError::NoMember(node)) }
     }
 
-    fn ask(&mut self, request: &Request, steps: &mut Vec<HistoryEvent>) -> Option<RequestId> {
+    fn ask(&mut self, request: &Request) -> Option<RequestId> {
         self.serial += 1;
         let id: RequestId = format!("rehearsal-{}", self.serial).parse().ok()?;
         if self.quorate {
-            let what = What::Request { id: id.clone(), by: "you".into(), request: request.clone() };
-            self.apply(None, what, steps);
+            self.apply(What::Request { id: id.clone(), by: "you".into(), request: request.clone() });
         }
         Some(id)
     }
 
-    fn configure(&mut self, text: &str, steps: &mut Vec<HistoryEvent>) -> Result<(), RehearsalError> {
-        let reading = belay_config::read("cluster.conf", text);
-        if reading.cluster.is_none() {
-            let first = reading.of(belay_config::Severity::Error).next().map(ToString::to_string);
-            return Err(RehearsalError::Config(first.unwrap_or_default()));
-        }
-        self.apply(None, What::Config { text: text.to_owned() }, steps);
-        Ok(())
-    }
-
     /// The membership changed: apply a new view if the remaining members have quorum.
-    fn change_view(&mut self, steps: &mut Vec<HistoryEvent>) {
+    fn change_view(&mut self) {
         let quorum = self.state.config().map_or(1, |config| config.quorum());
         self.quorate = self.votes() >= quorum;
         if self.quorate {
-            self.see(steps);
+            self.see();
         }
     }
 
@@ -252,27 +238,27 @@ impl Rehearsal {
         self.online.iter().filter_map(|node| config.nodes.get(node)).map(|node| node.votes).sum()
     }
 
-    fn see(&mut self, steps: &mut Vec<HistoryEvent>) {
+    fn see(&mut self) {
         self.serial += 1;
         let view = self.world.view(&self.online, self.serial, &self.state);
-        self.apply(None, What::View(view), steps);
+        self.apply(What::View(view));
     }
 
     /// Continues until no work is left and nothing becomes due.
-    fn play_out(&mut self, steps: &mut Vec<HistoryEvent>) {
+    fn play_out(&mut self) {
         let end = self.state.time() + HORIZON;
         for _ in 0..ROUNDS {
-            if self.work(steps) {
+            if self.work() {
                 continue;
             }
             let Some(due) = self.state.wake_at_or_due().filter(|due| *due <= end) else { return };
             let time = due.max(self.state.time() + Span(1));
-            self.apply(Some(time), What::Tick, steps);
+            self.apply_from(self.first(), time, What::Tick);
         }
     }
 
     /// Carries out the work of every host. Returns whether there was any.
-    fn work(&mut self, steps: &mut Vec<HistoryEvent>) -> bool {
+    fn work(&mut self) -> bool {
         let mut any = false;
         for node in self.online.clone() {
             let assignments = self.state.assignments(node, Index(u64::MAX));
@@ -281,63 +267,52 @@ impl Rehearsal {
             {
                 any = true;
                 for what in self.world.inventories(node, &self.state) {
-                    self.apply_from(node, None, what, steps);
+                    self.apply_from(node, self.state.time(), what);
                 }
             }
             for work in &assignments.work {
                 if let Some(what) = self.world.carry_out(node, work) {
                     any = true;
-                    self.apply_from(node, None, what, steps);
+                    self.apply_from(node, self.state.time(), what);
                 }
             }
         }
         any
     }
 
-    fn apply(&mut self, time: Option<Timestamp>, what: What, steps: &mut Vec<HistoryEvent>) {
-        let from = self.online.first().copied().unwrap_or(NodeId(0));
-        self.apply_from(from, time, what, steps);
+    fn apply(&mut self, what: What) {
+        self.apply_from(self.first(), self.state.time(), what);
     }
 
-    fn apply_from(&mut self, from: NodeId, time: Option<Timestamp>, what: What, steps: &mut Vec<HistoryEvent>) {
-        let time = time.unwrap_or(self.state.time());
-        steps.extend(self.state.apply(&Entry::new(from, time, what)));
+    fn first(&self) -> NodeId {
+        self.online.first().copied().unwrap_or(NodeId(0))
+    }
+
+    fn apply_from(&mut self, from: NodeId, time: Timestamp, what: What) {
+        self.events.extend(self.state.apply(&Entry::new(from, time, what)));
     }
 
     /// The services that should run and would not, each with the reason.
     #[must_use]
     pub fn without_a_place(&self) -> BTreeMap<ServiceName, String> {
-        let services = self
-            .state
-            .services()
-            .filter(|(_, record)| !record.frozen || matches!(record.phase, Phase::EndedFrozen { .. }));
-        let without_host = services.filter_map(|(name, record)| match &record.phase {
-            Phase::Stopped { wanted: Wanted::Now | Wanted::InTurn } => {
-                let reason =
-                    record.waiting.as_ref().map_or("there is no place for it", |waiting| waiting.words()).to_owned();
-                Some((name.clone(), reason))
+        let reason = |record: &ServiceRecord| match &record.phase {
+            phase if record.frozen && !matches!(phase, Phase::EndedFrozen { .. }) => None,
+            phase if phase.needs_host() => {
+                Some(record.waiting.as_ref().map_or("there is no place for it", |waiting| waiting.words()).to_owned())
             }
-            Phase::Failed { at, .. } => {
-                Some((name.clone(), format!("it could not be stopped on {}", self.state.node_name(*at))))
-            }
-            phase if !self.quorate => {
-                let lost = phase.owner().filter(|owner| !self.online.contains(owner))?;
-                let lost = self.state.node_name(lost);
-                Some((name.clone(), format!("it ran on {lost}, and the members that are left make no quorum")))
-            }
-            phase => {
-                let owner = phase.owner().filter(|owner| !self.online.contains(owner))?;
-                Some((name.clone(), self.why_lost_services_wait(owner)))
-            }
-        });
-        without_host.collect()
+            Phase::Failed { at, .. } => Some(format!("it could not be stopped on {}", self.state.node_name(*at))),
+            phase => Some(self.why_lost_services_wait(phase.owner().filter(|owner| !self.online.contains(owner))?)),
+        };
+        self.state.services().filter_map(|(name, record)| Some((name.clone(), reason(record)?))).collect()
     }
 
     /// Why the services of a lost host do not start.
     fn why_lost_services_wait(&self, lost: NodeId) -> String {
         let name = self.state.node_name(lost);
         let no_method = self.state.victims().any(|(node, victim)| node == lost && victim.no_method);
-        if no_method {
+        if !self.quorate {
+            format!("it ran on {name}, and the members that are left make no quorum")
+        } else if no_method {
             format!("{name} has no fence method: make sure that it is off, then: belay ack-fence {name}")
         } else if self.state.disarmed().is_some() {
             format!("it ran on {name}, and the cluster is disarmed")
@@ -351,4 +326,11 @@ impl Rehearsal {
     pub fn places(&self) -> BTreeMap<ServiceName, Option<NodeId>> {
         self.state.services().map(|(name, record)| (name.clone(), record.phase.owner())).collect()
     }
+}
+
+/// The configuration, or its first error.
+fn read(text: &str) -> Result<Validated, RehearsalError> {
+    let reading = belay_config::read("cluster.conf", text);
+    let first = reading.of(belay_config::Severity::Error).next().map(ToString::to_string);
+    reading.cluster.ok_or_else(|| RehearsalError::Config(first.unwrap_or_default()))
 }

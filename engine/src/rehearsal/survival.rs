@@ -72,16 +72,12 @@ pub fn survival(rehearsal: &Rehearsal, count: usize) -> Result<Survival, Rehears
 
 /// All subsets of this size, in ascending order.
 fn subsets(hosts: &[NodeId], count: usize) -> Vec<BTreeSet<NodeId>> {
-    let Some((first, rest)) = hosts.split_first() else {
-        return if count == 0 { vec![BTreeSet::new()] } else { Vec::new() };
-    };
     if count == 0 {
         return vec![BTreeSet::new()];
     }
-    let mut with: Vec<BTreeSet<NodeId>> = subsets(rest, count - 1);
-    with.iter_mut().for_each(|set| {
-        set.insert(*first);
-    });
+    let Some((first, rest)) = hosts.split_first() else { return Vec::new() };
+    let mut with = subsets(rest, count - 1);
+    with.iter_mut().for_each(|set| set.extend([*first]));
     with.extend(subsets(rest, count));
     with
 }

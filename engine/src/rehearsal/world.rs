@@ -25,14 +25,8 @@ impl World {
         let mut world = Self::default();
         for (name, record) in state.services() {
             let mut places: BTreeSet<NodeId> = record.extra_copies.keys().copied().collect();
-            match record.phase {
-                Phase::Started { owner } | Phase::Stopping { owner, .. } => {
-                    places.insert(owner);
-                }
-                Phase::Migrating { from, .. } => {
-                    places.insert(from);
-                }
-                _ => {}
+            if matches!(record.phase, Phase::Started { .. } | Phase::Stopping { .. } | Phase::Migrating { .. }) {
+                places.extend(record.phase.owner());
             }
             world.runs.insert(name.clone(), places);
         }
