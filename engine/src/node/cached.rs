@@ -2,6 +2,7 @@
 
 use super::Node;
 use crate::state::State;
+use belay_proto::Timestamp;
 use belay_proto::ring::Progress;
 
 #[derive(Debug, Default)]
@@ -9,6 +10,8 @@ pub(super) struct Cached {
     /// While the network flaps, many rounds compare the same state, and the winner of each sends it.
     snapshot: Option<(String, Progress)>,
     uses_watchdogs: Option<bool>,
+    /// Acknowledgements are far more frequent than entries.
+    wake: Option<Option<Timestamp>>,
 }
 
 impl Node {
@@ -22,6 +25,11 @@ impl Node {
 
     pub(super) fn uses_watchdogs(&mut self) -> bool {
         *self.cached.uses_watchdogs.get_or_insert_with(|| self.state.uses_watchdogs())
+    }
+
+    /// When the state needs the next tick.
+    pub(super) fn wake_of_state(&mut self) -> Option<Timestamp> {
+        *self.cached.wake.get_or_insert_with(|| self.state.wake_at_or_due())
     }
 
     /// What is wrong with the sets and lists that are updated entry by entry. Debug builds assert the same. The simulator

@@ -13,35 +13,22 @@ use belay_proto::{Index, NodeId};
 use std::collections::BTreeMap;
 
 /// Which members have which entries on disk.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Commit {
-    history: History,
+    pub(super) history: History,
     /// The last entry on this host's disk.
     mine: Index,
     /// The last entry on the disk of each member of the round.
     members: BTreeMap<NodeId, Index>,
     /// The last entry that any of them has on disk. The others may have later ones in memory.
     on_disk: Index,
-    committed: Index,
+    /// The last entry that a majority has on disk.
+    pub(super) committed: Index,
 }
 
 impl Commit {
     pub(super) fn new(persisted: Index) -> Self {
-        Self {
-            history: History::default(),
-            mine: persisted,
-            members: BTreeMap::new(),
-            on_disk: Index(0),
-            committed: Index(0),
-        }
-    }
-
-    pub(super) fn committed(&self) -> Index {
-        self.committed
-    }
-
-    pub(super) fn history(&self) -> History {
-        self.history
+        Self { mine: persisted, ..Self::default() }
     }
 
     /// Whether a member has acknowledged an entry in this round.
@@ -143,7 +130,7 @@ impl Node {
     }
 
     pub(super) fn peer_persisted(&mut self, from: NodeId, round: RoundId, index: Index, on_disk: Option<Index>) {
-        if self.round().and_then(|round| round.id) != Some(round) {
+        if self.sync.round_id() != Some(round) {
             return;
         }
         if let Some(reached) = self.commit.members.get_mut(&from) {
@@ -165,12 +152,7 @@ impl Node {
     }
 
     /// Whether every later quorate view must contain one of these members.
-    pub(super) fn enough(&self, nodes: &[NodeId]) -> bool {
-        self.enough_of(&self.deciding(), nodes)
-    }
-
-    /// The same, for a caller that asks more than once.
-    pub(super) fn enough_of(&self, electorates: &[Electorate], nodes: &[NodeId]) -> bool {
+    pub(super) fn enough(&self, electorates: &[Electorate], nodes: &[NodeId]) -> bool {
         let members = self.sync.members();
         let all = || members.iter().all(|id| nodes.contains(id));
         if electorates.is_empty() {
@@ -218,17 +200,17 @@ mod tests {
     fn an_entry_counts_when_members_with_enough_votes_have_it() {
         let mut commit = commit(&[(1, 9), (2, 7), (3, 0)]);
         commit.count(&[three()], Index(5));
-        assert_eq!(commit.committed(), Index(7));
+        assert_eq!(commit.committed, Index(7));
     }
 
     #[test]
     fn entries_before_the_term_count_only_together_with_its_view() {
         let mut commit = commit(&[(1, 9), (2, 7), (3, 0)]);
         commit.count(&[three()], Index(8));
-        assert_eq!(commit.committed(), Index(0));
+        assert_eq!(commit.committed, Index(0));
         commit.members.insert(NodeId(3), Index(8));
         commit.count(&[three()], Index(8));
-        assert_eq!(commit.committed(), Index(8));
+        assert_eq!(commit.committed, Index(8));
     }
 
     #[test]
@@ -236,18 +218,18 @@ mod tests {
         let mut commit = commit(&[(1, 9), (2, 7), (3, 0)]);
         let node1_decides = electorate("", &[(1, 3), (2, 1), (3, 1)]);
         commit.count(&[node1_decides.clone(), three()], Index(1));
-        assert_eq!(commit.committed(), Index(7));
+        assert_eq!(commit.committed, Index(7));
         commit.count(&[node1_decides], Index(1));
-        assert_eq!(commit.committed(), Index(9));
+        assert_eq!(commit.committed, Index(9));
     }
 
     #[test]
     fn taking_over_a_history_resets_what_counts_as_on_disk() {
         let mut commit = Commit::new(Index(9));
-        let before = commit.history();
+        let before = commit.history;
         commit.taken_over();
-        assert_ne!(commit.history(), before);
-        assert_eq!((commit.mine, commit.committed()), (Index(0), Index(0)));
+        assert_ne!(commit.history, before);
+        assert_eq!((commit.mine, commit.committed), (Index(0), Index(0)));
     }
 
     #[test]
@@ -255,16 +237,16 @@ mod tests {
         let two = electorate(r#"<cman two_node="1" expected_votes="1"/>"#, &[(1, 1), (2, 1)]);
         let mut both = commit(&[(1, 9), (2, 4)]);
         both.count(std::slice::from_ref(&two), Index(1));
-        assert_eq!(both.committed(), Index(4));
+        assert_eq!(both.committed, Index(4));
         let mut alone = commit(&[(1, 9)]);
         alone.count(&[two], Index(1));
-        assert_eq!(alone.committed(), Index(9));
+        assert_eq!(alone.committed, Index(9));
     }
 
     #[test]
     fn a_member_without_votes_does_not_help() {
         let mut with_guest = commit(&[(1, 9), (2, 0), (9, 9)]);
         with_guest.count(&[three()], Index(1));
-        assert_eq!(with_guest.committed(), Index(0));
+        assert_eq!(with_guest.committed, Index(0));
     }
 }

@@ -30,8 +30,8 @@ impl Node {
     /// Hands out the work for corosync once the entries that led to it are committed.
     pub(super) fn maintain_corosync(&mut self) {
         let changed = self.state.corosync_changed();
-        let at = Some((self.commit.history(), changed, self.state.protocol()));
-        if !self.quorate || changed > self.commit.committed() || self.corosync_done.work == at {
+        let at = Some((self.commit.history, changed, self.state.protocol()));
+        if !self.quorate || changed > self.commit.committed || self.corosync_done.work == at {
             return;
         }
         self.corosync_done.work = at;
@@ -106,7 +106,7 @@ impl Node {
         let Some(config) = self.state.config().filter(|_| self.quorate && self.leaving.is_none()) else { return };
         // A host that has just been added may bring the configuration that names it. One that was removed needs the new
         // file: its daemon would join again with the old one.
-        if self.has_written(config.version) && !config.nodes.contains_key(&self.identity.node) {
+        if self.file.version == config.version && !config.nodes.contains_key(&self.identity.node) {
             self.log(Severity::Warning, "this host was removed from the cluster: belayd ends here");
             self.leaving = Some((Departure::Keep, now.mono_ms));
         }

@@ -7,7 +7,7 @@ use belay_config::Validated;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::What;
 use belay_proto::history::Severity;
-use belay_proto::{DefinitionText, Index, ServiceName, Term};
+use belay_proto::{Index, Term};
 
 /// What to do with an edited file.
 const EDITED_HINT: &str =
@@ -17,7 +17,7 @@ const EDITED_HINT: &str =
 #[derive(Debug, Default)]
 pub(super) struct ConfigFile {
     /// The last valid file.
-    version: u64,
+    pub(super) version: u64,
     text: String,
     /// The same, as a model. A member without a state counts votes with it.
     pub(super) config: Option<Validated>,
@@ -25,8 +25,9 @@ pub(super) struct ConfigFile {
     refusal: Option<FileRefusal>,
     /// The version in force that this host was last told to keep.
     kept: u64,
-    /// An administrator has changed the file since it was last read.
-    edited: bool,
+    /// An administrator has changed the file since it was last read. An editor may not have finished with it, so it is not
+    /// offered to the cluster.
+    pub(super) edited: bool,
 }
 
 impl FileRefusal {
@@ -87,7 +88,7 @@ impl Node {
             return;
         };
         let (text, configured) = self.state.config_in_force();
-        if self.quorate && configured <= self.commit.committed() {
+        if self.quorate && configured <= self.commit.committed {
             let text = text.to_owned();
             self.file.kept = version;
             // An administrator may be about to correct a file with errors. It is replaced when the cluster has a newer version.
@@ -97,26 +98,17 @@ impl Node {
         }
     }
 
-    /// Whether `cluster.conf` on this host has this version.
-    pub(super) fn has_written(&self, version: u64) -> bool {
-        self.file.version == version
-    }
-
     /// Keeps the new definitions of VMs on this host once they are committed.
     pub(super) fn keep_definitions(&mut self) {
-        let changed = (self.commit.history(), self.state.definitions_changed());
-        if changed == self.kept_definitions || !self.quorate || changed.1 > self.commit.committed() {
+        let changed = (self.commit.history, self.state.definitions_changed());
+        if changed == self.kept_definitions || !self.quorate || changed.1 > self.commit.committed {
             return;
         }
         // Another history may have other versions with the same numbers.
         let since = if changed.0 == self.kept_definitions.0 { self.kept_definitions.1 } else { Index(0) };
-        let newer = self.state.definitions_since(since);
-        let keep = |(vm, version, text): (&ServiceName, u64, &DefinitionText)| Action::KeepDefinition {
-            vm: vm.clone(),
-            version,
-            text: text.clone(),
-        };
-        self.actions.extend(newer.map(keep));
+        for (vm, version, text) in self.state.definitions_since(since) {
+            self.actions.push(Action::KeepDefinition { vm: vm.clone(), version, text: text.clone() });
+        }
         self.kept_definitions = changed;
     }
 
@@ -126,22 +118,14 @@ impl Node {
         &self.file.text
     }
 
-    /// The file differs from what was last read there, or does not any more. An editor may not have finished with it, so it is
-    /// not offered to the cluster.
-    pub(super) fn file_edited(&mut self, edited: bool) {
-        self.file.edited = edited;
-    }
-
     /// What the status of this host says about its file.
     pub(super) fn file_alarm(&self) -> Option<Alarm> {
         let refusal =
             self.file.refusal.as_ref().map(|refusal| (AlarmKind::ConfigRefused, refusal.words(self.state.config())));
-        let edited = self
-            .file
-            .edited
-            .then(|| format!("cluster.conf was edited on this host and is not in force: {EDITED_HINT}"));
+        let edited = || format!("cluster.conf was edited on this host and is not in force: {EDITED_HINT}");
         let edit = |text| (AlarmKind::ConfigEdited, text);
-        let (kind, text) = edited.map(edit).or(refusal).or_else(|| self.ignored_edit().map(edit))?;
+        let (kind, text) =
+            self.file.edited.then(edited).map(edit).or(refusal).or_else(|| self.ignored_edit().map(edit))?;
         Some(self.own_alarm(kind, text))
     }
 

@@ -78,7 +78,7 @@ pub(super) fn too_large_for_older_members(content: &impl Serialize, protocol: Pr
 impl Node {
     /// Sends an entry, in parts if it is large and all members can read them.
     pub(super) fn send_entry(&mut self, entry: Entry) {
-        let round = self.round().and_then(|round| round.id).filter(|_| self.state.protocol() >= Protocol::TRUST);
+        let round = self.sync.round_id().filter(|_| self.state.protocol() >= Protocol::TRUST);
         if let Some(round) = round
             && let Ok(json) = serde_json::to_string(&entry)
             && json.len() > PART_BYTES

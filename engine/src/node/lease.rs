@@ -30,7 +30,7 @@ const SIGN_MS: u64 = 500;
 /// What this host knows about signs of life.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    due_ms: u64,
+    pub(super) due_ms: u64,
     /// The last sign from each member.
     heard: BTreeMap<NodeId, LifeSign>,
     /// The newest sign of this host that each member has repeated.
@@ -42,10 +42,6 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    pub(super) fn due_ms(&self) -> u64 {
-        self.due_ms
-    }
-
     /// Whether this host may feed its watchdog now.
     fn is_proven(&self, now: Now) -> bool {
         self.proven_ms > now.mono_ms.saturating_sub(FED_WITHIN.0)
@@ -58,7 +54,7 @@ impl Node {
     pub(super) fn guide_watchdog(&mut self, now: Now) {
         let Some(record) = self.state.node(self.identity.node) else { return };
         let (asked, wanted, armed) = (record.watchdog.asked, record.watchdog.wanted, record.watchdog.timeout.is_some());
-        let known = asked <= self.commit.committed();
+        let known = asked <= self.commit.committed;
         let again = wanted && !armed && now.mono_ms >= self.lease.due_ms;
         let early = wanted && !self.lease.is_proven(now);
         if asked == Index(0) || !known || early || self.lease.passed_on == Some(asked) && !again {
@@ -74,7 +70,7 @@ impl Node {
     /// Whether others may still rely on this host's watchdog.
     pub(super) fn has_watchdog(&self) -> bool {
         let record = self.state.node(self.identity.node);
-        record.is_some_and(|record| record.watchdog.wanted || record.watchdog.asked > self.commit.committed())
+        record.is_some_and(|record| record.watchdog.wanted || record.watchdog.asked > self.commit.committed)
     }
 
     /// The state of a host that is left out may not show that its watchdog is armed.
@@ -91,7 +87,7 @@ impl Node {
         if !self.gives_signs() {
             return;
         }
-        let committed = self.commit.committed();
+        let committed = self.commit.committed;
         let counted_on = |(node, sign): &(&NodeId, &LifeSign)| {
             self.state.node(**node).is_some_and(|record| {
                 let known = record.last_event.is_some_and(|event| event.index <= committed);
@@ -123,7 +119,7 @@ impl Node {
         let deciding = self.deciding();
         // Without a state, this host cannot know that it is a majority alone.
         let least = if deciding.is_empty() { 2 } else { 1 };
-        let majority = (least..=nodes.len()).find(|count| self.enough_of(&deciding, &nodes[..*count]));
+        let majority = (least..=nodes.len()).find(|count| self.enough(&deciding, &nodes[..*count]));
         let proven = majority.and_then(|count| repeated.get(count - 1)).map_or(0, |(at, _)| *at);
         let proven = if mutant::is(Mutant::FedWithoutProof) { now.mono_ms } else { proven };
         if proven > self.lease.proven_ms {

@@ -16,12 +16,16 @@ const LEAVE_UNHEARD_AFTER_MS: u64 = 5000;
 /// Corosync may be silent for 30 s while it waits for a quorum device.
 const STANDS_STILL_MS: u64 = 40_000;
 
-/// What a host that shuts down does by itself.
+/// How far this host is with leaving, and what it does by itself when it shuts down.
 #[derive(Debug, Default)]
 pub(super) struct HostShutdown {
     /// The entry for which it has asked the operating system to power off.
     obeyed: Option<Index>,
     began_ms: Option<u64>,
+    /// When this host announces again that it leaves, if the state does not say so.
+    leave_due_ms: u64,
+    /// Since when nothing keeps this host from leaving.
+    may_leave_ms: Option<u64>,
     /// The stops that it has ordered without quorum.
     stops: Vec<Work>,
     /// The stops that have ended, and whether each service is gone. A driver does not repeat them.
@@ -44,7 +48,7 @@ impl Node {
     /// The whole cluster shuts down, and its services have stopped. The other hosts may take the quorum away at any moment.
     pub(super) fn power_off_if_told(&mut self) {
         let told = self.state.told_to_power_off(self.identity.node, &self.identity.boot);
-        if told.is_some_and(|told| told <= self.commit.committed()) && self.shutdown.obeyed != told {
+        if told.is_some_and(|told| told <= self.commit.committed) && self.shutdown.obeyed != told {
             self.shutdown.obeyed = told;
             self.actions.push(Action::PowerOff);
         }
@@ -71,15 +75,15 @@ impl Node {
         let me = self.identity.node;
         let announced = self.state.node(me).is_some_and(|node| node.standing == Standing::Leaving { how });
         let ready = self.quorate && announced && self.state.may_leave(me);
-        self.may_leave_ms = ready.then(|| self.may_leave_ms.unwrap_or(now.mono_ms));
+        self.shutdown.may_leave_ms = ready.then(|| self.shutdown.may_leave_ms.unwrap_or(now.mono_ms));
         // Others may be about to restart, and would fence a host whose announcement they have not stored.
         let known_to_all = self.has_announced() && !self.has_watchdog();
         let known = |since| known_to_all || now.mono_ms.saturating_sub(since) > LEAVE_UNHEARD_AFTER_MS;
-        if alone || self.may_leave_ms.is_some_and(known) {
+        if alone || self.shutdown.may_leave_ms.is_some_and(known) {
             self.left = true;
             self.actions.push(Action::LeaveRing);
-        } else if self.quorate && !announced && now.mono_ms >= self.leave_due_ms {
-            self.leave_due_ms = now.mono_ms + HEARTBEAT_MS;
+        } else if self.quorate && !announced && now.mono_ms >= self.shutdown.leave_due_ms {
+            self.shutdown.leave_due_ms = now.mono_ms + HEARTBEAT_MS;
             self.send(now, What::Leave { how });
         }
     }
@@ -88,7 +92,7 @@ impl Node {
     #[must_use]
     pub fn has_announced(&self) -> bool {
         let last = self.state.node(self.identity.node).and_then(|node| node.last_event);
-        last.is_some_and(|event| event.index <= self.commit.committed())
+        last.is_some_and(|event| event.index <= self.commit.committed)
     }
 
     /// Orders the stops whose turn it is. Returns whether this host has to wait for any.

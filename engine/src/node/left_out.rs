@@ -69,7 +69,7 @@ impl Node {
 
     /// Builds with only the first protocol do not say that they cannot read the state. They answer the round, and fall silent.
     pub(super) fn may_be_unable_to_read(&self, node: NodeId) -> bool {
-        let newest = self.round().and_then(|round| round.hellos.get(&node)).map(|hello| hello.software.newest);
+        let newest = self.sync.round().and_then(|round| round.hellos.get(&node)).map(|hello| hello.software.newest);
         let is_older = newest == Some(Protocol::FIRST) && self.identity.software.newest > Protocol::FIRST;
         is_older && !self.commit.has_acknowledged(node)
     }

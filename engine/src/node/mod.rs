@@ -39,7 +39,7 @@ use crate::state::State;
 pub use crate::state::config::FileRefusal;
 use crate::work::Assignments;
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::control::{DefinitionReply, Disarmed, FoundDefinition, Phase, Rights, Status, Verdict, WhyReply};
+use belay_proto::control::{DefinitionReply, Disarmed, FoundDefinition, Phase, Rights, Status};
 use belay_proto::entry::{Departure, Entry};
 use belay_proto::history::Severity;
 use belay_proto::ring::{RingId, RingMessage, RoundId};
@@ -53,10 +53,10 @@ use lease::Lease;
 use leaving::HostShutdown;
 use proposals::Proposals;
 use ring_stop::RingStop;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 pub use step::{Action, Event, History, Identity, Now, PersistRecord};
-use sync::{Round, Sync};
-use waiting::WaitingRequests;
+use sync::Sync;
+use waiting::WaitingRequest;
 
 /// How often a member sends a heartbeat.
 pub const HEARTBEAT_MS: u64 = 1000;
@@ -78,7 +78,7 @@ pub struct Node {
     proposals: Proposals,
     /// Requests whose clients wait at this host.
     waiters: BTreeSet<RequestId>,
-    waiting: WaitingRequests,
+    waiting: VecDeque<WaitingRequest>,
     /// The last message of the quorum service.
     ring_quorum: Option<(RingId, bool)>,
     quorate: bool,
@@ -111,10 +111,6 @@ pub struct Node {
     promised_on_disk: Term,
     /// Set when the daemon is told to end, with the last moment at which it had quorum since then.
     leaving: Option<(Departure, u64)>,
-    /// When this host announces again that it leaves, if the state does not say so.
-    leave_due_ms: u64,
-    /// Since when nothing keeps this host from leaving.
-    may_leave_ms: Option<u64>,
     left: bool,
     shutdown: HostShutdown,
     /// Corosync waits until this host has announced its absence.
@@ -131,8 +127,6 @@ pub struct Node {
     votes_told: Option<(Term, Index)>,
     assigned: Option<Assignments>,
     assigned_for: Option<(Index, Index)>,
-    /// When the state needs the next tick, and the state for which this was computed.
-    wake: Option<((History, Index), Option<Timestamp>)>,
     actions: Vec<Action>,
 }
 
@@ -150,7 +144,7 @@ impl Node {
             cached: Cached::default(),
             sync: Sync::Out,
             waiters: BTreeSet::new(),
-            waiting: WaitingRequests::default(),
+            waiting: VecDeque::new(),
             ring_quorum: None,
             quorate: false,
             acting: false,
@@ -167,8 +161,6 @@ impl Node {
             newer_store: None,
             unreadable_state: None,
             leaving: None,
-            may_leave_ms: None,
-            leave_due_ms: 0,
             left: false,
             shutdown: HostShutdown::default(),
             ring_stop: None,
@@ -181,7 +173,6 @@ impl Node {
             votes_told: None,
             assigned: None,
             assigned_for: None,
-            wake: None,
             actions: Vec::new(),
             identity,
             state,
@@ -217,13 +208,13 @@ impl Node {
     /// The current history, to label what the store writes.
     #[must_use]
     pub fn history(&self) -> History {
-        self.commit.history()
+        self.commit.history
     }
 
     /// The last entry that a majority has on disk.
     #[must_use]
     pub fn committed(&self) -> Index {
-        self.commit.committed()
+        self.commit.committed
     }
 
     /// Handles one event and returns the actions for the caller.
@@ -233,10 +224,7 @@ impl Node {
             Event::RingMessage { from, message } => self.ring_message(now, from, message),
             Event::Unreadable { from, reason } => self.cannot_read(now, from, &reason),
             Event::RingQuorum { ring, quorate } => self.quorum_reported(now, ring, quorate),
-            Event::RingDown { reason } => {
-                self.ring_stop = None;
-                self.ring_down(&reason);
-            }
+            Event::RingDown { reason } => self.ring_down(&reason),
             Event::Persisted { history, index } => self.persisted(now, history, index),
             Event::MarkedIncomplete => self.marked_incomplete(now),
             Event::Promised(term) => {
@@ -248,7 +236,7 @@ impl Node {
             Event::Report(what) => self.report(now, what),
             Event::ConfigFile { version, text } => self.file_changed(version, text),
             Event::ConfigFileRefused(refusal) => self.file_refused(refusal),
-            Event::ConfigFileEdited(edited) => self.file_edited(edited),
+            Event::ConfigFileEdited(edited) => self.file.edited = edited,
             Event::Timer => {}
             Event::RingStops => self.ring_stops(now),
             Event::Leave { how } => self.leaving = Some((how, now.mono_ms)),
@@ -337,7 +325,7 @@ impl Node {
             self.anchor = (now.mono_ms, self.state.time());
         }
         let record = PersistRecord {
-            history: self.commit.history(),
+            history: self.commit.history,
             index: self.state.index(),
             term: self.state.term(),
             chain: self.state.chain(),
@@ -354,27 +342,20 @@ impl Node {
     fn give_up_if_told(&mut self) {
         let record = self.state.node(self.identity.node).filter(|_| self.quorate);
         let decided = record.and_then(|record| record.hanging_storage.gives_up());
-        if decided.is_some_and(|decided| decided <= self.commit.committed()) {
+        if decided.is_some_and(|decided| decided <= self.commit.committed) {
             self.actions.push(Action::GiveUp);
         }
     }
 
     /// Gives clients the answers that are committed.
     fn answer_waiters(&mut self) {
-        let committed = self.commit.committed();
-        let answered: Vec<(RequestId, Verdict)> = self
-            .waiters
-            .iter()
-            .filter_map(|id| {
-                let (verdict, at) = self.state.answer_to(id)?;
-                let safe = at <= committed || mutant::is(Mutant::AnswerBeforeMajority);
-                safe.then(|| (id.clone(), verdict.clone()))
-            })
-            .collect();
-        for (id, verdict) in answered {
-            self.waiters.remove(&id);
-            self.actions.push(Action::Reply { id, verdict });
-        }
+        let committed = self.commit.committed;
+        self.waiters.retain(|id| {
+            let answer = self.state.answer_to(id);
+            let safe = answer.filter(|(_, at)| *at <= committed || mutant::is(Mutant::AnswerBeforeMajority));
+            self.actions.extend(safe.map(|(verdict, _)| Action::Reply { id: id.clone(), verdict: verdict.clone() }));
+            safe.is_none()
+        });
         self.answer_forgotten();
     }
 
@@ -383,13 +364,10 @@ impl Node {
         if !self.waiters.is_empty() {
             self.answer_waiters();
         }
-        let committed = self.commit.committed();
+        let committed = self.commit.committed;
         // After taking over a snapshot, nothing counts as committed until a majority has this term's view. A list made
         // now would lack the work that drivers are doing, and they would begin it again when it returns.
-        if committed < self.opened && !mutant::is(Mutant::FormerTermCounts) {
-            return;
-        }
-        if !self.quorate {
+        if !self.quorate || committed < self.opened && !mutant::is(Mutant::FormerTermCounts) {
             return;
         }
         let key = (self.state.index(), committed);
@@ -402,7 +380,7 @@ impl Node {
                 self.actions.push(Action::Assign(assigned.clone()));
             }
         }
-        let withdrawn = self.round().is_some_and(|round| self.ring_quorum == Some((round.ring, false)));
+        let withdrawn = self.sync.round().is_some_and(|round| self.ring_quorum == Some((round.ring, false)));
         if !self.acting && !withdrawn {
             self.acting = true;
             self.actions.push(Action::Quorate(true));
@@ -439,13 +417,12 @@ impl Node {
     pub fn status(&self, now: Now) -> Status {
         let state = &self.state;
         let alarms = self.alarms(now);
-        let present: Vec<NodeId> = self.sync.members().to_vec();
         let mut members = state.member_statuses(self.identity.node);
         for member in &mut members {
             // The state contains the members of the last quorate view. Without quorum, only the ring knows the present
             // ones.
             if !self.quorate {
-                member.online = present.contains(&member.id);
+                member.online = self.sync.members().contains(&member.id);
             }
             if let Some(words) = self.shutdown.words().filter(|_| member.local) {
                 member.detail = words;
@@ -459,7 +436,7 @@ impl Node {
             quorate: self.quorate,
             term: state.term(),
             index: state.index(),
-            committed: self.commit.committed(),
+            committed: self.commit.committed,
             time: state.date(self.clock(now)),
             age_ms: now.mono_ms.saturating_sub(self.last_ring_ms),
             locked: state.locked(),
@@ -503,12 +480,6 @@ impl Node {
         kind.alarm(text).on([config.map_or_else(|| self.state.node_name(me), |config| config.node_name(me))])
     }
 
-    /// How a service got into its state.
-    #[must_use]
-    pub fn why(&self, service: &ServiceName) -> Option<WhyReply> {
-        self.state.why(service)
-    }
-
     /// The definition of a VM; none if there is no such service.
     #[must_use]
     pub fn definition(&self, vm: &ServiceName) -> Option<DefinitionReply> {
@@ -522,9 +493,5 @@ impl Node {
         });
         let (version, text) = (definition.version, definition.text.clone());
         Some(DefinitionReply { version, text, found: found.collect() })
-    }
-
-    fn round(&self) -> Option<&Round> {
-        self.sync.round()
     }
 }

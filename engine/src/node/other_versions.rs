@@ -20,7 +20,7 @@ impl Node {
 
     /// The living hosts that still have the first release, whether their daemons run or not.
     pub(super) fn hosts_to_upgrade(&self) -> impl Iterator<Item = NodeId> {
-        let silent = self.round().into_iter().flat_map(|round| {
+        let silent = self.sync.round().into_iter().flat_map(|round| {
             round.hosts.iter().filter(|id| !round.hellos.contains_key(id) && !round.cannot_follow.contains_key(id))
         });
         silent.copied().filter(|id| *id != self.identity.node && self.state.awaits_upgrade_of(*id))

@@ -18,6 +18,9 @@ const UNCONFIRMED_MAX: usize = 20_000;
 /// A request about the power of hosts that the ring has not delivered in this time is not proposed again.
 const POWER_REQUESTS_LAST_MS: u64 = 60_000;
 
+/// The answer to a request that members with an older build of Belay could not read.
+const UNREADABLE: &str = "Belay is older on some hosts, and cannot read this: upgrade it there first";
+
 /// Proposals that the ring has not delivered yet.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
@@ -100,17 +103,6 @@ fn is_about_power(request: &Request) -> bool {
         request,
         ClusterRequest::ShutDown {} | ClusterRequest::Fence { .. } | ClusterRequest::AcknowledgeFence { .. }
     )
-}
-
-/// The answer to a request that members with an older build of Belay could not read.
-fn unreadable(request: &Request, protocol: Protocol) -> (Code, String) {
-    match request.service().filter(|service| service.since() > protocol) {
-        // The configuration cannot have it either.
-        Some(service) => (Code::NoService, format!("there is no service {service}")),
-        None => {
-            (Code::Invalid, "Belay is older on some hosts, and cannot read this: upgrade it there first".to_owned())
-        }
-    }
 }
 
 impl Node {
@@ -201,25 +193,24 @@ impl Node {
         // The next quorate view may have a newer protocol.
         let protocol = if self.quorate { self.state.protocol() } else { Protocol::TRUST };
         if let Some(reason) = too_large(&request, protocol) {
-            self.actions.push(Action::Reply { id, verdict: Verdict { code: Code::Invalid, reason, owner: None } });
-            return;
+            return self.refuse(id, Code::Invalid, reason);
         }
         if !self.quorate {
-            self.wait_for_quorum(now, id, by, request);
-            return;
+            return self.wait_for_quorum(now, id, by, request);
         }
-        let refusal = if let Some(reason) = self.disk_trouble.as_ref().filter(|_| self.in_memory.is_none()) {
-            Some((Code::Failure, format!("this host cannot write its store, so it takes no requests: {reason}")))
-        } else if self.leaving.is_some() {
-            Some((Code::Again, "this host is leaving; ask another one".to_owned()))
-        } else if request.since() > self.state.protocol() {
-            Some(unreadable(&request, self.state.protocol()))
-        } else {
-            None
-        };
-        if let Some((code, reason)) = refusal {
-            self.actions.push(Action::Reply { id, verdict: Verdict { code, reason, owner: None } });
-            return;
+        if let Some(reason) = self.disk_trouble.as_ref().filter(|_| self.in_memory.is_none()) {
+            let reason = format!("this host cannot write its store, so it takes no requests: {reason}");
+            return self.refuse(id, Code::Failure, reason);
+        }
+        if self.leaving.is_some() {
+            return self.refuse(id, Code::Again, "this host is leaving; ask another one");
+        }
+        if request.since() > protocol {
+            return match request.service().filter(|service| service.since() > protocol) {
+                // The configuration cannot have it either.
+                Some(service) => self.refuse(id, Code::NoService, format!("there is no service {service}")),
+                None => self.refuse(id, Code::Invalid, UNREADABLE),
+            };
         }
         if let Some(service) = request.service_mut() {
             *service = self.state.called(service);
@@ -229,6 +220,11 @@ impl Node {
             self.proposals.about_power.insert(id.clone(), now.mono_ms);
         }
         self.propose(now, What::Request { id, by, request });
+    }
+
+    /// Answers a request that has no effect.
+    pub(super) fn refuse(&mut self, id: RequestId, code: Code, reason: impl Into<String>) {
+        self.actions.push(Action::Reply { id, verdict: Verdict { code, reason: reason.into(), owner: None } });
     }
 
     /// Answers requests that were applied in a history that did not win. No state contains them any more, so their
@@ -250,24 +246,9 @@ impl Node {
         let forgotten: Vec<RequestId> = unknown.into_iter().filter(|id| !on_its_way.contains(*id)).cloned().collect();
         for id in forgotten {
             self.waiters.remove(&id);
-            let reason =
-                "the cluster lost it when two separated sides met again; repeat it if it still applies".to_owned();
-            self.actions.push(Action::Reply { id, verdict: Verdict { code: Code::Again, reason, owner: None } });
+            let reason = "the cluster lost it when two separated sides met again; repeat it if it still applies";
+            self.refuse(id, Code::Again, reason);
         }
-    }
-
-    /// When the state needs the next tick. Cached, because only entries change it, and acknowledgements are far more
-    /// frequent.
-    fn wake_of_state(&mut self) -> Option<belay_proto::Timestamp> {
-        let key = (self.commit.history(), self.state.index());
-        if let Some((of, at)) = self.wake
-            && of == key
-        {
-            return at;
-        }
-        let at = self.state.wake_at_or_due();
-        self.wake = Some((key, at));
-        at
     }
 
     /// Sends heartbeats and ticks, and reports silent members.
@@ -283,10 +264,10 @@ impl Node {
             self.probe_store(now);
         }
         self.give_sign(now);
-        let refusal = self.waiting.due_ms().filter(|_| !self.quorate);
+        let refusal = self.refusal_due_ms().filter(|_| !self.quorate);
         let mut wake = refusal.map_or(self.heartbeat_due_ms, |due| due.min(self.heartbeat_due_ms));
         if self.gives_signs() {
-            wake = wake.min(self.lease.due_ms());
+            wake = wake.min(self.lease.due_ms);
         }
         if self.quorate
             && let Some(at) = self.wake_of_state()

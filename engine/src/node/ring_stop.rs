@@ -48,7 +48,7 @@ impl Node {
             return;
         }
         let term = self.state.term();
-        let committed = self.commit.committed();
+        let committed = self.commit.committed;
         let known = self.quorate && stop.announced.is_some_and(|(of, index)| of == term && index <= committed);
         // A daemon that leaves has announced its absence already.
         let over = self.leaving.is_some() || now.mono_ms.saturating_sub(stop.since_ms) > AGREE_WITHIN_MS;

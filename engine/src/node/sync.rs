@@ -35,7 +35,7 @@ pub(super) enum Sync {
 }
 
 /// One round, or the wait for it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Round {
     pub(super) ring: RingId,
     pub(super) ring_members: Vec<NodeId>,
@@ -66,23 +66,9 @@ pub(super) struct Round {
 
 impl Round {
     pub(super) fn new(now: Now, ring: RingId, ring_members: Vec<NodeId>, hosts: Vec<NodeId>) -> Self {
-        Self {
-            ring,
-            members: ring_members.clone(),
-            hosts,
-            id: None,
-            opened_ms: now.mono_ms,
-            hellos: BTreeMap::new(),
-            awaiting: None,
-            partial_entries: BTreeMap::new(),
-            heard: ring_members.iter().map(|id| (*id, now.mono_ms)).collect(),
-            trouble: None,
-            quorate_proposed: false,
-            term: Term::default(),
-            promises: Vec::new(),
-            cannot_follow: BTreeMap::new(),
-            ring_members,
-        }
+        let heard = ring_members.iter().map(|id| (*id, now.mono_ms)).collect();
+        let members = ring_members.clone();
+        Self { ring, ring_members, members, hosts, opened_ms: now.mono_ms, heard, ..Self::default() }
     }
 
     pub(super) fn is_silent(&self, now: Now, node: NodeId) -> bool {
@@ -103,6 +89,10 @@ impl Sync {
             Self::Out => None,
             Self::Syncing(round) | Self::Joined(round) | Self::LeftOut(round) => Some(round),
         }
+    }
+
+    pub(super) fn round_id(&self) -> Option<RoundId> {
+        self.round()?.id
     }
 
     pub(super) fn round_mut(&mut self) -> Option<&mut Round> {
@@ -172,7 +162,7 @@ impl Node {
     pub(super) fn ring_down(&mut self, reason: &str) {
         self.stop_working();
         self.sync = Sync::Out;
-        self.ring_quorum = None;
+        (self.ring_quorum, self.ring_stop) = (None, None);
         self.log(Severity::Warning, format!("the ring is down, waiting for it: {reason}"));
     }
 
@@ -250,14 +240,13 @@ impl Node {
         let behind = |member: &NodeId| round.hellos.get(member).is_some_and(|hello| hello.progress != best);
         let me_behind = behind(&self.identity.node);
         let others_behind = round.members.iter().any(behind);
-        let members = round.members.clone();
+        self.commit.new_round(&round.members);
         round.term = Self::next_term(&round, best);
         let term = round.term;
         if me_behind {
             round.awaiting = Some(Awaiting::default());
         }
         self.sync = Sync::Joined(round);
-        self.commit.new_round(&members);
         if winner == self.identity.node && others_behind {
             self.send_snapshot(id);
         }
@@ -300,10 +289,7 @@ impl Node {
     }
 
     pub(super) fn snapshot_part(&mut self, now: Now, part: SnapshotPart) {
-        let Some(round) = self.sync.joined_mut() else { return };
-        if round.id != Some(part.round) {
-            return;
-        }
+        let Some(round) = self.sync.joined_mut().filter(|round| round.id == Some(part.round)) else { return };
         let Some(awaiting) = &mut round.awaiting else { return };
         let parts = part.parts as usize;
         awaiting.parts.insert(part.part, part.data);
@@ -352,13 +338,13 @@ impl Node {
         }
         let (index, term, json) = (self.state.index(), self.state.term(), self.state.snapshot());
         let events = self.state.remembered().cloned().collect();
-        self.actions.push(Action::PersistSnapshot { history: self.commit.history(), index, term, json, events });
+        self.actions.push(Action::PersistSnapshot { history: self.commit.history, index, term, json, events });
     }
 
     pub(super) fn ring_quorum_says(&mut self, now: Now, ring: RingId, quorate: bool) {
         self.ring_quorum = Some((ring, quorate));
-        let lost = self.round().is_some_and(|round| round.ring == ring) && !quorate && self.quorate;
-        if let (true, Some(id)) = (lost, self.round().and_then(|round| round.id)) {
+        let lost = self.sync.round().is_some_and(|round| round.ring == ring) && !quorate && self.quorate;
+        if let (true, Some(id)) = (lost, self.sync.round_id()) {
             // Stop at once. The message then tells all members in order.
             self.acting = false;
             self.actions.push(Action::Quorate(false));
@@ -418,13 +404,12 @@ impl Node {
         }
         if let Some(id) = round.id {
             round.quorate_proposed = true;
-            let term = round.term;
-            self.actions.push(Action::Propose(RingMessage::Quorate { round: id, term, time }));
+            self.actions.push(Action::Propose(RingMessage::Quorate { round: id, term: round.term, time }));
         }
     }
 
     pub(super) fn lost_quorum(&mut self, now: Now, id: RoundId) {
-        if self.round().and_then(|round| round.id) == Some(id) && self.quorate {
+        if self.sync.round_id() == Some(id) && self.quorate {
             self.stop_working();
             self.log(Severity::Critical, "quorum is lost: nothing is started, moved or fenced");
             let Some(round) = self.sync.joined_mut() else { return };
@@ -438,14 +423,13 @@ impl Node {
     }
 
     pub(super) fn became_quorate(&mut self, now: Now, from: NodeId, (id, term): (RoundId, Term), time: Timestamp) {
-        let quorate = self.quorate;
         let Some(round) = self.sync.joined_mut() else { return };
-        if round.id != Some(id) || round.term != term || quorate {
+        if round.id != Some(id) || round.term != term || self.quorate {
             return;
         }
         round.promises.push((from, time));
         let promised: Vec<NodeId> = round.promises.iter().map(|(node, _)| *node).collect();
-        if self.members_suffice(None) && self.enough(&promised) {
+        if self.members_suffice(None) && self.enough(&self.deciding(), &promised) {
             self.open_term(now, id);
         }
     }

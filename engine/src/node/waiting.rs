@@ -7,11 +7,9 @@
 //! The state keeps a limited number of answers. Of thousands of requests at once, it would drop the first answers before a majority
 //! has them on disk, and their clients would be told to repeat what was carried out. So a host proposes only some at a time.
 
-use super::{Action, Node, Now};
-use belay_proto::control::Verdict;
+use super::{Node, Now};
 use belay_proto::entry::Request;
 use belay_proto::{Code, RequestId};
-use std::collections::VecDeque;
 
 /// How long a request waits for the next quorate view before it is refused.
 const QUORUM_WITHIN_MS: u64 = 3000;
@@ -19,28 +17,23 @@ const QUORUM_WITHIN_MS: u64 = 3000;
 /// How many requests of one host may be proposed and not committed.
 const UNDER_WAY_MAX: usize = 128;
 
-#[derive(Debug, Default)]
-pub(super) struct WaitingRequests(VecDeque<WaitingRequest>);
-
 #[derive(Debug)]
-struct WaitingRequest {
+pub(super) struct WaitingRequest {
     id: RequestId,
     by: String,
     request: Request,
     refused_at_ms: u64,
 }
 
-impl WaitingRequests {
-    /// When the first request is refused. All wait for the same time, so this is the oldest one.
-    pub(super) fn due_ms(&self) -> Option<u64> {
-        self.0.front().map(|waiting| waiting.refused_at_ms)
-    }
-}
-
 impl Node {
+    /// When the first request is refused. All wait for the same time, so this is the oldest one.
+    pub(super) fn refusal_due_ms(&self) -> Option<u64> {
+        self.waiting.front().map(|waiting| waiting.refused_at_ms)
+    }
+
     /// A client sends a request.
     pub(super) fn receive(&mut self, now: Now, id: RequestId, by: String, request: Request) {
-        let is_next = self.waiting.0.is_empty() && self.has_turn();
+        let is_next = self.waiting.is_empty() && self.has_turn();
         if is_next || self.leaving.is_some() || self.state.knows_request(&id) {
             self.submit(now, id, by, request);
         } else {
@@ -57,25 +50,25 @@ impl Node {
             return self.refuse_without_quorum(id);
         }
         // A client may send its request again over a new connection. One answer is for both.
-        if !self.waiting.0.iter().any(|waiting| waiting.id == id) {
+        if !self.waiting.iter().any(|waiting| waiting.id == id) {
             let refused_at_ms = now.mono_ms.saturating_add(QUORUM_WITHIN_MS);
-            self.waiting.0.push_back(WaitingRequest { id, by, request, refused_at_ms });
+            self.waiting.push_back(WaitingRequest { id, by, request, refused_at_ms });
         }
     }
 
     /// Submits the waiting requests if there is quorum now, and refuses those that have waited too long.
     pub(super) fn review_waiting(&mut self, now: Now) {
         if self.quorate {
-            while !self.waiting.0.is_empty()
+            while !self.waiting.is_empty()
                 && self.has_turn()
-                && let Some(WaitingRequest { id, by, request, .. }) = self.waiting.0.pop_front()
+                && let Some(WaitingRequest { id, by, request, .. }) = self.waiting.pop_front()
             {
                 self.submit(now, id, by, request);
             }
             return;
         }
-        while self.waiting.due_ms().is_some_and(|due| due <= now.mono_ms) {
-            let Some(WaitingRequest { id, .. }) = self.waiting.0.pop_front() else { return };
+        while self.refusal_due_ms().is_some_and(|due| due <= now.mono_ms) {
+            let Some(WaitingRequest { id, .. }) = self.waiting.pop_front() else { return };
             // Another member may have proposed it for the same client, and this host has taken over the state since. Then
             // the cluster's answer counts.
             if self.state.knows_request(&id) {
@@ -87,7 +80,6 @@ impl Node {
     }
 
     fn refuse_without_quorum(&mut self, id: RequestId) {
-        let reason = "this host is not in a quorate view".to_owned();
-        self.actions.push(Action::Reply { id, verdict: Verdict { code: Code::Quorum, reason, owner: None } });
+        self.refuse(id, Code::Quorum, "this host is not in a quorate view");
     }
 }

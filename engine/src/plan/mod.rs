@@ -30,9 +30,9 @@ mod switch_on;
 mod unfencing;
 mod watchdogs;
 
+use crate::mutant::{self, Mutant};
 use crate::state::State;
 use crate::state::decision::Draft;
-use crate::mutant::{self, Mutant};
 use belay_proto::{Protocol, Timestamp};
 
 /// One kind of decision.

@@ -94,7 +94,7 @@ impl ClusterUnderTest for Player<'_> {
     fn chain(&self, service: &ServiceName) -> Vec<String> {
         let ids = self.sim.ids();
         let node = ids.iter().find_map(|id| self.sim.daemon(*id).filter(|daemon| daemon.node.quorate()));
-        let why = node.and_then(|daemon| daemon.node.why(service));
+        let why = node.and_then(|daemon| daemon.node.state().why(service));
         why.map(|why| why.chain.into_iter().map(|event| event.text).collect()).unwrap_or_default()
     }
 
