@@ -276,8 +276,8 @@ mod tests {
     #[test]
     fn a_message_of_a_newer_protocol_is_refused_with_its_number() {
         let mut bytes = RingMessage::Persisted { round: RoundId::default(), index: Index(1), on_disk: None }.encode();
-        bytes[1] = 9;
-        assert!(matches!(RingMessage::decode(&bytes), Err(RingMessageError::Newer(Protocol(9)))));
+        bytes[1] = 99;
+        assert!(matches!(RingMessage::decode(&bytes), Err(RingMessageError::Newer(Protocol(99)))));
     }
 
     proptest! {

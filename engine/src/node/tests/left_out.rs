@@ -23,13 +23,13 @@ fn a_host_that_does_not_know_the_protocol_of_the_others_takes_no_part_and_says_w
     host.deliver();
     let mut hello = hello_of_peer(round, host.node.state(), Term(9));
     hello.progress.term = Term(9);
-    (hello.protocol, hello.software.newest) = (Protocol(9), Protocol(9));
+    (hello.protocol, hello.software.newest) = (Protocol(99), Protocol(99));
     host.hear(PEER, RingMessage::Hello(hello));
     host.step(Event::RingQuorum { ring: ring(3), quorate: true });
     host.deliver();
     assert!(!host.node.quorate() && host.node.is_left_out());
     let status = host.node.status(Now { mono_ms: 0, wall: Timestamp(1000) });
-    assert!(status.alarms[0].contains("does not know protocol 9"), "{:?}", status.alarms);
+    assert!(status.alarms[0].contains("does not know protocol 99"), "{:?}", status.alarms);
 }
 
 fn alarms(host: &TestHost) -> String {
