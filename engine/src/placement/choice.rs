@@ -69,8 +69,21 @@ impl Obstacle {
 
     /// Whether the host is available and in the service's domain, but other services leave no room for this one.
     pub fn is_about_room(self) -> bool {
-        use Obstacle::{Apart, Exclusive, Memory, NotEmpty, Together, Vcpus};
-        matches!(self, NotEmpty | Exclusive | Together(_) | Apart(_) | Memory { .. } | Vcpus { .. })
+        match self {
+            Self::NotEmpty
+            | Self::Exclusive
+            | Self::Together(_)
+            | Self::Apart(_)
+            | Self::Memory { .. }
+            | Self::Vcpus { .. } => true,
+            Self::Offline
+            | Self::NotReady
+            | Self::CutOff
+            | Self::Mode(_)
+            | Self::Domain
+            | Self::Suspect(_)
+            | Self::Tried => false,
+        }
     }
 }
 
