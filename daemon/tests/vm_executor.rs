@@ -5,7 +5,7 @@
 
 mod executor;
 
-use belay_engine::state::work::{ServiceWork, WorkKind};
+use belay_engine::work::{ServiceWork, WorkKind};
 use belay_proto::{ServiceState, Span};
 use belayd::executor::agent::AgentSettings;
 use executor::{Host, migration, vm, work_on};

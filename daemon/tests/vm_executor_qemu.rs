@@ -8,7 +8,7 @@ mod executor;
 #[path = "executor/qemu.rs"]
 mod qemu;
 
-use belay_engine::state::work::{ServiceWork, WorkKind};
+use belay_engine::work::{ServiceWork, WorkKind};
 use belay_proto::ServiceState;
 use belayd::executor::agent::AgentSettings;
 use executor::{Host, PATIENCE, vm, work_on};

@@ -96,12 +96,22 @@ pub struct Status {
     pub services: Vec<ServiceStatus>,
     /// The texts of the alarms, for older clients.
     pub alarms: Vec<String>,
-    /// What needs an administrator, most urgent first. An older daemon sends only `alarms`.
+    /// What needs an administrator, most urgent first. An older daemon sends none: read [`Status::all_alarms`].
     #[serde(default)]
     pub alarm_details: Vec<Alarm>,
     /// What the caller may do.
     #[serde(default)]
     pub rights: Rights,
+}
+
+impl Status {
+    /// The alarms, most urgent first. Those of an older daemon have only a text.
+    #[must_use]
+    pub fn all_alarms(&self) -> Vec<Alarm> {
+        let texts = self.alarms.iter().skip(self.alarm_details.len());
+        let unnamed = texts.map(|text| Alarm { text: text.clone(), ..Alarm::default() });
+        self.alarm_details.iter().cloned().chain(unnamed).collect()
+    }
 }
 
 /// What a client of the control interface may do.

@@ -1,7 +1,7 @@
 //! Tells libvirt's hook which VMs Belay protects, and on which host each may start without Belay.
 
 use crate::hook::{HookError, HookFiles};
-use belay_engine::state::work::Assigned;
+use belay_engine::work::Assigned;
 use belay_proto::hook::TEST;
 use belay_proto::text::{clean, word};
 use belay_proto::{NodeId, ServiceName, ServiceState};

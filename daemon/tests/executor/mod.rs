@@ -3,7 +3,7 @@
 #![allow(missing_docs, unreachable_pub, dead_code)]
 
 use belay_config::model::{Definition, Policy, Service, ServiceKind, Vm};
-use belay_engine::state::work::{Assigned, Assignments, ServiceWork, Work, WorkKind};
+use belay_engine::work::{Assigned, Assignments, ServiceWork, Work, WorkKind};
 use belay_proto::belongings::Belongings;
 use belay_proto::entry::What;
 use belay_proto::{Index, NodeId, OwnershipEpoch, ServiceName, ServiceState, Span};

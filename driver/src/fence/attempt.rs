@@ -3,7 +3,7 @@
 use super::{FenceAction, Purpose, Run, RunEnd, RunId, Settings, Silence};
 use crate::Moment;
 use belay_engine::mutant::{self, Mutant};
-use belay_engine::state::work::FenceWork;
+use belay_engine::work::FenceWork;
 use belay_proto::NodeId;
 use belay_proto::entry::{FenceOutcome, SignOfLife, What};
 use belay_proto::history::Severity;

@@ -7,7 +7,7 @@ use super::attempt::{AttemptContext, AttemptTarget};
 use super::power_cycle::{STATUS, lacks_status, metadata_arguments, with_action};
 use super::{FenceAction, Purpose, RunEnd, RunId, input};
 use crate::Moment;
-use belay_engine::state::work::{DeviceOrder, DeviceTarget};
+use belay_engine::work::{DeviceOrder, DeviceTarget};
 use belay_proto::entry::{DeviceProblem, What};
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -14,7 +14,7 @@ use super::{Purpose, QUORUM_POLL, RunEnd, RunId, Silence};
 use crate::Moment;
 use belay_config::model::{Device, FenceDevice, FenceEffect};
 use belay_engine::mutant::{self, Mutant};
-use belay_engine::state::work::FenceWork;
+use belay_engine::work::FenceWork;
 use belay_proto::entry::{FenceOutcome, SignOfLife};
 use belay_proto::history::Severity;
 use std::time::Duration;

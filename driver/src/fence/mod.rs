@@ -30,7 +30,7 @@ pub use input::text as input_text;
 #[doc(hidden)] // For the fuzz targets.
 pub use power_cycle::default_action_in_metadata;
 
-use belay_engine::state::work::{Assignments, DeviceOrder, FenceWork, SwitchOnWork, WorkKind};
+use belay_engine::work::{Assignments, DeviceOrder, FenceWork, SwitchOnWork, WorkKind};
 use belay_proto::NodeId;
 use belay_proto::entry::What;
 use belay_proto::history::Severity;

@@ -7,7 +7,7 @@ use super::input;
 use super::power_cycle::{self, with_action};
 use super::{Purpose, QUORUM_POLL, RunEnd, RunId};
 use crate::Moment;
-use belay_engine::state::work::SwitchOnWork;
+use belay_engine::work::SwitchOnWork;
 use belay_proto::entry::FenceOutcome;
 
 #[derive(Debug)]

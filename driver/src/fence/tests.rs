@@ -3,7 +3,7 @@ mod proof;
 use super::*;
 use crate::Moment;
 use belay_config::model::{Device, FenceDevice, Method};
-use belay_engine::state::work::{DeviceOrder, DeviceTarget};
+use belay_engine::work::{DeviceOrder, DeviceTarget};
 use belay_proto::entry::{DeviceProblem, FenceOutcome, SignOfLife};
 use proptest::prelude::*;
 use std::collections::BTreeSet;

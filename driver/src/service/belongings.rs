@@ -9,7 +9,7 @@
 //! A report leaves before the one that the VM has stopped, so its next host gets what it had at its end.
 
 use super::job::{may_have_worked, shorten};
-use belay_engine::state::work::{Assigned, AssignedBelongings, Assignments};
+use belay_engine::work::{Assigned, AssignedBelongings, Assignments};
 use belay_proto::agent::{Answer, CallKind, Fault};
 use belay_proto::belongings::{Carried, Part};
 use belay_proto::entry::What;

@@ -13,7 +13,7 @@
 use super::job::may_have_worked;
 use crate::Moment;
 use belay_config::definition::{VmDefinition, differ_only_in_disks, known_disks, with_cpu_of, with_known_disks};
-use belay_engine::state::work::{Assigned, AssignedDefinition, Assignments};
+use belay_engine::work::{Assigned, AssignedDefinition, Assignments};
 use belay_proto::agent::{Answer, CallKind, DomainDefinition, Fault};
 use belay_proto::disks::KnownDisks;
 use belay_proto::entry::What;

@@ -10,7 +10,7 @@ use super::monitor::{DomainMonitor, uri_of};
 use super::slots::Slots;
 use super::{Call, CallId, NoticeKind, Question, Reply, ServiceAction, ServiceEvent, Settings};
 use crate::Moment;
-use belay_engine::state::work::{Assigned, Assignments};
+use belay_engine::work::{Assigned, Assignments};
 use belay_proto::agent::{AgentEvent, CallKind};
 use belay_proto::{OwnershipEpoch, ServiceName};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -27,7 +27,7 @@ pub use job::{Kind, WorkId};
 pub use settings::Settings;
 
 use belay_config::model::ServiceKind;
-use belay_engine::state::work::Assignments;
+use belay_engine::work::Assignments;
 use belay_proto::ServiceName;
 use belay_proto::agent::{AgentEvent, Answer, CallKind, Domain, Fault, FaultKind};
 use belay_proto::entry::What;

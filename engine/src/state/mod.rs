@@ -47,7 +47,6 @@ pub mod services;
 pub(crate) mod shutdown;
 pub mod snapshot;
 mod split;
-pub use crate::work;
 mod switches;
 #[cfg(test)]
 mod two_hosts;

@@ -4,7 +4,7 @@ use crate::cluster::{Cluster, conf, vm};
 use belay_engine::life::{Phase, Wanted};
 use belay_engine::state::State;
 use belay_engine::state::services::record::ServiceRecord;
-use belay_engine::state::work::Assignments;
+use belay_engine::work::Assignments;
 use belay_proto::entry::{Entry, ServiceRequest, What};
 use belay_proto::{NodeId, ServiceName};
 use proptest::prelude::*;

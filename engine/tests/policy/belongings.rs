@@ -1,7 +1,7 @@
 //! What belongs to a VM follows it: TPM, UEFI variables, snapshots and checkpoints.
 
 use crate::cluster::{Cluster, ONE, THREE, TWO, a};
-use belay_engine::state::work::{AssignedBelongings, WorkKind};
+use belay_engine::work::{AssignedBelongings, WorkKind};
 use belay_proto::NodeId;
 use belay_proto::belongings::{Belongings, Carried, Part};
 use belay_proto::entry::{ClusterRequest, GoneReason, Seen, ServiceRequest, What, WorkOutcome};

@@ -3,7 +3,7 @@
 use crate::cluster::{Cluster, ONE, THREE, TWO, a};
 use belay_config::definition::with_known_disks;
 use belay_engine::state::State;
-use belay_engine::state::work::{Assigned, AssignedDefinition, WorkKind};
+use belay_engine::work::{Assigned, AssignedDefinition, WorkKind};
 use belay_proto::control::Verdict;
 use belay_proto::disks::{DiskFacts, KnownDisk, KnownDisks};
 use belay_proto::entry::{ClusterRequest, ServiceRequest, What, WorkOutcome};

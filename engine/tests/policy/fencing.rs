@@ -1,7 +1,7 @@
 //! Who fences a lost host, and when.
 
 use crate::cluster::{Cluster, ONE, THREE, TWO, a};
-use belay_engine::state::work::{FenceWork, WorkKind};
+use belay_engine::work::{FenceWork, WorkKind};
 use belay_proto::NodeId;
 use belay_proto::entry::{ClusterRequest, FenceOutcome, ServiceRequest, SignOfLife, What, WorkOutcome};
 

@@ -3,7 +3,7 @@
 use crate::cluster::{Cluster, ONE, THREE, TWO, a};
 use belay_engine::life::Phase;
 use belay_engine::state::membership::record::Standing;
-use belay_engine::state::work::{Assignments, WorkKind};
+use belay_engine::work::{Assignments, WorkKind};
 use belay_proto::entry::{Departure, FenceOutcome, What};
 use belay_proto::{ClusterRequest, Index, NodeId, Span};
 

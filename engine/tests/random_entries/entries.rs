@@ -5,7 +5,7 @@
 
 use super::written::{Dice, NONSENSE, file};
 use belay_engine::state::State;
-use belay_engine::state::work::WorkKind;
+use belay_engine::work::WorkKind;
 use belay_proto::DefinitionText;
 use belay_proto::belongings::{Carried, Part};
 use belay_proto::check::{Finding, FindingKind, Found};

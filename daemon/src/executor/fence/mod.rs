@@ -22,7 +22,7 @@ use super::clock::Clock;
 use crate::ring::QuorumProbe;
 use crate::ring::corosync::Links;
 use belay_driver::fence::{self, FenceAction, FenceDriver, FenceEvent, RunEnd, RunId, Task, Wanted};
-use belay_engine::state::work::{Assignments, DeviceOrder};
+use belay_engine::work::{Assignments, DeviceOrder};
 use belay_proto::NodeId;
 use belay_proto::entry::{SignOfLife, What};
 use belay_proto::history::Severity;

@@ -2,8 +2,8 @@ mod real_agents;
 
 use super::*;
 use belay_config::model::{Device, FenceDevice, Method};
-use belay_engine::state::work::Work;
-use belay_engine::state::work::{FenceWork, SwitchOnWork, WorkKind};
+use belay_engine::work::Work;
+use belay_engine::work::{FenceWork, SwitchOnWork, WorkKind};
 use belay_proto::Index;
 use belay_proto::NodeId;
 use belay_proto::entry::FenceOutcome;

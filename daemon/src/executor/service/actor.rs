@@ -10,7 +10,7 @@ use crate::host::HostChecks;
 use crate::ring::QuorumProbe;
 use belay_config::model::ServiceKind;
 use belay_driver::service::{Call, CallId, Question, Reply, ServiceAction, ServiceDriver, ServiceEvent};
-use belay_engine::state::work::Assignments;
+use belay_engine::work::Assignments;
 use belay_proto::agent::{CallKind, Fault, FaultKind};
 use belay_proto::entry::What;
 use std::collections::BTreeMap;

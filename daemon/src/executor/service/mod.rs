@@ -19,7 +19,7 @@ mod definition;
 use super::agent::AgentSettings;
 use crate::hook::HookFiles;
 use belay_driver::service::Settings;
-use belay_engine::state::work::Assignments;
+use belay_engine::work::Assignments;
 use belay_proto::BootId;
 use belay_proto::agent::{Answer, CallKind, DomainDefinition, Fault, FaultKind, Objections};
 use belay_proto::control::ValidateParameters;

@@ -1,7 +1,7 @@
 //! When the success of an agent is a proof, and agents that do not switch the power.
 
 use super::*;
-use belay_engine::state::work::Doubts;
+use belay_engine::work::Doubts;
 use belay_proto::Span;
 
 fn in_ring(methods: &[&[(&str, &str)]]) -> FenceWork {

@@ -11,7 +11,7 @@ use crate::Moment;
 use belay_config::definition::VmDefinition;
 use belay_config::model::ServiceKind;
 use belay_engine::placement::permits;
-use belay_engine::state::work::CheckOrder;
+use belay_engine::work::CheckOrder;
 use belay_proto::ServiceName;
 use belay_proto::agent::{Answer, CallKind, Fault};
 use belay_proto::check::{Finding, FindingKind, Found};

@@ -3,7 +3,7 @@
 use crate::service::job::{Target, target_uri};
 use belay_config::corosync;
 use belay_config::model::{Node, Vm};
-use belay_engine::state::work::CheckOrder;
+use belay_engine::work::CheckOrder;
 use belay_proto::agent::{MigrationTarget, OtherHost};
 use std::collections::BTreeSet;
 

@@ -16,7 +16,7 @@ pub(super) use migrate::target_uri;
 use super::{CallId, Reply};
 use crate::Moment;
 use belay_config::model::Service;
-use belay_engine::state::work::{Assigned, Work, WorkKind};
+use belay_engine::work::{Assigned, Work, WorkKind};
 use belay_proto::agent::{Fault, FaultKind};
 use belay_proto::belongings::Belongings;
 use belay_proto::entry::WorkOutcome;

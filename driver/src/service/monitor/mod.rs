@@ -27,7 +27,7 @@ use super::job::EndedJob;
 use super::{Listing, NoticeKind, Settings};
 use crate::Moment;
 use belay_config::definition::VmDefinition;
-use belay_engine::state::work::{Assigned, Assignments};
+use belay_engine::work::{Assigned, Assignments};
 use belay_proto::agent::{AgentEvent, Domain, DomainState, Fault};
 use belay_proto::entry::{GoneReason, Seen, What, WorkOutcome};
 use belay_proto::{OwnershipEpoch, ServiceName};

@@ -14,7 +14,7 @@
 
 use super::DomainMonitor;
 use crate::Moment;
-use belay_engine::state::work::Assigned;
+use belay_engine::work::Assigned;
 use belay_proto::OwnershipEpoch;
 use belay_proto::agent::{Answer, Domain, DomainState, Fault};
 use belay_proto::entry::Seen;

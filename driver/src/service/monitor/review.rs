@@ -4,7 +4,7 @@ use super::hypervisor::{Leaves, Outage};
 use super::pauses::Guest;
 use super::{DomainMonitor, managed, observation, service_of, uri_of, why_gone};
 use crate::Moment;
-use belay_engine::state::work::Assigned;
+use belay_engine::work::Assigned;
 use belay_proto::agent::{AgentEvent, Domain, DomainState};
 use belay_proto::entry::{GoneReason, Seen};
 use belay_proto::{OwnershipEpoch, ServiceState};

@@ -1,7 +1,7 @@
 //! The checks whether VMs can run on this host.
 
 use super::*;
-use belay_engine::state::work::CheckOrder;
+use belay_engine::work::CheckOrder;
 use belay_proto::check::{Finding, FindingKind, Found};
 use std::sync::Arc;
 

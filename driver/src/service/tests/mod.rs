@@ -3,7 +3,7 @@
 use super::*;
 use crate::Moment;
 use belay_config::model::{Policy, Service, ServiceKind, Vm};
-use belay_engine::state::work::{Assigned, ServiceWork, Work, WorkKind};
+use belay_engine::work::{Assigned, ServiceWork, Work, WorkKind};
 use belay_proto::belongings::{Belongings, Carried, Part};
 use belay_proto::entry::WorkOutcome;
 use belay_proto::{Index, NodeId, OwnershipEpoch, ServiceState, Span};

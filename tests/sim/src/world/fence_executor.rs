@@ -6,7 +6,7 @@ use crate::sim::{DaemonEvent, Sim, SimEvent, WorldEvent};
 use crate::world::storage::is_about_storage;
 use belay_driver::Moment;
 use belay_driver::fence::{FenceAction, FenceDriver, FenceEvent, Purpose, Run, RunEnd, RunId, Settings, wanted};
-use belay_engine::state::work::Assignments;
+use belay_engine::work::Assignments;
 use belay_proto::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -8,7 +8,7 @@
 use crate::requests::is_about_power;
 use crate::sim::{Daemon, DaemonEvent, Host, Sim, SimEvent, WorldEvent};
 use belay_engine::node::Event;
-use belay_engine::state::work::{Work, WorkKind};
+use belay_engine::work::{Work, WorkKind};
 use belay_proto::entry::{Entry, What};
 use belay_proto::ring::{RingId, RingMessage};
 use belay_proto::{NodeId, Since};

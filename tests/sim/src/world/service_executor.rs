@@ -12,7 +12,7 @@ use belay_driver::Moment;
 use belay_driver::service::{
     Call, CallId, Kind, NoticeKind, Question, Reply, ServiceAction, ServiceDriver, ServiceEvent, Settings,
 };
-use belay_engine::state::work::Assignments;
+use belay_engine::work::Assignments;
 use belay_proto::agent::{AgentEvent, Answer, CallKind, Fault, FaultKind};
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::{BootId, HostFacts, NodeId, Size};

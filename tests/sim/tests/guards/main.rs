@@ -11,7 +11,7 @@ mod services;
 use belay_engine::mutant::{self, Mutant};
 use belay_engine::state::State;
 use belay_engine::state::guard::{Invariant, Tripped};
-use belay_engine::state::work::WorkKind;
+use belay_engine::work::WorkKind;
 use belay_proto::alarm::AlarmKind;
 use belay_proto::history::{EventKind, HistoryEvent, Severity};
 use belay_proto::{Index, NodeId};

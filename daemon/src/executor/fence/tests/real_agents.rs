@@ -1,7 +1,7 @@
 //! Agents of the package fence-agents that differ from a power switch.
 
 use super::*;
-use belay_engine::state::work::DeviceTarget;
+use belay_engine::work::DeviceTarget;
 
 fn with(mut work: FenceWork, agent: &str, arguments: &[(&str, &str)]) -> FenceWork {
     work.devices.get_mut(agent).unwrap().arguments = pairs(arguments);
