@@ -15,18 +15,21 @@ pub(super) const PLAN: Plan = Plan { run, due: never };
 
 fn run(draft: &mut Draft<'_>) {
     for (name, to) in followers(draft.overview()) {
-        if draft.service(&name).is_some_and(|record| record.moves.follows != to || to.is_some() && !record.misplaced) {
+        let Some(record) = draft.service(&name) else { continue };
+        let breaks_anew = to.is_some() && !record.misplaced && !keeps_rules(draft.overview(), &name, record);
+        if record.moves.follows != to || breaks_anew {
             draft.decide(Decision::Service(name, ServiceOrder::Follow { to }), Cause::Before);
         }
     }
     let overview = draft.overview();
-    let right = overview.services.under_review().filter(|(name, record)| {
-        let is_idle = matches!(record.phase, Phase::Disabled | Phase::Stopped { .. });
-        record.misplaced && (is_idle || overview.broken_by(name, record).is_none())
-    });
+    let right = overview.services.under_review().filter(|(name, r)| r.misplaced && keeps_rules(overview, name, r));
     for name in right.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
         draft.decide(Decision::Service(name, ServiceOrder::KeepsRules), Cause::Before);
     }
+}
+
+fn keeps_rules(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord) -> bool {
+    matches!(record.phase, Phase::Disabled | Phase::Stopped { .. }) || overview.broken_by(name, record).is_none()
 }
 
 /// The services that may have to follow their group, each with the host to which it has to go.
