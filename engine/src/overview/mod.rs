@@ -57,7 +57,7 @@ impl<'a> Overview<'a> {
 
     /// The memory and CPUs that a host offers: from the configuration, else as the host reported; `None` if unknown.
     pub(crate) fn capacity(self, node: NodeId) -> (Option<u64>, Option<u32>) {
-        let configured = self.context.cluster().and_then(|config| config.nodes.get(&node));
+        let configured = self.context.host(node);
         let facts = self.membership.get(node).and_then(|record| record.facts);
         let memory = configured.and_then(|node| node.memory_mib).or(facts.map(|facts| facts.memory_mib));
         let cpus = configured.and_then(|node| node.cpus).or(facts.map(|facts| facts.cpus));

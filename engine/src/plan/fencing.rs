@@ -45,8 +45,8 @@ fn due(state: &State) -> Option<Timestamp> {
 }
 
 fn next_step(state: &State, node: NodeId, victim: &Victim, fencers: &[NodeId]) -> Option<HostOrder> {
-    let config = state.overview().context.cluster();
-    let has_methods = config.and_then(|config| config.nodes.get(&node)).is_some_and(|node| !node.methods.is_empty());
+    let Overview { context, membership, .. } = state.overview();
+    let has_methods = context.host(node).is_some_and(|node| !node.methods.is_empty());
     if !has_methods && state.node(node).is_none_or(|record| record.watchdog.timeout.is_none()) {
         return (!victim.no_method || victim.attempt.is_some()).then_some(HostOrder::CannotFence);
     }
@@ -56,20 +56,19 @@ fn next_step(state: &State, node: NodeId, victim: &Victim, fencers: &[NodeId]) -
         return victim.attempt.as_ref().map(|_| HostOrder::WaitForDevice);
     }
     // Its daemon alone cannot fence this host.
-    let may_run = state.overview().membership.standing(node) == Some(&Standing::Lost { host_alive: false });
+    let may_run = membership.standing(node) == Some(&Standing::Lost { host_alive: false });
     let is_first = state.fencing().attempts(node).saturating_add(1) == victim.first_attempt;
     let yields = may_run && is_first && !state.fencing().is_asked_for(node) && survivor(state.overview()) == Some(node);
-    let head_start = config.map(|config| config.fence_daemon.survivor_delay).filter(|_| yields);
+    let head_start = context.cluster().map(|config| config.fence_daemon.survivor_delay).filter(|_| yields);
     Some(HostOrder::Fence { by, head_start })
 }
 
 /// Whether another member fences a victim with one of the devices of this one. A device may allow one session only.
 /// The driver of one member takes turns.
 fn device_is_in_use(state: &State, node: NodeId, by: NodeId) -> bool {
-    let Some(config) = state.overview().context.cluster() else { return false };
     let elsewhere = |victim: &Victim| victim.attempt.as_ref().is_some_and(|attempt| attempt.by != by);
     let mut busy = state.victims().filter(|(id, victim)| *id != node && elsewhere(victim));
-    let devices = |id: NodeId| config.nodes.get(&id).into_iter().flat_map(Node::fence_devices);
+    let devices = |id: NodeId| state.overview().context.host(id).into_iter().flat_map(Node::fence_devices);
     busy.any(|(id, _)| devices(id).any(|device| devices(node).any(|own| own == device)))
 }
 

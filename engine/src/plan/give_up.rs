@@ -45,7 +45,7 @@ fn reason(state: &State, id: NodeId, record: &NodeRecord) -> Option<HostOrder> {
         return None;
     }
     let rest: Vec<NodeId> = membership.online().into_iter().filter(|other| *other != id).collect();
-    let methods = &context.cluster()?.nodes.get(&id)?.methods;
+    let methods = &context.host(id)?.methods;
     let has_method = methods.iter().any(|method| !state.fencing().is_wrong(id, method));
     let can_be_proven_down = record.watchdog.timeout.is_some()
         || has_method && state.fencing().unusable(state.overview(), id, methods).is_none();

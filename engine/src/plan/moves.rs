@@ -193,9 +193,9 @@ fn target(
     let mut probe = ServiceRecord { search, size: record.size, ..ServiceRecord::new(record.phase.clone()) };
     probe.moves.follows = record.moves.follows.filter(|_| wanted.why == MoveReason::Follow);
     let (probe, companions) = overview.wanted_with_group(name, &probe, policy, wanted.from);
-    let if_all_fit = |to: NodeId| match input.splits(&probe, &companions, to) {
-        true => wait(Code::Depend, "no host has room for it and for those that must run with it".into()),
-        false => Ok(to),
+    let if_all_fit = |to: NodeId| {
+        let too_small = "no host has room for it and for those that must run with it";
+        if input.splits(&probe, &companions, to) { wait(Code::Depend, too_small.into()) } else { Ok(to) }
     };
     if let (Some(to), MoveReason::Follow | MoveReason::Asked | MoveReason::Home) = (wanted.to, wanted.why) {
         // The administrator, the service's home or its group names this target, so Belay tries no other.

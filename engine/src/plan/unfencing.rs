@@ -34,10 +34,9 @@ fn due(state: &State) -> Option<Timestamp> {
 
 fn has_free_devices(state: &State, node: NodeId) -> bool {
     let Overview { context, membership, .. } = state.overview();
-    let configured = |id: NodeId| context.cluster()?.nodes.get(&id);
     let unfencing = membership.iter().filter(|(_, record)| record.storage.is_tried());
-    let unfencing = unfencing.filter_map(|(id, _)| configured(id)).flat_map(|other| &other.unfence);
-    let fenced = state.victims().filter(|(_, victim)| victim.attempt.is_some()).filter_map(|(id, _)| configured(id));
+    let unfencing = unfencing.filter_map(|(id, _)| context.host(id)).flat_map(|other| &other.unfence);
+    let fenced = state.victims().filter(|(_, victim)| victim.attempt.is_some()).filter_map(|(id, _)| context.host(id));
     let mut busy = unfencing.map(|used| used.fence_device.as_str()).chain(fenced.flat_map(|host| host.fence_devices()));
-    configured(node).is_some_and(|own| !busy.any(|device| own.opens_with(device)))
+    context.host(node).is_some_and(|own| !busy.any(|device| own.opens_with(device)))
 }

@@ -53,7 +53,7 @@ fn member_status(state: &State, id: NodeId, record: &NodeRecord, me: NodeId, use
         name: context.node_name(id),
         online: record.in_view(),
         local: id == me,
-        configured: context.cluster().is_some_and(|config| config.nodes.contains_key(&id)),
+        configured: context.host(id).is_some(),
         state: record.standing.shown(),
         mode: record.mode,
         since: Some(state.date(record.since)),

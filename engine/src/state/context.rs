@@ -7,7 +7,7 @@ use super::shutdown::Shutdown;
 use crate::mutant::{self, Mutant};
 use crate::placement::{Rules, permits};
 use belay_config::Validated;
-use belay_config::model::{Abilities, Cluster, Placement, Policy};
+use belay_config::model::{Abilities, Cluster, Node, Placement, Policy};
 use belay_proto::control::Disarmed;
 use belay_proto::history::{EventId, HistoryEvent};
 use belay_proto::{Index, NodeId, Protocol, ServiceName, Timestamp};
@@ -94,6 +94,11 @@ impl Context {
         &self.rules
     }
 
+    /// A host as the configuration has it.
+    pub(crate) fn host(&self, id: NodeId) -> Option<&Node> {
+        self.cluster()?.nodes.get(&id)
+    }
+
     /// The policy of a service.
     pub(crate) fn policy(&self, name: &ServiceName) -> Option<&Policy> {
         self.cluster()?.policy(name)
@@ -141,8 +146,7 @@ impl Context {
 
     /// Where the other hosts reach a host.
     pub(crate) fn node_address(&self, id: NodeId) -> String {
-        let node = self.cluster().and_then(|config| config.nodes.get(&id));
-        node.map(belay_config::corosync::address).unwrap_or_default().to_owned()
+        self.host(id).map(belay_config::corosync::address).unwrap_or_default().to_owned()
     }
 
     /// Records an event that is not about one service.

@@ -119,7 +119,7 @@ impl State {
 
     /// A host reports its file.
     pub(super) fn apply_corosync_file(&mut self, from: NodeId, file: &CorosyncFile) {
-        if !self.context.cluster().is_some_and(|config| config.nodes.contains_key(&from)) {
+        if self.context.host(from).is_none() {
             return;
         }
         // Corosync runs with the file of an administrator, and with the first one that a host reports.
@@ -179,27 +179,6 @@ impl State {
     }
 }
 
-fn trouble_text(name: &str, trouble: &str) -> String {
-    format!("corosync.conf on {name} is not up to date: {trouble}")
-}
-
-fn unread_text(trouble: &str) -> String {
-    format!(
-        "corosync does not use the new corosync.conf: {trouble}; if only a restart helps, run this on all hosts at the same time, \
-         which touches no VM: systemctl restart corosync"
-    )
-}
-
-/// The members that are in the configuration, ascending.
-fn members(overview: Overview<'_>) -> impl Iterator<Item = NodeId> {
-    let nodes = overview.context.cluster().into_iter().flat_map(|config| config.nodes.keys().copied());
-    nodes.filter(|id| overview.membership.is_present(*id))
-}
-
-fn all_hosts_are_members(overview: Overview<'_>) -> bool {
-    overview.context.cluster().is_some_and(|config| config.nodes.len() == members(overview).count())
-}
-
 impl Corosync {
     /// A host that is off could not join again if the others began or ended to encrypt, and neither could one with another
     /// key. So this waits until all hosts are there.
@@ -239,7 +218,7 @@ impl Corosync {
         let view = overview.membership.view()?;
         let hosts: Vec<&Host> = members(overview).filter_map(|id| self.hosts.get(&id)).collect();
         let encrypted = hosts.first()?.file.encrypted;
-        let configured = |id: &NodeId| overview.context.cluster().is_some_and(|config| config.nodes.contains_key(id));
+        let configured = |id: &NodeId| overview.context.host(*id).is_some();
         // A daemon that does not run may not have written its host's file. One that was removed leaves first: with
         // `two_node` its corosync would be quorate alone, and it must know that it does not count any more.
         let settled = view.hosts.iter().all(|id| overview.membership.is_present(*id) || !configured(id))
@@ -270,7 +249,7 @@ impl Corosync {
                 hosts.join(", "),
                 found.join("; ")
             );
-AlarmKind::CorosyncConfDiffers.alarm(text).on(hosts)
+            AlarmKind::CorosyncConfDiffers.alarm(text).on(hosts)
         }));
         alarms.extend(self.trouble.as_deref().map(|why| AlarmKind::CorosyncConfNotUsed.alarm(unread_text(why))));
         alarms.extend(self.key_alarm(overview).filter(|_| !renews));
@@ -310,6 +289,27 @@ AlarmKind::CorosyncConfDiffers.alarm(text).on(hosts)
             AlarmKind::AuthkeyDiffers.alarm(text).on(others)
         })
     }
+}
+
+/// The members that are in the configuration, ascending.
+fn members(overview: Overview<'_>) -> impl Iterator<Item = NodeId> {
+    let nodes = overview.context.cluster().into_iter().flat_map(|config| config.nodes.keys().copied());
+    nodes.filter(|id| overview.membership.is_present(*id))
+}
+
+fn all_hosts_are_members(overview: Overview<'_>) -> bool {
+    overview.context.cluster().is_some_and(|config| config.nodes.len() == members(overview).count())
+}
+
+fn trouble_text(name: &str, trouble: &str) -> String {
+    format!("corosync.conf on {name} is not up to date: {trouble}")
+}
+
+fn unread_text(trouble: &str) -> String {
+    format!(
+        "corosync does not use the new corosync.conf: {trouble}; if only a restart helps, run this on all hosts at the same time, \
+         which touches no VM: systemctl restart corosync"
+    )
 }
 
 belay_proto::since! {

@@ -143,6 +143,30 @@ impl Definitions {
             }
         }
     }
+
+    /// What an administrator should decide about definitions.
+    pub(crate) fn alarms(&self, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
+        let found = self.records.iter().flat_map(|(vm, record)| {
+            let here = |id: &NodeId| overview.membership.is_present(*id);
+            let open = record.found.iter().filter(move |(id, found)| !found.reverted && here(id));
+            open.map(move |(id, found)| (vm, record, *id, found))
+        });
+        found.map(|(vm, record, id, found)| {
+            let (place, name) = (overview.context.node_name(id), word(vm.name()));
+            let alarm = if record.text.is_none() {
+                AlarmKind::DefinitionMissing.alarm(format!(
+                    "the cluster has no definition of {vm}, and libvirt on {place} has one; take it with: belay vm adopt {name}"
+                ))
+            } else {
+                AlarmKind::DefinitionDiffers.alarm(format!(
+                    "libvirt on {place} has another definition of {vm} than the cluster: {}. See belay vm diff {name}, \
+                     then belay vm adopt {name} or belay vm revert {name}",
+                    found.differences
+                ))
+            };
+            alarm.on([place]).of([vm])
+        })
+    }
 }
 
 impl State {
@@ -319,31 +343,6 @@ fn differences(own: &str, found: &str) -> String {
     let (Ok(own), Ok(found)) = (VmDefinition::read(own), VmDefinition::read(found)) else { return String::new() };
     let differences = own.differences(&found);
     if differences.is_empty() { "details differ".to_owned() } else { differences.join(", ") }
-}
-
-impl Definitions {
-    /// What an administrator should decide about definitions.
-    pub(crate) fn alarms(&self, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
-        let found = self.records.iter().flat_map(|(vm, record)| {
-            let here = |id: &NodeId| overview.membership.is_present(*id);
-            let open = record.found.iter().filter(move |(id, found)| !found.reverted && here(id));
-            open.map(move |(id, found)| (vm, record, *id, found))
-        });
-        found.map(|(vm, record, id, found)| {
-            let (place, name) = (overview.context.node_name(id), word(vm.name()));
-            let alarm = if record.text.is_none() {
-                AlarmKind::DefinitionMissing.alarm(format!(
-                    "the cluster has no definition of {vm}, and libvirt on {place} has one; take it with: belay vm adopt {name}"
-                ))
-            } else {
-            AlarmKind::DefinitionDiffers.alarm(format!(
-                "libvirt on {place} has another definition of {vm} than the cluster: {}. See belay vm diff {name}, then \
-                 belay vm adopt {name} or belay vm revert {name}",
-                found.differences
-            ))};
-alarm.on([place]).of([vm])
-        })
-    }
 }
 
 belay_proto::since! {

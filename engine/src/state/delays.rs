@@ -16,7 +16,7 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 impl State {
     /// The longest delays on each configured host, and of how many days they are.
     pub fn delays(&self) -> impl Iterator<Item = (NodeId, usize, Delays)> {
-        let configured = |id: &NodeId| self.context.cluster().is_some_and(|config| config.nodes.contains_key(id));
+        let configured = |id: &NodeId| self.context.host(*id).is_some();
         let hosts = self.membership.iter().filter(move |(id, _)| configured(id));
         hosts.map(|(id, record)| {
             let longest = record.delays.values().fold(Delays::default(), |longest, delays| longest.max(*delays));

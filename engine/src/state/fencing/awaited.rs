@@ -43,6 +43,22 @@ impl Fencing {
     pub(in crate::state) fn stop_awaiting(&mut self, id: &RequestId) {
         self.awaited.remove(id);
     }
+
+    /// Alarms for running hosts that must be restarted.
+    pub(crate) fn lock_manager_alarms(&self, overview: Overview<'_>) -> Vec<Alarm> {
+        let waits_long = |a: &&Awaited| {
+            a.since + ALARM_AFTER <= overview.context.time
+                && overview.membership.fate(a.node, a.failed) == Some(Fate::Runs)
+        };
+        let mut nodes: Vec<NodeId> = self.awaited.values().filter(waits_long).map(|a| a.node).collect();
+        nodes.sort_unstable();
+        nodes.dedup();
+        let alarm = |name: String| {
+            let text = format!("the lock manager on {name} has failed, and its locks wait: restart {name}");
+            AlarmKind::LockManagerFailed.alarm(text).on([name])
+        };
+        nodes.into_iter().map(|node| alarm(overview.context.node_name(node))).collect()
+    }
 }
 
 impl State {
@@ -60,24 +76,6 @@ impl State {
             lost.filter(|_| self.context.follows(Protocol::POWER)).map(|record| record.since - Span::seconds(1));
         let failed = (time - failed_ago).max(earliest.unwrap_or_default());
         self.fencing.awaited.insert(id.clone(), Awaited { node, failed, since: time });
-    }
-}
-
-impl Fencing {
-    /// Alarms for running hosts that must be restarted.
-    pub(crate) fn lock_manager_alarms(&self, overview: Overview<'_>) -> Vec<Alarm> {
-        let waits_long = |a: &&Awaited| {
-            a.since + ALARM_AFTER <= overview.context.time
-                && overview.membership.fate(a.node, a.failed) == Some(Fate::Runs)
-        };
-        let mut nodes: Vec<NodeId> = self.awaited.values().filter(waits_long).map(|a| a.node).collect();
-        nodes.sort_unstable();
-        nodes.dedup();
-        let alarm = |name: String| {
-            let text = format!("the lock manager on {name} has failed, and its locks wait: restart {name}");
-            AlarmKind::LockManagerFailed.alarm(text).on([name])
-        };
-        nodes.into_iter().map(|node| alarm(overview.context.node_name(node))).collect()
     }
 }
 

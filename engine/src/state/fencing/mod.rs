@@ -416,7 +416,7 @@ impl Fencing {
             let name = context.node_name(*node);
             if victim.no_method {
                 let text = format!("{name} cannot be fenced: it has no fence method (belay ack-fence {name})");
-return Some(AlarmKind::NoFenceMethod.alarm(text).on([name]));
+                return Some(AlarmKind::NoFenceMethod.alarm(text).on([name]));
             }
             let text = format!(
                 "fencing {name} failed {} times, and its services wait: {}; to end it by hand, make sure that {name} is \
@@ -424,7 +424,7 @@ return Some(AlarmKind::NoFenceMethod.alarm(text).on([name]));
                 victim.failures,
                 victim.last_failure.as_ref()?
             );
-Some(AlarmKind::HostNotFenced.alarm(text).on([name]))
+            Some(AlarmKind::HostNotFenced.alarm(text).on([name]))
         });
         of_victims.chain(self.switch_on_alarms(context)).collect()
     }
@@ -466,7 +466,7 @@ fn delay(context: &Context, record: &NodeRecord, joins: bool) -> Span {
 /// The fence methods in order, with their devices, so that an administrator can find a broken one, and last the
 /// watchdog.
 fn methods_words(context: &Context, membership: &Membership, node: NodeId) -> String {
-    let methods = context.cluster().and_then(|config| config.nodes.get(&node)).map(|node| &node.methods);
+    let methods = context.host(node).map(|node| &node.methods);
     let words = methods.into_iter().flatten().map(|method| {
         let devices: Vec<&str> = method.devices.iter().map(|device| device.fence_device.as_str()).collect();
         format!("method {} ({})", method.name, devices.join(", "))

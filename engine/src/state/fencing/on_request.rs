@@ -220,7 +220,7 @@ fn refuses_to_fence(overview: Overview<'_>, node: NodeId) -> Option<(Code, Strin
 /// Whether the devices only cut the host off from its storage, so that it stays in the ring.
 fn keeps_power(overview: Overview<'_>, node: NodeId, outcome: &FenceOutcome) -> bool {
     let Some(method) = method_of(outcome) else { return false };
-    overview.context.cluster().and_then(|config| config.nodes.get(&node)).is_some_and(|node| {
+    overview.context.host(node).is_some_and(|node| {
         let used = node.methods.iter().find(|known| known.name == method);
         used.is_some_and(|method| method.devices.iter().all(|device| node.opens_with(&device.fence_device)))
     })

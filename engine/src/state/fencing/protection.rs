@@ -26,42 +26,6 @@ impl DeviceReport {
     }
 }
 
-/// Each fence device of the other hosts once, with the arguments for that host.
-fn targets(config: &Cluster, me: NodeId) -> Vec<DeviceTarget> {
-    let flaws = config.fence_flaws();
-    let mut targets: Vec<DeviceTarget> = Vec::new();
-    for Node { id, name, methods, .. } in config.nodes.values().filter(|node| node.id != me) {
-        let uses = methods.iter().enumerate().flat_map(|(at, method)| method.devices.iter().map(move |d| (at, d)));
-        for (at, device) in uses {
-            let Some(fence_device) = config.fence_devices.get(&device.fence_device) else { continue };
-            let port = |device: &belay_config::model::Device| {
-                let port = |(key, _): &&(String, String)| key != "action" && key != "option";
-                device.arguments.iter().filter(port).cloned().collect::<Vec<_>>()
-            };
-            let same = |target: &DeviceTarget| {
-                target.node == *id
-                    && target.fence_device.name == fence_device.name
-                    && port(&target.device) == port(device)
-            };
-            if !targets.iter().any(same) {
-                let flaw = flaws.iter().find(|flaw| (flaw.node.id, flaw.method, flaw.used) == (*id, Some(at), device));
-                let flaw = flaw.map(|flaw| flaw.kind.to_string());
-                let (device, fence_device) = (device.clone(), fence_device.clone());
-                targets.push(DeviceTarget { node: *id, name: name.clone(), device, fence_device, flaw });
-            }
-        }
-    }
-    targets
-}
-
-/// Whether it is a problem that a device says "off", or does not answer. An absent host may be off. A device that cuts hosts off
-/// their storage says so of a host that runs, until the host has opened its storage.
-fn counts(overview: Overview<'_>, problem: &DeviceProblem) -> bool {
-    let config = overview.context.cluster().and_then(|config| config.nodes.get(&problem.node));
-    let only_storage = config.is_some_and(|node| node.opens_with(&problem.device));
-    !problem.says_off || overview.membership.is_present(problem.node) && !only_storage
-}
-
 impl Fencing {
     /// Updates which fence devices a host has to check, and returns whether that changed. Nothing is checked while a host has
     /// to be fenced or opens its storage, because a device may allow one session only.
@@ -184,6 +148,42 @@ pub(super) fn forget_outdated_tests(context: &Context, membership: &mut Membersh
 pub(in crate::state) fn note_devices_checked(membership: &mut Membership, from: NodeId, problems: &[DeviceProblem]) {
     let report = DeviceReport { problems: problems.to_vec() };
     membership.note_devices(from, Some(report));
+}
+
+/// Whether it is a problem that a device says "off", or does not answer. An absent host may be off. A device that cuts hosts off
+/// their storage says so of a host that runs, until the host has opened its storage.
+fn counts(overview: Overview<'_>, problem: &DeviceProblem) -> bool {
+    let config = overview.context.host(problem.node);
+    let only_storage = config.is_some_and(|node| node.opens_with(&problem.device));
+    !problem.says_off || overview.membership.is_present(problem.node) && !only_storage
+}
+
+/// Each fence device of the other hosts once, with the arguments for that host.
+fn targets(config: &Cluster, me: NodeId) -> Vec<DeviceTarget> {
+    let flaws = config.fence_flaws();
+    let mut targets: Vec<DeviceTarget> = Vec::new();
+    for Node { id, name, methods, .. } in config.nodes.values().filter(|node| node.id != me) {
+        let uses = methods.iter().enumerate().flat_map(|(at, method)| method.devices.iter().map(move |d| (at, d)));
+        for (at, device) in uses {
+            let Some(fence_device) = config.fence_devices.get(&device.fence_device) else { continue };
+            let port = |device: &belay_config::model::Device| {
+                let port = |(key, _): &&(String, String)| key != "action" && key != "option";
+                device.arguments.iter().filter(port).cloned().collect::<Vec<_>>()
+            };
+            let same = |target: &DeviceTarget| {
+                target.node == *id
+                    && target.fence_device.name == fence_device.name
+                    && port(&target.device) == port(device)
+            };
+            if !targets.iter().any(same) {
+                let flaw = flaws.iter().find(|flaw| (flaw.node.id, flaw.method, flaw.used) == (*id, Some(at), device));
+                let flaw = flaw.map(|flaw| flaw.kind.to_string());
+                let (device, fence_device) = (device.clone(), fence_device.clone());
+                targets.push(DeviceTarget { node: *id, name: name.clone(), device, fence_device, flaw });
+            }
+        }
+    }
+    targets
 }
 
 belay_proto::since! {

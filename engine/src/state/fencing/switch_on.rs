@@ -37,7 +37,7 @@ impl Fencing {
     ) {
         // A host that is only cut off from its storage still runs. It opens its storage itself, after a restart.
         let opens = |place: &u32| {
-            let node = context.cluster().and_then(|config| config.nodes.get(&node));
+            let node = context.host(node);
             let method = node.and_then(|node| node.methods.iter().find(|known| known.name == method));
             let device =
                 method.and_then(|method| method.devices.get(*place as usize)).map(|device| &device.fence_device);
@@ -252,7 +252,7 @@ impl Fencing {
 
 /// The devices that switch a host on again. `None` if the configuration lacks them.
 fn devices(context: &Context, node: NodeId, task: &SwitchOn) -> Option<Vec<Device>> {
-    let mut named = context.cluster()?.nodes.get(&node)?.methods.iter().filter(|method| method.name == task.method);
+    let mut named = context.host(node)?.methods.iter().filter(|method| method.name == task.method);
     // Two methods of the same name are ambiguous, and some devices must not be switched on.
     let (method, None) = (named.next()?, named.next()) else { return None };
     task.uses.iter().map(|place| method.devices.get(*place as usize).cloned()).collect()

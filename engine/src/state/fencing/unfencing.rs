@@ -30,7 +30,7 @@ impl State {
     /// An administrator asks a host to unfence itself (`fence_node -U`).
     pub(in crate::state) fn unfence(&mut self, id: &RequestId, by: &str, node: NodeId) {
         let name = self.context.node_name(node);
-        let configured = self.context.cluster().and_then(|config| config.nodes.get(&node));
+        let configured = self.context.host(node);
         match configured.map(|node| node.unfence.is_empty()) {
             None => self.answer(id, Code::NoNode, format!("there is no member {name}")),
             Some(true) => self.answer(id, Code::Domain, format!("{name} has no <unfence> in cluster.conf")),

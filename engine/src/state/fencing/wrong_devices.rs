@@ -92,9 +92,7 @@ impl Fencing {
     pub(crate) fn is_wrong(&self, node: NodeId, method: &Method) -> bool {
         self.wrong_devices.methods.get(&node).is_some_and(|methods| methods.contains_key(&method.name))
     }
-}
 
-impl Fencing {
     /// One alarm for each wrong method.
     pub(super) fn wrong_device_alarms(&self, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
         let wrong = &self.wrong_devices;

@@ -53,36 +53,6 @@ pub(super) fn placed(name: &ServiceName, before: &Before, after: &ServiceRecord)
     Some(Placed { name: name.clone(), to, starts: from.is_none(), from, again })
 }
 
-/// Every host where a service needs room, once.
-fn everywhere(record: &ServiceRecord) -> Vec<NodeId> {
-    let mut hosts = holders_of(record);
-    match record.phase {
-        Phase::Starting { owner }
-        | Phase::Started { owner }
-        | Phase::EndedFrozen { owner, .. }
-        | Phase::Seeking { owner, .. }
-        | Phase::Stopping { owner, .. } => {
-            hosts.insert(owner);
-        }
-        Phase::Failed { at, .. } => {
-            hosts.insert(at);
-        }
-        Phase::Migrating { from, to, .. } => hosts.extend([from, to]),
-        Phase::Stopped { .. } | Phase::Disabled => {}
-    }
-    hosts.into_iter().collect()
-}
-
-fn size(policy: Option<&Policy>, record: &ServiceRecord) -> (u64, u64) {
-    let reported = record.size.unwrap_or_default();
-    let memory = policy.and_then(|policy| policy.memory_mib).unwrap_or(reported.memory_mib);
-    (memory, u64::from(policy.and_then(|policy| policy.vcpus).unwrap_or(reported.vcpus)))
-}
-
-fn is_missing(services: &Services, other: &ServiceName) -> bool {
-    services.get(other).is_some_and(|record| !record.phase.serves())
-}
-
 /// The places that break a rule, with the reason.
 pub(super) fn without_room(overview: Overview<'_>, placed: &[Placed]) -> Vec<(ServiceName, String)> {
     let Some(config) = overview.context.cluster().filter(|_| !placed.is_empty()) else { return Vec::new() };
@@ -195,4 +165,34 @@ fn loads(overview: Overview<'_>, config: &Cluster, placed: &[Placed]) -> BTreeMa
         }
     }
     loads
+}
+
+/// Every host where a service needs room, once.
+fn everywhere(record: &ServiceRecord) -> Vec<NodeId> {
+    let mut hosts = holders_of(record);
+    match record.phase {
+        Phase::Starting { owner }
+        | Phase::Started { owner }
+        | Phase::EndedFrozen { owner, .. }
+        | Phase::Seeking { owner, .. }
+        | Phase::Stopping { owner, .. } => {
+            hosts.insert(owner);
+        }
+        Phase::Failed { at, .. } => {
+            hosts.insert(at);
+        }
+        Phase::Migrating { from, to, .. } => hosts.extend([from, to]),
+        Phase::Stopped { .. } | Phase::Disabled => {}
+    }
+    hosts.into_iter().collect()
+}
+
+fn size(policy: Option<&Policy>, record: &ServiceRecord) -> (u64, u64) {
+    let reported = record.size.unwrap_or_default();
+    let memory = policy.and_then(|policy| policy.memory_mib).unwrap_or(reported.memory_mib);
+    (memory, u64::from(policy.and_then(|policy| policy.vcpus).unwrap_or(reported.vcpus)))
+}
+
+fn is_missing(services: &Services, other: &ServiceName) -> bool {
+    services.get(other).is_some_and(|record| !record.phase.serves())
 }

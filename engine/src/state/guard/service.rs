@@ -11,64 +11,6 @@ use belay_proto::{NodeId, Protocol, ServiceName};
 /// A broken promise, and how it is broken.
 type Broken = Option<(Invariant, String)>;
 
-/// The epoch never decreases, and each new decision has a new one (S9).
-fn judge_epoch(before: &Before, after: &ServiceRecord) -> Broken {
-    if after.epoch < before.epoch {
-        return Some((Invariant::S9, format!("its epoch would fall from {} to {}", before.epoch, after.epoch)));
-    }
-    (is_newly_told(&before.phase, &after.phase) && after.epoch == before.epoch)
-        .then(|| (Invariant::S9, format!("it is told something new in epoch {}, which is used", before.epoch)))
-}
-
-/// Whether the new phase gives a host new work.
-fn is_newly_told(before: &Phase, after: &Phase) -> bool {
-    match (before, after) {
-        (Phase::Starting { owner: was }, Phase::Starting { owner })
-        | (Phase::Stopping { owner: was, .. }, Phase::Stopping { owner, .. }) => was != owner,
-        (Phase::Migrating { from: a, to: b, .. }, Phase::Migrating { from, to, .. }) => (a, b) != (from, to),
-        (_, Phase::Starting { .. } | Phase::Stopping { .. } | Phase::Migrating { .. }) => true,
-        (
-            _,
-            Phase::Stopped { .. }
-            | Phase::Disabled
-            | Phase::Failed { .. }
-            | Phase::Started { .. }
-            | Phase::EndedFrozen { .. }
-            | Phase::Seeking { .. },
-        ) => false,
-    }
-}
-
-/// A disabled service stays stopped, and a frozen one untouched, until an administrator asks (S7).
-fn judge_request(name: &ServiceName, before: &Before, after: &ServiceRecord, evidence: &Evidence<'_>) -> Broken {
-    if before.frozen && !after.frozen && !evidence.is_unfrozen(name) {
-        return Some((Invariant::S7, "it would be unfrozen without a request".to_owned()));
-    }
-    let told = is_newly_told(&before.phase, &after.phase) || before.epoch != after.epoch;
-    let at_work = matches!(after.phase, Phase::Starting { .. } | Phase::Stopping { .. } | Phase::Migrating { .. });
-    if before.frozen && after.frozen && told && at_work {
-        return Some((Invariant::S7, "it is frozen, and something would be done with it".to_owned()));
-    }
-    let wanted = at_work || after.phase.needs_host();
-    (before.phase == Phase::Disabled && wanted && !evidence.is_asked(name) && !before.queued)
-        .then(|| (Invariant::S7, "it is disabled, and would be started without a request".to_owned()))
-}
-
-/// A service that was migrated away by hand starts again only after a search (S8).
-fn judge_moved_away(name: &ServiceName, before: &Before, after: &ServiceRecord, evidence: &Evidence<'_>) -> Broken {
-    let What::Observation { service, epoch, seen: Seen::Gone { why } } = &evidence.entry.what else { return None };
-    let ours =
-        service == name && *epoch == before.epoch && before.phase == Phase::Started { owner: evidence.entry.from };
-    let looked_after = match after.phase {
-        Phase::Started { .. } | Phase::EndedFrozen { .. } | Phase::Seeking { .. } | Phase::Failed { .. } => true,
-        // The copy on the other host is the service now, and an administrator had asked to move it.
-        Phase::Migrating { from: owner, .. } | Phase::Stopping { owner, .. } => owner != evidence.entry.from,
-        Phase::Starting { .. } | Phase::Stopped { .. } | Phase::Disabled => false,
-    };
-    (why.may_run_elsewhere() && ours && !looked_after)
-        .then(|| (Invariant::S8, "it was migrated away, and the other hosts were not asked for it".to_owned()))
-}
-
 /// The first broken promise.
 pub(super) fn judge(
     overview: Overview<'_>,
@@ -178,4 +120,62 @@ fn judge_restarts(overview: Overview<'_>, name: &ServiceName, after: &ServiceRec
     let newest = after.restarts.last().is_some_and(|at| *at == overview.context.time);
     (newest && recent > max)
         .then(|| (Invariant::S6, format!("this would be restart {recent} within the window, and {max} are allowed")))
+}
+
+/// The epoch never decreases, and each new decision has a new one (S9).
+fn judge_epoch(before: &Before, after: &ServiceRecord) -> Broken {
+    if after.epoch < before.epoch {
+        return Some((Invariant::S9, format!("its epoch would fall from {} to {}", before.epoch, after.epoch)));
+    }
+    (is_newly_told(&before.phase, &after.phase) && after.epoch == before.epoch)
+        .then(|| (Invariant::S9, format!("it is told something new in epoch {}, which is used", before.epoch)))
+}
+
+/// Whether the new phase gives a host new work.
+fn is_newly_told(before: &Phase, after: &Phase) -> bool {
+    match (before, after) {
+        (Phase::Starting { owner: was }, Phase::Starting { owner })
+        | (Phase::Stopping { owner: was, .. }, Phase::Stopping { owner, .. }) => was != owner,
+        (Phase::Migrating { from: a, to: b, .. }, Phase::Migrating { from, to, .. }) => (a, b) != (from, to),
+        (_, Phase::Starting { .. } | Phase::Stopping { .. } | Phase::Migrating { .. }) => true,
+        (
+            _,
+            Phase::Stopped { .. }
+            | Phase::Disabled
+            | Phase::Failed { .. }
+            | Phase::Started { .. }
+            | Phase::EndedFrozen { .. }
+            | Phase::Seeking { .. },
+        ) => false,
+    }
+}
+
+/// A disabled service stays stopped, and a frozen one untouched, until an administrator asks (S7).
+fn judge_request(name: &ServiceName, before: &Before, after: &ServiceRecord, evidence: &Evidence<'_>) -> Broken {
+    if before.frozen && !after.frozen && !evidence.is_unfrozen(name) {
+        return Some((Invariant::S7, "it would be unfrozen without a request".to_owned()));
+    }
+    let told = is_newly_told(&before.phase, &after.phase) || before.epoch != after.epoch;
+    let at_work = matches!(after.phase, Phase::Starting { .. } | Phase::Stopping { .. } | Phase::Migrating { .. });
+    if before.frozen && after.frozen && told && at_work {
+        return Some((Invariant::S7, "it is frozen, and something would be done with it".to_owned()));
+    }
+    let wanted = at_work || after.phase.needs_host();
+    (before.phase == Phase::Disabled && wanted && !evidence.is_asked(name) && !before.queued)
+        .then(|| (Invariant::S7, "it is disabled, and would be started without a request".to_owned()))
+}
+
+/// A service that was migrated away by hand starts again only after a search (S8).
+fn judge_moved_away(name: &ServiceName, before: &Before, after: &ServiceRecord, evidence: &Evidence<'_>) -> Broken {
+    let What::Observation { service, epoch, seen: Seen::Gone { why } } = &evidence.entry.what else { return None };
+    let ours =
+        service == name && *epoch == before.epoch && before.phase == Phase::Started { owner: evidence.entry.from };
+    let looked_after = match after.phase {
+        Phase::Started { .. } | Phase::EndedFrozen { .. } | Phase::Seeking { .. } | Phase::Failed { .. } => true,
+        // The copy on the other host is the service now, and an administrator had asked to move it.
+        Phase::Migrating { from: owner, .. } | Phase::Stopping { owner, .. } => owner != evidence.entry.from,
+        Phase::Starting { .. } | Phase::Stopped { .. } | Phase::Disabled => false,
+    };
+    (why.may_run_elsewhere() && ours && !looked_after)
+        .then(|| (Invariant::S8, "it was migrated away, and the other hosts were not asked for it".to_owned()))
 }

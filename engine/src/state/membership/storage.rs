@@ -160,7 +160,7 @@ impl NodeRecord {
 }
 
 fn needs_unfencing(context: &Context, id: NodeId) -> bool {
-    context.cluster().and_then(|config| config.nodes.get(&id)).is_some_and(|node| !node.unfence.is_empty())
+    context.host(id).is_some_and(|node| !node.unfence.is_empty())
 }
 
 impl Membership {

@@ -65,7 +65,7 @@ impl ManagedService<'_> {
             let reason = format!("a {kind} cannot move while it runs: relocate it, which stops it first");
             return Err((Code::Invalid, reason));
         }
-        if !self.context.cluster().is_some_and(|config| config.nodes.contains_key(&to)) {
+        if self.context.host(to).is_none() {
             return Err((Code::Invalid, format!("{called} is not in the configuration")));
         }
         self.context.refuse_while_going_down()?;
