@@ -128,20 +128,21 @@ impl Alarm {
         Self { commands: patterns.flat_map(|(pattern, there)| self.fill(pattern, there)).collect(), ..self }
     }
 
-    /// The command for each host and service that its pattern asks for.
+    /// The command for each host and service that its pattern asks for, unless its program could misread the name.
     fn fill(&self, pattern: &str, there: bool) -> Vec<Command> {
         let hosts = each_if(there || pattern.contains("HOST"), &self.hosts);
         let services = each_if(pattern.contains("SERVICE") || pattern.contains("VM"), &self.services);
         let command = |host: Option<&String>, service: Option<&ServiceName>| {
             let words = pattern.split(' ').map(|word| match (word, host, service) {
-                ("HOST", Some(host), _) => host.as_str(),
-                ("SERVICE", _, Some(service)) => service.as_str(),
-                ("VM", _, Some(service)) => service.name(),
-                _ => word,
+                ("HOST", Some(host), _) => Some(host.as_str()).filter(|host| is_plain_host(host)),
+                ("SERVICE", _, Some(service)) => Some(service.as_str()),
+                ("VM", _, Some(service)) => Some(service.name()).filter(|vm| is_plain_domain(vm)),
+                _ => Some(word),
             });
-            Command { words: words.map(str::to_owned).collect(), on: host.filter(|_| there).cloned() }
+            let words = words.map(|word| word.map(str::to_owned)).collect::<Option<_>>()?;
+            Some(Command { words, on: host.filter(|_| there).cloned() })
         };
-        hosts.iter().flat_map(|host| services.iter().map(|service| command(*host, *service))).collect()
+        hosts.iter().flat_map(|host| services.iter().filter_map(|service| command(*host, *service))).collect()
     }
 }
 
@@ -150,6 +151,17 @@ impl fmt::Display for Alarm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.name.is_empty() { f.write_str(&self.text) } else { write!(f, "[{}] {}", self.name, self.text) }
     }
+}
+
+/// Whether `belay` takes this word for a host. `belay fence test` would fence all of them.
+fn is_plain_host(name: &str) -> bool {
+    !name.starts_with('-') && !["test", "help"].contains(&name)
+}
+
+/// Whether `virsh` takes this word for a name. It tries the number and the UUID of a domain first, and may find another one.
+fn is_plain_domain(name: &str) -> bool {
+    let digits = || name.chars().filter(|c| !matches!(c, '-' | ' '));
+    name.trim().parse::<i32>().is_err() && !(digits().count() == 32 && digits().all(|c| c.is_ascii_hexdigit()))
 }
 
 /// Each item if they are `wanted`, and otherwise one turn without any.

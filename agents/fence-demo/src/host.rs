@@ -2,6 +2,7 @@
 
 use crate::{Error, process};
 use std::fs;
+use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -58,7 +59,9 @@ impl Host {
     /// Writes a new file and renames it, so that readers never see a partial file.
     fn switch(&self, word: &str) -> std::io::Result<()> {
         let new = self.dir.join(format!("power.{}", std::process::id()));
-        fs::write(&new, format!("{word}\n"))?;
+        // The folder may belong to another user, who may have put a link there.
+        let _ = fs::remove_file(&new);
+        writeln!(fs::File::create_new(&new)?, "{word}")?;
         fs::rename(&new, self.dir.join("power"))
     }
 }

@@ -63,8 +63,9 @@ fn ask(socket: &Path) -> Result<(Status, Vec<HistoryEvent>), ClientError> {
     let mut client = Client::connect(socket)?;
     let status = client.status()?;
     let newest = EventsParameters { last: Some(MAX_EVENTS), ..EventsParameters::default() };
-    let reply: EventsReply = client.call("Events", &newest, Some(REPLY_TIMEOUT))?;
-    Ok((status, reply.events))
+    // A history that is busy does not mean that the daemon is down.
+    let reply: Option<EventsReply> = client.call("Events", &newest, Some(REPLY_TIMEOUT)).ok();
+    Ok((status, reply.map(|reply| reply.events).unwrap_or_default()))
 }
 
 /// All metrics. Each one exists at all times, except that only the daemon knows the names of the hosts.

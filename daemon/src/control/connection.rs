@@ -100,8 +100,13 @@ impl<'a> Connection<'a> {
                 return Err(TooLong { limit: self.settings.message_bytes }.into());
             }
             drop(message);
+            let slot = &self.slot;
+            let in_turn = async {
+                let _turn = slot.turn().await;
+                answer(&call, slot.peer, backend).await
+            };
             let result = tokio::select! {
-                result = answer(&call, self.slot.peer, backend) => result,
+                result = in_turn => result,
                 ending = self.until_gone() => return Err(ending),
             };
             if call.oneway {

@@ -1,13 +1,14 @@
 //! Limits connections, and the memory of their replies.
 //!
 //! Operators have slots of their own. All other users share the rest. When their slots or their memory run out, the user who has
-//! the most loses the oldest connection. So no user can keep out another one, such as that of `belay-metrics`.
+//! the most loses the oldest connection. Each of them makes one call at a time. So no user can keep out another one, such
+//! as that of `belay-metrics`.
 
 use super::peer::Peer;
 use super::settings::Settings;
 use std::cmp::Reverse;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::Notify;
+use tokio::sync::{Mutex as Turn, MutexGuard as InTurn, Notify};
 
 #[derive(Debug)]
 pub(super) struct Slots {
@@ -22,6 +23,8 @@ struct Client {
     /// The size of the reply that it has not read yet.
     reply_bytes: usize,
     evict: Arc<Notify>,
+    /// All clients of a user share it.
+    turn: Arc<Turn<()>>,
 }
 
 /// One client's slot. Dropping it frees the slot.
@@ -30,6 +33,7 @@ pub(super) struct Slot {
     slots: Arc<Slots>,
     pub(super) peer: Peer,
     evict: Arc<Notify>,
+    turn: Arc<Turn<()>>,
 }
 
 impl Slots {
@@ -49,8 +53,10 @@ impl Slots {
                 && (alike < self.settings.connections_of_others || evict_one(&mut clients, &evict, |_| 1))
         };
         has_room.then(|| {
-            clients.push(Client { peer, reply_bytes: 0, evict: Arc::clone(&evict) });
-            Slot { slots: Arc::clone(self), peer, evict }
+            let of_user = clients.iter().find(|client| client.peer == peer);
+            let turn = of_user.map(|client| Arc::clone(&client.turn)).unwrap_or_default();
+            clients.push(Client { peer, reply_bytes: 0, evict: Arc::clone(&evict), turn: Arc::clone(&turn) });
+            Slot { slots: Arc::clone(self), peer, evict, turn }
         })
     }
 
@@ -74,6 +80,11 @@ impl Slot {
     /// Returns when another client needs the slot.
     pub(super) async fn evicted(&self) {
         self.evict.notified().await;
+    }
+
+    /// Waits until no other call of this user is under way. Operators never wait.
+    pub(super) async fn turn(&self) -> Option<InTurn<'_, ()>> {
+        if self.peer.operator { None } else { Some(self.turn.lock().await) }
     }
 
     /// Notes that the client has a reply of this size to read. Other clients may lose their connections to it.
@@ -136,6 +147,19 @@ mod tests {
         // With more than the others, it loses its own.
         let kept = |slots: &[Slot]| slots.iter().filter(|slot| !is_evicted(slot)).count();
         assert_eq!((kept(&first) + kept(&all), kept(&fourth)), (35, 13));
+    }
+
+    #[tokio::test]
+    async fn a_user_waits_for_its_own_calls_only() {
+        let slots = slots();
+        let root = Peer { uid: 0, operator: true };
+        let all = [of(1), root, of(1), of(2), root].map(|peer| slots.take(peer).unwrap());
+        let waits =
+            |slot: &Slot| std::pin::pin!(slot.turn()).poll(&mut Context::from_waker(Waker::noop())).is_pending();
+        let under_way = (all[0].turn().await, all[1].turn().await);
+        assert_eq!(all[2..].iter().map(waits).collect::<Vec<_>>(), [true, false, false]);
+        drop(under_way);
+        assert!(!waits(&all[2]));
     }
 
     #[test]

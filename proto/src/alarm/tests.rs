@@ -14,6 +14,17 @@ fn commands_have_the_hosts_and_services_as_whole_words() {
 }
 
 #[test]
+fn there_is_no_command_that_would_act_on_something_else() {
+    for host in ["test", "help", "--yes"] {
+        assert_eq!(AlarmKind::StorageHangs.alarm("").on([host]).commands, [], "{host}");
+    }
+    for (vm, commands) in [("101", 0), ("6695eb01-f6a4-8304-79aa-97f2502e193f", 0), ("101a", 1), ("cafe", 1)] {
+        let alarm = AlarmKind::FailedVmHasCopy.alarm("").on(["test"]).of([&ServiceName::vm(vm).unwrap()]);
+        assert_eq!(alarm.commands.len(), commands, "{vm}");
+    }
+}
+
+#[test]
 fn a_command_is_there_once_for_each_host_that_it_needs() {
     let start = |host| command(&["systemctl", "start", "belayd"], Some(host));
     assert_eq!(AlarmKind::TooFewDaemons.alarm("").on(["a", "b"]).commands, [start("a"), start("b")]);
