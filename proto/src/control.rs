@@ -96,7 +96,7 @@ pub struct Status {
     pub services: Vec<ServiceStatus>,
     /// The texts of the alarms, for older clients.
     pub alarms: Vec<String>,
-    /// What needs an administrator, most urgent first. An older daemon sends none: read [`Status::all_alarms`].
+    /// What needs an administrator. An older daemon sends none: read [`Status::all_alarms`].
     #[serde(default)]
     pub alarm_details: Vec<Alarm>,
     /// What the caller may do.
@@ -105,7 +105,7 @@ pub struct Status {
 }
 
 impl Status {
-    /// The alarms, most urgent first. Those of an older daemon have only a text.
+    /// The alarms. Those of an older daemon have only a text.
     #[must_use]
     pub fn all_alarms(&self) -> Vec<Alarm> {
         let texts = self.alarms.iter().skip(self.alarm_details.len());

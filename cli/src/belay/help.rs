@@ -72,7 +72,7 @@ fn section(row: Row, console: &Console) -> String {
         let _ = writeln!(out, "  {command}{}", if there { "    (on that host)" } else { "" });
     }
     if !pages.is_empty() {
-        let _ = writeln!(out, "\nMore in the manual:\n  {}", pages.join("\n  "));
+        let _ = writeln!(out, "\nMore in the manual (/usr/share/doc/belay/docs):\n  {}", pages.join("\n  "));
     }
     out
 }

@@ -14,7 +14,7 @@ use belay_proto::{NodeId, ServiceName, Span};
 const LONG_DOWN: Span = Span::seconds(600);
 
 impl State {
-    /// What needs an administrator, most urgent first.
+    /// What needs an administrator. The switches of the cluster come first, because they may explain the rest.
     #[must_use]
     pub fn alarms(&self) -> Vec<Alarm> {
         let overview @ Overview { context, membership, services } = self.overview();
@@ -26,7 +26,7 @@ impl State {
                 alarms.push(copy_alarm(context, name, record, *node, *copy));
             }
         }
-        alarms.extend(self.fencing().alarms(context));
+        alarms.extend(self.fencing().alarms(overview));
         alarms.extend(self.fencing().device_alarms(overview));
         alarms.extend(self.fencing().lock_manager_alarms(overview));
         alarms.extend(hanging_storage::alarms(overview));

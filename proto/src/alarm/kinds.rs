@@ -129,8 +129,8 @@ Host {
     FenceDeviceFails "fence-device-fails" "A fence device does not work" []
         "Correct the device before the host fails: its address, password or cable, or \
          [an outlet that two hosts have](fencing.md#two-hosts-one-outlet)."
-    HypervisorSilent "hypervisor-silent" "The hypervisor of a host does not answer" []
-        "libvirt hangs there, so the host gets no VMs. `systemctl restart libvirtd` (on RHEL `virtqemud`) touches no VM."
+    HypervisorSilent "hypervisor-silent" "The hypervisor of a host does not answer" ["HOST: systemctl restart libvirtd"]
+        "libvirt hangs there, so the host gets no VMs. A restart of `libvirtd` (on RHEL `virtqemud`) touches no VM."
     StoreNotWritable "store-not-writable" "A host cannot write its store" []
         "`/var/lib/belay` is [full or read-only](damaged-store.md#a-full-disk) there."
     StorageHangs "storage-hangs" "Storage hangs on a host" ["belay fence HOST"]

@@ -201,11 +201,12 @@ pub(super) fn runs(service: &ServiceStatus) -> bool {
     matches!(service.state, ServiceState::Started | ServiceState::Migrating) && !service.paused
 }
 
-/// What to do about a VM that does not run. One that has failed is an alarm, too, and one that is paused only that.
+/// What to do about a VM that does not run. One that has failed is an alarm, too, and one that is paused or has a
+/// copy somewhere only that.
 fn action(service: &ServiceStatus) -> Option<String> {
     let name = &service.name;
     match (service.state, &service.waiting) {
-        _ if service.paused => None,
+        _ if service.paused || !service.copies.is_empty() => None,
         (ServiceState::Disabled, _) => {
             let typed = word(name.as_str());
             Some(format!("{name} stays off: find the cause (belay why {typed}), then run: belay enable {typed}"))

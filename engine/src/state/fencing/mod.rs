@@ -411,12 +411,13 @@ impl Fencing {
     }
 
     /// What needs an administrator.
-    pub(crate) fn alarms(&self, context: &Context) -> Vec<Alarm> {
+    pub(crate) fn alarms(&self, Overview { context, services, .. }: Overview<'_>) -> Vec<Alarm> {
         let of_victims = self.victims.iter().filter_map(|(node, victim)| {
             let name = context.node_name(*node);
+            let waiting = services.on(*node).filter(|(_, record)| record.waits_for_proof(*node)).map(|(name, _)| name);
             if victim.no_method {
                 let text = format!("{name} cannot be fenced: it has no fence method (belay ack-fence {name})");
-                return Some(AlarmKind::NoFenceMethod.alarm(text).on([name]));
+                return Some(AlarmKind::NoFenceMethod.alarm(text).on([name]).of(waiting));
             }
             let text = format!(
                 "fencing {name} failed {} times, and its services wait: {}; to end it by hand, make sure that {name} is \
@@ -424,7 +425,7 @@ impl Fencing {
                 victim.failures,
                 victim.last_failure.as_ref()?
             );
-            Some(AlarmKind::HostNotFenced.alarm(text).on([name]))
+            Some(AlarmKind::HostNotFenced.alarm(text).on([name]).of(waiting))
         });
         of_victims.chain(self.switch_on_alarms(context)).collect()
     }
