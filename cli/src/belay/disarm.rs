@@ -3,7 +3,6 @@
 
 use crate::shared::console::{Console, Failure};
 use crate::shared::request::granted;
-use crate::shared::spans::span;
 use belay_proto::Span;
 use belay_proto::entry::{ClusterRequest, Request};
 use clap::Subcommand;
@@ -22,7 +21,7 @@ Example:
   belay disarm --for 30m --reason 'new switch in rack 3'")]
     Disarm {
         /// The duration, at most a day (30m, 2h)
-        #[arg(long = "for", value_name = "SPAN", value_parser = span)]
+        #[arg(long = "for", value_name = "SPAN")]
         span: Span,
         /// The reason, which all commands show
         #[arg(long, value_name = "TEXT")]

@@ -3,7 +3,6 @@
 use crate::shared::client::{self, Client, ClientError};
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{ask, named_member, named_service, refused};
-use crate::shared::spans::span;
 use crate::shared::submit::{Reconnect, Timeouts};
 use crate::shared::tables::paint_event;
 use crate::shared::times::precise;
@@ -39,7 +38,7 @@ pub(super) struct Events {
     #[arg(long, value_name = "HOST")]
     node: Option<String>,
     /// Only events of the last SPAN (90, 10m, 1h30m)
-    #[arg(long, value_name = "SPAN", value_parser = span)]
+    #[arg(long, value_name = "SPAN")]
     since: Option<Span>,
     /// Only the newest N events
     #[arg(long, short = 'n', value_name = "N", default_value_t = 100)]

@@ -4,7 +4,6 @@ use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{ask, named_member};
 use crate::shared::fence::{self, fence_now, running_on, wait_until_back};
 use crate::shared::request::TIMEOUT_STATUS;
-use crate::shared::spans::span;
 use crate::shared::{mode, simulation};
 use belay_engine::state::State;
 use belay_proto::control::{MemberStatus, Status};
@@ -39,7 +38,7 @@ pub(super) struct Fence {
     #[arg(long)]
     yes: bool,
     /// Wait at most this long until the host is back
-    #[arg(long, value_name = "SPAN", value_parser = span, default_value = "10m")]
+    #[arg(long, value_name = "SPAN", default_value = "10m")]
     wait: Span,
     /// Do not wait until the host is back
     #[arg(long, conflicts_with = "wait")]
@@ -66,7 +65,7 @@ struct FenceTest {
     #[arg(long)]
     yes: bool,
     /// Wait at most this long for each step
-    #[arg(long, value_name = "SPAN", value_parser = span, default_value = "10m")]
+    #[arg(long, value_name = "SPAN", default_value = "10m")]
     wait: Span,
 }
 

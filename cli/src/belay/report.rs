@@ -8,7 +8,6 @@ use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use crate::shared::names::host_name;
 use crate::shared::paths::{SOCKET_VARIABLE, cluster_conf};
-use crate::shared::spans::span;
 use crate::shared::submit::new_id;
 use crate::shared::times::to_the_minute;
 use belay_config::edit::escaped;
@@ -44,7 +43,7 @@ pub(super) struct ReportOptions {
     /// The new archive [default: belay-report-HOST-TIME.tar.gz in the present folder]
     file: Option<PathBuf>,
     /// How far back the journal goes (30m, 2h, 1d)
-    #[arg(long, value_name = "SPAN", value_parser = span, default_value = "2h")]
+    #[arg(long, value_name = "SPAN", default_value = "2h")]
     since: Span,
 }
 

@@ -4,7 +4,6 @@
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{ask, named_member, named_service};
 use crate::shared::request::carry_out;
-use crate::shared::spans::span;
 use crate::shared::submit::Timeouts;
 use belay_proto::Span;
 use belay_proto::control::Status;
@@ -55,10 +54,10 @@ pub(super) struct ServiceArgs {
     /// The service (vm:web1, or web1 if only one kind has that name)
     service: String,
     /// Wait at most this long for the result (90, 10m) [default: no limit]
-    #[arg(long, value_name = "SPAN", value_parser = span)]
+    #[arg(long, value_name = "SPAN")]
     wait: Option<Span>,
     /// Try at most this long to reach a daemon that went away [default: 60s]
-    #[arg(long, value_name = "SPAN", value_parser = span)]
+    #[arg(long, value_name = "SPAN")]
     reconnect: Option<Span>,
 }
 

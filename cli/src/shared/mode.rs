@@ -5,7 +5,6 @@ use super::client::status_at;
 use super::console::{Console, Failure};
 use super::daemon::{ask, named_member, refused};
 use super::request::{TIMEOUT_STATUS, report};
-use super::spans::span;
 use super::submit::{Submitted, Timeouts, submit_and_watch};
 use belay_proto::control::{MemberStatus, Verdict};
 use belay_proto::entry::{ClusterRequest, NodeMode, Request};
@@ -26,7 +25,7 @@ pub(crate) struct Host {
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
     /// Wait at most this long until the host is empty (90, 10m) [default: no limit]
-    #[arg(long, value_name = "SPAN", value_parser = span)]
+    #[arg(long, value_name = "SPAN")]
     pub(crate) wait: Option<Span>,
     /// Do not wait until the host is empty
     #[arg(long, conflicts_with = "wait")]

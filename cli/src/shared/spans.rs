@@ -3,10 +3,6 @@
 use super::console;
 use belay_proto::Span;
 
-pub(crate) fn span(text: &str) -> Result<Span, String> {
-    text.parse().map_err(|error: belay_proto::time::SpanError| error.to_string())
-}
-
 /// Says how each duration with an unusual spelling was understood.
 pub(crate) fn tell_unusual_spans(matches: &clap::ArgMatches, console: &mut console::Console) {
     let spans = matches.ids().filter(|id| matches.try_get_one::<Span>(id.as_str()).is_ok_and(|span| span.is_some()));

@@ -4,7 +4,6 @@ mod repair;
 
 use crate::shared::console::{Console, Failure, plain};
 use crate::shared::examination::{WAIT, examine, print_problems};
-use crate::shared::spans::span;
 use belay_proto::Span;
 use clap::Args;
 use std::path::Path;
@@ -27,7 +26,7 @@ pub(super) struct Doctor {
     #[arg(long)]
     fix: bool,
     /// Wait at most this long for the hosts
-    #[arg(long, value_name = "SPAN", value_parser = span, default_value_t = WAIT)]
+    #[arg(long, value_name = "SPAN", default_value_t = WAIT)]
     wait: Span,
     /// Print only the problems
     #[arg(long, short, conflicts_with = "fix")]

@@ -3,7 +3,6 @@
 use crate::shared::checks::WAIT;
 use crate::shared::config::change::Approval;
 use crate::shared::config::edits::{Setting, setting};
-use crate::shared::spans::span;
 use belay_proto::Span;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
@@ -194,6 +193,6 @@ pub(crate) struct VmCheck {
     /// Show only this VM
     pub(crate) name: Option<String>,
     /// Wait at most this long for the hosts
-    #[arg(long, value_name = "SPAN", value_parser = span, default_value_t = WAIT)]
+    #[arg(long, value_name = "SPAN", default_value_t = WAIT)]
     pub(crate) wait: Span,
 }
