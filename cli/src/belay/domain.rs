@@ -1,15 +1,14 @@
 //! `belay domain`: the failover domains. The comments are also the `--help` texts.
 
-use crate::shared::config::change::Approval;
+use crate::shared::config::change::{self, Approval, InForce, Outcome};
 use crate::shared::config::edits::{Setting, make, set, setting};
 use crate::shared::config::lists::{in_force, print};
-use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use belay_config::Cluster;
 use belay_config::edit::{Edit, Subject};
 use clap::Subcommand;
 use serde::Serialize;
-use std::path::PathBuf;
+use std::path::Path;
 
 /// List, add, change and remove failover domains
 #[derive(Debug, Subcommand)]
@@ -91,9 +90,9 @@ Example:
     },
 }
 
-pub(super) fn run(socket: PathBuf, command: DomainCommand, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn run(socket: &Path, command: DomainCommand, console: &mut Console) -> Result<u8, Failure> {
     let (edits, approval) = match command {
-        DomainCommand::List => return list(&Versions::new(socket), console),
+        DomainCommand::List => return list(socket, console),
         DomainCommand::Set { name, settings, approval } => (set(&Subject::Domain(name), settings), approval),
         DomainCommand::Add { name, items, approval } => {
             let (settings, nodes): (Vec<_>, Vec<_>) = items.iter().partition(|item| item.contains('='));
@@ -105,14 +104,15 @@ pub(super) fn run(socket: PathBuf, command: DomainCommand, console: &mut Console
             (edits, approval)
         }
         DomainCommand::Order { name, nodes, approval } => {
-            let edits = |cluster: &Cluster| order(cluster, &name, nodes);
-            return make(&Versions::new(socket), edits, approval, console);
+            let old = InForce::ask(socket)?;
+            let change = old.edited(&order(&old.cluster, &name, nodes))?;
+            return change::make(socket, change, approval, console).map(Outcome::status);
         }
         DomainCommand::Remove { name, approval } => (vec![Edit::RemoveDomain(name)], approval),
         DomainCommand::AddNode { name, node, approval } => (vec![add_domain_node(&name, &node)?], approval),
         DomainCommand::RemoveNode { name, node, approval } => (vec![Edit::RemoveDomainNode(name, node)], approval),
     };
-    make(&Versions::new(socket), |_| edits, approval, console)
+    make(socket, &edits, approval, console)
 }
 
 /// Gives a domain these hosts, with priorities from 1.
@@ -157,8 +157,8 @@ struct DomainHost {
     priority: Option<u8>,
 }
 
-fn list(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
-    let cluster = in_force(versions)?;
+fn list(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+    let cluster = in_force(socket)?;
     let domains = cluster.failover_domains.iter().map(|(key, domain)| {
         let hosts = domain.members.iter().filter_map(|(id, priority)| {
             let priority = Some(*priority).filter(|priority| domain.ordered && *priority > 0);

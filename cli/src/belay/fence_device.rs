@@ -3,14 +3,13 @@
 use crate::shared::config::change::Approval;
 use crate::shared::config::edits::{make, set, with_settings};
 use crate::shared::config::lists::{in_force, print};
-use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use belay_config::edit::{Attributes, Edit, Subject};
 use belay_config::is_secret;
 use belay_config::model::{Device, FenceDevice, Method};
 use clap::Subcommand;
 use serde::Serialize;
-use std::path::PathBuf;
+use std::path::Path;
 
 /// List, add, change and remove fence devices
 #[derive(Debug, Subcommand)]
@@ -66,7 +65,7 @@ Examples:
     },
 }
 
-pub(super) fn run(socket: PathBuf, command: FenceDeviceCommand, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn run(socket: &Path, command: FenceDeviceCommand, console: &mut Console) -> Result<u8, Failure> {
     let mut ask_for_missing = |settings: Vec<String>| -> Result<Attributes, Failure> {
         let asked = |text: String| match text.split_once('=') {
             Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
@@ -75,7 +74,7 @@ pub(super) fn run(socket: PathBuf, command: FenceDeviceCommand, console: &mut Co
         settings.into_iter().map(asked).collect()
     };
     let (edits, approval) = match command {
-        FenceDeviceCommand::List => return list(&Versions::new(socket), console),
+        FenceDeviceCommand::List => return list(socket, console),
         FenceDeviceCommand::Add { name, agent, settings, hosts, approval } => {
             let arguments = ask_for_missing(settings)?;
             let add_to = |host: &String| -> Result<Edit, Failure> {
@@ -85,14 +84,14 @@ pub(super) fn run(socket: PathBuf, command: FenceDeviceCommand, console: &mut Co
             };
             let methods = hosts.iter().map(add_to).collect::<Result<Vec<_>, _>>()?;
             let device = Edit::AddFenceDevice(FenceDevice { name, agent, arguments });
-            (std::iter::once(device).chain(methods).collect(), approval)
+            ([vec![device], methods].concat(), approval)
         }
         FenceDeviceCommand::Set { name, settings, approval } => {
             (set(&Subject::FenceDevice(name), ask_for_missing(settings)?), approval)
         }
         FenceDeviceCommand::Remove { name, approval } => (vec![Edit::RemoveFenceDevice(name)], approval),
     };
-    make(&Versions::new(socket), |_| edits, approval, console)
+    make(socket, &edits, approval, console)
 }
 
 /// A fence device. Its settings may contain passwords, so they are left out.
@@ -104,8 +103,8 @@ struct Listed {
     hosts: Vec<String>,
 }
 
-fn list(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
-    let cluster = in_force(versions)?;
+fn list(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+    let cluster = in_force(socket)?;
     let switched_off_by = |name: &str| {
         let uses = |node: &&belay_config::model::Node| {
             node.methods.iter().flat_map(|method| &method.devices).any(|device| device.fence_device == name)

@@ -7,7 +7,7 @@ use crate::shared::config::change::{self, InForce};
 use crate::shared::config::corosync::present;
 use crate::shared::config::findings::{cluster_of, valid};
 use crate::shared::config::quorum::sentences;
-use crate::shared::config::versions::Versions;
+use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::connect;
 use crate::shared::names;
@@ -168,7 +168,7 @@ impl Invitation<'_> {
             return Ok(false);
         }
         begun::set(name, None)?;
-        let (_, text) = Versions::new(self.socket.to_owned()).text_or_in_force(None)?;
+        let text = text_in_force(self.socket)?;
         console.print(&format!("{name} is a member. {}\n", sentences(&*valid("cluster.conf", &text)?)))?;
         Ok(true)
     }

@@ -205,13 +205,13 @@ fn carry_out(options: Options, matches: &ArgMatches, old: RunOld, console: &mut 
         Command::Fence(options) => fence::run(&socket, &options, console),
         Command::Check(options) => check::run(&socket, &options, console),
         Command::Doctor(options) => doctor::run(&socket, &options, console),
-        Command::Config(command) => config::run(socket, command, console),
-        Command::Vm(command) => vm::run(socket, command, console),
-        Command::Node(command) => node::run(socket, command, console),
-        Command::FenceDevice(command) => fence_device::run(socket, command, console),
-        Command::Domain(command) => domain::run(socket, command, console),
-        Command::Rule(command) => rule::run(socket, command, console),
-        Command::Timing(options) => timing::run(socket, options, console),
+        Command::Config(command) => config::run(&socket, command, console),
+        Command::Vm(command) => vm::run(&socket, command, console),
+        Command::Node(command) => node::run(&socket, command, console),
+        Command::FenceDevice(command) => fence_device::run(&socket, command, console),
+        Command::Domain(command) => domain::run(&socket, command, console),
+        Command::Rule(command) => rule::run(&socket, command, console),
+        Command::Timing(options) => timing::run(&socket, options, console),
         Command::Simulate(options) => {
             let written = matches.subcommand_matches("simulate").unwrap_or(matches);
             simulate::run(&socket, &options, written, parse_request, console)

@@ -5,7 +5,6 @@ use crate::shared::config::corosync::copy_to;
 use crate::shared::config::edits::{Setting, set, setting, with_settings};
 use crate::shared::config::findings::cluster_of;
 use crate::shared::config::hosts::{add_node, remove_with_own_devices};
-use crate::shared::config::versions::Versions;
 use crate::shared::config::{host_file, quorum};
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::ask;
@@ -15,7 +14,7 @@ use belay_config::edit::Subject;
 use belay_config::model::{Device, Method};
 use belay_proto::control::MemberStatus;
 use clap::Subcommand;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// List, add, change and remove hosts
 #[derive(Debug, Subcommand)]
@@ -72,18 +71,18 @@ Example:
     },
 }
 
-pub(super) fn run(socket: PathBuf, command: NodeCommand, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn run(socket: &Path, command: NodeCommand, console: &mut Console) -> Result<u8, Failure> {
     if let NodeCommand::List = command {
-        return list(&socket, console);
+        return list(socket, console);
     }
     let changes_quorum = !matches!(command, NodeCommand::Set { .. });
-    let old = InForce::ask(&socket)?;
+    let old = InForce::ask(socket)?;
     let (edits, approval, steps) = match command {
         NodeCommand::List => return Ok(0),
         NodeCommand::Set { name, settings, approval } => (set(&Subject::Node(name), settings), approval, String::new()),
         NodeCommand::Add { name, settings, fence, approval } => {
             let methods = fence.iter().map(|text| method(text)).collect::<Result<_, _>>()?;
-            let steps = steps_to_add(&name, &socket);
+            let steps = steps_to_add(&name, socket);
             (add_node(&old.cluster, name, methods, settings), approval, steps)
         }
         NodeCommand::Remove { name, approval } => {
@@ -92,7 +91,7 @@ pub(super) fn run(socket: PathBuf, command: NodeCommand, console: &mut Console) 
     };
     let change = old.edited(&edits)?;
     let cluster = cluster_of(&change.text).ok();
-    let outcome = change::make(&Versions::new(socket), change, approval, console)?;
+    let outcome = change::make(socket, change, approval, console)?;
     if outcome == Outcome::InForce {
         console.print(&steps)?;
         if let Some(cluster) = cluster.filter(|_| changes_quorum) {

@@ -3,12 +3,11 @@
 use crate::shared::config::change::Approval;
 use crate::shared::config::edits::{Setting, make, setting};
 use crate::shared::config::lists::{in_force, print};
-use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use belay_config::edit::{Edit, listed};
 use clap::{Subcommand, ValueEnum};
 use serde::Serialize;
-use std::path::PathBuf;
+use std::path::Path;
 
 /// List, add and remove rules about VMs that share a host, or do not
 #[derive(Debug, Subcommand)]
@@ -52,10 +51,9 @@ pub(super) enum Kind {
     AntiAffinity,
 }
 
-pub(super) fn run(socket: PathBuf, command: RuleCommand, console: &mut Console) -> Result<u8, Failure> {
-    let versions = Versions::new(socket);
+pub(super) fn run(socket: &Path, command: RuleCommand, console: &mut Console) -> Result<u8, Failure> {
     let (edit, approval) = match command {
-        RuleCommand::List => return list(&versions, console),
+        RuleCommand::List => return list(socket, console),
         RuleCommand::Add { name, kind, items, approval } => {
             let (settings, vms): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| item.contains('='));
             let vms: Vec<String> = vms.iter().map(|vm| listed(vm)).collect();
@@ -66,7 +64,7 @@ pub(super) fn run(socket: PathBuf, command: RuleCommand, console: &mut Console) 
         }
         RuleCommand::Remove { name, approval } => (Edit::RemoveRule(name), approval),
     };
-    make(&versions, |_| vec![edit], approval, console)
+    make(socket, &[edit], approval, console)
 }
 
 /// A placement rule.
@@ -78,8 +76,8 @@ struct Rule {
     vms: Vec<String>,
 }
 
-fn list(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
-    let rules = in_force(versions)?.placement.affinities.into_iter().map(|rule| Rule {
+fn list(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+    let rules = in_force(socket)?.placement.affinities.into_iter().map(|rule| Rule {
         kind: if rule.together { "affinity" } else { "anti-affinity" },
         name: rule.name,
         required: rule.required,

@@ -3,7 +3,6 @@
 
 use crate::shared::config::change::Approval;
 use crate::shared::config::edits::make;
-use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use crate::shared::simulation;
 use belay_config::edit::{Edit, Subject};
@@ -14,7 +13,7 @@ use belay_proto::{Delays, Span};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::fmt::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Show and set how soon a lost host is noticed
 #[derive(Debug, Args)]
@@ -51,10 +50,10 @@ Examples:
     },
 }
 
-pub(super) fn run(socket: PathBuf, Timing { command }: Timing, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn run(socket: &Path, Timing { command }: Timing, console: &mut Console) -> Result<u8, Failure> {
     match command {
         None => {
-            let state = simulation::copy(&socket)?;
+            let state = simulation::copy(socket)?;
             let host = |(id, days, delays): (_, usize, Delays)| json!({ "name": state.node_name(id), "days": days, "pause_ms": delays.pause, "token_ms": delays.token });
             let value = json!({
                 "token_ms": state.config().map(|config| config.totem.token_ms),
@@ -64,10 +63,7 @@ pub(super) fn run(socket: PathBuf, Timing { command }: Timing, console: &mut Con
             console.print_result(&value, |_, _| report(&state))?;
             Ok(0)
         }
-        Some(TimingCommand::Set { token, approval }) => {
-            let edits = edits(&token, &socket)?;
-            make(&Versions::new(socket), |_| edits, approval, console)
-        }
+        Some(TimingCommand::Set { token, approval }) => make(socket, &edits(&token, socket)?, approval, console),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::old::shared::command::OldCommand;
 use crate::shared::config::findings::read;
-use crate::shared::config::versions::Versions;
+use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{Console, Failure};
 use crate::shared::paths::cluster_conf;
 use belay_config::edit::escaped;
@@ -27,11 +27,7 @@ const FAILED: u8 = 255;
 
 pub(crate) fn run(arguments: &[String], socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let Some(arguments) = COMMAND.read(arguments, console)? else { return Ok(0) };
-    let text = if arguments.has('r') {
-        Versions::new(socket.to_owned()).text_or_in_force(None).map(|(_, text)| text)
-    } else {
-        read(&cluster_conf())
-    };
+    let text = if arguments.has('r') { text_in_force(socket) } else { read(&cluster_conf()) };
     let text = text.map_err(|error| Failure::new(FAILED, error.to_string()))?;
     let dumped = dump(&text).map_err(|error| Failure::new(FAILED, format!("ccs_config_dump: {error}")))?;
     console.print(&dumped)?;

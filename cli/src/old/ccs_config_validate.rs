@@ -2,7 +2,7 @@
 
 use crate::old::shared::command::OldCommand;
 use crate::shared::config::findings::{open, print_findings, refuse_new_mistakes};
-use crate::shared::config::versions::Versions;
+use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{Console, Failure};
 use crate::shared::paths::cluster_conf;
 use belay_config::read_bytes;
@@ -39,7 +39,7 @@ pub(crate) fn run(arguments: &[String], socket: &Path, console: &mut Console) ->
         console.out = Box::new(std::io::sink());
     }
     let bytes = if arguments.has('r') {
-        Versions::new(socket.to_owned()).text_or_in_force(None).map(|(_, text)| text.into_bytes())
+        text_in_force(socket).map(String::into_bytes)
     } else {
         open(&file).map(|(_, bytes)| bytes)
     };

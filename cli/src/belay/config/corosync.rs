@@ -21,24 +21,24 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-pub(super) fn run(versions: &Versions, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
-    match connect(&versions.socket) {
-        Ok((_, status)) if status.config_version > 0 => take_over(versions, &status, approval, console),
+pub(super) fn run(socket: &Path, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
+    match connect(socket) {
+        Ok((_, status)) if status.config_version > 0 => take_over(socket, &status, approval, console),
         _ => prepare(approval, console),
     }
 }
 
 /// Belay writes the file on all hosts from now on.
-fn take_over(versions: &Versions, status: &Status, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
-    let text = versions.text(status.config_version)?;
-    let old = host_file::corosync_conf(&versions.socket)?;
+fn take_over(socket: &Path, status: &Status, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
+    let text = Versions::new(socket).text(status.config_version)?;
+    let old = host_file::corosync_conf(socket)?;
     let kept = with_addresses_of(&old, &text)?;
     let cluster = cluster_of(&kept).map_err(Failure::of)?;
     refuse_losses(&cluster, &old)?;
     if kept != text {
         console.print("cluster.conf first gets the addresses that corosync uses now. The VMs migrate as before.\n")?;
         let change = Change::new("cluster.conf", kept, status.config_version);
-        if let outcome @ (Outcome::Declined | Outcome::Invalid) = change::make(versions, change, approval, console)? {
+        if let outcome @ (Outcome::Declined | Outcome::Invalid) = change::make(socket, change, approval, console)? {
             return Ok(outcome.status());
         }
     }
@@ -51,7 +51,7 @@ fn take_over(versions: &Versions, status: &Status, approval: Approval, console: 
         return Ok(1);
     }
     let request = ClusterRequest::WriteCorosync {}.into();
-    let verdict = granted(&versions.socket, request, "corosync.conf was not changed", None, console)?;
+    let verdict = granted(socket, request, "corosync.conf was not changed", None, console)?;
     console.print(&format!("{}\n", verdict.reason))?;
     Ok(0)
 }

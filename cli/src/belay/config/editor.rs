@@ -8,13 +8,14 @@ use crate::shared::console::{self, Console, Failure};
 use crate::shared::submit::new_id;
 use std::path::{Path, PathBuf};
 
-pub(super) fn run(versions: &Versions, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn run(socket: &Path, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
+    let versions = Versions::new(socket);
     let (version, old) = versions.text_or_in_force(None)?;
     // This folder outlives a restart of the host. The daemon may be another host's, and then its folder is not here.
     let parent = versions.kept().ok().map(|kept| PathBuf::from(kept.folder)).filter(|folder| folder.is_dir());
     let folder = parent.unwrap_or_else(|| "/var/tmp".into()).join(format!("edit-{}", new_id()?));
     let file = editor::copy(&folder, "cluster.conf", &old)?;
-    let result = edit(versions, version, &old, &file, approval, console);
+    let result = edit(socket, version, &old, &file, approval, console);
     if matches!(result, Ok(Outcome::InForce | Outcome::Unchanged)) || std::fs::read(&file).ok() == Some(old.into()) {
         let _ = std::fs::remove_dir_all(&folder);
     } else {
@@ -27,7 +28,7 @@ pub(super) fn run(versions: &Versions, approval: Approval, console: &mut Console
 }
 
 fn edit(
-    versions: &Versions,
+    socket: &Path,
     replaces: u64,
     old: &str,
     file: &Path,
@@ -41,9 +42,9 @@ fn edit(
             console.print("Nothing was edited.\n")?;
             return Ok(Outcome::Unchanged);
         }
-        if change::check(versions, "cluster.conf", &text, None, console)?.is_some() {
+        if change::check(socket, "cluster.conf", &text, None, console)?.is_some() {
             let change = Change::new("your text", text, replaces);
-            return change::make_checked(versions, change, approval, console);
+            return change::make_checked(socket, change, approval, console);
         }
         if !console::confirmed("Open it again?", console)? {
             return Ok(Outcome::Invalid);

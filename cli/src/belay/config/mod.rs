@@ -13,39 +13,40 @@ use crate::shared::config::difference::{Named, print_difference, print_text};
 use crate::shared::config::versions::Versions;
 use crate::shared::config::{findings, host_file};
 use crate::shared::console::{Console, Failure};
-use std::path::PathBuf;
+use std::path::Path;
 
-pub(super) fn run(socket: PathBuf, command: ConfigCommand, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn run(socket: &Path, command: ConfigCommand, console: &mut Console) -> Result<u8, Failure> {
     let versions = Versions::new(socket);
     match command {
         ConfigCommand::Show { version, with_passwords } => {
             print_text(&versions.text_or_in_force(version)?.1, with_passwords, console)
         }
-        ConfigCommand::Diff { version, with } => diff(&versions, version, with, console),
+        ConfigCommand::Diff { version, with } => diff(socket, version, with, console),
         ConfigCommand::History => history::run(&versions, console),
         ConfigCommand::Apply { file, approval } => {
             let (file, text) = match file {
                 Some(file) => (file.clone(), findings::read(&file)?),
-                None => host_file::cluster_conf(&versions.socket)?,
+                None => host_file::cluster_conf(socket)?,
             };
-            apply(&versions, &file, text, approval, console).map(Outcome::status)
+            apply(socket, &file, text, approval, console).map(Outcome::status)
         }
-        ConfigCommand::Edit { approval } => editor::run(&versions, approval, console),
-        ConfigCommand::Revert => revert::run(&versions, console),
-        ConfigCommand::Corosync { approval } => corosync::run(&versions, approval, console),
+        ConfigCommand::Edit { approval } => editor::run(socket, approval, console),
+        ConfigCommand::Revert => revert::run(socket, console),
+        ConfigCommand::Corosync { approval } => corosync::run(socket, approval, console),
         ConfigCommand::Rollback { version, approval } => {
             let text = versions.text(version)?;
             let change = Change::new(format!("version {version}"), text, versions.in_force()?);
-            change::make(&versions, change, approval, console).map(Outcome::status)
+            change::make(socket, change, approval, console).map(Outcome::status)
         }
     }
 }
 
-fn diff(versions: &Versions, version: Option<u64>, with: Option<u64>, console: &mut Console) -> Result<u8, Failure> {
+fn diff(socket: &Path, version: Option<u64>, with: Option<u64>, console: &mut Console) -> Result<u8, Failure> {
+    let versions = Versions::new(socket);
     let (version, old) = versions.text_or_in_force(version)?;
     let (name, new) = match with {
         Some(with) => (format!("version {with}"), versions.text(with)?),
-        None => host_file::cluster_conf(&versions.socket).map(|(file, text)| (file.display().to_string(), text))?,
+        None => host_file::cluster_conf(socket).map(|(file, text)| (file.display().to_string(), text))?,
     };
     print_difference(Named(&format!("version {version}"), &old), Named(&name, &new), console)
 }

@@ -6,19 +6,20 @@ use crate::shared::console::{Console, Failure};
 use crate::shared::paths::{CLUSTER_CONF_VARIABLE, cluster_conf};
 use belay_files::replace_text;
 use belay_proto::control::{ReloadParameters, ReloadReply};
+use std::path::Path;
 
 /// Takes back changes of `cluster.conf`.
-pub(super) fn run(versions: &Versions, console: &mut Console) -> Result<u8, Failure> {
-    let version = versions.in_force()?;
+pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+    let version = Versions::new(socket).in_force()?;
     let revert = ReloadParameters { revert: true };
-    let done = if is_named(CLUSTER_CONF_VARIABLE) { None } else { ask_daemon(&versions.socket, "Reload", &revert)? };
-    let ReloadReply { path, version } = done.map_or_else(|| revert_here(versions, version), Ok)?;
+    let done = if is_named(CLUSTER_CONF_VARIABLE) { None } else { ask_daemon(socket, "Reload", &revert)? };
+    let ReloadReply { path, version } = done.map_or_else(|| revert_here(socket, version), Ok)?;
     console.print(&format!("{path} is version {version} again, which is in force\n"))?;
     Ok(0)
 }
 
-fn revert_here(versions: &Versions, version: u64) -> Result<ReloadReply, Failure> {
-    let (file, text) = (cluster_conf(), versions.text(version)?);
+fn revert_here(socket: &Path, version: u64) -> Result<ReloadReply, Failure> {
+    let (file, text) = (cluster_conf(), Versions::new(socket).text(version)?);
     // An administrator may have linked it to another place.
     let place = file.canonicalize().unwrap_or_else(|_| file.clone());
     let old = std::fs::metadata(&place).ok();
@@ -26,6 +27,6 @@ fn revert_here(versions: &Versions, version: u64) -> Result<ReloadReply, Failure
     (if is_edited { belay_files::keep(&place).map(drop) } else { Ok(()) })
         .and_then(|()| replace_text(&place, &text, old.as_ref()))
         .map_err(|error| Failure::of_file("write", &file, &error))?;
-    read_again(&versions.socket)?;
+    read_again(socket)?;
     Ok(ReloadReply { path: file.display().to_string(), version })
 }

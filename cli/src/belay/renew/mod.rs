@@ -8,7 +8,7 @@ mod this_host;
 mod watch;
 
 use crate::shared::config::findings::valid;
-use crate::shared::config::versions::Versions;
+use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{self, Console, Failure, declines};
 use crate::shared::setup::certificates::libvirt::Certificates;
 use belay_proto::ClusterRequest;
@@ -49,7 +49,7 @@ pub(super) fn run(socket: &Path, options: &Renew, console: &mut Console) -> Resu
     if options.this_host {
         return this_host::run(socket, console);
     }
-    let cluster = valid("cluster.conf", &Versions::new(socket.to_owned()).text_or_in_force(None)?.1)?;
+    let cluster = valid("cluster.conf", &text_in_force(socket)?)?;
     let hosts: Vec<String> = cluster.nodes.values().map(|node| node.name.clone()).collect();
     let question = format!(
         "These hosts get new keys and certificates while their VMs run: {}.\n\

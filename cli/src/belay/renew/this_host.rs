@@ -6,7 +6,7 @@
 use super::parcel::{Receiver, Secrets};
 use super::watch::{ASK_EVERY, request, watch};
 use crate::shared::config::findings::valid;
-use crate::shared::config::versions::Versions;
+use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::connect;
 use crate::shared::setup::certificates::authority::Holder;
@@ -41,7 +41,7 @@ pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     if !renewal.runs || renewal.renewal.hosts.get(&me).is_none_or(|own| own.step != RenewalStep::Asked) {
         return Err(Failure::of("no renewal waits for this host; begin one with: belay renew"));
     }
-    let cluster = valid("cluster.conf", &patiently(|| Versions::new(socket.to_owned()).text_or_in_force(None))?.1)?;
+    let cluster = valid("cluster.conf", &patiently(|| text_in_force(socket))?)?;
     let mut part = Part {
         socket,
         console,

@@ -3,10 +3,9 @@
 use super::definition::Vm;
 use super::objections;
 use crate::shared::client::Client;
-use crate::shared::config::change::{self, Approval, Definitions, InForce, Outcome};
-use crate::shared::config::edits::{Setting, make_with, set};
+use crate::shared::config::change::{self, Approval, Change, Definitions, InForce, Outcome};
+use crate::shared::config::edits::{Setting, set};
 use crate::shared::config::findings::read;
-use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::refused;
 use crate::shared::request::run_for_cluster;
@@ -22,7 +21,7 @@ use belay_proto::{DefinitionText, ServiceName};
 use std::path::Path;
 
 pub(super) fn run(
-    versions: &Versions,
+    socket: &Path,
     vm: &ServiceName,
     settings: Vec<Setting>,
     file: Option<&Path>,
@@ -36,18 +35,18 @@ pub(super) fn run(
         return Err(Failure::new(2, "belay: use either --file, or path or xmlfile"));
     }
     let keeps_defined = has("define");
-    let edits = vec![Edit::AddVm(name.to_owned(), settings)];
+    let edits = [Edit::AddVm(name.to_owned(), settings)];
     if on_shared_storage {
-        return make_with(versions, |_| edits, Definitions::new(), approval, console);
+        return change::make(socket, InForce::ask(socket)?.edited(&edits)?, approval, console);
     }
-    let domain: DomainDefinition = match (domain(versions, name), file) {
+    let domain: DomainDefinition = match (domain(socket, name), file) {
         (Ok(domain), _) => domain,
         // The file is enough.
         (Err(_), Some(_)) => DomainDefinition::default(),
         (Err(failure), None) => return Err(failure),
     };
     let text = match file {
-        Some(file) => from_file(&versions.socket, name, file, console)?,
+        Some(file) => from_file(socket, name, file, console)?,
         None => from_libvirt(name, &domain)?,
     };
     if domain.saved {
@@ -60,7 +59,8 @@ pub(super) fn run(
     }
     let definition = change::Definition { text, runs_here: domain.running.is_some() };
     let definitions = Definitions::from([(vm.clone(), definition)]);
-    let outcome = make_with(versions, |_| edits, definitions, approval, console)?;
+    let change = Change { definitions, ..InForce::ask(socket)?.edited(&edits)? };
+    let outcome = change::make(socket, change, approval, console)?;
     if outcome == Outcome::InForce {
         console.print(&what_happens(&word(name), &domain, keeps_defined))?;
     }
@@ -68,9 +68,9 @@ pub(super) fn run(
 }
 
 /// What libvirt on this host knows of a domain.
-fn domain(versions: &Versions, name: &str) -> Result<DomainDefinition, Failure> {
+fn domain(socket: &Path, name: &str) -> Result<DomainDefinition, Failure> {
     let parameters = DomainParameters { name: name.to_owned() };
-    Client::connect(&versions.socket)?.call_verbatim("Domain", &parameters).map_err(refused)
+    Client::connect(socket)?.call_verbatim("Domain", &parameters).map_err(refused)
 }
 
 fn from_libvirt(name: &str, domain: &DomainDefinition) -> Result<DefinitionText, Failure> {
@@ -119,26 +119,27 @@ fn what_happens(name: &str, domain: &DomainDefinition, keeps_defined: bool) -> S
 
 /// Puts the text of a file into force.
 pub(super) fn define(
-    versions: &Versions,
+    socket: &Path,
     vm: &ServiceName,
     file: &Path,
     approval: Approval,
     console: &mut Console,
 ) -> Result<u8, Failure> {
-    let text = from_file(&versions.socket, vm.name(), file, console)?;
-    if names_a_file(&InForce::ask(&versions.socket)?.cluster, vm) {
+    let text = from_file(socket, vm.name(), file, console)?;
+    if names_a_file(&InForce::ask(socket)?.cluster, vm) {
         let none = |setting: &str| (setting.to_owned(), String::new());
         let edits = set(&Subject::Vm(vm.name().to_owned()), vec![none("path"), none("xmlfile")]);
         let definitions = Definitions::from([(vm.clone(), change::Definition { text, runs_here: false })]);
-        return make_with(versions, |_| edits, definitions, approval, console).map(Outcome::status);
+        let change = Change { definitions, ..InForce::ask(socket)?.edited(&edits)? };
+        return change::make(socket, change, approval, console).map(Outcome::status);
     }
-    let present = Vm::new(vm.clone(), versions.socket.clone()).present()?;
+    let present = Vm { vm: vm.clone(), socket }.present()?;
     if approval.dry_run {
         console.print(&format!("{} can be version {} of its definition\n", file.display(), present.version + 1))?;
         return Ok(0);
     }
     let request = ClusterRequest::Define { vm: vm.clone(), text, replaces: present.version };
-    run_for_cluster(&versions.socket, request.into(), console)
+    run_for_cluster(socket, request.into(), console)
 }
 
 fn names_a_file(cluster: &Cluster, vm: &ServiceName) -> bool {

@@ -17,22 +17,18 @@ use belay_proto::entry::ClusterRequest;
 use belay_proto::text::word;
 use belay_proto::{DefinitionText, ServiceName};
 use std::fs;
-use std::path::PathBuf;
+use std::path::Path;
 
 /// A VM whose definition the cluster keeps.
-pub(super) struct Vm {
-    vm: ServiceName,
-    socket: PathBuf,
+pub(super) struct Vm<'a> {
+    pub(super) vm: ServiceName,
+    pub(super) socket: &'a Path,
 }
 
-impl Vm {
-    pub(super) fn new(vm: ServiceName, socket: PathBuf) -> Self {
-        Self { vm, socket }
-    }
-
+impl Vm<'_> {
     pub(super) fn present(&self) -> Result<DefinitionReply, Failure> {
         let parameters = DefinitionParameters { vm: self.vm.clone() };
-        Client::connect(&self.socket)?.call_verbatim("Definition", &parameters).map_err(refused)
+        Client::connect(self.socket)?.call_verbatim("Definition", &parameters).map_err(refused)
     }
 
     /// A version, or the one in force, with its number.
@@ -52,7 +48,7 @@ impl Vm {
             );
             return Err(Failure::of(text));
         };
-        let text = Versions::of_vm(self.vm.name(), self.socket.clone()).text(version);
+        let text = Versions::of_vm(self.vm.name(), self.socket).text(version);
         Ok((version, text?.into()))
     }
 
@@ -62,7 +58,7 @@ impl Vm {
             let (old, new) = (format!("version {old}"), format!("version {new}"));
             return print_difference(Named(&old, &before), Named(&new, &after), console);
         }
-        let (_, status) = ask(&self.socket, console)?;
+        let (_, status) = ask(self.socket, console)?;
         let present = self.present()?;
         let own = present.text.clone().unwrap_or_default();
         let in_force = format!("version {}", present.version);
@@ -81,7 +77,7 @@ impl Vm {
     }
 
     pub(super) fn adopt(&self, from: Option<&str>, console: &mut Console) -> Result<u8, Failure> {
-        let (_, status) = ask(&self.socket, console)?;
+        let (_, status) = ask(self.socket, console)?;
         let from = from.map(|name| named_member(&status, name)).transpose()?;
         let present = self.present()?;
         let mut found: Vec<&FoundDefinition> = present.found.iter().collect();
@@ -106,12 +102,12 @@ impl Vm {
     }
 
     fn define(&self, text: DefinitionText, replaces: u64, console: &mut Console) -> Result<u8, Failure> {
-        run_for_cluster(&self.socket, ClusterRequest::Define { vm: self.vm.clone(), text, replaces }.into(), console)
+        run_for_cluster(self.socket, ClusterRequest::Define { vm: self.vm.clone(), text, replaces }.into(), console)
     }
 
     pub(super) fn revert(&self, console: &mut Console) -> Result<u8, Failure> {
         let request = ClusterRequest::RevertDefinition { vm: self.vm.clone() };
-        run_for_cluster(&self.socket, request.into(), console)
+        run_for_cluster(self.socket, request.into(), console)
     }
 
     pub(super) fn edit(&self, console: &mut Console) -> Result<u8, Failure> {
@@ -125,7 +121,7 @@ impl Vm {
                 return Ok(0);
             }
             VmDefinition::read_of(self.vm.name(), &text).map_err(Failure::of)?;
-            objections::check(&self.socket, self.vm.name(), &text, console)?;
+            objections::check(self.socket, self.vm.name(), &text, console)?;
             self.define(text.into(), version, console)
         });
         if result.is_ok() {
@@ -144,16 +140,15 @@ impl Vm {
         let in_force = self.present().ok().filter(|present| present.text.is_some()).map(|present| present.version);
         let read = |version| Ok(VmDefinition::read(&self.text(Some(version))?.1).ok());
         let changes = |before: &VmDefinition, after: &VmDefinition| before.differences(after).join(", ");
-        history::print(&Versions::of_vm(self.vm.name(), self.socket.clone()), in_force, read, changes, console)
+        history::print(&Versions::of_vm(self.vm.name(), self.socket), in_force, read, changes, console)
     }
 }
 
 /// Says how to keep a VM that was removed from the cluster.
-pub(super) fn tell_where_it_is_kept(name: &str, socket: PathBuf, console: &mut Console) -> Result<(), Failure> {
+pub(super) fn tell_where_it_is_kept(name: &str, socket: &Path, console: &mut Console) -> Result<(), Failure> {
     let Some(file) = Versions::of_vm(name, socket).newest_file() else { return Ok(()) };
     console.print(&format!(
         "libvirt keeps {name} on the host where it ran last. To define it on another one, run there: virsh define {}\n",
         word(&file)
-    ))?;
-    Ok(())
+    ))
 }

@@ -11,10 +11,9 @@ mod permit;
 pub(super) use options::VmCommand;
 
 use crate::shared::client::status_at;
-use crate::shared::config::change::{Definitions, Outcome};
+use crate::shared::config::change::{self, InForce, Outcome};
 use crate::shared::config::difference::print_text;
-use crate::shared::config::edits::{make, make_with, set};
-use crate::shared::config::versions::Versions;
+use crate::shared::config::edits::{make, set};
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::ask;
 use crate::shared::names::find_service;
@@ -23,36 +22,35 @@ use belay_config::edit::{Edit, Subject};
 use belay_proto::ServiceName;
 use belay_proto::control::ServiceStatus;
 use belay_proto::text::word;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-pub(super) fn run(socket: PathBuf, command: VmCommand, console: &mut Console) -> Result<u8, Failure> {
-    let versions = Versions::new(socket.clone());
-    let defined = |name: &str| vm(name, &socket).map(|vm| definition::Vm::new(vm, socket.clone()));
+pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> Result<u8, Failure> {
+    let defined = |name: &str| vm(name, socket).map(|vm| definition::Vm { vm, socket });
     match command {
-        VmCommand::List => list(&socket, console),
+        VmCommand::List => list(socket, console),
         VmCommand::Add { name, settings, file, approval } => {
             let vm = named(name.strip_prefix("vm:").unwrap_or(&name))?;
-            let outcome = add::run(&versions, &vm, settings, file.as_deref(), approval, console)?;
-            if outcome == Outcome::InForce && check::tell_after_add(&socket, &vm, console).is_err() {
+            let outcome = add::run(socket, &vm, settings, file.as_deref(), approval, console)?;
+            if outcome == Outcome::InForce && check::tell_after_add(socket, &vm, console).is_err() {
                 // The VM is protected in any case.
                 console.print_error(&format!("See where it can run with: belay vm check {}", word(vm.name())));
             }
             Ok(outcome.status())
         }
         VmCommand::Set { name, settings, approval } => {
-            make(&versions, |_| set(&Subject::Vm(bare(&name, &socket)), settings), approval, console)
+            make(socket, &set(&Subject::Vm(bare(&name, socket)), settings), approval, console)
         }
         VmCommand::Remove { name, approval } => {
-            let name = bare(&name, &socket);
-            let edits = vec![Edit::RemoveVm(name.clone())];
-            let outcome = make_with(&versions, |_| edits, Definitions::new(), approval, console)?;
+            let name = bare(&name, socket);
+            let change = InForce::ask(socket)?.edited(&[Edit::RemoveVm(name.clone())])?;
+            let outcome = change::make(socket, change, approval, console)?;
             if outcome == Outcome::InForce {
                 definition::tell_where_it_is_kept(&name, socket, console)?;
             }
             Ok(outcome.status())
         }
         VmCommand::Define { name, file, approval } => {
-            add::define(&versions, &vm(&name, &socket)?, &file, approval, console)
+            add::define(socket, &vm(&name, socket)?, &file, approval, console)
         }
         VmCommand::Show { name, version, with_passwords } => {
             print_text(&defined(&name)?.text(version)?.1, with_passwords, console)
@@ -62,12 +60,10 @@ pub(super) fn run(socket: PathBuf, command: VmCommand, console: &mut Console) ->
         VmCommand::Revert { name } => defined(&name)?.revert(console),
         VmCommand::Edit { name } => defined(&name)?.edit(console),
         VmCommand::UseDisk { name, disk, file, format } => {
-            disk::use_disk(&socket, vm(&name, &socket)?, (disk, &file, format), console)
+            disk::use_disk(socket, vm(&name, socket)?, (disk, &file, format), console)
         }
-        VmCommand::Permit { name, yes_i_am_sure } => {
-            permit::run(socket.clone(), &vm(&name, &socket)?, yes_i_am_sure, console)
-        }
-        VmCommand::Check(options) => check::run(&socket, &options, console),
+        VmCommand::Permit { name, yes_i_am_sure } => permit::run(socket, &vm(&name, socket)?, yes_i_am_sure, console),
+        VmCommand::Check(options) => check::run(socket, &options, console),
         VmCommand::History { name } => defined(&name)?.history(console),
     }
 }

@@ -14,9 +14,9 @@ use std::{fs, io};
 
 const HOLDS_FOR: Duration = Duration::from_secs(300);
 
-pub(super) fn run(socket: PathBuf, vm: &ServiceName, sure: bool, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn run(socket: &Path, vm: &ServiceName, sure: bool, console: &mut Console) -> Result<u8, Failure> {
     let (name, typed) = (vm.name(), word(vm.name()));
-    if connect(&socket).is_ok_and(|(_, status)| status.quorate) {
+    if connect(socket).is_ok_and(|(_, status)| status.quorate) {
         let text = format!(
             "the cluster has quorum, and knows where {name} runs. To start it: belay enable {}",
             word(vm.as_str())

@@ -8,7 +8,7 @@ use crate::shared::config::change::apply_quietly;
 use crate::shared::config::edits::setting;
 use crate::shared::config::findings::{cluster_of, read};
 use crate::shared::config::hosts::{add_node, remove_node};
-use crate::shared::config::versions::Versions;
+use crate::shared::config::versions::{Versions, text_in_force};
 use crate::shared::console::{Console, Failure};
 use crate::shared::names::host_name;
 use crate::shared::paths::cluster_conf;
@@ -100,8 +100,7 @@ pub(crate) fn run(arguments: &[String], socket: &Path, console: &mut Console) ->
 /// Prints the value of an XPath in the configuration in force.
 fn query(path: &str, socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let failed = |text: String| Failure::new(NO_RESULT, format!("Query failed: {text}"));
-    let (_, text) =
-        Versions::new(socket.to_owned()).text_or_in_force(None).map_err(|error| failed(error.to_string()))?;
+    let text = text_in_force(socket).map_err(|error| failed(error.to_string()))?;
     // The text has passwords, so it must not be on a command line.
     let mut xmllint = Command::new("xmllint");
     xmllint.args(["--xpath", &format!("string({path})"), "-"]).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -126,7 +125,7 @@ fn cluster(text: &str) -> Result<Cluster, Failure> {
 }
 
 fn update(file: PathBuf, socket: &Path, console: &mut Console) -> Result<(), Failure> {
-    let versions = Versions::new(socket.to_owned());
+    let versions = Versions::new(socket);
     let before = versions.in_force()?;
     let text = read(&file)?;
     let own = cluster(&text)?.version;
@@ -138,7 +137,7 @@ fn update(file: PathBuf, socket: &Path, console: &mut Console) -> Result<(), Fai
         );
         return Err(failed(text));
     }
-    apply_quietly(&versions, &file, text, console)?;
+    apply_quietly(socket, &file, text, console)?;
     let after = versions.in_force()?;
     console.print(&format!("Config file updated from version {before} to {after}\n\nUpdate complete.\n"))
 }

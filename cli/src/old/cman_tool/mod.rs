@@ -152,8 +152,7 @@ fn kill(arguments: &Arguments, socket: &Path, console: &mut Console) -> Result<u
 
 /// Silent on success, as scripts expect. `wanted` is the version that older releases of the command needed.
 fn reload(socket: &Path, wanted: Option<u64>, console: &mut Console) -> Result<u8, Failure> {
-    let versions = Versions::new(socket.to_owned());
-    let in_force = versions.in_force()?;
+    let in_force = Versions::new(socket).in_force()?;
     if wanted == Some(in_force) {
         // `ccs_tool update` has put it into force already.
         return Ok(0);
@@ -165,6 +164,6 @@ fn reload(socket: &Path, wanted: Option<u64>, console: &mut Console) -> Result<u
     if cluster.version <= in_force {
         return Err(failed("Not reloading, config version older or equal the running config"));
     }
-    apply_quietly(&versions, &file, text, console)?;
+    apply_quietly(socket, &file, text, console)?;
     Ok(0)
 }

@@ -23,7 +23,7 @@ impl Seen {
     /// Either of `belayd` and corosync may be down.
     pub(super) fn now(socket: &Path) -> Result<Self, Failure> {
         let status = cluster_status(socket)?;
-        let in_force = Versions::new(socket.to_owned()).text(status.config_version).ok();
+        let in_force = Versions::new(socket).text(status.config_version).ok();
         let conf = in_force.and_then(|text| cluster_of(&text).ok()).or_else(ring::configuration);
         let ring = Ring::ask().or_else(|| Some(Ring::of_daemon(&status, conf.as_ref()?)));
         let ring = ring.ok_or_else(|| failed("corosync and cluster.conf cannot be read: try as root"))?;

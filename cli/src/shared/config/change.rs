@@ -71,7 +71,7 @@ pub(crate) struct InForce {
 
 impl InForce {
     pub(crate) fn ask(socket: &Path) -> Result<Self, Failure> {
-        let (version, text) = Versions::new(socket.to_owned()).text_or_in_force(None)?;
+        let (version, text) = Versions::new(socket).text_or_in_force(None)?;
         Ok(Self { version, cluster: cluster_of(&text).unwrap_or_default(), text })
     }
 
@@ -107,7 +107,7 @@ impl Outcome {
 
 /// Prints the findings about a text, except warnings about `before` too. Returns its version; none if it has errors.
 pub(crate) fn check(
-    versions: &Versions,
+    socket: &Path,
     name: &str,
     text: &str,
     before: Option<&str>,
@@ -118,7 +118,7 @@ pub(crate) fn check(
     reading.compare_with_agents(text, &agents);
     let old = before.and_then(|text| belay_config::read(name, text).cluster);
     reading.check_fencing(text, old.as_deref());
-    findings::refuse_new_mistakes(&mut reading, &versions.socket);
+    findings::refuse_new_mistakes(&mut reading, socket);
     let known = before.map(|text| {
         let mut reading = belay_config::read(name, text);
         reading.compare_with_agents(text, &agents);
@@ -143,27 +143,27 @@ pub(crate) fn check(
 
 /// Checks a text and puts it into force. Of its findings, prints only those that the change causes.
 pub(crate) fn make(
-    versions: &Versions,
+    socket: &Path,
     change: Change,
     approval: Approval,
     console: &mut Console,
 ) -> Result<Outcome, Failure> {
-    let before = versions.text(change.replaces)?;
-    match check(versions, &change.name, &change.text, Some(&before), console)? {
-        Some(_) => make_checked(versions, change, approval, console),
+    let before = Versions::new(socket).text(change.replaces)?;
+    match check(socket, &change.name, &change.text, Some(&before), console)? {
+        Some(_) => make_checked(socket, change, approval, console),
         None => Ok(Outcome::Invalid),
     }
 }
 
 /// Puts a text without errors into force.
 pub(crate) fn make_checked(
-    versions: &Versions,
+    socket: &Path,
     change: Change,
     approval: Approval,
     console: &mut Console,
 ) -> Result<Outcome, Failure> {
     let Change { name, text, replaces, definitions } = change;
-    let (_, status) = ask(&versions.socket, console)?;
+    let (_, status) = ask(socket, console)?;
     let present = status.config_version;
     if replaces != present {
         let text = format!(
@@ -174,6 +174,7 @@ pub(crate) fn make_checked(
         );
         return Err(Failure::new(Code::Again.exit_status(), text));
     }
+    let versions = Versions::new(socket);
     let old = versions.text(present)?;
     if text == old {
         console.print(&format!("{name} does not differ from version {present}, which is in force\n"))?;
@@ -184,8 +185,7 @@ pub(crate) fn make_checked(
         }
         return Ok(Outcome::Unchanged);
     }
-    let other_edit =
-        host_file::cluster_conf(&versions.socket).ok().filter(|(_, edited)| *edited != old && *edited != text);
+    let other_edit = host_file::cluster_conf(socket).ok().filter(|(_, edited)| *edited != old && *edited != text);
     let (version, text) = raised(text, present)?;
     let texts = definitions.iter().map(|(vm, definition)| (vm.clone(), definition.text.clone())).collect();
     let request = ClusterRequest::Configure { text: text.clone(), replaces, definitions: texts }.into();
@@ -197,7 +197,7 @@ pub(crate) fn make_checked(
     console.print(&difference(Named(&before, &old), Named(&after, &text), console.colour))?;
     if status.quorate {
         let running = definitions.iter().filter(|(_, definition)| definition.runs_here).map(|(vm, _)| vm);
-        console.print_plain(&simulation::configure(&versions.socket, &text, running, status.node)?)?;
+        console.print_plain(&simulation::configure(socket, &text, running, status.node)?)?;
     }
     if let Some((file, _)) = other_edit {
         console
@@ -210,8 +210,8 @@ pub(crate) fn make_checked(
         return Ok(Outcome::Declined);
     }
     // Over a new connection: the daemon closes one that was silent while the administrator read.
-    granted(&versions.socket, request, &format!("version {version} is not in force"), None, console)?;
-    let status = status_at(&versions.socket).unwrap_or(status);
+    granted(socket, request, &format!("version {version} is not in force"), None, console)?;
+    let status = status_at(socket).unwrap_or(status);
     console.print(&format!("version {version} is in force{}\n", places(&status)))?;
     Ok(Outcome::InForce)
 }
@@ -240,33 +240,28 @@ fn places(status: &Status) -> String {
 
 /// Puts the text of a file into force.
 pub(crate) fn apply(
-    versions: &Versions,
+    socket: &Path,
     file: &Path,
     text: String,
     approval: Approval,
     console: &mut Console,
 ) -> Result<Outcome, Failure> {
-    let Some(own) = check(versions, &file.display().to_string(), &text, None, console)? else {
+    let Some(own) = check(socket, &file.display().to_string(), &text, None, console)? else {
         return Ok(Outcome::Invalid);
     };
-    let replaces = versions.base(own, &text)?;
+    let replaces = Versions::new(socket).base(own, &text)?;
     let change = Change::new(file.display().to_string(), text, replaces);
-    let outcome = make_checked(versions, change, approval, console)?;
-    if outcome == Outcome::Unchanged && host_file::cluster_conf(&versions.socket).is_ok_and(|(own, _)| own == file) {
+    let outcome = make_checked(socket, change, approval, console)?;
+    if outcome == Outcome::Unchanged && host_file::cluster_conf(socket).is_ok_and(|(own, _)| own == file) {
         // The daemon may still report an error that was in the file.
-        host_file::read_again(&versions.socket)?;
+        host_file::read_again(socket)?;
     }
     Ok(outcome)
 }
 
 /// Puts the text of a file into force without a question, and prints errors only.
-pub(crate) fn apply_quietly(
-    versions: &Versions,
-    file: &Path,
-    text: String,
-    console: &mut Console,
-) -> Result<(), Failure> {
-    match console.quietly(|console| apply(versions, file, text, Approval::GIVEN, console))? {
+pub(crate) fn apply_quietly(socket: &Path, file: &Path, text: String, console: &mut Console) -> Result<(), Failure> {
+    match console.quietly(|console| apply(socket, file, text, Approval::GIVEN, console))? {
         Outcome::Invalid => Err(Failure::new(1, format!("See all errors with: belay check {}", file.display()))),
         _ => Ok(()),
     }
@@ -274,7 +269,7 @@ pub(crate) fn apply_quietly(
 
 /// Puts a change into force without a question, and prints errors only.
 pub(crate) fn make_quietly(socket: &Path, change: Change, console: &mut Console) -> Result<(), Failure> {
-    match console.quietly(|console| make(&Versions::new(socket.to_owned()), change, Approval::GIVEN, console))? {
+    match console.quietly(|console| make(socket, change, Approval::GIVEN, console))? {
         Outcome::Invalid => Err(Failure::of("the configuration has an error; see it with: belay check")),
         _ => Ok(()),
     }

@@ -1,10 +1,10 @@
 //! Small changes of the configuration in force, from settings on the command line.
 
-use super::change::{self, Approval, Change, Definitions, InForce, Outcome};
-use super::versions::Versions;
+use super::change::{self, Approval, InForce, Outcome};
 use crate::shared::console::{Console, Failure};
 use belay_config::edit::{Attributes, Edit, Subject};
-use belay_config::{Cluster, is_secret};
+use belay_config::is_secret;
+use std::path::Path;
 
 /// An attribute with its value.
 pub(crate) type Setting = (String, String);
@@ -37,24 +37,6 @@ pub(crate) fn with_settings(option: &str, text: &str) -> Result<(String, Attribu
 }
 
 /// Changes the configuration in force.
-pub(crate) fn make(
-    versions: &Versions,
-    edits: impl FnOnce(&Cluster) -> Vec<Edit>,
-    approval: Approval,
-    console: &mut Console,
-) -> Result<u8, Failure> {
-    make_with(versions, edits, Definitions::new(), approval, console).map(Outcome::status)
-}
-
-/// Changes the configuration in force, together with definitions of VMs.
-pub(crate) fn make_with(
-    versions: &Versions,
-    edits: impl FnOnce(&Cluster) -> Vec<Edit>,
-    definitions: Definitions,
-    approval: Approval,
-    console: &mut Console,
-) -> Result<Outcome, Failure> {
-    let old = InForce::ask(&versions.socket)?;
-    let change = Change { definitions, ..old.edited(&edits(&old.cluster))? };
-    change::make(versions, change, approval, console)
+pub(crate) fn make(socket: &Path, edits: &[Edit], approval: Approval, console: &mut Console) -> Result<u8, Failure> {
+    change::make(socket, InForce::ask(socket)?.edited(edits)?, approval, console).map(Outcome::status)
 }

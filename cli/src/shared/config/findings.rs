@@ -1,6 +1,6 @@
 //! Reads the file of a configuration, and prints the reader's findings.
 
-use super::versions::Versions;
+use super::versions::text_in_force;
 use crate::shared::console::{Console, Failure};
 use belay_config::{Cluster, MAX_BYTES, Reading, TooLarge, Validated, decode};
 use std::fs::File;
@@ -53,7 +53,7 @@ pub(crate) fn print_findings(reading: &Reading, console: &mut Console) -> Result
 
 /// Makes errors of the mistakes that the configuration in force does not have. Without a daemon, each file counts as new.
 pub(crate) fn refuse_new_mistakes(reading: &mut Reading, socket: &Path) {
-    reading.refuse_new_mistakes(|| Some(Versions::new(socket.to_owned()).text_or_in_force(None).ok()?.1));
+    reading.refuse_new_mistakes(|| text_in_force(socket).ok());
 }
 
 /// The cluster of a text, or its first error.

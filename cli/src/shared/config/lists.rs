@@ -5,9 +5,10 @@ use super::versions::Versions;
 use crate::shared::console::{Console, Failure, plain};
 use belay_config::Cluster;
 use serde::Serialize;
+use std::path::Path;
 
-pub(crate) fn in_force(versions: &Versions) -> Result<Cluster, Failure> {
-    let (version, text) = versions.text_or_in_force(None)?;
+pub(crate) fn in_force(socket: &Path) -> Result<Cluster, Failure> {
+    let (version, text) = Versions::new(socket).text_or_in_force(None)?;
     cluster_of(&text).map_err(|_| Failure::of(format!("version {version} has errors; see: belay check")))
 }
 

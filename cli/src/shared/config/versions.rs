@@ -25,7 +25,7 @@ const WRITTEN_WITHIN: Duration = Duration::from_secs(5);
 /// The configurations of a cluster, or the definitions of a VM.
 pub(crate) struct Versions {
     /// The daemon's socket.
-    pub(crate) socket: PathBuf,
+    socket: PathBuf,
     /// Where they are if no daemon says so. Only root can enter it.
     pub(crate) folder: PathBuf,
     vm: Option<String>,
@@ -45,14 +45,23 @@ pub(crate) fn ask_daemon<T: DeserializeOwned>(
     }
 }
 
+/// The text of the configuration in force.
+pub(crate) fn text_in_force(socket: &Path) -> Result<String, Failure> {
+    Ok(Versions::new(socket).text_or_in_force(None)?.1)
+}
+
 impl Versions {
-    pub(crate) fn new(socket: PathBuf) -> Self {
-        Self { socket, folder: state_dir().join(KEPT_CONFIGURATIONS), vm: None }
+    pub(crate) fn new(socket: impl Into<PathBuf>) -> Self {
+        Self { socket: socket.into(), folder: state_dir().join(KEPT_CONFIGURATIONS), vm: None }
     }
 
     /// The definitions of a VM that were in force.
-    pub(crate) fn of_vm(name: &str, socket: PathBuf) -> Self {
-        Self { socket, folder: state_dir().join(KEPT_DEFINITIONS).join(folder_of_vm(name)), vm: Some(name.to_owned()) }
+    pub(crate) fn of_vm(name: &str, socket: impl Into<PathBuf>) -> Self {
+        Self {
+            socket: socket.into(),
+            folder: state_dir().join(KEPT_DEFINITIONS).join(folder_of_vm(name)),
+            vm: Some(name.to_owned()),
+        }
     }
 
     fn vm(&self) -> Result<Option<ServiceName>, Failure> {
