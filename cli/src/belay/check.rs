@@ -62,7 +62,7 @@ pub(super) fn run(socket: &Path, check: &Check, console: &mut Console) -> Result
             if status != 0 {
                 return Ok(status);
             }
-            simulation::switched_on(file)?
+            simulation::begin(file)?.0
         }
     };
     report_survival(&rehearsal, usize::from(hosts), console)
@@ -110,7 +110,7 @@ fn unjudged(host: &MemberStatus, hosts: usize, quorate: bool) -> Option<&'static
 
 /// Simulates each loss, and prints the services that would have no host.
 fn report_survival(rehearsal: &Rehearsal, hosts: usize, console: &mut Console) -> Result<u8, Failure> {
-    let survival = survival(rehearsal, hosts).map_err(simulation::simulation_error)?;
+    let survival = survival(rehearsal, hosts).map_err(Failure::of)?;
     let state = rehearsal.state();
     let mut out = String::new();
     for (name, reason) in &survival.already {

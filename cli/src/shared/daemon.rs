@@ -43,10 +43,6 @@ pub(crate) fn no_service(text: &str) -> Failure {
     Failure::new(Code::NoService.exit_status(), format!("belay: {text}"))
 }
 
-pub(crate) fn no_member(text: &str) -> Failure {
-    Failure::new(Code::NoNode.exit_status(), format!("belay: {text}"))
-}
-
 /// Calls a method with one reply, over a connection of its own.
 pub(crate) fn call<T: DeserializeOwned>(
     socket: &Path,
@@ -58,7 +54,7 @@ pub(crate) fn call<T: DeserializeOwned>(
 
 /// The member that the user has named.
 pub(crate) fn named_member<'a>(status: &'a Status, name: &str) -> Result<&'a MemberStatus, Failure> {
-    find_member(status, name).map_err(|text| no_member(&text))
+    find_member(status, name).map_err(|text| Failure::new(Code::NoNode.exit_status(), format!("belay: {text}")))
 }
 
 /// The service that the user has named.

@@ -6,7 +6,7 @@
 mod steps;
 
 use crate::shared::console::{Console, Failure, plain};
-use crate::shared::simulation::{NO_PLACE_STATUS, begin, live, report, simulation_error};
+use crate::shared::simulation::{NO_PLACE_STATUS, begin, live, report};
 use clap::{ArgMatches, Args};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -60,7 +60,7 @@ pub(super) fn run(
     parse_request: steps::ParseRequest,
     console: &mut Console,
 ) -> Result<u8, Failure> {
-    let steps = steps::parse(matches)?;
+    let steps = steps::parse(matches);
     if steps.is_empty() && config.is_none() {
         return Err(Failure::new(2, "belay: say what should happen: --fail, --join, --request or --set"));
     }
@@ -79,10 +79,8 @@ pub(super) fn run(
     };
     let before = rehearsal.places();
     for step in steps {
-        let event = step.event(&rehearsal, parse_request)?;
-        let findings = steps::findings(&event, rehearsal.state());
-        let played = rehearsal.play(&event).map_err(simulation_error)?;
-        let title = steps::title(&event, &step, rehearsal.state()) + &findings;
+        let (event, title) = step.event(rehearsal.state(), parse_request)?;
+        let played = rehearsal.play(&event).map_err(Failure::of)?;
         out.push_str(&report::step(&title, &played, &rehearsal, verbose));
         results.push(json!({ "title": title, "result": played }));
     }

@@ -1,15 +1,15 @@
 //! The steps on the command line of `belay simulate`, in the given order.
 
 use crate::shared::console::Failure;
-use crate::shared::daemon::no_member;
-use crate::shared::names::find_member;
+use crate::shared::daemon::named_member;
 use belay_config::Severity;
 use belay_config::edit::{self, Edit, Subject};
-use belay_engine::rehearsal::{Rehearsal, SimulatedEvent};
+use belay_engine::rehearsal::SimulatedEvent;
 use belay_engine::state::State;
 use belay_proto::NodeId;
 use belay_proto::control::{Phase, Status};
 use clap::ArgMatches;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Parses a request that is written as a `belay` command.
 pub(super) type ParseRequest = fn(&str, &Status) -> Result<belay_proto::Request, Failure>;
@@ -18,51 +18,53 @@ pub(super) type ParseRequest = fn(&str, &Status) -> Result<belay_proto::Request,
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Fail(Vec<String>),
-    Join(Vec<String>),
+    Join(String),
     Request(String),
     Set(String),
 }
 
 /// The steps of a command line.
-pub(super) fn parse(matches: &ArgMatches) -> Result<Vec<Step>, Failure> {
-    let mut steps: Vec<(usize, Step)> = Vec::new();
+pub(super) fn parse(matches: &ArgMatches) -> Vec<Step> {
+    let mut steps = BTreeMap::new();
     for (option, step) in [
         ("fail", Step::Fail as fn(Vec<String>) -> Step),
-        ("join", Step::Join),
-        ("request", |words| Step::Request(words.join(" "))),
-        ("set", |words| Step::Set(words.join(" "))),
+        ("join", |value| Step::Join(value.concat())),
+        ("request", |value| Step::Request(value.concat())),
+        ("set", |value| Step::Set(value.concat())),
     ] {
-        let Some(occurrences) = matches.get_occurrences::<String>(option) else { continue };
         let mut indices = matches.indices_of(option).into_iter().flatten();
-        for values in occurrences {
+        for values in matches.get_occurrences::<String>(option).into_iter().flatten() {
             let values: Vec<String> = values.cloned().collect();
-            let first = indices.next().unwrap_or_default();
-            // Skip the indices of the option's other values.
-            (1..values.len()).for_each(|_| {
-                indices.next();
-            });
-            steps.push((first, step(values)));
+            // Each value has an index of its own.
+            steps.insert(indices.by_ref().take(values.len()).last(), step(values));
         }
     }
-    steps.sort_by_key(|(index, _)| *index);
-    Ok(steps.into_iter().map(|(_, step)| step).collect())
+    steps.into_values().collect()
 }
 
 impl Step {
-    /// Converts the step for this cluster.
-    pub(super) fn event(&self, rehearsal: &Rehearsal, parse_request: ParseRequest) -> Result<SimulatedEvent, Failure> {
-        let state = rehearsal.state();
+    /// The event of the step in this cluster, and its title.
+    pub(super) fn event(self, state: &State, parse: ParseRequest) -> Result<(SimulatedEvent, String), Failure> {
         let status = status_of(state);
-        let node = |name: &String| find_member(&status, name).map(|member| member.id).map_err(|text| no_member(&text));
-        match self {
-            Self::Fail(names) => Ok(SimulatedEvent::Fail(names.iter().map(node).collect::<Result<_, _>>()?)),
-            Self::Join(names) => match names.as_slice() {
-                [name] => Ok(SimulatedEvent::Join(node(name)?)),
-                _ => Err(Failure::new(2, "belay: --join takes one member; write it once for each")),
-            },
-            Self::Request(words) => parse_request(words, &status).map(SimulatedEvent::Request),
-            Self::Set(setting) => changed(state, setting).map(SimulatedEvent::Configure),
-        }
+        let node = |name: &String| named_member(&status, name).map(|member| member.id);
+        Ok(match self {
+            Self::Fail(names) => {
+                let nodes: BTreeSet<NodeId> = names.iter().map(node).collect::<Result<_, _>>()?;
+                let names: Vec<String> = nodes.iter().map(|node| state.node_name(*node)).collect();
+                let verb = if names.len() == 1 { "fails" } else { "fail together" };
+                (SimulatedEvent::Fail(nodes), format!("{} {verb}", names.join(", ")))
+            }
+            Self::Join(name) => {
+                let node = node(&name)?;
+                (SimulatedEvent::Join(node), format!("{} joins", state.node_name(node)))
+            }
+            Self::Request(words) => (SimulatedEvent::Request(parse(&words, &status)?), format!("Request: {words}")),
+            Self::Set(setting) => {
+                let text = changed(state, &setting)?;
+                let title = format!("Setting: {setting}{}", findings(&text, state));
+                (SimulatedEvent::Configure(text), title)
+            }
+        })
     }
 }
 
@@ -94,8 +96,7 @@ fn changed(state: &State, setting: &str) -> Result<String, Failure> {
 }
 
 /// The findings that the change causes, one per line.
-pub(super) fn findings(event: &SimulatedEvent, state: &State) -> String {
-    let SimulatedEvent::Configure(text) = event else { return String::new() };
+fn findings(text: &str, state: &State) -> String {
     let serious = |text: &str| -> Vec<String> {
         let reading = belay_config::read("cluster.conf", text);
         let serious = reading.diagnostics.iter().filter(|finding| finding.severity != Severity::Info);
@@ -131,21 +132,6 @@ fn status_of(state: &State) -> Status {
     }
 }
 
-/// The title of a step.
-pub(super) fn title(event: &SimulatedEvent, step: &Step, state: &State) -> String {
-    match (event, step) {
-        (SimulatedEvent::Fail(nodes), _) => {
-            let names: Vec<String> = nodes.iter().map(|node| state.node_name(*node)).collect();
-            let verb = if names.len() == 1 { "fails" } else { "fail together" };
-            format!("{} {verb}", names.join(", "))
-        }
-        (SimulatedEvent::Join(node), _) => format!("{} joins", state.node_name(*node)),
-        (_, Step::Request(words)) => format!("Request: {words}"),
-        (_, Step::Set(setting)) => format!("Setting: {setting}"),
-        (_, Step::Fail(names) | Step::Join(names)) => names.join(", "),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -154,7 +140,7 @@ mod tests {
     fn steps(line: &str) -> Vec<Step> {
         let matches = crate::belay::simulate::Simulate::augment_args(clap::Command::new("simulate"))
             .get_matches_from(line.split(' '));
-        parse(&matches).unwrap()
+        parse(&matches)
     }
 
     #[test]
@@ -165,7 +151,7 @@ mod tests {
             steps(line),
             [
                 Step::Fail(many(&["n1", "n2"])),
-                Step::Join(many(&["n1"])),
+                Step::Join("n1".into()),
                 Step::Set("placement.overcommit=1".into()),
                 Step::Fail(many(&["n3"])),
             ]

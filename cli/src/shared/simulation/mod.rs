@@ -25,12 +25,12 @@ pub(crate) fn copy(socket: &Path) -> Result<State, Failure> {
     let mut client = Client::connect(socket)?;
     let nothing = serde_json::json!({});
     let reply: SnapshotReply = client.call("Snapshot", &nothing, Some(REPLY_TIMEOUT)).map_err(refused)?;
-    State::restore(&reply.snapshot).map_err(|error| Failure::new(1, format!("belay: {error}")))
+    State::restore(&reply.snapshot).map_err(Failure::of)
 }
 
 /// Starts a simulation with a copy of the running cluster's state.
 pub(crate) fn live(socket: &Path, out: &mut String) -> Result<Rehearsal, Failure> {
-    let rehearsal = Rehearsal::of(copy(socket)?).map_err(simulation_error)?;
+    let rehearsal = Rehearsal::of(copy(socket)?).map_err(Failure::of)?;
     let state = rehearsal.state();
     let (online, all) = (state.online().count(), state.config().map_or(0, |config| config.nodes.len()));
     let version = state.config().map_or(0, |config| config.version);
@@ -54,7 +54,7 @@ pub(crate) fn configure<'a>(
     let mut rehearsal = live(socket, &mut String::new())?;
     running.for_each(|vm| rehearsal.runs(vm.clone(), node));
     let (before, already) = (rehearsal.places(), rehearsal.without_a_place());
-    let played = rehearsal.play(&SimulatedEvent::Configure(text.to_owned())).map_err(simulation_error)?;
+    let played = rehearsal.play(&SimulatedEvent::Configure(text.to_owned())).map_err(Failure::of)?;
     let mut without_place = rehearsal.without_a_place();
     without_place.retain(|name, _| !already.contains_key(name));
     let title = "Effects, played on a copy of the running cluster";
@@ -75,27 +75,16 @@ fn shortened(text: &str) -> String {
 }
 
 /// Starts a simulation of a new cluster.
-pub(crate) fn switched_on(file: &Path) -> Result<Rehearsal, Failure> {
-    begin(file).map(|(rehearsal, _)| rehearsal)
-}
-
 pub(crate) fn begin(file: &Path) -> Result<(Rehearsal, Played), Failure> {
     let name = file.display().to_string();
-    let unreadable = |reason: &str| Failure::new(1, format!("belay: cannot read {name}: {reason}"));
+    let unreadable = |reason: &str| Failure::of(format!("cannot read {name}: {reason}"));
     let bytes = std::fs::read(file).map_err(|error| unreadable(&describe(&error)))?;
     let text = belay_config::decode(&bytes).map_err(|error| unreadable(&error.to_string()))?;
     let made = Rehearsal::cold(&text, &BTreeSet::new());
     made.map_err(|error| match error {
-        RehearsalError::Config(_) => {
-            Failure::new(1, format!("belay: {error}\nSee all errors with: belay check {name}"))
-        }
-        other => simulation_error(other),
+        RehearsalError::Config(_) => Failure::of(format!("{error}\nSee all errors with: belay check {name}")),
+        other => Failure::of(other),
     })
-}
-
-/// Converts an error of the simulation.
-pub(crate) fn simulation_error(error: RehearsalError) -> Failure {
-    Failure::new(1, format!("belay: {error}"))
 }
 
 #[cfg(test)]
