@@ -109,6 +109,12 @@ impl Console {
         }
     }
 
+    /// A console without input and output, for another thread.
+    pub(crate) fn silent(zone: TimeZone, now: fn() -> Timestamp) -> Self {
+        let (out, err, input) = (Box::new(io::sink()), Box::new(io::sink()), Box::new(io::empty()));
+        Self { out, err, input, width: WIDTH, terminal: false, hints: false, colour: false, zone, now, json: None }
+    }
+
     /// Prints to `out`.
     pub(crate) fn print(&mut self, text: &str) -> Result<(), Failure> {
         match &mut self.json {

@@ -11,9 +11,7 @@ mod view;
 
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::connect;
-use belay_proto::Timestamp;
 use clap::Args;
-use jiff::tz::TimeZone;
 use nix::sys::signal::{SigSet, Signal};
 use ratatui::crossterm::event;
 use std::ffi::OsString;
@@ -116,21 +114,10 @@ fn read_keys(sender: Sender<Event>) {
 
 /// Runs a command line of `belay`, and sends what it prints to the view.
 fn start(belay: impl Program, command: Vec<String>, socket: PathBuf, sender: Sender<Event>, console: &Console) {
-    let (zone, now): (TimeZone, fn() -> Timestamp) = (console.zone.clone(), console.now);
+    let (zone, now) = (console.zone.clone(), console.now);
     thread::spawn(move || {
         let output = || Box::new(Output { command: command.clone(), sender: sender.clone() });
-        let mut console = Console {
-            out: output(),
-            err: output(),
-            input: Box::new(io::empty()),
-            width: 80,
-            terminal: false,
-            hints: true,
-            colour: false,
-            zone,
-            now,
-            json: None,
-        };
+        let mut console = Console { out: output(), err: output(), hints: true, ..Console::silent(zone, now) };
         let words = ["belay".into(), "--socket".into(), socket.into_os_string()];
         let words: Vec<_> = words.into_iter().chain(command.iter().map(Into::into)).collect();
         let result = belay(&words, &mut console);

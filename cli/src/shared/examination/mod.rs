@@ -15,8 +15,8 @@ use belay_proto::control::ControlError;
 use problem::{Examination, Problem};
 use std::path::Path;
 use std::sync::mpsc::{self, Sender};
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{io, thread};
 
 /// The default of `--wait`. With [`TO_FINISH`], the command ends within 20 s.
 pub(crate) const WAIT: Span = Span::seconds(15);
@@ -45,7 +45,9 @@ pub(crate) fn examine(socket: &Path, wait: Span, console: &mut Console) -> Resul
     let packets = sender.clone();
     packets::start(move |text| drop(packets.send(Part::Packets(text))));
     let (socket, now) = (socket.to_owned(), console.now);
-    thread::spawn(move || drop(sender.send(Part::Cluster(ask(&socket, wait, &sender, &mut silent(now))))));
+    // It prints nothing, because the result names the hosts for which it has waited.
+    let silent = move || Console::silent(jiff::tz::TimeZone::UTC, now);
+    thread::spawn(move || drop(sender.send(Part::Cluster(ask(&socket, wait, &sender, &mut silent())))));
     let text = "belayd, systemd or the disk of this host did not answer in time; see: journalctl -u belayd";
     let mut found = Examination::of_this_host(vec![Problem::new("unfinished checks", text)]);
     let mut lost = Vec::new();
@@ -84,20 +86,4 @@ fn ask(socket: &Path, wait: Span, parts: &Sender<Part>, console: &mut Console) -
         Some(results) => results?,
     };
     cluster::examine(socket, &results, wait)
-}
-
-/// A console for another thread. The result names the hosts for which it has waited.
-fn silent(now: fn() -> belay_proto::Timestamp) -> Console {
-    Console {
-        out: Box::new(io::sink()),
-        err: Box::new(io::sink()),
-        input: Box::new(io::empty()),
-        width: 80,
-        terminal: false,
-        hints: false,
-        colour: false,
-        zone: jiff::tz::TimeZone::UTC,
-        now,
-        json: None,
-    }
 }
