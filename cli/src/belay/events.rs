@@ -4,7 +4,7 @@ use crate::shared::client::{self, Client, ClientError};
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{ask, named_member, named_service, refused};
 use crate::shared::submit::{Reconnect, Timeouts};
-use crate::shared::tables::paint_event;
+use crate::shared::tables::{event_paint, paint};
 use crate::shared::times::precise;
 use belay_proto::control::{ControlError, EventsParameters, EventsReply, Status};
 use belay_proto::history::{EventId, HistoryEvent, Severity};
@@ -192,7 +192,7 @@ impl Layout {
             (None, None) => CLUSTER.to_owned(),
         };
         let width = self.subject_width;
-        let text = paint_event(&event.text, event.severity, colour);
+        let text = paint(&event.text, event_paint(event.severity), colour);
         let (time, severity) = (precise(event.time, zone), word(event.severity));
         if !self.causes {
             return format!("{time}  {severity:8}  {subject:width$}  {text}");

@@ -31,12 +31,11 @@ pub(crate) fn paint(text: &str, paint: Paint, colour: bool) -> String {
     if colour && code != 0 { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
 }
 
-/// The text in its severity's colour.
-pub(crate) fn paint_event(text: &str, severity: Severity, colour: bool) -> String {
-    match (colour, severity) {
-        (true, Severity::Critical | Severity::Error) => format!("\x1b[31m{text}\x1b[0m"),
-        (true, Severity::Warning) => format!("\x1b[33m{text}\x1b[0m"),
-        _ => text.to_owned(),
+pub(crate) fn event_paint(severity: Severity) -> Paint {
+    match severity {
+        Severity::Critical | Severity::Error => Paint::Bad,
+        Severity::Warning => Paint::Attention,
+        Severity::Notice | Severity::Info => Paint::Plain,
     }
 }
 
@@ -48,20 +47,9 @@ pub(crate) fn members(status: &Status, console: &Console) -> String {
     for member in &status.members {
         let (word, color) = state_word(member);
         let word = paint(&format!("{word:8}"), color, colour);
-        let mut notes = Vec::new();
-        if member.local {
-            notes.push("this host");
-        }
-        if !member.configured {
-            notes.push("not in cluster.conf");
-        }
-        // The detail normally starts with the mode. Add the mode if the detail is about something more urgent.
-        if member.mode != NodeMode::Active && !member.detail.starts_with(member.mode.word()) {
-            notes.push(member.mode.word());
-        }
-        if !member.detail.is_empty() {
-            notes.push(&member.detail);
-        }
+        let mut notes = Vec::from_iter(member.local.then_some("this host"));
+        notes.extend((!member.configured).then_some("not in cluster.conf"));
+        notes.extend(member_notes(member));
         let unprotected = member.unprotected.as_ref().map(|reason| format!("UNPROTECTED: {reason}"));
         let unprotected = unprotected.map(|text| paint(&text, Paint::Attention, colour));
         notes.extend(unprotected.as_deref());
@@ -69,6 +57,13 @@ pub(crate) fn members(status: &Status, console: &Console) -> String {
         let _ = writeln!(out, "{}", console.fold(row.trim_end(), widest + 19));
     }
     out
+}
+
+/// The detail normally starts with the mode. Adds the mode if the detail is about something more urgent.
+pub(crate) fn member_notes(member: &MemberStatus) -> impl Iterator<Item = &str> {
+    let lacks_mode = member.mode != NodeMode::Active && !member.detail.starts_with(member.mode.word());
+    let detail = Some(member.detail.as_str()).filter(|detail| !detail.is_empty());
+    lacks_mode.then_some(member.mode.word()).into_iter().chain(detail)
 }
 
 pub(crate) fn state_word(member: &MemberStatus) -> (&'static str, Paint) {

@@ -2,12 +2,12 @@
 
 use super::view::{Popup, View, line};
 use crate::shared::names::short_names;
-use crate::shared::tables::{Paint, service_notes, service_paint, service_word, state_word};
+use crate::shared::tables::{Paint, event_paint, member_notes, service_notes, service_paint, service_word, state_word};
 use crate::shared::times::{clock, rough};
 use crate::shared::warning;
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus};
-use belay_proto::history::{HistoryEvent, Severity};
-use belay_proto::{NodeMode, ServiceState, Span, Timestamp};
+use belay_proto::history::HistoryEvent;
+use belay_proto::{ServiceState, Span, Timestamp};
 use jiff::tz::TimeZone;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -121,11 +121,7 @@ fn draw_hosts(frame: &mut Frame, hosts: Vec<&MemberStatus>, view: &View, area: R
     let rows = hosts.into_iter().map(|host| {
         let (word, paint) = state_word(host);
         let here = view.status.services.iter().filter(|service| service.owner == Some(host.id)).count();
-        let mut notes = Vec::new();
-        if host.mode != NodeMode::Active && !host.detail.starts_with(host.mode.word()) {
-            notes.push(host.mode.word().to_owned());
-        }
-        notes.extend(Some(host.detail.clone()).filter(|detail| !detail.is_empty()));
+        let mut notes: Vec<String> = member_notes(host).map(str::to_owned).collect();
         notes.extend(host.unprotected.as_ref().map(|reason| format!("UNPROTECTED: {reason}")));
         let name = names.get(&host.id).copied().unwrap_or_default();
         let notes = cut(&notes.join("; "), usize::from(area.width.saturating_sub(width + 42)));
@@ -223,13 +219,8 @@ fn draw_history(frame: &mut Frame, view: &View, zone: &TimeZone, area: Rect) {
         let host = event.node.and_then(|node| names.get(&node).copied()).filter(|host| !event.text.contains(host));
         let subject = event.service.as_ref().map(|service| service.as_str()).or(host);
         let subject = subject.map(|subject| format!("{subject} ")).unwrap_or_default();
-        let paint = match event.severity {
-            Severity::Critical | Severity::Error => Paint::Bad,
-            Severity::Warning => Paint::Attention,
-            Severity::Notice | Severity::Info => Paint::Plain,
-        };
         let text = format!("{}  {subject}{}", clock(event.time, zone), event.text);
-        Line::from(format!(" {}", cut(&text, area.width.into()))).style(style(paint))
+        Line::from(format!(" {}", cut(&text, area.width.into()))).style(style(event_paint(event.severity)))
     };
     let title = Line::from(format!("{:1$}", " Last events", usize::from(area.width))).bold().underlined();
     let events = view.events.iter().skip(view.events.len().saturating_sub(height)).map(line);

@@ -17,7 +17,7 @@ use ratatui::crossterm::event;
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::Duration;
 use view::{Effect, Event, View};
@@ -53,7 +53,8 @@ pub(super) fn run(socket: &Path, belay: impl Program, console: &mut Console) -> 
     let mut terminal = ratatui::try_init()?;
     read_keys(sender.clone());
     feed::start(socket.to_owned(), sender.clone());
-    let ended = follow(&mut view, &mut terminal, &events, &sender, socket, belay, console);
+    let start = |command| start(belay, command, socket.to_owned(), sender.clone(), console);
+    let ended = follow(&mut view, &mut terminal, &events, start, console);
     ratatui::try_restore()?;
     ended.map(|()| 0)
 }
@@ -62,24 +63,17 @@ fn follow(
     view: &mut View,
     terminal: &mut ratatui::DefaultTerminal,
     events: &Receiver<Event>,
-    sender: &Sender<Event>,
-    socket: &Path,
-    belay: impl Program,
+    start: impl Fn(Vec<String>),
     console: &Console,
 ) -> Result<(), Failure> {
     loop {
         let now = (console.now)();
         terminal.draw(|frame| draw::screen(frame, view, now, &console.zone))?;
-        let first = match events.recv_timeout(REDRAW) {
-            Ok(event) => Some(event),
-            Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => return Ok(()),
-        };
-        for event in first.into_iter().chain(events.try_iter()) {
+        for event in events.recv_timeout(REDRAW).into_iter().chain(events.try_iter()) {
             match view.apply(event, (console.now)()) {
                 Effect::None => {}
                 Effect::Quit => return Ok(()),
-                Effect::Run(command) => start(belay, command, socket.to_owned(), sender.clone(), console),
+                Effect::Run(command) => start(command),
             }
         }
     }

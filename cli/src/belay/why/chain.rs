@@ -16,7 +16,7 @@ pub(super) fn steps(events: &[HistoryEvent], console: &Console) -> String {
         let depth = event.cause.and_then(|cause| depths.get(&cause)).map_or(0, |depth| depth + 1);
         depths.insert(event.id, depth);
         let indent = "  ".repeat(depth.min(DEPTH_MAX));
-        let text = tables::paint_event(&event.text, event.severity, console.colour);
+        let text = tables::paint(&event.text, tables::event_paint(event.severity), console.colour);
         out.push_str(&format!("{}  {indent}{text}\n", times::precise(event.time, &console.zone)));
     }
     out
