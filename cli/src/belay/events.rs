@@ -64,7 +64,8 @@ pub(super) fn run(socket: &Path, options: &Events, console: &mut Console) -> Res
     }
     let mut seen = None;
     loop {
-        let Err(problem) = follow(&mut client, socket, &parameters, &layout, &mut seen, console)?;
+        let Err(failure) = follow(&mut client, socket, &parameters, &layout, &mut seen, console);
+        let Failure::Client(problem) = failure else { return Err(failure) };
         client = reconnect(socket, problem, console)?;
         parameters.last = Some(MISSED_EVENTS_MAX);
     }
@@ -77,22 +78,16 @@ fn follow(
     layout: &Layout,
     seen: &mut Option<EventId>,
     console: &mut Console,
-) -> Result<Result<Infallible, ClientError>, Failure> {
-    if let Err(problem) = client.call_for_more("Events", parameters) {
-        return Ok(Err(problem));
-    }
+) -> Result<Infallible, Failure> {
+    client.call_for_more("Events", parameters)?;
     // The first reply comes at once, the next ones with new events. Older events need a second connection, because this
     // one is busy with the stream.
-    let mut next = client
-        .receive::<EventsReply>(Some(client::REPLY_TIMEOUT))
-        .and_then(|(reply, _)| with_earlier_events(reply.events, &mut Client::connect(socket)?, parameters, *seen));
+    let (first, _) = client.receive::<EventsReply>(Some(client::REPLY_TIMEOUT))?;
+    let mut events = with_earlier_events(first.events, &mut Client::connect(socket)?, parameters, *seen)?;
     loop {
-        match next {
-            Ok(events) => show(&events, layout, seen, console)?,
-            Err(problem) => return Ok(Err(problem)),
-        }
+        show(&events, layout, seen, console)?;
         console.out.flush()?;
-        next = client.receive::<EventsReply>(None).map(|(reply, _)| reply.events);
+        events = client.receive::<EventsReply>(None)?.0.events;
     }
 }
 
@@ -106,13 +101,8 @@ fn with_earlier_events(
     let request_for = parameters.last.unwrap_or(0);
     loop {
         let left = request_for.saturating_sub(u32::try_from(events.len()).unwrap_or(u32::MAX));
-        let Some(first) = events.first().map(|event| event.id).filter(|first| seen.is_none_or(|seen| seen < *first))
-        else {
-            return Ok(events);
-        };
-        if left == 0 {
-            return Ok(events);
-        }
+        let more = |first: &EventId| left > 0 && seen.is_none_or(|seen| seen < *first);
+        let Some(first) = events.first().map(|event| event.id).filter(more) else { return Ok(events) };
         let page = EventsParameters { last: Some(left), before: Some(first), ..parameters.clone() };
         let reply: EventsReply = client.call("Events", &page, Some(client::REPLY_TIMEOUT))?;
         // An older daemon ignores `before` and sends the same events again.
