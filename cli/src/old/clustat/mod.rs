@@ -116,7 +116,9 @@ fn show(status: &Status, options: &Options, console: &mut Console) -> Result<u8,
             };
             console.print(&match format {
                 Format::Xml => xml::member(member),
-                Format::Short | Format::Long => text::member(member, console.width),
+                Format::Short | Format::Long => {
+                    text::member_header(console.width) + &text::member_row(member, console.width, false)
+                }
             })?;
             Ok(u8::from(!member.online))
         }
@@ -157,10 +159,12 @@ fn show_service(status: &Status, name: &str, format: Format, console: &mut Conso
         return Ok(UNKNOWN);
     };
     warn_of_pauses(std::slice::from_ref(service), console);
+    let (header, names) = (text::service_header(console.width), names::members_by_id(status));
     console.print(&match format {
         Format::Xml => xml::service(status, service, &console.zone),
-        Format::Short => text::service(status, service, console.width),
-        Format::Long => text::service_long(status, service, console.width, &console.zone),
+        Format::Short => header + &text::service_row(service, &names, console.width),
+        // The original has the short header before the long record.
+        Format::Long => header + &text::record(service, &names, &console.zone),
     })?;
     Ok(exit_status(service.state))
 }

@@ -6,7 +6,6 @@ use belay_proto::control::{MemberState, MemberStatus, QuorumDevice, ServiceStatu
 use belay_proto::{NodeId, ServiceState, Timestamp};
 use jiff::tz::TimeZone;
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 /// The widest column for names.
 const NAME_WIDTH_MAX: usize = 64;
@@ -24,13 +23,11 @@ pub(super) fn everything(status: &Status, long: bool, width: usize, now: Timesta
         out.push_str("Resource groups locked\n");
     }
     out.push('\n');
-    member_header(&mut out, width);
-    for member in shown(&status.members) {
-        member_row(&mut out, member, width, true);
-    }
+    out += &member_header(width);
+    out.extend(shown(&status.members).map(|member| member_row(member, width, true)));
     if let Some(QuorumDevice { host, votes }) = &status.quorum_device {
         let state = if *votes { "Online" } else { "Offline" };
-        line(&mut out, format_args!(" {} {:>4} {state}, Quorum Disk", cell(host, member_width(width)), 0));
+        out += &format!(" {} {:>4} {state}, Quorum Disk\n", cell(host, member_width(width)), 0);
     }
     out.push('\n');
     if status.services.is_empty() {
@@ -39,14 +36,10 @@ pub(super) fn everything(status: &Status, long: bool, width: usize, now: Timesta
     let names = members_by_id(status);
     if long {
         out.push_str("Service Information\n------- -----------\n\n");
-        for service in &status.services {
-            record(&mut out, service, &names, zone);
-        }
+        out.extend(status.services.iter().map(|service| record(service, &names, zone)));
     } else {
-        service_header(&mut out, width);
-        for service in &status.services {
-            service_row(&mut out, service, &names, width);
-        }
+        out += &service_header(width);
+        out.extend(status.services.iter().map(|service| service_row(service, &names, width)));
     }
     out
 }
@@ -61,64 +54,36 @@ pub(super) fn known_to_corosync_only(member: &MemberStatus) -> bool {
     member.online && member.state == MemberState::Unknown
 }
 
-/// One member: header and row.
-pub(super) fn member(member: &MemberStatus, width: usize) -> String {
-    let mut out = String::new();
-    member_header(&mut out, width);
-    member_row(&mut out, member, width, false);
-    out
-}
-
-/// One service: header and row.
-pub(super) fn service(status: &Status, service: &ServiceStatus, width: usize) -> String {
-    let mut out = String::new();
-    service_header(&mut out, width);
-    service_row(&mut out, service, &members_by_id(status), width);
-    out
-}
-
-/// One service: the short header, then the long record, as in the original.
-pub(super) fn service_long(status: &Status, service: &ServiceStatus, width: usize, zone: &TimeZone) -> String {
-    let mut out = String::new();
-    service_header(&mut out, width);
-    record(&mut out, service, &members_by_id(status), zone);
-    out
-}
-
-fn member_header(out: &mut String, width: usize) {
+pub(super) fn member_header(width: usize) -> String {
     let name = member_width(width);
-    for (first, second, third) in [("Member Name", "ID", "Status"), ("------ ----", "----", "------")] {
-        line(out, format_args!(" {}{second:4} {third}", cell(first, name)));
-    }
+    let lines = [("Member Name", "ID", "Status"), ("------ ----", "----", "------")];
+    lines.map(|(first, second, third)| format!(" {}{second:4} {third}\n", cell(first, name))).concat()
 }
 
-fn member_row(out: &mut String, member: &MemberStatus, width: usize, with_services: bool) {
-    let mut words = String::from(if member.online { "Online" } else { "Offline" });
-    for (applies, word) in [
+pub(super) fn member_row(member: &MemberStatus, width: usize, with_services: bool) -> String {
+    let words = [
+        (true, if member.online { "Online" } else { "Offline" }),
         (member.local, ", Local"),
         (!member.configured, ", Estranged"),
         (with_services && member.online && !known_to_corosync_only(member), ", rgmanager"),
-    ] {
-        if applies {
-            words.push_str(word);
-        }
-    }
-    line(out, format_args!(" {} {:>4} {words}", cell(&member.name, member_width(width)), member.id.0));
+    ];
+    let words: String = words.into_iter().filter_map(|(applies, word)| applies.then_some(word)).collect();
+    format!(" {} {:>4} {words}\n", cell(&member.name, member_width(width)), member.id.0)
 }
 
-fn service_header(out: &mut String, width: usize) {
-    let name = service_width(width);
-    for (first, second, third) in [("Service Name", "Owner (Last)", "State"), ("------- ----", "----- ------", "-----")]
-    {
-        line(out, format_args!(" {} {} {}", cell(first, name), cell(second, name), cell(third, STATE_WIDTH)));
-    }
+pub(super) fn service_header(width: usize) -> String {
+    service_line("Service Name", "Owner (Last)", "State", width)
+        + &service_line("------- ----", "----- ------", "-----", width)
 }
 
-fn service_row(out: &mut String, service: &ServiceStatus, names: &Names<'_>, width: usize) {
+fn service_line(name: &str, owner: &str, state: &str, width: usize) -> String {
     let column = service_width(width);
+    format!(" {} {} {}\n", cell(name, column), cell(owner, column), cell(state, STATE_WIDTH))
+}
+
+pub(super) fn service_row(service: &ServiceStatus, names: &Names<'_>, width: usize) -> String {
     let owner = if shows_last_owner(service.state) {
-        let name: String = node_name(service.last_owner, names).chars().take(column.saturating_sub(2)).collect();
-        format!("({name})")
+        format!("({:.1$})", node_name(service.last_owner, names), service_width(width).saturating_sub(2))
     } else {
         node_name(service.owner, names).to_owned()
     };
@@ -128,21 +93,18 @@ fn service_row(out: &mut String, service: &ServiceStatus, names: &Names<'_>, wid
     } else {
         format!("{}[{letters}]", cell(service.state.word(), STATE_WIDTH - 2 - letters.len()))
     };
-    line(
-        out,
-        format_args!(" {} {} {}", cell(&service.name.shown(), column), cell(&owner, column), cell(&state, STATE_WIDTH)),
-    );
+    service_line(&service.name.shown(), &owner, &state, width)
 }
 
-fn record(out: &mut String, service: &ServiceStatus, names: &Names<'_>, zone: &TimeZone) {
+pub(super) fn record(service: &ServiceStatus, names: &Names<'_>, zone: &TimeZone) -> String {
     let (number, words) = flags(service, ", ");
     let words = if words.is_empty() { "none" } else { &words };
-    line(out, format_args!("Service Name      : {}", service.name.shown()));
-    line(out, format_args!("  Current State   : {} ({})", service.state, service.state.number()));
-    line(out, format_args!("  Flags           : {words} ({number})"));
-    line(out, format_args!("  Owner           : {}", node_name(service.owner, names)));
-    line(out, format_args!("  Last Owner      : {}", node_name(service.last_owner, names)));
-    line(out, format_args!("  Last Transition : {}\n", ctime(service.transition.unwrap_or_default(), zone)));
+    let mut out = format!("Service Name      : {}\n", service.name.shown());
+    out += &format!("  Current State   : {} ({})\n", service.state, service.state.number());
+    out += &format!("  Flags           : {words} ({number})\n");
+    out += &format!("  Owner           : {}\n", node_name(service.owner, names));
+    out += &format!("  Last Owner      : {}\n", node_name(service.last_owner, names));
+    out + &format!("  Last Transition : {}\n\n", ctime(service.transition.unwrap_or_default(), zone))
 }
 
 fn shows_last_owner(state: ServiceState) -> bool {
@@ -174,11 +136,6 @@ fn service_width(width: usize) -> usize {
 /// The text padded with spaces, or cut, to a width.
 fn cell(text: &str, width: usize) -> String {
     format!("{text:width$.width$}")
-}
-
-fn line(out: &mut String, line: std::fmt::Arguments<'_>) {
-    // Writing to a String cannot fail.
-    let _ = writeln!(out, "{line}");
 }
 
 /// A service's flags as a number and as words.

@@ -31,7 +31,7 @@ pub(super) fn everything(status: &Status, zone: &TimeZone) -> String {
     if status.members.is_empty() {
         out.push_str("  <nodes/>\n");
     } else {
-        nodes(&mut out, &status.members, status.quorum_device.as_ref(), true);
+        out += &nodes(&status.members, status.quorum_device.as_ref(), true);
     }
     if let Some(age) = warning::age(status) {
         let _ = writeln!(out, "  <stale age_ms=\"{}\"/>", age.0);
@@ -40,26 +40,19 @@ pub(super) fn everything(status: &Status, zone: &TimeZone) -> String {
         out.push_str("  <lock locked=\"1\"/>\n");
     }
     if !status.services.is_empty() {
-        groups(&mut out, &status.services, &members_by_id(status), zone);
+        out += &groups(&status.services, &members_by_id(status), zone);
     }
-    out.push_str(TAIL);
-    out
+    out + TAIL
 }
 
 /// One member. `rgmanager` is always 0.
 pub(super) fn member(member: &MemberStatus) -> String {
-    let mut out = String::from(HEAD);
-    nodes(&mut out, std::slice::from_ref(member), None, false);
-    out.push_str(TAIL);
-    out
+    format!("{HEAD}{}{TAIL}", nodes(std::slice::from_ref(member), None, false))
 }
 
 /// One service.
 pub(super) fn service(status: &Status, service: &ServiceStatus, zone: &TimeZone) -> String {
-    let mut out = String::from(HEAD);
-    groups(&mut out, std::slice::from_ref(service), &members_by_id(status), zone);
-    out.push_str(TAIL);
-    out
+    format!("{HEAD}{}{TAIL}", groups(std::slice::from_ref(service), &members_by_id(status), zone))
 }
 
 /// A service that does not exist.
@@ -67,17 +60,17 @@ pub(super) fn no_service() -> String {
     format!("{HEAD}  <groups>\n  </groups>\n{TAIL}")
 }
 
-fn nodes(out: &mut String, members: &[MemberStatus], device: Option<&QuorumDevice>, with_services: bool) {
-    out.push_str("  <nodes>\n");
+fn nodes(members: &[MemberStatus], device: Option<&QuorumDevice>, with_services: bool) -> String {
+    let mut out = String::from("  <nodes>\n");
     for member in shown(members) {
         let manager = with_services && member.online && !known_to_corosync_only(member);
         let flags = [member.online, member.local, !member.configured, manager, false];
-        node(out, &member.name, flags, member.id);
+        node(&mut out, &member.name, flags, member.id);
     }
     if let Some(device) = device {
-        node(out, &device.host, [device.votes, false, false, false, true], NodeId(0));
+        node(&mut out, &device.host, [device.votes, false, false, false, true], NodeId(0));
     }
-    out.push_str("  </nodes>\n");
+    out + "  </nodes>\n"
 }
 
 fn node(out: &mut String, name: &str, flags: [bool; 5], id: NodeId) {
@@ -91,8 +84,8 @@ fn node(out: &mut String, name: &str, flags: [bool; 5], id: NodeId) {
     );
 }
 
-fn groups(out: &mut String, services: &[ServiceStatus], names: &BTreeMap<NodeId, &str>, zone: &TimeZone) {
-    out.push_str("  <groups>\n");
+fn groups(services: &[ServiceStatus], names: &BTreeMap<NodeId, &str>, zone: &TimeZone) -> String {
+    let mut out = String::from("  <groups>\n");
     for service in services {
         let (number, words) = flags(service, " ");
         let transition = service.transition.unwrap_or_default();
@@ -110,7 +103,7 @@ fn groups(out: &mut String, services: &[ServiceStatus], names: &BTreeMap<NodeId,
             ctime(transition, zone),
         );
     }
-    out.push_str("  </groups>\n");
+    out + "  </groups>\n"
 }
 
 fn escape(text: &str) -> String {
