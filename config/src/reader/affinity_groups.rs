@@ -43,6 +43,7 @@ impl<'c> AffinityGroups<'c> {
                 groups.link(rule, affinity.vms.iter());
             }
         }
+        groups.parents = (0..groups.names.len()).map(|vm| groups.root(vm)).collect();
         groups
     }
 
@@ -68,7 +69,12 @@ impl<'c> AffinityGroups<'c> {
     }
 
     /// The VM that represents this VM's group.
-    pub(super) fn root(&mut self, mut vm: VmIndex) -> VmIndex {
+    pub(super) fn group(&self, vm: VmIndex) -> VmIndex {
+        self.parents[vm]
+    }
+
+    /// The same while rules are still linked.
+    fn root(&mut self, mut vm: VmIndex) -> VmIndex {
         while self.parents[vm] != vm {
             self.parents[vm] = self.parents[self.parents[vm]];
             vm = self.parents[vm];
@@ -77,11 +83,10 @@ impl<'c> AffinityGroups<'c> {
     }
 
     /// All groups of two or more VMs, each in the order of names.
-    pub(super) fn groups(&mut self) -> Vec<Vec<VmIndex>> {
+    pub(super) fn all(&self) -> Vec<Vec<VmIndex>> {
         let mut groups: BTreeMap<VmIndex, Vec<VmIndex>> = BTreeMap::new();
-        let tied: Vec<VmIndex> = self.links.keys().copied().collect();
-        for vm in tied {
-            groups.entry(self.root(vm)).or_default().push(vm);
+        for vm in self.links.keys().copied() {
+            groups.entry(self.group(vm)).or_default().push(vm);
         }
         groups.into_values().collect()
     }

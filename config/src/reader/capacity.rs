@@ -3,7 +3,7 @@
 //! The check uses only sizes in the file, not those that hosts and definitions report. A VM that is too large is no
 //! error: it waits, because a larger host may join.
 
-use super::affinity_groups::{AffinityGroups, VmIndex};
+use super::affinity_groups::VmIndex;
 use super::findings::Findings;
 use super::rules::Rules;
 use super::xml;
@@ -27,7 +27,7 @@ struct Largest {
 
 impl Need {
     fn of(rules: &Rules<'_, '_>, name: &ServiceName) -> Self {
-        let vm = rules.policy(name);
+        let vm = rules.cluster.policy(name);
         Self {
             memory_mib: vm.and_then(|vm| vm.memory_mib).unwrap_or(0),
             vcpus: vm.and_then(|vm| vm.vcpus).unwrap_or(0).into(),
@@ -61,41 +61,25 @@ impl Largest {
     }
 }
 
-/// The largest host of each restricted failover domain, and of the cluster.
-struct HostSizes<'r, 'c, 'a> {
-    rules: &'r Rules<'c, 'a>,
-    found: BTreeMap<Option<&'c str>, Largest>,
-}
-
-impl HostSizes<'_, '_, '_> {
-    /// The largest host that may run this VM.
-    fn of(&mut self, name: &ServiceName) -> Largest {
-        let cluster = self.rules.cluster;
-        let domain = self.rules.confines(name);
-        *self.found.entry(domain.map(|domain| domain.name.as_str())).or_insert_with(|| match domain {
-            Some(domain) => {
-                let hosts = domain.members.iter().filter_map(|(id, _)| cluster.nodes.get(id));
-                Largest::of(hosts, &cluster.placement)
-            }
-            None => Largest::of(cluster.nodes.values(), &cluster.placement),
-        })
-    }
-}
-
 /// Warns of each VM and each group that is too large for all possible hosts.
-pub(super) fn check(
-    rules: &Rules<'_, '_>,
-    affinity_groups: &AffinityGroups<'_>,
-    groups: &[Vec<VmIndex>],
-    findings: &mut Findings<'_>,
-) {
+pub(super) fn check(rules: &Rules<'_, '_>, groups: &[Vec<VmIndex>], findings: &mut Findings<'_>) {
     if rules.cluster.placement.overcommit {
         return;
     }
-    let mut host_sizes = HostSizes { rules, found: BTreeMap::new() };
+    // The largest host that may run a VM. It is found once for each restricted failover domain, and for the cluster.
+    let (cluster, mut found) = (rules.cluster, BTreeMap::new());
+    let mut largest = |name: &ServiceName| {
+        let domain = rules.confines(name);
+        *found.entry(domain.map(|domain| &domain.name)).or_insert_with(|| match domain {
+            Some(domain) => {
+                Largest::of(domain.members.iter().filter_map(|(id, _)| cluster.nodes.get(id)), &cluster.placement)
+            }
+            None => Largest::of(cluster.nodes.values(), &cluster.placement),
+        })
+    };
     let mut too_large: BTreeSet<&ServiceName> = BTreeSet::new();
     for (name, element) in rules.elements {
-        if let Some((attribute, shortage)) = Need::of(rules, name).shortage_on(host_sizes.of(name)) {
+        if let Some((attribute, shortage)) = Need::of(rules, name).shortage_on(largest(name)) {
             too_large.insert(name);
             let at = xml::place(*element, attribute);
             findings
@@ -104,14 +88,14 @@ pub(super) fn check(
         }
     }
     for group in groups {
-        let names: Vec<&ServiceName> = group.iter().map(|vm| affinity_groups.name(*vm)).collect();
+        let names: Vec<&ServiceName> = group.iter().map(|vm| rules.groups.name(*vm)).collect();
         if names.iter().any(|name| too_large.contains(name)) {
             continue;
         }
         let sum = names.iter().map(|name| Need::of(rules, name)).fold(Need::default(), Need::and);
         // The group fits nowhere if it does not fit into the failover domain of one of its VMs.
-        let shortage = names.iter().find_map(|name| sum.shortage_on(host_sizes.of(name)));
-        let rule = group.first().and_then(|vm| affinity_groups.rule_of(*vm));
+        let shortage = names.iter().find_map(|name| sum.shortage_on(largest(name)));
+        let rule = group.first().and_then(|vm| rules.groups.rule_of(*vm));
         if let (Some((_, shortage)), Some(rule)) = (shortage, rule) {
             let (at, called) = (rules.place(rule), rules.called(rule));
             findings

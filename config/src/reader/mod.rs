@@ -164,7 +164,8 @@ fn cluster(root: Xml<'_>, findings: &mut Findings<'_>) -> Cluster {
     rm.iter().for_each(|rm| cluster.read_all(&mut Values::of(*rm, findings)));
     cluster.fence_daemon.survivor = survivor::read(fence_daemon, &cluster, findings);
     network::conflicts(&cluster, &node_lists, findings);
-    rules::check(&Rules { cluster: &cluster, places: &places, elements: &elements }, whole, findings);
+    let groups = affinity_groups::AffinityGroups::of(&cluster);
+    rules::check(&Rules { cluster: &cluster, places: &places, elements: &elements, groups }, whole, findings);
     if disabled(&rm, findings) {
         cluster.services.clear();
         cluster.placement.affinities.clear();

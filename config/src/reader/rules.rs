@@ -9,7 +9,7 @@ use super::capacity;
 use super::findings::{Findings, quoted};
 use super::vms::Elements;
 use super::xml::{self, Xml};
-use crate::model::{Affinity, Cluster, FailoverDomain, Policy};
+use crate::model::{Affinity, Cluster, FailoverDomain};
 use belay_proto::{NodeId, ServiceName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -22,6 +22,7 @@ pub(super) struct Rules<'c, 'a> {
     pub(super) cluster: &'c Cluster,
     pub(super) places: &'c [Xml<'a>],
     pub(super) elements: &'c Elements<'a>,
+    pub(super) groups: AffinityGroups<'c>,
 }
 
 impl<'c> Rules<'c, '_> {
@@ -39,49 +40,39 @@ impl<'c> Rules<'c, '_> {
         self.places.get(rule).map_or(0..0, |element| xml::place(*element, "vms"))
     }
 
-    pub(super) fn policy(&self, name: &ServiceName) -> Option<&'c Policy> {
-        self.cluster.policy(name)
-    }
-
     /// The VM's restricted failover domain; none if it has no member, because another warning reports that.
     pub(super) fn confines(&self, name: &ServiceName) -> Option<&'c FailoverDomain> {
-        let domain = self.cluster.failover_domains.get(self.policy(name)?.domain.as_ref()?)?;
+        let domain = self.cluster.failover_domains.get(self.cluster.policy(name)?.domain.as_ref()?)?;
         (domain.restricted && !domain.members.is_empty()).then_some(domain)
     }
 }
 
 /// Checks all rules. `whole` means that no host is missing because of an error of its own.
 pub(super) fn check(rules: &Rules<'_, '_>, whole: bool, findings: &mut Findings<'_>) {
-    let mut affinity_groups = AffinityGroups::of(rules.cluster);
-    report_apart_and_together(rules, &mut affinity_groups, findings);
+    report_apart_and_together(rules, findings);
     report_contradicting_preferences(rules, findings);
-    let groups = affinity_groups.groups();
+    let groups = rules.groups.all();
     for group in &groups {
-        check_exclusive(rules, &affinity_groups, group, findings);
+        check_exclusive(rules, group, findings);
         if whole {
-            check_domains(rules, &affinity_groups, group, findings);
+            check_domains(rules, group, findings);
         }
     }
     if whole {
         anti_affinity::check(rules, findings);
-        capacity::check(rules, &affinity_groups, &groups, findings);
+        capacity::check(rules, &groups, findings);
     }
 }
 
 /// Reports VMs that one rule keeps apart and required rules keep together, directly or through other VMs.
-fn report_apart_and_together(
-    rules: &Rules<'_, '_>,
-    affinity_groups: &mut AffinityGroups<'_>,
-    findings: &mut Findings<'_>,
-) {
+fn report_apart_and_together(rules: &Rules<'_, '_>, findings: &mut Findings<'_>) {
     for (index, rule) in rules.all().filter(|(_, rule)| !rule.together) {
         let mut first: BTreeMap<VmIndex, VmIndex> = BTreeMap::new();
-        let members: Vec<VmIndex> = rule.vms.iter().filter_map(|vm| affinity_groups.index(vm)).collect();
-        let pair =
-            members.into_iter().find_map(|vm| first.insert(affinity_groups.root(vm), vm).map(|other| (other, vm)));
+        let mut members = rule.vms.iter().filter_map(|vm| rules.groups.index(vm));
+        let pair = members.find_map(|vm| first.insert(rules.groups.group(vm), vm).map(|other| (other, vm)));
         let Some((one, other)) = pair else { continue };
-        let chain = describe_chain(rules, affinity_groups, one, other);
-        let (one, other, called) = (affinity_groups.name(one), affinity_groups.name(other), rules.called(index));
+        let chain = describe_chain(rules, one, other);
+        let (one, other, called) = (rules.groups.name(one), rules.groups.name(other), rules.called(index));
         let at = rules.place(index);
         if rule.required {
             findings
@@ -96,14 +87,14 @@ fn report_apart_and_together(
 }
 
 /// Describes the chain of rules between two VMs: "rule 'x' keeps", or "rule 'x' (…) and rule 'y' (…) keep".
-fn describe_chain(rules: &Rules<'_, '_>, affinity_groups: &AffinityGroups<'_>, one: VmIndex, other: VmIndex) -> String {
-    let chain = affinity_groups.chain(one, other);
+fn describe_chain(rules: &Rules<'_, '_>, one: VmIndex, other: VmIndex) -> String {
+    let chain = rules.groups.chain(one, other);
     if let [link] = chain.as_slice() {
         return format!("rule {} keeps", rules.called(link.rule));
     }
     let mut links: Vec<String> = Vec::new();
     for link in chain.iter().take(NAMED_RULES_MAX) {
-        let (from, to) = (affinity_groups.name(link.from), affinity_groups.name(link.to));
+        let (from, to) = (rules.groups.name(link.from), rules.groups.name(link.to));
         links.push(format!("rule {} ({from} with {to})", rules.called(link.rule)));
     }
     if chain.is_empty() || chain.len() > NAMED_RULES_MAX {
@@ -149,33 +140,23 @@ fn report_contradicting_preferences(rules: &Rules<'_, '_>, findings: &mut Findin
 }
 
 /// Reports an exclusive VM that a rule keeps together with others.
-fn check_exclusive(
-    rules: &Rules<'_, '_>,
-    affinity_groups: &AffinityGroups<'_>,
-    group: &[VmIndex],
-    findings: &mut Findings<'_>,
-) {
+fn check_exclusive(rules: &Rules<'_, '_>, group: &[VmIndex], findings: &mut Findings<'_>) {
     let alone =
-        |vm: &&VmIndex| rules.policy(affinity_groups.name(**vm)).is_some_and(|policy| policy.exclusive.is_some());
+        |vm: &&VmIndex| rules.cluster.policy(rules.groups.name(**vm)).is_some_and(|policy| policy.exclusive.is_some());
     let Some(alone) = group.iter().find(alone) else { return };
-    let Some(rule) = affinity_groups.rule_of(*alone) else { return };
-    let (name, called, at) = (affinity_groups.name(*alone), rules.called(rule), rules.place(rule));
+    let Some(rule) = rules.groups.rule_of(*alone) else { return };
+    let (name, called, at) = (rules.groups.name(*alone), rules.called(rule), rules.place(rule));
     findings
         .error(at, format!("rule {called} keeps {name} together with others, but {name} is exclusive: it runs alone"))
         .help("take it out of the rule, or take exclusive from the VM");
 }
 
 /// Reports VMs that must share a host but whose restricted failover domains have no common member.
-fn check_domains(
-    rules: &Rules<'_, '_>,
-    affinity_groups: &AffinityGroups<'_>,
-    group: &[VmIndex],
-    findings: &mut Findings<'_>,
-) {
+fn check_domains(rules: &Rules<'_, '_>, group: &[VmIndex], findings: &mut Findings<'_>) {
     let hosts = |domain: &FailoverDomain| -> BTreeSet<NodeId> { domain.members.iter().map(|(id, _)| *id).collect() };
     let mut confined: BTreeMap<&str, (VmIndex, &FailoverDomain)> = BTreeMap::new();
     for vm in group {
-        if let Some(domain) = rules.confines(affinity_groups.name(*vm)) {
+        if let Some(domain) = rules.confines(rules.groups.name(*vm)) {
             confined.entry(&domain.name).or_insert((*vm, domain));
         }
     }
@@ -188,7 +169,7 @@ fn check_domains(
         };
         if left.is_empty() {
             let stranger = confined.values().find(|(_, other)| hosts(other).is_disjoint(&here));
-            report_domains(rules, affinity_groups, (*vm, domain), stranger, findings);
+            report_domains(rules, (*vm, domain), stranger, findings);
             return;
         }
         common = Some(left);
@@ -197,17 +178,16 @@ fn check_domains(
 
 fn report_domains(
     rules: &Rules<'_, '_>,
-    affinity_groups: &AffinityGroups<'_>,
     (vm, domain): (VmIndex, &FailoverDomain),
     stranger: Option<&(VmIndex, &FailoverDomain)>,
     findings: &mut Findings<'_>,
 ) {
-    let Some(rule) = affinity_groups.rule_of(vm) else { return };
-    let (name, place) = (affinity_groups.name(vm), quoted(&domain.name));
+    let Some(rule) = rules.groups.rule_of(vm) else { return };
+    let (name, place) = (rules.groups.name(vm), quoted(&domain.name));
     let message = match stranger {
         Some((other, elsewhere)) => {
-            let chain = describe_chain(rules, affinity_groups, *other, vm);
-            let (other, elsewhere) = (affinity_groups.name(*other), quoted(&elsewhere.name));
+            let chain = describe_chain(rules, *other, vm);
+            let (other, elsewhere) = (rules.groups.name(*other), quoted(&elsewhere.name));
             format!(
                 "{chain} {other} and {name} together, but no host is in both of their restricted failover \
                  domains, {elsewhere} and {place}"
