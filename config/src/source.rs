@@ -12,7 +12,7 @@ const LINE_BYTES_SHOWN: usize = 300;
 /// A named text with its secrets overwritten, and an index of its lines.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
-    file: Arc<str>,
+    pub(crate) file: Arc<str>,
     shown: String,
     line_starts: Vec<usize>,
 }
@@ -22,10 +22,6 @@ impl Source {
         let shown = secret::mask(text);
         let starts = std::iter::once(0).chain(shown.match_indices('\n').map(|(at, _)| at + 1)).collect();
         Self { file: file.into(), shown, line_starts: starts }
-    }
-
-    pub(crate) fn file(&self) -> &Arc<str> {
-        &self.file
     }
 
     /// The text's length in bytes.

@@ -21,7 +21,7 @@ pub(super) fn read(vms: &mut BTreeMap<ServiceName, Service>, elements: &Elements
     let names = Names::of(elements);
     for (name, element) in elements {
         let mut values = Values::of(*element, findings);
-        let depend = depend(name, &mut values, elements, &names);
+        let depend = depend(name, &mut values, &names);
         if let (Some(mode), None) = (values.text("depend_mode"), values.text("depend")) {
             values.info(mode.at, "depend_mode has no effect without depend");
         }
@@ -34,15 +34,10 @@ pub(super) fn read(vms: &mut BTreeMap<ServiceName, Service>, elements: &Elements
 }
 
 /// The VM that `@depend` names, if it exists.
-fn depend(
-    name: &ServiceName,
-    values: &mut Values<'_, '_, '_>,
-    elements: &Elements<'_>,
-    names: &Names<'_, Xml<'_>>,
-) -> Option<ServiceName> {
+fn depend(name: &ServiceName, values: &mut Values<'_, '_, '_>, names: &Names<'_, Xml<'_>>) -> Option<ServiceName> {
     let value = values.text("depend")?;
     let wanted = value.value.trim();
-    let known = names.find(wanted, values.findings());
+    let known = names.find(wanted, values.findings);
     if known.as_ref() == Some(name) {
         values
             .error(value.at, format!("{name} depends on itself: it could never start"))
@@ -50,8 +45,8 @@ fn depend(
         return None;
     }
     if known.is_none() {
-        let bare = ServiceName::vm(wanted).ok().filter(|vm| elements.contains_key(vm));
-        let near = values.findings().near(wanted, elements.keys().map(ServiceName::as_str)).map(str::to_owned);
+        let bare = ServiceName::vm(wanted).ok().filter(|vm| names.known.contains_key(vm));
+        let near = values.findings.near(wanted, names.known.keys().map(ServiceName::as_str)).map(str::to_owned);
         let help = match bare.map(String::from).or(near) {
             Some(meant) => format!("did you mean '{meant}'?"),
             None if wanted.split_whitespace().nth(1).is_some() || wanted.contains(',') => {

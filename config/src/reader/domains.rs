@@ -105,10 +105,11 @@ fn node<'a>(
     findings: &mut Findings<'_>,
 ) -> Option<(&'a str, Option<NodeId>)> {
     let name = Values::of(element, findings).required_name("name")?;
-    if nodes.knows(name.value) {
-        return Some((name.value, nodes.id(name.value)));
+    if let Some(id) = nodes.names.get(name.value) {
+        return Some((name.value, *id));
     }
-    let help = findings.meant(name.value, nodes.names(), "write a node's name exactly as its <clusternode> has it");
+    let names = nodes.names.keys().map(String::as_str);
+    let help = findings.meant(name.value, names, "write a node's name exactly as its <clusternode> has it");
     let (domain, node) = (quoted(domain), quoted(name.value));
     findings
         .warning(name.at, format!("failover domain {domain} names {node}, which is not a node; it is left out"))

@@ -18,7 +18,8 @@ pub(super) struct Findings<'s> {
     dropped: usize,
     /// How often each message of [`Self::once`] was meant.
     counts: BTreeMap<String, usize>,
-    protocol: Protocol,
+    /// The first protocol whose members read the file in this way.
+    pub(super) protocol: Protocol,
 }
 
 /// A new finding, to add advice to.
@@ -42,11 +43,6 @@ impl<'s> Findings<'s> {
     /// Notes that members with an older protocol refuse the file, or read it in another way.
     pub(super) fn needs(&mut self, protocol: Protocol) {
         self.protocol = self.protocol.max(protocol);
-    }
-
-    /// The first protocol whose members read the file in this way.
-    pub(super) fn protocol(&self) -> Protocol {
-        self.protocol
     }
 
     /// Adds an error: the configuration is refused.
@@ -120,7 +116,7 @@ impl<'s> Findings<'s> {
     }
 
     fn keep(&mut self, severity: Severity, mistake: bool, span: Range<usize>, message: String) -> Finding<'_> {
-        let file = self.source.file().clone();
+        let file = self.source.file.clone();
         self.kept.push(Diagnostic { severity, message, mistake, help: None, file, span, line: 0, column: 0 });
         Finding(self.kept.last_mut())
     }

@@ -118,7 +118,7 @@ fn migration(values: &mut Values<'_, '_, '_>, vm: &mut Vm, members: &Members) {
                 .help("write member:target pairs with commas between them");
             continue;
         };
-        if !members.knows(member) {
+        if !members.names.contains_key(member) {
             values.warning(
                 mapping.at.clone(),
                 format!("migration_mapping names {}, which is not a node", quoted(member)),

@@ -15,45 +15,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The nodes of the file, including those with errors, so that references to them cause no further errors.
 #[derive(Default)]
 pub(super) struct Members {
-    nodes: BTreeMap<NodeId, Node>,
-    names: BTreeMap<String, Option<NodeId>>,
-    written: usize,
+    /// The nodes without an error.
+    pub(super) nodes: BTreeMap<NodeId, Node>,
+    /// All names as they are written, each with its id if that is valid.
+    pub(super) names: BTreeMap<String, Option<NodeId>>,
+    /// The number of nodes, with and without errors.
+    pub(super) count: usize,
 }
 
 impl Members {
-    /// Whether a node has exactly this name.
-    pub(super) fn knows(&self, name: &str) -> bool {
-        self.names.contains_key(name)
-    }
-
-    /// The node's id, if it is valid.
-    pub(super) fn id(&self, name: &str) -> Option<NodeId> {
-        self.names.get(name).copied().flatten()
-    }
-
-    /// All names.
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
-        self.names.keys().map(String::as_str)
-    }
-
     /// Whether no node has an error.
     pub(super) fn complete(&self) -> bool {
-        self.nodes.len() == self.written
-    }
-
-    /// The number of nodes, with and without errors.
-    pub(super) fn count(&self) -> usize {
-        self.written
-    }
-
-    /// The nodes without an error.
-    pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.values()
-    }
-
-    /// The nodes without an error.
-    pub(super) fn into_nodes(self) -> BTreeMap<NodeId, Node> {
-        self.nodes
+        self.nodes.len() == self.count
     }
 }
 
@@ -74,7 +47,7 @@ pub(super) fn read(
         names: BTreeMap::new(),
         ids: BTreeMap::new(),
     };
-    members.written = elements.len();
+    members.count = elements.len();
     for element in &elements {
         lines.current = findings.line(element.range().start);
         let name = name(*element, &mut lines, findings);

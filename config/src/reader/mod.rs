@@ -77,7 +77,7 @@ pub fn read(file_name: &str, text: &str) -> Reading {
         None => Cluster::default(),
     };
     let usable = !findings.any_error();
-    let protocol = findings.protocol();
+    let protocol = findings.protocol;
     let diagnostics = findings.finish(text);
     Reading { cluster: usable.then(|| Validated::new(cluster)), diagnostics, protocol, source }
 }
@@ -147,7 +147,7 @@ fn cluster(root: Xml<'_>, findings: &mut Findings<'_>) -> Cluster {
     let mut cluster = Cluster {
         name,
         version,
-        nodes: members.into_nodes(),
+        nodes: members.nodes,
         two_node: quorum.two_node,
         expected_votes: quorum.expected_votes,
         totem: network::totem(totem, findings),

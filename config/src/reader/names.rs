@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// The VMs of the file.
 pub(super) struct Names<'a, V> {
-    known: &'a BTreeMap<ServiceName, V>,
+    pub(super) known: &'a BTreeMap<ServiceName, V>,
     /// Those whose plain form differs from the name.
     plain: BTreeMap<String, &'a ServiceName>,
 }

@@ -102,7 +102,7 @@ pub(super) fn is_host(text: &str) -> bool {
 
 /// All hosts must be in the second network, or corosync does not use it.
 pub(super) fn second_link(members: &Members, at: Xml<'_>, findings: &mut Findings<'_>) {
-    let (with, without): (Vec<_>, Vec<_>) = members.nodes().partition(|node| node.altname.is_some());
+    let (with, without): (Vec<_>, Vec<_>) = members.nodes.values().partition(|node| node.altname.is_some());
     if let (Some(_), Some(node)) = (with.first(), without.first()) {
         findings
             .warning(xml::tag(at), format!("the second network is not used: {} has no altname", quoted(&node.name)))

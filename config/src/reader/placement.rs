@@ -31,7 +31,7 @@ pub(super) fn read<'a>(
     let names = Names::of(vms);
     for element in rules(element) {
         schema::check(element, findings);
-        let Some(rule) = rule(element, vms, &names, findings) else {
+        let Some(rule) = rule(element, &names, findings) else {
             continue;
         };
         let line = findings.line(element.range().start);
@@ -59,12 +59,7 @@ fn rules<'a>(placement: Xml<'a>) -> impl Iterator<Item = Xml<'a>> {
 }
 
 /// A rule; none without a name or a list. Warns of a rule with fewer than two VMs.
-fn rule(
-    element: Xml<'_>,
-    known: &BTreeMap<ServiceName, Service>,
-    names: &Names<'_, Service>,
-    findings: &mut Findings<'_>,
-) -> Option<Affinity> {
+fn rule(element: Xml<'_>, names: &Names<'_, Service>, findings: &mut Findings<'_>) -> Option<Affinity> {
     let mut values = Values::of(element, findings);
     let name = values.required_name("name").map(|name| name.value.to_owned());
     let mut rule = Affinity::default();
@@ -77,7 +72,7 @@ fn rule(
             .help("write vms=\"web1 web2\" with the names of two or more VMs");
         return None;
     };
-    let vms = listed(&list, &name, known, names, findings);
+    let vms = listed(&list, &name, names, findings);
     if vms.len() < 2 {
         let named = name.as_deref().map_or_else(|| "this rule".to_owned(), |name| format!("rule {}", quoted(name)));
         let left = if vms.is_empty() { "no VM" } else { "one VM only" };
@@ -92,7 +87,6 @@ fn rule(
 fn listed(
     Value { value: list, at, .. }: &Value<'_>,
     rule: &Option<String>,
-    known: &BTreeMap<ServiceName, Service>,
     names: &Names<'_, Service>,
     findings: &mut Findings<'_>,
 ) -> BTreeSet<ServiceName> {
@@ -107,7 +101,7 @@ fn listed(
                 }
             }
             None => {
-                let near = findings.near(bare, known.keys().map(ServiceName::name));
+                let near = findings.near(bare, names.known.keys().map(ServiceName::name));
                 let near =
                     near.and_then(|near| Some(ServiceName::vm(near).ok()?.plain().split_once(':')?.1.to_owned()));
                 findings

@@ -22,7 +22,7 @@ pub(super) fn read(
             "exclusive" => policy.exclusive = exclusive(&mut values),
             "max_restarts" => {
                 restarts(&mut values, &mut policy);
-                timeouts(element, &mut policy, values.findings());
+                timeouts(element, &mut policy, values.findings);
             }
             "recovery" | "restart_expire_time" | "depend_mode" => {}
             name => policy.read(name, &mut values),
@@ -39,7 +39,7 @@ fn domain(values: &mut Values<'_, '_, '_>, domains: &BTreeMap<String, FailoverDo
         return Some(key);
     }
     let names = domains.values().map(|domain| domain.name.as_str());
-    let help = values.findings().meant(value.value, names, "describe it with a <failoverdomain> in <failoverdomains>");
+    let help = values.findings.meant(value.value, names, "describe it with a <failoverdomain> in <failoverdomains>");
     values
         .warning(value.at, format!("there is no failover domain {}: this VM may run everywhere", quoted(value.value)))
         .help(help);

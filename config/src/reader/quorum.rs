@@ -17,7 +17,7 @@ pub(super) struct Quorum {
 pub(super) fn read(cman: Option<Xml<'_>>, members: &Members, at: Xml<'_>, findings: &mut Findings<'_>) -> Quorum {
     let mut quorum = Quorum::default();
     // The sum is wrong if a node is missing because of its own error.
-    let sum = members.nodes().map(|node| node.votes).fold(0, u32::saturating_add);
+    let sum = members.nodes.values().map(|node| node.votes).fold(0, u32::saturating_add);
     if let Some(cman) = cman {
         let mut values = Values::of(cman, findings);
         quorum.read_all(&mut values);
@@ -28,7 +28,7 @@ pub(super) fn read(cman: Option<Xml<'_>>, members: &Members, at: Xml<'_>, findin
             expected_votes(&mut values, &mut quorum, sum);
         }
     }
-    if !quorum.two_node && members.complete() && members.count() > 0 {
+    if !quorum.two_node && members.complete() && members.count > 0 {
         let needed = quorum.expected_votes.map_or(sum, |expected| expected.max(sum)) / 2 + 1;
         majority(members, sum, needed, at, findings);
     }
@@ -69,11 +69,11 @@ fn majority(members: &Members, sum: u32, needed: u32, at: Xml<'_>, findings: &mu
             .help("leave votes out for the usual one vote");
         return;
     }
-    let Some(most) = members.nodes().max_by_key(|node| node.votes).filter(|_| members.count() > 1) else { return };
+    let Some(most) = members.nodes.values().max_by_key(|node| node.votes).filter(|_| members.count > 1) else { return };
     if sum - most.votes >= needed {
         return;
     }
-    if members.count() == 2 && sum == 2 {
+    if members.count == 2 && sum == 2 {
         findings
             .warning(xml::tag(at), "if one of the two nodes is lost, the other has no quorum and recovers no VM")
             .help("write <cman two_node=\"1\" expected_votes=\"1\"/>");
@@ -92,9 +92,9 @@ fn two_node(values: &mut Values<'_, '_, '_>, members: &Members) {
     let Some(at) = values.at("two_node") else {
         return;
     };
-    let findings = values.findings();
-    match members.count() {
-        2 if members.nodes().any(|node| node.votes != 1) => {
+    let findings = &mut *values.findings;
+    match members.count {
+        2 if members.nodes.values().any(|node| node.votes != 1) => {
             findings.error(at, "two_node is set, but not every node has one vote").help("leave votes out");
         }
         2 => {}

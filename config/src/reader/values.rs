@@ -65,16 +65,12 @@ impl<T: Setting> Setting for Option<T> {
 /// An element's attributes.
 pub(super) struct Values<'a, 'f, 's> {
     element: Xml<'a>,
-    findings: &'f mut Findings<'s>,
+    pub(super) findings: &'f mut Findings<'s>,
 }
 
 impl<'a, 'f, 's> Values<'a, 'f, 's> {
     pub(super) fn of(element: Xml<'a>, findings: &'f mut Findings<'s>) -> Self {
         Self { element, findings }
-    }
-
-    pub(super) fn findings(&mut self) -> &mut Findings<'s> {
-        self.findings
     }
 
     pub(super) fn error(&mut self, at: Range<usize>, message: impl Into<String>) -> Finding<'_> {
