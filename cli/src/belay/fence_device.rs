@@ -6,7 +6,7 @@ use crate::shared::config::lists::{in_force, print};
 use crate::shared::console::{Console, Failure};
 use belay_config::edit::{Attributes, Edit, Subject};
 use belay_config::is_secret;
-use belay_config::model::{Device, FenceDevice, Method};
+use belay_config::model::{Device, FenceDevice, Method, Node};
 use clap::Subcommand;
 use serde::Serialize;
 use std::path::Path;
@@ -105,16 +105,11 @@ struct Listed {
 
 fn list(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let cluster = in_force(socket)?;
-    let switched_off_by = |name: &str| {
-        let uses = |node: &&belay_config::model::Node| {
-            node.methods.iter().flat_map(|method| &method.devices).any(|device| device.fence_device == name)
-        };
-        cluster.nodes.values().filter(uses).map(|node| node.name.clone()).collect()
-    };
+    let uses = |node: &Node, device: &FenceDevice| node.fence_devices().any(|used| used == device.name);
     let devices = cluster.fence_devices.values().map(|device| Listed {
         name: device.name.clone(),
         agent: device.agent.clone(),
-        hosts: switched_off_by(&device.name),
+        hosts: cluster.nodes.values().filter(|node| uses(node, device)).map(|node| node.name.clone()).collect(),
     });
     let row = |device: &Listed| [device.name.clone(), device.agent.clone(), device.hosts.join(", ")];
     print(&devices.collect::<Vec<_>>(), row, console)

@@ -14,12 +14,8 @@ pub(crate) fn members_by_id(status: &Status) -> BTreeMap<NodeId, &str> {
 /// The members' names by id without their domains, if they stay different.
 pub(crate) fn short_names(status: &Status) -> BTreeMap<NodeId, &str> {
     let names = members_by_id(status);
-    let short = |name: &'_ str| name.split('.').next().unwrap_or_default().to_owned();
-    let different: BTreeSet<String> = names.values().map(|name| short(name)).collect();
-    if different.len() < names.len() {
-        return names;
-    }
-    names.into_iter().map(|(id, name)| (id, name.split('.').next().unwrap_or(name))).collect()
+    let short: BTreeMap<_, _> = names.iter().map(|(id, name)| (*id, name.split('.').next().unwrap_or(name))).collect();
+    if BTreeSet::from_iter(short.values()).len() < names.len() { names } else { short }
 }
 
 /// The member that `clusvcadm -m` selects if no member has the exact name.

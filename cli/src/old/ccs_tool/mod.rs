@@ -88,7 +88,7 @@ pub(crate) fn run(arguments: &[String], socket: &Path, console: &mut Console) ->
         ["help"] => console.print(COMMAND.usage)?,
         ["update", ref named @ ..] => update(named.first().map_or(file, PathBuf::from), socket, console)?,
         [command @ ("lsnode" | "lsnodes" | "lsfence" | "lsfdomains" | "lsfdomain" | "lsservice" | "lsservices")] => {
-            console.print_plain(&lists::of(command, &cluster(&read(&file)?)?))?;
+            console.print_plain(&lists::of(command, &cluster_of(&read(&file)?).map_err(failed)?))?;
         }
         ["create", name] => create(name, &file, &arguments, console)?,
         [command, ref operands @ ..] => change(command, operands, &file, &arguments, console)?,
@@ -119,16 +119,11 @@ fn query(path: &str, socket: &Path, console: &mut Console) -> Result<u8, Failure
     Ok(0)
 }
 
-/// The cluster of a text without errors.
-fn cluster(text: &str) -> Result<Cluster, Failure> {
-    cluster_of(text).map_err(failed)
-}
-
 fn update(file: PathBuf, socket: &Path, console: &mut Console) -> Result<(), Failure> {
     let versions = Versions::new(socket);
     let before = versions.in_force()?;
     let text = read(&file)?;
-    let own = cluster(&text)?.version;
+    let own = cluster_of(&text).map_err(failed)?.version;
     if own <= before {
         // Another administrator may have raised the version to the same number.
         let text = format!(
@@ -153,7 +148,7 @@ fn create(name: &str, file: &Path, arguments: &Arguments, console: &mut Console)
         escaped(name),
         escaped(&host_name())
     );
-    cluster(&text)?;
+    cluster_of(&text).map_err(failed)?;
     write(&text, file, arguments, console)
 }
 
@@ -169,7 +164,7 @@ fn change(
         console.print_error(&warning);
     }
     let text = read(file)?;
-    let cluster = cluster(&text)?;
+    let cluster = cluster_of(&text).map_err(failed)?;
     let mut edits = edits(command, operands, arguments, &cluster)?;
     edits.push(Edit::Version(cluster.version.saturating_add(1)));
     let new = edit::apply(&text, &edits).map_err(failed)?;

@@ -1,6 +1,7 @@
 //! One problem, and how all of them are printed.
 
 use crate::shared::checks::several;
+use crate::shared::names::host_name;
 use belay_proto::check::FindingKind;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -89,26 +90,6 @@ pub(crate) fn list(problems: &[Problem]) -> String {
     out
 }
 
-impl Examination {
-    pub(crate) fn screen(&self) -> String {
-        let mut end = String::new();
-        if !self.fine.is_empty() {
-            let _ = writeln!(end, "Without a problem: {}.", self.fine.join(", "));
-        }
-        if let Some(quorum) = &self.quorum {
-            let _ = writeln!(end, "{quorum}");
-        }
-        let safe = self.problems.iter().filter(|problem| problem.safe);
-        let hosts: BTreeSet<&str> = safe.flat_map(|problem| &problem.hosts).map(String::as_str).collect();
-        if !hosts.is_empty() {
-            let hosts: Vec<&str> = hosts.into_iter().collect();
-            let _ = writeln!(end, "To solve a part of this, run belay doctor --fix on: {}", hosts.join(", "));
-        }
-        let gap = if self.problems.is_empty() || end.is_empty() { "" } else { "\n" };
-        format!("{}{gap}{end}", list(&self.problems))
-    }
-}
-
 /// The exit status if there are problems.
 const PROBLEM_STATUS: u8 = 3;
 
@@ -127,12 +108,29 @@ pub(crate) struct Examination {
 impl Examination {
     /// The result without an answer of the cluster.
     pub(crate) fn of_this_host(problems: Vec<Problem>) -> Self {
-        let host = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
-        Self { host, problems, fine: Vec::new(), quorum: None }
+        Self { host: host_name(), problems, fine: Vec::new(), quorum: None }
     }
 
     pub(crate) fn status(&self) -> u8 {
         if self.problems.is_empty() { 0 } else { PROBLEM_STATUS }
+    }
+
+    pub(crate) fn screen(&self) -> String {
+        let mut end = String::new();
+        if !self.fine.is_empty() {
+            let _ = writeln!(end, "Without a problem: {}.", self.fine.join(", "));
+        }
+        if let Some(quorum) = &self.quorum {
+            let _ = writeln!(end, "{quorum}");
+        }
+        let safe = self.problems.iter().filter(|problem| problem.safe);
+        let hosts: BTreeSet<&str> = safe.flat_map(|problem| &problem.hosts).map(String::as_str).collect();
+        if !hosts.is_empty() {
+            let hosts: Vec<&str> = hosts.into_iter().collect();
+            let _ = writeln!(end, "To solve a part of this, run belay doctor --fix on: {}", hosts.join(", "));
+        }
+        let gap = if self.problems.is_empty() || end.is_empty() { "" } else { "\n" };
+        format!("{}{gap}{end}", list(&self.problems))
     }
 }
 

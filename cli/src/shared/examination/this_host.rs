@@ -25,7 +25,7 @@ pub(crate) fn examine(error: &ClientError) -> Examination {
 
 /// The needed services that do not run.
 pub(crate) fn services() -> Vec<Problem> {
-    NEEDED.iter().filter_map(|names| service(names, systemctl)).collect()
+    NEEDED.iter().filter_map(|names| service(names, |arguments| output("systemctl", arguments))).collect()
 }
 
 /// The errors of `cluster.conf`, each with its place.
@@ -65,10 +65,6 @@ fn service(names: &[&str], ask: impl Fn(&[&str]) -> Option<String>) -> Option<Pr
     let word = if failed { "failed" } else { "does not run" };
     let last = last_error(name).map(|error| format!(": {error}")).unwrap_or_default();
     Some(Problem::new("services", format!("{name} {word}{last}")).fixed_by(format!("systemctl enable --now {name}")))
-}
-
-fn systemctl(arguments: &[&str]) -> Option<String> {
-    output("systemctl", arguments)
 }
 
 /// The last error that a service has logged since the host booted.
