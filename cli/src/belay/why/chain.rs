@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 /// The deepest indentation. Longer chains continue at this depth.
 const DEPTH_MAX: usize = 10;
 
-/// Formats events, oldest first, each indented below its cause.
+/// Formats events after an empty line, oldest first, each indented below its cause.
 pub(super) fn steps(events: &[HistoryEvent], console: &Console) -> String {
     let mut depths: BTreeMap<EventId, usize> = BTreeMap::new();
-    let mut out = String::new();
+    let mut out = String::from(if events.is_empty() { "\nNothing is recorded about it yet.\n" } else { "\n" });
     for event in events {
         let depth = event.cause.and_then(|cause| depths.get(&cause)).map_or(0, |depth| depth + 1);
         depths.insert(event.id, depth);

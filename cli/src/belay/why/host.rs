@@ -34,26 +34,11 @@ fn is_about_host(event: &HistoryEvent) -> bool {
 
 fn report(status: &Status, member: &MemberStatus, events: &[HistoryEvent], console: &Console) -> String {
     let (word, _) = state_word(member);
-    let mut out = format!("{} is {word}", member.name);
-    if !member.detail.is_empty() {
-        let _ = write!(out, ": {}", member.detail);
-    }
-    out.push('\n');
-    let has: Vec<String> = status
-        .services
-        .iter()
-        .filter(|service| service.owner == Some(member.id))
-        .map(|service| format!("{} ({})", service.name, service_word(service)))
-        .collect();
-    if has.is_empty() {
-        out.push_str("It has no services.\n");
-    } else {
-        let _ = writeln!(out, "It has {}", has.join(", "));
-    }
-    out.push('\n');
-    if events.is_empty() {
-        out.push_str("Nothing is recorded about it yet.\n");
-    }
+    let detail = if member.detail.is_empty() { String::new() } else { format!(": {}", member.detail) };
+    let here = status.services.iter().filter(|service| service.owner == Some(member.id));
+    let has: Vec<String> = here.map(|service| format!("{} ({})", service.name, service_word(service))).collect();
+    let has = if has.is_empty() { "no services.".to_owned() } else { has.join(", ") };
+    let mut out = format!("{} is {word}{detail}\nIt has {has}\n", member.name);
     out.push_str(&steps(events, console));
     let _ = writeln!(out, "\nFor the other events on this host: belay events --node {}", member.name);
     out

@@ -50,10 +50,6 @@ pub(crate) fn chain(reply: &WhyReply, status: &Status, console: &Console) -> Str
         let verb = if service.paused { "stands still" } else { "waits" };
         let _ = writeln!(out, "It {verb}: {waiting}");
     }
-    out.push('\n');
-    if reply.chain.is_empty() {
-        out.push_str("Nothing is recorded about it yet.\n");
-    }
     out.push_str(&steps(&reply.chain, console));
     out.push_str(&places(reply, status));
     out
