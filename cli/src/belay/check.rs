@@ -185,7 +185,7 @@ fn read(socket: &Path, file: &Path, console: &mut Console) -> Result<u8, Failure
     let warnings = reading.of(Severity::Warning).count() + exposed.len() + differences.len();
     let findings = reading.diagnostics.iter().map(|finding| {
         let Diagnostic { severity, message, help, line, column, .. } = finding;
-        json!({ "severity": severity.word(), "message": message, "help": help, "line": line, "column": column })
+        json!({ "severity": severity.to_string(), "message": message, "help": help, "line": line, "column": column })
     });
     let others = exposed.iter().chain(&differences);
     let others = others.map(|message| json!({ "severity": "warning", "message": message }));
