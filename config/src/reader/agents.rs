@@ -27,14 +27,6 @@ impl FenceAgent {
         let names: BTreeSet<String> = parameters.filter_map(|node| node.attribute("name")).map(str::to_owned).collect();
         (!names.is_empty()).then_some(Self::Knows(names))
     }
-
-    /// Agents accept a dash for an underscore.
-    fn knows(&self, parameter: &str) -> bool {
-        match self {
-            Self::Missing => true,
-            Self::Knows(names) => names.contains(parameter) || names.contains(&parameter.replace('-', "_")),
-        }
-    }
 }
 
 /// The attributes of `fencedevice` and `device` that are not for the agent, or that every agent accepts.
@@ -98,8 +90,7 @@ impl Reading {
     /// the text that was read. Agents that are not in `agents` are not checked.
     pub fn compare_with_agents(&mut self, text: &str, agents: &BTreeMap<String, FenceAgent>) {
         let Ok(document) = crate::parse_xml(text) else { return };
-        let source = self.source.clone();
-        let mut findings = Findings::new(&source);
+        let mut findings = Findings::new(&self.source);
         let elements = |name: &'static str| document.descendants().filter(move |node| xml::is(*node, name));
         let mut of_device: BTreeMap<&str, &str> = BTreeMap::new();
         for device in elements("fencedevice") {
@@ -125,10 +116,11 @@ impl Reading {
 }
 
 fn compare(device: Xml<'_>, name: &str, agents: &BTreeMap<String, FenceAgent>, findings: &mut Findings<'_>) {
-    let Some(agent @ FenceAgent::Knows(known)) = agents.get(name) else { return };
+    let Some(FenceAgent::Knows(known)) = agents.get(name) else { return };
     for attribute in device.attributes().filter(|attribute| attribute.namespace().is_none()) {
         let parameter = attribute.name();
-        if OTHERS.contains(&parameter) || agent.knows(parameter) {
+        // Agents accept a dash for an underscore.
+        if OTHERS.contains(&parameter) || known.contains(parameter) || known.contains(&parameter.replace('-', "_")) {
             continue;
         }
         let near = findings.near(parameter, known.iter().map(String::as_str)).map(str::to_owned);

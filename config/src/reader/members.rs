@@ -40,13 +40,8 @@ pub(super) fn read(
     let mut members = Members::default();
     let elements = schema::listed(lists, "clusternode", findings);
     let written = |element: &Xml<'_>| element.attribute("nodeid")?.trim().parse().ok().map(NodeId);
-    let mut lines = Lines {
-        written: elements.iter().filter_map(written).collect(),
-        next: NodeId(1),
-        current: 0,
-        names: BTreeMap::new(),
-        ids: BTreeMap::new(),
-    };
+    let mut lines =
+        Lines { written: elements.iter().filter_map(written).collect(), next: NodeId(1), ..Lines::default() };
     members.count = elements.len();
     for element in &elements {
         lines.current = findings.line(element.range().start);
@@ -75,6 +70,7 @@ pub(super) fn read(
 }
 
 /// The first line of each name and id, and the ids for nodes without one.
+#[derive(Default)]
 struct Lines {
     /// All ids in the file. They are never assigned to another node.
     written: BTreeSet<NodeId>,
@@ -88,15 +84,11 @@ struct Lines {
 /// `@name`, unless another node has it.
 fn name(element: Xml<'_>, lines: &mut Lines, findings: &mut Findings<'_>) -> Option<String> {
     let name = Values::of(element, findings).required_name("name")?;
-    if name.value.contains(char::is_whitespace) {
-        findings
-            .error(name.at, format!("node name {} contains a blank", quoted(name.value)))
-            .help("a node's name is the name of its host");
-        return None;
-    }
     if !network::is_host(name.value) {
+        let blank = name.value.contains(char::is_whitespace);
+        let flaw = if blank { "contains a blank" } else { "has a character that no host name has" };
         findings
-            .error(name.at, format!("node name {} has a character that no host name has", quoted(name.value)))
+            .error(name.at, format!("node name {} {flaw}", quoted(name.value)))
             .help("a node's name is the name of its host");
         return None;
     }

@@ -58,11 +58,8 @@ fn name(element: Xml<'_>, findings: &mut Findings<'_>) -> Option<ServiceName> {
             .help("write the vm with all its attributes here, instead of in <resources>");
         return None;
     }
-    let Some(name) = values.find("name") else {
-        // Reports that it is missing.
-        let _ = values.required_name("name");
-        return None;
-    };
+    // Without one, this reports that it is missing.
+    let name = values.find("name").or_else(|| values.required_name("name"))?;
     match ServiceName::vm(name.value) {
         Ok(service) => {
             values.warn_of_blanks(&name);

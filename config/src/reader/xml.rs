@@ -12,20 +12,16 @@ pub(crate) type Xml<'a> = roxmltree::Node<'a, 'a>;
 /// The document; none after an error, which is in the findings.
 pub(super) fn parse<'t>(text: &'t str, findings: &mut Findings<'_>) -> Option<Document<'t>> {
     match parse_xml(text) {
-        Ok(document) => Some(document),
+        Ok(document) => return Some(document),
         Err(XmlError::TooMany { element, span }) => {
             findings.error(span, format!("{} has too many attributes or namespaces to be read", quoted(&element)));
-            None
         }
         Err(XmlError::Pasted(pasted)) => {
-            findings.error(pasted.span, syntax_error::not_xml(&pasted.cause)).help(pasted.help);
-            None
+            findings.error(pasted.span, syntax_error::not_xml(&pasted.cause)).help(pasted.help)
         }
-        Err(XmlError::Syntax(error)) => {
-            syntax_error::report(&error, text, findings);
-            None
-        }
+        Err(XmlError::Syntax(error)) => syntax_error::report(&error, text, findings),
     }
+    None
 }
 
 /// The `<` and name of an element's opening tag. Findings about the element point there.
