@@ -62,7 +62,7 @@ pub(super) fn run(socket: &Path, check: &Check, console: &mut Console) -> Result
             if status != 0 {
                 return Ok(status);
             }
-            simulation::switched_on(file)?
+            simulation::begin(file)?.0
         }
     };
     report_survival(&rehearsal, usize::from(hosts), console)
@@ -110,7 +110,7 @@ fn unjudged(host: &MemberStatus, hosts: usize, quorate: bool) -> Option<&'static
 
 /// Simulates each loss, and prints the services that would have no host.
 fn report_survival(rehearsal: &Rehearsal, hosts: usize, console: &mut Console) -> Result<u8, Failure> {
-    let survival = survival(rehearsal, hosts).map_err(simulation::simulation_error)?;
+    let survival = survival(rehearsal, hosts).map_err(Failure::of)?;
     let state = rehearsal.state();
     let mut out = String::new();
     for (name, reason) in &survival.already {
@@ -185,7 +185,7 @@ fn read(socket: &Path, file: &Path, console: &mut Console) -> Result<u8, Failure
     let warnings = reading.of(Severity::Warning).count() + exposed.len() + differences.len();
     let findings = reading.diagnostics.iter().map(|finding| {
         let Diagnostic { severity, message, help, line, column, .. } = finding;
-        json!({ "severity": severity.word(), "message": message, "help": help, "line": line, "column": column })
+        json!({ "severity": severity.to_string(), "message": message, "help": help, "line": line, "column": column })
     });
     let others = exposed.iter().chain(&differences);
     let others = others.map(|message| json!({ "severity": "warning", "message": message }));

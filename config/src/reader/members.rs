@@ -15,45 +15,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The nodes of the file, including those with errors, so that references to them cause no further errors.
 #[derive(Default)]
 pub(super) struct Members {
-    nodes: BTreeMap<NodeId, Node>,
-    names: BTreeMap<String, Option<NodeId>>,
-    written: usize,
+    /// The nodes without an error.
+    pub(super) nodes: BTreeMap<NodeId, Node>,
+    /// All names as they are written, each with its id if that is valid.
+    pub(super) names: BTreeMap<String, Option<NodeId>>,
+    /// The number of nodes, with and without errors.
+    pub(super) count: usize,
 }
 
 impl Members {
-    /// Whether a node has exactly this name.
-    pub(super) fn knows(&self, name: &str) -> bool {
-        self.names.contains_key(name)
-    }
-
-    /// The node's id, if it is valid.
-    pub(super) fn id(&self, name: &str) -> Option<NodeId> {
-        self.names.get(name).copied().flatten()
-    }
-
-    /// All names.
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
-        self.names.keys().map(String::as_str)
-    }
-
     /// Whether no node has an error.
     pub(super) fn complete(&self) -> bool {
-        self.nodes.len() == self.written
-    }
-
-    /// The number of nodes, with and without errors.
-    pub(super) fn count(&self) -> usize {
-        self.written
-    }
-
-    /// The nodes without an error.
-    pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.values()
-    }
-
-    /// The nodes without an error.
-    pub(super) fn into_nodes(self) -> BTreeMap<NodeId, Node> {
-        self.nodes
+        self.nodes.len() == self.count
     }
 }
 
@@ -67,14 +40,9 @@ pub(super) fn read(
     let mut members = Members::default();
     let elements = schema::listed(lists, "clusternode", findings);
     let written = |element: &Xml<'_>| element.attribute("nodeid")?.trim().parse().ok().map(NodeId);
-    let mut lines = Lines {
-        written: elements.iter().filter_map(written).collect(),
-        next: NodeId(1),
-        current: 0,
-        names: BTreeMap::new(),
-        ids: BTreeMap::new(),
-    };
-    members.written = elements.len();
+    let mut lines =
+        Lines { written: elements.iter().filter_map(written).collect(), next: NodeId(1), ..Lines::default() };
+    members.count = elements.len();
     for element in &elements {
         lines.current = findings.line(element.range().start);
         let name = name(*element, &mut lines, findings);
@@ -102,6 +70,7 @@ pub(super) fn read(
 }
 
 /// The first line of each name and id, and the ids for nodes without one.
+#[derive(Default)]
 struct Lines {
     /// All ids in the file. They are never assigned to another node.
     written: BTreeSet<NodeId>,
@@ -115,15 +84,11 @@ struct Lines {
 /// `@name`, unless another node has it.
 fn name(element: Xml<'_>, lines: &mut Lines, findings: &mut Findings<'_>) -> Option<String> {
     let name = Values::of(element, findings).required_name("name")?;
-    if name.value.contains(char::is_whitespace) {
-        findings
-            .error(name.at, format!("node name {} contains a blank", quoted(name.value)))
-            .help("a node's name is the name of its host");
-        return None;
-    }
     if !network::is_host(name.value) {
+        let blank = name.value.contains(char::is_whitespace);
+        let flaw = if blank { "contains a blank" } else { "has a character that no host name has" };
         findings
-            .error(name.at, format!("node name {} has a character that no host name has", quoted(name.value)))
+            .error(name.at, format!("node name {} {flaw}", quoted(name.value)))
             .help("a node's name is the name of its host");
         return None;
     }

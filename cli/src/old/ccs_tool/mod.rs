@@ -8,7 +8,7 @@ use crate::shared::config::change::apply_quietly;
 use crate::shared::config::edits::setting;
 use crate::shared::config::findings::{cluster_of, read};
 use crate::shared::config::hosts::{add_node, remove_node};
-use crate::shared::config::versions::Versions;
+use crate::shared::config::versions::{Versions, text_in_force};
 use crate::shared::console::{Console, Failure};
 use crate::shared::names::host_name;
 use crate::shared::paths::cluster_conf;
@@ -88,7 +88,7 @@ pub(crate) fn run(arguments: &[String], socket: &Path, console: &mut Console) ->
         ["help"] => console.print(COMMAND.usage)?,
         ["update", ref named @ ..] => update(named.first().map_or(file, PathBuf::from), socket, console)?,
         [command @ ("lsnode" | "lsnodes" | "lsfence" | "lsfdomains" | "lsfdomain" | "lsservice" | "lsservices")] => {
-            console.print_plain(&lists::of(command, &cluster(&read(&file)?)?))?;
+            console.print_plain(&lists::of(command, &cluster_of(&read(&file)?).map_err(failed)?))?;
         }
         ["create", name] => create(name, &file, &arguments, console)?,
         [command, ref operands @ ..] => change(command, operands, &file, &arguments, console)?,
@@ -100,8 +100,7 @@ pub(crate) fn run(arguments: &[String], socket: &Path, console: &mut Console) ->
 /// Prints the value of an XPath in the configuration in force.
 fn query(path: &str, socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let failed = |text: String| Failure::new(NO_RESULT, format!("Query failed: {text}"));
-    let (_, text) =
-        Versions::new(socket.to_owned()).text_or_in_force(None).map_err(|error| failed(error.to_string()))?;
+    let text = text_in_force(socket).map_err(|error| failed(error.to_string()))?;
     // The text has passwords, so it must not be on a command line.
     let mut xmllint = Command::new("xmllint");
     xmllint.args(["--xpath", &format!("string({path})"), "-"]).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -120,16 +119,11 @@ fn query(path: &str, socket: &Path, console: &mut Console) -> Result<u8, Failure
     Ok(0)
 }
 
-/// The cluster of a text without errors.
-fn cluster(text: &str) -> Result<Cluster, Failure> {
-    cluster_of(text).map_err(failed)
-}
-
 fn update(file: PathBuf, socket: &Path, console: &mut Console) -> Result<(), Failure> {
-    let versions = Versions::new(socket.to_owned());
+    let versions = Versions::new(socket);
     let before = versions.in_force()?;
     let text = read(&file)?;
-    let own = cluster(&text)?.version;
+    let own = cluster_of(&text).map_err(failed)?.version;
     if own <= before {
         // Another administrator may have raised the version to the same number.
         let text = format!(
@@ -138,7 +132,7 @@ fn update(file: PathBuf, socket: &Path, console: &mut Console) -> Result<(), Fai
         );
         return Err(failed(text));
     }
-    apply_quietly(&versions, &file, text, console)?;
+    apply_quietly(socket, &file, text, console)?;
     let after = versions.in_force()?;
     console.print(&format!("Config file updated from version {before} to {after}\n\nUpdate complete.\n"))
 }
@@ -154,7 +148,7 @@ fn create(name: &str, file: &Path, arguments: &Arguments, console: &mut Console)
         escaped(name),
         escaped(&host_name())
     );
-    cluster(&text)?;
+    cluster_of(&text).map_err(failed)?;
     write(&text, file, arguments, console)
 }
 
@@ -170,7 +164,7 @@ fn change(
         console.print_error(&warning);
     }
     let text = read(file)?;
-    let cluster = cluster(&text)?;
+    let cluster = cluster_of(&text).map_err(failed)?;
     let mut edits = edits(command, operands, arguments, &cluster)?;
     edits.push(Edit::Version(cluster.version.saturating_add(1)));
     let new = edit::apply(&text, &edits).map_err(failed)?;
