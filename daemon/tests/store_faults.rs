@@ -6,10 +6,11 @@
 // All of this is test code.
 #![allow(clippy::unwrap_used)]
 
+use belay_proto::control::EventsParameters;
 use belay_proto::entry::{Entry, ServiceRequest, What};
-use belay_proto::history::{EventFilter, EventId, EventKind, HistoryEvent, Severity};
+use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
 use belay_proto::{Index, NodeId, Term, Timestamp};
-use belayd::store::{Health, HistoryFilter, Record, SnapshotSource, Store, StoreError, StoreHandle};
+use belayd::store::{Health, Record, SnapshotSource, Store, StoreError, StoreHandle};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::statvfs::statvfs;
 use std::io::{BufRead, BufReader, Write};
@@ -126,7 +127,7 @@ fn a_writer_killed_at_any_moment_loses_nothing_it_acknowledged() {
         });
         assert!(found >= snapshot, "round {round}: snapshot {found} < {snapshot}");
         // The history has the events of all entries, without a gap.
-        let events = store.history(&HistoryFilter { events: EventFilter::default(), last: 50 }).unwrap();
+        let events = store.history(&EventsParameters { last: Some(50), ..EventsParameters::default() }).unwrap();
         let shown: Vec<_> = events.iter().map(|event| event.id.index.0).collect();
         assert_eq!(shown, (loaded.last().0.saturating_sub(50) + 1..=loaded.last().0).collect::<Vec<_>>());
     }
@@ -195,7 +196,7 @@ fn on_a_full_disk_nothing_is_acknowledged_and_with_room_the_same_store_works_aga
     assert!(error.to_string().contains("free some space"), "{error}");
     // The disk stays full: the next try fails in the same way, and reading still works.
     assert!(store.append(&[record(acknowledged + 1)]).is_err());
-    assert!(!store.history(&HistoryFilter { events: EventFilter::default(), last: 5 }).unwrap().is_empty());
+    assert!(!store.history(&EventsParameters { last: Some(5), ..EventsParameters::default() }).unwrap().is_empty());
     assert_eq!(store.last(), Index(acknowledged));
     disk.make_room();
     store.append(&[record(acknowledged + 1)]).unwrap();

@@ -8,7 +8,7 @@ use crate::alarm::Alarm;
 use crate::check::Finding;
 use crate::code::Code;
 use crate::definition::DefinitionText;
-use crate::history::{EventFilter, EventId, HistoryEvent};
+use crate::history::{EventId, HistoryEvent};
 use crate::ids::{Index, NodeId, OwnershipEpoch, RequestId, Term};
 use crate::name::ServiceName;
 use crate::request::{NodeMode, Request};
@@ -326,10 +326,13 @@ pub struct EventsParameters {
 }
 
 impl EventsParameters {
-    /// The filter for past and new events.
+    /// Whether an event meets the conditions. `last` does not count here.
     #[must_use]
-    pub fn filter(&self) -> EventFilter {
-        EventFilter { service: self.service.clone(), node: self.node, since: self.since, before: self.before }
+    pub fn matches(&self, event: &HistoryEvent) -> bool {
+        (self.service.is_none() || event.service == self.service)
+            && (self.node.is_none() || event.node == self.node)
+            && self.since.is_none_or(|since| event.time >= since)
+            && self.before.is_none_or(|before| event.id < before)
     }
 }
 

@@ -68,30 +68,6 @@ table! {
     pub fn word(self) -> &'static str;
 }
 
-/// Selects events. A field that is not set selects all.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EventFilter {
-    /// Only events about this service.
-    pub service: Option<ServiceName>,
-    /// Only events about this member or observed on it.
-    pub node: Option<NodeId>,
-    /// Only events at or after this time, by the date of the cluster.
-    pub since: Option<Timestamp>,
-    /// Only events before this one.
-    pub before: Option<EventId>,
-}
-
-impl EventFilter {
-    /// Whether the filter selects an event.
-    #[must_use]
-    pub fn matches(&self, event: &HistoryEvent) -> bool {
-        (self.service.is_none() || event.service == self.service)
-            && (self.node.is_none() || event.node == self.node)
-            && self.since.is_none_or(|since| event.time >= since)
-            && self.before.is_none_or(|before| event.id < before)
-    }
-}
-
 /// The state of a host or of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]

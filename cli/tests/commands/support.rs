@@ -246,7 +246,7 @@ fn answer(
         ControlQuery::Reload { .. } => {}
         ControlQuery::Snapshot(answer) => drop(answer.send(script.snapshot.clone())),
         ControlQuery::Events { parameters, answer } => {
-            let filter = parameters.filter();
+            let filter = parameters.clone();
             let mut events: Vec<_> = script.events.iter().filter(|event| filter.matches(event)).cloned().collect();
             let last = parameters.last.unwrap_or(MAX_EVENTS).min(MAX_EVENTS) as usize;
             events.drain(..events.len().saturating_sub(last));

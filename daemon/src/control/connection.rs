@@ -7,8 +7,8 @@ use super::message::{Call, CallError, error, reply};
 use super::methods::{Answer, Backend, answer};
 use super::settings::Settings;
 use super::slots::Slot;
-use belay_proto::control::{EventsReply, Rights};
-use belay_proto::history::{EventFilter, HistoryEvent};
+use belay_proto::control::{EventsParameters, EventsReply, Rights};
+use belay_proto::history::HistoryEvent;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -175,7 +175,7 @@ impl<'a> Connection<'a> {
 
     /// Sends the events so far, then each batch of new ones. A client that is too slow gets an error and loses its
     /// connection. It can ask for the history again.
-    async fn stream(&mut self, (events, mut feed): EventFeed, filter: &EventFilter) -> Result<(), Ending> {
+    async fn stream(&mut self, (events, mut feed): EventFeed, filter: &EventsParameters) -> Result<(), Ending> {
         self.send(&reply(&EventsReply { events }, true)).await?;
         loop {
             let first = tokio::select! {
@@ -210,7 +210,7 @@ impl<'a> Connection<'a> {
 fn batch(
     first: Arc<HistoryEvent>,
     feed: &mut broadcast::Receiver<Arc<HistoryEvent>>,
-    filter: &EventFilter,
+    filter: &EventsParameters,
 ) -> Option<Vec<HistoryEvent>> {
     let mut events = vec![first];
     while events.len() < BATCH_EVENTS {

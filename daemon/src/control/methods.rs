@@ -12,7 +12,7 @@ use belay_proto::control::{
     INTERFACE_NAME, ReloadParameters, Rights, SnapshotReply, Status, SubmitParameters, TextParameters,
     ValidateParameters, Verdict, VersionsParameters, WhyParameters,
 };
-use belay_proto::history::{EventFilter, EventId};
+use belay_proto::history::EventId;
 use belay_proto::text::{self, MAX_REASON_BYTES, TextError};
 use belay_proto::{ClusterRequest, Code, NodeId, Request, RequestId, ServiceName, Timestamp};
 use serde::de::DeserializeOwned;
@@ -57,7 +57,7 @@ pub(super) enum Answer {
     /// A single reply.
     Once(Reply),
     /// A reply with the events so far, then one for each batch of new events that pass the filter.
-    Stream(EventFeed, EventFilter),
+    Stream(EventFeed, EventsParameters),
 }
 
 /// Answers a call. When the client closes its connection, the caller drops this future. A request that the main loop has
@@ -244,7 +244,7 @@ impl Backend {
         field::<Option<EventId>>(parameters, "before")?;
         let parameters: EventsParameters =
             if parameters.is_null() { EventsParameters::default() } else { all(parameters, "last")? };
-        let filter = parameters.filter();
+        let filter = parameters.clone();
         let feed = self.ask_one_by_one(peer, |answer| ControlQuery::Events { parameters, answer }).await?;
         let feed = feed.map_err(|Busy| CallError::unavailable("too many clients read the history now: try again"))?;
         if more {

@@ -1,9 +1,9 @@
 //! Serves the cluster's history: the newest events from memory, the older ones from the store.
 
 use crate::control::{Busy, EventFeed};
-use crate::store::{HistoryFilter, StoreHandle};
+use crate::store::StoreHandle;
 use belay_proto::control::{EventsParameters, MAX_EVENTS};
-use belay_proto::history::{EventFilter, EventId, HistoryEvent};
+use belay_proto::history::{EventId, HistoryEvent};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +28,7 @@ pub(super) struct Recorder {
 
 impl Recorder {
     pub(super) async fn new(store: Arc<StoreHandle>) -> Self {
-        let filter = HistoryFilter { events: EventFilter::default(), last: u32::try_from(RECENT).unwrap_or(u32::MAX) };
+        let filter = EventsParameters { last: u32::try_from(RECENT).ok(), ..EventsParameters::default() };
         let recent = match store.history(filter).await {
             Ok(events) => events.into_iter().map(Arc::new).collect(),
             Err(error) => {
@@ -73,11 +73,9 @@ impl Recorder {
             return;
         };
         let feed = self.followers.subscribe();
-        let filter = HistoryFilter {
-            events: parameters.filter(),
-            last: parameters.last.unwrap_or(DEFAULT_LAST).min(MAX_EVENTS),
-        };
-        let recent: Vec<_> = self.recent.iter().filter(|event| filter.events.matches(event)).map(Arc::clone).collect();
+        let last = parameters.last.unwrap_or(DEFAULT_LAST).min(MAX_EVENTS);
+        let filter = EventsParameters { last: Some(last), ..parameters.clone() };
+        let recent: Vec<_> = self.recent.iter().filter(|event| filter.matches(event)).map(Arc::clone).collect();
         let unreadable = Arc::clone(&self.unreadable);
         slot.read(move |history| {
             let mut room = Room::new();
@@ -92,7 +90,7 @@ impl Recorder {
                 }
                 Vec::new()
             });
-            let _ = answer.send(Ok((newest(stored, &recent, filter.last), feed)));
+            let _ = answer.send(Ok((newest(stored, &recent, last), feed)));
         });
     }
 }
@@ -172,7 +170,7 @@ mod tests {
         assert_eq!(answered.await.unwrap().unwrap().0, remembered);
         // The store has them, too.
         drop(store.learn(Vec::new()).await);
-        let filter = HistoryFilter { events: EventFilter::default(), last: 9 };
+        let filter = EventsParameters { last: Some(9), ..EventsParameters::default() };
         assert_eq!(store.history(filter).await.unwrap(), remembered[1..]);
     }
 

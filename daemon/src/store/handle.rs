@@ -6,9 +6,9 @@
 //! ([`super::reader`]).
 
 use super::error::StoreError;
-use super::history::HistoryFilter;
 use super::reader::{QuerySlot, Reader};
 use super::{Record, SnapshotSource, Store};
+use belay_proto::control::EventsParameters;
 use belay_proto::history::HistoryEvent;
 use belay_proto::{Index, Term};
 use std::collections::VecDeque;
@@ -133,7 +133,7 @@ impl StoreHandle {
     ///
     /// # Errors
     /// When the file cannot be read.
-    pub async fn history(&self, filter: HistoryFilter) -> Result<Vec<HistoryEvent>, StoreError> {
+    pub async fn history(&self, filter: EventsParameters) -> Result<Vec<HistoryEvent>, StoreError> {
         let (answer, answered) = oneshot::channel();
         let slot = self.reader.wait_for_slot().await.ok_or(StoreError::Closed)?;
         // The caller may have stopped waiting.

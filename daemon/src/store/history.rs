@@ -4,18 +4,10 @@ use super::WriteError;
 use super::error::StoreError;
 use super::row::{EVENT_COLUMNS, column, word};
 use belay_proto::ServiceName;
-use belay_proto::history::{EventFilter, EventId, HistoryEvent};
+use belay_proto::control::EventsParameters;
+use belay_proto::history::{EventId, HistoryEvent};
 use rusqlite::{Connection, Params, ToSql, Transaction, params, params_from_iter};
 use std::path::Path;
-
-/// Which events to read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HistoryFilter {
-    /// The conditions for an event.
-    pub events: EventFilter,
-    /// The greatest number of events. The newest are returned.
-    pub last: u32,
-}
 
 /// Adds an event. It replaces one with the same id, which belongs to a history that this host gave up for a peer's.
 pub(super) fn insert(tx: &Transaction<'_>, event: &HistoryEvent) -> Result<(), WriteError> {
@@ -52,10 +44,10 @@ pub(super) fn prune(tx: &Transaction<'_>, limit: u64) -> Result<(), WriteError> 
 pub(super) fn read(
     conn: &Connection,
     file: &Path,
-    filter: &HistoryFilter,
+    filter: &EventsParameters,
     wants_more: &mut dyn FnMut(&HistoryEvent) -> bool,
 ) -> Result<Vec<HistoryEvent>, StoreError> {
-    let EventFilter { service, node, since, before } = &filter.events;
+    let EventsParameters { service, node, since, last, before } = filter;
     // Only the conditions that are needed: with `? IS NULL OR service = ?`, SQLite would not use the index.
     let mut conditions = vec!["TRUE"];
     let mut values: Vec<Box<dyn ToSql>> = Vec::new();
@@ -76,7 +68,7 @@ pub(super) fn read(
         values.push(Box::new(i64::try_from(index.0).unwrap_or(i64::MAX)));
         values.push(Box::new(part));
     }
-    values.push(Box::new(filter.last));
+    values.push(Box::new(last.unwrap_or(u32::MAX)));
     // Ordered by id, because a host that was away writes older events late. A client that reads page by page must not
     // miss them.
     let rest = format!("WHERE {} ORDER BY idx DESC, part DESC LIMIT ?", conditions.join(" AND "));

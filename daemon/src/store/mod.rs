@@ -27,7 +27,6 @@ mod tests;
 
 pub use error::StoreError;
 pub use handle::{Health, Pending, StoreHandle};
-pub use history::HistoryFilter;
 pub use incomplete::marker;
 pub use load::{Identity, Loaded};
 pub use open::FILE_NAME;
@@ -35,6 +34,7 @@ pub use reader::{HistoryReader, QuerySlot};
 pub use row::{Record, SnapshotRow, StoredEntry};
 
 use belay_engine::state::State;
+use belay_proto::control::EventsParameters;
 use belay_proto::history::HistoryEvent;
 use belay_proto::{Index, Term};
 use nix::fcntl::Flock;
@@ -232,7 +232,7 @@ impl Store {
     ///
     /// # Errors
     /// When the file cannot be read.
-    pub fn history(&self, filter: &HistoryFilter) -> Result<Vec<HistoryEvent>, StoreError> {
+    pub fn history(&self, filter: &EventsParameters) -> Result<Vec<HistoryEvent>, StoreError> {
         history::read(&self.conn, &self.file, filter, &mut |_| true)
     }
 

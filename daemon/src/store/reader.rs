@@ -4,8 +4,9 @@
 //! log lets the store commit while this connection reads.
 
 use super::error::StoreError;
-use super::history::{self, HistoryFilter};
+use super::history;
 use super::open;
+use belay_proto::control::EventsParameters;
 use belay_proto::history::HistoryEvent;
 use rusqlite::Connection;
 use std::path::{Path, PathBuf};
@@ -86,7 +87,7 @@ impl HistoryReader {
     /// When the file cannot be read.
     pub fn newest(
         &self,
-        filter: &HistoryFilter,
+        filter: &EventsParameters,
         wants_more: &mut dyn FnMut(&HistoryEvent) -> bool,
     ) -> Result<Vec<HistoryEvent>, StoreError> {
         history::read(&self.conn, &self.file, filter, wants_more)

@@ -1,6 +1,6 @@
 use super::*;
 use belay_proto::entry::{Entry, What};
-use belay_proto::history::{EventFilter, EventId, EventKind, Severity};
+use belay_proto::history::{EventId, EventKind, Severity};
 use belay_proto::{NodeId, ServiceName, Timestamp};
 use proptest::prelude::*;
 use std::fs;
@@ -42,8 +42,8 @@ fn refusal(dir: &TempDir) -> StoreError {
     Store::open(dir.path()).unwrap_err()
 }
 
-fn all(last: u32) -> HistoryFilter {
-    HistoryFilter { events: EventFilter::default(), last }
+fn all(last: u32) -> EventsParameters {
+    EventsParameters { last: Some(last), ..EventsParameters::default() }
 }
 
 /// The bytes of the database and its log, which a refusal must not change. (An empty log may appear.)
@@ -189,9 +189,7 @@ fn the_history_is_filtered_by_service_and_shows_the_newest_oldest_first() {
         (1..=6).map(|i| with_events(i, vec![event(i, 0, "vm:a", None), event(i, 1, "vm:b", Some((i, 0)))])).collect();
     store.append(&records).unwrap();
     let service: ServiceName = "vm:b".parse().unwrap();
-    let found = store
-        .history(&HistoryFilter { events: EventFilter { service: Some(service), ..EventFilter::default() }, last: 2 })
-        .unwrap();
+    let found = store.history(&EventsParameters { service: Some(service), ..all(2) }).unwrap();
     assert_eq!(found, [event(5, 1, "vm:b", Some((5, 0))), event(6, 1, "vm:b", Some((6, 0)))]);
     assert_eq!(store.history(&all(100)).unwrap().len(), 12);
 }
@@ -202,8 +200,8 @@ fn the_history_is_filtered_by_member_and_by_time() {
     let (mut store, _) = open(&dir);
     let of = |index, node| HistoryEvent { node: Some(NodeId(node)), ..event(index, 0, "vm:a", None) };
     store.append(&(1..=6).map(|i| with_events(i, vec![of(i, 1 + i as u32 % 2)])).collect::<Vec<_>>()).unwrap();
-    let events = EventFilter { node: Some(NodeId(1)), since: Some(Timestamp(4000)), ..EventFilter::default() };
-    assert_eq!(store.history(&HistoryFilter { events, last: 9 }).unwrap(), [of(4, 1), of(6, 1)]);
+    let filter = EventsParameters { node: Some(NodeId(1)), since: Some(Timestamp(4000)), ..all(9) };
+    assert_eq!(store.history(&filter).unwrap(), [of(4, 1), of(6, 1)]);
 }
 
 #[test]

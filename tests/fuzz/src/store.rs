@@ -5,10 +5,11 @@
 //! first line only), `flip PLACE BITS`, `cut LENGTH`, `add TEXT`, `set TABLE COLUMN ROW VALUE`. Places after the end of
 //! the file are in its log.
 
+use belay_proto::control::EventsParameters;
 use belay_proto::entry::{Entry, What};
-use belay_proto::history::{EventFilter, EventId, EventKind, HistoryEvent, Severity};
+use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
 use belay_proto::{Index, NodeId, Term, Timestamp};
-use belayd::store::{FILE_NAME, HistoryFilter, Identity, Loaded, Record, SnapshotSource, Store, StoreError};
+use belayd::store::{FILE_NAME, Identity, Loaded, Record, SnapshotSource, Store, StoreError};
 use rusqlite::Connection;
 use std::fs;
 use std::path::Path;
@@ -80,7 +81,7 @@ pub(crate) fn open(bytes: &[u8]) {
     match Store::open(dir.path()) {
         Ok((store, loaded)) => {
             is_what_was_written(&loaded, &template.loaded);
-            let _ = store.history(&HistoryFilter { events: EventFilter::default(), last: 100 });
+            let _ = store.history(&EventsParameters { last: Some(100), ..EventsParameters::default() });
             drop(store);
             assert!(Store::open(dir.path()).is_ok(), "what was accepted once is accepted again");
         }
