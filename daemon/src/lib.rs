@@ -7,7 +7,6 @@ mod delays;
 pub mod executor;
 pub mod hook;
 mod host;
-mod program;
 mod reserves;
 pub mod ring;
 pub mod settings;

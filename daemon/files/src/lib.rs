@@ -7,6 +7,7 @@
 mod address;
 pub mod migration_keys;
 mod packets;
+pub mod program;
 mod replace;
 mod watchdog;
 
@@ -20,7 +21,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
-pub use address::{addresses, is_own, reachable};
+pub use address::{addresses, addresses_in_time, is_own, reachable, reachable_in_time};
 pub use packets::large_packets_lost;
 pub use replace::{keep, move_away, replace_text};
 pub use watchdog::UnfitWatchdog;

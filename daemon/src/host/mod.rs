@@ -125,7 +125,7 @@ impl HostChecks {
 
 /// What a program prints. `None` if it is missing, fails or hangs.
 fn output(command: &[&str]) -> Option<String> {
-    let output = crate::program::run(PROGRAM_SECONDS, command).ok().filter(|output| output.status.success())?;
+    let output = belay_files::program::run(PROGRAM_SECONDS, command).ok().filter(|output| output.status.success())?;
     Some(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 

@@ -193,7 +193,7 @@ fn read_again() -> Result<(), String> {
 
 /// Runs a program of corosync. The error is the first one that it prints.
 fn run(command: &[&str]) -> Result<(), String> {
-    let output = crate::program::run(TIMEOUT_SECONDS, command);
+    let output = belay_files::program::run(TIMEOUT_SECONDS, command);
     let output = output.map_err(|error| format!("{} cannot be run: {error}", command.join(" ")))?;
     if output.status.success() {
         return Ok(());

@@ -1,20 +1,19 @@
 //! Runs programs of the system that may hang.
 
-use std::process::{Command, Output, Stdio};
+use belay_files::program::run;
+use std::process::Output;
 
 /// The longest time in seconds. The agent has 20 s for all checks of the host. A machine that runs tests may be slow.
-const WITHIN: &str = if cfg!(test) { "120" } else { "8" };
+const WITHIN: u32 = if cfg!(test) { 120 } else { 8 };
 /// The exit status of `timeout` after that time.
 const TOO_LONG: i32 = 124;
 /// The same if there is no such program.
 const MISSING: i32 = 127;
 
-/// Runs a program, and returns what it prints, or the last line of its error. `timeout` also ends what the program has
-/// started.
+/// Runs a program, and returns what it prints, or the last line of its error.
 pub(super) fn output(program: &str, arguments: &[&str]) -> Result<String, String> {
-    let mut command = Command::new("timeout");
-    command.args(["--kill-after=1", WITHIN, program]).args(arguments).env("LC_ALL", "C").stdin(Stdio::null());
-    let Output { status, stdout, stderr } = command.output().map_err(|error| format!("cannot run timeout: {error}"))?;
+    let ran = run(WITHIN, &[&[program], arguments].concat());
+    let Output { status, stdout, stderr } = ran.map_err(|error| format!("cannot run timeout: {error}"))?;
     match status.code() {
         Some(0) => Ok(String::from_utf8_lossy(&stdout).into_owned()),
         // `timeout` also kills itself if the program ignores the first signal.

@@ -1,10 +1,13 @@
-//! Runs programs of the system that may hang. The calls block, so the main loop must not make them.
+//! Runs programs of the system that may hang. The calls block, so the daemon's main loop must not make them.
 
 use std::io;
 use std::process::{Command, Output, Stdio};
 
 /// Runs a program for at most this many seconds. `timeout` then also ends what the program has started.
-pub(crate) fn run(seconds: u32, command: &[&str]) -> io::Result<Output> {
+///
+/// # Errors
+/// When `timeout` cannot be started.
+pub fn run(seconds: u32, command: &[&str]) -> io::Result<Output> {
     let mut limited = Command::new("timeout");
     limited.args(["--kill-after=1", &seconds.to_string()]).args(command).stdin(Stdio::null());
     // Only the daemon may notify systemd.
