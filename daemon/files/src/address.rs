@@ -2,6 +2,11 @@
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
+use std::sync::mpsc;
+use std::time::Duration;
+
+/// After this time, a name counts as unknown. A name server that is down delays an answer by up to half a minute.
+const WITHIN: Duration = Duration::from_secs(4);
 
 /// All addresses of a name; none if it cannot be resolved.
 #[must_use]
@@ -28,4 +33,26 @@ pub fn reachable(address: &str) -> Result<(), String> {
              cluster.conf: <clusternode address=\"…\">"
         )),
     }
+}
+
+/// [`reachable`] with a time limit.
+///
+/// # Errors
+/// Also when the name server does not answer in time.
+pub fn reachable_in_time(name: &str) -> Result<(), String> {
+    let late = || format!("{name} cannot be resolved within {} s: check the name server", WITHIN.as_secs());
+    in_time(name, reachable).unwrap_or_else(|| Err(late()))
+}
+
+/// [`addresses`] with a time limit.
+#[must_use]
+pub fn addresses_in_time(name: &str) -> Vec<IpAddr> {
+    in_time(name, addresses).unwrap_or_default()
+}
+
+fn in_time<T: Send + 'static>(name: &str, ask: fn(&str) -> T) -> Option<T> {
+    let (done, answer) = mpsc::channel();
+    let asked = name.to_owned();
+    std::thread::Builder::new().spawn(move || drop(done.send(ask(&asked)))).ok()?;
+    answer.recv_timeout(WITHIN).ok()
 }

@@ -1,9 +1,9 @@
 //! Corosync's links to the other hosts. While one of two works, the cluster runs on, and does not show that the other
 //! is broken.
 
-use super::{Host, lasting, names, output, side_by_side};
+use super::{Host, lasting, output, side_by_side};
 use belay_config::corosync;
-use belay_files::large_packets_lost;
+use belay_files::{addresses_in_time, large_packets_lost};
 use belay_proto::agent::OtherHost;
 use belay_proto::check::{Finding, FindingKind};
 
@@ -16,7 +16,7 @@ pub(super) fn large_packets(host: &Host) -> Vec<Finding> {
     let links = corosync::links(&std::fs::read_to_string("/etc/corosync/corosync.conf").unwrap_or_default());
     side_by_side(&links, |link| {
         let online = host.others.iter().find(|other| other.node == link.node);
-        let lost = online.and_then(|_| large_packets_lost(&link.host(), link.ip(&names::addresses)?));
+        let lost = online.and_then(|_| large_packets_lost(&link.host(), link.ip(&addresses_in_time)?));
         lost.map(|text| Finding::new(FindingKind::Link, text))
     })
 }

@@ -1,33 +1,13 @@
-//! The addresses of names. A name server that is down delays an answer by up to half a minute.
+//! The name of each other host must have an address here, and not one of this host.
 
 use super::{Host, side_by_side};
+use belay_files::reachable_in_time;
 use belay_proto::check::{Finding, FindingKind};
-use std::sync::mpsc;
-use std::time::Duration;
-
-/// After this time, a name counts as unknown.
-const WITHIN: Duration = Duration::from_secs(4);
 
 pub(super) fn findings(host: &Host) -> Vec<Finding> {
-    side_by_side(&host.others, |other| check(&other.address).err().map(|text| Finding::new(FindingKind::Name, text)))
-}
-
-/// Checks that the name of another host has an address here, and not one of this host.
-fn check(name: &str) -> Result<(), String> {
-    let late = || format!("{name} cannot be resolved within {} s: check the name server", WITHIN.as_secs());
-    in_time(name, belay_files::reachable).unwrap_or_else(|| Err(late()))
-}
-
-/// All addresses of a name.
-pub(super) fn addresses(name: &str) -> Vec<std::net::IpAddr> {
-    in_time(name, belay_files::addresses).unwrap_or_default()
-}
-
-fn in_time<T: Send + 'static>(name: &str, ask: fn(&str) -> T) -> Option<T> {
-    let (done, answer) = mpsc::channel();
-    let asked = name.to_owned();
-    std::thread::Builder::new().spawn(move || drop(done.send(ask(&asked)))).ok()?;
-    answer.recv_timeout(WITHIN).ok()
+    side_by_side(&host.others, |other| {
+        reachable_in_time(&other.address).err().map(|text| Finding::new(FindingKind::Name, text))
+    })
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Whether the running guests can migrate. A guest keeps the CPU with which it was started, and another host may lack a feature
 //! of it.
 
-use super::{in_time, program, side_by_side};
+use super::{program, side_by_side};
 use crate::link::Link;
 use belay_config::definition::GuestCpu;
 use belay_proto::agent::OtherHost;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::os::fd::AsRawFd;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use virt::connect::Connect;
 use virt::error::Error;
@@ -32,7 +32,10 @@ impl Here {
     /// Asks libvirt. If it does not answer in time, nothing is known.
     pub(super) fn ask(link: &Arc<Link>) -> Self {
         let link = Arc::clone(link);
-        in_time(WITHIN, move || Self::read(link.connection(WITHIN).ok()?.connect()).ok()).flatten().unwrap_or_default()
+        let read = move || Self::read(link.connection(WITHIN).ok()?.connect()).ok();
+        let (done, answer) = mpsc::channel();
+        crate::spawn("check", move || drop(done.send(read())));
+        answer.recv_timeout(WITHIN).ok().flatten().unwrap_or_default()
     }
 
     fn read(connect: &Connect) -> Result<Self, Error> {

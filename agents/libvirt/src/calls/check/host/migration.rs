@@ -3,7 +3,7 @@
 //! that the other host gives itself.
 
 use super::guests::uuid_in;
-use super::{in_time, program, side_by_side};
+use super::{program, side_by_side};
 use crate::calls::migrate::address_in;
 use belay_proto::agent::{MigrationTarget, OtherHost};
 use belay_proto::check::{Finding, FindingKind};
@@ -15,8 +15,6 @@ use std::time::{Duration, Instant};
 /// migration that is under way would break it.
 const PORT: u16 = 49215;
 const WITHIN: Duration = Duration::from_secs(2);
-/// After this time, a name counts as unknown. A name server that is down delays an answer by up to half a minute.
-const NAME_WITHIN: Duration = Duration::from_secs(4);
 /// A later failure gets no second attempt, because the time for all checks is short.
 const RETRY_BEFORE: Duration = Duration::from_secs(2);
 
@@ -61,9 +59,7 @@ fn problem(own: Option<&str>, host: &str, target: &MigrationTarget) -> Option<Fi
         return None;
     }
     let name = address_in(uri).map_or(name, |address| address.trim_matches(['[', ']']));
-    let asked = name.to_owned();
-    let late = || Err(format!("{name} cannot be resolved within {} s: check the name server", NAME_WITHIN.as_secs()));
-    if let Err(why) = in_time(NAME_WITHIN, move || belay_files::reachable(&asked)).unwrap_or_else(late) {
+    if let Err(why) = belay_files::reachable_in_time(name) {
         return finding(format!("VMs cannot migrate to {host}, which calls itself {name}: {why}"));
     }
     if is_blocked(name, PORT) {

@@ -13,9 +13,8 @@ use crate::link::Link;
 use belay_proto::agent::OtherHost;
 use belay_proto::check::{Finding, Found};
 use guests::Here;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
 
 /// All findings, and the running domains that each concerns.
 pub(super) fn findings(link: &Arc<Link>, others: &[OtherHost]) -> Vec<Found> {
@@ -29,13 +28,6 @@ pub(super) fn findings(link: &Arc<Link>, others: &[OtherHost]) -> Vec<Found> {
         &|| guests::findings(&here.cpus, others),
     ];
     side_by_side(&checks, |check| check())
-}
-
-/// Asks on a thread of its own. `None` if there is no answer in time.
-fn in_time<T: Send + 'static>(within: Duration, ask: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    let (done, answer) = mpsc::channel();
-    crate::spawn("check", move || drop(done.send(ask())));
-    answer.recv_timeout(within).ok()
 }
 
 /// Runs the checks of all items at the same time.
