@@ -5,7 +5,7 @@
 
 use belay_proto::agent::{Answer, CallKind, FaultKind};
 use belay_proto::belongings::Belongings;
-use belayd::executor::agent::{Agent, AgentSettings, Agents, Notice, NoticeKind};
+use belayd::executor::agent::{Agent, AgentSettings, Agents, Notice, NoticeKind, Status};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -83,7 +83,11 @@ impl Bench {
 }
 
 async fn ready(agent: &Agent) {
-    assert!(agent.up_within(SOON).await, "{:?}", agent.status());
+    let until = Instant::now() + SOON;
+    while agent.status() == Status::Down {
+        assert!(Instant::now() < until, "the agent does not start");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
 }
 
 #[tokio::test]
@@ -223,7 +227,7 @@ async fn a_definition_above_the_protocols_limit_is_refused_and_the_agent_keeps_r
     ready(&agent).await;
     let fault = agent.call(start(&"x".repeat(9_000_000)), SOON).await.unwrap_err();
     assert_eq!(fault.kind, FaultKind::BadCall);
-    assert!(agent.up_within(Duration::ZERO).await);
+    assert_ne!(agent.status(), Status::Down);
 }
 
 #[tokio::test]

@@ -10,10 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Status {
     /// No agent runs.
-    Down {
-        /// Why the last one ended.
-        reason: String,
-    },
+    Down,
     /// It takes calls.
     Up {
         /// The number of its connection to libvirt, counted over all agent processes. `None` before `Connected` and
@@ -32,27 +29,16 @@ pub(super) struct PendingCall {
 /// A handle to the agent of one hypervisor URI. The agent ends when the last handle is dropped.
 #[derive(Clone, Debug)]
 pub struct Agent {
-    uri: Arc<str>,
-    calls: mpsc::Sender<PendingCall>,
-    status: watch::Receiver<Status>,
+    pub(super) uri: Arc<str>,
+    pub(super) calls: mpsc::Sender<PendingCall>,
+    pub(super) status: watch::Receiver<Status>,
 }
 
 impl Agent {
-    pub(super) fn new(uri: Arc<str>, calls: mpsc::Sender<PendingCall>, status: watch::Receiver<Status>) -> Self {
-        Self { uri, calls, status }
-    }
-
     /// Whether it takes calls now.
     #[must_use]
     pub fn status(&self) -> Status {
         self.status.borrow().clone()
-    }
-
-    /// Waits until it takes calls, at most this long. Returns whether it does.
-    pub async fn up_within(&self, within: Duration) -> bool {
-        let mut status = self.status.clone();
-        let up = status.wait_for(|status| matches!(status, Status::Up { .. }));
-        tokio::time::timeout(within, up).await.is_ok_and(|found| found.is_ok())
     }
 
     /// Calls the agent, which has until `deadline` to answer.

@@ -19,9 +19,9 @@ pub(super) fn prepare(
 ) -> (Agent, impl Future<Output = ()> + Send + 'static) {
     let uri: Arc<str> = uri.into();
     let (calls, incoming) = mpsc::channel(QUEUE);
-    let (status, watched) = watch::channel(Status::Down { reason: "is being started".to_owned() });
+    let (status, watched) = watch::channel(Status::Down);
     let supervisor = Supervisor { uri: Arc::clone(&uri), settings, incoming, status, notices, connections: 0 };
-    (Agent::new(uri, calls, watched), supervisor.run())
+    (Agent { uri, calls, status: watched }, supervisor.run())
 }
 
 /// The state that outlives the agent's processes.
@@ -53,7 +53,7 @@ impl Supervisor {
                 pause = self.settings.pause_first;
             }
             tracing::warn!(agent = %self.uri, "the libvirt agent {reason}; the next one starts in {pause:?}");
-            self.status.send_replace(Status::Down { reason: reason.clone() });
+            self.status.send_replace(Status::Down);
             self.tell(NoticeKind::Down { reason: reason.clone() }).await;
             if !self.refuse_calls(&reason, pause).await {
                 return;
