@@ -37,15 +37,8 @@ pub(super) struct RingWorker {
     pub(super) wake: WakeReceiver,
 }
 
-/// Why a connection ended.
-pub(super) enum Ending {
-    /// The ring is lost; the thread connects again.
-    Down(String),
-    /// The member left, as the daemon asked.
-    Left,
-    /// The daemon dropped the ring.
-    Stopped,
-}
+/// Why a connection was lost; the thread connects again. `Ok` if the member left, or the daemon dropped the ring.
+pub(super) type Ending = Result<(), String>;
 
 impl Ring {
     /// Starts a thread that calls `connect` again each time a connection is lost.
@@ -161,10 +154,7 @@ impl RingWorker {
         let mut pause = RECONNECT_AFTER;
         let mut reported = None;
         loop {
-            let reason = match connect(&mut self) {
-                Ending::Left | Ending::Stopped => return,
-                Ending::Down(reason) => reason,
-            };
+            let Err(reason) = connect(&mut self) else { return };
             let was_up = self.shared.set_down(&reason);
             if was_up {
                 pause = RECONNECT_AFTER;

@@ -81,14 +81,12 @@ pub fn join(settings: CorosyncSettings) -> Result<Ring, CorosyncError> {
 }
 
 fn connect(settings: &CorosyncSettings, worker: &mut RingWorker) -> Ending {
-    let connection = match Connection::open(&settings.group) {
-        Ok(connection) => connection,
-        Err(reason) => return Ending::Down(format!("corosync does not answer ({reason}); is it running?")),
-    };
+    let connection = Connection::open(&settings.group)
+        .map_err(|reason| format!("corosync does not answer ({reason}); is it running?"))?;
     let node = connection.node();
     if let Some(configured) = settings.node.filter(|configured| *configured != node) {
         let advice = "correct the nodeid in cluster.conf or corosync.conf";
-        return Ending::Down(format!("corosync says this is node {node}, cluster.conf says {configured}: {advice}"));
+        return Err(format!("corosync says this is node {node}, cluster.conf says {configured}: {advice}"));
     }
     match connection.settles_within() {
         Ok(span) => worker.shared.set_settles_within(span),
@@ -97,26 +95,24 @@ fn connect(settings: &CorosyncSettings, worker: &mut RingWorker) -> Ending {
         }
     }
     worker.limit.store(connection.limit().min(MAX_MESSAGE), Ordering::Relaxed);
-    match serve(worker, &connection, ViewTracker::new(node)) {
-        Ok(ending) | Err(ending) => ending,
-    }
+    serve(worker, &connection, ViewTracker::new(node))
 }
 
-fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTracker) -> Result<Ending, Ending> {
-    let lost = |reason| Ending::Down(format!("corosync is gone ({reason})"));
+fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTracker) -> Ending {
+    let lost = |reason| format!("corosync is gone ({reason})");
     let mut unsent = Unsent::default();
     let mut leaving = None;
     let mut times_read = Instant::now();
     while !worker.stopping() {
         let now = Instant::now();
         let mut heard = false;
-        if receive(worker, connection, &mut tracker, &mut heard)
-            .map_err(|reason| reason.map_or(Ending::Stopped, lost))?
-        {
-            worker.shared.set_current(now);
+        match receive(worker, connection, &mut tracker, &mut heard) {
+            Ok(true) => worker.shared.set_current(now),
+            Ok(false) => {}
+            Err(reason) => return reason.map(lost).map_or(Ok(()), Err),
         }
         if tracker.has_left() || leaving.is_some_and(|since| now.duration_since(since) > LEAVE_WITHIN) {
-            return Ok(Ending::Left);
+            return Ok(());
         }
         let taken = worker.shared.take_proposals();
         unsent.append(taken.proposals);
@@ -138,7 +134,7 @@ fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTrac
         connection.wait(worker.wake.as_fd(), pause);
         worker.wake.clear();
     }
-    Ok(Ending::Stopped)
+    Ok(())
 }
 
 /// Sends messages until corosync is busy, or until it is time to read. Returns when to call again.

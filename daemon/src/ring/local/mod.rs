@@ -78,9 +78,10 @@ pub enum LocalError {
 pub fn join(settings: LocalSettings) -> Result<Ring, LocalError> {
     let (dir, token) = (settings.dir.clone(), settings.token);
     let mut first = Some(connect(&settings)?);
-    let serve = move |worker: &mut RingWorker| match first.take().map_or_else(|| connect(&settings), Ok) {
-        Ok((connection, frames)) => Member::new(&settings, worker, connection).run(frames),
-        Err(error) => Ending::Down(error.to_string()),
+    let serve = move |worker: &mut RingWorker| {
+        let connected = first.take().map_or_else(|| connect(&settings), Ok);
+        let (connection, frames) = connected.map_err(|error| error.to_string())?;
+        Member { settings: &settings, worker, connection, backlog: VecDeque::new() }.run(frames)
     };
     Ring::start("ring-local", MAX_MESSAGE, token, QUEUE, serve).map_err(|source| LocalError::Directory { dir, source })
 }
@@ -127,11 +128,7 @@ struct Member<'a> {
     backlog: VecDeque<RingEvent>,
 }
 
-impl<'a> Member<'a> {
-    fn new(settings: &'a LocalSettings, worker: &'a mut RingWorker, connection: Connection) -> Self {
-        Self { settings, worker, connection, backlog: VecDeque::new() }
-    }
-
+impl Member<'_> {
     fn run(mut self, mut frames: Vec<Frame>) -> Ending {
         // The sequencer removes a member that is silent for this long.
         self.worker.shared.set_settles_within(self.settings.token * 2);
@@ -142,7 +139,7 @@ impl<'a> Member<'a> {
             frames.drain(..).for_each(|frame| self.on_frame(frame));
             if !connected {
                 let reason = "the process that orders the local ring ended, or removed this member as silent";
-                return if leaving { Ending::Left } else { Ending::Down(reason.to_owned()) };
+                return if leaving { Ok(()) } else { Err(reason.to_owned()) };
             }
             self.worker.shared.set_current(now);
             while !self.backlog.is_empty() && self.worker.has_room(1) {
@@ -162,7 +159,7 @@ impl<'a> Member<'a> {
             wait_for(&mut [self.connection.poll_fd(), wake], self.settings.token / 4);
             self.worker.wake.clear();
         }
-        Ending::Stopped
+        Ok(())
     }
 
     fn on_frame(&mut self, frame: Frame) {
