@@ -25,7 +25,7 @@ pub(super) struct RingShared {
     settles_ms: AtomicU64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Outbox {
     /// Why the ring is down, `None` while it is up.
     down: Option<String>,
@@ -33,7 +33,6 @@ struct Outbox {
     leaving: bool,
     /// The ring waits for this before it ends.
     released: bool,
-    stop: bool,
 }
 
 /// Messages in the order in which they are to be sent.
@@ -83,13 +82,7 @@ impl RingShared {
         receiver.set_nonblocking(true)?;
         let down = Some("not joined yet".to_owned());
         let shared = Self {
-            outbox: Mutex::new(Outbox {
-                down,
-                proposals: Unsent::default(),
-                leaving: false,
-                released: false,
-                stop: false,
-            }),
+            outbox: Mutex::new(Outbox { down, ..Outbox::default() }),
             wake,
             quorate: AtomicBool::new(false),
             waiting_for_room: AtomicBool::new(false),
@@ -105,7 +98,7 @@ impl RingShared {
         self.outbox.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn wake_thread(&self) {
+    pub(super) fn wake_thread(&self) {
         // When the socket's buffer is full, the thread has a wake-up to read already.
         let _ = (&self.wake).write(&[0]);
     }
@@ -148,15 +141,6 @@ impl RingShared {
 
     pub(super) fn leaving(&self) -> bool {
         self.outbox().leaving
-    }
-
-    pub(super) fn stop(&self) {
-        self.outbox().stop = true;
-        self.wake_thread();
-    }
-
-    pub(super) fn stopping(&self) -> bool {
-        self.outbox().stop
     }
 
     pub(super) fn set_up(&self) {

@@ -69,9 +69,9 @@ impl Ring {
 
     /// Does not wait for the thread, which may be inside a call to a frozen corosync.
     fn stop(&mut self) {
-        self.shared.stop();
-        // The thread may be waiting for room.
+        // This also ends a wait of the thread for room.
         self.events.close();
+        self.shared.wake_thread();
     }
 
     /// Waits for the next event. Cancel-safe.
@@ -174,7 +174,7 @@ impl RingWorker {
     }
 
     pub(super) fn stopping(&self) -> bool {
-        self.shared.stopping() || self.events.is_closed()
+        self.events.is_closed()
     }
 
     /// Whether the queue has room for this many events. If not, the daemon wakes the thread when it takes the next one.
