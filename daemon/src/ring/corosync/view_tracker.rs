@@ -14,7 +14,7 @@ use crate::ring::RingEvent;
 use belay_proto::NodeId;
 use belay_proto::ring::RingId;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ViewTracker {
     node: NodeId,
     ring: Option<RingId>,
@@ -30,16 +30,7 @@ pub(super) struct ViewTracker {
 
 impl ViewTracker {
     pub(super) fn new(node: NodeId) -> Self {
-        Self {
-            node,
-            ring: None,
-            settled: false,
-            hosts: Vec::new(),
-            members: Vec::new(),
-            quorum: None,
-            held: Vec::new(),
-            joined: false,
-        }
+        Self { node, ..Self::default() }
     }
 
     /// Handles an arrival, and returns the events to deliver.
@@ -101,12 +92,9 @@ impl ViewTracker {
         self.hosts = hosts;
         self.settled = true;
         let held = std::mem::take(&mut self.held);
-        if held.iter().any(|arrival| matches!(arrival, Arrival::Members { .. })) {
-            held.into_iter().filter_map(|arrival| self.deliver(arrival)).collect()
-        } else {
-            let rest = held.into_iter().filter_map(|arrival| self.deliver(arrival)).collect::<Vec<_>>();
-            self.view().into_iter().chain(rest).collect()
-        }
+        let has_members = held.iter().any(|arrival| matches!(arrival, Arrival::Members { .. }));
+        let same_members = self.view().filter(|_| !has_members);
+        same_members.into_iter().chain(held.into_iter().filter_map(|arrival| self.deliver(arrival))).collect()
     }
 
     fn deliver(&mut self, arrival: Arrival) -> Option<RingEvent> {
