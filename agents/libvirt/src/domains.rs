@@ -9,7 +9,7 @@ use crate::native::{self, Change, Notice, Row};
 use crate::output::Output;
 use crate::pidfd::Process;
 use crate::registry::{Registry, SeenDomain};
-use crate::watch::Waker;
+use belay_files::Waker;
 use belay_proto::agent::{AgentEvent, Domain, DomainState};
 use belay_proto::entry::GoneReason;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,8 @@ pub(crate) struct Domains {
     /// None if this machine has no files of the hypervisor.
     pub(crate) belongings: Option<Arc<Belongings>>,
     output: Arc<Output>,
-    waker: Waker,
+    /// Makes the watch read its list of processes again.
+    pub(crate) waker: Waker,
     /// The queue of libvirt's notices, to ask for a [`Notice::Flushed`] after a death.
     notices: OnceLock<Sender<Notice>>,
 }

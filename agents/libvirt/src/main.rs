@@ -104,12 +104,12 @@ fn run(options: &Options) -> anyhow::Result<()> {
     virt::error::clear_error_callback();
     native::start_event_loop()?;
 
-    let (waker, receiver) = watch::waker()?;
+    let waker = belay_files::Waker::new()?;
     let paths = Paths::default();
     let belongings = Belongings::start(&options.uri, paths.clone(), Arc::clone(&output));
     let domains = Arc::new(Domains::new(Emulators::of(&options.uri), belongings, Arc::clone(&output), waker));
     domains.processes_alive();
-    watch::start(Arc::clone(&domains), receiver, reaper);
+    watch::start(Arc::clone(&domains), reaper);
     storage::start(Arc::clone(&domains), Arc::clone(&output));
     let link = Link::start(&options.uri, Arc::clone(&domains), Arc::clone(&output));
     let cannot_migrate = embed_root(&options.uri).map(|_| {

@@ -3,46 +3,23 @@
 use crate::domains::Domains;
 use crate::reap::Reaper;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
-use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Makes the watch read its list of processes again.
-#[derive(Debug)]
-pub(crate) struct Waker(UnixStream);
-
-impl Waker {
-    pub(crate) fn wake(&self) {
-        let _ = (&self.0).write(&[0]);
-    }
-}
-
-#[derive(Debug)]
-pub(crate) struct WakeReceiver(UnixStream);
-
-pub(crate) fn waker() -> io::Result<(Waker, WakeReceiver)> {
-    let (near, far) = UnixStream::pair()?;
-    // With a full socket, the watch is about to wake, so the waker need not wait.
-    near.set_nonblocking(true)?;
-    far.set_nonblocking(true)?;
-    Ok((Waker(near), WakeReceiver(far)))
-}
-
 /// Starts the thread.
-pub(crate) fn start(domains: Arc<Domains>, mut receiver: WakeReceiver, reaper: Option<Reaper>) {
+pub(crate) fn start(domains: Arc<Domains>, reaper: Option<Reaper>) {
     crate::spawn("watch", move || {
         loop {
             let at_most = domains.report_deaths();
-            turn(&domains, &mut receiver, reaper.as_ref(), at_most);
+            turn(&domains, reaper.as_ref(), at_most);
         }
     });
 }
 
-fn turn(domains: &Domains, receiver: &mut WakeReceiver, reaper: Option<&Reaper>, at_most: Option<Duration>) {
+fn turn(domains: &Domains, reaper: Option<&Reaper>, at_most: Option<Duration>) {
     let processes = domains.watched();
-    let mut fds = vec![PollFd::new(receiver.0.as_fd(), PollFlags::POLLIN)];
+    let mut fds = vec![PollFd::new(domains.waker.as_fd(), PollFlags::POLLIN)];
     fds.extend(processes.iter().map(|process| PollFd::new(process.as_fd(), PollFlags::POLLIN)));
     fds.extend(reaper.map(|reaper| PollFd::new(reaper.as_fd(), PollFlags::POLLIN)));
     // Rounded up: waking too early would mean to poll again at once.
@@ -67,7 +44,6 @@ fn turn(domains: &Domains, receiver: &mut WakeReceiver, reaper: Option<&Reaper>,
         reaper.reap();
     }
     if ready.first() == Some(&true) {
-        let mut buffer = [0; 256];
-        while receiver.0.read(&mut buffer).is_ok_and(|n| n > 0) {}
+        domains.waker.clear();
     }
 }

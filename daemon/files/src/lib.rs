@@ -9,6 +9,7 @@ pub mod migration_keys;
 mod packets;
 pub mod program;
 mod replace;
+mod waker;
 mod watchdog;
 
 use nix::fcntl::{OFlag, open as open_at_once, openat, readlinkat};
@@ -24,6 +25,7 @@ use std::path::{Component, Path, PathBuf};
 pub use address::{addresses, addresses_in_time, is_own, reachable, reachable_in_time};
 pub use packets::large_packets_lost;
 pub use replace::{keep, move_away, replace_text};
+pub use waker::Waker;
 pub use watchdog::UnfitWatchdog;
 
 /// The most symbolic links in one path, as in the kernel.

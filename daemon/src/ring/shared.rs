@@ -1,11 +1,9 @@
 //! State that the daemon and the ring's thread share: proposals to send, and whether the ring is up and quorate.
 
 use crate::ring::RingError;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use belay_files::Waker;
+use nix::poll::{PollFd, PollTimeout, poll};
 use std::collections::VecDeque;
-use std::io::{ErrorKind, Read, Write};
-use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -13,7 +11,8 @@ use std::time::{Duration, Instant};
 #[derive(Debug)]
 pub(super) struct RingShared {
     outbox: Mutex<Outbox>,
-    wake: UnixStream,
+    /// The ring's thread waits for this together with the ring's own descriptors.
+    pub(super) waker: Waker,
     quorate: AtomicBool,
     /// The queue of events is full, and the thread wants to be woken when the daemon has taken one.
     waiting_for_room: AtomicBool,
@@ -70,37 +69,24 @@ pub(super) struct TakenProposals {
     pub(super) released: bool,
 }
 
-/// Wakes the ring's thread, which waits for this socket together with the ring's own descriptors.
-#[derive(Debug)]
-pub(super) struct WakeReceiver(UnixStream);
-
 impl RingShared {
     /// `fresh_for`: how long the thread's knowledge of quorum counts.
-    pub(super) fn new(fresh_for: Duration) -> std::io::Result<(Self, WakeReceiver)> {
-        let (wake, receiver) = UnixStream::pair()?;
-        wake.set_nonblocking(true)?;
-        receiver.set_nonblocking(true)?;
+    pub(super) fn new(fresh_for: Duration) -> std::io::Result<Self> {
         let down = Some("not joined yet".to_owned());
-        let shared = Self {
+        Ok(Self {
             outbox: Mutex::new(Outbox { down, ..Outbox::default() }),
-            wake,
+            waker: Waker::new()?,
             quorate: AtomicBool::new(false),
             waiting_for_room: AtomicBool::new(false),
             origin: Instant::now(),
             current_at_ms: AtomicU64::new(0),
             fresh_for,
             settles_ms: AtomicU64::new(0),
-        };
-        Ok((shared, WakeReceiver(receiver)))
+        })
     }
 
     fn outbox(&self) -> MutexGuard<'_, Outbox> {
         self.outbox.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn wake_thread(&self) {
-        // When the socket's buffer is full, the thread has a wake-up to read already.
-        let _ = (&self.wake).write(&[0]);
     }
 
     pub(super) fn propose(&self, bytes: Vec<u8>, urgent: bool) -> Result<(), RingError> {
@@ -113,7 +99,7 @@ impl RingShared {
         queue.push_back(bytes);
         drop(outbox);
         if first {
-            self.wake_thread();
+            self.waker.wake();
         }
         Ok(())
     }
@@ -131,12 +117,12 @@ impl RingShared {
 
     pub(super) fn release(&self) {
         self.outbox().released = true;
-        self.wake_thread();
+        self.waker.wake();
     }
 
     pub(super) fn leave(&self) {
         self.outbox().leaving = true;
-        self.wake_thread();
+        self.waker.wake();
     }
 
     pub(super) fn leaving(&self) -> bool {
@@ -188,7 +174,7 @@ impl RingShared {
     /// The daemon took an event from the queue.
     pub(super) fn made_room(&self) {
         if self.waiting_for_room.load(Ordering::SeqCst) && self.waiting_for_room.swap(false, Ordering::SeqCst) {
-            self.wake_thread();
+            self.waker.wake();
         }
     }
 }
@@ -203,30 +189,6 @@ pub(super) fn wait_for(descriptors: &mut [PollFd<'_>], at_most: Duration) {
     }
 }
 
-impl WakeReceiver {
-    pub(super) fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
-    }
-
-    /// Waits until the daemon wakes the thread, but not longer than this.
-    pub(super) fn wait(&mut self, at_most: Duration) {
-        wait_for(&mut [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)], at_most);
-        self.clear();
-    }
-
-    /// Reads the wake-ups, so that the next wait waits.
-    pub(super) fn clear(&mut self) {
-        let mut buffer = [0; 64];
-        loop {
-            match self.0.read(&mut buffer) {
-                Ok(1..) => {}
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Ok(0) | Err(_) => return,
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -234,7 +196,7 @@ mod tests {
     #[test]
     fn old_knowledge_of_quorum_does_not_count() {
         for (fresh_for, counts) in [(Duration::from_secs(3600), true), (Duration::from_millis(30), false)] {
-            let (shared, _wake) = RingShared::new(fresh_for).unwrap();
+            let shared = RingShared::new(fresh_for).unwrap();
             shared.set_quorate(true);
             shared.set_current(Instant::now());
             std::thread::sleep(Duration::from_millis(60));
@@ -244,7 +206,7 @@ mod tests {
 
     #[test]
     fn unsent_proposals_are_dropped_when_the_ring_goes_down() {
-        let (shared, _wake) = RingShared::new(Duration::from_secs(1)).unwrap();
+        let shared = RingShared::new(Duration::from_secs(1)).unwrap();
         assert!(matches!(shared.propose(vec![1], false), Err(RingError::Down(_))));
         shared.set_up();
         shared.propose(vec![2], false).unwrap();
@@ -255,7 +217,7 @@ mod tests {
 
     #[test]
     fn urgent_messages_pass_the_unsent_ones_and_keep_their_own_order() {
-        let (shared, _wake) = RingShared::new(Duration::from_secs(1)).unwrap();
+        let shared = RingShared::new(Duration::from_secs(1)).unwrap();
         shared.set_up();
         let mut unsent = Unsent::default();
         for (message, urgent) in [(3, false), (1, true), (4, false), (2, true)] {
@@ -267,7 +229,7 @@ mod tests {
 
     #[test]
     fn all_proposals_made_before_leaving_are_taken_with_the_wish_to_leave() {
-        let (shared, _wake) = RingShared::new(Duration::from_secs(1)).unwrap();
+        let shared = RingShared::new(Duration::from_secs(1)).unwrap();
         shared.set_up();
         let shared = std::sync::Arc::new(shared);
         let daemon = std::thread::spawn({

@@ -1,9 +1,11 @@
 //! A ring whose work is done by a thread of its own. The corosync ring and the local ring both are one: they wait for
 //! descriptors and make calls that block, which an asynchronous task must not do.
 
-use super::shared::{RingShared, WakeReceiver};
+use super::shared::{RingShared, wait_for};
 use super::{QuorumProbe, RingError, RingEvent};
+use nix::poll::{PollFd, PollFlags};
 use std::io;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -34,7 +36,6 @@ pub(super) struct RingWorker {
     pub(super) shared: Arc<RingShared>,
     pub(super) limit: Arc<AtomicUsize>,
     pub(super) events: mpsc::Sender<RingEvent>,
-    pub(super) wake: WakeReceiver,
 }
 
 /// Why a connection was lost; the thread connects again. `Ok` if the member left, or the daemon dropped the ring.
@@ -51,10 +52,9 @@ impl Ring {
         queue: usize,
         connect: impl FnMut(&mut RingWorker) -> Ending + Send + 'static,
     ) -> io::Result<Self> {
-        let (shared, wake) = RingShared::new(fresh_for)?;
-        let (shared, limit) = (Arc::new(shared), Arc::new(AtomicUsize::new(limit)));
+        let (shared, limit) = (Arc::new(RingShared::new(fresh_for)?), Arc::new(AtomicUsize::new(limit)));
         let (sender, events) = mpsc::channel(queue);
-        let worker = RingWorker { shared: Arc::clone(&shared), limit: Arc::clone(&limit), events: sender, wake };
+        let worker = RingWorker { shared: Arc::clone(&shared), limit: Arc::clone(&limit), events: sender };
         std::thread::Builder::new().name(name.to_owned()).spawn(move || worker.run(connect))?;
         Ok(Self { shared, limit, events, ended: false })
     }
@@ -71,7 +71,7 @@ impl Ring {
     fn stop(&mut self) {
         // This also ends a wait of the thread for room.
         self.events.close();
-        self.shared.wake_thread();
+        self.shared.waker.wake();
     }
 
     /// Waits for the next event. Cancel-safe.
@@ -165,7 +165,8 @@ impl RingWorker {
                 let _ = self.events.blocking_send(RingEvent::Down { reason: reason.clone() });
                 reported = Some(reason);
             }
-            self.wake.wait(pause);
+            wait_for(&mut [PollFd::new(self.shared.waker.as_fd(), PollFlags::POLLIN)], pause);
+            self.shared.waker.clear();
             if self.shared.leaving() || self.stopping() {
                 return;
             }

@@ -20,6 +20,7 @@ use belay_proto::NodeId;
 use connection::{Connection, Sent};
 pub use stats::{Broken, Links, TokenMeter, broken_reserves, links};
 use std::io;
+use std::os::fd::AsFd;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use view_tracker::ViewTracker;
@@ -131,8 +132,8 @@ fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTrac
                 worker.shared.set_settles_within(span);
             }
         }
-        connection.wait(worker.wake.as_fd(), pause);
-        worker.wake.clear();
+        connection.wait(worker.shared.waker.as_fd(), pause);
+        worker.shared.waker.clear();
     }
     Ok(())
 }

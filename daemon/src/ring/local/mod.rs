@@ -15,6 +15,7 @@ use nix::poll::{PollFd, PollFlags};
 pub use sequencer::start_sequencer;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -155,9 +156,9 @@ impl Member<'_> {
                 self.connection.push(&Frame::Leave.encode());
             }
             self.connection.write();
-            let wake = PollFd::new(self.worker.wake.as_fd(), PollFlags::POLLIN);
+            let wake = PollFd::new(self.worker.shared.waker.as_fd(), PollFlags::POLLIN);
             wait_for(&mut [self.connection.poll_fd(), wake], self.settings.token / 4);
-            self.worker.wake.clear();
+            self.worker.shared.waker.clear();
         }
         Ok(())
     }

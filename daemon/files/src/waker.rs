@@ -1,0 +1,39 @@
+//! Wakes a thread that waits in `poll`.
+
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::net::UnixStream;
+
+/// A descriptor that other threads can make readable. No call waits.
+#[derive(Debug)]
+pub struct Waker {
+    near: UnixStream,
+    far: UnixStream,
+}
+
+impl Waker {
+    /// # Errors
+    /// When the process has no descriptors left.
+    pub fn new() -> io::Result<Self> {
+        let (near, far) = UnixStream::pair()?;
+        near.set_nonblocking(true)?;
+        far.set_nonblocking(true)?;
+        Ok(Self { near, far })
+    }
+
+    /// Makes it readable. When the socket is full, the thread has a wake-up to read already.
+    pub fn wake(&self) {
+        let _ = (&self.near).write(&[0]);
+    }
+
+    /// Reads the wake-ups, so that the next wait waits.
+    pub fn clear(&self) {
+        while (&self.far).read(&mut [0; 256]).is_ok_and(|count| count > 0) {}
+    }
+}
+
+impl AsFd for Waker {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.far.as_fd()
+    }
+}
