@@ -7,10 +7,11 @@
 //! the same thing at a time, so one hung domain cannot use all slots. A call without a slot waits for one until its
 //! deadline. Migrations and cancellations have slots of their own, so stuck starts do not block them.
 
+use crate::lock;
 use crate::output::Output;
 use belay_proto::agent::{Answer, Call, CallKind, Fault, FaultKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The most open calls. Further ones are refused.
@@ -135,7 +136,7 @@ impl CallDispatcher {
             dispatcher: Arc::clone(self),
             progress: Mutex::default(),
         });
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         if state.calls >= CALLS_MAX {
             drop(state);
             let message = format!("{CALLS_MAX} calls are open, so this one was not started");
@@ -164,7 +165,7 @@ impl CallDispatcher {
     }
 
     fn leave(&self, long: bool) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         state.calls -= 1;
         state.long_calls -= usize::from(long);
         drop(state);
@@ -174,21 +175,17 @@ impl CallDispatcher {
     /// Waits until all starts and lists have ended, because an interrupted start would leave half a domain. Does not
     /// wait for calls that wait for a guest or a migration.
     pub(crate) fn drain(&self, at_most: Duration) {
-        drop(self.changed.wait_timeout_while(self.lock(), at_most, |state| state.calls > state.long_calls));
+        drop(self.changed.wait_timeout_while(lock(&self.state), at_most, |state| state.calls > state.long_calls));
     }
 
     fn watch_deadlines(&self) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         loop {
             state.deadlines.iter().filter(|call| call.left().is_zero()).for_each(|call| call.expire(&state));
-            state.deadlines.retain(|call| !call.progress().answered);
+            state.deadlines.retain(|call| !lock(&call.progress).answered);
             let left = state.deadlines.iter().map(|call| call.left()).min().unwrap_or(DEADLINE_MAX);
             state = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -203,7 +200,7 @@ impl State {
     }
 
     fn slots_in_use(&self, class: CallClass) -> String {
-        let stuck = self.calls_inside(class).filter(|inside| inside.open_call.progress().answered).count();
+        let stuck = self.calls_inside(class).filter(|inside| lock(&inside.open_call.progress).answered).count();
         format!("{} of {} slots are in use, {stuck} by stuck calls", self.calls_inside(class).count(), class.slots())
     }
 }
@@ -216,7 +213,7 @@ impl OpenCall {
 
     /// Fails if the deadline has answered the call. Callers check this before each step that changes something.
     pub(crate) fn check(&self) -> Result<(), Fault> {
-        if self.progress().answered || self.left().is_zero() { Err(self.overdue("")) } else { Ok(()) }
+        if lock(&self.progress).answered || self.left().is_zero() { Err(self.overdue("")) } else { Ok(()) }
     }
 
     /// Runs `work`, which calls libvirt, when a slot is free. Fails at the deadline.
@@ -232,28 +229,28 @@ impl OpenCall {
     }
 
     fn enter(self: &Arc<Self>, doing: &'static str) -> Result<(), Fault> {
-        let mut state = self.dispatcher.lock();
+        let mut state = lock(&self.dispatcher.state);
         while state.is_full_for(self, doing) {
-            self.progress().queued = true;
+            lock(&self.progress).queued = true;
             let left = self.left();
-            if left.is_zero() || self.progress().answered {
+            if left.is_zero() || lock(&self.progress).answered {
                 return Err(self.overdue(&state.slots_in_use(self.class)));
             }
             state = self.dispatcher.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
         }
         self.check()?;
         state.in_libvirt.push(LibvirtCall { open_call: Arc::clone(self), doing });
-        self.progress().queued = false;
+        lock(&self.progress).queued = false;
         Ok(())
     }
 
     fn leave(self: &Arc<Self>, doing: &'static str) {
-        let mut state = self.dispatcher.lock();
+        let mut state = lock(&self.dispatcher.state);
         let mine = |inside: &LibvirtCall| Arc::ptr_eq(&inside.open_call, self) && inside.doing == doing;
         if let Some(slot) = state.in_libvirt.iter().position(mine) {
             state.in_libvirt.swap_remove(slot);
         }
-        if self.progress().answered {
+        if lock(&self.progress).answered {
             crate::log!("note: libvirt has come back from {doing} (call {}) after the call was answered", self.id);
         }
         drop(state);
@@ -263,7 +260,7 @@ impl OpenCall {
     /// Answers the call at its deadline.
     fn expire(self: &Arc<Self>, state: &State) {
         let queued = {
-            let mut progress = self.progress();
+            let mut progress = lock(&self.progress);
             if std::mem::replace(&mut progress.answered, true) {
                 return;
             }
@@ -293,12 +290,8 @@ impl OpenCall {
     }
 
     fn answer(&self, result: Result<Answer, Fault>) {
-        if !std::mem::replace(&mut self.progress().answered, true) {
+        if !std::mem::replace(&mut lock(&self.progress).answered, true) {
             self.dispatcher.output.answer(self.id, result);
         }
-    }
-
-    fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

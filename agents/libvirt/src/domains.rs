@@ -5,6 +5,7 @@
 
 use crate::belongings::Belongings;
 use crate::emulators::{Emulator, Emulators};
+use crate::lock;
 use crate::native::{self, Change, Notice, Row};
 use crate::output::Output;
 use crate::pidfd::Process;
@@ -14,7 +15,7 @@ use belay_proto::agent::{AgentEvent, Domain, DomainState};
 use belay_proto::entry::GoneReason;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long to wait for the reason of a domain's end. The registry waits a shorter time.
@@ -70,7 +71,7 @@ impl Domains {
     /// The running process of the domain with this name, even if libvirt does not know the domain.
     pub(crate) fn living(&self, name: &str) -> Option<Arc<Process>> {
         let known = {
-            let inner = self.lock();
+            let inner = lock(&self.inner);
             inner.registry.by_name(name).and_then(|(uuid, _)| inner.process(uuid))
         };
         known.filter(|process| !process.is_dead()).or_else(|| {
@@ -86,7 +87,7 @@ impl Domains {
             // The domain has no process, so this notice is old and the domain has ended again.
             return None;
         }
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         let pid = inner.watch(found);
         let events = inner.registry.seen(&SeenDomain { name, uuid, pid, state }, Instant::now());
         self.tell(&mut inner, events);
@@ -103,7 +104,7 @@ impl Domains {
             self.started(name, uuid, if *arriving { DomainState::Incoming } else { DomainState::Running });
             return;
         }
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         if *change == Change::Redefined {
             return self.tell(&mut inner, vec![AgentEvent::Redefined { name: name.to_owned() }]);
         }
@@ -115,24 +116,24 @@ impl Domains {
     /// Notes that a call migrates this domain, or that the migration failed. Meanwhile the end of the process is no
     /// death.
     pub(crate) fn migrating(&self, uuid: &str, migrating: bool) {
-        self.lock().registry.set_migrating(uuid, migrating);
+        lock(&self.inner).registry.set_migrating(uuid, migrating);
     }
 
     /// The processes to watch.
     pub(crate) fn watched(&self) -> Vec<Arc<Process>> {
-        self.lock().processes.values().cloned().collect()
+        lock(&self.inner).processes.values().cloned().collect()
     }
 
     /// The names of the running domains, with their processes.
     pub(crate) fn processes(&self) -> Vec<(String, u32)> {
-        let inner = self.lock();
+        let inner = lock(&self.inner);
         inner.registry.iter().filter_map(|(_, running)| Some((running.name.clone(), running.pid?))).collect()
     }
 
     /// Handles the end of these processes.
     pub(crate) fn processes_died(&self, pids: &[u32]) {
         let now = Instant::now();
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         for pid in pids {
             inner.processes.remove(pid);
             let events = inner.registry.process_died(*pid, now);
@@ -148,13 +149,13 @@ impl Domains {
 
     /// Notes that libvirt has delivered all events until `asked`. Earlier deaths need not wait any longer.
     pub(crate) fn flushed(&self, asked: Instant) {
-        self.lock().registry.flushed(asked);
+        lock(&self.inner).registry.flushed(asked);
         self.waker.wake();
     }
 
     /// Reports deaths whose reason did not arrive in time. Returns when to call this again.
     pub(crate) fn report_deaths(&self) -> Option<Duration> {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         let events = inner.registry.report_deaths(Instant::now());
         self.tell(&mut inner, events);
         inner.registry.next_report().map(|at| at.saturating_duration_since(Instant::now()))
@@ -173,11 +174,11 @@ impl Domains {
             }
         }
         let unlisted: Vec<String> = {
-            let inner = self.lock();
+            let inner = lock(&self.inner);
             inner.registry.iter().map(|(uuid, _)| uuid).filter(|u| !listed.contains(u.as_str())).cloned().collect()
         };
         for uuid in unlisted {
-            let mut inner = self.lock();
+            let mut inner = lock(&self.inner);
             if inner.registry.get(&uuid).is_some_and(|running| running.pid.is_none()) {
                 let events = inner.registry.missing(&uuid, asked, Instant::now());
                 self.tell(&mut inner, events);
@@ -192,7 +193,7 @@ impl Domains {
     /// this machine.
     fn reconcile_row(&self, row: &Row, asked: Instant, quietly: bool) -> Option<Option<u32>> {
         let (known, gone) = {
-            let inner = self.lock();
+            let inner = lock(&self.inner);
             (inner.process(&row.uuid), inner.registry.gone_since(&row.uuid, asked))
         };
         let known = known.filter(|process| !process.is_dead());
@@ -204,7 +205,7 @@ impl Domains {
             // libvirt still keeps a domain whose process is dead.
             return None;
         }
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         let pid = known.map(|process| process.pid()).or_else(|| inner.watch(found));
         let seen_domain = SeenDomain { name: &row.name, uuid: &row.uuid, pid, state: row.state };
         let mut events = inner.registry.seen(&seen_domain, Instant::now());
@@ -219,12 +220,12 @@ impl Domains {
     /// Lists all domains with a running process, without libvirt. Watches the new ones from now on.
     pub(crate) fn processes_alive(&self) -> Vec<Domain> {
         let known = {
-            let inner = self.lock();
+            let inner = lock(&self.inner);
             let living = inner.registry.iter().filter(|(uuid, _)| inner.alive(uuid));
             living.map(|(_, running)| running.name.clone()).collect()
         };
         let found = self.emulators.all_but(&known);
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         for emulator in found {
             let pid = inner.watch(Some(emulator.clone()));
             let state = if emulator.starts { DomainState::Incoming } else { DomainState::Alive };
@@ -252,7 +253,7 @@ impl Domains {
     /// Returns whether that happened in time.
     pub(crate) fn wait_gone(&self, uuid: &str, process: Option<&Process>, at_most: Duration) -> bool {
         let until = Instant::now() + at_most;
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         loop {
             let gone = process.map_or_else(|| inner.registry.get(uuid).is_none(), Process::is_dead);
             let Some(left) = until.checked_duration_since(Instant::now()).filter(|_| !gone) else { return gone };
@@ -266,7 +267,7 @@ impl Domains {
     /// arrives.
     pub(crate) fn end_since(&self, uuid: &str, since: Instant) -> Option<GoneReason> {
         let unknown = |inner: &mut Inner| inner.registry.end_since(uuid, since).is_none();
-        let waited = self.changed.wait_timeout_while(self.lock(), REASON_WITHIN, unknown);
+        let waited = self.changed.wait_timeout_while(lock(&self.inner), REASON_WITHIN, unknown);
         waited.unwrap_or_else(PoisonError::into_inner).0.registry.end_since(uuid, since)
     }
 
@@ -283,10 +284,6 @@ impl Domains {
             self.output.event(event);
         }
         self.changed.notify_all();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

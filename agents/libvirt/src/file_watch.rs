@@ -4,6 +4,7 @@
 //! time, or after [`AT_MOST`] if it never is. Files that a program keeps open count too: inotify reports each write. A guest can
 //! change its TPM again and again, so the pauses between two reports of one file grow.
 
+use crate::lock;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, InotifyEvent, WatchDescriptor};
@@ -11,7 +12,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// A file that changes all the time is reported this often.
@@ -102,7 +103,7 @@ impl FileWatch {
         let content = AddWatchFlags::IN_MODIFY | AddWatchFlags::IN_CLOSE_WRITE;
         let names = AddWatchFlags::IN_CREATE | AddWatchFlags::IN_DELETE | AddWatchFlags::IN_MOVE;
         let watch = self.inotify.add_watch(path, content | names | AddWatchFlags::IN_DELETE_SELF)?;
-        self.lock().insert(watch, (path.to_owned(), quiet));
+        lock(&self.watched).insert(watch, (path.to_owned(), quiet));
         // The watch comes first, so that nothing is missed in between.
         for entry in path.read_dir().into_iter().flatten().flatten() {
             if entry.file_type()?.is_dir() {
@@ -137,7 +138,7 @@ impl FileWatch {
         let now = Instant::now();
         if event.mask.contains(AddWatchFlags::IN_Q_OVERFLOW) {
             // The kernel dropped events, so every file may have changed.
-            let all: Vec<(PathBuf, Duration)> = self.lock().values().cloned().collect();
+            let all: Vec<(PathBuf, Duration)> = lock(&self.watched).values().cloned().collect();
             for (path, quiet) in all {
                 let mut note = |path| changed.note(path, quiet, now);
                 if !path.is_dir() || self.add_tree(&path, quiet, &mut note).is_err() {
@@ -146,7 +147,7 @@ impl FileWatch {
             }
             return;
         }
-        let mut watched = self.lock();
+        let mut watched = lock(&self.watched);
         let Some((path, quiet)) = watched.get(&event.wd).cloned() else { return };
         let mut note = |path| changed.note(path, quiet, now);
         if event.mask.contains(AddWatchFlags::IN_IGNORED) {
@@ -171,10 +172,6 @@ impl FileWatch {
             // It may be gone again.
             let _ = self.add_tree(&path, quiet, &mut note);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<WatchDescriptor, (PathBuf, Duration)>> {
-        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -273,7 +270,7 @@ mod tests {
         let files = [dir.path().join("a"), dir.path().join("sub/b")];
         files.iter().for_each(|path| fs::write(path, "1").expect("written"));
         let (watch, _receiver) = watch(dir.path());
-        let wd = *watch.lock().keys().next().expect("a watch");
+        let wd = *lock(&watch.watched).keys().next().expect("a watch");
         let mut changed = Changed::default();
         watch.note(&InotifyEvent { wd, mask: AddWatchFlags::IN_Q_OVERFLOW, cookie: 0, name: None }, &mut changed);
         assert_eq!(changed.waiting.into_keys().collect::<Vec<_>>(), files);

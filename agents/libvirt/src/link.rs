@@ -12,6 +12,7 @@
 
 use crate::dispatcher::OpenCall;
 use crate::domains::Domains;
+use crate::lock;
 use crate::native::{self, Notice, Subscription};
 use crate::output::Output;
 use crate::sizes;
@@ -22,7 +23,7 @@ use std::fs::{self, File};
 use std::ops::Deref;
 use std::path::Path;
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 use virt::connect::Connect;
@@ -114,7 +115,7 @@ impl Link {
 
     /// The connection, if there is one. Waits only for the end of the agent's first attempt.
     pub(crate) fn connection(&self, at_most: Duration) -> Result<Arc<Connection>, Fault> {
-        let state = self.lock();
+        let state = lock(&self.state);
         let waiting = self.changed.wait_timeout_while(state, at_most, |state| state.told.is_none());
         let state = waiting.unwrap_or_else(PoisonError::into_inner).0;
         state.connection.clone().ok_or_else(|| {
@@ -142,7 +143,7 @@ impl Link {
 
     /// Gives up a dead connection.
     pub(crate) fn lost(&self, number: u64, reason: &str) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let Some(connection) = state.connection.take_if(|connection| connection.number == number) else { return };
         release(connection);
         self.tell(&mut state, Err(reason.to_owned()));
@@ -169,7 +170,7 @@ impl Link {
     }
 
     fn set_silent(&self, connection: &Connection, silent: bool) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let current = state.connection.as_ref().is_some_and(|current| current.number == connection.number);
         if current && state.silent != silent {
             state.silent = silent;
@@ -211,13 +212,13 @@ impl Link {
                     }
                 }
                 Err(Failure::Passing(reason)) => {
-                    self.tell(&mut self.lock(), Err(reason));
+                    self.tell(&mut lock(&self.state), Err(reason));
                 }
                 Err(Failure::Final(reason)) => {
                     crate::log!(
                         "error: the embedded hypervisor does not start: {reason}; the agent exits, because only a new process can try again"
                     );
-                    self.tell(&mut self.lock(), Err(reason));
+                    self.tell(&mut lock(&self.state), Err(reason));
                     self.output.flush(Duration::from_secs(1));
                     std::process::exit(EXIT_EMBEDDED);
                 }
@@ -237,7 +238,7 @@ impl Link {
         if let Ok(result) = result.recv_timeout(OPEN_WITHIN) {
             return result;
         }
-        self.tell(&mut self.lock(), Err(format!("libvirt does not answer for {} s", OPEN_WITHIN.as_secs())));
+        self.tell(&mut lock(&self.state), Err(format!("libvirt does not answer for {} s", OPEN_WITHIN.as_secs())));
         let failed = || Failure::Passing("the attempt to connect failed; see the agent's log".into());
         result.recv().unwrap_or_else(|_| Err(failed()))
     }
@@ -245,11 +246,11 @@ impl Link {
     /// Returns whether the connection worked at all.
     fn use_until_lost(&self, connection: Connection) -> bool {
         let asked = Instant::now();
-        let first = self.lock().told.is_none();
+        let first = lock(&self.state).told.is_none();
         let rows = match native::active_domains(connection.connect()) {
             Ok(rows) => rows,
             Err(error) => {
-                self.tell(&mut self.lock(), Err(error.message().to_owned()));
+                self.tell(&mut lock(&self.state), Err(error.message().to_owned()));
                 release(Arc::new(connection));
                 return false;
             }
@@ -261,7 +262,7 @@ impl Link {
         let defined = connection.connect().list_all_domains(virt_sys::VIR_CONNECT_LIST_DOMAINS_PERSISTENT);
         let defined: Vec<String> = defined.unwrap_or_default().iter().filter_map(|domain| domain.name().ok()).collect();
         let connection = Arc::new(connection);
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         state.connection = Some(Arc::clone(&connection));
         state.silent = false;
         self.tell(&mut state, Ok(()));
@@ -276,12 +277,8 @@ impl Link {
         // libvirt may have reported its end before `state` had it, and does not report it twice.
         self.check(&connection);
         drop(connection);
-        drop(self.changed.wait_while(self.lock(), |state| state.connection.is_some()));
+        drop(self.changed.wait_while(lock(&self.state), |state| state.connection.is_some()));
         true
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -51,7 +51,7 @@ use output::Output;
 use reap::Reaper;
 use std::io::BufReader;
 use std::process::{ExitCode, exit};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -150,4 +150,9 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> bool {
         log!("error: cannot start a thread for {name}: {error}");
     }
     thread.is_ok()
+}
+
+/// Locks a mutex, even if a thread panicked while it held the lock: the other calls must go on.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,11 +4,12 @@
 //! agent limits the number of open calls and so of answers, a repeated event replaces the earlier one, and when there
 //! are still too many events, the agent drops them and makes the daemon list all domains.
 
+use crate::lock;
 use belay_proto::HostFacts;
 use belay_proto::agent::{AgentEvent, AgentLine, Answer, Fault};
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 /// With this many events in the queue, a repeated event replaces the earlier one.
@@ -45,7 +46,7 @@ impl Output {
         crate::spawn("output", move || {
             if let Err(error) = writer.write_all(sink) {
                 crate::log!("error: cannot write to the daemon: {error}");
-                writer.lock().broken = true;
+                lock(&writer.queue).broken = true;
                 writer.changed.notify_all();
                 on_close();
             }
@@ -62,7 +63,7 @@ impl Output {
     }
 
     pub(crate) fn event(&self, event: AgentEvent) {
-        let mut queue = self.lock();
+        let mut queue = lock(&self.queue);
         match &event {
             AgentEvent::Connected => queue.connected = true,
             AgentEvent::Host(facts) => queue.host = Some(*facts),
@@ -85,27 +86,22 @@ impl Output {
     /// answers.
     pub(crate) fn wait_for_room(&self) {
         let is_full = |queue: &mut Queue| queue.lines.len() - queue.events >= ANSWERS_MAX && !queue.broken;
-        drop(self.changed.wait_while(self.lock(), is_full));
+        drop(self.changed.wait_while(lock(&self.queue), is_full));
     }
 
     /// Waits until all lines are written.
     pub(crate) fn flush(&self, at_most: Duration) {
         let is_busy = |queue: &mut Queue| !queue.broken && (queue.writing || !queue.lines.is_empty());
-        drop(self.changed.wait_timeout_while(self.lock(), at_most, is_busy));
+        drop(self.changed.wait_timeout_while(lock(&self.queue), at_most, is_busy));
     }
 
     fn push(&self, line: AgentLine) {
-        self.lock().lines.push_back(line);
+        lock(&self.queue).lines.push_back(line);
         self.changed.notify_all();
     }
 
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        // The queue is usable even if a thread panicked while it held the lock.
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn next(&self) -> AgentLine {
-        let mut queue = self.lock();
+        let mut queue = lock(&self.queue);
         queue.writing = false;
         self.changed.notify_all();
         loop {
@@ -179,7 +175,7 @@ mod tests {
 
     /// The lines in the queue. No thread writes them in these tests.
     fn waiting(output: &Output) -> Vec<AgentLine> {
-        output.lock().lines.iter().cloned().collect()
+        lock(&output.queue).lines.iter().cloned().collect()
     }
 
     #[test]

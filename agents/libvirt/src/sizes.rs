@@ -3,10 +3,11 @@
 //! libvirt needs one call for each domain. So the agent asks after each start of a domain and then now and then, and
 //! limits the time for this in each list.
 
+use crate::lock;
 use crate::native::Row;
 use belay_proto::{HostFacts, Size};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use virt::connect::Connect;
 use virt::error::Error;
@@ -38,7 +39,7 @@ impl Sizes {
     }
 
     fn fill_by(&self, rows: &mut [Row], now: Instant, mut ask: impl FnMut(&str) -> Option<Size>) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.known);
         for row in rows.iter_mut() {
             let before = known.get(&row.uuid).filter(|before| before.life == row.life);
             let fresh = before.filter(|before| now.saturating_duration_since(before.asked) < FRESH_FOR);

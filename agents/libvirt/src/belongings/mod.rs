@@ -22,6 +22,7 @@ mod restore;
 
 use crate::calls::Paths;
 use crate::file_watch::FileWatch;
+use crate::lock;
 use crate::output::Output;
 use crate::same_storage;
 use belay_proto::agent::AgentEvent;
@@ -36,7 +37,7 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, TryLockError, mpsc};
 use std::time::{Duration, Instant};
 
 /// libvirt writes the state of a domain once for each change, and another host must not start the domain from old disks.
@@ -151,7 +152,7 @@ impl Belongings {
             Change::Moments(name, part) => self.tell_moments(&name, part),
             Change::Other => {
                 let domains: Vec<_> =
-                    self.lock().iter().map(|(name, known)| (name.clone(), Arc::clone(known))).collect();
+                    lock(&self.domains).iter().map(|(name, known)| (name.clone(), Arc::clone(known))).collect();
                 for (name, known) in domains {
                     let mut known = lock(&known);
                     let part = known.places.iter().find(|(_, place)| path.starts_with(place)).map(|(part, _)| *part);
@@ -185,7 +186,7 @@ impl Belongings {
     pub(crate) fn look_at(&self, name: &str) {
         let Some(domain) = self.folders.definition(name) else {
             if !self.folders.has(name) {
-                self.lock().remove(name);
+                lock(&self.domains).remove(name);
             }
             return;
         };
@@ -214,7 +215,7 @@ impl Belongings {
 
     /// Tells the daemon what a domain had at its end, unless it knows. Other hosts start the domain from it.
     pub(crate) fn tell_last(&self, name: &str) {
-        let Some(known) = self.lock().get(name).cloned() else { return };
+        let Some(known) = lock(&self.domains).get(name).cloned() else { return };
         let Some(mut known) = lock_soon(&known) else { return };
         for part in known.places.keys().copied().collect::<Vec<Part>>() {
             // What lies on shared storage may hang too, and other hosts read it there.
@@ -290,16 +291,8 @@ impl Belongings {
     }
 
     fn known(&self, name: &str) -> Arc<Mutex<Known>> {
-        Arc::clone(self.lock().entry(name.to_owned()).or_default())
+        Arc::clone(lock(&self.domains).entry(name.to_owned()).or_default())
     }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Mutex<Known>>>> {
-        lock(&self.domains)
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Its storage may hang, which must not delay the news about this domain and others.

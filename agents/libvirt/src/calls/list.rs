@@ -4,6 +4,7 @@
 use super::CallHandler;
 use crate::dispatcher::OpenCall;
 use crate::link::{Connection, Link};
+use crate::lock;
 use crate::native::{self, Row};
 use crate::sizes::Sizes;
 use belay_proto::agent::{Answer, Fault, FaultKind};
@@ -66,7 +67,7 @@ impl DomainLister {
     fn list(&self, link: &Arc<Link>, connection: &Arc<Connection>, at_most: Duration) -> Option<Listed> {
         let until = Instant::now() + at_most;
         let (mutex, changed) = &*self.slot;
-        let mut slot = mutex.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = lock(mutex);
         // A list that is running started too early to answer this call, so this waits for its end. It does not wait for
         // a list on an old connection, which may hang for ever.
         while slot.asking.as_ref().is_some_and(|(_, asked)| Arc::ptr_eq(asked, connection)) {
@@ -97,7 +98,7 @@ impl DomainLister {
             });
             let answers = result.is_ok();
             let (mutex, changed) = &*shared;
-            let mut slot = mutex.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut slot = lock(mutex);
             slot.asking.take_if(|(asking, _)| *asking == number);
             if slot.answered.as_ref().is_none_or(|(last, _)| *last < number) {
                 slot.answered = Some((number, result));

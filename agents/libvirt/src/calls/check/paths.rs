@@ -1,13 +1,14 @@
 //! Looks for files on storage that may hang. Nothing can interrupt such a look, so each has a thread, and no further one
 //! begins in a folder that does not answer.
 
+use crate::lock;
 use crate::storage::read_block;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// After this time, storage counts as hanging.
@@ -72,18 +73,18 @@ impl Paths {
         let this = self.clone();
         let begun = crate::spawn("look", move || {
             let found = look();
-            this.lock().remove(&id);
+            lock(&this.open).remove(&id);
             let _ = done.send(found);
         });
         if !begun {
-            self.lock().remove(&id);
+            lock(&self.open).remove(&id);
         }
         answer.recv_timeout(ANSWERS_WITHIN).ok()
     }
 
     /// Notes a look, unless the folder hangs already.
     fn begin(&self, folder: &Path) -> Option<u64> {
-        let mut open = self.lock();
+        let mut open = lock(&self.open);
         let hanging = || open.values().filter(|(_, since)| since.elapsed() >= ANSWERS_WITHIN);
         if hanging().any(|(other, _)| other == folder) || hanging().count() >= HANGING_MAX {
             return None;
@@ -91,10 +92,6 @@ impl Paths {
         let id = open.last_key_value().map_or(0, |(last, _)| last + 1);
         open.insert(id, (folder.to_owned(), Instant::now()));
         Some(id)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, (PathBuf, Instant)>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -113,7 +110,7 @@ mod tests {
         assert_eq!(paths.look(folder.path()), Look::Exists);
         let missing = folder.path().join("images");
         assert_eq!(paths.look(&missing.join("a/web1.img")), Look::Missing(missing));
-        assert!(paths.lock().is_empty());
+        assert!(lock(&paths.open).is_empty());
     }
 
     #[test]
@@ -128,6 +125,6 @@ mod tests {
         let begun = Instant::now();
         assert_eq!(paths.look_with(Path::new("/hung/b"), hang), Look::Hangs(folder));
         assert!(begun.elapsed() < ANSWERS_WITHIN);
-        assert_eq!(paths.lock().len(), 1, "one thread hangs");
+        assert_eq!(lock(&paths.open).len(), 1, "one thread hangs");
     }
 }
