@@ -159,17 +159,8 @@ impl Link {
         alive
     }
 
-    /// libvirt did not answer a list on this connection in time.
-    pub(crate) fn silent(&self, connection: &Connection) {
-        self.set_silent(connection, true);
-    }
-
-    /// libvirt answered a list on this connection.
-    pub(crate) fn answers(&self, connection: &Connection) {
-        self.set_silent(connection, false);
-    }
-
-    fn set_silent(&self, connection: &Connection, silent: bool) {
+    /// Notes whether libvirt has left a list on this connection unanswered.
+    pub(crate) fn set_silent(&self, connection: &Connection, silent: bool) {
         let mut state = lock(&self.state);
         let current = state.connection.as_ref().is_some_and(|current| current.number == connection.number);
         if current && state.silent != silent {

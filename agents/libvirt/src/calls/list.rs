@@ -16,32 +16,27 @@ use virt::error::Error;
 const LIST_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) fn list(handler: &CallHandler, open_call: &Arc<OpenCall>) -> Result<Answer, Fault> {
-    let connection = match handler.link.connection(open_call.left()) {
-        Ok(connection) => connection,
-        Err(fault) if !handler.domains.sees_processes() => return Err(fault),
-        Err(_) => return Ok(Answer::Domains(handler.domains.processes_alive())),
-    };
+    let no_answer = |fault: &Fault| matches!(fault.kind, FaultKind::Unreachable | FaultKind::Deadline);
+    match from_libvirt(handler, open_call) {
+        Err(fault) if handler.domains.sees_processes() && no_answer(&fault) => {
+            Ok(Answer::Domains(handler.domains.processes_alive()))
+        }
+        listed => listed,
+    }
+}
+
+fn from_libvirt(handler: &CallHandler, open_call: &Arc<OpenCall>) -> Result<Answer, Fault> {
+    let connection = handler.link.connection(open_call.left())?;
     // At most half of the time, so that there is time for an answer without libvirt.
     let at_most =
         if handler.domains.sees_processes() { LIST_WITHIN.min(open_call.left() / 2) } else { open_call.left() };
-    match handler.lister.list(&handler.link, &connection, at_most) {
-        Some(Ok((rows, asked))) => Ok(Answer::Domains(handler.domains.reconcile(&rows, asked, true))),
-        Some(Err(error)) => {
-            let fault = handler.fault(&connection, &error);
-            if handler.domains.sees_processes() && fault.kind == FaultKind::Unreachable {
-                return Ok(Answer::Domains(handler.domains.processes_alive()));
-            }
-            Err(fault)
-        }
-        None => {
-            handler.link.silent(&connection);
-            if !handler.domains.sees_processes() {
-                let message = "libvirt does not answer, so the state of its domains is unknown".to_owned();
-                return Err(Fault { kind: FaultKind::Deadline, message });
-            }
-            Ok(Answer::Domains(handler.domains.processes_alive()))
-        }
-    }
+    let Some(listed) = handler.lister.list(&handler.link, &connection, at_most) else {
+        handler.link.set_silent(&connection, true);
+        let message = "libvirt does not answer, so the state of its domains is unknown".to_owned();
+        return Err(Fault { kind: FaultKind::Deadline, message });
+    };
+    let (rows, asked) = listed.map_err(|error| handler.fault(&connection, &error))?;
+    Ok(Answer::Domains(handler.domains.reconcile(&rows, asked, true)))
 }
 
 type Listed = Result<(Vec<Row>, Instant), Error>;
@@ -107,7 +102,7 @@ impl DomainLister {
             changed.notify_all();
             // Even if no call waits any more: this tells the daemon that libvirt answers again.
             if answers {
-                link.answers(&connection);
+                link.set_silent(&connection, false);
             }
         });
     }
