@@ -2,7 +2,6 @@
 
 use super::{CallHandler, disks, failed, put_back, start, unless_missing};
 use crate::dispatcher::OpenCall;
-use crate::link::Connection;
 use crate::native;
 use belay_config::definition::{VmDefinition, with_accepted_firmware};
 use belay_proto::DefinitionText;
@@ -18,22 +17,22 @@ pub(super) fn read(handler: &CallHandler, open_call: &Arc<OpenCall>, name: &str)
         // Some versions of libvirt do not answer until the migration has ended.
         return Err(Fault { kind: FaultKind::Deadline, message: format!("{name} is arriving") });
     }
-    let connection = handler.link.connection_for(open_call)?;
-    let Some(domain) = find(handler, &connection, open_call, name)? else {
+    let session = handler.session(open_call)?;
+    let Some(domain) = session.look_up(name, Ok)? else {
         return Ok(Answer::Definition(DomainDefinition::default()));
     };
     if let Some(belongings) = &handler.domains.belongings {
         // The daemon looks at each domain now and then. The kernel can lose news about files, and a read can fail.
         belongings.look_at(name);
     }
-    let read = open_call.in_libvirt("reading the definition", || {
+    let read = || {
         let definition = definition(&domain)?;
         // Only this text names block jobs.
         let live = definition.running.is_some().then(|| domain.xml_desc(0)).transpose()?;
-        Ok::<_, Error>((definition, live))
-    })?;
+        Ok((definition, live))
+    };
     // It may have ended meanwhile, and libvirt has forgotten it.
-    let read = unless_missing(read, ErrorNumber::NoDomain).map_err(|error| handler.fault(&connection, &error))?;
+    let read = session.ask("reading the definition", |_| unless_missing(read(), ErrorNumber::NoDomain))?;
     let (mut definition, live) = read.unwrap_or_default();
     definition.disks = live.map(|text| disks::facts(&handler.paths, &text)).unwrap_or_default();
     Ok(Answer::Definition(definition))
@@ -64,14 +63,12 @@ fn definition(domain: &Domain) -> Result<DomainDefinition, Error> {
 
 pub(super) fn define(handler: &CallHandler, open_call: &Arc<OpenCall>, name: &str, xml: &str) -> Result<Answer, Fault> {
     VmDefinition::read_of(name, xml).map_err(|error| start::refused(&error))?;
-    let connection = handler.link.connection_for(open_call)?;
+    let session = handler.session(open_call)?;
     let lists = handler.domains.belongings.as_ref().map(|belongings| belongings.lists(name)).unwrap_or_default();
     let present = disks::with_present_chains(&handler.paths, xml);
     let xml = present.as_deref().unwrap_or(xml);
-    let defined = open_call
-        .in_libvirt("defining the domain", || define_without_autostart(connection.connect(), xml).map(drop))?;
-    defined.map_err(|error| handler.fault(&connection, &error))?;
-    if !lists.is_empty() && handler.active(&connection, open_call, name)?.is_some() {
+    session.ask("defining the domain", |connect| define_without_autostart(connect, xml).map(drop))?;
+    if !lists.is_empty() && session.active(name)?.is_some() {
         // If a running domain had no definition, libvirt deletes the files of its snapshots and checkpoints now, and would forget
         // them when it restarts.
         put_back::put_back(handler, open_call, name, &lists)?;
@@ -105,9 +102,9 @@ pub(super) fn undefine(
     name: &str,
     lists: bool,
 ) -> Result<Answer, Fault> {
-    let connection = handler.link.connection_for(open_call)?;
-    let Some(domain) = find(handler, &connection, open_call, name)? else { return Ok(Answer::Undefined) };
-    let undefined = open_call.in_libvirt("undefining the domain", || {
+    let session = handler.session(open_call)?;
+    let Some(domain) = session.look_up(name, Ok)? else { return Ok(Answer::Undefined) };
+    let extras = session.ask("undefining the domain", |_| {
         let known = definition(&domain)?;
         let extras = known.extras(lists);
         if known.persistent.is_none() || extras.is_some() {
@@ -118,13 +115,8 @@ pub(super) fn undefine(
         forget(&domain, if lists { metadata } else { 0 })?;
         Ok(None)
     })?;
-    match undefined {
-        Ok(None) => Ok(Answer::Undefined),
-        Ok(Some(extras)) => {
-            Err(failed(format!("{name} stays defined: libvirt would delete {extras} with its definition")))
-        }
-        Err(error) => Err(handler.fault(&connection, &error)),
-    }
+    let Some(extras) = extras else { return Ok(Answer::Undefined) };
+    Err(failed(format!("{name} stays defined: libvirt would delete {extras} with its definition")))
 }
 
 /// Deletes the definition, and keeps the variables of the firmware and the state of the TPM.
@@ -139,14 +131,4 @@ fn forget(domain: &Domain, with: u32) -> Result<(), Error> {
         }
         other => other,
     }
-}
-
-fn find(
-    handler: &CallHandler,
-    connection: &Connection,
-    open_call: &Arc<OpenCall>,
-    name: &str,
-) -> Result<Option<Domain>, Fault> {
-    let found = open_call.in_libvirt("looking the domain up", || connection.connect().lookup_domain_by_name(name))?;
-    unless_missing(found, ErrorNumber::NoDomain).map_err(|error| handler.fault(connection, &error))
 }

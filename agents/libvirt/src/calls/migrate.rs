@@ -36,16 +36,13 @@ pub(super) fn migrate(
     if target.to.is_empty() || target.to.contains('\0') {
         return Err(Fault { kind: FaultKind::BadCall, message: "the target is not a libvirt URI".into() });
     }
-    let connection = handler.link.connection_for(open_call)?;
-    let Some(active) = handler.active(&connection, open_call, name)? else {
-        return Err(failed(format!("{name} does not run here, so it cannot be moved away")));
-    };
+    let session = handler.session(open_call)?;
+    let active = session.running(name, ", so it cannot be moved away")?;
     // QEMU wakes a sleeping guest when it moves. If libvirt hears of that too late, it waits for ever, and the guest hangs.
     wake(open_call, &active, name)?;
     let process = handler.domains.emulator(name, &active.uuid).map(|emulator| emulator.process);
     let mut flags = flags(target);
-    let persistent = open_call.in_libvirt("reading the domain", || active.domain.is_persistent())?;
-    if persistent.map_err(|error| handler.fault(&connection, &error))? {
+    if session.ask("reading the domain", |_| active.domain.is_persistent())? {
         flags |= virt_sys::VIR_MIGRATE_PERSIST_DEST | virt_sys::VIR_MIGRATE_UNDEFINE_SOURCE;
     }
     if let Some(belongings) = &handler.domains.belongings {
@@ -53,7 +50,7 @@ pub(super) fn migrate(
         belongings.tell_lists(name);
     }
     if let Some(known) = target.snapshots {
-        put_back::forget_snapshots(handler, &connection, open_call, (name, &active.domain), known)?;
+        put_back::forget_snapshots(&session, name, &active.domain, known)?;
     }
     handler.domains.migrating(&active.uuid, true);
     let result = open_call.in_libvirt("migrating the domain", || {
@@ -61,7 +58,7 @@ pub(super) fn migrate(
     });
     let Ok(Ok(())) = result else {
         handler.domains.migrating(&active.uuid, false);
-        return Err(result?.map_or_else(|error| handler.fault(&connection, &error), |()| failed(String::new())));
+        return Err(result?.map_or_else(|error| session.fault(&error), |()| failed(String::new())));
     };
     if process.is_some() && !handler.domains.wait_gone(&active.uuid, process.as_deref(), Duration::from_secs(5)) {
         return Err(failed(format!("libvirt has moved {name}, but its process still runs here; check both hosts")));
@@ -102,10 +99,8 @@ pub(super) fn address_in(uri: &str) -> Option<&str> {
 }
 
 pub(super) fn cancel(handler: &CallHandler, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
-    let connection = handler.link.connection_for(open_call)?;
-    let Some(active) = handler.active(&connection, open_call, name)? else {
-        return Err(failed(format!("{name} does not run here, so there is no migration to cancel")));
-    };
+    let session = handler.session(open_call)?;
+    let active = session.running(name, ", so there is no migration to cancel")?;
     match open_call.in_libvirt("cancelling the migration", || native::abort_job(&active.domain))? {
         Ok(()) => Ok(Answer::Cancelled),
         // There is no migration, or it is almost done. Only its end shows where the domain runs.
@@ -116,7 +111,7 @@ pub(super) fn cancel(handler: &CallHandler, open_call: &Arc<OpenCall>, name: &st
             }
             Ok(Answer::Cancelled)
         }
-        Err(error) => Err(handler.fault(&connection, &error)),
+        Err(error) => Err(session.fault(&error)),
     }
 }
 

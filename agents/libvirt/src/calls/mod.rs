@@ -16,10 +16,11 @@ pub(crate) use list::DomainLister;
 
 use crate::dispatcher::OpenCall;
 use crate::domains::Domains;
-use crate::link::{Connection, Link};
+use crate::link::{CallConnection, Connection, Link};
 use crate::native;
 use belay_proto::agent::{Answer, CallKind, DomainState, Fault, FaultKind};
 use std::sync::Arc;
+use virt::connect::Connect;
 use virt::domain::Domain;
 use virt::error::{Error, ErrorNumber};
 
@@ -62,19 +63,9 @@ impl CallHandler {
         }
     }
 
-    /// The active domain of this name, or `None` if libvirt has none.
-    fn active(&self, connection: &Connection, open_call: &Arc<OpenCall>, name: &str) -> Result<Option<Active>, Fault> {
-        let found: Result<Option<Active>, Error> = open_call.in_libvirt("looking the domain up", || {
-            let domain = connection.connect().lookup_domain_by_name(name)?;
-            // libvirt gives an id to active domains only.
-            let Some((state, paused)) = native::look(&domain)?.filter(|_| domain.id().is_some()) else {
-                return Ok(None);
-            };
-            Ok(Some(Active { uuid: domain.uuid_string()?, domain, state, paused }))
-        })?;
-        unless_missing(found, ErrorNumber::NoDomain)
-            .map(Option::flatten)
-            .map_err(|error| self.fault(connection, &error))
+    /// Opens the connection of a call.
+    fn session<'a>(&'a self, open_call: &'a Arc<OpenCall>) -> Result<Session<'a>, Fault> {
+        Ok(Session { handler: self, open_call, connection: self.link.connection_for(open_call)? })
     }
 
     /// Translates an error of libvirt.
@@ -95,6 +86,47 @@ impl CallHandler {
             FaultKind::Failed
         };
         Fault { kind, message }
+    }
+}
+
+/// A call with its connection to libvirt.
+struct Session<'a> {
+    handler: &'a CallHandler,
+    open_call: &'a Arc<OpenCall>,
+    connection: CallConnection,
+}
+
+impl Session<'_> {
+    /// Calls libvirt when a slot is free, and translates its error.
+    fn ask<T>(&self, doing: &'static str, work: impl FnOnce(&Connect) -> Result<T, Error>) -> Result<T, Fault> {
+        self.open_call.in_libvirt(doing, || work(self.connection.connect()))?.map_err(|error| self.fault(&error))
+    }
+
+    /// The same for a question about a domain that libvirt may not have.
+    fn look_up<T>(&self, name: &str, read: impl FnOnce(Domain) -> Result<T, Error>) -> Result<Option<T>, Fault> {
+        let found = |connect: &Connect| connect.lookup_domain_by_name(name).and_then(read);
+        self.ask("looking the domain up", |connect| unless_missing(found(connect), ErrorNumber::NoDomain))
+    }
+
+    /// The active domain of this name, or `None` if libvirt has none.
+    fn active(&self, name: &str) -> Result<Option<Active>, Fault> {
+        let found = self.look_up(name, |domain| {
+            // libvirt gives an id to active domains only.
+            let Some((state, paused)) = native::look(&domain)?.filter(|_| domain.id().is_some()) else {
+                return Ok(None);
+            };
+            Ok(Some(Active { uuid: domain.uuid_string()?, domain, state, paused }))
+        });
+        Ok(found?.flatten())
+    }
+
+    /// The same for a call that fails without it. `so` ends the message.
+    fn running(&self, name: &str, so: &str) -> Result<Active, Fault> {
+        self.active(name)?.ok_or_else(|| failed(format!("{name} does not run here{so}")))
+    }
+
+    fn fault(&self, error: &Error) -> Fault {
+        self.handler.fault(&self.connection, error)
     }
 }
 

@@ -3,10 +3,9 @@
 //! It does not migrate a domain with snapshots. So it forgets them before a migration, and learns them again where the domain then
 //! runs, also if the migration failed.
 
-use super::{CallHandler, failed};
+use super::{CallHandler, Session, failed};
 use crate::belongings::{Differences, Moment};
 use crate::dispatcher::OpenCall;
-use crate::link::Connection;
 use crate::native;
 use belay_proto::agent::{Answer, Fault};
 use belay_proto::belongings::{Carried, Part};
@@ -24,16 +23,14 @@ pub(super) fn put_back(
     name: &str,
     had: &Had,
 ) -> Result<Answer, Fault> {
-    let connection = handler.link.connection_for(open_call)?;
-    let Some(active) = handler.active(&connection, open_call, name)? else {
-        return Err(failed(format!("{name} does not run here")));
-    };
+    let session = handler.session(open_call)?;
+    let active = session.running(name, "")?;
     let Some(belongings) = &handler.domains.belongings else { return Ok(Answer::PutBack) };
     let differences = belongings.differences(name, had).map_err(failed)?;
     let done = open_call.in_libvirt("defining its snapshots", || change(&active.domain, &differences))?;
     // The daemon must know the new lists before the answer. Otherwise it would report the old ones.
     belongings.tell_lists(name);
-    done.map(|()| Answer::PutBack).map_err(|error| handler.fault(&connection, &error))
+    done.map(|()| Answer::PutBack).map_err(|error| session.fault(&error))
 }
 
 fn change(domain: &Domain, differences: &Differences) -> Result<(), Error> {
@@ -58,24 +55,20 @@ fn redefine(domain: &Domain, moment: &Moment) -> Result<(), Error> {
 
 /// Lets libvirt forget the snapshots of a domain before a migration, if the cluster has all of them.
 pub(super) fn forget_snapshots(
-    handler: &CallHandler,
-    connection: &Connection,
-    open_call: &Arc<OpenCall>,
-    (name, domain): (&str, &Domain),
+    session: &Session<'_>,
+    name: &str,
+    domain: &Domain,
     known: &Carried,
 ) -> Result<(), Fault> {
-    let forget = || {
+    let forgotten = session.ask("forgetting its snapshots", |_| {
         let snapshots = domain.list_all_snapshots(0)?;
-        let all = || handler.domains.belongings.as_ref().is_some_and(|own| own.has_snapshots(name, known));
+        let all = || session.handler.domains.belongings.as_ref().is_some_and(|own| own.has_snapshots(name, known));
         if !snapshots.is_empty() && !all() {
             return Ok(false);
         }
         let flags = virt_sys::VIR_DOMAIN_SNAPSHOT_DELETE_METADATA_ONLY;
         snapshots.iter().try_for_each(|snapshot| snapshot.delete(flags)).map(|()| true)
-    };
-    match open_call.in_libvirt("forgetting its snapshots", forget)? {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(failed(format!("{name} has a new snapshot, which the cluster does not know yet; try again"))),
-        Err(error) => Err(handler.fault(connection, &error)),
-    }
+    })?;
+    let unknown = || failed(format!("{name} has a new snapshot, which the cluster does not know yet; try again"));
+    forgotten.then_some(()).ok_or_else(unknown)
 }

@@ -57,10 +57,8 @@ impl Need {
 
 /// Resumes a guest that QEMU paused because of a disk. QEMU then repeats the requests that failed.
 pub(super) fn resume(handler: &CallHandler, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
-    let connection = handler.link.connection_for(open_call)?;
-    let Some(active) = handler.active(&connection, open_call, name)? else {
-        return Err(failed(format!("{name} does not run here")));
-    };
+    let session = handler.session(open_call)?;
+    let active = session.running(name, "")?;
     let xml = open_call.in_libvirt("reading the definition", || active.domain.xml_desc(0))?;
     let definition = xml.ok().and_then(|xml| VmDefinition::read(&xml).ok());
     if let Some(definition) = definition
@@ -69,15 +67,11 @@ pub(super) fn resume(handler: &CallHandler, open_call: &Arc<OpenCall>, name: &st
         return Ok(Answer::StorageFull { file });
     }
     open_call.check()?;
-    let result = open_call.in_libvirt("resuming the guest", || match native::look(&active.domain)? {
+    let resumed = session.ask("resuming the guest", |_| match native::look(&active.domain)? {
         Some((DomainState::Paused, Some("ioerror"))) => active.domain.resume().map(|()| true),
         _ => Ok(false),
     })?;
-    match result {
-        Ok(true) => Ok(Answer::Resumed),
-        Ok(false) => Err(failed(format!("{name} is not paused because of a disk"))),
-        Err(error) => Err(handler.fault(&connection, &error)),
-    }
+    if resumed { Ok(Answer::Resumed) } else { Err(failed(format!("{name} is not paused because of a disk"))) }
 }
 
 /// A disk of the guest that lies on a full file system. Fails if one does not answer.

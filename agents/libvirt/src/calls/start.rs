@@ -8,9 +8,8 @@
 //! A migration may have left a copy here whose guest stands still. The daemon calls `start` only when the guest runs nowhere, so
 //! that copy makes room, or goes on if its guest has run nowhere else.
 
-use super::{Active, CallHandler, definition, disks, failed};
+use super::{Active, CallHandler, Session, definition, disks, failed};
 use crate::dispatcher::OpenCall;
-use crate::link::Connection;
 use crate::native;
 use belay_config::definition::{DefinitionError, VmDefinition};
 use belay_proto::agent::{Answer, DomainState, Fault, FaultKind};
@@ -37,19 +36,19 @@ pub(super) struct Vm<'a> {
 pub(super) fn start(handler: &CallHandler, open_call: &Arc<OpenCall>, vm: &Vm<'_>) -> Result<Answer, Fault> {
     let name = vm.name;
     let definition = VmDefinition::read_of(name, vm.xml).map_err(|error| refused(&error))?;
-    let connection = handler.link.connection_for(open_call)?;
+    let session = handler.session(open_call)?;
     let begun = Instant::now();
     let mut destroyed_leftover = false;
     loop {
         open_call.check()?;
-        let Some(active) = handler.active(&connection, open_call, name)? else {
+        let Some(active) = session.active(name)? else {
             refuse_unknown_process(handler, name)?;
             disks::check(&handler.paths, &definition, vm.belongings)?;
             let patient = begun.elapsed() < RELEASE_WITHIN;
             if let Some(belongings) = &handler.domains.belongings {
                 belongings.restore(&definition, vm.belongings).map_err(failed)?;
             }
-            if let Some(answer) = create(handler, &connection, open_call, vm, patient)? {
+            if let Some(answer) = create(&session, vm, patient)? {
                 return Ok(answer);
             }
             thread::sleep(RETRY_AFTER);
@@ -113,15 +112,9 @@ fn refuse_unknown_process(handler: &CallHandler, name: &str) -> Result<(), Fault
 ///
 /// For a moment libvirt no longer finds the dead domain but refuses the new one ("already being removed"). It uses the
 /// same error number for other failures. So this number means "try again" only while `patient` is true.
-fn create(
-    handler: &CallHandler,
-    connection: &Connection,
-    open_call: &Arc<OpenCall>,
-    vm: &Vm<'_>,
-    patient: bool,
-) -> Result<Option<Answer>, Fault> {
-    let name = vm.name;
-    let created = match define(handler, connection, open_call, vm)? {
+fn create(session: &Session<'_>, vm: &Vm<'_>, patient: bool) -> Result<Option<Answer>, Fault> {
+    let (Session { handler, open_call, connection }, name) = (session, vm.name);
+    let created = match define(session, vm)? {
         // The deadline may have passed, and another host may start the domain.
         Ok(domain) => open_call.in_libvirt("starting the domain", || boot(&domain, vm.belongings.resumes))?,
         Err(error) => Err(error),
@@ -144,20 +137,15 @@ fn create(
         },
         Err(error) if patient && error.code() == ErrorNumber::OperationFailed.into() => Ok(None),
         Err(error) => {
-            let fault = handler.fault(connection, &error);
-            if handler.active(connection, open_call, name)?.is_some() { Ok(None) } else { Err(fault) }
+            let fault = session.fault(&error);
+            if session.active(name)?.is_some() { Ok(None) } else { Err(fault) }
         }
     }
 }
 
 /// Defines the domain, with the newest disks that libvirt knows.
-fn define(
-    handler: &CallHandler,
-    connection: &Connection,
-    open_call: &Arc<OpenCall>,
-    vm: &Vm<'_>,
-) -> Result<Result<Domain, Error>, Fault> {
-    let connect = connection.connect();
+fn define(session: &Session<'_>, vm: &Vm<'_>) -> Result<Result<Domain, Error>, Fault> {
+    let (handler, open_call, connect) = (session.handler, session.open_call, session.connection.connect());
     let known = open_call.in_libvirt("reading the definition", || definition::persistent(connect, vm.name))?;
     let (mut xml, known) = match known {
         Ok(known) => (vm.xml.to_owned(), known),

@@ -7,9 +7,8 @@
 //! no answer from the emulator and must not wait.
 
 use super::standstill::Need;
-use super::{Active, CallHandler, failed};
+use super::{Active, CallHandler, Session, failed};
 use crate::dispatcher::OpenCall;
-use crate::link::Connection;
 use crate::pidfd::Process;
 use belay_proto::agent::{Answer, Fault};
 use belay_proto::entry::GoneReason;
@@ -31,8 +30,8 @@ pub(super) fn stop(
     grace_ms: u64,
     destroy: bool,
 ) -> Result<Answer, Fault> {
-    let connection = handler.link.connection_for(open_call)?;
-    let Some(active) = handler.active(&connection, open_call, name)? else {
+    let session = handler.session(open_call)?;
+    let Some(active) = session.active(name)? else {
         return match handler.domains.living(name) {
             Some(process) => Err(failed(format!(
                 "libvirt does not know {name}, but process {} runs it; end that process by hand",
@@ -48,7 +47,7 @@ pub(super) fn stop(
     }
     handler.domains.started(name, &active.uuid, active.state);
     let began = Instant::now();
-    let stop = Stop { handler, open_call, connection: &connection, active: Arc::new(active), name, process, began };
+    let stop = Stop { session: &session, active: Arc::new(active), name, process, began };
     let grace = Duration::from_millis(grace_ms);
     if grace.is_zero() {
         return stop.destroy();
@@ -69,9 +68,7 @@ pub(super) fn stop(
 }
 
 struct Stop<'a> {
-    handler: &'a CallHandler,
-    open_call: &'a Arc<OpenCall>,
-    connection: &'a Connection,
+    session: &'a Session<'a>,
     active: Arc<Active>,
     name: &'a str,
     process: Option<Arc<Process>>,
@@ -91,7 +88,7 @@ impl Stop<'_> {
     fn ask_and_wait(&self, grace: Duration) -> Result<End, Fault> {
         let until = Instant::now() + grace;
         loop {
-            let need = self.open_call.in_libvirt("looking at the guest", || Need::of(&self.active.domain))?;
+            let need = self.session.open_call.in_libvirt("looking at the guest", || Need::of(&self.active.domain))?;
             // An error means that the guest has ended, or that libvirt fails.
             let need = need.unwrap_or(Need::Nothing);
             if need == Need::Restart {
@@ -100,10 +97,10 @@ impl Stop<'_> {
             self.ask(need);
             let left = until.saturating_duration_since(Instant::now());
             let pause = if need == Need::Nothing { ASK_AGAIN } else { LOOK_AGAIN };
-            if self.gone_within(left.min(pause).min(self.open_call.left())) {
+            if self.gone_within(left.min(pause).min(self.session.open_call.left())) {
                 return Ok(End::Gone);
             }
-            self.open_call.check()?;
+            self.session.open_call.check()?;
             if Instant::now() >= until {
                 return Ok(End::Late);
             }
@@ -112,7 +109,7 @@ impl Stop<'_> {
 
     /// Asks the guest to shut down, or makes it go on first.
     fn ask(&self, need: Need) {
-        let (open_call, active) = (Arc::clone(self.open_call), Arc::clone(&self.active));
+        let (open_call, active) = (Arc::clone(self.session.open_call), Arc::clone(&self.active));
         let name = self.name.to_owned();
         crate::spawn("shutdown", move || {
             let ask = || match need {
@@ -129,12 +126,12 @@ impl Stop<'_> {
     }
 
     fn destroy(&self) -> Result<Answer, Fault> {
-        self.open_call.check()?;
-        let result = self.open_call.in_libvirt("destroying the domain", || self.active.domain.destroy())?;
+        self.session.open_call.check()?;
+        let result = self.session.open_call.in_libvirt("destroying the domain", || self.active.domain.destroy())?;
         let at_most = if result.is_ok() { EXIT_WITHIN } else { Duration::from_millis(50) };
-        match (self.gone_within(at_most.min(self.open_call.left())), result) {
+        match (self.gone_within(at_most.min(self.session.open_call.left())), result) {
             (true, _) => Ok(self.ended(true)),
-            (false, Err(error)) => Err(self.handler.fault(self.connection, &error)),
+            (false, Err(error)) => Err(self.session.fault(&error)),
             (false, Ok(())) => Err(failed(format!(
                 "libvirt has destroyed {}, but its process {} still runs; it may wait for storage",
                 self.name,
@@ -145,7 +142,7 @@ impl Stop<'_> {
 
     /// The answer for a domain whose process has ended.
     fn ended(&self, destroyed: bool) -> Answer {
-        match self.handler.domains.end_since(&self.active.uuid, self.began) {
+        match self.session.handler.domains.end_since(&self.active.uuid, self.began) {
             Some(GoneReason::Died | GoneReason::GuestShutdown | GoneReason::Saved) => Answer::Stopped { destroyed },
             Some(GoneReason::Migrated | GoneReason::Interrupted | GoneReason::Halted | GoneReason::Missing) | None => {
                 Answer::NothingToStop
@@ -154,6 +151,6 @@ impl Stop<'_> {
     }
 
     fn gone_within(&self, at_most: Duration) -> bool {
-        self.handler.domains.wait_gone(&self.active.uuid, self.process.as_deref(), at_most)
+        self.session.handler.domains.wait_gone(&self.active.uuid, self.process.as_deref(), at_most)
     }
 }

@@ -42,11 +42,9 @@ pub(super) fn check(
         Ok(read) => read,
         Err(error) => return Ok(Answer::Checked(vec![Finding::new(FindingKind::Definition, error.to_string())])),
     };
-    let connection = handler.link.connection_for(open_call)?;
-    let found = open_call.in_libvirt("checking the domain", || {
-        libvirt::findings(connection.connect(), candidate, &definition, &needs)
-    })?;
-    let mut found = found.map_err(|error| handler.fault(&connection, &error))?;
+    let session = handler.session(open_call)?;
+    let mut found =
+        session.ask("checking the domain", |connect| libvirt::findings(connect, candidate, &definition, &needs))?;
     // The parts of another machine cannot be seen from here.
     if handler.domains.sees_processes() {
         found.extend(parts::findings(&handler.paths, &definition, &needs));
@@ -69,10 +67,8 @@ pub(super) fn validate(
     if let Err(error) = VmDefinition::read_of(name, xml) {
         return Ok(Answer::Validated(Objections { refused: Some(error.to_string()), notes: Vec::new() }));
     }
-    let connection = handler.link.connection_for(open_call)?;
-    let found =
-        open_call.in_libvirt("validating a definition", || objections::objections(connection.connect(), xml))?;
-    found.map(Answer::Validated).map_err(|error| handler.fault(&connection, &error))
+    let session = handler.session(open_call)?;
+    session.ask("validating a definition", |connect| objections::objections(connect, xml)).map(Answer::Validated)
 }
 
 /// What is wrong with libvirt on this host. Only the hypervisor that systemd starts is one of a whole host.
