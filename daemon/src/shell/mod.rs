@@ -110,6 +110,7 @@ pub async fn run(settings: Settings) -> Result<()> {
     let listener = control::bind(&settings.socket)?;
     // Not the state directory, if that has a newer store.
     let store_dir = host.store.file().with_file_name("");
+    let recent = recorder::recent(&host.store);
     let store = Arc::new(StoreHandle::spawn(host.store)?);
     let ring = boot::join_ring(&settings, &host.identity, &host.config).await?;
     let may_act = Arc::new(AtomicBool::new(false));
@@ -135,7 +136,7 @@ pub async fn run(settings: Settings) -> Result<()> {
     let (persisted, written) = mpsc::unbounded_channel();
     let marked = persisted.clone();
     let marks = store::marker(store_dir, move || drop(marked.send(Event::MarkedIncomplete)));
-    let recorder = Recorder::new(Arc::clone(&store)).await;
+    let recorder = Recorder::new(Arc::clone(&store), recent);
     let (announce, announcements) = mpsc::unbounded_channel();
     // A daemon that was started by hand must not delay the shutdown of a developer's machine.
     if systemd::is_present() {

@@ -1,7 +1,7 @@
 //! Serves the cluster's history: the newest events from memory, the older ones from the store.
 
 use crate::control::{Busy, EventFeed};
-use crate::store::StoreHandle;
+use crate::store::{Store, StoreHandle};
 use belay_proto::control::{EventsParameters, MAX_EVENTS};
 use belay_proto::history::{EventId, HistoryEvent};
 use std::collections::{BTreeMap, VecDeque};
@@ -26,16 +26,18 @@ pub(super) struct Recorder {
     unreadable: Arc<AtomicBool>,
 }
 
+/// The newest events of the store, with which a [`Recorder`] begins.
+pub(super) fn recent(store: &Store) -> Vec<HistoryEvent> {
+    let filter = EventsParameters { last: u32::try_from(RECENT).ok(), ..EventsParameters::default() };
+    store
+        .history(&filter)
+        .inspect_err(|error| tracing::warn!("the history cannot be read: {error}"))
+        .unwrap_or_default()
+}
+
 impl Recorder {
-    pub(super) async fn new(store: Arc<StoreHandle>) -> Self {
-        let filter = EventsParameters { last: u32::try_from(RECENT).ok(), ..EventsParameters::default() };
-        let recent = match store.history(filter).await {
-            Ok(events) => events.into_iter().map(Arc::new).collect(),
-            Err(error) => {
-                tracing::warn!("the history cannot be read: {error}");
-                VecDeque::new()
-            }
-        };
+    pub(super) fn new(store: Arc<StoreHandle>, recent: Vec<HistoryEvent>) -> Self {
+        let recent = recent.into_iter().map(Arc::new).collect();
         Self { recent, followers: broadcast::channel(FOLLOWER_QUEUE).0, store, unreadable: Arc::default() }
     }
 
@@ -132,7 +134,6 @@ impl Room {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::Store;
     use belay_proto::history::{EventKind, Severity};
     use belay_proto::{Index, NodeId, Timestamp};
 
@@ -154,7 +155,7 @@ mod tests {
     async fn a_host_that_was_away_learns_each_missed_event_once_and_sends_it_to_clients_that_follow() {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(StoreHandle::spawn(Store::open(dir.path()).unwrap().0).unwrap());
-        let mut recorder = Recorder::new(Arc::clone(&store)).await;
+        let mut recorder = Recorder::new(Arc::clone(&store), Vec::new());
         recorder.publish(vec![event(1, "seen"), event(2, "seen, but discarded")]);
         let mut follower = recorder.followers.subscribe();
         let remembered = vec![event(1, "seen"), event(2, "missed"), event(3, "missed too")];
@@ -170,8 +171,7 @@ mod tests {
         assert_eq!(answered.await.unwrap().unwrap().0, remembered);
         // The store has them, too.
         drop(store.learn(Vec::new()).await);
-        let filter = EventsParameters { last: Some(9), ..EventsParameters::default() };
-        assert_eq!(store.history(filter).await.unwrap(), remembered[1..]);
+        assert_eq!(ask(&Recorder::new(store, Vec::new()), 9, None).await, remembered[1..]);
     }
 
     async fn ask(recorder: &Recorder, last: u32, before: Option<EventId>) -> Vec<HistoryEvent> {
@@ -185,7 +185,7 @@ mod tests {
     async fn the_whole_history_comes_in_pages_of_limited_size() {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(StoreHandle::spawn(Store::open(dir.path()).unwrap().0).unwrap());
-        let mut recorder = Recorder::new(Arc::clone(&store)).await;
+        let mut recorder = Recorder::new(Arc::clone(&store), Vec::new());
         let long = "x".repeat(REPLY_TEXT_BYTES);
         let all: Vec<_> = (1..=2500).map(|index| event(index, if index == 700 { &long } else { "short" })).collect();
         // Some events are on disk, some in memory, some in both, and the oldest were learned last.
@@ -210,7 +210,7 @@ mod tests {
     async fn queries_beyond_the_queue_are_refused_and_queries_of_clients_that_left_are_skipped() {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(StoreHandle::spawn(Store::open(dir.path()).unwrap().0).unwrap());
-        let mut recorder = Recorder::new(Arc::clone(&store)).await;
+        let mut recorder = Recorder::new(Arc::clone(&store), Vec::new());
         recorder.publish(vec![event(1, "seen")]);
         // Keeps the reader busy until the test releases it.
         let (release, released) = std::sync::mpsc::channel::<()>();

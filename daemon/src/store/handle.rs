@@ -8,7 +8,6 @@
 use super::error::StoreError;
 use super::reader::{QuerySlot, Reader};
 use super::{Record, SnapshotSource, Store};
-use belay_proto::control::EventsParameters;
 use belay_proto::history::HistoryEvent;
 use belay_proto::{Index, Term};
 use std::collections::VecDeque;
@@ -127,18 +126,6 @@ impl StoreHandle {
     #[must_use]
     pub fn reserve_query(&self) -> Option<QuerySlot<'_>> {
         self.reader.reserve()
-    }
-
-    /// The newest events that pass the filter, oldest first. Does not wait for writes.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
-    pub async fn history(&self, filter: EventsParameters) -> Result<Vec<HistoryEvent>, StoreError> {
-        let (answer, answered) = oneshot::channel();
-        let slot = self.reader.wait_for_slot().await.ok_or(StoreError::Closed)?;
-        // The caller may have stopped waiting.
-        slot.read(move |history| drop(answer.send(history.newest(&filter, &mut |_| true))));
-        answered.await.unwrap_or(Err(StoreError::Closed))
     }
 
     fn send(&self, write: Write) -> Pending {

@@ -46,10 +46,6 @@ impl Reader {
     pub(super) fn reserve(&self) -> Option<QuerySlot<'_>> {
         self.queue.as_ref()?.try_reserve().ok().map(QuerySlot)
     }
-
-    pub(super) async fn wait_for_slot(&self) -> Option<QuerySlot<'_>> {
-        self.queue.as_ref()?.reserve().await.ok().map(QuerySlot)
-    }
 }
 
 impl Drop for Reader {
