@@ -6,11 +6,12 @@
 //! ([`super::reader`]).
 
 use super::error::StoreError;
-use super::reader::{QuerySlot, Reader};
+use super::reader::{self, QuerySlot, Reader};
 use super::{Record, SnapshotSource, Store};
 use belay_proto::history::HistoryEvent;
 use belay_proto::{Index, Term};
 use std::collections::VecDeque;
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::task::{Context, Poll};
@@ -52,10 +53,9 @@ impl Future for Pending {
 /// The handle of the store's thread. Dropping it writes the queue, if the disk works, and ends the thread.
 #[derive(Debug)]
 pub struct StoreHandle {
-    commands: Option<Sender<Command>>,
+    writer: StoreThread<Sender<Command>>,
     health: watch::Receiver<Health>,
     reader: Reader,
-    thread: Option<JoinHandle<()>>,
 }
 
 struct Command {
@@ -86,14 +86,11 @@ impl StoreHandle {
     /// When the file cannot be opened a second time for reading, or the kernel has no thread left.
     pub fn spawn(store: Store) -> Result<Self, StoreError> {
         let file = store.file().to_owned();
-        let reader = Reader::spawn(&file)?;
+        let reader = reader::spawn(&file)?;
         let (commands, queue) = channel();
         let (tell, health) = watch::channel(Health::Writing);
-        let thread = std::thread::Builder::new()
-            .name("belay-store".to_owned())
-            .spawn(move || Writer { store, queue, tell, waiting: VecDeque::new(), open: true }.run())
-            .map_err(|e| StoreError::Refused { file: file.clone(), detail: format!("cannot start a thread: {e}") })?;
-        Ok(Self { commands: Some(commands), health, reader, thread: Some(thread) })
+        let writer = Writer { store, queue, tell, waiting: VecDeque::new(), open: true };
+        Ok(Self { writer: StoreThread::spawn("belay-store", &file, commands, move || writer.run())?, health, reader })
     }
 
     /// Queues entries. Resolves to the last entry on disk.
@@ -125,12 +122,12 @@ impl StoreHandle {
     /// Reserves a slot for a query to the history, or returns `None` when too many queries wait.
     #[must_use]
     pub fn reserve_query(&self) -> Option<QuerySlot<'_>> {
-        self.reader.reserve()
+        self.reader.queue.as_ref()?.try_reserve().ok().map(QuerySlot)
     }
 
     fn send(&self, write: Write) -> Pending {
         let (done, pending) = oneshot::channel();
-        if let Some(commands) = &self.commands {
+        if let Some(commands) = &self.writer.queue {
             // If the thread has ended, `done` is dropped with the command and the answer is `Closed`.
             let _ = commands.send(Command { write, done });
         }
@@ -138,9 +135,29 @@ impl StoreHandle {
     }
 }
 
-impl Drop for StoreHandle {
+/// A thread and its queue. Dropping this closes the queue, and waits until the thread has emptied it.
+#[derive(Debug)]
+pub(super) struct StoreThread<Q> {
+    queue: Option<Q>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl<Q> StoreThread<Q> {
+    pub(super) fn spawn(
+        name: &str,
+        file: &Path,
+        queue: Q,
+        work: impl FnOnce() + Send + 'static,
+    ) -> Result<Self, StoreError> {
+        let failed = |e| StoreError::Refused { file: file.to_owned(), detail: format!("cannot start a thread: {e}") };
+        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(work).map_err(failed)?;
+        Ok(Self { queue: Some(queue), thread: Some(thread) })
+    }
+}
+
+impl<Q> Drop for StoreThread<Q> {
     fn drop(&mut self) {
-        self.commands = None;
+        self.queue = None;
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
@@ -165,7 +182,7 @@ impl Writer {
                     Err(_) => return,
                 }
             }
-            self.take_queued();
+            self.waiting.extend(self.queue.try_iter());
             match self.write_next() {
                 Ok(()) => self.set_health(Health::Writing),
                 Err(error) if error.passes() => {
@@ -176,10 +193,6 @@ impl Writer {
                 Err(error) => self.set_health(Health::Broken(error)),
             }
         }
-    }
-
-    fn take_queued(&mut self) {
-        self.waiting.extend(self.queue.try_iter());
     }
 
     /// Writes as many commands as fit into one commit, and answers them. After an error that passes, they stay in the
