@@ -1,7 +1,7 @@
 //! Reads the store when the daemon starts.
 
 use super::error::StoreError;
-use super::row::{ENTRY_COLUMNS, RawEntry, SnapshotRow, StoredEntry, checksum, number};
+use super::row::{ENTRY_COLUMNS, RawEntry, Record, SnapshotRow, checksum, number};
 use super::{Store, WriteError, newer};
 use belay_proto::{Incarnation, Index, NodeId, Software, Term};
 use rusqlite::{Connection, OptionalExtension, Transaction};
@@ -20,7 +20,7 @@ pub struct Loaded {
     /// The last snapshot.
     pub snapshot: Option<SnapshotRow>,
     /// The entries after it, without a gap.
-    pub entries: Vec<StoredEntry>,
+    pub entries: Vec<Record>,
     /// The highest term that this host promised to help to open.
     pub promised: Term,
     /// Whether the last store could not be read, and this host has not learned the cluster's state since.

@@ -31,7 +31,7 @@ pub use incomplete::marker;
 pub use load::{Identity, Loaded};
 pub use open::FILE_NAME;
 pub use reader::{HistoryReader, QuerySlot};
-pub use row::{Record, SnapshotRow, StoredEntry};
+pub use row::{Record, SnapshotRow};
 
 use belay_engine::state::State;
 use belay_proto::control::EventsParameters;

@@ -7,7 +7,7 @@ use rusqlite::Row;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// An entry with its events, to be written.
+/// An entry with its place in the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// Its position in the stream.
@@ -18,21 +18,8 @@ pub struct Record {
     pub hash: u64,
     /// The entry.
     pub entry: Entry,
-    /// The events that it caused, for the history.
+    /// The events that it caused, for the history. Empty in an entry that was read.
     pub events: Vec<HistoryEvent>,
-}
-
-/// An entry that was read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoredEntry {
-    /// Its position in the stream.
-    pub index: Index,
-    /// The term of the state after it.
-    pub term: Term,
-    /// The hash of the state after it.
-    pub hash: u64,
-    /// The entry.
-    pub entry: Entry,
 }
 
 /// The whole state after one entry.
@@ -122,12 +109,13 @@ impl RawEntry {
         self.sum == checksum(&[&self.index.to_string(), &self.term.to_string(), &self.hash, &self.text])
     }
 
-    pub(super) fn parse(&self) -> Result<StoredEntry, String> {
-        Ok(StoredEntry {
+    pub(super) fn parse(&self) -> Result<Record, String> {
+        Ok(Record {
             index: Index(number(self.index)?),
             term: Term(number(self.term)?),
             hash: hash(&self.hash)?,
             entry: serde_json::from_str(&self.text).map_err(|error| error.to_string())?,
+            events: Vec::new(),
         })
     }
 }

@@ -94,10 +94,7 @@ fn appended_entries_are_there_after_a_restart() {
     let records = ticks(1..=3);
     assert_eq!(open(&dir).0.append(&records), Ok(Index(3)));
     let (_, loaded) = open(&dir);
-    let expected: Vec<_> = records
-        .into_iter()
-        .map(|Record { index, term, hash, entry, .. }| StoredEntry { index, term, hash, entry })
-        .collect();
+    let expected: Vec<_> = records.into_iter().map(|record| Record { events: Vec::new(), ..record }).collect();
     assert_eq!(loaded.entries, expected);
 }
 
