@@ -1,6 +1,5 @@
 //! The history of events. It is separate from the entries, which are deleted after a snapshot.
 
-use super::WriteError;
 use super::error::StoreError;
 use super::row::{EVENT_COLUMNS, column, word};
 use belay_proto::ServiceName;
@@ -10,7 +9,7 @@ use rusqlite::{Connection, Params, ToSql, Transaction, params, params_from_iter}
 use std::path::Path;
 
 /// Adds an event. It replaces one with the same id, which belongs to a history that this host gave up for a peer's.
-pub(super) fn insert(tx: &Transaction<'_>, event: &HistoryEvent) -> Result<(), WriteError> {
+pub(super) fn insert(tx: &Transaction<'_>, event: &HistoryEvent) -> rusqlite::Result<()> {
     tx.prepare_cached(
         "INSERT OR REPLACE INTO events \
          (idx, part, time_ms, kind, severity, node, service, text, cause_idx, cause_part, state) \
@@ -33,7 +32,7 @@ pub(super) fn insert(tx: &Transaction<'_>, event: &HistoryEvent) -> Result<(), W
 }
 
 /// Deletes the oldest events above the limit. Replaced events leave gaps in `seq`, so slightly fewer events may remain.
-pub(super) fn prune(tx: &Transaction<'_>, limit: u64) -> Result<(), WriteError> {
+pub(super) fn prune(tx: &Transaction<'_>, limit: u64) -> rusqlite::Result<()> {
     tx.prepare_cached("DELETE FROM events WHERE seq <= (SELECT max(seq) FROM events) - ?")?
         .execute([column(limit)?])?;
     Ok(())

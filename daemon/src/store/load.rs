@@ -2,7 +2,7 @@
 
 use super::error::StoreError;
 use super::row::{ENTRY_COLUMNS, RawEntry, Record, SnapshotRow, checksum, number};
-use super::{Store, WriteError, newer};
+use super::{Store, newer};
 use belay_proto::{Incarnation, Index, NodeId, Software, Term};
 use rusqlite::{Connection, OptionalExtension, Transaction};
 use std::fmt;
@@ -172,12 +172,12 @@ fn meta_number(conn: &Connection, file: &Path, key: &str) -> Result<Option<u64>,
     text.parse().map(Some).map_err(|_| damaged(file, format!("{key} is '{text}', which is no number")))
 }
 
-pub(super) fn forget_loss(tx: &Transaction<'_>) -> Result<(), WriteError> {
+pub(super) fn forget_loss(tx: &Transaction<'_>) -> rusqlite::Result<()> {
     tx.execute("DELETE FROM meta WHERE key = ?", [LOST])?;
     Ok(())
 }
 
-fn put_meta(tx: &Transaction<'_>, key: &str, value: &str) -> Result<(), WriteError> {
+fn put_meta(tx: &Transaction<'_>, key: &str, value: &str) -> rusqlite::Result<()> {
     tx.execute("INSERT OR REPLACE INTO meta (key, value) VALUES (?, ?)", [key, value])?;
     Ok(())
 }

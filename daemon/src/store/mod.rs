@@ -38,7 +38,7 @@ use belay_proto::control::EventsParameters;
 use belay_proto::history::HistoryEvent;
 use belay_proto::{Index, Term};
 use nix::fcntl::Flock;
-use row::{checksum, column, kind, service};
+use row::{checksum, column, kind, service, unfit};
 use rusqlite::{Connection, Transaction, TransactionBehavior, params};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -237,41 +237,18 @@ impl Store {
     }
 
     /// Runs `write` in a transaction.
-    fn commit(&mut self, write: impl FnOnce(&Transaction<'_>) -> Result<(), WriteError>) -> Result<(), StoreError> {
-        let file = &self.file;
-        let failed = |error: WriteError| match error {
-            WriteError::Sqlite(error) => StoreError::from_sqlite(file, &error),
-            WriteError::Unfit(detail) => StoreError::Refused { file: file.clone(), detail },
-        };
-        let tx = self.conn.transaction_with_behavior(TransactionBehavior::Immediate).map_err(|e| failed(e.into()))?;
-        write(&tx).map_err(failed)?;
-        tx.commit().map_err(|e| failed(e.into()))
+    fn commit(&mut self, write: impl FnOnce(&Transaction<'_>) -> rusqlite::Result<()>) -> Result<(), StoreError> {
+        let failed = |error| StoreError::from_sqlite(&self.file, &error);
+        let tx = self.conn.transaction_with_behavior(TransactionBehavior::Immediate).map_err(failed)?;
+        write(&tx).and_then(|()| tx.commit()).map_err(failed)
     }
 }
 
-/// Why a row cannot be written.
-enum WriteError {
-    Sqlite(rusqlite::Error),
-    Unfit(String),
-}
-
-impl From<rusqlite::Error> for WriteError {
-    fn from(error: rusqlite::Error) -> Self {
-        Self::Sqlite(error)
-    }
-}
-
-impl From<String> for WriteError {
-    fn from(detail: String) -> Self {
-        Self::Unfit(detail)
-    }
-}
-
-fn insert_entry(tx: &Transaction<'_>, record: &Record) -> Result<(), WriteError> {
+fn insert_entry(tx: &Transaction<'_>, record: &Record) -> rusqlite::Result<()> {
     let Record { index, term, hash, entry, .. } = record;
     let (idx, term) = (column(index.0)?, column(term.0)?);
     let hash = format!("{hash:016x}");
-    let text = serde_json::to_string(entry).map_err(|e| e.to_string())?;
+    let text = serde_json::to_string(entry).map_err(unfit)?;
     let sum = checksum(&[&idx.to_string(), &term.to_string(), &hash, &text]);
     tx.prepare_cached(
         "INSERT INTO entries (idx, term, hash, time_ms, kind, node, service, entry, sum) VALUES (?,?,?,?,?,?,?,?,?)",

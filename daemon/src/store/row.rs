@@ -42,9 +42,14 @@ pub(super) fn checksum(parts: &[&str]) -> String {
     format!("{sum:016x}")
 }
 
+/// A value cannot be written. The error shows only this cause.
+pub(super) fn unfit(cause: impl ToString) -> rusqlite::Error {
+    rusqlite::Error::ToSqlConversionFailure(cause.to_string().into())
+}
+
 /// Converts a number for a column. SQLite's integers are signed, so very large numbers are an error.
-pub(super) fn column(number: u64) -> Result<i64, String> {
-    i64::try_from(number).map_err(|_| format!("{number} does not fit a column"))
+pub(super) fn column(number: u64) -> rusqlite::Result<i64> {
+    i64::try_from(number).map_err(|_| unfit(format!("{number} does not fit a column")))
 }
 
 pub(super) fn number(column: i64) -> Result<u64, String> {
@@ -77,11 +82,10 @@ pub(super) fn service(what: &What) -> Option<&str> {
 }
 
 /// The word that an enum's value has in JSON.
-pub(super) fn word<T: Serialize>(value: &T) -> Result<String, String> {
-    match serde_json::to_value(value) {
-        Ok(serde_json::Value::String(word)) => Ok(word),
-        Ok(other) => Err(format!("{other} is not a word")),
-        Err(error) => Err(error.to_string()),
+pub(super) fn word<T: Serialize>(value: &T) -> rusqlite::Result<String> {
+    match serde_json::to_value(value).map_err(unfit)? {
+        serde_json::Value::String(word) => Ok(word),
+        other => Err(unfit(format!("{other} is not a word"))),
     }
 }
 
