@@ -59,7 +59,8 @@ impl Ring {
         Ok(Self { shared, limit, events, ended: false })
     }
 
-    fn queue(&self, bytes: Vec<u8>, urgent: bool) -> Result<(), RingError> {
+    /// Like [`Ring::propose`], but an urgent message passes those of this member that are not sent yet.
+    pub(crate) fn queue(&self, bytes: Vec<u8>, urgent: bool) -> Result<(), RingError> {
         let limit = self.limit.load(Ordering::Relaxed);
         if bytes.len() > limit {
             return Err(RingError::TooLarge { size: bytes.len(), limit });
@@ -96,11 +97,6 @@ impl Ring {
     /// When the ring is down or the message is too large.
     pub fn propose(&self, bytes: Vec<u8>) -> Result<(), RingError> {
         self.queue(bytes, false)
-    }
-
-    /// Like [`Ring::propose`], but the message passes those of this member that are not sent yet.
-    pub(crate) fn propose_urgent(&self, bytes: Vec<u8>) -> Result<(), RingError> {
-        self.queue(bytes, true)
     }
 
     /// A function that tells whether this host is quorate at this moment. Executors call it right before they act,

@@ -105,7 +105,7 @@ impl Shell {
         // A large snapshot takes seconds. If signs of life waited behind it, the watchdog would reset this host. Each sign has
         // its own time, so its place in the order does not matter.
         let urgent = matches!(message, RingMessage::Alive { .. });
-        match if urgent { self.ring.propose_urgent(message.encode()) } else { self.ring.propose(message.encode()) } {
+        match self.ring.queue(message.encode(), urgent) {
             Ok(()) => {}
             // The node proposes again in the next view.
             Err(error @ RingError::Down(_)) => tracing::debug!("a message was not proposed: {error}"),

@@ -77,7 +77,8 @@ impl Shell {
                 let _ = reports.send(Event::Report(What::CorosyncFile(file)));
             }
             if let Some(text) = work.read {
-                let trouble = read_again().err();
+                // Asks corosync on all hosts to read the file.
+                let trouble = run(&["corosync-cfgtool", "-R"]).err();
                 // When corosync is back, the new view asks for this again.
                 if !trouble.as_ref().is_some_and(|error| error.contains(ABSENT)) {
                     let _ = reports.send(Event::Report(What::CorosyncRead { text, trouble }));
@@ -184,11 +185,6 @@ fn check(text: &str, own_address: Option<&str>, folder: &Path) -> Result<(), Str
     let result = run(&["corosync", "-t", "-c", &file.to_string_lossy()]);
     let _ = fs::remove_file(&file);
     result.map_err(|error| format!("corosync would not start with it: {error}"))
-}
-
-/// Asks corosync on all hosts to read the file.
-fn read_again() -> Result<(), String> {
-    run(&["corosync-cfgtool", "-R"])
 }
 
 /// Runs a program of corosync. The error is the first one that it prints.

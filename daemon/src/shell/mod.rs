@@ -123,8 +123,8 @@ pub async fn run(settings: Settings) -> Result<()> {
     let agent = AgentSettings::new(&settings.agent);
     let hook = (settings.hypervisor == HOOKED)
         .then(|| HookFiles::new(settings.socket.parent().unwrap_or(Path::new("/")), &settings.state_dir));
-    let mut service_settings = ServiceSettings::new(agent, &settings.hypervisor, host.identity.boot.clone());
-    service_settings.hook.clone_from(&hook);
+    let driver = belay_driver::service::Settings::new(&settings.hypervisor, host.identity.boot.clone());
+    let service_settings = ServiceSettings { agent, driver, hook: hook.clone() };
     let vms = ServiceExecutor::spawn(service_settings, report.clone(), probe.clone());
     let mark = Some(settings.state_dir.clone().into_os_string());
     let links = (settings.ring == RingKind::Corosync).then_some(corosync::links as fn(_) -> _);

@@ -30,7 +30,8 @@ pub struct Host {
 
 impl Host {
     pub fn new(agent: AgentSettings, uri: &str, adjust: impl FnOnce(&mut ServiceSettings)) -> Self {
-        let mut settings = ServiceSettings::new(agent, uri, "boot-1".parse().unwrap());
+        let driver = belay_driver::service::Settings::new(uri, "boot-1".parse().unwrap());
+        let mut settings = ServiceSettings { agent, driver, hook: None };
         adjust(&mut settings);
         let quorate = Arc::new(AtomicBool::new(true));
         let asked = Arc::clone(&quorate);

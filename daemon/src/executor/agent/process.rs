@@ -49,7 +49,7 @@ pub(super) struct AgentProcess {
     uri: Arc<str>,
     child: Child,
     output: Lines<ChildStdout>,
-    input: Option<mpsc::UnboundedSender<Vec<u8>>>,
+    input: mpsc::UnboundedSender<Vec<u8>>,
     hello_by: Option<Instant>,
     hang_grace: Duration,
     in_flight: BTreeMap<u64, InFlight>,
@@ -84,7 +84,7 @@ impl AgentProcess {
             uri: Arc::clone(uri),
             child,
             output: Lines::new(stdout, MAX_LINE_BYTES),
-            input: Some(input),
+            input,
             hello_by: Some(Instant::now() + settings.hello_within),
             hang_grace: settings.hang_grace,
             in_flight: BTreeMap::new(),
@@ -103,7 +103,7 @@ impl AgentProcess {
             }
             End::Released => {
                 // The agent exits at the end of its input.
-                self.input = None;
+                drop(self.input);
                 let _ = timeout(EXIT_WITHIN, self.child.wait()).await;
             }
         }
@@ -175,9 +175,7 @@ impl AgentProcess {
         let overdue = Instant::now() + pending.deadline + self.hang_grace;
         self.in_flight.insert(id, InFlight { overdue, answer: pending.answer });
         // Fails only when the pipe is broken. Then `serve` is about to notice the end of the process.
-        if let Some(input) = &self.input {
-            let _ = input.send([line.as_slice(), b"\n"].concat());
-        }
+        let _ = self.input.send([line.as_slice(), b"\n"].concat());
     }
 
     /// Handles one line of output. The error says why this agent must end.
@@ -246,15 +244,12 @@ fn is_embedded(uri: &str) -> bool {
     path.ends_with("/embed")
 }
 
-/// Parses a line. The error says how it breaks the protocol.
+/// Parses a line. The error says how it breaks the protocol, short enough for the log.
 pub(super) fn parse(line: &[u8]) -> Result<AgentLine, String> {
-    serde_json::from_slice(line).map_err(|error| not_the_protocol(line, &error))
-}
-
-/// Describes a line that breaks the protocol, short enough for the log.
-fn not_the_protocol(line: &[u8], error: &serde_json::Error) -> String {
-    let text: String = String::from_utf8_lossy(&line[..line.len().min(200)]).chars().take(80).collect();
-    format!("broke the protocol ({error}): {text:?}")
+    serde_json::from_slice(line).map_err(|error| {
+        let text: String = String::from_utf8_lossy(&line[..line.len().min(200)]).chars().take(80).collect();
+        format!("broke the protocol ({error}): {text:?}")
+    })
 }
 
 /// Writes calls in a task of its own: if an agent does not read them, the daemon must still notice deadlines.

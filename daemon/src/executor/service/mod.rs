@@ -20,7 +20,6 @@ use super::agent::AgentSettings;
 use crate::hook::HookFiles;
 use belay_driver::service::Settings;
 use belay_engine::work::Assignments;
-use belay_proto::BootId;
 use belay_proto::agent::{Answer, CallKind, DomainDefinition, Fault, FaultKind, Objections};
 use belay_proto::control::ValidateParameters;
 use belay_proto::entry::What;
@@ -43,14 +42,6 @@ pub struct ServiceSettings {
     pub driver: Settings,
     /// What libvirt's hook reads. `None` if the hypervisor has no hooks.
     pub hook: Option<HookFiles>,
-}
-
-impl ServiceSettings {
-    /// The usual settings.
-    #[must_use]
-    pub fn new(agent: AgentSettings, hypervisor: impl Into<String>, boot: BootId) -> Self {
-        Self { agent, driver: Settings::new(hypervisor, boot), hook: None }
-    }
 }
 
 /// Passes work to the executor.
