@@ -267,18 +267,16 @@ impl Belongings {
     }
 
     fn tell_moments(&self, name: &str, part: Part) {
-        let folder = self.folders.of_moments(part).join(name);
         let known = self.known(name);
         let mut known = lock(&known);
-        let files = read_all(&folder);
+        let files = self.moments(name, part);
         // libvirt deletes the list together with the domain.
         if known.arrives || !self.folders.has(name) {
             return;
         }
         let carried = match files {
             Ok(files) if files.is_empty() => None,
-            Ok(files) => Some(pack(&files)),
-            Err(error) => Some(Err(format!("{} cannot be read: {error}", folder.display()))),
+            files => Some(files.and_then(|files| pack(&files))),
         };
         self.tell(name, &mut known, part, carried.map(|files| Carried { files, storage: None }));
     }

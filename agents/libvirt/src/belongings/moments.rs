@@ -56,7 +56,7 @@ impl Belongings {
         self.moments(name, Part::Snapshots).is_ok_and(|present| Some(present) == known)
     }
 
-    fn moments(&self, name: &str, part: Part) -> Result<Files, String> {
+    pub(super) fn moments(&self, name: &str, part: Part) -> Result<Files, String> {
         let folder = self.folders.of_moments(part).join(name);
         read_all(&folder).map_err(|error| format!("{} cannot be read: {error}", folder.display()))
     }
