@@ -51,7 +51,7 @@ use output::Output;
 use reap::Reaper;
 use std::io::BufReader;
 use std::process::{ExitCode, exit};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -104,12 +104,12 @@ fn run(options: &Options) -> anyhow::Result<()> {
     virt::error::clear_error_callback();
     native::start_event_loop()?;
 
-    let (waker, receiver) = watch::waker()?;
+    let waker = belay_files::Waker::new()?;
     let paths = Paths::default();
     let belongings = Belongings::start(&options.uri, paths.clone(), Arc::clone(&output));
     let domains = Arc::new(Domains::new(Emulators::of(&options.uri), belongings, Arc::clone(&output), waker));
     domains.processes_alive();
-    watch::start(Arc::clone(&domains), receiver, reaper);
+    watch::start(Arc::clone(&domains), reaper);
     storage::start(Arc::clone(&domains), Arc::clone(&output));
     let link = Link::start(&options.uri, Arc::clone(&domains), Arc::clone(&output));
     let cannot_migrate = embed_root(&options.uri).map(|_| {
@@ -150,4 +150,9 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> bool {
         log!("error: cannot start a thread for {name}: {error}");
     }
     thread.is_ok()
+}
+
+/// Locks a mutex, even if a thread panicked while it held the lock: the other calls must go on.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

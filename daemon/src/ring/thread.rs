@@ -1,9 +1,11 @@
 //! A ring whose work is done by a thread of its own. The corosync ring and the local ring both are one: they wait for
 //! descriptors and make calls that block, which an asynchronous task must not do.
 
-use super::shared::{RingShared, WakeReceiver};
+use super::shared::{RingShared, wait_for};
 use super::{QuorumProbe, RingError, RingEvent};
+use nix::poll::{PollFd, PollFlags};
 use std::io;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -34,18 +36,10 @@ pub(super) struct RingWorker {
     pub(super) shared: Arc<RingShared>,
     pub(super) limit: Arc<AtomicUsize>,
     pub(super) events: mpsc::Sender<RingEvent>,
-    pub(super) wake: WakeReceiver,
 }
 
-/// Why a connection ended.
-pub(super) enum Ending {
-    /// The ring is lost; the thread connects again.
-    Down(String),
-    /// The member left, as the daemon asked.
-    Left,
-    /// The daemon dropped the ring.
-    Stopped,
-}
+/// Why a connection was lost; the thread connects again. `Ok` if the member left, or the daemon dropped the ring.
+pub(super) type Ending = Result<(), String>;
 
 impl Ring {
     /// Starts a thread that calls `connect` again each time a connection is lost.
@@ -58,15 +52,15 @@ impl Ring {
         queue: usize,
         connect: impl FnMut(&mut RingWorker) -> Ending + Send + 'static,
     ) -> io::Result<Self> {
-        let (shared, wake) = RingShared::new(fresh_for)?;
-        let (shared, limit) = (Arc::new(shared), Arc::new(AtomicUsize::new(limit)));
+        let (shared, limit) = (Arc::new(RingShared::new(fresh_for)?), Arc::new(AtomicUsize::new(limit)));
         let (sender, events) = mpsc::channel(queue);
-        let worker = RingWorker { shared: Arc::clone(&shared), limit: Arc::clone(&limit), events: sender, wake };
+        let worker = RingWorker { shared: Arc::clone(&shared), limit: Arc::clone(&limit), events: sender };
         std::thread::Builder::new().name(name.to_owned()).spawn(move || worker.run(connect))?;
         Ok(Self { shared, limit, events, ended: false })
     }
 
-    fn queue(&self, bytes: Vec<u8>, urgent: bool) -> Result<(), RingError> {
+    /// Like [`Ring::propose`], but an urgent message passes those of this member that are not sent yet.
+    pub(crate) fn queue(&self, bytes: Vec<u8>, urgent: bool) -> Result<(), RingError> {
         let limit = self.limit.load(Ordering::Relaxed);
         if bytes.len() > limit {
             return Err(RingError::TooLarge { size: bytes.len(), limit });
@@ -76,9 +70,9 @@ impl Ring {
 
     /// Does not wait for the thread, which may be inside a call to a frozen corosync.
     fn stop(&mut self) {
-        self.shared.stop();
-        // The thread may be waiting for room.
+        // This also ends a wait of the thread for room.
         self.events.close();
+        self.shared.waker.wake();
     }
 
     /// Waits for the next event. Cancel-safe.
@@ -103,11 +97,6 @@ impl Ring {
     /// When the ring is down or the message is too large.
     pub fn propose(&self, bytes: Vec<u8>) -> Result<(), RingError> {
         self.queue(bytes, false)
-    }
-
-    /// Like [`Ring::propose`], but the message passes those of this member that are not sent yet.
-    pub(crate) fn propose_urgent(&self, bytes: Vec<u8>) -> Result<(), RingError> {
-        self.queue(bytes, true)
     }
 
     /// A function that tells whether this host is quorate at this moment. Executors call it right before they act,
@@ -161,10 +150,7 @@ impl RingWorker {
         let mut pause = RECONNECT_AFTER;
         let mut reported = None;
         loop {
-            let reason = match connect(&mut self) {
-                Ending::Left | Ending::Stopped => return,
-                Ending::Down(reason) => reason,
-            };
+            let Err(reason) = connect(&mut self) else { return };
             let was_up = self.shared.set_down(&reason);
             if was_up {
                 pause = RECONNECT_AFTER;
@@ -175,7 +161,8 @@ impl RingWorker {
                 let _ = self.events.blocking_send(RingEvent::Down { reason: reason.clone() });
                 reported = Some(reason);
             }
-            self.wake.wait(pause);
+            wait_for(&mut [PollFd::new(self.shared.waker.as_fd(), PollFlags::POLLIN)], pause);
+            self.shared.waker.clear();
             if self.shared.leaving() || self.stopping() {
                 return;
             }
@@ -184,7 +171,7 @@ impl RingWorker {
     }
 
     pub(super) fn stopping(&self) -> bool {
-        self.shared.stopping() || self.events.is_closed()
+        self.events.is_closed()
     }
 
     /// Whether the queue has room for this many events. If not, the daemon wakes the thread when it takes the next one.

@@ -77,7 +77,8 @@ impl Shell {
                 let _ = reports.send(Event::Report(What::CorosyncFile(file)));
             }
             if let Some(text) = work.read {
-                let trouble = read_again().err();
+                // Asks corosync on all hosts to read the file.
+                let trouble = run(&["corosync-cfgtool", "-R"]).err();
                 // When corosync is back, the new view asks for this again.
                 if !trouble.as_ref().is_some_and(|error| error.contains(ABSENT)) {
                     let _ = reports.send(Event::Report(What::CorosyncRead { text, trouble }));
@@ -186,14 +187,9 @@ fn check(text: &str, own_address: Option<&str>, folder: &Path) -> Result<(), Str
     result.map_err(|error| format!("corosync would not start with it: {error}"))
 }
 
-/// Asks corosync on all hosts to read the file.
-fn read_again() -> Result<(), String> {
-    run(&["corosync-cfgtool", "-R"])
-}
-
 /// Runs a program of corosync. The error is the first one that it prints.
 fn run(command: &[&str]) -> Result<(), String> {
-    let output = crate::program::run(TIMEOUT_SECONDS, command);
+    let output = belay_files::program::run(TIMEOUT_SECONDS, command);
     let output = output.map_err(|error| format!("{} cannot be run: {error}", command.join(" ")))?;
     if output.status.success() {
         return Ok(());

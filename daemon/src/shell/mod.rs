@@ -110,6 +110,7 @@ pub async fn run(settings: Settings) -> Result<()> {
     let listener = control::bind(&settings.socket)?;
     // Not the state directory, if that has a newer store.
     let store_dir = host.store.file().with_file_name("");
+    let recent = recorder::recent(&host.store);
     let store = Arc::new(StoreHandle::spawn(host.store)?);
     let ring = boot::join_ring(&settings, &host.identity, &host.config).await?;
     let may_act = Arc::new(AtomicBool::new(false));
@@ -122,8 +123,8 @@ pub async fn run(settings: Settings) -> Result<()> {
     let agent = AgentSettings::new(&settings.agent);
     let hook = (settings.hypervisor == HOOKED)
         .then(|| HookFiles::new(settings.socket.parent().unwrap_or(Path::new("/")), &settings.state_dir));
-    let mut service_settings = ServiceSettings::new(agent, &settings.hypervisor, host.identity.boot.clone());
-    service_settings.hook.clone_from(&hook);
+    let driver = belay_driver::service::Settings::new(&settings.hypervisor, host.identity.boot.clone());
+    let service_settings = ServiceSettings { agent, driver, hook: hook.clone() };
     let vms = ServiceExecutor::spawn(service_settings, report.clone(), probe.clone());
     let mark = Some(settings.state_dir.clone().into_os_string());
     let links = (settings.ring == RingKind::Corosync).then_some(corosync::links as fn(_) -> _);
@@ -135,7 +136,7 @@ pub async fn run(settings: Settings) -> Result<()> {
     let (persisted, written) = mpsc::unbounded_channel();
     let marked = persisted.clone();
     let marks = store::marker(store_dir, move || drop(marked.send(Event::MarkedIncomplete)));
-    let recorder = Recorder::new(Arc::clone(&store)).await;
+    let recorder = Recorder::new(Arc::clone(&store), recent);
     let (announce, announcements) = mpsc::unbounded_channel();
     // A daemon that was started by hand must not delay the shutdown of a developer's machine.
     if systemd::is_present() {

@@ -7,7 +7,7 @@ use rusqlite::Row;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// An entry with its events, to be written.
+/// An entry with its place in the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// Its position in the stream.
@@ -18,21 +18,8 @@ pub struct Record {
     pub hash: u64,
     /// The entry.
     pub entry: Entry,
-    /// The events that it caused, for the history.
+    /// The events that it caused, for the history. Empty in an entry that was read.
     pub events: Vec<HistoryEvent>,
-}
-
-/// An entry that was read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoredEntry {
-    /// Its position in the stream.
-    pub index: Index,
-    /// The term of the state after it.
-    pub term: Term,
-    /// The hash of the state after it.
-    pub hash: u64,
-    /// The entry.
-    pub entry: Entry,
 }
 
 /// The whole state after one entry.
@@ -55,9 +42,14 @@ pub(super) fn checksum(parts: &[&str]) -> String {
     format!("{sum:016x}")
 }
 
+/// A value cannot be written. The error shows only this cause.
+pub(super) fn unfit(cause: impl ToString) -> rusqlite::Error {
+    rusqlite::Error::ToSqlConversionFailure(cause.to_string().into())
+}
+
 /// Converts a number for a column. SQLite's integers are signed, so very large numbers are an error.
-pub(super) fn column(number: u64) -> Result<i64, String> {
-    i64::try_from(number).map_err(|_| format!("{number} does not fit a column"))
+pub(super) fn column(number: u64) -> rusqlite::Result<i64> {
+    i64::try_from(number).map_err(|_| unfit(format!("{number} does not fit a column")))
 }
 
 pub(super) fn number(column: i64) -> Result<u64, String> {
@@ -90,11 +82,10 @@ pub(super) fn service(what: &What) -> Option<&str> {
 }
 
 /// The word that an enum's value has in JSON.
-pub(super) fn word<T: Serialize>(value: &T) -> Result<String, String> {
-    match serde_json::to_value(value) {
-        Ok(serde_json::Value::String(word)) => Ok(word),
-        Ok(other) => Err(format!("{other} is not a word")),
-        Err(error) => Err(error.to_string()),
+pub(super) fn word<T: Serialize>(value: &T) -> rusqlite::Result<String> {
+    match serde_json::to_value(value).map_err(unfit)? {
+        serde_json::Value::String(word) => Ok(word),
+        other => Err(unfit(format!("{other} is not a word"))),
     }
 }
 
@@ -122,12 +113,13 @@ impl RawEntry {
         self.sum == checksum(&[&self.index.to_string(), &self.term.to_string(), &self.hash, &self.text])
     }
 
-    pub(super) fn parse(&self) -> Result<StoredEntry, String> {
-        Ok(StoredEntry {
+    pub(super) fn parse(&self) -> Result<Record, String> {
+        Ok(Record {
             index: Index(number(self.index)?),
             term: Term(number(self.term)?),
             hash: hash(&self.hash)?,
             entry: serde_json::from_str(&self.text).map_err(|error| error.to_string())?,
+            events: Vec::new(),
         })
     }
 }
