@@ -52,6 +52,19 @@ fn an_alarm_is_left_out_by_its_name_and_not_by_its_words() {
 }
 
 #[test]
+fn a_host_whose_libvirt_does_not_answer_counts_as_not_checked() {
+    let mut status = alpha();
+    set_alarms(&mut status, [AlarmKind::HypervisorSilent.alarm("it hangs").on(["node2"])]);
+    let snapshot = Rehearsal::cold(ROOMY, &BTreeSet::new()).unwrap().0.state().snapshot();
+    let world = TestCluster::new(Script { snapshot, ..Script::new(status) });
+    let found = run(world.socket(), 100, "belay doctor");
+    assert!(found.out.contains("node2: it checks nothing") && !found.out.contains("Without a problem"), "{found}");
+    let found: serde_json::Value = serde_json::from_str(&run(world.socket(), 100, "belay doctor --json").out).unwrap();
+    let alarm = found["problems"].as_array().unwrap().iter().find(|problem| problem["alarm"] == "hypervisor-silent");
+    assert_eq!(alarm.unwrap()["hosts"], serde_json::json!(["node2"]));
+}
+
+#[test]
 fn only_safe_commands_for_this_host_are_run() {
     let folder = tempfile::tempdir().unwrap();
     let make = |name: &str| format!("touch {}", folder.path().join(name).display());

@@ -1,10 +1,10 @@
 //! The clock. The logs of hosts with different times cannot be compared.
 
-use super::{Host, output};
+use super::Host;
 use belay_proto::check::{Finding, FindingKind};
 
-pub(super) fn findings(_: &Host) -> Vec<Finding> {
-    Vec::from_iter(output(&["timedatectl", "show"]).and_then(|properties| of(&properties)))
+pub(super) fn findings(host: &Host) -> Vec<Finding> {
+    Vec::from_iter(host.output(&["timedatectl", "show"]).and_then(|properties| of(&properties)))
 }
 
 fn of(properties: &str) -> Option<Finding> {

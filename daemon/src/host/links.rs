@@ -1,14 +1,14 @@
 //! Corosync's links to the other hosts. While one of two works, the cluster runs on, and does not show that the other
 //! is broken.
 
-use super::{Host, lasting, output, side_by_side};
+use super::{Host, lasting, side_by_side};
 use belay_config::corosync;
 use belay_files::{addresses_in_time, large_packets_lost};
 use belay_proto::agent::OtherHost;
 use belay_proto::check::{Finding, FindingKind};
 
 pub(super) fn broken(host: &Host) -> Vec<Finding> {
-    lasting(|| of(&host.others, &output(&["corosync-cmapctl", "-m", "stats"]).unwrap_or_default()))
+    lasting(|| of(&host.others, &host.output(&["corosync-cmapctl", "-m", "stats"]).unwrap_or_default()))
 }
 
 /// The links that lose full-sized packets. Migrations need them, and corosync too if its file does not limit their size.

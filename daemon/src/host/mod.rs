@@ -16,6 +16,7 @@ mod watchdog;
 
 use belay_proto::agent::{Answer, Fault, OtherHost};
 use belay_proto::check::{Finding, FindingKind, Found};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
@@ -49,6 +50,7 @@ const PROGRAM_SECONDS: u32 = 8;
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(6);
 
 /// What the checks know of this host.
+#[derive(Default)]
 struct Host {
     /// The other hosts that are online.
     others: Vec<OtherHost>,
@@ -56,6 +58,20 @@ struct Host {
     watchdog: bool,
     /// The libvirt agent. Belay's other helper programs are in the same folder.
     agent: PathBuf,
+    /// The programs that have not answered in time.
+    silent: Mutex<BTreeSet<&'static str>>,
+}
+
+impl Host {
+    /// What a program prints. `None` if it is missing, fails or hangs.
+    fn output(&self, command: &[&'static str]) -> Option<String> {
+        let output = belay_files::program::run(PROGRAM_SECONDS, command).ok()?;
+        // `timeout` also kills itself if the program ignores the first signal.
+        if matches!(output.status.code(), Some(124) | None) {
+            self.silent.lock().unwrap_or_else(PoisonError::into_inner).extend(command.first());
+        }
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    }
 }
 
 /// Runs the checks.
@@ -82,7 +98,7 @@ impl HostChecks {
         watchdog: bool,
         within: Duration,
     ) -> Answer {
-        let host = Arc::new(Host { others, watchdog, agent: self.agent.clone() });
+        let host = Arc::new(Host { others, watchdog, agent: self.agent.clone(), ..Host::default() });
         let (own, answer) = tokio::join!(self.findings(host, within), call);
         let of_host = |finding| Found { finding, vms: Vec::new() };
         let mut found = match answer {
@@ -118,15 +134,12 @@ impl HostChecks {
             }
         }
         let text = |subject| format!("the check of {subject} has not finished: see journalctl -u belayd, and dmesg");
-        found.extend(unfinished.into_iter().map(|subject| Finding::new(FindingKind::NotChecked, text(subject))));
+        let silent = host.silent.lock().unwrap_or_else(PoisonError::into_inner);
+        let silent = silent.iter().map(|program| format!("{program} did not answer within {PROGRAM_SECONDS} s"));
+        let texts = unfinished.into_iter().map(text).chain(silent);
+        found.extend(texts.map(|text| Finding::new(FindingKind::NotChecked, text)));
         found
     }
-}
-
-/// What a program prints. `None` if it is missing, fails or hangs.
-fn output(command: &[&str]) -> Option<String> {
-    let output = belay_files::program::run(PROGRAM_SECONDS, command).ok().filter(|output| output.status.success())?;
-    Some(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Looks again before it reports something: on a host that boots, links and the quorum device work some seconds later.

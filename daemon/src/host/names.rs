@@ -24,7 +24,7 @@ mod tests {
             migration: Vec::new(),
         };
         let others = ["192.0.2.2", "127.0.1.1", "no such host"].map(other).into();
-        let found = findings(&Host { others, watchdog: false, agent: Default::default() });
+        let found = findings(&Host { others, ..Host::default() });
         let texts: Vec<&str> = found.iter().map(|finding| finding.text.as_str()).collect();
         assert_eq!(texts.len(), 2, "{texts:?}");
         assert!(texts[0].contains("127.0.1.1 on this host, which no other host can reach"), "{texts:?}");

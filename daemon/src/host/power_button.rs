@@ -1,16 +1,16 @@
 //! The power button. Belay moves the VMs away before a host shuts down, but a host that is suspended looks dead to the
 //! others.
 
-use super::{Host, output};
+use super::Host;
 use belay_proto::check::{Finding, FindingKind};
 
 const LOGIND: [&str; 3] = ["org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager"];
 const FIX: &str = "mkdir -p /etc/systemd/logind.conf.d && printf '[Login]\\nHandlePowerKey=ignore\\n' > \
                    /etc/systemd/logind.conf.d/power-button.conf && systemctl kill --signal=HUP systemd-logind";
 
-pub(super) fn findings(_: &Host) -> Vec<Finding> {
+pub(super) fn findings(host: &Host) -> Vec<Finding> {
     let [service, object, interface] = LOGIND;
-    let property = output(&["busctl", "get-property", service, object, interface, "HandlePowerKey"]);
+    let property = host.output(&["busctl", "get-property", service, object, interface, "HandlePowerKey"]);
     Vec::from_iter(property.and_then(|property| of(&property)))
 }
 

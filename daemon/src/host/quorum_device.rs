@@ -1,11 +1,11 @@
 //! The vote of the quorum device. While both hosts run, nothing else shows that it is missing.
 
-use super::{Host, lasting, output};
+use super::{Host, lasting};
 use belay_proto::check::{Finding, FindingKind};
 
-pub(super) fn findings(_: &Host) -> Vec<Finding> {
-    let configured = || output(&["corosync-cmapctl", "-g", "quorum.device.net.host"]);
-    let look = || of(&configured()?, &output(&["corosync-quorumtool", "-s"])?);
+pub(super) fn findings(host: &Host) -> Vec<Finding> {
+    let configured = || host.output(&["corosync-cmapctl", "-g", "quorum.device.net.host"]);
+    let look = || of(&configured()?, &host.output(&["corosync-quorumtool", "-s"])?);
     lasting(|| Vec::from_iter(look()))
 }
 

@@ -33,6 +33,16 @@ async fn the_host_is_checked_although_the_agent_fails() {
 }
 
 #[tokio::test]
+async fn a_program_that_hangs_is_reported_and_one_that_is_missing_is_not() {
+    let checks = with(&[("its disk", |host| {
+        // `timeout` ends so when the time is over.
+        assert_eq!(host.output(&["sh", "-c", "exit 124"]).or(host.output(&["belay-no-such-program"])), None);
+        Vec::new()
+    })]);
+    assert_eq!(texts(&checks, Ok(Answer::HostChecked(Vec::new())), LONG).await, ["sh did not answer within 8 s"]);
+}
+
+#[tokio::test]
 async fn a_check_that_panics_is_reported_and_the_others_count() {
     let checks = with(&[("its disk", |_| panic!("a defect")), CLOCK]);
     let found = texts(&checks, Ok(Answer::HostChecked(Vec::new())), LONG).await;

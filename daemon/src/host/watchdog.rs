@@ -1,7 +1,7 @@
 //! The watchdog of a host on which the cluster relies to be reset. `belayd` logs an error when it cannot use it, but an
 //! administrator looks for it only after the first lost host.
 
-use super::{Host, output};
+use super::Host;
 use belay_files::UnfitWatchdog;
 use belay_proto::check::{Finding, FindingKind};
 use std::collections::BTreeSet;
@@ -16,13 +16,13 @@ pub(super) fn findings(host: &Host) -> Vec<Finding> {
         return Vec::new();
     }
     let device = Path::new("/dev/watchdog");
-    Vec::from_iter(of(device, Path::new("/sys"), Path::new("/proc")).or_else(|| may_be_paused(device)))
+    Vec::from_iter(of(device, Path::new("/sys"), Path::new("/proc")).or_else(|| may_be_paused(host, device)))
 }
 
 /// The clock of a virtual host's watchdog stops with the host, and the host cannot notice that.
-fn may_be_paused(device: &Path) -> Option<Finding> {
+fn may_be_paused(host: &Host, device: &Path) -> Option<Finding> {
     device.metadata().ok().filter(|file| file.file_type().is_char_device())?;
-    output(&["systemd-detect-virt", "--vm"])?;
+    host.output(&["systemd-detect-virt", "--vm"])?;
     let text = "it is a virtual machine, and its watchdog stops while it is paused, so its VMs can run twice after a pause: \
                 fence it through its hypervisor instead (see docs/watchdog.md)";
     Some(Finding::new(FindingKind::Watchdog, text.to_owned()))

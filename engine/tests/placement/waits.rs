@@ -11,7 +11,7 @@ const NO_ROOM: &str = "no host has 900 MiB free: node1 has 300, node2 has 300, n
 
 fn full_cluster() -> Cluster {
     let vms: String = ["a", "b", "c"].map(|name| format!("<vm name='{name}' memory='700'/>")).concat();
-    let cluster = Cluster::of(conf(3, "memory='1000'", &format!("{vms}<vm name='big' memory='900'/>")));
+    let cluster = Cluster::of(conf(3, "memory='1000'", &format!("{vms}<vm name='big' memory='900' priority='9'/>")));
     assert_eq!(cluster.waits("big"), NO_ROOM);
     cluster
 }

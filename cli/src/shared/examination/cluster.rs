@@ -42,7 +42,9 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
     problems.extend(without_a_host(&state, &results.unprotected));
     let found: Vec<Problem> = results.findings.iter().map(|report| of_report(report, &status)).collect();
     problems.extend(alarms(&status));
-    let is_complete = status.quorate && silent.is_none() && results.waiting_for.is_empty();
+    let without_libvirt = status.all_alarms().into_iter().filter(|alarm| alarm.is(AlarmKind::HypervisorSilent));
+    let unchecked: Vec<String> = without_libvirt.flat_map(|alarm| alarm.hosts).collect();
+    let is_complete = status.quorate && silent.is_none() && results.waiting_for.is_empty() && unchecked.is_empty();
     let mut fine = if is_complete { fine(&found) } else { Vec::new() };
     let has_keys = |member: &MemberStatus| state.corosync_file(member.id).is_some_and(|file| file.migration_keys);
     let without: Vec<String> =
@@ -67,6 +69,10 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
             "{hosts} did not finish within {wait}, so older results are shown; use a longer --wait, or see there: systemctl status belayd"
         );
         problems.push(Problem::new("unfinished checks", text));
+    }
+    if !unchecked.is_empty() {
+        let text = "it checks nothing while its libvirt does not answer, so older results are shown";
+        problems.push(Problem { hosts: unchecked, ..Problem::new("unfinished checks", text) });
     }
     let host = status.members.iter().find(|member| member.local).map(|member| member.name.clone());
     let quorum = state.config().map(|config| quorum::sentences(config));
@@ -125,8 +131,10 @@ fn alarms(status: &Status) -> impl Iterator<Item = Problem> {
         AlarmKind::ManyVmsUnprotected,
     ];
     let others = status.all_alarms().into_iter().filter(move |alarm| !shown.iter().any(|kind| alarm.is(*kind)));
-    others.map(|Alarm { name, text, .. }| Problem {
+    others.map(|Alarm { name, text, hosts, services, .. }| Problem {
         alarm: (!name.is_empty()).then_some(name),
+        hosts,
+        vms: services.iter().map(|service| service.name().to_owned()).collect(),
         ..Problem::new("alarms", text)
     })
 }

@@ -76,8 +76,12 @@ pub(crate) fn list(problems: &[Problem]) -> String {
             last = subject;
         }
         let places = [hosts.join(", "), several(vms)];
-        let places: String =
-            places.iter().filter(|place| !place.is_empty()).map(|place| format!("{place}: ")).collect();
+        // The text of an alarm names them.
+        let places: String = places
+            .iter()
+            .filter(|place| !place.is_empty() && alarm.is_none())
+            .map(|place| format!("{place}: "))
+            .collect();
         let _ = writeln!(out, "  {places}{text}");
         if let Some(fix) = fix {
             let there = if hosts.is_empty() { "" } else { " there" };
