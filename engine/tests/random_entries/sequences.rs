@@ -41,8 +41,9 @@ impl Members {
         self.no_epoch_goes_back();
         if self.one.index().0.is_multiple_of(4) {
             call_everything(&self.one);
-            // A guard takes decisions back after the plans have run.
-            if self.one.protocol() >= Protocol::PLANS && events.iter().all(|event| event.kind != EventKind::Guard) {
+            // A guard takes decisions back after the plans have run. At the end of time, everything is due for ever.
+            let is_sane = events.iter().all(|event| event.kind != EventKind::Guard) && self.one.time().0 < u64::MAX;
+            if is_sane && self.one.protocol() >= Protocol::PLANS {
                 assert_eq!(self.one.needless_tick_decides(), None);
             }
         }
