@@ -204,7 +204,7 @@ impl AgentProcess {
                 match &event {
                     AgentEvent::Connected => supervisor.connected(),
                     AgentEvent::Disconnected { .. } => {
-                        drop(supervisor.status.send_replace(Status::Up { connection: None }))
+                        supervisor.status.send_replace(Status::Up { connection: None });
                     }
                     _ => {}
                 }
