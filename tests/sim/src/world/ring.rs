@@ -387,7 +387,11 @@ impl Sim {
                 self.duplicate_after_view(host);
                 Event::RingView { ring, members, hosts }
             }
-            Delivery::Message { from, message } => {
+            Delivery::Message { from, mut message } => {
+                // A hello is sent before the members know each other's protocols. An older build ignores its newer fields.
+                if let RingMessage::Hello(hello) = &mut message {
+                    hello.drop_newer_fields(daemon.node.identity().software.newest);
+                }
                 if message.since() <= daemon.node.identity().software.newest {
                     Event::RingMessage { from, message }
                 } else if daemon.node.quorate() {
