@@ -52,7 +52,7 @@ pub(crate) fn jumbo_frames(cluster: &Cluster) -> Result<()> {
     on_both("timeout 1 corosync-cmapctl -s totem.knet_mtu u32 0 || true")?;
     until("clustat says that it is old", PATIENCE, || first.run("clustat").ok()?.stderr.contains("OLD").then_some(()))?;
     let status = first.must("belay status")?;
-    ensure!(status.contains("! corosync has delivered nothing"), "{status}");
+    ensure!(status.contains("[ring-silent] corosync has delivered nothing"), "{status}");
     let start = Instant::now();
     let found = first.run_within("belay doctor", PATIENCE)?.stdout;
     eprintln!("   belay doctor names the MTU after {:.2} s", start.elapsed().as_secs_f64());
