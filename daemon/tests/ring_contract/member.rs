@@ -9,7 +9,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// How long a test waits for a report. Long, because the machine may be busy.
+/// How long a test waits while no message arrives. Long, because the machine may be busy.
 const WAIT_AT_MOST: Duration = Duration::from_secs(60);
 
 /// How many reports are shown when a test waits in vain.
@@ -101,12 +101,17 @@ impl Member {
 
     /// Waits until `condition` returns a value for the reports, and returns it.
     pub(crate) fn wait<T>(&self, what: &str, condition: impl Fn(&[Timed]) -> Option<T>) -> T {
-        let deadline = Instant::now() + WAIT_AT_MOST;
+        let mut deadline = Instant::now() + WAIT_AT_MOST;
         let mut report = self.log.report.lock().expect("no panic");
+        let mut seen = report.len();
         loop {
             if let Some(found) = condition(&report) {
                 return found;
             }
+            if report[seen..].iter().any(|(_, report)| matches!(report, Report::Message { .. })) {
+                deadline = Instant::now() + WAIT_AT_MOST;
+            }
+            seen = report.len();
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 let tail: Vec<_> =
