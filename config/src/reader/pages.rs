@@ -116,18 +116,6 @@ fn manual(old: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
-    /// Compares a file with what `make` returns for its text. `make pages` rewrites it instead.
-    fn generated(path: &str, make: fn(&str) -> String) {
-        let file = belay_tidy::root().join(path);
-        let found = fs::read_to_string(&file).unwrap();
-        if std::env::var_os("BELAY_REWRITE_PAGES").is_some() {
-            return fs::write(file, make(&found)).unwrap();
-        }
-        assert!(found == make(&found), "{path} is out of date. Run: make pages");
-    }
-
     #[test]
     fn the_generated_page_of_settings_has_the_names_that_the_reader_knows() {
         belay_tidy::generated_page("docs/settings.md", &super::settings());
@@ -135,11 +123,13 @@ mod tests {
 
     #[test]
     fn the_generated_page_of_the_manual_has_the_names_that_the_reader_knows() {
-        generated("packaging/man/cluster.conf.5", |old| super::manual(old).expect("the marked section is missing"));
+        let path = "packaging/man/cluster.conf.5";
+        let old = std::fs::read_to_string(belay_tidy::root().join(path)).unwrap();
+        belay_tidy::generated_file(path, &super::manual(&old).expect("the marked section is missing"));
     }
 
     #[test]
     fn the_generated_page_of_the_schema_is_the_readers() {
-        generated("packaging/cluster.rng", |_| crate::relax_ng());
+        belay_tidy::generated_file("packaging/cluster.rng", &crate::relax_ng());
     }
 }

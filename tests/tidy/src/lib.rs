@@ -99,10 +99,18 @@ pub fn refuse(rule: &str, broken: &[String]) {
 /// # Panics
 /// With the first line that differs, and the command that rewrites the page.
 #[track_caller]
-#[allow(clippy::panic)]
 pub fn generated_page(path: &str, text: &str) {
     let source = std::panic::Location::caller().file();
-    let wanted = format!("<!-- `make pages` writes this page from {source}. Change it there. -->\n\n{text}");
+    generated_file(path, &format!("<!-- `make pages` writes this page from {source}. Change it there. -->\n\n{text}"));
+}
+
+/// Like [`generated_page`], for a file that is no Markdown and names its source itself.
+///
+/// # Panics
+/// If the file has another text.
+#[track_caller]
+#[allow(clippy::panic)]
+pub fn generated_file(path: &str, wanted: &str) {
     let file = root().join(path);
     if std::env::var_os("BELAY_REWRITE_PAGES").is_some() {
         return fs::write(&file, wanted).unwrap_or_else(|error| panic!("cannot write {path}: {error}"));
@@ -111,7 +119,7 @@ pub fn generated_page(path: &str, text: &str) {
     if found != wanted {
         let same = found.lines().zip(wanted.lines()).take_while(|(found, wanted)| found == wanted).count();
         let line = |text: &str| text.lines().nth(same).unwrap_or("(the end)").to_owned();
-        let (found, wanted) = (line(&found), line(&wanted));
+        let (found, wanted) = (line(&found), line(wanted));
         panic!("{path}:{} is out of date. Run: make pages\n  page: {found}\n  code: {wanted}", same + 1);
     }
 }
