@@ -1,6 +1,7 @@
 //! `belay help ALARM` and `belay help alarms`: the manual's sections about alarms. clap answers `belay help COMMAND`.
 
 use crate::shared::console::{Console, Failure};
+use crate::shared::markdown::without_markup;
 use belay_config::nearest;
 use belay_proto::alarm::{AlarmKind, Row};
 use belay_proto::value::visible;
@@ -75,18 +76,4 @@ fn section(row: Row, console: &Console) -> String {
         let _ = writeln!(out, "\nMore in the manual (/usr/share/doc/belay/docs):\n  {}", pages.join("\n  "));
     }
     out
-}
-
-/// Markdown as plain text, and the targets of its links.
-fn without_markup(mut markdown: &str) -> (String, Vec<&str>) {
-    let (mut text, mut pages) = (String::new(), Vec::new());
-    while let Some((before, link)) = markdown.split_once('[')
-        && let Some((words, rest)) = link.split_once("](")
-        && let Some((page, rest)) = rest.split_once(')')
-    {
-        text.extend([before, words]);
-        pages.push(page);
-        markdown = rest;
-    }
-    ((text + markdown).replace("**", ""), pages)
 }

@@ -1,5 +1,6 @@
 //! Completes `SETTING=VALUE` from the attributes of `cluster.conf`: their names, and the values of switches and enumerations.
 
+use crate::shared::markdown::without_markup;
 use belay_config::{Attribute, attributes};
 use clap::{Arg, Command};
 use clap_complete::{ArgValueCompleter, CompletionCandidate};
@@ -48,12 +49,7 @@ fn completed(arg: Arg, element: &'static str) -> Arg {
 
 fn setting(row: &Attribute) -> CompletionCandidate {
     let sentence = row.help.trim().split(". ").next().unwrap_or_default().trim_end_matches('.');
-    // A link has its target in parentheses, after its text in brackets.
-    let words = sentence.split("](").enumerate().map(|(at, part)| match part.split_once(')') {
-        Some((_, rest)) if at > 0 => rest,
-        _ => part,
-    });
-    let hint = words.collect::<String>().replace(['`', '['], "");
+    let hint = without_markup(sentence).0.replace('`', "");
     CompletionCandidate::new(format!("{}=", row.name)).help(Some(hint.into()))
 }
 
