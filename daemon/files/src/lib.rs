@@ -1,4 +1,5 @@
-//! Opens files safely that other users of the host may have created or can change, and replaces files in one step.
+//! The calls to the system that the daemon, agents and commands share. It opens files safely that other users of the host may
+//! have created or can change, replaces files in one step, and limits the time of programs and name servers.
 //!
 //! `belayd` runs as root and reads files from folders that the administrator names. A FIFO there would block it, a
 //! device might react when it is opened, and a file that another user can change would give that user the rights of
@@ -9,6 +10,7 @@ pub mod migration_keys;
 mod packets;
 pub mod program;
 mod replace;
+mod threads;
 mod waker;
 mod watchdog;
 
@@ -25,6 +27,7 @@ use std::path::{Component, Path, PathBuf};
 pub use address::{addresses, addresses_in_time, is_own, reachable, reachable_in_time};
 pub use packets::large_packets_lost;
 pub use replace::{keep, move_away, replace_text};
+pub use threads::side_by_side;
 pub use waker::Waker;
 pub use watchdog::UnfitWatchdog;
 

@@ -1,8 +1,9 @@
 //! Corosync's links to the other hosts. While one of two works, the cluster runs on, and does not show that the other
 //! is broken.
 
-use super::{Host, lasting, side_by_side};
+use super::{Host, lasting};
 use belay_config::corosync;
+use belay_files::side_by_side;
 use belay_files::{addresses_in_time, large_packets_lost};
 use belay_proto::agent::OtherHost;
 use belay_proto::check::{Finding, FindingKind};

@@ -1,4 +1,4 @@
-//! What is wrong with this host, and between it and the others, whatever kinds of service it runs (`belay doctor`).
+//! The daemon checks this host and its connections to the others, whatever kinds of service it runs (`belay doctor`).
 //!
 //! Each check is one file and one row of [`CHECKS`]. A check may wait for a program, a file or a name server, so each has a
 //! thread and a time limit. The libvirt agent adds what it finds about libvirt.
@@ -149,12 +149,4 @@ fn lasting(check: impl Fn() -> Vec<Finding>) -> Vec<Finding> {
     }
     thread::sleep(LOOK_AGAIN_AFTER);
     check()
-}
-
-/// Runs the checks of all items at the same time.
-fn side_by_side<T: Sync>(items: &[T], check: impl Fn(&T) -> Option<Finding> + Sync) -> Vec<Finding> {
-    thread::scope(|scope| {
-        let running: Vec<_> = items.iter().map(|item| scope.spawn(|| check(item))).collect();
-        running.into_iter().filter_map(|running| running.join().ok()?).collect()
-    })
 }

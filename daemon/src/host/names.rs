@@ -1,7 +1,8 @@
 //! The name of each other host must have an address here, and not one of this host.
 
-use super::{Host, side_by_side};
+use super::Host;
 use belay_files::reachable_in_time;
+use belay_files::side_by_side;
 use belay_proto::check::{Finding, FindingKind};
 
 pub(super) fn findings(host: &Host) -> Vec<Finding> {

@@ -1,9 +1,10 @@
 //! Whether the running guests can migrate. A guest keeps the CPU with which it was started, and another host may lack a feature
 //! of it.
 
-use super::{program, side_by_side};
+use super::program;
 use crate::link::Link;
 use belay_config::definition::GuestCpu;
+use belay_files::side_by_side;
 use belay_proto::agent::OtherHost;
 use belay_proto::check::{Finding, FindingKind, Found};
 use nix::sys::memfd::{MFdFlags, memfd_create};
@@ -73,7 +74,7 @@ pub(super) fn findings(cpus: &BTreeMap<GuestCpu, Vec<String>>, others: &[OtherHo
             );
             Found { finding: Finding::new(FindingKind::Migration, text), vms: (*vms).clone() }
         };
-        missing(uri, cpu).map(found).into_iter().collect()
+        missing(uri, cpu).map(found)
     })
 }
 

@@ -3,8 +3,9 @@
 //! that the other host gives itself.
 
 use super::guests::uuid_in;
-use super::{program, side_by_side};
+use super::program;
 use crate::calls::migrate::address_in;
+use belay_files::side_by_side;
 use belay_proto::agent::{MigrationTarget, OtherHost};
 use belay_proto::check::{Finding, FindingKind};
 use std::io::ErrorKind;
@@ -25,7 +26,7 @@ const NEW_UUID: &str = "d=$(systemctl is-active --quiet virtqemud.socket && echo
 /// `own` is the UUID of this host, if it is known.
 pub(super) fn findings(own: Option<&str>, others: &[OtherHost]) -> Vec<Finding> {
     let targets: Vec<_> = others.iter().flat_map(|other| other.migration.iter().map(move |to| (other, to))).collect();
-    side_by_side(&targets, |(other, target)| problem(own, &other.name, target).into_iter().collect())
+    side_by_side(&targets, |(other, target)| problem(own, &other.name, target))
 }
 
 fn problem(own: Option<&str>, host: &str, target: &MigrationTarget) -> Option<Finding> {

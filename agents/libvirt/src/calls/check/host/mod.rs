@@ -10,11 +10,11 @@ mod migration;
 mod program;
 
 use crate::link::Link;
+use belay_files::side_by_side;
 use belay_proto::agent::OtherHost;
 use belay_proto::check::{Finding, Found};
 use guests::Here;
 use std::sync::Arc;
-use std::thread;
 
 /// All findings, and the running domains that each concerns.
 pub(super) fn findings(link: &Arc<Link>, others: &[OtherHost]) -> Vec<Found> {
@@ -28,13 +28,4 @@ pub(super) fn findings(link: &Arc<Link>, others: &[OtherHost]) -> Vec<Found> {
         &|| guests::findings(&here.cpus, others),
     ];
     side_by_side(&checks, |check| check())
-}
-
-/// Runs the checks of all items at the same time.
-fn side_by_side<T: Sync, R: Send>(items: &[T], check: impl Fn(&T) -> Vec<R> + Sync) -> Vec<R> {
-    let check = &check;
-    thread::scope(|scope| {
-        let running: Vec<_> = items.iter().map(|item| scope.spawn(move || check(item))).collect();
-        running.into_iter().flat_map(|running| running.join().unwrap_or_default()).collect()
-    })
 }
