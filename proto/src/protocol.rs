@@ -29,11 +29,14 @@ impl Protocol {
     pub const TRUST: Self = Self(8);
     /// The plans repeat until none decides more, and a waiting service's record has the hindrance as data.
     pub const PLANS: Self = Self(9);
+
+    /// In a long queue, a service keeps the host that it waits for.
+    pub const SCALE: Self = Self(10);
     /// The newest one of the last release.
     pub const RELEASED: Self = Self::FIRST;
     /// Only builds for tests know it.
     #[cfg(feature = "next-protocol")]
-    pub const NEXT: Self = Self(10);
+    pub const NEXT: Self = Self(11);
 }
 
 impl fmt::Display for Protocol {
@@ -61,7 +64,7 @@ impl Software {
         #[cfg(feature = "next-protocol")]
         let (version, newest) = (version + "+next", Protocol::NEXT);
         #[cfg(not(feature = "next-protocol"))]
-        let newest = Protocol::PLANS;
+        let newest = Protocol::SCALE;
         Self { version, oldest: Protocol::FIRST, newest }
     }
 
