@@ -230,6 +230,7 @@ mod switch {
 
     thread_local! {
         static PRESENT: Cell<Option<Mutant>> = const { Cell::new(None) };
+        static ALWAYS_LONG: Cell<bool> = const { Cell::new(false) };
         static UNGUARDED: Cell<bool> = const { Cell::new(false) };
     }
 
@@ -254,10 +255,28 @@ mod switch {
     pub fn unguarded() -> bool {
         UNGUARDED.get()
     }
+
+    /// Makes every queue count as long for this thread (`plan::scope`), so that small clusters use the rules for large ones.
+    pub fn make_queues_long(on: bool) {
+        ALWAYS_LONG.set(on);
+    }
+
+    /// Whether every queue counts as long.
+    #[must_use]
+    pub fn queues_are_long() -> bool {
+        ALWAYS_LONG.get()
+    }
 }
 
 #[cfg(feature = "mutants")]
-pub use switch::{is, set, unguard, unguarded};
+pub use switch::{is, make_queues_long, queues_are_long, set, unguard, unguarded};
+
+/// Whether every queue counts as long. Without the feature `mutants`, its length decides.
+#[cfg(not(feature = "mutants"))]
+#[must_use]
+pub const fn queues_are_long() -> bool {
+    false
+}
 
 /// Whether the guards are off. Without the feature `mutants` they never are.
 #[cfg(not(feature = "mutants"))]

@@ -87,7 +87,7 @@ macro_rules! as_text {
 
         impl From<$name> for String {
             fn from(id: $name) -> Self {
-                id.0
+                id.as_str().to_owned()
             }
         }
 

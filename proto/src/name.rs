@@ -9,11 +9,12 @@ use crate::text::is_printable;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 /// A service's full name, `type:name` (`vm:web1`). A bare name means `service:name`, as in rgmanager.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct ServiceName(String);
+#[serde(try_from = "String")]
+pub struct ServiceName(Arc<str>);
 
 impl ServiceName {
     /// The longest name in bytes. libvirt cannot write the files of a VM with a longer one.
@@ -65,7 +66,7 @@ impl ServiceName {
     pub fn shown(&self) -> String {
         let is_known =
             self.since() == Protocol::FIRST && !self.0.match_indices('%').any(|(at, _)| escapes(&self.0[at..]));
-        if is_known { self.0.clone() } else { self.plain() }
+        if is_known { self.0.to_string() } else { self.plain() }
     }
 
     /// The whole name for lists in `cluster.conf` and for shells: `vm:Home%20Assistant`.
@@ -131,7 +132,7 @@ impl FromStr for ServiceName {
         if full.len() > Self::MAX_BYTES {
             return Err(IdError::ServiceNameTooLong(full));
         }
-        Ok(Self(full))
+        Ok(Self(full.into()))
     }
 }
 

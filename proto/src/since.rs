@@ -177,6 +177,16 @@ macro_rules! with_items {
 
 with_items!(Option<T>, Result<T, String>, Vec<T>, VecDeque<T>);
 
+impl<T: Since> Since for Box<T> {
+    fn since(&self) -> Protocol {
+        T::since(self)
+    }
+
+    fn drop_newer_fields(&mut self, protocol: Protocol) {
+        T::drop_newer_fields(self, protocol);
+    }
+}
+
 impl<K: Since, V: Since> Since for BTreeMap<K, V> {
     fn since(&self) -> Protocol {
         newest(self.iter().map(|(key, value)| key.since().max(value.since())))

@@ -1,7 +1,7 @@
 //! Tells libvirt's hook which VMs Belay protects, and on which host each may start without Belay.
 
 use crate::hook::{HookError, HookFiles};
-use belay_engine::work::Assigned;
+use belay_engine::work::{Assigned, ServiceList};
 use belay_proto::hook::TEST;
 use belay_proto::text::{clean, word};
 use belay_proto::{NodeId, ServiceName, ServiceState};
@@ -16,7 +16,7 @@ pub(super) const HOOKED: &str = "qemu:///system";
 
 pub(super) struct Places {
     files: HookFiles,
-    told: Option<BTreeMap<ServiceName, (ServiceState, Option<NodeId>)>>,
+    told: Option<ServiceList>,
     /// What could not be written, and is tried again: whether the VM may start here, and why not.
     unwritten: BTreeMap<String, (bool, String)>,
     has_failed: bool,
@@ -43,22 +43,18 @@ impl Places {
 
     /// Writes what changed. Only a quorate cluster can say that a VM is not protected any more, so the files of the last
     /// daemon hold until the first call.
-    pub(super) fn tell(
-        &mut self,
-        services: &BTreeMap<ServiceName, Assigned>,
-        here: NodeId,
-        name_of: impl Fn(NodeId) -> String,
-    ) {
-        let has_hook = |vm: &&Assigned| vm.agent_uri.as_deref().is_none_or(|uri| uri == HOOKED);
-        let vms = || services.values().filter(|vm| vm.service.kind() == ServiceName::VM).filter(has_hook);
-        let told = self.told.take();
-        let others = |told: &BTreeMap<ServiceName, _>| !vms().map(|vm| &vm.service).eq(told.keys());
-        let has_others = told.as_ref().is_none_or(others);
-        let mut told = told.unwrap_or_default();
-        for vm in vms() {
-            let now = (vm.state, vm.place);
-            if told.get(&vm.service) != Some(&now) {
-                told.insert(vm.service.clone(), now);
+    pub(super) fn tell(&mut self, services: &ServiceList, here: NodeId, name_of: impl Fn(NodeId) -> String) {
+        let has_hook = |vm: &&Assigned| {
+            vm.service.kind() == ServiceName::VM && vm.agent_uri.as_deref().is_none_or(|uri| uri == HOOKED)
+        };
+        let vms = || services.iter().filter(has_hook);
+        let told = self.told.replace(services.clone());
+        let mut has_others = told.as_ref().is_none_or(|told| !services.has_names_of(told));
+        let told = told.unwrap_or_default();
+        for vm in services.changed_since(&told) {
+            let said = told.get(&vm.service).filter(has_hook).map(|vm| (vm.state, vm.place));
+            has_others |= said.is_some() != has_hook(&vm);
+            if has_hook(&vm) && said != Some((vm.state, vm.place)) {
                 self.allow(vm.service.name().to_owned(), vm.place == Some(here), why(vm, here, &name_of));
             }
         }
@@ -66,14 +62,12 @@ impl Places {
             // This file makes the others count, so it comes last.
             self.allow(TEST.to_owned(), false, "It does not exist.".to_owned());
             let names: BTreeSet<String> = vms().map(|vm| vm.service.name().to_owned()).collect();
-            told.retain(|service, _| names.contains(service.name()));
             let files: BTreeSet<String> = names.iter().cloned().chain([TEST.to_owned()]).collect();
             self.unwritten.retain(|vm, _| files.contains(vm));
             self.files.protect_only(&files);
             // Fails only if the thread panicked.
             drop(self.keep.send(names));
         }
-        self.told = Some(told);
     }
 
     /// This host answers for this time, and has quorum or not.
@@ -190,7 +184,7 @@ mod tests {
     }
 
     fn tell(places: &mut Places, vms: Vec<Assigned>) {
-        let all = vms.into_iter().map(|vm| (vm.service.clone(), vm)).collect();
+        let all = vms.into_iter().collect();
         places.tell(&all, HERE, |node| format!("node{node}"));
     }
 

@@ -44,12 +44,13 @@ impl Host {
     pub fn state(&mut self, name: &str, epoch: u64, state: ServiceState, mine: bool) {
         let service = ServiceName::vm(name).unwrap();
         let assigned = Assigned::new(service, OwnershipEpoch(epoch), state, mine);
-        self.assignments.services.insert(assigned.service.clone(), assigned);
+        self.assignments.services.insert(assigned);
     }
 
     /// Replaces the executor's list of work.
     pub fn work(&mut self, work: Vec<WorkKind>) {
-        self.assignments.work = work.into_iter().map(|what| Work { decided: Index(1), what }).collect();
+        self.assignments.work =
+            work.into_iter().map(|what| Work { decided: Index(1), what }).collect::<Vec<_>>().into();
         self.executor.assign(self.assignments.clone());
     }
 

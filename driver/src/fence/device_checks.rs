@@ -10,6 +10,7 @@ use crate::Moment;
 use belay_engine::work::{DeviceOrder, DeviceTarget};
 use belay_proto::entry::{DeviceProblem, What};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The members begin one after the other, since they all ask the same devices.
@@ -23,7 +24,7 @@ const BETWEEN_TRIES: Duration = Duration::from_secs(5);
 /// The checks of one member.
 #[derive(Debug, Default)]
 pub(super) struct DeviceChecks {
-    order: Option<DeviceOrder>,
+    order: Option<Arc<DeviceOrder>>,
     left: VecDeque<DeviceTarget>,
     run: Option<RunId>,
     /// How often the first device that is left has failed in this round.
@@ -38,8 +39,8 @@ pub(super) struct DeviceChecks {
 
 impl DeviceChecks {
     /// Takes the present order; none while a host has to be fenced.
-    pub(super) fn assign(&mut self, context: &mut AttemptContext<'_>, order: Option<DeviceOrder>) {
-        let same = |order: &DeviceOrder| self.order.as_ref().is_some_and(|old| old.version == order.version);
+    pub(super) fn assign(&mut self, context: &mut AttemptContext<'_>, order: Option<Arc<DeviceOrder>>) {
+        let same = |order: &Arc<DeviceOrder>| self.order.as_ref().is_some_and(|old| old.version == order.version);
         if !order.as_ref().is_some_and(same) {
             if let Some(run) = self.run.take() {
                 context.stop(run);

@@ -35,6 +35,7 @@ use belay_proto::NodeId;
 use belay_proto::entry::What;
 use belay_proto::history::Severity;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often to retry an agent while there is no quorum.
@@ -98,7 +99,7 @@ pub enum FenceEvent {
     /// The complete new list of work on victims.
     Wanted(Wanted),
     /// The fence devices to check; none while a host has to be fenced.
-    Devices(Option<DeviceOrder>),
+    Devices(Option<Arc<DeviceOrder>>),
     /// An agent's run ended. The shell reports this once per run.
     Ended {
         /// The run's id.

@@ -152,7 +152,7 @@ fn device_order(agents: &[&str], reported: Option<Vec<DeviceProblem>>) -> FenceE
         fence_device: FenceDevice { name: (*agent).to_owned(), agent: (*agent).to_owned(), arguments: Vec::new() },
     };
     let targets = (2..).zip(agents).map(target).collect();
-    FenceEvent::Devices(Some(DeviceOrder { version: 1, place: 0, targets, reported }))
+    FenceEvent::Devices(Some(DeviceOrder { version: 1, place: 0, targets, reported }.into()))
 }
 
 #[test]

@@ -46,9 +46,9 @@ impl BelongingsReports {
     pub(super) fn assign(&mut self, assignments: Arc<Assignments>) {
         let before = std::mem::replace(&mut self.assignments, assignments);
         self.leaving.retain(|name| self.assignments.services.get(name).is_some_and(migrates));
-        for (name, assigned) in &self.assignments.services {
-            if assigned.belongings.is_none() || name.kind() != self.kind || before.services.get(name) == Some(assigned)
-            {
+        for assigned in self.assignments.services.changed_since(&before.services) {
+            let name = &assigned.service;
+            if assigned.belongings.is_none() || name.kind() != self.kind {
                 continue;
             }
             self.due.insert(name.clone());
@@ -97,8 +97,9 @@ impl BelongingsReports {
     pub(super) fn regular_check(&mut self) {
         let services = &self.assignments.services;
         self.refused.retain(|name, _| services.get(name).is_some_and(lacks_moments));
-        self.lacking
-            .extend(services.iter().filter(|(_, assigned)| lacks_moments(assigned)).map(|(name, _)| name.clone()));
+        self.lacking.extend(
+            services.iter().filter(|assigned| lacks_moments(assigned)).map(|assigned| assigned.service.clone()),
+        );
     }
 
     /// The next VM whose snapshots and checkpoints libvirt has to learn. There is one call at a time.
@@ -176,7 +177,7 @@ mod tests {
     fn assignments(epoch: u64, belongings: Option<AssignedBelongings>) -> Arc<Assignments> {
         let assigned =
             Assigned { belongings, ..Assigned::new(web1(), OwnershipEpoch(epoch), ServiceState::Started, true) };
-        Arc::new(Assignments { services: BTreeMap::from([(web1(), assigned)]), ..Assignments::default() })
+        Arc::new(Assignments { services: [assigned].into_iter().collect(), ..Assignments::default() })
     }
 
     fn has(carried: &[(Part, Carried)], has_moments: bool) -> Option<AssignedBelongings> {

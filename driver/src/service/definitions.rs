@@ -19,7 +19,6 @@ use belay_proto::disks::KnownDisks;
 use belay_proto::entry::What;
 use belay_proto::{DefinitionText, ServiceName, ServiceState};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,13 +69,14 @@ impl Definitions {
     /// Takes the host's new list of services.
     pub(super) fn assign(&mut self, assignments: Arc<Assignments>) {
         let before = std::mem::replace(&mut self.assignments, assignments);
-        let kept = self.assignments.services.iter().filter(|(name, _)| name.kind() == self.kind);
-        for (name, assigned) in kept.filter(|(_, assigned)| assigned.definition.is_some()) {
+        let changed = self.assignments.services.changed_since(&before.services);
+        for assigned in changed.into_iter().filter(|assigned| is_kept(&self.kind, assigned)) {
+            let name = &assigned.service;
             let has_news = |own: &AssignedDefinition| own.define || own.found.is_some();
             let concerned = runs_here(assigned)
                 || self.defined.contains(name)
                 || assigned.definition.as_ref().is_some_and(has_news);
-            if concerned && before.services.get(name) != Some(assigned) {
+            if concerned {
                 self.due.insert(name.clone());
             }
         }
@@ -84,17 +84,19 @@ impl Definitions {
 
     /// The files of other VMs in the folders of these disks.
     pub(super) fn files_beside(&self, name: &ServiceName, disks: &KnownDisks) -> Vec<String> {
-        let files = |disks: &KnownDisks| -> Vec<String> {
-            disks.iter().filter_map(|disk| Some(disk.now.as_ref()?.strip_prefix("file ")?.to_owned())).collect()
-        };
-        let folder = |file: &str| file.rsplit_once('/').map(|(folder, _)| folder.to_owned());
-        let folders: BTreeSet<Option<String>> = files(disks).iter().map(|file| folder(file)).collect();
+        fn files(disks: &KnownDisks) -> impl Iterator<Item = &str> {
+            disks.iter().filter_map(|disk| disk.now.as_ref()?.strip_prefix("file "))
+        }
+        fn folder(file: &str) -> Option<&str> {
+            file.rsplit_once('/').map(|(folder, _)| folder)
+        }
+        let folders: BTreeSet<Option<&str>> = files(disks).map(folder).collect();
         if folders.is_empty() {
             return Vec::new();
         }
-        let others = self.assignments.services.iter().filter(|(other, _)| *other != name);
-        let others = others.filter_map(|(_, assigned)| assigned.definition.as_ref()?.disks.as_ref());
-        others.flat_map(files).filter(|file| folders.contains(&folder(file))).collect()
+        let others = self.assignments.services.iter().filter(|other| other.service != *name);
+        let others = others.filter_map(|assigned| assigned.definition.as_ref()?.disks.as_ref());
+        others.flat_map(files).filter(|file| folders.contains(&folder(file))).map(str::to_owned).collect()
     }
 
     /// A VM starts with this definition from a file.
@@ -111,8 +113,8 @@ impl Definitions {
 
     /// The agent may have missed events.
     pub(super) fn look_at_all(&mut self) {
-        let here = self.assignments.services.iter().filter(|(_, assigned)| runs_here(assigned));
-        self.due.extend(here.map(|(name, _)| name.clone()));
+        let here = self.assignments.services.iter().filter(|assigned| runs_here(assigned));
+        self.due.extend(here.map(|assigned| assigned.service.clone()));
     }
 
     /// Returns whether the regular check is due.
@@ -122,10 +124,10 @@ impl Definitions {
         }
         self.next_check = now + self.check_every;
         self.due.append(&mut self.failed);
-        let after = self.checked.take().map_or(Bound::Unbounded, Bound::Excluded);
-        let rest = self.assignments.services.range((after, Bound::Unbounded));
-        let kept = rest.filter(|(name, assigned)| name.kind() == self.kind && assigned.definition.is_some());
-        let next: Vec<ServiceName> = kept.take(PER_CHECK).map(|(name, _)| name.clone()).collect();
+        let last = self.checked.take();
+        let rest = self.assignments.services.iter().skip_while(|assigned| Some(&assigned.service) <= last.as_ref());
+        let kept = rest.filter(|assigned| is_kept(&self.kind, assigned));
+        let next: Vec<ServiceName> = kept.take(PER_CHECK).map(|assigned| assigned.service.clone()).collect();
         // After the last one, the next check begins with the first again.
         self.checked = next.last().filter(|_| next.len() == PER_CHECK).cloned();
         self.due.extend(next);
@@ -138,9 +140,15 @@ impl Definitions {
             return None;
         }
         let services = &self.assignments.services;
-        self.due.retain(|name| services.get(name).is_some_and(|assigned| assigned.definition.is_some()));
-        let next = self.due.iter().filter_map(|name| services.get(name)).find(|assigned| ready(assigned))?.clone();
-        self.due.remove(&next.service);
+        let next = loop {
+            let kept = |name| services.get(name).filter(|assigned| assigned.definition.is_some());
+            let name = self.due.iter().find(|name| kept(name).is_none_or(&ready))?.clone();
+            let found = kept(&name).cloned();
+            self.due.remove(&name);
+            if let Some(assigned) = found {
+                break assigned;
+            }
+        };
         self.asked = Some(next.service.clone());
         Some(next)
     }
@@ -255,6 +263,10 @@ impl Definitions {
             _ => Next::Nothing,
         }
     }
+}
+
+fn is_kept(kind: &str, assigned: &Assigned) -> bool {
+    assigned.service.kind() == kind && assigned.definition.is_some()
 }
 
 fn runs_here(assigned: &Assigned) -> bool {

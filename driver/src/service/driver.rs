@@ -27,7 +27,11 @@ pub struct ServiceDriver {
     monitor: DomainMonitor,
     definitions: Definitions,
     belongings: BelongingsReports,
+    /// The last list.
+    assignments: Arc<Assignments>,
     tasks: Vec<Task>,
+    /// The services of these tasks.
+    worked_on: Arc<BTreeSet<ServiceName>>,
     /// The requested agents by URI, and whether each takes calls.
     agents: BTreeMap<String, bool>,
     jobs: BTreeMap<ServiceName, Job>,
@@ -54,7 +58,9 @@ impl ServiceDriver {
             monitor: DomainMonitor::new(Arc::clone(&settings), now),
             definitions: Definitions::new(&settings.kind, settings.check_every, now),
             belongings: BelongingsReports::new(&settings.kind),
+            assignments: Arc::default(),
             tasks: Vec::new(),
+            worked_on: Arc::default(),
             agents: BTreeMap::new(),
             jobs: BTreeMap::new(),
             ready: VecDeque::new(),
@@ -97,21 +103,45 @@ impl ServiceDriver {
     }
 
     fn assign(&mut self, now: Moment, assignments: Assignments) {
-        let kind = self.settings.kind.as_str();
-        let tasks = assignments.work.iter().filter_map(|work| Task::of(work, &assignments.services));
-        self.tasks = tasks.filter(|task| task.id.service.kind() == kind).collect();
+        let assignments = Arc::new(assignments);
+        let before = std::mem::replace(&mut self.assignments, Arc::clone(&assignments));
+        let (list, older) = (&assignments.services, &before.services);
+        let changed = list.changed_since(older);
+        let is_worked_on = |assigned: &&Assigned| self.worked_on.contains(&assigned.service);
+        let has_same_tasks = Arc::ptr_eq(&assignments.work, &before.work) && !changed.iter().any(is_worked_on);
+        let to_wake = if has_same_tasks { Vec::new() } else { self.take_tasks() };
+        if !list.has_names_of(older) {
+            // Keep the record of finished work that is not listed. The engine hides work while an entry about its service
+            // waits to be committed, and lists it again afterwards. A second start would then overtake the report that the
+            // first one failed.
+            self.done.retain(|service, _| list.get(service).is_some() || self.worked_on.contains(service));
+        }
+        if self.settings.kind == ServiceName::VM {
+            self.checks.assign(now, assignments.check.as_ref());
+        }
+        self.definitions.assign(Arc::clone(&assignments));
+        self.belongings.assign(Arc::clone(&assignments));
+        self.monitor.assign(now, Arc::clone(&assignments), Arc::clone(&self.worked_on));
+        for service in to_wake {
+            self.wake_job(now, &service, WakeCause::StatusChanged);
+        }
+        if !has_same_tasks {
+            self.start_jobs();
+        }
+    }
+
+    /// Takes the work of the last list, and returns the services whose jobs have another status now.
+    fn take_tasks(&mut self) -> Vec<ServiceName> {
+        let Assignments { work, services, .. } = &*self.assignments;
+        let tasks = work.iter().filter_map(|work| Task::of(work, services));
+        self.tasks = tasks.filter(|task| task.id.service.kind() == self.settings.kind).collect();
         let listed: BTreeSet<&WorkId> = self.tasks.iter().map(|task| &task.id).collect();
-        let worked_on: BTreeSet<ServiceName> = self.tasks.iter().map(|task| task.id.service.clone()).collect();
-        // Keep the record of finished work that is not listed. The engine hides work while an entry about its service
-        // waits to be committed, and lists it again afterwards. A second start would then overtake the report that the
-        // first one failed.
-        let known = |service: &ServiceName| assignments.services.contains_key(service) || worked_on.contains(service);
-        self.done.retain(|service, _| known(service));
+        self.worked_on = Arc::new(self.tasks.iter().map(|task| task.id.service.clone()).collect());
         let mut changed = Vec::new();
         for (service, job) in &mut self.jobs {
             let status = if listed.contains(job.id()) {
                 WorkStatus::Listed
-            } else if worked_on.contains(service) {
+            } else if self.worked_on.contains(service) {
                 WorkStatus::Superseded
             } else {
                 WorkStatus::Unlisted
@@ -120,17 +150,7 @@ impl ServiceDriver {
                 changed.push(service.clone());
             }
         }
-        if kind == ServiceName::VM {
-            self.checks.assign(now, assignments.check.as_ref());
-        }
-        let assignments = Arc::new(assignments);
-        self.definitions.assign(Arc::clone(&assignments));
-        self.belongings.assign(Arc::clone(&assignments));
-        self.monitor.assign(now, assignments, worked_on);
-        for service in changed {
-            self.wake_job(now, &service, WakeCause::StatusChanged);
-        }
-        self.start_jobs();
+        changed
     }
 
     fn notice(&mut self, now: Moment, uri: &str, what: NoticeKind) {

@@ -154,6 +154,9 @@ impl Phase {
     /// It should run, and needs a host.
     pub const WAITING: Self = Self::Stopped { wanted: Wanted::Now };
 
+    /// It has a host, and waits for its turn there.
+    pub(crate) const IN_TURN: Self = Self::Stopped { wanted: Wanted::InTurn };
+
     /// The state that commands print.
     #[must_use]
     pub fn shown(&self) -> ServiceState {

@@ -36,7 +36,7 @@ impl Node {
     /// asks instead, because those builds are slow.
     #[must_use]
     pub fn inconsistency(&self) -> Option<&'static str> {
-        let current = self.assigned_for.is_some_and(|(index, _)| index == self.state.index());
-        self.state.inconsistency(self.identity.node, self.assigned.as_ref().filter(|_| current))
+        let committed = self.assigned_for.filter(|(index, _)| *index == self.state.index()).map(|(_, it)| it);
+        self.state.inconsistency(self.identity.node, self.assigned.as_ref().zip(committed))
     }
 }

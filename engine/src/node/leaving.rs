@@ -107,8 +107,8 @@ impl Node {
             }
             // When the quorum returns, the difference to the state's list ends this work.
             let mut assigned = self.assigned.clone().unwrap_or_default();
-            assigned.work.clone_from(&stops);
-            self.assigned.iter_mut().for_each(|known| known.work.clone_from(&stops));
+            assigned.work = stops.clone().into();
+            self.assigned.iter_mut().for_each(|known| known.replace_work(&assigned.work));
             self.actions.push(Action::StopAlone(assigned));
             self.shutdown.stops = stops;
         }

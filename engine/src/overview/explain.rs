@@ -111,8 +111,9 @@ impl<'a> Overview<'a> {
 
     /// The name of the rule that requires a service to run together with others.
     fn group_rule(self, name: &ServiceName) -> &'a str {
-        let mut rules = self.context.cluster().into_iter().flat_map(|config| &config.placement.affinities);
-        rules.find(|rule| makes_group(rule) && rule.vms.contains(name)).map_or("", |rule| &rule.name)
+        let mut rules =
+            self.context.cluster().into_iter().flat_map(|config| self.context.rules().required(config, name));
+        rules.find(|rule| makes_group(rule)).map_or("", |rule| &rule.name)
     }
 
     fn occupant(self, own: &ServiceName, node: NodeId, exclusive: bool) -> String {

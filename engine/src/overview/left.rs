@@ -51,6 +51,15 @@ impl Overview<'_> {
         left
     }
 
+    /// Whether a service on a host is on its way, or will be. It stops at the first one.
+    pub(crate) fn is_being_emptied(self, node: NodeId) -> bool {
+        self.services.on(node).any(|(name, record)| {
+            let mut left = Left::default();
+            self.add_left(node, name, record, &mut left);
+            !left.is_blocked()
+        })
+    }
+
     fn add_left(self, node: NodeId, name: &ServiceName, record: &ServiceRecord, left: &mut Left) {
         let place = |node: NodeId| self.context.node_name(node);
         let counts_as_started = record.phase.counts_as_started();

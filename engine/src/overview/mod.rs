@@ -9,7 +9,7 @@ mod waiting;
 
 use crate::life::Phase;
 use crate::mutant::{self, Mutant};
-use crate::placement::{Host, HostLoad, Input, Obstacle, Preference, Wanted, Weighed, best, preference};
+use crate::placement::{Host, Input, Loads, Obstacle, Preference, Wanted, Weighed, best, preference};
 use crate::state::context::Context;
 use crate::state::membership::Membership;
 use crate::state::membership::record::{NodeRecord, Standing};
@@ -66,21 +66,35 @@ impl<'a> Overview<'a> {
 
     /// All hosts and what they run. `None` without a configuration.
     pub(crate) fn placement_input(self) -> Option<Input> {
+        let placed = &self.services.index().placed;
+        let mut input = self.hosts_with(placed)?.having(placed.ties.clone());
+        self.services.leave_out_changing(&mut input);
+        Some(input)
+    }
+
+    /// The input for one service, in which all others that wait for their turn count on their hosts.
+    pub(crate) fn input_beside_queues(self, name: &ServiceName) -> Option<Input> {
+        let (booked, record) = (&self.services.index().booked, self.services.get(name)?);
+        let mut input = self.hosts_with(booked)?.having(booked.ties.around(self.context.rules(), name));
+        let policy = self.context.policy(name);
+        record.remove_from(&mut input, name, policy);
+        if let Some(host) = record.queued_on() {
+            input.remove(name, policy, size_of(policy, record), host);
+        }
+        Some(input)
+    }
+
+    fn hosts_with(self, loads: &Loads) -> Option<Input> {
         let config = self.context.config()?;
         let host = |(id, node): (NodeId, &NodeRecord)| {
             let (memory_mib, cpus) = self.capacity(id);
             let memory_limit = memory_mib.filter(|_| !config.placement.overcommit);
             let vcpu_limit = cpus.and_then(|cpus| config.placement.most_vcpus(cpus));
-            let load = HostLoad::default();
+            let load = loads.of_host(id);
             let (unavailable, in_trouble) = (unavailable(node), node.store_trouble.is_some());
             (id, Host { unavailable, load, in_trouble, memory_mib, cpus, memory_limit, vcpu_limit })
         };
-        let hosts = self.membership.iter().map(host).collect();
-        let mut input = Input::new(config.clone(), self.context.rules().clone(), hosts);
-        for (name, record, service) in self.configured_services() {
-            record.add_to(&mut input, name, service.map(|service| &service.policy));
-        }
-        Some(input)
+        Some(Input::new(config.clone(), self.context.rules().clone(), self.membership.iter().map(host).collect()))
     }
 
     /// Removes a service from the input, so that it does not stand in its own way.
@@ -201,7 +215,8 @@ impl ServiceRecord {
         self.each_host(|node| input.remove(name, policy, size, node));
     }
 
-    fn each_host(&self, mut visit: impl FnMut(NodeId)) {
+    /// The hosts where it takes room, each once.
+    pub(crate) fn each_host(&self, mut visit: impl FnMut(NodeId)) {
         let allowed = match self.phase {
             Phase::Migrating { from, .. } if mutant::is(Mutant::TargetTakesNoRoom) => [Some(from), None],
             _ => self.phase.hosts(),

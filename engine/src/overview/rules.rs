@@ -15,8 +15,7 @@ use std::collections::BTreeSet;
 impl<'a> Overview<'a> {
     /// The other services that must run on the same host as this one.
     pub(crate) fn group(self, name: &'a ServiceName) -> impl Iterator<Item = (&'a ServiceName, &'a ServiceRecord)> {
-        let rules = self.context.rules();
-        let members = rules.of_service(name).group.into_iter().flat_map(|group| rules.members(group));
+        let members = self.context.rules().group_of(name);
         members.filter(move |other| *other != name).filter_map(|other| Some((other, self.services.get(other)?)))
     }
 
@@ -65,9 +64,9 @@ impl<'a> Overview<'a> {
         let broken = |rule: &&Affinity| {
             let others = rule.vms.iter().filter(|other| *other != name);
             let mut hosts = others.filter_map(|other| self.services.get(other)?.destination());
-            rule.required && rule.vms.contains(name) && hosts.any(|other| (other == at) != rule.together)
+            hosts.any(|other| (other == at) != rule.together)
         };
-        config.placement.affinities.iter().find(broken).map(|rule| format!("rule {}", rule.name))
+        self.context.rules().required(config, name).find(broken).map(|rule| format!("rule {}", rule.name))
     }
 
     /// What a running service needs on another host, together with the services of its group that follow it there.

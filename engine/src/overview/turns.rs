@@ -12,10 +12,11 @@
 //! are waiting. Its restart does count as a turn of that host.
 
 use super::Overview;
-use crate::life::{MigrationStage, Phase, Wanted};
+use crate::life::{MigrationStage, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::context::Context;
-use belay_proto::{NodeId, Timestamp};
+use crate::state::services::Concern;
+use belay_proto::{NodeId, Protocol, Timestamp};
 use std::collections::BTreeMap;
 
 /// How many starts or migrations are under way at each host, and how many may be.
@@ -32,8 +33,8 @@ impl Turns {
         let max = overview.context.limit(|placement| placement.max_starts);
         let unlimited = mutant::is(Mutant::StartTurnsIgnored);
         let mut turns = Self { max, taken: BTreeMap::new(), unlimited };
-        for (owner, _) in starts(overview).filter(|(_, end)| *end > overview.context.time) {
-            turns.take([owner]);
+        for ((owner, _), count) in starts(overview) {
+            *turns.taken.entry(owner).or_default() += u32::try_from(count).unwrap_or(max);
         }
         turns
     }
@@ -43,12 +44,17 @@ impl Turns {
         let max = overview.context.limit(|placement| placement.max_migrations);
         let unlimited = mutant::is(Mutant::MigrationTurnsIgnored);
         let mut turns = Self { max, taken: BTreeMap::new(), unlimited };
-        for (_, record) in overview.services.under_review() {
+        for (_, record) in overview.services.with(Concern::Migrates) {
             if let Phase::Migrating { from, to, stage: MigrationStage::Moving } = record.phase {
                 turns.take([from, to]);
             }
         }
         turns
+    }
+
+    /// How many may be under way at one host.
+    pub(crate) fn max(&self) -> usize {
+        self.max as usize
     }
 
     /// Whether all these hosts have a turn left.
@@ -74,16 +80,17 @@ impl Turns {
 
     /// When the next turn ends without an outcome, if a service waits for one.
     pub(crate) fn next_start_ends(overview: Overview<'_>) -> Option<Timestamp> {
-        let in_turn = Phase::Stopped { wanted: Wanted::InTurn };
-        let waits = overview.services.under_review().any(|(_, record)| record.phase == in_turn && !record.frozen);
-        starts(overview).map(|(_, end)| end).filter(|end| waits && *end > overview.context.time).min()
+        let services = overview.services;
+        // Before protocol 10, records do not say for which host they wait.
+        let waits = match overview.context.follows(Protocol::SCALE) {
+            true => services.index().queues.first(..).is_some(),
+            false => services.with(Concern::NeedsHost).any(|(_, record)| record.phase == Phase::IN_TURN),
+        };
+        waits.then(|| starts(overview).map(|((_, end), _)| end).min())?
     }
 }
 
-/// The hosts that start services, each with the moment at which the start gives up its turn at the latest.
-fn starts(overview: Overview<'_>) -> impl Iterator<Item = (NodeId, Timestamp)> {
-    overview.services.under_review().filter_map(move |(name, record)| {
-        let Phase::Starting { owner } = record.phase else { return None };
-        Some((owner, record.transition? + overview.context.policy(name)?.start_timeout))
-    })
+/// The starts that have a turn: their host, when they give it up at the latest, and their number.
+fn starts(overview: Overview<'_>) -> impl Iterator<Item = ((NodeId, Timestamp), usize)> {
+    overview.services.index().starts.keys(..).filter(move |((_, end), _)| *end > overview.context.time)
 }

@@ -8,6 +8,7 @@ use super::Overview;
 use crate::life::Phase;
 use crate::mutant::{self, Mutant};
 use crate::state::membership::record::{NodeRecord, Standing};
+use crate::state::services::Concern;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::{Hindrance, NEW_HOST_TIMEOUT, Wait};
 use belay_config::model::Policy;
@@ -145,11 +146,14 @@ impl Overview<'_> {
 
     /// When the next wait for a hypervisor ends.
     pub(crate) fn hypervisor_wait_ends(self) -> Option<Timestamp> {
-        let mut pending = self.services.under_review().filter(|(_, record)| record.needs_host()).peekable();
-        pending.peek()?;
+        if self.services.count(Concern::NeedsHost) == 0 {
+            return None;
+        }
         let joins = self.membership.iter().filter_map(|(id, _)| self.awaited_until(id, JOINING_HOST_TIMEOUT));
         let unseen = self.membership.iter().filter_map(|(_, node)| unseen_until(node));
-        let preferred = pending.filter_map(|(_, r)| self.awaited_until(r.search.prefer?, PREFERRED_HOST_TIMEOUT));
+        let preferred = self.membership.iter().filter_map(|(id, _)| {
+            self.awaited_until(id, PREFERRED_HOST_TIMEOUT).filter(|_| self.services.count(Concern::Prefers(id)) > 0)
+        });
         preferred.chain(joins).chain(unseen.filter(|until| *until > self.context.time)).min()
     }
 

@@ -117,7 +117,7 @@ impl Input {
                 host.in_trouble,
                 Reverse(self.preference(wanted.policy, *node, wanted.owner)),
                 self.broken_preferences(wanted.name, *node),
-                host.in_use(),
+                host.in_use(self.guess),
                 host.load.services,
             );
             Weighed { node: *node, obstacle, rank }

@@ -4,6 +4,7 @@
 //! without sizes keep working.
 
 use super::choice::Obstacle;
+use super::loads::{Tie, Ties};
 use super::rules::Rules;
 use belay_config::Validated;
 use belay_config::model::Policy;
@@ -20,10 +21,9 @@ pub struct Input {
     pub(super) config: Arc<Validated>,
     pub(super) rules: Arc<Rules>,
     pub(super) hosts: BTreeMap<NodeId, Host>,
-    /// For each rule, how many of its services run on each host.
-    of_rules: Vec<BTreeMap<NodeId, u32>>,
-    /// For each group, how many of its services run on each host.
-    of_groups: Vec<BTreeMap<NodeId, u32>>,
+    ties: Ties,
+    /// The size with which services of unknown size count when hosts are ranked. Limits never use it.
+    pub(super) guess: Size,
 }
 
 /// One host.
@@ -52,7 +52,9 @@ pub struct HostLoad {
     pub services: u32,
     /// The number of exclusive services.
     pub exclusive: u32,
-    /// Their memory in MiB.
+    /// The number of services of unknown size.
+    pub without_size: u32,
+    /// The memory of all services in MiB.
     pub memory_mib: u64,
     /// Their virtual CPUs.
     pub vcpus: u64,
@@ -61,10 +63,14 @@ pub struct HostLoad {
 impl Host {
     /// How much of the host its services take, in thousandths: the larger share of memory and CPU. Several virtual CPUs
     /// usually share a CPU.
-    pub(super) fn in_use(&self) -> u64 {
+    pub(super) fn in_use(&self, guess: Size) -> u64 {
+        let with_guess =
+            |known: u64, each: u64| known.saturating_add(each.saturating_mul(self.load.without_size.into()));
+        let (memory, vcpus) =
+            (with_guess(self.load.memory_mib, guess.memory_mib), with_guess(self.load.vcpus, guess.vcpus.into()));
         let share = |part: u64, whole: u64| part.saturating_mul(1000).checked_div(whole).unwrap_or(0);
-        let memory = self.memory_mib.map_or(0, |whole| share(self.load.memory_mib, whole));
-        let cpus = self.cpus.map_or(0, |cpus| share(self.load.vcpus, u64::from(cpus) * USUAL_VCPUS_A_CPU));
+        let memory = self.memory_mib.map_or(0, |whole| share(memory, whole));
+        let cpus = self.cpus.map_or(0, |cpus| share(vcpus, u64::from(cpus) * USUAL_VCPUS_A_CPU));
         memory.max(cpus)
     }
 
@@ -106,44 +112,43 @@ impl Input {
     /// Hosts without services.
     #[must_use]
     pub fn new(config: Arc<Validated>, rules: Arc<Rules>, hosts: BTreeMap<NodeId, Host>) -> Self {
-        let (of_rules, of_groups) = rules.counts();
-        let (of_rules, of_groups) = (vec![BTreeMap::new(); of_rules], vec![BTreeMap::new(); of_groups]);
-        Self { config, rules, hosts, of_rules, of_groups }
+        Self { config, rules, hosts, ties: Ties::default(), guess: Size::default() }
+    }
+
+    /// The same for hosts whose loads are filled in.
+    pub(crate) fn having(self, ties: Ties) -> Self {
+        Self { ties, ..self }
+    }
+
+    /// Ranks hosts as if services of unknown size had this one. Otherwise a host that is used a little less than the others
+    /// would get all of them.
+    pub(crate) fn guessing(self, guess: Size) -> Self {
+        Self { guess, ..self }
     }
 
     /// Counts a service on a host.
     pub fn add(&mut self, name: &ServiceName, policy: Option<&Policy>, size: Size, node: NodeId) {
         if let Some(Host { load, .. }) = self.hosts.get_mut(&node) {
             load.services += 1;
+            load.without_size += u32::from(size == Size::default());
             load.exclusive += u32::from(policy.is_some_and(|policy| policy.exclusive.is_some()));
             load.memory_mib = load.memory_mib.saturating_add(size.memory_mib);
             load.vcpus = load.vcpus.saturating_add(size.vcpus.into());
         }
-        self.each_counter(name, |count| *count.entry(node).or_default() += 1);
+        self.ties.count(&self.rules, name, node, 1);
     }
 
     /// Removes a service from a host.
     pub fn remove(&mut self, name: &ServiceName, policy: Option<&Policy>, size: Size, node: NodeId) {
         if let Some(Host { load, .. }) = self.hosts.get_mut(&node) {
             load.services = load.services.saturating_sub(1);
+            load.without_size = load.without_size.saturating_sub((size == Size::default()).into());
             let exclusive = u32::from(policy.is_some_and(|policy| policy.exclusive.is_some()));
             load.exclusive = load.exclusive.saturating_sub(exclusive);
             load.memory_mib = load.memory_mib.saturating_sub(size.memory_mib);
             load.vcpus = load.vcpus.saturating_sub(size.vcpus.into());
         }
-        self.each_counter(name, |count| match count.get_mut(&node) {
-            Some(there) if *there > 1 => *there -= 1,
-            _ => drop(count.remove(&node)),
-        });
-    }
-
-    fn each_counter(&mut self, name: &ServiceName, mut change: impl FnMut(&mut BTreeMap<NodeId, u32>)) {
-        let its_rules = self.rules.of_service(name);
-        for rule in its_rules.rules {
-            self.of_rules.get_mut(*rule).into_iter().for_each(&mut change);
-        }
-        let group = its_rules.group.and_then(|group| self.of_groups.get_mut(group));
-        group.into_iter().for_each(&mut change);
+        self.ties.count(&self.rules, name, node, -1);
     }
 
     /// One host; an empty one if it is unknown.
@@ -154,12 +159,12 @@ impl Input {
 
     /// How many services of a rule each host runs.
     pub(super) fn of_rule(&self, rule: usize) -> impl Iterator<Item = (NodeId, u32)> {
-        self.of_rules.get(rule).into_iter().flatten().map(|(id, count)| (*id, *count))
+        self.ties.hosts(Tie::Rule(rule))
     }
 
     /// How many services of a group each host runs.
     pub(super) fn of_group(&self, group: usize) -> impl Iterator<Item = (NodeId, u32)> {
-        self.of_groups.get(group).into_iter().flatten().map(|(id, count)| (*id, *count))
+        self.ties.hosts(Tie::Group(group))
     }
 
     /// Whether any service of a group has a host.

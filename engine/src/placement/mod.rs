@@ -6,7 +6,7 @@
 //!   companions: services that must run on the same host ──────────────────────────┘
 //! ```
 //!
-//! Only `State::placement_input` builds the input. Starts, migrations, `belay simulate`, `belay check --survives` and
+//! Only `overview` builds the input. Starts, migrations, `belay simulate`, `belay check --survives` and
 //! `belay why` all use this function. Its answer is the same on every member.
 //!
 //! What must never happen here: a host gets more than it has room for, or a required rule is broken.
@@ -15,9 +15,11 @@ mod affinity;
 mod choice;
 mod domain;
 mod input;
+mod loads;
 mod rules;
 
 pub use choice::{Obstacle, Weighed, best};
 pub use domain::{Preference, Score, permits, preference};
 pub use input::{Host, HostLoad, Input, Wanted};
+pub(crate) use loads::{Demand, Loads};
 pub use rules::{Rules, makes_group};

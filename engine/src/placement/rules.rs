@@ -21,7 +21,7 @@ pub struct Rules {
     of: BTreeMap<ServiceName, Vec<usize>>,
     /// The group of each service that has one.
     group_of: BTreeMap<ServiceName, usize>,
-    /// Services that must run together. Rules that share a service make one group.
+    /// Services that must run together. Rules that share a service make one group, and leave empty ones behind.
     groups: Vec<BTreeSet<ServiceName>>,
     /// Services that are stopped when their dependency is gone.
     dependants: Vec<ServiceName>,
@@ -29,15 +29,23 @@ pub struct Rules {
     importance: BTreeMap<ServiceName, u32>,
     /// The lowest `priority` among the services that depend on each one.
     priority_of_dependants: BTreeMap<ServiceName, u32>,
-    how_many: usize,
+    /// The kinds of all services.
+    kinds: BTreeSet<String>,
+    /// The services that depend on each one.
+    dependants_of: BTreeMap<ServiceName, Vec<ServiceName>>,
+    /// The positions of each service's required rules, with those that make groups.
+    required: BTreeMap<ServiceName, Vec<usize>>,
 }
 
 impl Rules {
     /// Reads the rules of a configuration.
     pub fn of(config: &Cluster) -> Self {
         let affinities = &config.placement.affinities;
-        let mut rules = Self { how_many: affinities.len(), ..Self::default() };
+        let mut rules = Self::default();
         for (number, rule) in affinities.iter().enumerate() {
+            for name in rule.vms.iter().filter(|_| rule.required) {
+                rules.required.entry(name.clone()).or_default().push(number);
+            }
             if makes_group(rule) {
                 rules.join(&rule.vms);
                 continue;
@@ -46,16 +54,16 @@ impl Rules {
                 rules.of.entry(name.clone()).or_default().push(number);
             }
         }
-        rules.groups.retain(|group| !group.is_empty());
-        for (number, group) in rules.groups.iter().enumerate() {
-            rules.group_of.extend(group.iter().map(|name| (name.clone(), number)));
-        }
         rules.dependants = hard_dependants(config).map(|(name, _)| name.clone()).collect();
         for (name, service) in &config.services {
+            if !rules.kinds.contains(name.kind()) {
+                rules.kinds.insert(name.kind().to_owned());
+            }
             if let Some(number) = service.policy.exclusive {
                 pass_on(&mut rules.importance, config, name, number);
             }
             if let Some(dependency) = &service.policy.depend {
+                rules.dependants_of.entry(dependency.clone()).or_default().push(name.clone());
                 pass_on(&mut rules.priority_of_dependants, config, dependency, service.policy.priority);
             }
         }
@@ -65,11 +73,10 @@ impl Rules {
     /// Makes one group of these services and of all groups that contain one of them.
     fn join(&mut self, vms: &BTreeSet<ServiceName>) {
         let mut joined = vms.clone();
-        for group in &mut self.groups {
-            if !group.is_disjoint(vms) {
-                joined.append(group);
-            }
+        for number in vms.iter().filter_map(|name| self.group_of.get(name)) {
+            self.groups.get_mut(*number).into_iter().for_each(|group| joined.append(group));
         }
+        self.group_of.extend(joined.iter().map(|name| (name.clone(), self.groups.len())));
         self.groups.push(joined);
     }
 
@@ -83,9 +90,28 @@ impl Rules {
         self.groups.get(group).into_iter().flatten()
     }
 
-    /// The number of rules and the number of groups.
-    pub(crate) fn counts(&self) -> (usize, usize) {
-        (self.how_many, self.groups.len())
+    /// The group of a service, with the service itself. Empty if it has none.
+    pub(crate) fn group_of<'a>(&'a self, name: &ServiceName) -> impl Iterator<Item = &'a ServiceName> + use<'a> {
+        self.group_of.get(name).into_iter().flat_map(|group| self.members(*group))
+    }
+
+    /// The required rules of a service, in the order of the configuration.
+    pub(crate) fn required<'a>(
+        &'a self,
+        config: &'a Cluster,
+        name: &ServiceName,
+    ) -> impl Iterator<Item = &'a Affinity> + use<'a> {
+        self.required.get(name).into_iter().flatten().filter_map(|number| config.placement.affinities.get(*number))
+    }
+
+    /// The kinds of all services.
+    pub(crate) fn kinds(&self) -> impl Iterator<Item = &str> {
+        self.kinds.iter().map(String::as_str)
+    }
+
+    /// The services that name this one in `depend`.
+    pub(crate) fn dependants_of(&self, name: &ServiceName) -> &[ServiceName] {
+        self.dependants_of.get(name).map_or(&[], Vec::as_slice)
     }
 
     /// How important an exclusive service is; 1 is the highest. It counts as much as the services that depend on it.
@@ -144,8 +170,9 @@ mod tests {
         let (ab, cd, bc) = (["a", "b"], ["c", "d"], ["b", "c"]);
         for order in [[ab, cd, bc], [bc, ab, cd], [cd, bc, ab]] {
             let rules = rules(order.iter().map(|vms| rule(true, true, vms)).collect());
-            let names: Vec<&str> = rules.members(0).map(ServiceName::name).collect();
-            assert_eq!((rules.counts().1, names), (1, vec!["a", "b", "c", "d"]));
+            for name in ["a", "b", "c", "d"].map(|name| ServiceName::vm(name).unwrap()) {
+                assert_eq!(rules.group_of(&name).map(ServiceName::name).collect::<Vec<_>>(), ["a", "b", "c", "d"]);
+            }
         }
     }
 

@@ -2,16 +2,15 @@
 //! services that do not run: they say nothing about a migration after another start.
 
 use super::{Plan, never};
-use crate::life::Phase;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
-use crate::state::services::record::{Moves, ServiceRecord};
+use crate::state::services::Concern;
 use belay_proto::Code;
 
 pub(super) const PLAN: Plan = Plan { run, due: never };
 
 fn run(draft: &mut Draft<'_>) {
     let overview = draft.overview();
-    let impossible = overview.services.under_review().filter_map(|(name, record)| {
+    let impossible = overview.services.with(Concern::AskedToMove).filter_map(|(name, record)| {
         let to = record.moves.asked?;
         let refusal = if record.phase.counts_as_started() && !record.frozen {
             overview.context.refuse_while_going_down().and(overview.refuse_migration_to(name, to)).err()
@@ -23,11 +22,7 @@ fn run(draft: &mut Draft<'_>) {
     for (name, refusal) in impossible.collect::<Vec<_>>() {
         draft.decide(Decision::Service(name, ServiceOrder::DropMove(refusal)), Cause::Before);
     }
-    let is_outdated = |record: &ServiceRecord| {
-        let runs = record.phase.counts_as_started() || matches!(record.phase, Phase::Migrating { .. });
-        !runs && record.moves != Moves::default()
-    };
-    for name in draft.overview().services.names_under_review(is_outdated) {
+    for name in draft.overview().services.names_with(Concern::OldMoves) {
         draft.decide(Decision::Service(name, ServiceOrder::ForgetMoves), Cause::Before);
     }
 }

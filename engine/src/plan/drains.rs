@@ -28,11 +28,11 @@ fn due(state: &State) -> Option<Timestamp> {
 
 /// How far a drain is, unless its record says so already.
 fn judge(state: &State, node: NodeId, drain: &Drain) -> Option<DrainState> {
-    let left = state.overview().left_on(node);
-    if left.count() == 0 || mutant::is(Mutant::DrainedTooEarly) {
+    let overview = state.overview();
+    if overview.services.on(node).next().is_none() || mutant::is(Mutant::DrainedTooEarly) {
         (!drain.empty).then_some(DrainState::Empty)
-    } else if left.is_blocked() || drain.request.is_some() && drain.deadline <= state.time() {
-        Some(DrainState::Blocked(left))
+    } else if !overview.is_being_emptied(node) || drain.request.is_some() && drain.deadline <= state.time() {
+        Some(DrainState::Blocked(overview.left_on(node)))
     } else {
         drain.empty.then_some(DrainState::UnderWay)
     }

@@ -38,8 +38,12 @@ pub(super) fn make_room(
         |host: &&Weighed| host.obstacle == Some(Obstacle::NotEmpty) && input.host(host.node).load.services == 1;
     let occupied: Vec<NodeId> = weighed.iter().filter(is_alone).map(|host| host.node).collect();
     let owner = |other: &ServiceRecord| other.phase.owner().filter(|id| occupied.contains(id));
-    let occupants: Vec<Occupant<'_>> =
-        services.iter().filter_map(|(other, known)| Some((other, known, owner(known)?))).collect();
+    let mut occupants: Vec<Occupant<'_>> = occupied
+        .iter()
+        .flat_map(|id| services.on(*id))
+        .filter_map(|(other, known)| Some((other, known, owner(known)?)))
+        .collect();
+    occupants.sort_by_key(|(other, ..)| *other);
     if let Some((other, _, host)) = occupants.iter().find(|(_, known, _)| matches!(known.phase, Phase::Stopping { .. }))
     {
         return Some(Hindrance::TakesOver { service: (*other).clone(), host: *host });

@@ -9,8 +9,10 @@ use crate::overview::{Overview, Turns};
 use crate::placement::Input;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
 use crate::state::services::record::ServiceRecord;
+use crate::state::services::{Changes, Concern};
 use belay_proto::{NodeId, ServiceName};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 pub(super) const PLAN: Plan = Plan { run, due: never };
 
@@ -23,11 +25,14 @@ struct Move {
 }
 
 fn run(draft: &mut Draft<'_>) {
-    let moves = wanted(draft.overview());
-    if moves.is_empty() {
+    if draft.changes().is_some_and(|changes| !may_follow_from(draft.overview(), changes)) {
         return;
     }
     let mut turns = Turns::of_migrations(draft.overview());
+    let moves = wanted(draft.overview(), &turns);
+    if moves.is_empty() {
+        return;
+    }
     let Some(mut input) = draft.overview().placement_input() else { return };
     for Move { service, from, to, .. } in moves {
         if !turns.free([from, to]) {
@@ -43,6 +48,17 @@ fn run(draft: &mut Draft<'_>) {
     }
 }
 
+/// Whether these changes may have given a service room or a turn, or have made it ready.
+fn may_follow_from(overview: Overview<'_>, changes: &Changes) -> bool {
+    let matters = |name: &ServiceName| {
+        let moves = |record: &ServiceRecord| {
+            !record.failback_targets.is_empty() || matches!(record.phase, Phase::Migrating { .. })
+        };
+        overview.services.get(name).is_some_and(moves) || overview.group(name).next().is_some()
+    };
+    changes.frees_room || changes.services.iter().any(matters)
+}
+
 fn fits(overview: Overview<'_>, name: &ServiceName, (from, to): (NodeId, NodeId), input: &Input) -> bool {
     let Some((record, policy)) = overview.services.get(name).zip(overview.context.policy(name)) else { return false };
     let (wanted, companions) = overview.wanted_with_group(name, record, policy, from);
@@ -50,14 +66,16 @@ fn fits(overview: Overview<'_>, name: &ServiceName, (from, to): (NodeId, NodeId)
     is_still_there && input.obstacle(&wanted, to).is_none() && !input.splits(&wanted, &companions, to)
 }
 
-/// The running services with a better host, the most important first.
-fn wanted(overview: Overview<'_>) -> Vec<Move> {
-    let Overview { context, services, .. } = overview;
+/// The running services with a better host that has a turn left, the most important first.
+fn wanted(overview: Overview<'_>, turns: &Turns) -> Vec<Move> {
+    let Overview { context, membership, services } = overview;
     if context.locked || context.disarmed.is_some() || context.goes_down() {
         return Vec::new();
     }
-    let services = services.under_review().filter(|(_, record)| !record.failback_targets.is_empty());
-    let mut moves: Vec<Move> = services.flat_map(|(name, record)| of_service(overview, name, record)).collect();
+    let hosts = membership.iter().map(|(id, _)| id).filter(|id| turns.free([*id]));
+    let services: BTreeMap<_, _> = hosts.flat_map(|id| services.with(Concern::Better(id))).collect();
+    let mut moves: Vec<Move> =
+        services.into_iter().flat_map(|(name, record)| of_service(overview, name, record)).collect();
     // A stable sort keeps each service's hosts in their order.
     moves.sort_by(|one, other| (one.priority, &one.service).cmp(&(other.priority, &other.service)));
     moves

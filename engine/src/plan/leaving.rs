@@ -13,7 +13,7 @@ use crate::state::membership::record::{NodeRecord, Standing};
 use crate::state::services::record::{MoveWait, ServiceRecord};
 use belay_config::model::OnShutdown;
 use belay_proto::entry::Departure;
-use belay_proto::{NodeId, Protocol, ServiceName, Timestamp};
+use belay_proto::{NodeId, Protocol, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 pub(super) const AGAIN: Plan = Plan { run, due: never };
@@ -22,7 +22,14 @@ fn run(draft: &mut Draft<'_>) {
     let overview = draft.overview();
     let mut stops = Vec::new();
     for (host, node) in overview.membership.iter().filter(|(_, node)| node.is_emptied()) {
-        for (name, record) in overview.services.on(host) {
+        let there: Vec<_> = match draft.changes() {
+            Some(changes) => {
+                let changed = changes.services.iter().filter_map(|name| Some((name, overview.services.get(name)?)));
+                changed.filter(|(_, record)| record.phase.may_run_on(host)).collect()
+            }
+            None => overview.services.on(host).collect(),
+        };
+        for (name, record) in there {
             let why = StopReason::HostLeaves { host, comes_back: node.shuts_down() };
             let then = after_stop(overview, name, record, (host, node));
             stops.extend(then.map(|then| (name.clone(), ServiceOrder::Stop { then, why })));
@@ -35,13 +42,20 @@ fn run(draft: &mut Draft<'_>) {
 }
 
 fn due(state: &State) -> Option<Timestamp> {
-    let overview = state.overview();
-    let hosts = overview.membership.iter().filter(|(_, node)| node.shuts_down());
-    let moments = hosts.flat_map(|(id, node)| {
-        let started = overview.services.on(id).filter(|(_, record)| record.phase.counts_as_started() && !record.frozen);
-        started.map(move |(name, _)| last_moment_to_migrate(overview, name, node))
-    });
-    moments.min()
+    last_moments(state.overview()).min()
+}
+
+/// When time alone next makes this plan stop a service.
+pub(super) fn next_moment(overview: Overview<'_>) -> Option<Timestamp> {
+    last_moments(overview).filter(|moment| *moment > overview.context.time).min()
+}
+
+/// [`last_moment_to_migrate`] of the services that run on hosts that shut down.
+fn last_moments(Overview { membership, services, .. }: Overview<'_>) -> impl Iterator<Item = Timestamp> {
+    membership.iter().filter(|(_, node)| node.shuts_down()).flat_map(|(id, node)| {
+        let spans = services.index().running.keys((id, Span::ZERO)..=(id, Span(u64::MAX)));
+        spans.map(|((_, span), _)| node.since + span)
+    })
 }
 
 /// What follows after the stop, if a service must be stopped now.

@@ -3,12 +3,12 @@
 //! Each entry builds the list of wanted migrations again from the state. They begin in the order of [`MoveReason`], and
 //! within it by priority, as far as `max_migrations` allows at both ends. Migrations to better hosts (`failback.rs`) get the
 //! remaining turns. Only what an administrator asked for is stored, so a migration whose reason has gone disappears from the
-//! list.
+//! list. While many migrations wait, an entry that changes only some services looks at those and at the first in each lane.
 //!
 //! A failed migration leaves the VM where it runs, and Belay never stops a VM to move it. The next member is tried.
 //! After all have failed, the VM is reported as blocking, and tried again later.
 
-use super::Plan;
+use super::{Plan, scope};
 use crate::life::Phase;
 use crate::mutant::{self, Mutant};
 use crate::overview::{Overview, Turns};
@@ -17,6 +17,7 @@ use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
 use crate::state::membership::record::NodeRecord;
 use crate::state::services::record::{MoveWait, Search, ServiceRecord};
+use crate::state::services::{Changes, Concern};
 use belay_proto::history::EventId;
 use belay_proto::{Code, NodeId, NodeMode, ServiceName, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,11 +61,55 @@ enum NoTarget {
 }
 
 fn run(draft: &mut Draft<'_>) {
-    let wanted = wanted(draft.overview());
+    let is_long = |draft: &Draft<'_>| scope::is_long(draft.overview(), Concern::MoveWaits);
+    if let Some(changes) = draft.changes().filter(|_| is_long(draft)) {
+        let mut next = changed(draft.overview(), changes);
+        let mut seen = BTreeSet::new();
+        loop {
+            next.extend(first_in_lanes(draft.overview()));
+            next.retain(|name| seen.insert(name.clone()));
+            if next.is_empty() {
+                break;
+            }
+            review(draft, &std::mem::take(&mut next));
+        }
+        if is_long(draft) {
+            return;
+        }
+    }
+    review(draft, &all_concerned(draft.overview()));
+}
+
+/// The services that may have to move, or waited for that.
+fn all_concerned(overview @ Overview { membership, services, .. }: Overview<'_>) -> BTreeSet<ServiceName> {
+    let homes = membership.iter().filter(|(_, node)| node.takes_services()).map(|(id, _)| Concern::AwayFrom(id));
+    let concerns = draining(overview).into_keys().map(Concern::On).chain(homes);
+    let concerns = concerns.chain([Concern::AskedToMove, Concern::Misplaced, Concern::MoveWaits]);
+    concerns.flat_map(|concern| services.names_with(concern)).collect()
+}
+
+/// The services for which an entry may have changed whether or where they move.
+fn changed(Overview { context, services, .. }: Overview<'_>, changes: &Changes) -> BTreeSet<ServiceName> {
+    let groups = changes.services.iter().flat_map(|name| context.rules().group_of(name));
+    let again = services.index().move_pauses.names(..=context.time);
+    let blocked = services.with(Concern::MoveBlocked).map(|(name, _)| name).take_while(|_| changes.frees_room);
+    changes.services.iter().chain(groups).chain(again).chain(blocked).cloned().collect()
+}
+
+/// The services that would get the free turns of their hosts.
+fn first_in_lanes(overview: Overview<'_>) -> BTreeSet<ServiceName> {
+    let (turns, lanes) = (Turns::of_migrations(overview), &overview.services.index().lanes);
+    let open: BTreeSet<_> = lanes.keys(..).map(|((lane, _), _)| lane).filter(|lane| turns.free([lane.from])).collect();
+    open.into_iter().flat_map(|lane| lanes.names((lane, 0)..=(lane, u32::MAX)).take(turns.max())).cloned().collect()
+}
+
+/// Begins the migrations of these services, or notes what they wait for.
+fn review(draft: &mut Draft<'_>, names: &BTreeSet<ServiceName>) {
+    let wanted = wanted(draft.overview(), names);
     let named: BTreeSet<&ServiceName> = wanted.iter().map(|wanted| &wanted.service).collect();
-    for name in draft.overview().services.names_under_review(|record| record.moves.waits.is_some()) {
-        if !named.contains(&name) {
-            draft.decide(Decision::Service(name, ServiceOrder::MoveWaits(None)), Cause::Before);
+    for name in names.iter().filter(|name| !named.contains(name)) {
+        if draft.service(name).is_some_and(|record| record.moves.waits.is_some()) {
+            draft.decide(Decision::Service(name.clone(), ServiceOrder::MoveWaits(None)), Cause::Before);
         }
     }
     if wanted.is_empty() {
@@ -89,24 +134,25 @@ fn run(draft: &mut Draft<'_>) {
 /// When the next round of migrations begins for a service that no member could take.
 fn due(state: &State) -> Option<Timestamp> {
     let Overview { context, services, .. } = state.overview();
-    let started = services.under_review().filter(|(_, record)| record.phase.counts_as_started());
-    started.filter_map(|(_, record)| record.moves.retry_at).min().filter(|_| !context.goes_down())
+    services.index().move_pauses.first(..).filter(|_| !context.goes_down())
 }
 
-/// All wanted migrations, in order.
-fn wanted(Overview { context, membership, services }: Overview<'_>) -> Vec<WantedMove> {
+/// The hosts that should be empty, each with the event that says so.
+fn draining(Overview { membership, .. }: Overview<'_>) -> BTreeMap<NodeId, Option<EventId>> {
+    let drained =
+        membership.iter().filter(|(_, node)| node.mode != NodeMode::Active && node.in_view() || node.shuts_down());
+    drained.map(|(id, node)| (id, node.drain.as_ref().map(|drain| drain.cause).or(node.last_event))).collect()
+}
+
+/// The wanted migrations of these services, in order.
+fn wanted(overview: Overview<'_>, names: &BTreeSet<ServiceName>) -> Vec<WantedMove> {
+    let Overview { context, membership, services } = overview;
     if context.goes_down() {
         return Vec::new();
     }
-    let drained =
-        membership.iter().filter(|(_, node)| node.mode != NodeMode::Active && node.in_view() || node.shuts_down());
-    let draining: BTreeMap<NodeId, Option<EventId>> =
-        drained.map(|(id, node)| (id, node.drain.as_ref().map(|drain| drain.cause).or(node.last_event))).collect();
-    // Idle services on hosts that stay in use need no migration.
-    let concerned: BTreeMap<_, _> =
-        services.under_review().chain(draining.keys().flat_map(|id| services.on(*id))).collect();
+    let draining = draining(overview);
     let mut wanted = Vec::new();
-    for (name, record) in concerned {
+    for (name, record) in names.iter().filter_map(|name| Some((name, services.get(name)?))) {
         let Phase::Started { owner: from } = record.phase else { continue };
         if record.frozen && !mutant::is(Mutant::FrozenIsMoved) {
             continue;

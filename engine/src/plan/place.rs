@@ -2,11 +2,10 @@
 //! these plans repeat. Each round takes at least one request off a queue, so this ends.
 
 use super::{Plan, asked_moves, drains, groups, homes, moves, starts};
-use crate::life::Phase;
 use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
-use crate::state::services::record::ServiceRecord;
+use crate::state::services::Concern;
 use belay_proto::{ServiceName, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -39,14 +38,11 @@ fn due(state: &State) -> Option<Timestamp> {
 
 /// The services whose next queued request can begin.
 fn ready_queues(state: &State) -> Vec<ServiceName> {
-    state.overview().services.names_under_review(|record| state.requests().next_is_ready(record))
+    let asked = state.overview().services.with(Concern::Requests);
+    asked.filter(|(_, record)| state.requests().next_is_ready(record)).map(|(name, _)| name.clone()).collect()
 }
 
-/// Saves the plans of migrations their looks at all services that only wait for a start.
 fn anything_moves(Overview { membership, services, .. }: Overview<'_>) -> bool {
-    let moves = |record: &ServiceRecord| {
-        record.has_moves() || record.search.meets_at.is_some() || matches!(record.phase, Phase::Migrating { .. })
-    };
     membership.iter().any(|(_, node)| node.drain.is_some() || node.shuts_down())
-        || services.under_review().any(|(_, record)| moves(record))
+        || [Concern::HasMoves, Concern::Meets, Concern::Migrates].into_iter().any(|concern| services.count(concern) > 0)
 }

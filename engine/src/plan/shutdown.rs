@@ -1,16 +1,16 @@
 //! While the whole cluster goes down: stops each service before those that it depends on, and lets the hosts go after the last
 //! one.
 
-use super::Plan;
+use super::{Plan, scope};
 use crate::life::{AfterStop, Phase};
 use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, ClusterOrder, Decision, Draft, ServiceOrder, StopReason};
 use crate::state::membership::record::{NodeRecord, Standing};
+use crate::state::services::Concern;
 use crate::state::shutdown::Shutdown;
 use belay_config::model::{DependMode, OnShutdown};
 use belay_proto::{Code, ServiceName, Timestamp};
-use std::collections::BTreeMap;
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -19,10 +19,19 @@ fn run(draft: &mut Draft<'_>) {
     if !context.goes_down() {
         return;
     }
-    let going: BTreeMap<&ServiceName, Timestamp> = last_moments(overview).collect();
-    let needed = context.needed_by(going.keys().copied());
-    let due = going.iter().filter(|(name, last)| !needed.contains(*name) || **last <= context.time);
-    let stops: Vec<_> = due.filter_map(|(name, _)| Some(((*name).clone(), after_stop(overview, name)?))).collect();
+    let concerned = match draft.changes() {
+        Some(changes) => {
+            let mut names = scope::with_dependants(overview, changes, usize::MAX);
+            names.extend(context.needed_by(changes.services.iter()).into_iter().cloned());
+            Vec::from_iter(names)
+        }
+        None => overview.services.names_with(Concern::ToStop),
+    };
+    let stop = |name: ServiceName| {
+        let then = after_stop(overview, &name)?;
+        (last_moment(overview, &name)? <= context.time || !is_needed(overview, &name)).then_some((name, then))
+    };
+    let stops: Vec<_> = concerned.into_iter().filter_map(stop).collect();
     for (name, then) in stops {
         draft.decide(Decision::Service(name, ServiceOrder::Stop { then, why: StopReason::GoesDown }), Cause::Root);
     }
@@ -30,10 +39,7 @@ fn run(draft: &mut Draft<'_>) {
     let Some(shutdown) = &context.shutdown else { return };
     let is_due = match shutdown.stopped {
         Some(_) => !shutdown.requests.is_empty(),
-        None => {
-            shutdown.since + context.shutdown_timeout() <= context.time
-                || !services.iter().any(|(_, record)| record.is_to_stop())
-        }
+        None => shutdown.since + context.shutdown_timeout() <= context.time || services.count(Concern::ToStop) == 0,
     };
     if is_due {
         let (code, reason) = result(draft, shutdown);
@@ -47,21 +53,47 @@ fn due(state: &State) -> Option<Timestamp> {
         return None;
     }
     let end = context.shutdown.as_ref().map(|shutdown| shutdown.since + context.shutdown_timeout());
-    last_moments(overview).map(|(_, last)| last).chain(end).filter(|at| *at > context.time).min()
+    let next = if scope::is_long(overview, Concern::ToStop) {
+        next_moment(overview)
+    } else {
+        let moments = overview.services.with(Concern::ToStop).filter_map(|(name, _)| last_moment(overview, name));
+        moments.filter(|at| *at > context.time).min()
+    };
+    next.into_iter().chain(end.filter(|at| *at > context.time)).min()
 }
 
-/// The services on members that go down, each with the moment from which it does not wait for its dependants.
-fn last_moments(
-    Overview { context, membership, services }: Overview<'_>,
-) -> impl Iterator<Item = (&ServiceName, Timestamp)> {
+/// The next moment that can be the [`last_moment`] of a running service. It looks at no service, and may be too early.
+pub(super) fn next_moment(Overview { context, membership, services }: Overview<'_>) -> Option<Timestamp> {
+    let hosts = membership.iter().filter(|(_, node)| node.shuts_down()).map(|(_, node)| node.since);
+    let began = hosts.chain(context.shutdown.as_ref().map(|shutdown| shutdown.since));
+    let moments = began.flat_map(|began| services.index().running.keys(..).map(move |((_, span), _)| began + span));
+    moments.filter(|at| *at > context.time).min()
+}
+
+/// For a service on a member that goes down: the moment from which it does not wait for its dependants.
+fn last_moment(Overview { context, membership, services }: Overview<'_>, name: &ServiceName) -> Option<Timestamp> {
     let asked = context.shutdown.as_ref().map(|shutdown| shutdown.since);
     let host = |name: &ServiceName| membership.get(services.get(name).filter(|r| r.is_to_stop())?.phase.owner()?);
-    services.keys().filter(move |name| host(name).is_some_and(NodeRecord::in_view)).filter_map(move |name| {
-        // A service on a host that stays would be stopped after its hard dependency, which is too late for it.
-        let hosts = context.chain_from(name, |mode| mode == DependMode::Hard).filter_map(host);
-        let began = hosts.filter(|node| node.shuts_down()).map(|node| node.since).chain(asked).min()?;
-        Some((name, began + context.time_before_stop(name)))
-    })
+    host(name).filter(|node| node.in_view())?;
+    // A service on a host that stays would be stopped after its hard dependency, which is too late for it.
+    let hosts = context.chain_from(name, |mode| mode == DependMode::Hard).filter_map(host);
+    let began = hosts.filter(|node| node.shuts_down()).map(|node| node.since).chain(asked).min()?;
+    Some(began + context.time_before_stop(name))
+}
+
+/// Whether a service that goes down depends on this one, directly or through others.
+fn is_needed(overview: Overview<'_>, name: &ServiceName) -> bool {
+    let mut open = vec![overview.context.rules().dependants_of(name)];
+    while let Some(dependants) = open.pop() {
+        // Hosts stop services in the order of their names, so the last ones are the likeliest to run.
+        for other in dependants.iter().rev() {
+            if last_moment(overview, other).is_some() {
+                return true;
+            }
+            open.push(overview.context.rules().dependants_of(other));
+        }
+    }
+    false
 }
 
 /// What follows after the stop of a service; `None` while it starts, migrates or stops.

@@ -2,33 +2,59 @@
 //!
 //! A restart on the same host does not use this plan: no change since the service's first start may keep it down.
 
-use super::{Plan, exclusive};
+use super::{Plan, exclusive, long_queue, scope};
 use crate::mutant::{self, Mutant};
 use crate::overview::{Overview, Place, Turns, size_of};
-use crate::placement::Input;
+use crate::placement::{Input, Weighed};
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::{Hindrance, Wait};
-use belay_proto::{Code, NodeId, Protocol, ServiceName, Timestamp};
+use crate::state::services::{Concern, Rank};
+use belay_proto::{Code, NodeId, Protocol, ServiceName, Size, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
 fn run(draft: &mut Draft<'_>) {
-    let pending = pending(draft.overview());
+    let is_long = |draft: &Draft<'_>| scope::is_long(draft.overview(), Concern::NeedsHost);
+    if is_long(draft) && !long_queue::advance(draft) {
+        let guess = draft.overview().services.index().placed.mean_size();
+        weigh_all(draft, guess);
+    }
+    // Also if the queue has just become short.
+    if !is_long(draft) {
+        weigh_all(draft, Size::default());
+    }
+}
+
+fn due(state: &State) -> Option<Timestamp> {
+    let overview = state.overview();
+    let retry = overview.services.index().start_pauses.first(..);
+    retry.into_iter().chain(overview.hypervisor_wait_ends()).chain(Turns::next_start_ends(overview)).min()
+}
+
+/// Finds a host for each waiting service, in their order. Services of unknown size count with the `guess`.
+fn weigh_all(draft: &mut Draft<'_>, guess: Size) {
+    let overview = draft.overview();
+    let waiting = overview.services.with(Concern::NeedsHost);
+    let mut pending: Vec<_> = waiting.filter_map(|(name, _)| rank_if_due(overview, name)).collect();
     if pending.is_empty() {
         return;
     }
-    let Some(mut input) = draft.overview().placement_input() else { return };
-    let mut turns = Turns::of_starts(draft.overview());
-    for name in pending {
+    // The sort is stable, so equal ranks stay in the order of their names.
+    pending.sort_by_key(|(rank, _)| *rank);
+    let Some(mut input) = overview.placement_input().map(|input| input.guessing(guess)) else { return };
+    let mut turns = Turns::of_starts(overview);
+    for (_, name) in pending {
         if draft.service(&name).is_some_and(|record| record.search.retry_at.is_some()) {
             draft.decide(Decision::Service(name.clone(), ServiceOrder::SearchAgain), Cause::Before);
         }
         draft.overview().take_out(&mut input, &name);
-        let Some(order) = next_step(draft, &name, &input, &mut turns) else { continue };
+        let Some(record) = draft.service(&name) else { continue };
+        let (place, weighed) = place(draft.overview(), &name, record, &input);
+        let Some(order) = order(draft, &name, (place, &weighed), &input, &mut turns) else { continue };
         let promised = if let ServiceOrder::Queue { on } = order { Some(on) } else { None };
-        draft.decide(Decision::Service(name.clone(), order), Cause::Before);
+        decide(draft, &name, order);
         draft.overview().put_in(&mut input, &name);
         if let Some((on, record)) = promised.and_then(|on| Some((on, draft.service(&name)?))) {
             // A service that waits for its turn keeps its room on the host, so that later services do not take it.
@@ -38,36 +64,50 @@ fn run(draft: &mut Draft<'_>) {
     }
 }
 
-fn due(state: &State) -> Option<Timestamp> {
-    let overview = state.overview();
-    let retries = overview.services.under_review().filter_map(|(_, record)| record.retry_at());
-    retries.chain(overview.hypervisor_wait_ends()).chain(Turns::next_start_ends(overview)).min()
+/// The place of a service in the order of starts, if it needs a host now.
+pub(super) fn rank_if_due(overview: Overview<'_>, name: &ServiceName) -> Option<(Rank, ServiceName)> {
+    let (context, record) = (overview.context, overview.services.get(name)?);
+    let is_due = record.needs_host() && record.search.retry_at.is_none_or(|at| at <= context.time);
+    is_due.then(|| (Rank::of(context, name, context.policy(name)), name.clone()))
 }
 
-/// The services that need a host now. First come the exclusive ones, by importance, since they need an empty host; then the
-/// others by priority, their own or that of a service that waits for them.
-fn pending(Overview { context, services, .. }: Overview<'_>) -> Vec<ServiceName> {
-    let is_due = |record: &ServiceRecord| record.search.retry_at.is_none_or(|at| at <= context.time);
-    let mut pending = services.names_under_review(|record| record.needs_host() && is_due(record));
-    pending.sort_by_cached_key(|name| {
-        let (exclusive, own) = context.policy(name).map_or((None, 0), |policy| (policy.exclusive, policy.priority));
-        let inherited = context.rules().priority_of_dependants(name).filter(|_| context.follows(Protocol::POWER));
-        let importance = exclusive.and_then(|_| context.rules().importance(name));
-        (importance.is_none(), importance, inherited.unwrap_or(own).min(own), name.clone())
-    });
-    pending
+pub(super) fn place(
+    overview: Overview<'_>,
+    name: &ServiceName,
+    record: &ServiceRecord,
+    input: &Input,
+) -> (Place, Vec<Weighed>) {
+    let waits_for = |hindrance| (Place::Wait(Wait::new(Code::Again, hindrance)), Vec::new());
+    if overview.context.goes_down() {
+        waits_for(Hindrance::GoesDown)
+    } else if overview.context.locked && !mutant::is(Mutant::LockIgnored) {
+        waits_for(Hindrance::Locked)
+    } else {
+        overview.place(name, record, input)
+    }
 }
 
-fn next_step(draft: &mut Draft<'_>, name: &ServiceName, input: &Input, turns: &mut Turns) -> Option<ServiceOrder> {
+/// Decides, unless the service waits for its turn on that host already.
+pub(super) fn decide(draft: &mut Draft<'_>, name: &ServiceName, order: ServiceOrder) {
+    let context = draft.overview().context;
+    let queued_on = draft.service(name).filter(|record| record.by_hand_on.is_none()).and_then(ServiceRecord::queued_on);
+    // A new configuration may change the words.
+    let is_known = matches!(order, ServiceOrder::Queue { on } if queued_on == Some(on));
+    if !is_known || context.configured == context.index {
+        draft.decide(Decision::Service(name.clone(), order), Cause::Before);
+    }
+}
+
+/// What follows from the place that was found for a service.
+pub(super) fn order(
+    draft: &mut Draft<'_>,
+    name: &ServiceName,
+    (place, weighed): (Place, &[Weighed]),
+    input: &Input,
+    turns: &mut Turns,
+) -> Option<ServiceOrder> {
     let overview = draft.overview();
     let record = overview.services.get(name)?;
-    if overview.context.goes_down() {
-        return Some(ServiceOrder::Wait(Wait::new(Code::Again, Hindrance::GoesDown)));
-    }
-    if overview.context.locked && !mutant::is(Mutant::LockIgnored) {
-        return Some(ServiceOrder::Wait(Wait::new(Code::Again, Hindrance::Locked)));
-    }
-    let (place, weighed) = overview.place(name, record, input);
     Some(match place {
         Place::On(on) => match first_to_ask(overview, record, on) {
             Some(host) => ServiceOrder::AskFirst { host },
@@ -77,7 +117,7 @@ fn next_step(draft: &mut Draft<'_>, name: &ServiceName, input: &Input, turns: &m
             }
             None => ServiceOrder::Queue { on },
         },
-        Place::Wait(wait) => match exclusive::make_room(draft, name, &weighed, input) {
+        Place::Wait(wait) => match exclusive::make_room(draft, name, weighed, input) {
             Some(hindrance) => ServiceOrder::Wait(Wait::new(wait.code, hindrance)),
             None => ServiceOrder::Wait(wait),
         },

@@ -20,6 +20,7 @@ pub use survival::{Loss, Survival, survival};
 use crate::life::Phase;
 use crate::state::State;
 use crate::state::services::record::ServiceRecord;
+use crate::work::{inventory_wanted, work_of};
 use belay_config::Validated;
 use belay_proto::control::Verdict;
 use belay_proto::entry::{Entry, Request, What};
@@ -33,6 +34,7 @@ use world::World;
 const HORIZON: Span = Span::seconds(3600);
 /// The maximum number of rounds of work and outcomes per event. More would mean that the engine never settles.
 const ROUNDS: usize = 10_000;
+const ROUNDS_PER_SERVICE: usize = 8;
 
 /// An event to play.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,7 +115,7 @@ impl Rehearsal {
         let mut rehearsal = Self::new(state.online().collect(), state);
         // The state already contains the inventories of the members.
         for node in rehearsal.online.clone() {
-            if let Some(wanted) = rehearsal.state.assignments(node, Index(u64::MAX)).inventory_wanted
+            if let Some(wanted) = inventory_wanted(&rehearsal.state, node)
                 && rehearsal.state.node(node).is_some_and(|record| record.ready)
             {
                 rehearsal.inventories.insert(node, wanted);
@@ -247,7 +249,7 @@ impl Rehearsal {
     /// Continues until no work is left and nothing becomes due.
     fn play_out(&mut self) {
         let end = self.state.time() + HORIZON;
-        for _ in 0..ROUNDS {
+        for _ in 0..ROUNDS + ROUNDS_PER_SERVICE * self.state.services().count() {
             if self.work() {
                 continue;
             }
@@ -261,8 +263,8 @@ impl Rehearsal {
     fn work(&mut self) -> bool {
         let mut any = false;
         for node in self.online.clone() {
-            let assignments = self.state.assignments(node, Index(u64::MAX));
-            if let Some(wanted) = assignments.inventory_wanted
+            let list = work_of(&self.state, node, Index(u64::MAX));
+            if let Some(wanted) = inventory_wanted(&self.state, node)
                 && self.inventories.insert(node, wanted) != Some(wanted)
             {
                 any = true;
@@ -270,7 +272,7 @@ impl Rehearsal {
                     self.apply_from(node, self.state.time(), what);
                 }
             }
-            for work in &assignments.work {
+            for work in &list {
                 if let Some(what) = self.world.carry_out(node, work) {
                     any = true;
                     self.apply_from(node, self.state.time(), what);

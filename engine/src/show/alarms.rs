@@ -5,6 +5,7 @@ use crate::life::{Failure, Phase, moved_away};
 use crate::overview::Overview;
 use crate::state::context::Context;
 use crate::state::membership::LONG_MISSING;
+use crate::state::services::Concern;
 use crate::state::services::record::{ExtraCopy, MoveWait, ServiceRecord};
 use crate::state::{State, hanging_storage};
 use belay_proto::alarm::{Alarm, AlarmKind};
@@ -79,7 +80,7 @@ fn guard_alarms(overview: Overview<'_>) -> Vec<Alarm> {
 
 /// Running services that break a required rule and cannot be migrated.
 fn rule_alarms(overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
-    let misplaced = overview.services.under_review().filter(|(_, record)| record.misplaced);
+    let misplaced = overview.services.with(Concern::Misplaced).filter(|(_, record)| record.misplaced);
     misplaced.filter_map(move |(name, record)| {
         let Phase::Started { owner } = record.phase else { return None };
         let why = match &record.moves.waits {

@@ -111,12 +111,13 @@ impl State {
         let quorum = self.context.config().map_or(0, |old| old.quorum());
         self.review_fence_devices(&config);
         self.context.configure(text, config);
+        self.services.follow(&self.context);
         self.context.configured = self.context.index;
         self.context.note(event(EventKind::Config, Severity::Notice, note), None);
         nodes.iter().for_each(|node| self.membership.add(&self.context, *node));
         // The fence devices may be others now.
         nodes.iter().for_each(|node| self.membership.note_devices(*node, None));
-        self.drop_removed(&services, &nodes);
+        self.drop_removed(&nodes);
         if let Some(config) = self.context.cluster() {
             self.definitions.drop_unused(config);
             self.belongings.drop_unused(config);
@@ -168,9 +169,9 @@ impl State {
     }
 
     /// A VM that was removed from the configuration keeps running, as in the original.
-    fn drop_removed(&mut self, services: &[(ServiceName, bool)], nodes: &[NodeId]) {
-        let removed: Vec<ServiceName> =
-            self.services.keys().filter(|name| !services.iter().any(|(kept, _)| kept == *name)).cloned().collect();
+    fn drop_removed(&mut self, nodes: &[NodeId]) {
+        let is_removed = |name: &&ServiceName| self.context.policy(name).is_none();
+        let removed: Vec<ServiceName> = self.services.keys().filter(is_removed).cloned().collect();
         for name in removed {
             let Some(mut record) = self.services.remove(&name) else { continue };
             self.membership.leave_behind(&name, record.phase.hosts());

@@ -81,6 +81,11 @@ impl Context {
         self.config_text.clone_from(&other.config_text);
     }
 
+    /// A copy with nothing but the configuration and the protocol.
+    pub(super) fn only_rules(&self) -> Self {
+        Self { protocol: self.protocol, config: self.config.clone(), rules: self.rules.clone(), ..Self::default() }
+    }
+
     /// The configuration in force.
     pub(crate) fn config(&self) -> Option<&Arc<Validated>> {
         self.config.as_ref()
@@ -112,8 +117,7 @@ impl Context {
 
     /// The kinds of service that each host must report: those in the configuration, and always VMs.
     pub(crate) fn kinds(&self) -> BTreeSet<&str> {
-        let configured = self.cluster().into_iter().flat_map(|config| config.services.keys());
-        configured.map(ServiceName::kind).chain([ServiceName::VM]).collect()
+        self.rules.kinds().chain([ServiceName::VM]).collect()
     }
 
     /// A limit from the configuration, at least 1: with zero, no service would ever start or move.

@@ -129,8 +129,9 @@ impl State {
     /// Every entry can be applied. An entry that makes no sense in this state changes nothing.
     pub fn apply(&mut self, entry: &Entry) -> Vec<HistoryEvent> {
         self.chain = snapshot::extend_hash(self.chain, entry);
+        let scope = plan::scope::of(self, entry);
         self.context.open(entry.time);
-        self.services.watch.open();
+        self.services.open(&entry.what);
         let evidence = guard::Evidence::of(self, entry);
         let electorate = self.electorate_before(&entry.what);
 
@@ -197,14 +198,15 @@ impl State {
         self.review_loss(&entry.what);
 
         // What is due now, and what follows from all this.
-        plan::decide(&mut Draft::of(self));
+        plan::decide(&mut Draft::of(self, scope));
         self.guard(&evidence);
-        plan::answer(&mut Draft::of(self));
+        plan::answer(&mut Draft::of(self, scope));
         self.requests.prune(&self.context);
         while self.rounds.len() > ROUNDS_KEPT {
             self.rounds.pop_first();
         }
-        debug_assert!(self.services.sets_are_right(), "a service is in the wrong set");
+        let is_checked = self.services.is_checked_at(self.context.index);
+        debug_assert!(!is_checked || self.services.index_is_right(&self.context), "the index of services is wrong");
         let (membership, services) = (&self.membership, &self.services);
         self.context.journal.close(|event| match (event.kind, &event.service, event.node) {
             (EventKind::Service | EventKind::Observation, Some(service), _) => {
@@ -290,7 +292,13 @@ impl State {
             return;
         }
         self.membership.review_ready(&self.context);
-        let names: Vec<ServiceName> = self.services.keys().filter(|name| name.kind() == kind).cloned().collect();
+        // An inventory says nothing new about most services.
+        let mut listed = running.iter().peekable();
+        let is_news = |(name, record): &(&ServiceName, &ServiceRecord)| {
+            while listed.next_if(|other| other < name).is_some() {}
+            name.kind() == kind && !record.agrees_with_inventory(from, listed.peek() == Some(name))
+        };
+        let names: Vec<ServiceName> = self.services.iter().filter(is_news).map(|(name, _)| name.clone()).collect();
         for name in names {
             self.change(&name, |service| {
                 if running.contains(&name) { service.listed_on(from) } else { service.missing_on(from) }
@@ -327,7 +335,7 @@ impl State {
         let migrated =
             |record: &ServiceRecord| matches!(record.phase, Phase::Seeking { left, .. } if left.may_run_elsewhere());
         let sought = |record: &ServiceRecord| record.unanswered.contains(&from) && !migrated(record);
-        let sought = self.services.names_under_review(sought).into_iter().filter(|name| name.kind() == kind);
+        let sought = self.services.names_where(sought).into_iter().filter(|name| name.kind() == kind);
         for name in sought.chain(running.iter().cloned()).collect::<BTreeSet<_>>() {
             self.change(&name, |service| {
                 if running.contains(&name) { service.found_on(from) } else { service.not_found_on(from) }

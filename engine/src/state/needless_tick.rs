@@ -5,9 +5,11 @@
 
 use super::State;
 use super::decision::Draft;
+use super::services::Concern;
 use crate::plan;
+use crate::plan::scope::{self, Scope};
 use belay_proto::entry::{Entry, What};
-use belay_proto::{NodeId, Span, Timestamp};
+use belay_proto::{NodeId, ServiceName, Span, Timestamp};
 use std::fmt::Debug;
 
 /// How far to look ahead if nothing is due.
@@ -22,13 +24,38 @@ impl State {
         if let Some(what) = tick(self, &mut copy, self.time()) {
             return Some(format!("a tick at the same time decides: {what}"));
         }
-        if plan::pass(&mut Draft::of(&mut copy)) {
-            return Some("plans undo each other's decisions, or repeat one that has no effect".to_owned());
+        if let Some(what) = pass_over_all(&mut copy) {
+            return Some(what);
         }
         let last = Some(due - Span::millis(1)).filter(|last| *last > self.time())?;
         let what = tick(self, &mut copy, last)?;
         Some(format!("a tick after {}, before anything is due, decides: {what}", last.since(self.time())))
     }
+}
+
+/// What the plans decide when they look at all services, and not only at those that the entries have changed.
+fn pass_over_all(copy: &mut State) -> Option<String> {
+    let is_long = |concern| scope::is_long(copy.overview(), concern);
+    let unsettled = || "plans undo each other's decisions, or repeat one that has no effect".to_owned();
+    if !is_long(Concern::NeedsHost) && !is_long(Concern::MoveWaits) {
+        return plan::pass(&mut Draft::of(copy, Scope::All)).then(unsettled);
+    }
+    // In long queues the services keep their hosts and their places, and the numbers in their reasons may be old.
+    let mut copy = copy.clone();
+    let names: Vec<ServiceName> = copy.services.keys().cloned().collect();
+    let waits = |state: &State, name: &ServiceName| {
+        state.services.get(name).map(|record| {
+            (record.phase.clone(), record.hindrance().filter(|hindrance| !hindrance.is_about_room()).cloned())
+        })
+    };
+    let in_lanes: Vec<ServiceName> = copy.services.index().lanes.names(..).cloned().collect();
+    let before: Vec<_> = names.iter().map(|name| waits(&copy, name)).collect();
+    for name in names.iter().filter(|name| !in_lanes.contains(name)) {
+        copy.services.change(name, |_| ());
+    }
+    let is_unsettled = plan::pass(&mut Draft::of(&mut copy, Scope::Changes));
+    let missed = names.iter().zip(before).find_map(|(name, old)| difference(name, &old, &waits(&copy, name)));
+    missed.map(|what| format!("a plan has missed a change: {what}")).or_else(|| is_unsettled.then(unsettled))
 }
 
 /// Applies a `Tick` to a copy of the state, and describes the first difference.

@@ -32,6 +32,7 @@ impl State {
             self.services.mark_all_told();
         }
         self.context.protocol = known;
+        self.services.follow(&self.context);
     }
 }
 

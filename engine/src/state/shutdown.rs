@@ -10,7 +10,7 @@
 use super::State;
 use super::context::Context;
 use super::journal::event;
-use belay_config::model::DependMode;
+use belay_config::model::{DependMode, Policy};
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::{BootId, Code, Index, NodeId, RequestId};
@@ -45,7 +45,12 @@ impl Context {
 
     /// How much of that time may pass before the stop of a service begins.
     pub(crate) fn time_before_stop(&self, name: &ServiceName) -> Span {
-        let (limit, stop) = (self.shutdown_timeout(), self.policy(name).map_or(Span::ZERO, |p| p.stop_timeout));
+        self.time_before_stop_with(self.policy(name))
+    }
+
+    /// The same for a service with this policy.
+    pub(crate) fn time_before_stop_with(&self, policy: Option<&Policy>) -> Span {
+        let (limit, stop) = (self.shutdown_timeout(), policy.map_or(Span::ZERO, |policy| policy.stop_timeout));
         Span(limit.0.saturating_sub(stop.0).max(limit.0 / 2))
     }
 

@@ -94,12 +94,17 @@ impl State {
             let refusal = reading.refusal().unwrap_or_default();
             state.context.configure(&text, reading.cluster.ok_or(SnapshotError::Config(refusal))?);
         }
-        state.services.change_each(|record| {
-            record.frozen &= !mutant::is(Mutant::SnapshotForgetsFrozen);
-            if mutant::is(Mutant::SnapshotLosesRestarts) {
-                record.restarts.clear();
-            }
-        });
+        state.services.follow(&state.context);
+        let is_mutant = mutant::is(Mutant::SnapshotForgetsFrozen) || mutant::is(Mutant::SnapshotLosesRestarts);
+        state.services.change_where(
+            |_| is_mutant,
+            |record| {
+                record.frozen &= !mutant::is(Mutant::SnapshotForgetsFrozen);
+                if mutant::is(Mutant::SnapshotLosesRestarts) {
+                    record.restarts.clear();
+                }
+            },
+        );
         Ok(state)
     }
 

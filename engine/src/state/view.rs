@@ -4,6 +4,7 @@ use super::State;
 use super::fencing::proof::FencedProof;
 use super::journal::{Cause, event};
 use super::membership::record::{NodeRecord, Standing};
+use super::services::Concern;
 use super::services::record::ExtraCopy;
 use crate::life::{Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
@@ -62,9 +63,12 @@ impl State {
         // An administrator's stop lasts until the next change of membership (rgmanager.md §2). After a short failure of the
         // network, the same members meet again.
         if changed {
-            self.services.change_each(|record| {
-                record.quietly(&Event::ViewChanged);
-            });
+            self.services.change_where(
+                |record| matches!(record.phase, Phase::Stopped { .. }),
+                |record| {
+                    record.quietly(&Event::ViewChanged);
+                },
+            );
         }
         self.find_victims(!joining.is_empty() || ring_stops);
     }
@@ -101,7 +105,7 @@ impl State {
         // Only proof that the host is down could end a copy that was left alone, and an empty host needs no proof.
         let has_copy = self.ends_extra_copy(node)
             || self.context.follows(Protocol::TRUST)
-                && self.services.iter().any(|(_, record)| record.extra_copies.contains_key(&node));
+                && self.services.with(Concern::Copies).any(|(_, record)| record.extra_copies.contains_key(&node));
         let empty = said && self.services.on(node).all(|(_, record)| has_left(&record.phase)) && !has_copy;
         self.membership.depart(&mut self.context, node, host_alive, empty);
         let runs_on = self.membership.standing(node) == Some(&Standing::Left { stopped: false });
@@ -135,7 +139,7 @@ impl State {
 
     /// Whether a host has a second copy of a service, and Belay is about to end that.
     fn ends_extra_copy(&self, host: NodeId) -> bool {
-        let mut copies = self.services.under_review().filter_map(|(_, record)| record.extra_copies.get(&host));
+        let mut copies = self.services.with(Concern::Copies).filter_map(|(_, record)| record.extra_copies.get(&host));
         self.context.follows(Protocol::WIRING) && copies.any(|copy| *copy != ExtraCopy::Tolerated)
     }
 
@@ -175,8 +179,7 @@ impl State {
             return;
         }
         let starts_here = |phase: &Phase| matches!(phase, Phase::Starting { owner } if here(owner));
-        let starting = self.services.under_review().filter(|(_, record)| starts_here(&record.phase));
-        for name in starting.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        for name in self.services.names_where(|record| starts_here(&record.phase)) {
             self.change(&name, |service| {
                 service.record.suspects.extend(&absent);
                 let text = "its start waits: the other host may have started it meanwhile";
@@ -190,7 +193,7 @@ impl State {
     fn migrations_after_view(&mut self) {
         let cut_off =
             |phase: &Phase| matches!(phase, Phase::Migrating { from, .. } if !self.membership.is_present(*from));
-        let names = self.services.under_review().filter(|(_, record)| cut_off(&record.phase));
+        let names = self.services.with(Concern::Migrates).filter(|(_, record)| cut_off(&record.phase));
         for name in names.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.change(&name, |service| service.ask_both_ends());
         }
@@ -202,7 +205,7 @@ impl State {
         let over = |id: &NodeId| {
             matches!(self.membership.standing(*id), None | Some(Standing::Down(_) | Standing::Left { .. }))
         };
-        let asked = self.services.under_review();
+        let asked = self.services.with(Concern::InDoubt);
         let asked = asked.flat_map(|(name, record)| record.unanswered.iter().map(move |id| (name, *id)));
         let gone: Vec<(ServiceName, NodeId)> =
             asked.filter(|(_, id)| over(id)).map(|(name, id)| (name.clone(), id)).collect();

@@ -1,14 +1,16 @@
 //! Derives the work of one host from the state.
 
-use super::{Assigned, AssignedBelongings, AssignedDefinition, Assignments, CheckOrder, ServiceWork, Work, WorkKind};
+use super::{Assigned, Assignments, CheckOrder, ServiceList, ServiceWork, Work, WorkKind};
 use crate::life::{Phase, Task};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
 use crate::state::State;
+use crate::state::services::Concern;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_config::model::Service;
 use belay_proto::{Index, NodeId, OwnershipEpoch, ServiceName, Span};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 impl State {
     /// Everything that a host's drivers need: its work, as far as `committed` allows, and what tells them whether an
@@ -24,42 +26,37 @@ impl State {
     }
 
     /// Updates a host's assignments, and returns whether anything changed. An entry usually changes one of ten
-    /// thousand services, so the rest is only compared.
+    /// thousand services, and the rest is not looked at.
     pub fn assign(&self, me: NodeId, committed: Index, assignments: &mut Assignments) -> bool {
-        let Overview { context, membership, services } = self.overview();
+        let Overview { membership, services, .. } = self.overview();
         let node = membership.get(me);
         let rest = (
             // A host from another history may have reported new sizes of its VMs only there.
             node.is_some_and(|node| node.facts.is_some() && !node.diverged),
-            node.filter(|node| node.in_view()).map(|_| membership.inquiry()),
+            inventory_wanted(self, me),
             self.definitions().settled(committed),
         );
-        let work: Vec<Work> = services
-            .under_review()
-            .filter(|(_, record)| record.decided <= committed || mutant::is(Mutant::ActBeforeCommit))
-            .filter_map(|(name, record)| {
-                Some(Work { decided: record.decided, what: service_work(self, me, name, record)? })
-            })
-            .chain(self.fencing().work(context, membership, me).into_iter().filter(|work| work.decided <= committed))
-            .collect();
-        let since = assignments.as_of.0.replace(services.told());
+        let since = assignments.as_of.services.replace(services.told());
         let mut changed = assign_services(self, me, since, &mut assignments.services);
+        changed |= assign_work(self, me, committed, assignments);
         changed |= order_check(self, me, &mut assignments.check);
         changed |= self.fencing().order_devices(self.overview(), me, &mut assignments.devices);
         let known = (assignments.facts_known, assignments.inventory_wanted, assignments.definitions_settled);
-        changed |= rest != known || work != assignments.work;
         (assignments.facts_known, assignments.inventory_wanted, assignments.definitions_settled) = rest;
-        assignments.work = work;
-        changed
+        changed || rest != known
     }
 
     /// See [`crate::node::Node::inconsistency`].
-    pub(crate) fn inconsistency(&self, me: NodeId, assigned: Option<&Assignments>) -> Option<&'static str> {
-        let services = self.overview().services;
-        if !services.sets_are_right() {
-            return Some("a service is in the wrong set");
+    pub(crate) fn inconsistency(&self, me: NodeId, assigned: Option<(&Assignments, Index)>) -> Option<&'static str> {
+        let Overview { context, services, .. } = self.overview();
+        if !services.index_is_right(context) {
+            return Some("the index of services is wrong");
         }
-        assign_all_services(self, me, &mut assigned?.services.clone()).then_some("a change of a service went untold")
+        let (assigned, committed) = assigned?;
+        if *assigned.work != work_of(self, me, committed) {
+            return Some("a change of work went untold");
+        }
+        assign_all_services(self, me, &mut assigned.services.clone()).then_some("a change of a service went untold")
     }
 
     /// The stops whose turn it is on a host that has been shutting down without quorum for so long. None is left when all
@@ -83,56 +80,97 @@ impl State {
     }
 }
 
+/// See [`Assignments::inventory_wanted`].
+pub(crate) fn inventory_wanted(state: &State, me: NodeId) -> Option<u64> {
+    let membership = state.overview().membership;
+    membership.get(me).filter(|node| node.in_view()).map(|_| membership.inquiry())
+}
+
+/// All work of a host, as far as `committed` allows.
+pub(crate) fn work_of(state: &State, me: NodeId, committed: Index) -> Vec<Work> {
+    let services = state.overview().services.with(Concern::Work(me));
+    services
+        .filter(|(_, record)| record.decided <= committed || mutant::is(Mutant::ActBeforeCommit))
+        .filter_map(|(name, record)| {
+            Some(Work { decided: record.decided, what: service_work(state, me, name, record)? })
+        })
+        .chain(work_on_hosts(state, me, committed))
+        .collect()
+}
+
+fn work_on_hosts(state: &State, me: NodeId, committed: Index) -> impl Iterator<Item = Work> {
+    let Overview { context, membership, .. } = state.overview();
+    state.fencing().work(context, membership, me).into_iter().filter(move |work| work.decided <= committed)
+}
+
+/// When the whole cluster shuts down, each host has a long list, and most entries are about the work of others.
+fn assign_work(state: &State, me: NodeId, committed: Index, assignments: &mut Assignments) -> bool {
+    let services = state.overview().services;
+    let is_about_hosts =
+        |work: &Work| matches!(work.what, WorkKind::Fence(_) | WorkKind::SwitchOn(_) | WorkKind::Unfence(_));
+    let has_hosts =
+        assignments.work.last().is_some_and(is_about_hosts) || work_on_hosts(state, me, committed).next().is_some();
+    if assignments.as_of.work == Some(services.work_changes(me)) && !has_hosts {
+        return false;
+    }
+    let is_complete = services.with(Concern::Work(me)).all(|(_, record)| record.decided <= committed);
+    assignments.as_of.work = is_complete.then(|| services.work_changes(me));
+    let work = work_of(state, me, committed);
+    let changed = work != *assignments.work;
+    if changed {
+        assignments.work = Arc::new(work);
+    }
+    changed
+}
+
 /// Looks only at the services that changed since the last call, if those are known.
-fn assign_services(state: &State, me: NodeId, since: Option<u64>, list: &mut BTreeMap<ServiceName, Assigned>) -> bool {
+fn assign_services(state: &State, me: NodeId, since: Option<u64>, list: &mut ServiceList) -> bool {
     let Overview { context, services, .. } = state.overview();
     let Some(names) = since.and_then(|since| services.told_since(since)) else {
         return assign_all_services(state, me, list);
     };
     let mut changed = false;
     for name in names {
-        let (Some(record), Some(assigned)) = (services.get(name), list.get_mut(name)) else {
+        let Some(record) = services.get(name).filter(|_| list.get(name).is_some()) else {
             // A service was added or removed.
-            return assign_all_services(state, me, list);
+            return assign_all_services(state, me, list) || changed;
         };
         let service = context.cluster().and_then(|config| config.services.get(name));
-        changed |= assigned.becomes(me, record, state.definitions().assigned(me, name, record, service));
-        changed |= assigned.has(state.belongings().assigned(state.overview(), me, name, record, service));
+        changed |= list.insert(assigned(state, me, (name, record, service)));
     }
-    debug_assert!(!assign_all_services(state, me, &mut list.clone()), "a change of a service went untold");
+    debug_assert!(
+        !services.is_checked_at(context.index) || !assign_all_services(state, me, &mut list.clone()),
+        "a change of a service went untold"
+    );
     changed
 }
 
-fn assign_all_services(state: &State, me: NodeId, list: &mut BTreeMap<ServiceName, Assigned>) -> bool {
-    let mut changed = false;
-    let mut known = list.iter_mut();
-    let mut alike = true;
-    for (name, record, service) in state.overview().configured_services() {
-        let Some((_, assigned)) = known.next().filter(|(known, _)| *known == name) else {
-            alike = false;
-            break;
-        };
-        changed |= assigned.becomes(me, record, state.definitions().assigned(me, name, record, service));
-        changed |= assigned.has(state.belongings().assigned(state.overview(), me, name, record, service));
-        let uri = service.and_then(|service| service.kind.agent_uri());
-        if assigned.agent_uri.as_ref() != uri {
-            assigned.agent_uri = uri.cloned();
-            changed = true;
-        }
+fn assign_all_services(state: &State, me: NodeId, list: &mut ServiceList) -> bool {
+    let all = state.overview().configured_services().map(|service| assigned(state, me, service));
+    if state.overview().services.keys().eq(list.names()) {
+        return all.fold(false, |changed, assigned| list.insert(assigned) | changed);
     }
-    if alike && known.next().is_none() {
-        return changed;
-    }
-    let assigned = |(name, record, service): (&ServiceName, &ServiceRecord, Option<&Service>)| {
-        let mut assigned =
-            Assigned::new(name.clone(), record.epoch, record.phase.shown(), record.phase.owner() == Some(me));
-        assigned.becomes(me, record, state.definitions().assigned(me, name, record, service));
-        assigned.has(state.belongings().assigned(state.overview(), me, name, record, service));
-        assigned.agent_uri = service.and_then(|service| service.kind.agent_uri()).cloned();
-        (name.clone(), assigned)
-    };
-    *list = state.overview().configured_services().map(assigned).collect();
+    *list = all.collect();
     true
+}
+
+fn assigned(
+    state: &State,
+    me: NodeId,
+    (name, record, service): (&ServiceName, &ServiceRecord, Option<&Service>),
+) -> Assigned {
+    Assigned {
+        service: name.clone(),
+        epoch: record.epoch,
+        state: record.phase.shown(),
+        mine: record.phase.owner() == Some(me),
+        place: record.only_place(),
+        frozen: record.frozen,
+        paused: record.standstill().is_some(),
+        agent_uri: service.and_then(|service| service.kind.agent_uri()).cloned(),
+        definition: state.definitions().assigned(me, name, record, service),
+        belongings: state.belongings().assigned(state.overview(), me, name, record, service),
+    }
 }
 
 fn subject_of_work(state: &State, me: NodeId, name: &ServiceName, record: &ServiceRecord) -> Option<ServiceWork> {
@@ -178,7 +216,7 @@ fn service_work(state: &State, me: NodeId, name: &ServiceName, record: &ServiceR
 }
 
 /// Updates what a host has to check, and returns whether that changed.
-fn order_check(state: &State, me: NodeId, order: &mut Option<CheckOrder>) -> bool {
+fn order_check(state: &State, me: NodeId, order: &mut Option<Arc<CheckOrder>>) -> bool {
     let Overview { context, membership, .. } = state.overview();
     let round = state.checks().order(membership, me).filter(|_| context.config().is_some());
     if order.as_ref().map(|order| order.round) == round {
@@ -188,26 +226,7 @@ fn order_check(state: &State, me: NodeId, order: &mut Option<CheckOrder>) -> boo
         let reported = membership.get(me).map(|record| record.check.found.clone()).unwrap_or_default();
         let (config, definitions, disks) =
             (config.clone(), state.definitions().texts(), state.definitions().all_disks());
-        CheckOrder { round, node: me, online: state.online().collect(), config, definitions, disks, reported }
+        Arc::new(CheckOrder { round, node: me, online: state.online().collect(), config, definitions, disks, reported })
     });
     true
-}
-
-impl Assigned {
-    /// Copies what the record says, and returns whether anything changed.
-    fn becomes(&mut self, me: NodeId, record: &ServiceRecord, definition: Option<AssignedDefinition>) -> bool {
-        let before = (self.epoch, self.state, self.mine, self.place, self.frozen, self.paused);
-        (self.epoch, self.state, self.mine) = (record.epoch, record.phase.shown(), record.phase.owner() == Some(me));
-        (self.place, self.frozen, self.paused) = (record.only_place(), record.frozen, record.standstill().is_some());
-        let now = (self.epoch, self.state, self.mine, self.place, self.frozen, self.paused);
-        let changed = before != now || self.definition != definition;
-        self.definition = definition;
-        changed
-    }
-
-    fn has(&mut self, belongings: Option<AssignedBelongings>) -> bool {
-        let changed = self.belongings != belongings;
-        self.belongings = belongings;
-        changed
-    }
 }

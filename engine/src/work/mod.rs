@@ -2,6 +2,10 @@
 //! is not yet doing. So a daemon that dies loses no work.
 
 mod assign;
+mod list;
+
+pub(crate) use assign::{inventory_wanted, work_of};
+pub use list::ServiceList;
 
 use belay_config::Validated;
 use belay_config::model::{Device, FenceDevice, Method, Service};
@@ -202,13 +206,13 @@ pub struct AssignedDefinition {
     pub reverted: bool,
 }
 
-/// Everything that this host's drivers need from the state.
+/// Everything that this host's drivers need from the state. A copy costs little.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignments {
     /// All work of this host.
-    pub work: Vec<Work>,
+    pub work: Arc<Vec<Work>>,
     /// All services of the configuration, of all kinds.
-    pub services: BTreeMap<ServiceName, Assigned>,
+    pub services: ServiceList,
     /// Changes when the host should send new inventories: once in each quorate term that contains this host.
     pub inventory_wanted: Option<u64>,
     /// Whether the state knows the sizes that this host reported. If not, the host must report them again.
@@ -216,9 +220,9 @@ pub struct Assignments {
     /// Whether a majority has all definitions on disk. Before that, no host may drop one from libvirt.
     pub definitions_settled: bool,
     /// Which VMs this host has to check; `None` if it has reported the present round.
-    pub check: Option<CheckOrder>,
+    pub check: Option<Arc<CheckOrder>>,
     /// Which fence devices this host has to check; `None` while a host has to be fenced.
-    pub devices: Option<DeviceOrder>,
+    pub devices: Option<Arc<DeviceOrder>>,
     /// The last change of the state that this includes.
     pub as_of: AsOf,
 }
@@ -281,7 +285,11 @@ impl Eq for CheckOrder {}
 
 /// The position of a change in the history of one state.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct AsOf(Option<u64>);
+pub struct AsOf {
+    services: Option<u64>,
+    /// `None` while work is held back.
+    work: Option<u64>,
+}
 
 /// Positions differ between equal assignments.
 impl PartialEq for AsOf {
@@ -296,5 +304,10 @@ impl Assignments {
     /// The state was replaced by a peer's, which counts its changes differently. The next call looks at all services.
     pub fn of_another_state(&mut self) {
         self.as_of = AsOf::default();
+    }
+
+    /// The drivers got work that is not from the state. The next call brings them that of the state again.
+    pub(crate) fn replace_work(&mut self, work: &Arc<Vec<Work>>) {
+        (self.work, self.as_of.work) = (Arc::clone(work), None);
     }
 }

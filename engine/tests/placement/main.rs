@@ -5,6 +5,8 @@ mod affinity;
 mod cluster;
 mod depend;
 mod domains;
+mod long_queues;
 mod properties;
 mod room;
+mod storm;
 mod waits;

@@ -18,12 +18,12 @@ fn reports(cluster: &mut Cluster, from: NodeId, part: Part, carried: Option<Carr
 
 /// What the drivers of this host know; none unless it had the VM last.
 fn told(cluster: &Cluster, node: NodeId) -> Option<AssignedBelongings> {
-    cluster.state.assignments(node, cluster.state.index()).services.remove(&a()).unwrap().belongings
+    cluster.state.assignments(node, cluster.state.index()).services.get(&a()).unwrap().belongings.clone()
 }
 
 /// With what this host has to start the VM.
 fn starts_with(cluster: &Cluster, node: NodeId) -> Option<Belongings> {
-    let work = cluster.state.assignments(node, cluster.state.index()).work;
+    let work = cluster.state.assignments(node, cluster.state.index()).work.to_vec();
     work.into_iter().find_map(|work| if let WorkKind::Start(vm) = work.what { Some(vm.belongings) } else { None })
 }
 

@@ -45,7 +45,7 @@ fn found(cluster: &mut Cluster, on: NodeId, version: u64, text: Option<Definitio
 
 /// The text with which this host is told to start the VM.
 fn starts_with(state: &State, node: NodeId) -> Option<DefinitionText> {
-    let work = state.assignments(node, state.index()).work;
+    let work = state.assignments(node, state.index()).work.to_vec();
     work.into_iter().find_map(|work| if let WorkKind::Start(service) = work.what { service.definition } else { None })
 }
 
@@ -270,7 +270,7 @@ fn a_host_that_reads_a_file_learns_which_disks_the_vm_had_last() {
     cluster.apply(ONE, What::Disks { vm: a(), disks: disk("/a", "/a.snap") });
     cluster.view(&[TWO, THREE]);
     cluster.pass(10).fenced(ONE, 1);
-    let work = [TWO, THREE].map(|node| cluster.state.assignments(node, cluster.state.index()).work).concat();
+    let work = [TWO, THREE].map(|node| cluster.state.assignments(node, cluster.state.index()).work.to_vec()).concat();
     let start = work.iter().find_map(|work| if let WorkKind::Start(vm) = &work.what { Some(vm) } else { None });
     let had = &start.unwrap().belongings;
     assert_eq!((had.ran_here, &had.disks), (false, &disk("/a", "/a.snap")));

@@ -92,7 +92,8 @@ fn takes(cluster: &mut Cluster, from: &str, to: &str) -> bool {
 }
 
 fn fence_work(cluster: &Cluster, victim: NodeId) -> FenceWork {
-    let work = [ONE, TWO, THREE].into_iter().flat_map(|by| cluster.state.assignments(by, cluster.state.index()).work);
+    let work =
+        [ONE, TWO, THREE].into_iter().flat_map(|by| cluster.state.assignments(by, cluster.state.index()).work.to_vec());
     let mut fences = work.filter_map(|work| match work.what {
         WorkKind::Fence(fence) if fence.victim == victim => Some(fence),
         _ => None,

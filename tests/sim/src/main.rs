@@ -47,6 +47,10 @@ struct Arguments {
     /// Hosts know no newer protocol. With that of an earlier build, seeds must do exactly what they did there.
     #[arg(long, value_name = "NUMBER", conflicts_with = "scenario")]
     protocol: Option<u16>,
+    /// Each host starts and migrates one VM at a time. In builds with the feature `mutants`, the engine also treats every
+    /// queue as it does the long ones of large clusters.
+    #[arg(long, conflicts_with = "scenario")]
+    long_queues: bool,
     /// How many seeds to run at the same time. By default as many as there are cores.
     #[arg(long)]
     jobs: Option<usize>,
@@ -157,6 +161,7 @@ fn run() -> Result<()> {
         trace: arguments.trace,
         wire: arguments.wire,
         definitions: arguments.definitions,
+        long_queues: arguments.long_queues,
         protocol: arguments.protocol.map_or(Software::this_build().newest, Protocol),
         cut: arguments.cut.clone(),
         ..Options::default()

@@ -37,6 +37,9 @@ pub struct Options {
     pub mutant: Option<Mutant>,
     /// Switch the engine's guards off, so that a deliberate fault takes effect.
     pub unguarded: bool,
+    /// Each host starts and migrates one VM at a time. In builds with the feature `mutants`, the engine also treats every
+    /// queue as it does the long ones of large clusters.
+    pub long_queues: bool,
     /// Make every second service a process instead of a VM, in builds with the feature `mutants`.
     pub processes: bool,
     /// The cluster keeps the definitions of its VMs, and administrators change them. Otherwise the seed decides.
@@ -59,6 +62,7 @@ impl Default for Options {
             keep_all: false,
             mutant: None,
             unguarded: false,
+            long_queues: false,
             processes: false,
             definitions: false,
             switch: false,
@@ -139,6 +143,10 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     if options.processes {
         shape.vms.iter_mut().step_by(2).for_each(|vm| vm.name.insert_str(0, "process:"));
     }
+    if options.long_queues {
+        let rules = shape.placement.trim().strip_prefix("<placement>").unwrap_or("</placement>");
+        shape.placement = format!("    <placement max_starts=\"1\" max_migrations=\"1\">{rules}\n");
+    }
     shape.keeps_definitions = options.definitions || extras.contains(&Extra::Definitions) && !options.processes;
     shape.switch = options.switch || extras.contains(&Extra::Switch) && !shape.two_node;
     // A host that stays broken has a fence device. Its watchdog may be disarmed when it breaks.
@@ -183,6 +191,7 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
     {
         belay_engine::mutant::set(options.mutant);
         belay_engine::mutant::unguard(options.unguarded);
+        belay_engine::mutant::make_queues_long(options.long_queues);
     }
     let (mut sim, lasting, odds) = begin(seed, options);
     let (hosts, vms) = (sim.shape.hosts, sim.shape.vms.len());

@@ -25,6 +25,14 @@ fn no_invariant_breaks_in_the_second_half_of_the_seeds() {
 }
 
 #[test]
+fn no_invariant_breaks_while_vms_wait_in_queues() {
+    for seed in 100..112 {
+        let report = run_seed(seed, &Options { steps: 1200, long_queues: true, ..Options::default() });
+        assert!(report.failure.is_none(), "{}\n{:?}\nseed {seed}, with --long-queues", report.trace, report.failure);
+    }
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run_to_the_last_byte() {
     for seed in [3, 17, 29] {
         let options = Options { steps: 1500, keep_all: true, ..Options::default() };

@@ -10,6 +10,7 @@ use belay_proto::belongings::Belongings;
 use belay_proto::disks::{DiskFacts, KnownDisk};
 use belay_proto::text::word;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -139,7 +140,7 @@ fn image(disk: &Disk) -> Option<&Path> {
 /// The last of the images in the same folder that are based on this one, and were written later. If the domain wrote to this one
 /// last, the others are left over from old snapshots. `None` also if the folder cannot be read.
 fn newest_image(paths: &Paths, disk: &Path, beside: &[String]) -> Option<PathBuf> {
-    let of_others: Vec<&OsStr> = beside.iter().filter_map(|file| Path::new(file).file_name()).collect();
+    let of_others: BTreeSet<&OsStr> = beside.iter().filter_map(|file| Path::new(file).file_name()).collect();
     let (mut disk, mut newest) = (disk.canonicalize().ok()?, None);
     while let Some(newer) = newer_image(paths, &disk, &of_others).filter(|newer| newest.as_ref() != Some(newer)) {
         disk.clone_from(&newer);
@@ -148,14 +149,14 @@ fn newest_image(paths: &Paths, disk: &Path, beside: &[String]) -> Option<PathBuf
     newest
 }
 
-fn newer_image(paths: &Paths, disk: &Path, of_others: &[&OsStr]) -> Option<PathBuf> {
+fn newer_image(paths: &Paths, disk: &Path, of_others: &BTreeSet<&OsStr>) -> Option<PathBuf> {
     let metadata = disk.metadata().ok().filter(fs::Metadata::is_file)?;
     let written = metadata.modified().ok()?;
     let is_newer = |entry: &fs::DirEntry| {
         entry.metadata().is_ok_and(|other| other.is_file() && other.modified().is_ok_and(|at| at > written))
     };
     let mut newer = disk.parent()?.read_dir().ok()?.flatten().filter(is_newer).map(|entry| entry.path());
-    newer.find(|path| !of_others.iter().any(|name| path.ends_with(name)) && is_based_on(paths, path, disk))
+    newer.find(|path| path.file_name().is_none_or(|name| !of_others.contains(name)) && is_based_on(paths, path, disk))
 }
 
 /// Whether a block job has written one image into the other, on which it was based, and the domain went on there.

@@ -61,7 +61,7 @@ impl Default for FenceSettings {
 #[derive(Debug)]
 pub struct FenceExecutor {
     wanted: watch::Sender<Wanted>,
-    devices: watch::Sender<Option<DeviceOrder>>,
+    devices: watch::Sender<Option<Arc<DeviceOrder>>>,
 }
 
 impl FenceExecutor {
@@ -115,7 +115,7 @@ struct Actor {
     reports: mpsc::UnboundedSender<What>,
     quorate: QuorumProbe,
     wanted: watch::Receiver<Wanted>,
-    devices: watch::Receiver<Option<DeviceOrder>>,
+    devices: watch::Receiver<Option<Arc<DeviceOrder>>>,
     /// The last victim and attempt whose links were looked at.
     last_look: Option<(NodeId, u32)>,
     tasks: JoinSet<RunEnd>,

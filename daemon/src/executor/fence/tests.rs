@@ -118,7 +118,8 @@ fn work(methods: &[&[&str]]) -> FenceWork {
 }
 
 fn list(works: &[FenceWork]) -> Assignments {
-    let work = works.iter().map(|w| Work { decided: Index(1), what: WorkKind::Fence(w.clone()) }).collect();
+    let work =
+        works.iter().map(|w| Work { decided: Index(1), what: WorkKind::Fence(w.clone()) }).collect::<Vec<_>>().into();
     Assignments { work, ..Assignments::default() }
 }
 
@@ -161,7 +162,10 @@ fn switch_on_work(work: &FenceWork) -> Assignments {
     let FenceWork { victim, victim_name, attempt, mut methods, devices, .. } = work.clone();
     let uses = methods.remove(0).devices;
     let on = SwitchOnWork { victim, victim_name, attempt: attempt + 1, uses, devices };
-    Assignments { work: vec![Work { decided: Index(2), what: WorkKind::SwitchOn(on) }], ..Assignments::default() }
+    Assignments {
+        work: vec![Work { decided: Index(2), what: WorkKind::SwitchOn(on) }].into(),
+        ..Assignments::default()
+    }
 }
 
 fn reason(outcome: FenceOutcome) -> String {

@@ -13,7 +13,7 @@ fn in_ring(methods: &[&[(&str, &str)]]) -> FenceWork {
 fn a_refused_method_runs_no_agent_and_a_flaw_is_reported_without_one() {
     let mut host = Host::new();
     let FenceEvent::Devices(Some(mut order)) = device_order(&["shared"], None) else { unreachable!() };
-    order.targets[0].flaw = Some("copied".into());
+    std::sync::Arc::make_mut(&mut order).targets[0].flaw = Some("copied".into());
     host.step(FenceEvent::Devices(Some(order)));
     host.wait(Duration::from_secs(3));
     assert_eq!(host.devices[0][0].reason, "copied");

@@ -18,6 +18,7 @@ use belay_proto::check::{Finding, FindingKind, Found};
 use belay_proto::entry::What;
 use claims::Claims;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The most calls at the same time.
@@ -37,7 +38,7 @@ pub(super) struct Checks {
 
 #[derive(Debug)]
 struct Round {
-    order: CheckOrder,
+    order: Arc<CheckOrder>,
     ends_at: Moment,
     waiting: VecDeque<Step>,
     open: usize,
@@ -58,7 +59,7 @@ pub(super) enum Step {
 
 impl Checks {
     /// Takes the present order. A newer round replaces an older one.
-    pub(super) fn assign(&mut self, now: Moment, order: Option<&CheckOrder>) {
+    pub(super) fn assign(&mut self, now: Moment, order: Option<&Arc<CheckOrder>>) {
         let Some(order) = order.filter(|order| order.round != self.reported) else {
             self.round = None;
             return;
@@ -102,7 +103,7 @@ impl Checks {
 }
 
 impl Round {
-    fn new(now: Moment, order: CheckOrder) -> Self {
+    fn new(now: Moment, order: Arc<CheckOrder>) -> Self {
         let vms = order.config.services.keys().filter(|name| name.kind() == ServiceName::VM);
         // The last step needs a call in any case, and its answer ends the round.
         let waiting = vms.cloned().map(Step::Read).chain([Step::Host]).collect();

@@ -50,7 +50,7 @@ impl Host {
 
     /// Looks at the definition in libvirt, if the host has a reason.
     fn look(&mut self) -> Option<Next> {
-        let services = BTreeMap::from([(self.assigned.service.clone(), self.assigned.clone())]);
+        let services = [self.assigned.clone()].into_iter().collect();
         let assignments = Assignments { services, definitions_settled: self.settled, ..Assignments::default() };
         self.definitions.assign(Arc::new(assignments));
         self.definitions.next(|_| true)?;

@@ -16,7 +16,7 @@ pub(super) use migrate::target_uri;
 use super::{CallId, Reply};
 use crate::Moment;
 use belay_config::model::Service;
-use belay_engine::work::{Assigned, Work, WorkKind};
+use belay_engine::work::{ServiceList, Work, WorkKind};
 use belay_proto::agent::{Fault, FaultKind};
 use belay_proto::belongings::Belongings;
 use belay_proto::entry::WorkOutcome;
@@ -25,7 +25,6 @@ use context::JobState;
 use look::{Look, Presence, RepeatedLook};
 use migrate::Migrate;
 use start::Start;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use stop::{Goal, Stop};
 
@@ -87,7 +86,7 @@ pub(in crate::service) struct Target {
 
 impl Task {
     /// The task for a piece of work; none if the work is not about a VM.
-    pub(super) fn of(work: &Work, services: &BTreeMap<ServiceName, Assigned>) -> Option<Self> {
+    pub(super) fn of(work: &Work, services: &ServiceList) -> Option<Self> {
         let (mut to, mut encrypted) = (Target::default(), false);
         let (kind, vm) = match &work.what {
             WorkKind::Start(vm) => (Kind::Start, vm),

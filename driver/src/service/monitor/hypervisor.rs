@@ -6,7 +6,7 @@ use crate::Moment;
 use crate::service::job::Backoff;
 use belay_proto::agent::{Domain, DomainState};
 use belay_proto::entry::GoneReason;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A domain whose guest stands still for a migration to another host.
@@ -48,6 +48,8 @@ pub(super) struct Outage {
 #[derive(Debug, Default)]
 pub(super) struct Hypervisor {
     pub(super) domains: BTreeMap<String, DomainRecord>,
+    /// The domains whose guests may stand still.
+    pub(super) paused: BTreeSet<String>,
     /// Set at first, and from the first failure until the next complete list.
     pub(super) outage: Option<Outage>,
     /// The logical clock when the last complete list was requested.

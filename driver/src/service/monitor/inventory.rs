@@ -14,11 +14,17 @@ impl DomainMonitor {
     /// Reports the inventory, if the cluster asked for one and it is complete.
     pub(super) fn inventory(&mut self) {
         let Some(due) = self.inventory_due else { return };
-        let uris = managed(&self.assignments, &self.settings.kind).map(|assigned| self.uri_of(assigned));
-        let needed: BTreeSet<&str> = uris.chain([self.settings.hypervisor.as_str()]).collect();
         let answered = |hypervisor: &Hypervisor| {
             hypervisor.outage.is_none() && hypervisor.listed.is_some_and(|issued| issued >= due)
         };
+        // This may last for hours, so it comes before the look at all services.
+        if !self.hypervisors.get(&self.settings.hypervisor).is_some_and(answered)
+            && !mutant::is(Mutant::InventoryTooEarly)
+        {
+            return;
+        }
+        let uris = managed(&self.assignments, &self.settings.kind).map(|assigned| self.uri_of(assigned));
+        let needed: BTreeSet<&str> = uris.chain([self.settings.hypervisor.as_str()]).collect();
         let complete = needed.iter().all(|uri| self.hypervisors.get(*uri).is_some_and(answered));
         if !complete && !mutant::is(Mutant::InventoryTooEarly) {
             return;
@@ -42,7 +48,7 @@ impl DomainMonitor {
                 self.services.entry(assigned.service.clone()).or_default().reported_copy = true;
             }
         }
-        self.inventory_due = None;
+        (self.inventory_due, self.to_review) = (None, None);
         let (kind, boot) = (kind.clone(), boot.clone());
         self.reports.push_back(What::Inventory { kind, boot, running: running.into_iter().collect() });
     }

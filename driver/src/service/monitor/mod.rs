@@ -47,7 +47,11 @@ pub(super) struct DomainMonitor {
     settings: Arc<Settings>,
     clock: u64,
     assignments: Arc<Assignments>,
-    worked_on: BTreeSet<ServiceName>,
+    worked_on: Arc<BTreeSet<ServiceName>>,
+    /// The services of which the monitor has learned something since the last list of services. `None` for all.
+    to_review: Option<BTreeSet<ServiceName>>,
+    /// The services that may have a stray domain that is not reported yet.
+    strays: BTreeSet<ServiceName>,
     hypervisors: BTreeMap<String, Hypervisor>,
     services: BTreeMap<ServiceName, ServiceRecord>,
     inventory_due: Option<u64>,
@@ -65,7 +69,9 @@ impl DomainMonitor {
             settings,
             clock: 1,
             assignments: Arc::default(),
-            worked_on: BTreeSet::new(),
+            worked_on: Arc::default(),
+            to_review: None,
+            strays: BTreeSet::new(),
             hypervisors,
             services: BTreeMap::new(),
             inventory_due: None,
@@ -76,21 +82,32 @@ impl DomainMonitor {
     }
 
     /// Takes the host's new list of work and services.
-    pub(super) fn assign(&mut self, now: Moment, assignments: Arc<Assignments>, worked_on: BTreeSet<ServiceName>) {
+    pub(super) fn assign(&mut self, now: Moment, assignments: Arc<Assignments>, worked_on: Arc<BTreeSet<ServiceName>>) {
         self.clock += 1;
-        let wanted_before = self.assignments.inventory_wanted;
-        self.assignments = assignments;
-        self.worked_on = worked_on;
-        for assigned in managed(&self.assignments, &self.settings.kind) {
+        let before = std::mem::replace(&mut self.assignments, Arc::clone(&assignments));
+        let worked_on_before = std::mem::replace(&mut self.worked_on, worked_on);
+        let (list, wanted_before) = (&assignments.services, before.inventory_wanted);
+        let known = self.to_review.replace(BTreeSet::new()).filter(|_| list.has_names_of(&before.services));
+        let known = known.filter(|names| names.iter().all(|name| list.get(name).is_some()));
+        let is_complete = known.is_none();
+        let mut names = known.unwrap_or_else(|| list.names().iter().cloned().collect());
+        names.extend(list.changed_since(&before.services).into_iter().map(|assigned| assigned.service.clone()));
+        if !Arc::ptr_eq(&self.worked_on, &worked_on_before) {
+            names.extend(self.worked_on.symmetric_difference(&worked_on_before).cloned());
+        }
+        let names = names.iter().filter(|name| name.kind() == self.settings.kind);
+        let changed: Vec<&Assigned> = names.filter_map(|name| list.get(name)).collect();
+        for assigned in &changed {
             if let Some(uri) = &assigned.agent_uri
                 && !self.hypervisors.contains_key(uri)
             {
                 self.hypervisors.insert(uri.clone(), Hypervisor::new(now));
             }
         }
-        let known: BTreeSet<&ServiceName> =
-            managed(&self.assignments, &self.settings.kind).map(|assigned| &assigned.service).collect();
-        self.services.retain(|service, watched| watched.busy || known.contains(service));
+        if is_complete {
+            self.services.retain(|service, watched| watched.busy || list.get(service).is_some());
+            self.sizes.keep_managed(|domain| service_of(&assignments, &self.settings.kind, domain).is_some());
+        }
         if self.assignments.inventory_wanted.is_some() && self.assignments.inventory_wanted != wanted_before {
             self.inventory_due = Some(self.clock);
             if !self.assignments.facts_known {
@@ -103,8 +120,7 @@ impl DomainMonitor {
                 hypervisor.list_now(now);
             }
         }
-        self.sizes.keep_managed(|domain| service_of(&self.assignments, &self.settings.kind, domain).is_some());
-        self.review_all(now);
+        changed.into_iter().for_each(|assigned| self.review(now, assigned));
         self.inventory();
         self.report_sizes();
         self.report_storage();
@@ -141,7 +157,9 @@ impl DomainMonitor {
     fn hold_or_apply(&mut self, now: Moment, uri: &str, event: AgentEvent) {
         let Some(domain) = domain_of(&event).map(str::to_owned) else { return };
         self.note_received(now, uri, &domain, &event);
-        if let Some(assigned) = self.assigned(uri, &domain)
+        let assigned = self.assigned(uri, &domain);
+        assigned.iter().for_each(|assigned| self.review_later(&assigned.service));
+        if let Some(assigned) = assigned
             && let Some(watched) = self.services.get_mut(&assigned.service)
             && watched.busy
         {
@@ -153,8 +171,15 @@ impl DomainMonitor {
         self.apply_event(now, uri, &domain, event);
     }
 
+    fn review_later(&mut self, service: &ServiceName) {
+        if let Some(names) = &mut self.to_review {
+            names.insert(service.clone());
+        }
+    }
+
     /// A job on a service begins. Until it ends, its outcome says what happened to the domain.
     pub(super) fn job_began(&mut self, service: &ServiceName) {
+        self.review_later(service);
         self.clock += 1;
         let watched = self.services.entry(service.clone()).or_default();
         watched.busy = true;
@@ -163,6 +188,7 @@ impl DomainMonitor {
 
     /// A job on a service ended.
     pub(super) fn job_ended(&mut self, now: Moment, mut ended: EndedJob) {
+        self.review_later(&ended.service);
         self.clock += 1;
         let clock = self.clock;
         if let Some(known) = self.hypervisors.get(&ended.uri).and_then(|h| h.domains.get(&ended.domain)) {
@@ -238,6 +264,7 @@ impl DomainMonitor {
 
     /// A job cannot find out whether its domain runs, and retries.
     pub(super) fn unknown(&mut self, service: ServiceName, epoch: OwnershipEpoch, reason: String) {
+        self.review_later(&service);
         self.services.entry(service.clone()).or_default().reported_unknown = true;
         self.reports.push_back(What::Observation { service, epoch, seen: Seen::Unknown { reason } });
     }
@@ -273,6 +300,7 @@ impl DomainMonitor {
                 hypervisor.list_failed(now);
                 // So the end of such a process is certain when the kernel reports it.
                 present(&partial).for_each(|domain| hypervisor.runs(issued, domain));
+                self.to_review = None;
                 self.announce_outage(now, uri, &partial);
             }
             Err(fault) => {
@@ -319,7 +347,7 @@ impl DomainMonitor {
         let outages = self.hypervisors.values().filter_map(|hypervisor| hypervisor.outage.as_ref());
         let outages =
             outages.filter(|outage| !outage.reported).map(|outage| outage.since + self.settings.unknown_after);
-        let strays = self.services.values().filter_map(ServiceRecord::stray_report_due);
+        let strays = self.strays.iter().filter_map(|service| self.services.get(service)?.stray_report_due());
         asks.chain(outages).chain(strays).chain(self.pauses_due()).fold(self.next_check, Moment::min)
     }
 
@@ -358,7 +386,7 @@ fn observation(assigned: &Assigned, seen: Seen) -> What {
 
 /// The services of a kind, in the order of their names.
 fn managed<'a>(assignments: &'a Assignments, kind: &'a str) -> impl Iterator<Item = &'a Assigned> {
-    assignments.services.values().filter(move |assigned| assigned.service.kind() == kind)
+    assignments.services.iter().filter(move |assigned| assigned.service.kind() == kind)
 }
 
 /// The service of a kind whose domain has this name.

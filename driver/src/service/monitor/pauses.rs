@@ -64,6 +64,10 @@ struct Pause {
 }
 
 impl Guest {
+    pub(super) fn has_pause(&self) -> bool {
+        self.pause.is_some()
+    }
+
     pub(super) fn panicked(&mut self) {
         self.panicked = true;
     }
@@ -185,6 +189,9 @@ impl DomainMonitor {
         was_unknown: bool,
     ) -> bool {
         let Some(hypervisor) = self.hypervisors.get_mut(uri) else { return false };
+        if matches!(standstill(listed), Some(Some(_))) {
+            hypervisor.paused.insert(listed.name.clone());
+        }
         let guest = &mut hypervisor.known(&listed.name).guest;
         if let Some(pause) = guest.pause.as_mut().filter(|_| was_unknown) {
             pause.reported = None;
@@ -215,8 +222,8 @@ impl DomainMonitor {
     fn pauses(&self) -> impl Iterator<Item = (&String, &String, &Guest, Assigned)> {
         let answering = self.hypervisors.iter().filter(|(_, hypervisor)| hypervisor.outage.is_none());
         answering.flat_map(move |(uri, hypervisor)| {
-            let paused = hypervisor.domains.iter().filter(|(_, known)| known.guest.pause.is_some());
-            paused.filter_map(move |(domain, known)| {
+            let paused = hypervisor.paused.iter().filter_map(|domain| hypervisor.domains.get_key_value(domain));
+            paused.filter(|(_, known)| known.guest.has_pause()).filter_map(move |(domain, known)| {
                 let assigned = self.assigned(uri, domain)?;
                 let watched = self.services.get(&assigned.service)?;
                 (!watched.busy && watched.expects(&assigned)).then_some((uri, domain, &known.guest, assigned))

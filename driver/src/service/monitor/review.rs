@@ -5,10 +5,11 @@ use super::pauses::Guest;
 use super::{DomainMonitor, managed, observation, service_of, uri_of, why_gone};
 use crate::Moment;
 use belay_engine::work::Assigned;
+use belay_proto::ServiceName;
 use belay_proto::agent::{AgentEvent, Domain, DomainState};
 use belay_proto::entry::{GoneReason, Seen};
 use belay_proto::{OwnershipEpoch, ServiceState};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,14 +77,6 @@ pub(super) fn must_not_run(assigned: &Assigned) -> bool {
 }
 
 impl DomainMonitor {
-    pub(super) fn review_all(&mut self, now: Moment) {
-        let assignments = Arc::clone(&self.assignments);
-        let settings = Arc::clone(&self.settings);
-        for assigned in managed(&assignments, &settings.kind) {
-            self.review(now, assigned);
-        }
-    }
-
     /// Reviews the service of a domain, if it is managed.
     pub(super) fn review_domain(&mut self, now: Moment, domain: &str) {
         let assignments = Arc::clone(&self.assignments);
@@ -93,7 +86,7 @@ impl DomainMonitor {
     }
 
     /// Updates whether a service's domain should run here, and whether it runs although it must not.
-    fn review(&mut self, now: Moment, assigned: &Assigned) {
+    pub(super) fn review(&mut self, now: Moment, assigned: &Assigned) {
         let domain = assigned.service.name();
         let uri = self.uri_of(assigned).to_owned();
         let Some(hypervisor) = self.hypervisors.get_mut(&uri) else { return };
@@ -111,6 +104,8 @@ impl DomainMonitor {
             watched.expected = Some((assigned.epoch, self.clock));
             watched.misses = 0;
             if !running {
+                // Lists are compared with the known domains.
+                hypervisor.known(domain);
                 hypervisor.list_now(now);
             }
         }
@@ -137,6 +132,7 @@ impl DomainMonitor {
         if !watched.stray.as_ref().is_some_and(same) {
             let tell_at = now + if received { OWNER_REPORTS_WITHIN } else { self.settings.settle };
             watched.stray = Some(Stray { epoch: assigned.epoch, pid, tell_at, reported: false });
+            self.strays.insert(assigned.service.clone());
         }
     }
 
@@ -246,7 +242,16 @@ impl DomainMonitor {
         let assignments = Arc::clone(&self.assignments);
         let settings = Arc::clone(&self.settings);
         let here = |assigned: &Assigned| uri_of(assigned, &settings.hypervisor) == uri;
-        for assigned in managed(&assignments, &settings.kind).filter(|assigned| here(assigned)) {
+        // The list says nothing new about a domain that has never run here, and is not expected.
+        let known = self.hypervisors.get(uri).into_iter().flat_map(|hypervisor| hypervisor.domains.keys());
+        let mut names: BTreeSet<_> =
+            known.filter_map(|domain| ServiceName::of_kind(&settings.kind, domain).ok()).collect();
+        match &self.to_review {
+            Some(more) => names.extend(more.iter().cloned()),
+            None => names.extend(managed(&assignments, &settings.kind).map(|assigned| assigned.service.clone())),
+        }
+        for assigned in names.iter().filter_map(|name| assignments.services.get(name)).filter(|assigned| here(assigned))
+        {
             let domain = assigned.service.name();
             let older = |hypervisor: &super::Hypervisor| {
                 hypervisor.domains.get(domain).is_none_or(|known| known.changed <= issued)
@@ -266,6 +271,7 @@ impl DomainMonitor {
             if hypervisor.domains.values().any(|known| known.leaves == Some(Leaves::UnderWay)) {
                 hypervisor.list_after(now, LOOK_AT_MIGRATIONS_EVERY);
             }
+            hypervisor.paused.retain(|name| hypervisor.domains.get(name).is_some_and(|known| known.guest.has_pause()));
             hypervisor.domains.retain(|name, known| {
                 known.running || known.changed > issued || service_of(&assignments, &settings.kind, name).is_some()
             });
@@ -338,7 +344,8 @@ impl DomainMonitor {
     }
 
     pub(super) fn report_strays(&mut self, now: Moment) {
-        for assigned in managed(&self.assignments, &self.settings.kind) {
+        self.strays.retain(|service| self.services.get(service).and_then(ServiceRecord::stray_report_due).is_some());
+        for assigned in self.strays.iter().filter_map(|service| self.assignments.services.get(service)) {
             let Some(watched) = self.services.get_mut(&assigned.service) else { continue };
             if let Some(stray) = watched.stray.as_mut().filter(|stray| !stray.reported && stray.tell_at <= now) {
                 stray.reported = true;

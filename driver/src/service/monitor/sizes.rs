@@ -11,7 +11,8 @@ pub(super) struct SizeReports {
     host: Option<HostFacts>,
     told_host: Option<HostFacts>,
     sizes: BTreeMap<DomainName, Size>,
-    told_sizes: BTreeMap<DomainName, Size>,
+    /// Those that the cluster has not heard.
+    untold: BTreeMap<DomainName, Size>,
 }
 
 impl SizeReports {
@@ -24,32 +25,31 @@ impl SizeReports {
     pub(super) fn domain(&mut self, name: &str, size: Size) {
         if self.sizes.get(name) != Some(&size) {
             self.sizes.insert(name.to_owned(), size);
+            self.untold.insert(name.to_owned(), size);
         }
     }
 
     /// Forgets domains that are not managed any more. If they are managed again, their size is reported again.
     pub(super) fn keep_managed(&mut self, managed: impl Fn(&str) -> bool) {
         self.sizes.retain(|name, _| managed(name));
-        self.told_sizes.retain(|name, _| managed(name));
+        self.untold.retain(|name, _| managed(name));
     }
 
     /// Makes the next report complete. The cluster has lost the earlier ones: after a split, the other side's history
     /// prevailed.
     pub(super) fn forget_reports(&mut self) {
         self.told_host = None;
-        self.told_sizes.clear();
+        self.untold.clone_from(&self.sizes);
     }
 
     /// The sizes that are new since the last report.
     pub(super) fn next_report(&mut self, kind: &str) -> Option<What> {
         let host = self.host?;
-        let changed = self.sizes.iter().filter(|(name, size)| self.told_sizes.get(*name) != Some(size));
-        let domains: BTreeMap<DomainName, Size> = changed.map(|(name, size)| (name.clone(), *size)).collect();
+        let domains = std::mem::take(&mut self.untold);
         if self.told_host == Some(host) && domains.is_empty() {
             return None;
         }
         self.told_host = Some(host);
-        self.told_sizes.extend(domains.iter().map(|(name, size)| (name.clone(), *size)));
         Some(What::Facts { kind: kind.to_owned(), host, domains })
     }
 }

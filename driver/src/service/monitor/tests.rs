@@ -45,12 +45,12 @@ impl Host {
 
     fn state(&mut self, domain: &str, epoch: u64, state: ServiceState, mine: bool) {
         let assigned = Assigned::new(ServiceName::vm(domain).unwrap(), OwnershipEpoch(epoch), state, mine);
-        self.assignments.services.insert(assigned.service.clone(), assigned);
+        self.assignments.services.insert(assigned);
         self.assign();
     }
 
     fn assign(&mut self) {
-        self.monitor.assign(self.now, Arc::new(self.assignments.clone()), BTreeSet::new());
+        self.monitor.assign(self.now, Arc::new(self.assignments.clone()), Arc::default());
     }
 
     fn event(&mut self, event: AgentEvent) {
@@ -308,8 +308,8 @@ fn a_death_during_an_outage_of_the_agent_is_found_afterwards() {
 fn an_inventory_waits_for_every_hypervisor_a_managed_domain_may_be_on() {
     let mut host = Host::new();
     host.state("web1", 1, ServiceState::Started, true);
-    let assigned = host.assignments.services.get_mut(&ServiceName::vm("web1").unwrap()).unwrap();
-    assigned.agent_uri = Some(OTHER.into());
+    let assigned = host.assignments.services.get(&ServiceName::vm("web1").unwrap()).unwrap().clone();
+    host.assignments.services.insert(Assigned { agent_uri: Some(OTHER.into()), ..assigned });
     host.assignments.inventory_wanted = Some(7);
     host.assign();
     host.request_lists();
@@ -370,7 +370,7 @@ fn an_arriving_migration_and_a_copy_that_is_already_being_stopped_are_no_strays(
     assert_eq!(host.reports(), [""; 0]);
     host.state("web1", 3, ServiceState::Stopped, false);
     let worked_on = BTreeSet::from([ServiceName::vm("web1").unwrap()]);
-    host.monitor.assign(host.now, Arc::new(host.assignments.clone()), worked_on);
+    host.monitor.assign(host.now, Arc::new(host.assignments.clone()), Arc::new(worked_on));
     host.wait(Duration::from_secs(1));
     assert_eq!(host.reports(), [""; 0]);
 }
@@ -513,7 +513,7 @@ fn sizes_of_the_host_and_its_domains_are_reported_once() {
 fn a_domain_counts_for_the_service_of_the_drivers_own_kind_only() {
     let mut host = Host::with_web1(&[("web1", 7)]);
     let process = Assigned::new("process:web1".parse().unwrap(), OwnershipEpoch(9), ServiceState::Disabled, false);
-    host.assignments.services.insert(process.service.clone(), process);
+    host.assignments.services.insert(process);
     host.assign();
     host.lists(&[("web1", 7)]);
     host.wait(Duration::from_secs(60));

@@ -49,7 +49,7 @@ fn of_host() -> Vec<Found> {
 
 /// Carries out a round, and returns the calls and the report.
 fn round(host: &mut Host, order: CheckOrder) -> (Vec<String>, Option<What>) {
-    host.assignments.check = Some(order);
+    host.assignments.check = Some(order.into());
     let mut actions = host.driver.step(host.now, ServiceEvent::Assigned(host.assignments.clone()));
     let (mut calls, mut report) = (Vec::new(), None);
     while let Some(action) = (!actions.is_empty()).then(|| actions.remove(0)) {
@@ -116,7 +116,7 @@ fn a_report_stays_short_enough_for_a_message() {
     let vms: String = (0..3000).map(|number| format!("<vm name='vm{number}' path='/vms'/>")).collect();
     let text = CONF.replace("</rm>", &format!("{vms}</rm>"));
     let config = Arc::new(belay_config::read("cluster.conf", &text).cluster.unwrap());
-    host.assignments.check = Some(CheckOrder { config, ..order(1, Vec::new()) });
+    host.assignments.check = Some(CheckOrder { config, ..order(1, Vec::new()) }.into());
     let mut actions = host.driver.step(host.now, ServiceEvent::Assigned(host.assignments.clone()));
     let report = loop {
         match actions.pop().unwrap() {

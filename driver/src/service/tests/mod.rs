@@ -92,14 +92,15 @@ impl Host {
     }
 
     fn list(&mut self, work: Vec<WorkKind>) {
-        self.assignments.work = work.into_iter().map(|what| Work { decided: Index(1), what }).collect();
+        self.assignments.work =
+            work.into_iter().map(|what| Work { decided: Index(1), what }).collect::<Vec<_>>().into();
         self.step(ServiceEvent::Assigned(self.assignments.clone()));
     }
 
     fn state(&mut self, domain: &str, state: ServiceState, mine: bool) {
         let service = ServiceName::vm(domain).unwrap();
         let assigned = Assigned::new(service, OwnershipEpoch(1), state, mine);
-        self.assignments.services.insert(assigned.service.clone(), assigned);
+        self.assignments.services.insert(assigned);
     }
 
     /// Removes the next call, and describes it in words.

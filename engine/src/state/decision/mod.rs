@@ -9,6 +9,8 @@ mod service;
 
 use super::State;
 pub(crate) use super::journal::Cause;
+use super::services::Changes;
+use crate::plan::scope::{self, Scope};
 use belay_proto::{NodeId, ServiceName};
 pub(crate) use cluster::ClusterOrder;
 pub(crate) use host::{DrainState, FenceEnd, HostOrder};
@@ -25,6 +27,7 @@ pub(crate) enum Decision {
 /// The state while plans decide about an entry.
 pub(crate) struct Draft<'a> {
     state: &'a mut State,
+    scope: Scope,
     /// Whether a service was told to wait in this pass of the plans.
     has_waits: bool,
     /// Whether a decision of this pass may matter to a plan that ran before it.
@@ -32,13 +35,21 @@ pub(crate) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    pub(super) fn of(state: &'a mut State) -> Self {
-        Self { state, has_waits: false, is_unsettled: false }
+    pub(super) fn of(state: &'a mut State, scope: Scope) -> Self {
+        Self { state, scope, has_waits: false, is_unsettled: false }
+    }
+
+    /// The services that the entry and the decisions so far have changed. `None` if any other service may be concerned too.
+    pub(crate) fn changes(&self) -> Option<&Changes> {
+        (self.scope == Scope::Changes).then(|| self.state.services.changes())
     }
 
     /// Applies a decision. Its first event names the cause.
     pub(crate) fn decide(&mut self, decision: Decision, cause: Cause) {
         self.is_unsettled |= self.unsettles(&decision);
+        if scope::widens(&decision) {
+            self.scope = Scope::All;
+        }
         match decision {
             Decision::Service(name, order) => {
                 self.state.change(&name, |service| service::apply(service, order, cause));

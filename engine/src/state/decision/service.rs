@@ -102,7 +102,8 @@ pub(super) fn apply(service: &mut ManagedService<'_>, order: ServiceOrder, cause
         ServiceOrder::Queue { on } => {
             record.by_hand_on = None;
             record.quietly(&Event::Queued);
-            record.waiting = Some(Turns::no_start(service.context, on).into());
+            record.waiting =
+                Some(Waiting::new(service.context, Hindrance::Turn(on), Turns::no_start(service.context, on)));
         }
         ServiceOrder::AskFirst { host } => {
             record.by_hand_on = None;

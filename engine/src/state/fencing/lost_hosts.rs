@@ -3,6 +3,7 @@
 use super::proof::FencedProof;
 use crate::state::State;
 use crate::state::membership::record::Standing;
+use crate::state::services::Concern;
 use crate::state::services::record::ServiceRecord;
 use belay_proto::NodeId;
 use belay_proto::entry::FenceOutcome;
@@ -84,7 +85,7 @@ impl State {
             || self.context.two_node()
             || self.fencing.is_awaited_by_lock_manager(host)
             || self.services.on(host).any(waits)
-            || self.services.under_review().any(waits)
+            || self.services.with(Concern::InDoubt).any(waits)
     }
 
     /// An absent host is proven down.
@@ -102,8 +103,7 @@ impl State {
                 || record.suspects.contains(&node)
                 || record.unanswered.contains(&node)
         };
-        let of_it = self.services.iter().filter(|(_, record)| concerned(record));
-        for name in of_it.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        for name in self.services.names_where(concerned) {
             self.change(&name, |service| service.host_down(node, proof));
         }
     }

@@ -11,6 +11,7 @@ use belay_proto::entry::DeviceProblem;
 use belay_proto::{NodeId, Protocol};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The last report of a member about the fence devices of the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +30,12 @@ impl DeviceReport {
 impl Fencing {
     /// Updates which fence devices a host has to check, and returns whether that changed. Nothing is checked while a host has
     /// to be fenced or opens its storage, because a device may allow one session only.
-    pub(crate) fn order_devices(&self, overview: Overview<'_>, me: NodeId, order: &mut Option<DeviceOrder>) -> bool {
+    pub(crate) fn order_devices(
+        &self,
+        overview: Overview<'_>,
+        me: NodeId,
+        order: &mut Option<Arc<DeviceOrder>>,
+    ) -> bool {
         let opens = overview.membership.iter().any(|(_, record)| record.storage.is_about_to_open());
         let idle = self.victims.is_empty() && self.switch_ons.is_empty() && !opens;
         let record = overview.membership.get(me).filter(|record| idle && record.in_view());
@@ -39,12 +45,12 @@ impl Fencing {
             return false;
         }
         let place = config.nodes.keys().position(|id| *id == me).and_then(|place| u32::try_from(place).ok());
-        *order = Some(DeviceOrder {
+        *order = Some(Arc::new(DeviceOrder {
             version: config.version,
             place: place.unwrap_or(0),
             targets: targets(config, me),
             reported: reported.cloned(),
-        });
+        }));
         true
     }
 

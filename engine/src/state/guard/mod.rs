@@ -32,6 +32,7 @@ use crate::mutant;
 use crate::state::State;
 use belay_proto::{NodeId, OwnershipEpoch, ServiceName};
 pub(super) use evidence::Evidence;
+pub(super) use room::{Claim, Tally};
 use std::collections::{BTreeMap, BTreeSet};
 pub use tripped::{Invariant, Tripped};
 

@@ -1,9 +1,8 @@
 //! Guards for new places: the capacity of a host, and rules between services (S13).
 //!
-//! They count again from the configuration and the places of all services, in one pass, and only if an entry gave a
-//! service a place. A service may always restart on its former host.
+//! They keep their own sums of what the services on each host need, and use none of placement's. A service may always restart on its former host.
 
-use super::{Before, holders_of};
+use super::Before;
 use crate::life::Phase;
 use crate::overview::Overview;
 use crate::state::membership::record::Standing;
@@ -25,13 +24,48 @@ pub(super) struct Placed {
     again: bool,
 }
 
-/// What the services on a host need.
-#[derive(Default)]
+/// What the services on a host need. A host may report any size, and these numbers hold each sum.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Load {
-    vms: u32,
-    loners: u32,
-    memory: u64,
-    vcpus: u64,
+    vms: i32,
+    loners: i32,
+    memory: i128,
+    vcpus: i128,
+}
+
+/// What one service needs, and where.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(in crate::state) struct Claim {
+    hosts: Vec<NodeId>,
+    size: (u64, u64),
+    is_loner: bool,
+}
+
+impl Claim {
+    pub(in crate::state) fn of(policy: Option<&Policy>, record: &ServiceRecord) -> Self {
+        let is_loner = policy.is_some_and(|policy| policy.exclusive.is_some());
+        Self { hosts: everywhere(record), size: size(policy, record), is_loner }
+    }
+}
+
+/// The sum of all claims on each host.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(in crate::state) struct Tally(BTreeMap<NodeId, Load>);
+
+impl Tally {
+    /// Adds a claim (`times` is 1), or removes it (-1).
+    pub(in crate::state) fn count(&mut self, claim: &Claim, times: i32) {
+        for host in &claim.hosts {
+            let load = self.0.entry(*host).or_default();
+            load.vms += times;
+            load.loners += times * i32::from(claim.is_loner);
+            load.memory += i128::from(times) * i128::from(claim.size.0);
+            load.vcpus += i128::from(times) * i128::from(claim.size.1);
+            if load.vms == 0 {
+                self.0.remove(host);
+            }
+        }
+    }
 }
 
 /// The place that this entry gave to a service.
@@ -56,8 +90,8 @@ pub(super) fn placed(name: &ServiceName, before: &Before, after: &ServiceRecord)
 /// The places that break a rule, with the reason.
 pub(super) fn without_room(overview: Overview<'_>, placed: &[Placed]) -> Vec<(ServiceName, String)> {
     let Some(config) = overview.context.cluster().filter(|_| !placed.is_empty()) else { return Vec::new() };
-    let loads = loads(overview, config, placed);
-    let broken = |placed: &Placed| Some((placed.name.clone(), broken(overview, config, placed, &loads)?));
+    let Tally(loads) = &overview.services.index().tally;
+    let broken = |placed: &Placed| Some((placed.name.clone(), broken(overview, config, placed, loads)?));
     placed.iter().filter_map(broken).collect()
 }
 
@@ -101,10 +135,10 @@ fn overfull(
     let own = overview.services.get(name).map(|record| size(Some(policy), record)).unwrap_or_default();
     let place = overview.context.node_name(to);
     match (memory, limit) {
-        (Some(has), _) if own.0 > 0 && load.memory > has => {
+        (Some(has), _) if own.0 > 0 && load.memory > has.into() => {
             Some(format!("{place} is given {} MiB and has {has}", load.memory))
         }
-        (_, Some(has)) if own.1 > 0 && load.vcpus > has => {
+        (_, Some(has)) if own.1 > 0 && load.vcpus > has.into() => {
             Some(format!("{place} is given {} virtual CPUs and may have {has}", load.vcpus))
         }
         _ => None,
@@ -113,8 +147,7 @@ fn overfull(
 
 /// The reason if a place breaks a required affinity rule.
 fn against_rule(overview: Overview<'_>, config: &Cluster, placed: &Placed) -> Option<String> {
-    let mut rules = config.placement.affinities.iter().filter(|rule| rule.required && rule.vms.contains(&placed.name));
-    rules.find_map(|rule| {
+    overview.context.rules().required(config, &placed.name).find_map(|rule| {
         if rule.together && joins_its_group(overview, placed) {
             return None;
         }
@@ -137,54 +170,22 @@ fn joins_its_group(overview: Overview<'_>, placed: &Placed) -> bool {
         && others.any(|(_, other)| other.destination() == Some(placed.to))
 }
 
-/// The load of the hosts that got a service. Both maps are sorted by name, so they are walked side by side.
-fn loads(overview: Overview<'_>, config: &Cluster, placed: &[Placed]) -> BTreeMap<NodeId, Load> {
-    let new = placed.iter().filter(|placed| !placed.again);
-    let mut loads: BTreeMap<NodeId, Load> = new.map(|placed| (placed.to, Load::default())).collect();
-    if loads.is_empty() {
-        return loads;
-    }
-    let mut services = config.services.iter().peekable();
-    for (name, record) in overview.services.iter() {
-        while services.next_if(|(other, _)| *other < name).is_some() {}
-        let policy = services.peek().filter(|(other, _)| *other == name).map(|(_, service)| &service.policy);
-        let (memory, vcpus) = size(policy, record);
-        let mut add = |host: NodeId| {
-            if let Some(load) = loads.get_mut(&host) {
-                load.vms += 1;
-                load.loners += u32::from(policy.is_some_and(|policy| policy.exclusive.is_some()));
-                // A host may report any number.
-                load.memory = load.memory.saturating_add(memory);
-                load.vcpus = load.vcpus.saturating_add(vcpus);
-            }
-        };
-        match record.phase {
-            // The case of almost all services, without an allocation.
-            Phase::Started { owner } if record.extra_copies.is_empty() && record.suspects.is_empty() => add(owner),
-            _ => everywhere(record).into_iter().for_each(add),
-        }
-    }
-    loads
-}
-
 /// Every host where a service needs room, once.
 fn everywhere(record: &ServiceRecord) -> Vec<NodeId> {
-    let mut hosts = holders_of(record);
+    let mut hosts: Vec<NodeId> = record.extra_copies.keys().chain(&record.suspects).copied().collect();
     match record.phase {
         Phase::Starting { owner }
         | Phase::Started { owner }
         | Phase::EndedFrozen { owner, .. }
         | Phase::Seeking { owner, .. }
-        | Phase::Stopping { owner, .. } => {
-            hosts.insert(owner);
-        }
-        Phase::Failed { at, .. } => {
-            hosts.insert(at);
-        }
+        | Phase::Stopping { owner, .. } => hosts.push(owner),
+        Phase::Failed { at, .. } => hosts.push(at),
         Phase::Migrating { from, to, .. } => hosts.extend([from, to]),
         Phase::Stopped { .. } | Phase::Disabled => {}
     }
-    hosts.into_iter().collect()
+    hosts.sort_unstable();
+    hosts.dedup();
+    hosts
 }
 
 fn size(policy: Option<&Policy>, record: &ServiceRecord) -> (u64, u64) {

@@ -34,7 +34,7 @@ impl State {
         self.membership.set_mode(&self.context, node, mode, reason, id, cause);
         self.set_homes(node, mode);
         if mode == NodeMode::Active {
-            let back = self.services.under_review().filter(|(_, record)| record.home == Some(node)).count();
+            let back = self.services.iter().filter(|(_, record)| record.home == Some(node)).count();
             let reason = if back == 0 { String::new() } else { format!("{back} VMs are brought back") };
             self.answer(id, Code::Success, reason);
         }

@@ -1,7 +1,7 @@
 //! One service's record: its phase, its last decision, and what is left to try.
 
 use super::trouble::Trouble;
-use super::wait::Waiting;
+use super::wait::{Hindrance, Waiting};
 use crate::life::{self, Event, Failure, MigrationStage, Phase};
 use crate::state::context::Context;
 use crate::state::fencing::proof::FencedProof;
@@ -224,6 +224,20 @@ impl ServiceRecord {
     /// Whether it should run now, and Belay looks for a host.
     pub(crate) fn needs_host(&self) -> bool {
         self.phase.needs_host() && !self.frozen
+    }
+
+    /// What placement has found against its start.
+    pub(crate) fn hindrance(&self) -> Option<&Hindrance> {
+        match self.waiting.as_ref()? {
+            Waiting::For { hindrance, .. } => Some(hindrance),
+            Waiting::Said(_) => None,
+        }
+    }
+
+    /// The host on which it waits for its turn to start.
+    pub(crate) fn queued_on(&self) -> Option<NodeId> {
+        let Hindrance::Turn(host) = self.hindrance()? else { return None };
+        (self.phase == Phase::IN_TURN && !self.frozen).then_some(*host)
     }
 
     /// Whether it cannot continue before this absent host is back or proven down.

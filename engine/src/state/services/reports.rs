@@ -3,7 +3,7 @@
 //! A report counts only for the epoch it was made in, and only from the host that was asked (design S9).
 
 use super::managed::ManagedService;
-use super::record::{ExtraCopy, Search};
+use super::record::{ExtraCopy, Search, ServiceRecord};
 use super::standstill::Standstill;
 use super::trouble::Trouble;
 use crate::life::{AfterStop, Event, Failure, Phase};
@@ -229,5 +229,15 @@ impl ManagedService<'_> {
             // its owner a moment ago, so an inventory may be older than that, and only a look counts.
             self.not_found_on(from);
         }
+    }
+}
+
+impl ServiceRecord {
+    /// Whether it certainly stays as it is when a host's inventory lists it, or does not.
+    pub(in crate::state) fn agrees_with_inventory(&self, host: NodeId, is_listed: bool) -> bool {
+        let is_doubted =
+            self.extra_copies.contains_key(&host) || self.suspects.contains(&host) || self.unanswered.contains(&host);
+        let runs_there = self.phase == Phase::Started { owner: host };
+        !is_doubted && runs_there == is_listed && (!is_listed || self.trouble.is_none())
     }
 }

@@ -1,5 +1,6 @@
 //! What keeps a service from starting: as data, by which the engine decides, and as a sentence for administrators.
 
+use crate::overview::Turns;
 use crate::state::context::Context;
 use crate::state::loss::UNKNOWN;
 use crate::state::requests::Refusal;
@@ -73,6 +74,15 @@ pub enum Hindrance {
         /// Its host.
         host: NodeId,
     },
+    /// This host starts other services first.
+    Turn(NodeId),
+}
+
+impl Hindrance {
+    /// Whether other services leave no room for it.
+    pub(crate) fn is_about_room(&self) -> bool {
+        matches!(self, Self::Memory(_) | Self::Cpus(_) | Self::NoRoom | Self::TakesOver { .. })
+    }
 }
 
 /// A hindrance, with what a request gets as its answer.
@@ -148,6 +158,7 @@ impl Wait {
             Hindrance::TakesOver { service, host } => {
                 format!("{service} is being stopped on {}, which it takes over", name(host))
             }
+            Hindrance::Turn(host) => Turns::no_start(context, *host),
         };
         match &self.details {
             Some(details) => format!("{first}: {details}"),
@@ -173,7 +184,7 @@ pub enum Waiting {
 
 impl Waiting {
     pub(crate) fn new(context: &Context, hindrance: Hindrance, text: String) -> Self {
-        if context.protocol >= Protocol::PLANS { Self::For { hindrance, text } } else { Self::Said(text) }
+        if context.protocol >= hindrance.since() { Self::For { hindrance, text } } else { Self::Said(text) }
     }
 
     /// The sentence.
@@ -214,5 +225,6 @@ belay_proto::since! {
             JustJoined(host), Unresponsive(host), Asked, AskedAbsent(host), AskedSilent(host), Copy(host), Suspect(host),
             Dependency { service, state }, DependencyStops(service), DependencyLeaves(service), Hypervisors(hosts),
             Storage, NoMember(domain), Memory(needs), Cpus(needs), NoRoom, TakesOver { service, host };
+        SCALE: Turn(host);
     }
 }

@@ -164,7 +164,7 @@ impl Sim {
             let healthy = phase.hosts().iter().flatten().chain([&owner]).all(|host| !self.broken.contains_key(host));
             let here = self.places(&vm.name) == [owner.0] && healthy;
             let known =
-                state.assignments(owner, state.index()).services.remove(&service).filter(|_| here)?.belongings?;
+                state.assignments(owner, state.index()).services.get(&service).cloned().filter(|_| here)?.belongings?;
             PARTS.into_iter().find_map(|part| {
                 let (present, known) = (self.kept(owner, &vm.name, part), known.carried.get(&part).and_then(number));
                 let text = || format!("{service} has {part:?} {present:?} on node{owner}, and the state has {known:?}");

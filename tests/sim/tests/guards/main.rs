@@ -63,5 +63,5 @@ fn starts_nowhere(cluster: &Cluster) -> bool {
 
 fn work(cluster: &Cluster, node: NodeId) -> Vec<WorkKind> {
     let assignments = cluster.state.assignments(node, Index(u64::MAX));
-    assignments.work.into_iter().map(|work| work.what).collect()
+    assignments.work.iter().map(|work| work.what.clone()).collect()
 }

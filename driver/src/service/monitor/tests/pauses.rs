@@ -34,7 +34,9 @@ impl Host {
 
     /// What the cluster knows of web1 besides its phase.
     fn known(&mut self, change: impl Fn(&mut Assigned)) {
-        self.assignments.services.values_mut().for_each(change);
+        let mut all: Vec<Assigned> = self.assignments.services.iter().cloned().collect();
+        all.iter_mut().for_each(change);
+        self.assignments.services = all.into_iter().collect();
         self.assign();
     }
 

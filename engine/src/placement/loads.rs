@@ -1,0 +1,109 @@
+//! Running sums of what the services take on each host, so that no placement has to count all services.
+
+use super::input::HostLoad;
+use super::rules::Rules;
+use belay_proto::{NodeId, ServiceName, Size};
+use std::collections::BTreeMap;
+
+/// The size that a service counts with if no service has a known one.
+const USUAL_SIZE: Size = Size { memory_mib: 1024, vcpus: 1 };
+
+/// What a service takes on each of its hosts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Demand {
+    pub(crate) size: Size,
+    pub(crate) exclusive: bool,
+}
+
+/// The sums of all hosts.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Loads {
+    hosts: BTreeMap<NodeId, Sums>,
+    pub(crate) ties: Ties,
+}
+
+/// A host may report any size. These numbers hold each sum exactly, so a subtraction undoes an addition.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct Sums {
+    services: i32,
+    exclusive: i32,
+    without_size: i32,
+    memory_mib: i128,
+    vcpus: i128,
+}
+
+/// How many services of each rule and of each group run on each host.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Ties(BTreeMap<(Tie, NodeId), u32>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tie {
+    Rule(usize),
+    Group(usize),
+}
+
+impl Loads {
+    /// Adds a service to a host (`times` is 1), or removes it (-1).
+    pub(crate) fn count(&mut self, rules: &Rules, name: &ServiceName, demand: Demand, node: NodeId, times: i32) {
+        let sums = self.hosts.entry(node).or_default();
+        sums.services += times;
+        sums.exclusive += times * i32::from(demand.exclusive);
+        sums.without_size += times * i32::from(demand.size == Size::default());
+        sums.memory_mib += i128::from(times) * i128::from(demand.size.memory_mib);
+        sums.vcpus += i128::from(times) * i128::from(demand.size.vcpus);
+        if sums.services == 0 {
+            self.hosts.remove(&node);
+        }
+        self.ties.count(rules, name, node, times);
+    }
+
+    pub(crate) fn of_host(&self, node: NodeId) -> HostLoad {
+        let sums = self.hosts.get(&node).copied().unwrap_or_default();
+        HostLoad {
+            services: sums.services.unsigned_abs(),
+            exclusive: sums.exclusive.unsigned_abs(),
+            without_size: sums.without_size.unsigned_abs(),
+            memory_mib: sums.memory_mib.try_into().unwrap_or(u64::MAX),
+            vcpus: sums.vcpus.try_into().unwrap_or(u64::MAX),
+        }
+    }
+
+    /// The mean size of the services whose size is known.
+    pub(crate) fn mean_size(&self) -> Size {
+        let mean = |of: fn(&Sums) -> i128| {
+            let known = self.hosts.values().map(|sums| i128::from(sums.services - sums.without_size)).sum();
+            self.hosts.values().map(of).sum::<i128>().checked_div(known)
+        };
+        let size = |(memory, vcpus): (i128, i128)| {
+            Some(Size { memory_mib: memory.try_into().ok()?, vcpus: vcpus.try_into().ok()? })
+        };
+        mean(|sums| sums.memory_mib).zip(mean(|sums| sums.vcpus)).and_then(size).unwrap_or(USUAL_SIZE)
+    }
+}
+
+impl Ties {
+    pub(super) fn count(&mut self, rules: &Rules, name: &ServiceName, node: NodeId, times: i32) {
+        for tie in ties_of(rules, name) {
+            match self.0.get(&(tie, node)).copied().unwrap_or(0).saturating_add_signed(times) {
+                0 => self.0.remove(&(tie, node)),
+                count => self.0.insert((tie, node), count),
+            };
+        }
+    }
+
+    /// The hosts with services of a rule or a group, each with their number.
+    pub(super) fn hosts(&self, tie: Tie) -> impl Iterator<Item = (NodeId, u32)> {
+        self.0.range((tie, NodeId(0))..=(tie, NodeId(u32::MAX))).map(|((_, node), count)| (*node, *count))
+    }
+
+    /// Only the numbers that matter for one service and its group.
+    pub(crate) fn around(&self, rules: &Rules, name: &ServiceName) -> Self {
+        let ties = rules.group_of(name).chain([name]).flat_map(|name| ties_of(rules, name));
+        Self(ties.flat_map(|tie| self.hosts(tie).map(move |(node, count)| ((tie, node), count))).collect())
+    }
+}
+
+fn ties_of<'a>(rules: &'a Rules, name: &ServiceName) -> impl Iterator<Item = Tie> + use<'a> {
+    let its = rules.of_service(name);
+    its.rules.iter().copied().map(Tie::Rule).chain(its.group.map(Tie::Group))
+}

@@ -1,0 +1,90 @@
+//! Starts while many services wait for a host: each one keeps the host that it has got, and waits for its turn there.
+//!
+//! To weigh all of them again after each start would cost the square of their number. So this looks only at the first ones
+//! in the queues of hosts with a free turn, and at those for which the entry has changed something. It gives up when services
+//! compete for room, because the order of all of them decides then.
+
+use super::{scope, starts};
+use crate::overview::{Overview, Place, Turns};
+use crate::placement::Obstacle;
+use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
+use crate::state::services::wait::Hindrance;
+use crate::state::services::{Changes, Concern, Rank};
+use belay_proto::{NodeId, ServiceName};
+use std::collections::BTreeSet;
+
+/// The services to look at, in the order of their starts.
+#[derive(Default)]
+struct Due(BTreeSet<(Rank, ServiceName)>);
+
+/// Returns whether that was enough. If not, all waiting services must be weighed.
+pub(super) fn advance(draft: &mut Draft<'_>) -> bool {
+    let Some(changes) = draft.changes() else { return false };
+    let mut due = Due::after(draft.overview(), changes);
+    let mut turns = Turns::of_starts(draft.overview());
+    for (host, _) in draft.overview().membership.iter() {
+        due.add_first_of(draft.overview(), host, &turns);
+    }
+    while !room_is_contested(draft) {
+        let Some((_, name)) = due.0.pop_first() else { return true };
+        let queued_on = draft.service(&name).and_then(|record| record.queued_on());
+        let Some(order) = next_step(draft, &name, &mut turns) else { return false };
+        let starts = matches!(order, ServiceOrder::Start { .. });
+        starts::decide(draft, &name, order);
+        let overview = draft.overview();
+        if starts {
+            due.add(overview, overview.context.rules().dependants_of(&name));
+        }
+        queued_on.into_iter().for_each(|host| due.add_first_of(overview, host, &turns));
+    }
+    false
+}
+
+fn room_is_contested(draft: &Draft<'_>) -> bool {
+    draft.changes().is_none_or(|changes| changes.frees_room) && draft.overview().services.count(Concern::NeedsRoom) > 0
+}
+
+/// `None` if the service finds no room beside those that wait for their turns. It may be more important than they are.
+fn next_step(draft: &mut Draft<'_>, name: &ServiceName, turns: &mut Turns) -> Option<ServiceOrder> {
+    if draft.service(name)?.search.retry_at.is_some() {
+        draft.decide(Decision::Service(name.clone(), ServiceOrder::SearchAgain), Cause::Before);
+    }
+    let overview = draft.overview();
+    let record = overview.services.get(name)?;
+    let input = overview.input_beside_queues(name)?.guessing(overview.services.index().placed.mean_size());
+    let (mut place, weighed) = starts::place(overview, name, record, &input);
+    let is_free = |host: &NodeId| weighed.iter().any(|other| other.node == *host && other.obstacle.is_none());
+    if let Some(host) = record.queued_on().filter(is_free) {
+        place = Place::On(host);
+    }
+    let lacks_room =
+        !matches!(place, Place::On(_)) && weighed.iter().any(|host| host.obstacle.is_some_and(Obstacle::is_about_room));
+    if lacks_room && !record.hindrance().is_some_and(Hindrance::is_about_room) {
+        return None;
+    }
+    starts::order(draft, name, (place, &weighed), &input, turns)
+}
+
+impl Due {
+    fn after(overview: Overview<'_>, changes: &Changes) -> Self {
+        let Overview { context, services, .. } = overview;
+        let mut due = Self::default();
+        // A service also waits while the dependency of its dependency is gone.
+        due.add(overview, &scope::with_dependants(overview, changes, 2));
+        due.add(overview, services.index().start_pauses.names(..=context.time));
+        // The service that an exclusive one could displace may have changed.
+        due.add(overview, &services.names_with(Concern::NeedsEmptyHost));
+        due
+    }
+
+    fn add<'a>(&mut self, overview: Overview<'_>, names: impl IntoIterator<Item = &'a ServiceName>) {
+        self.0.extend(names.into_iter().filter_map(|name| starts::rank_if_due(overview, name)));
+    }
+
+    /// Adds the first service in the queue of a host, if the host has a turn for it.
+    fn add_first_of(&mut self, overview: Overview<'_>, host: NodeId, turns: &Turns) {
+        if turns.free([host]) {
+            self.add(overview, overview.services.index().queues.names((host, Rank::FIRST)..=(host, Rank::LAST)).next());
+        }
+    }
+}

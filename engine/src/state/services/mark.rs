@@ -1,0 +1,240 @@
+//! Under which keys the [index](super::index) has a service. Most services run or stay off, and have few.
+
+use super::record::{MoveWait, Moves, ServiceRecord};
+use super::wait::Hindrance;
+use crate::life::{Phase, Wanted};
+use crate::overview::size_of;
+use crate::placement::Demand;
+use crate::state::context::Context;
+use crate::state::guard::Claim;
+use belay_config::model::Policy;
+use belay_proto::{NodeId, OwnershipEpoch, Protocol, ServiceName, ServiceState, Span, Timestamp};
+
+/// Why a plan or a host may have to look at a service that an entry does not name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Concern {
+    /// It may run on this host.
+    On(NodeId),
+    /// This host may have work on it.
+    Work(NodeId),
+    /// A shutdown would wait for it.
+    ToStop,
+    /// An administrator waits for it.
+    Requests,
+    /// It has extra copies.
+    Copies,
+    /// It is busy, and hosts other than its own may have it.
+    InDoubt,
+    /// A guard has frozen it.
+    Tripped,
+
+    /// It should run, and Belay looks for a host.
+    NeedsHost,
+    /// It needs a host, and would like this one.
+    Prefers(NodeId),
+    /// It needs a host, and other services leave no room for it.
+    NeedsRoom,
+    /// It needs a host for itself.
+    NeedsEmptyHost,
+    /// It needs a host, and its group goes to another one for that.
+    Meets,
+
+    /// It is being migrated.
+    Migrates,
+    /// It has a home, may be misplaced, or remembers anything of a migration.
+    HasMoves,
+    /// An administrator asked for its migration.
+    AskedToMove,
+    /// It may break a rule, or follows its group.
+    Misplaced,
+    /// Its migration has not begun.
+    MoveWaits,
+    /// Something other than a turn keeps its migration from beginning.
+    MoveBlocked,
+    /// It remembers a migration, and does not run any more.
+    OldMoves,
+    /// It runs on this host, which is its home.
+    AtHome(NodeId),
+    /// It runs on another host than this one, which is its home.
+    AwayFrom(NodeId),
+    /// Its failover domain does not allow its home.
+    HomeForbidden,
+    /// This host is better for it.
+    Better(NodeId),
+}
+
+/// The order of starts. First come the exclusive services, by importance, since they need an empty host; then the others by
+/// priority, their own or that of a service that waits for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    shares_host: bool,
+    importance: Option<u32>,
+    priority: u32,
+}
+
+impl Rank {
+    pub(crate) const FIRST: Self = Self { shares_host: false, importance: None, priority: 0 };
+    pub(crate) const LAST: Self = Self { shares_host: true, importance: Some(u32::MAX), priority: u32::MAX };
+
+    pub(crate) fn of(context: &Context, name: &ServiceName, policy: Option<&Policy>) -> Self {
+        let (exclusive, own) = policy.map_or((None, 0), |policy| (policy.exclusive, policy.priority));
+        let inherited = context.rules().priority_of_dependants(name).filter(|_| context.follows(Protocol::POWER));
+        let importance = exclusive.and_then(|_| context.rules().importance(name));
+        Self { shares_host: importance.is_none(), importance, priority: inherited.unwrap_or(own).min(own) }
+    }
+}
+
+/// Migrations that wait for turns of the same hosts, for the same kind of reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Lane {
+    pub(crate) from: NodeId,
+    /// The target that a group or an administrator has named.
+    named: Option<NodeId>,
+    home: Option<NodeId>,
+}
+
+/// All keys of one service.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Mark {
+    pub(super) concerns: Vec<Concern>,
+    /// The host that starts it, and when the start gives up its turn at the latest.
+    pub(super) start: Option<(NodeId, Timestamp)>,
+    /// The host on which it waits for its turn to start.
+    pub(super) queue: Option<(NodeId, Rank)>,
+    /// When its next round of starts begins.
+    pub(super) start_pause: Option<Timestamp>,
+    /// Where it waits for its turn to migrate, and its priority.
+    pub(super) lane: Option<(Lane, u32)>,
+    /// When its next round of migrations begins.
+    pub(super) move_pause: Option<Timestamp>,
+    /// Until when it waits for the reboot of a host.
+    pub(super) returns: Option<(Timestamp, NodeId)>,
+    /// The host that runs it, and how long a shutdown of that host may wait before it stops the service.
+    pub(super) running: Option<(NodeId, Span)>,
+    /// The hosts where it takes room.
+    pub(super) hosts: Vec<NodeId>,
+    pub(super) demand: Demand,
+    pub(super) claim: Claim,
+    pub(super) told: Option<Told>,
+}
+
+/// What every host is told of a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Told {
+    epoch: OwnershipEpoch,
+    state: ServiceState,
+    hosts: [Option<NodeId>; 2],
+    owner: Option<NodeId>,
+    /// The host on which it ran last.
+    ran_on: Option<NodeId>,
+    /// The only host where libvirt may start it without Belay.
+    place: Option<NodeId>,
+    frozen: bool,
+    /// Whether its guest stands still.
+    paused: bool,
+}
+
+impl Mark {
+    pub(super) fn of(context: &Context, name: &ServiceName, policy: Option<&Policy>, record: &ServiceRecord) -> Self {
+        let (phase, moves) = (&record.phase, &record.moves);
+        let mut mark = Self {
+            concerns: concerns(context, policy, record),
+            queue: record.queued_on().map(|host| (host, Rank::of(context, name, policy))),
+            start_pause: record.retry_at(),
+            move_pause: moves.retry_at.filter(|_| phase.counts_as_started()),
+            demand: Demand {
+                size: size_of(policy, record),
+                exclusive: policy.is_some_and(|policy| policy.exclusive.is_some()),
+            },
+            claim: Claim::of(policy, record),
+            told: Some(Told {
+                epoch: record.epoch,
+                state: phase.shown(),
+                hosts: phase.hosts(),
+                owner: phase.owner(),
+                ran_on: record.ran_on,
+                place: record.only_place(),
+                frozen: record.frozen,
+                paused: record.standstill().is_some(),
+            }),
+            ..Self::default()
+        };
+        record.each_host(|host| mark.hosts.push(host));
+        let runs = phase.counts_as_started() && !record.frozen;
+        mark.running = phase.owner().filter(|_| runs).map(|owner| (owner, context.time_before_stop_with(policy)));
+        match *phase {
+            Phase::Starting { owner } => {
+                mark.start = record.transition.zip(policy).map(|(began, policy)| (owner, began + policy.start_timeout));
+            }
+            Phase::Started { owner } if matches!(moves.waits, Some(MoveWait::Turn(_))) => {
+                let lane = Lane { from: owner, named: moves.follows.or(moves.asked), home: record.home };
+                mark.lane = Some((lane, policy.map_or(0, |policy| policy.priority)));
+            }
+            Phase::Stopped { wanted: Wanted::OnReturn { of, until } } => mark.returns = Some((until, of)),
+            _ => {}
+        }
+        mark
+    }
+
+    /// The hosts where it takes room, or will when its turn comes.
+    pub(super) fn booked(&self) -> impl Iterator<Item = NodeId> {
+        self.hosts.iter().copied().chain(self.queue.map(|(host, _)| host))
+    }
+
+    /// Whether a host has more room when the service changes like this.
+    pub(super) fn frees_room(&self, after: &Self) -> bool {
+        let (was, is) = (self.demand.size, after.demand.size);
+        let shrinks = is.memory_mib < was.memory_mib || is.vcpus < was.vcpus;
+        self.booked().any(|host| shrinks || after.booked().all(|other| other != host))
+    }
+}
+
+fn concerns(context: &Context, policy: Option<&Policy>, record: &ServiceRecord) -> Vec<Concern> {
+    let (phase, moves) = (&record.phase, &record.moves);
+    let (needs_host, migrates) = (record.needs_host(), matches!(phase, Phase::Migrating { .. }));
+    let has_copies = !record.extra_copies.is_empty();
+    let is_doubted = has_copies || !record.unanswered.is_empty() || !record.suspects.is_empty() && is_busy(record);
+    let forbidden = |home| !policy.is_some_and(|policy| context.allows(policy, home));
+    let plain = [
+        (Concern::ToStop, record.is_to_stop()),
+        (Concern::Requests, record.has_requests()),
+        (Concern::Copies, has_copies),
+        (Concern::InDoubt, is_doubted),
+        (Concern::Tripped, record.tripped.is_some()),
+        (Concern::NeedsHost, needs_host),
+        (Concern::NeedsRoom, needs_host && record.hindrance().is_some_and(Hindrance::is_about_room)),
+        (Concern::NeedsEmptyHost, needs_host && policy.is_some_and(|policy| policy.exclusive.is_some())),
+        (Concern::Meets, needs_host && record.search.meets_at.is_some()),
+        (Concern::Migrates, migrates),
+        (Concern::HasMoves, record.has_moves()),
+        (Concern::AskedToMove, moves.asked.is_some()),
+        (Concern::Misplaced, record.misplaced || moves.follows.is_some()),
+        (Concern::MoveWaits, moves.waits.is_some()),
+        (Concern::MoveBlocked, matches!(moves.waits, Some(MoveWait::Blocked(_)))),
+        (Concern::OldMoves, !phase.counts_as_started() && !migrates && *moves != Moves::default()),
+        (Concern::HomeForbidden, record.home.is_some_and(forbidden)),
+    ];
+    let mut all: Vec<Concern> = plain.into_iter().filter_map(|(concern, holds)| holds.then_some(concern)).collect();
+    let hosts = || phase.hosts().into_iter().flatten();
+    all.extend(hosts().map(Concern::On));
+    all.extend(hosts().filter(|host| has_copies || phase.task(*host).is_some()).map(Concern::Work));
+    all.extend(record.extra_copies.keys().copied().map(Concern::Work));
+    all.extend(record.unanswered.iter().copied().filter(|_| record.transition.is_some()).map(Concern::Work));
+    all.extend(record.search.prefer.filter(|_| needs_host).map(Concern::Prefers));
+    all.extend(record.failback_targets.iter().copied().map(Concern::Better));
+    let home = record.home.filter(|_| phase.counts_as_started());
+    all.extend(
+        home.map(|home| if phase.owner() == Some(home) { Concern::AtHome(home) } else { Concern::AwayFrom(home) }),
+    );
+    all
+}
+
+/// Whether anything is to happen to a service. Otherwise a copy that a failed stop may have left is no reason to fence a host.
+fn is_busy(record: &ServiceRecord) -> bool {
+    let is_idle = match record.phase {
+        Phase::Stopped { wanted } => matches!(wanted, Wanted::AtNextView | Wanted::WhenArmed),
+        Phase::Disabled | Phase::Failed { .. } | Phase::Started { .. } | Phase::EndedFrozen { .. } => true,
+        Phase::Starting { .. } | Phase::Seeking { .. } | Phase::Stopping { .. } | Phase::Migrating { .. } => false,
+    };
+    !is_idle || !record.queue.is_empty() || !record.failback_targets.is_empty() || record.has_moves()
+}
