@@ -94,6 +94,9 @@ pub struct Status {
     pub quorum_device: Option<QuorumDevice>,
     /// All services, sorted by the bytes of their names.
     pub services: Vec<ServiceStatus>,
+    /// Set while services wait for their turn to start. An older daemon sends none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forecast: Option<Forecast>,
     /// The texts of the alarms, for older clients.
     pub alarms: Vec<String>,
     /// What needs an administrator. An older daemon sends none: read [`Status::all_alarms`].
@@ -112,6 +115,22 @@ impl Status {
         let unnamed = texts.map(|text| Alarm { text: text.clone(), ..Alarm::default() });
         self.alarm_details.iter().cloned().chain(unnamed).collect()
     }
+}
+
+/// How far the cluster is with starting many services. Each one that should run is running, coming or blocked.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forecast {
+    /// How many services run.
+    pub running: u64,
+    /// How many should run.
+    pub wanted: u64,
+    /// How many wait for something other than a turn. `left_ms` leaves them out.
+    pub blocked: u64,
+    /// Those that start, wait for their turn, or depend on one that does, sorted like [`Status::services`].
+    pub coming: Vec<ServiceName>,
+    /// The estimated milliseconds until those run; none before enough starts have ended, and while starts stall.
+    #[serde(default)]
+    pub left_ms: Option<u64>,
 }
 
 /// What a client of the control interface may do.

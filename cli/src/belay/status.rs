@@ -2,6 +2,7 @@
 
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::connect;
+use crate::shared::forecast::{self, is_coming};
 use crate::shared::names::members_by_id;
 use crate::shared::tables::{Paint, Urgency, members, paint, services, urgency};
 use crate::shared::times::rough;
@@ -14,8 +15,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
-/// The most healthy services that a terminal shows in the status.
+/// The most healthy services that a terminal shows in the status, and the most that are on their way.
 const HEALTHY_SHOWN: usize = 20;
+/// The most alarms of one name that a terminal shows.
+const ALARMS_SHOWN: usize = 5;
 
 /// Show members, services and problems
 #[derive(Debug, Args)]
@@ -34,19 +37,8 @@ pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
 
 /// Formats the status.
 pub(super) fn screen(status: &Status, console: &Console) -> String {
-    let colour = console.colour;
     let mut out = console.fold(&heading(status, &members_by_id(status), console), 2);
-    let alarms = status.all_alarms();
-    if !alarms.is_empty() {
-        out.push_str("\nNeeds attention\n");
-        for alarm in &alarms {
-            let _ = writeln!(out, "{}", console.fold(&paint(&format!("  ! {alarm}"), Paint::Bad, colour), 4));
-        }
-        if let Some(kind) = alarms.iter().find_map(Alarm::kind) {
-            let _ =
-                writeln!(out, "{}", console.fold(&format!("  More about an alarm: belay help {}", kind.row().name), 4));
-        }
-    }
+    out.push_str(&attention(&forecast::alarms(status), console));
     out.push_str("\nMembers\n");
     out.push_str(&members(status, console));
     let mut shown: Vec<&ServiceStatus> = status.services.iter().collect();
@@ -55,12 +47,49 @@ pub(super) fn screen(status: &Status, console: &Console) -> String {
     if summary {
         shown.retain(|service| urgency(service) != Urgency::Healthy);
     }
+    let many = status.forecast.as_ref().filter(|forecast| console.terminal && forecast.coming.len() > HEALTHY_SHOWN);
+    if many.is_some() {
+        shown.retain(|service| !is_coming(status, &service.name) || !service.copies.is_empty());
+    }
     if !status.services.is_empty() {
         out.push_str("\nServices\n");
         out.push_str(&services(&shown, status, console.terminal, console));
     }
+    if let Some(forecast) = many {
+        // With many members, the heading has left the screen.
+        let (coming, left) = (forecast.coming.len(), forecast::time_left(forecast));
+        let _ = writeln!(out, "  {coming} services start or wait for their turn, {left}");
+    }
     if summary {
         let _ = writeln!(out, "  {healthy} services run without problems; list them with: belay vm list");
+    }
+    out
+}
+
+/// The alarms. On a terminal, many of one name would push the others off the screen.
+fn attention(alarms: &[Alarm], console: &Console) -> String {
+    if alarms.is_empty() {
+        return String::new();
+    }
+    let (mut lines, mut counts) = (Vec::new(), BTreeMap::<&str, usize>::new());
+    for alarm in alarms {
+        let count = counts.entry(&alarm.name).or_default();
+        *count += 1;
+        // An older daemon sends no names.
+        if *count <= ALARMS_SHOWN || !console.terminal || alarm.name.is_empty() {
+            lines.push(alarm.to_string());
+        }
+    }
+    counts.retain(|name, count| *count > ALARMS_SHOWN && console.terminal && !name.is_empty());
+    for (name, count) in counts {
+        lines.push(format!("[{name}] and {} more; see all with: belay status | less", count - ALARMS_SHOWN));
+    }
+    let mut out = "\nNeeds attention\n".to_owned();
+    for line in lines {
+        let _ = writeln!(out, "{}", console.fold(&paint(&format!("  ! {line}"), Paint::Bad, console.colour), 4));
+    }
+    if let Some(kind) = alarms.iter().find_map(Alarm::kind) {
+        let _ = writeln!(out, "{}", console.fold(&format!("  More about an alarm: belay help {}", kind.row().name), 4));
     }
     out
 }
@@ -102,6 +131,10 @@ fn heading(status: &Status, names: &BTreeMap<NodeId, &str>, console: &Console) -
     let _ = writeln!(out, "As seen by {node}{phase}{heard}");
     if !status.quorate || warning::age(status).is_some() {
         let _ = writeln!(out, "The states below are the last that this host knew. Other hosts may know more.");
+    }
+    if let Some(forecast) = &status.forecast {
+        let _ =
+            writeln!(out, "{}", paint(&format!("VMs start: {}", forecast::words(forecast)), Paint::Attention, colour));
     }
     if let Some(warning) = warning::disarmed(status) {
         let _ = writeln!(out, "{}", paint(&warning, Paint::Bad, colour));

@@ -11,6 +11,8 @@ use std::fmt::Write;
 
 /// The widest column. A longer name shifts its own line.
 const COLUMN_MAX: usize = 32;
+/// The most names that a brief table lists under one reason.
+const NAMES_MAX: usize = 20;
 
 /// The colours of a terminal.
 #[derive(Clone, Copy)]
@@ -102,7 +104,7 @@ pub(crate) fn urgency(service: &ServiceStatus) -> Urgency {
 }
 
 /// The table of these services, problems first. A reason that several services have is printed once, before them. With
-/// `brief`, those services have no lines of their own.
+/// `brief`, those services have no lines of their own, and only the first are named.
 pub(crate) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, console: &Console) -> String {
     let names = members_by_id(status);
     let mut shown = shown.to_vec();
@@ -117,7 +119,11 @@ pub(crate) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, c
     let mut out = String::new();
     for (reason, services) in &waiting {
         let text = paint(&format!("  {} services wait: {reason}", services.len()), Paint::Attention, console.colour);
-        let _ = writeln!(out, "{}", console.fold(&format!("{text}\n    {}", services.join(", ")), 4));
+        let names = match services.split_at_checked(NAMES_MAX) {
+            Some((first, rest)) if brief && !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
+            _ => services.join(", "),
+        };
+        let _ = writeln!(out, "{}", console.fold(&format!("{text}\n    {names}"), 4));
     }
     let shares_reason =
         |service: &ServiceStatus| service.waiting.as_ref().is_some_and(|reason| waiting.contains_key(reason.as_str()));

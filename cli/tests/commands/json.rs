@@ -26,6 +26,7 @@ fn documented(value: &str) -> BTreeSet<String> {
 fn each_value_has_the_documented_fields() {
     let mut status = alpha();
     status.members[1].unprotected = Some("no fence device".to_owned());
+    status.forecast = Some(belay_proto::control::Forecast::default());
     let (rehearsal, _) = Rehearsal::cold(CONF, &BTreeSet::new()).unwrap();
     let mut script = Script { snapshot: rehearsal.state().snapshot(), ..Script::new(status) };
     script.events = vec![event(11, "restarting", Some(10), Severity::Notice)];
@@ -66,6 +67,9 @@ fn each_value_has_the_documented_fields() {
         let first = printed.get(0).unwrap_or(&printed);
         let fields: BTreeSet<String> = first.as_object().unwrap().keys().cloned().collect();
         assert_eq!(fields, documented(value), "{line}: {said}");
+        if let Some(forecast) = first.get("forecast").and_then(Value::as_object) {
+            assert_eq!(forecast.keys().cloned().collect::<BTreeSet<_>>(), documented("Forecast"));
+        }
         assert!(!said.out.contains("s3cret"), "{line}: {said}");
     }
 }

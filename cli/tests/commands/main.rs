@@ -10,6 +10,7 @@ mod clusvcadm;
 mod config;
 mod doctor;
 mod fence_node;
+mod forecast;
 mod hosts;
 mod import;
 mod json;

@@ -98,6 +98,7 @@ pub(crate) fn alpha() -> Status {
         locked: false,
         disarmed: None,
         quorum_device: None,
+        forecast: None,
         alarms: vec![NOT_FENCED.to_owned()],
         alarm_details: vec![AlarmKind::HostNotFenced.alarm(NOT_FENCED).on(["node3.example.com"])],
         rights: belay_proto::control::Rights::Configure,

@@ -85,6 +85,7 @@ fn empty_status() -> Status {
         members: Vec::new(),
         services: Vec::new(),
         quorum_device: None,
+        forecast: None,
         alarms: Vec::new(),
         alarm_details: Vec::new(),
         rights: belay_proto::control::Rights::default(),

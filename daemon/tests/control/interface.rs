@@ -6,8 +6,9 @@ use belay_proto::agent::{DomainDefinition, Objections};
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::control::{
     CheckReport, ChecksReply, ControlError, DefinitionParameters, DefinitionReply, DomainParameters, EventsParameters,
-    EventsReply, FileReply, FoundDefinition, INTERFACE, KeptVersion, MemberState, Phase, ReloadReply, SnapshotReply,
-    SubmitParameters, TextReply, Unprotected, ValidateParameters, Verdict, VersionsReply, WhyParameters, WhyReply,
+    EventsReply, FileReply, Forecast, FoundDefinition, INTERFACE, KeptVersion, MemberState, Phase, ReloadReply,
+    SnapshotReply, SubmitParameters, TextReply, Unprotected, ValidateParameters, Verdict, VersionsReply, WhyParameters,
+    WhyReply,
 };
 use belay_proto::entry::{ClusterRequest, Request, ServiceRequest};
 use belay_proto::history::{EventId, EventKind, Severity};
@@ -92,6 +93,9 @@ fn replies<T: Serialize>(method: &str, value: &T) -> Result<(), String> {
 #[test]
 fn replies_match_the_declared_types() {
     let mut status = status();
+    replies("Status", &status).unwrap();
+    let coming = vec!["vm:web2".parse().unwrap()];
+    status.forecast = Some(Forecast { running: 1, wanted: 2, blocked: 0, coming, left_ms: Some(1000) });
     replies("Status", &status).unwrap();
     let mut service = status.services.remove(0);
     replies("Why", &WhyReply { service: service.clone(), chain: Vec::new(), hosts: Vec::new() }).unwrap();

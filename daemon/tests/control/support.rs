@@ -64,6 +64,7 @@ pub(crate) fn status() -> Status {
         locked: false,
         disarmed: None,
         quorum_device: None,
+        forecast: None,
         alarms: vec!["an alarm".into()],
         alarm_details: vec![belay_proto::alarm::AlarmKind::HostMissing.alarm("an alarm").on(["node2"])],
         rights: belay_proto::control::Rights::Configure,

@@ -444,6 +444,8 @@ impl Node {
             members,
             quorum_device: state.quorum_device(),
             services: state.service_statuses(),
+            // Without quorum, no turn passes on.
+            forecast: self.quorate.then(|| state.forecast(self.clock(now))).flatten(),
             alarms: alarms.iter().map(|alarm| alarm.text.clone()).collect(),
             alarm_details: alarms,
             rights: Rights::Read,

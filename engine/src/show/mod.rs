@@ -2,4 +2,5 @@
 
 mod alarms;
 mod checks;
+mod forecast;
 mod status;

@@ -86,6 +86,7 @@ fn status() -> Status {
         members: vec![member(1, "node1.example.com"), member(2, "node2.example.com"), member(3, "ö€😀")],
         services: vec![service("vm:web1"), service("vm:db")],
         quorum_device: None,
+        forecast: None,
         alarms: Vec::new(),
         alarm_details: Vec::new(),
         rights: belay_proto::control::Rights::default(),

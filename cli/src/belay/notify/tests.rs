@@ -47,6 +47,7 @@ fn status(of: &Rehearsal, me: u32, events: &[HistoryEvent]) -> Status {
         services: state.service_statuses(),
         quorum_device: None,
         rights: belay_proto::control::Rights::Read,
+        forecast: None,
         alarms: alarms.iter().map(|alarm| alarm.text.clone()).collect(),
         alarm_details: alarms,
     }

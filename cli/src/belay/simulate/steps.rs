@@ -126,6 +126,7 @@ fn status_of(state: &State) -> Status {
         members: state.member_statuses(no_node),
         services: state.service_statuses(),
         quorum_device: None,
+        forecast: None,
         alarms: Vec::new(),
         alarm_details: Vec::new(),
         rights: belay_proto::control::Rights::default(),

@@ -1,6 +1,7 @@
 //! Draws the view. The smallest terminal that shows everything has 80 columns and 24 lines.
 
 use super::view::{Popup, View, line};
+use crate::shared::forecast;
 use crate::shared::names::short_names;
 use crate::shared::tables::{Paint, event_paint, member_notes, service_notes, service_paint, service_word, state_word};
 use crate::shared::times::{clock, rough};
@@ -81,6 +82,10 @@ fn head(view: &View, now: Timestamp, width: u16) -> Vec<Line<'static>> {
     let age = Span::millis(now.since(view.seen).0.saturating_add(silent.map_or(0, |age| age.0)));
     let old = view.away.is_some() || silent.is_some() || age > LATE;
     let mut lines = vec![if old || !status.quorate { title.white().on_red() } else { title.black().on_green() }];
+    if let Some(forecast) = &status.forecast {
+        let text = format!("VMs start: {}", forecast::words(forecast));
+        lines.push(Line::from(format!(" {}", cut(&text, width.into()))).style(style(Paint::Attention)));
+    }
     let mut warn =
         |text: String| lines.push(Line::from(format!(" {}", cut(&text, width.into()))).style(style(Paint::Bad)));
     if old {
@@ -95,10 +100,11 @@ fn head(view: &View, now: Timestamp, width: u16) -> Vec<Line<'static>> {
     if status.locked {
         warn("The services are LOCKED: the cluster starts none; end this with: belay unlock".to_owned());
     }
-    let more = status.alarms.len().saturating_sub(ALARMS);
-    for (at, alarm) in status.alarms.iter().take(ALARMS).enumerate() {
+    let alarms = forecast::alarms(status);
+    let more = alarms.len().saturating_sub(ALARMS);
+    for (at, alarm) in alarms.iter().take(ALARMS).enumerate() {
         let more = if at + 1 == ALARMS && more > 0 { format!("({more} more: belay status) ") } else { String::new() };
-        warn(format!("! {more}{alarm}"));
+        warn(format!("! {more}{}", alarm.text));
     }
     lines
 }

@@ -14,6 +14,9 @@ const WITHOUT_EVENT: Duration = Duration::from_secs(3);
 /// Events often come in groups, and one status is enough for a group.
 const GROUP_PAUSE: Duration = Duration::from_millis(50);
 const GROUP_MAX: Duration = Duration::from_millis(300);
+/// A status costs the daemon time for each service, and it has none to spare while thousands of them start.
+const PAUSE_PER_SERVICE: Duration = Duration::from_micros(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const RECONNECT_AFTER: Duration = Duration::from_millis(500);
 /// The events to fetch at the beginning.
 const PAST_EVENTS: u32 = 50;
@@ -38,6 +41,8 @@ fn follow(socket: &Path, sender: &Sender<Event>) -> Result<(), ClientError> {
     let (EventsReply { mut events }, _) = stream.receive(Some(REPLY_TIMEOUT))?;
     loop {
         let status = Client::connect(socket)?.status()?;
+        let services = u32::try_from(status.services.len()).unwrap_or(u32::MAX);
+        let pause = PAUSE_PER_SERVICE.saturating_mul(services).clamp(GROUP_PAUSE, LONGEST_PAUSE);
         if sender.send(Event::News { status: Box::new(status), events: std::mem::take(&mut events) }).is_err() {
             return Ok(());
         }
@@ -49,8 +54,8 @@ fn follow(socket: &Path, sender: &Sender<Event>) -> Result<(), ClientError> {
                 Err(ClientError::TimedOut) => break,
                 Err(problem) => return Err(problem),
             }
-            group_ends.get_or_insert(Instant::now() + GROUP_MAX);
-            patience = GROUP_PAUSE;
+            group_ends.get_or_insert(Instant::now() + GROUP_MAX.max(pause));
+            patience = pause;
         }
     }
 }

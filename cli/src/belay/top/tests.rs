@@ -3,7 +3,7 @@
 use super::draw;
 use super::view::{Effect, Event, View};
 use belay_proto::alarm::AlarmKind;
-use belay_proto::control::{MemberState, MemberStatus, Phase, ServiceStatus, Status};
+use belay_proto::control::{Forecast, MemberState, MemberStatus, Phase, ServiceStatus, Status};
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
 use belay_proto::{Index, NodeId, NodeMode, OwnershipEpoch, ServiceState, Span, Term, Timestamp};
 use jiff::tz::TimeZone;
@@ -79,6 +79,7 @@ fn view() -> View {
         ],
         services: (1..=20).map(service).collect(),
         quorum_device: None,
+        forecast: None,
         alarms: vec![NOT_FENCED.to_owned()],
         alarm_details: vec![AlarmKind::HostNotFenced.alarm(NOT_FENCED).on(["node3.example.com"])],
         rights: belay_proto::control::Rights::default(),
@@ -123,6 +124,20 @@ fn words(line: &str) -> Vec<String> {
 fn the_screen_shows_problems_first_on_a_small_and_on_a_large_terminal() {
     insta::assert_snapshot!("top_80x24", drawn(&view(), 80, 24));
     insta::assert_snapshot!("top_120x40", drawn(&view(), 120, 40));
+}
+
+#[test]
+fn the_forecast_is_under_the_heading_and_vms_on_their_way_come_after_other_problems() {
+    let mut view = view();
+    let coming: Vec<_> = [11, 12].map(|number| service(number).name).into();
+    view.status.alarm_details.extend(coming.iter().map(|vm| AlarmKind::VmDown.alarm("it is down").of([vm])));
+    view.status.forecast = Some(Forecast { running: 16, wanted: 20, blocked: 2, coming, left_ms: Some(171_000) });
+    let screen = drawn(&view, 80, 24);
+    let lines: Vec<&str> = screen.lines().collect();
+    assert!(lines[1].contains("VMs start: 16 of 20 run, about 3 minutes left; 2 wait for something else"), "{screen}");
+    assert!(lines[3].contains("! 2 VMs have been down for long, and start in their turn"), "{screen}");
+    let first: Vec<&str> = view.services().iter().take(4).map(|service| service.name.as_str()).collect();
+    assert_eq!(first, ["vm:web07", "vm:web13", "vm:web11", "vm:web12"]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! What the screen shows. It changes only with events, and does no I/O.
 
+use crate::shared::forecast::is_coming;
 use crate::shared::names::members_by_id;
 use crate::shared::tables::{service_word, urgency};
 use belay_proto::control::{MemberStatus, ServiceStatus, Status};
@@ -120,7 +121,9 @@ impl View {
         };
         let mut services: Vec<&ServiceStatus> = self.status.services.iter().filter(fits).collect();
         match self.order {
-            Order::Urgency => services.sort_by_key(|service| urgency(service)),
+            Order::Urgency => {
+                services.sort_by_cached_key(|service| (urgency(service), is_coming(&self.status, &service.name)))
+            }
             Order::Name => {}
             Order::Host => services.sort_by_key(|service| host(service)),
         }

@@ -127,6 +127,7 @@ impl Ring {
             disarmed: None,
             quorum_device: belay_config::corosync::quorum_device(conf)
                 .map(|host| QuorumDevice { host: host.to_owned(), votes: self.device_votes > 0 }),
+            forecast: None,
             alarms: Vec::new(),
             alarm_details: Vec::new(),
             rights: belay_proto::control::Rights::default(),

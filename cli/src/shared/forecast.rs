@@ -1,0 +1,82 @@
+//! The words for the progress of many starts, and the alarms that remain beside it. `console/src/forecast.ts` has the same.
+
+use belay_proto::ServiceName;
+use belay_proto::alarm::{Alarm, AlarmKind};
+use belay_proto::control::{Forecast, Status};
+
+/// `412 of 1,000 run, about 3 minutes left`, and how many that leaves out.
+pub(crate) fn words(forecast: &Forecast) -> String {
+    let Forecast { running, wanted, blocked, .. } = *forecast;
+    let others = match blocked {
+        0 => String::new(),
+        1 => "; 1 waits for something else".to_owned(),
+        _ => format!("; {} wait for something else", grouped(blocked)),
+    };
+    format!("{} of {} run, {}{others}", grouped(running), grouped(wanted), time_left(forecast))
+}
+
+/// The longer the time, the coarser its steps.
+pub(crate) fn time_left(forecast: &Forecast) -> String {
+    let Some(ms) = forecast.left_ms else { return "time left unknown".to_owned() };
+    let nearest = |minutes: u64| ms.saturating_add(minutes * 30_000) / (minutes * 60_000);
+    match nearest(1) {
+        _ if ms < 45_000 => "less than a minute left".to_owned(),
+        0..=1 => "about a minute left".to_owned(),
+        minutes @ 2..=15 => format!("about {minutes} minutes left"),
+        16..=100 => format!("about {} minutes left", nearest(5) * 5),
+        _ => format!("about {} hours left", nearest(60)),
+    }
+}
+
+/// Whether a service is on its way, and so needs no administrator.
+pub(crate) fn is_coming(status: &Status, service: &ServiceName) -> bool {
+    status.forecast.as_ref().is_some_and(|forecast| forecast.coming.binary_search(service).is_ok())
+}
+
+/// The alarms for people. The VMs that are down for long but on their way share one, which comes last.
+pub(crate) fn alarms(status: &Status) -> Vec<Alarm> {
+    let is_patient =
+        |alarm: &Alarm| alarm.is(AlarmKind::VmDown) && alarm.services.iter().any(|vm| is_coming(status, vm));
+    let (patient, mut alarms): (Vec<Alarm>, Vec<Alarm>) = status.all_alarms().into_iter().partition(is_patient);
+    if patient.len() > 1 {
+        let count = grouped(patient.len() as u64);
+        alarms.push(AlarmKind::VmDown.alarm(format!("{count} VMs have been down for long, and start in their turn")));
+    } else {
+        alarms.extend(patient);
+    }
+    alarms
+}
+
+/// `10,000`.
+pub(crate) fn grouped(number: u64) -> String {
+    if number < 1000 { number.to_string() } else { format!("{},{:03}", grouped(number / 1000), number % 1000) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_longer_time_is_rounded_more() {
+        for (seconds, text) in [
+            (0, "less than a minute"),
+            (44, "less than a minute"),
+            (45, "about a minute"),
+            (89, "about a minute"),
+            (90, "about 2 minutes"),
+            (14 * 60, "about 14 minutes"),
+            (18 * 60, "about 20 minutes"),
+            (100 * 60, "about 100 minutes"),
+            (101 * 60, "about 2 hours"),
+        ] {
+            let forecast = Forecast { left_ms: Some(seconds * 1000), ..Forecast::default() };
+            assert_eq!(time_left(&forecast), format!("{text} left"));
+        }
+    }
+
+    #[test]
+    fn the_words_say_what_the_time_leaves_out() {
+        let forecast = Forecast { running: 1005, wanted: 10_000, blocked: 1, ..Forecast::default() };
+        assert_eq!(words(&forecast), "1,005 of 10,000 run, time left unknown; 1 waits for something else");
+    }
+}

@@ -1,0 +1,185 @@
+//! How far the cluster is with starting many services, and how long the rest will take.
+//!
+//! The estimate is the number of services that are on their way, divided by the rate of the latest starts. The records say
+//! when each start began and ended, so the state keeps nothing for it.
+
+use crate::life::{AfterStop, Phase, Wanted};
+use crate::overview::Overview;
+use crate::state::State;
+use crate::state::membership::record::Standing;
+use crate::state::services::record::ServiceRecord;
+use belay_config::model::Policy;
+use belay_proto::control::Forecast;
+use belay_proto::{NodeId, ServiceName, Span, Timestamp};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Fewer starts than this give no rate.
+const FEWEST_STARTS: usize = 4;
+/// The rate is that of the starts of this time, and of at least [`ROUNDS`] starts for each turn.
+const RECENT: Span = Span::seconds(60);
+const ROUNDS: usize = 4;
+/// There is no estimate if no start has ended for this time, and for [`STALLED_STARTS`] times as long as a start takes.
+const STALLED: Span = Span::seconds(30);
+const STALLED_STARTS: u64 = 3;
+
+/// What a service that should run does.
+enum Progress<'a> {
+    Runs,
+    Starts(NodeId),
+    InTurn,
+    /// It is on its way if this service is.
+    Follows(&'a ServiceName),
+    Blocked,
+}
+
+/// A start that has succeeded.
+struct Start {
+    host: NodeId,
+    began: Timestamp,
+    ended: Timestamp,
+}
+
+impl State {
+    /// The progress of the starts at this time of the cluster's clock. `None` if no service waits for its turn.
+    #[must_use]
+    pub fn forecast(&self, now: Timestamp) -> Option<Forecast> {
+        let overview = self.overview();
+        let (mut running, mut wanted, mut is_queue) = (0, 0, false);
+        let (mut coming, mut under_way, mut ended) = (Vec::new(), Vec::new(), Vec::new());
+        let mut followers: BTreeMap<&ServiceName, Vec<&ServiceName>> = BTreeMap::new();
+        for (name, record, service) in overview.configured_services() {
+            let Some(policy) = service.map(|service| &service.policy) else { continue };
+            let Some(progress) = progress(overview, record, policy, now) else { continue };
+            wanted += 1;
+            match progress {
+                Progress::Runs => {
+                    running += 1;
+                    ended.extend(last_start(record, policy));
+                }
+                Progress::Starts(host) => {
+                    coming.push(name);
+                    under_way.push((host, record.transition.unwrap_or(now)));
+                }
+                Progress::InTurn => {
+                    coming.push(name);
+                    is_queue = true;
+                }
+                Progress::Follows(other) => followers.entry(other).or_default().push(name),
+                Progress::Blocked => {}
+            }
+        }
+        if !is_queue {
+            return None;
+        }
+        let in_a_row = add_followers(&mut coming, followers);
+        coming.sort_unstable();
+        let count = coming.len() as u64;
+        let left = Pace::of(ended, &under_way, now).map(|pace| pace.time_for(count, in_a_row));
+        Some(Forecast {
+            running,
+            wanted,
+            blocked: wanted - running - count,
+            coming: coming.into_iter().cloned().collect(),
+            left_ms: left.map(|left| left.0),
+        })
+    }
+}
+
+/// `None` if an administrator keeps the service from running.
+fn progress<'a>(
+    overview: Overview<'_>,
+    record: &ServiceRecord,
+    policy: &'a Policy,
+    now: Timestamp,
+) -> Option<Progress<'a>> {
+    let owner = record.phase.owner().and_then(|owner| overview.membership.get(owner));
+    let is_lost = owner.is_some_and(|owner| matches!(owner.standing, Standing::Lost { .. }));
+    let is_in_time = || record.work_due(policy).is_some_and(|due| due > now);
+    Some(match &record.phase {
+        phase if phase.serves() && !is_lost && record.standstill().is_none() => Progress::Runs,
+        Phase::Starting { owner } if !is_lost && is_in_time() => Progress::Starts(*owner),
+        _ if record.frozen => return None,
+        Phase::Disabled
+        | Phase::Stopped { wanted: Wanted::AtNextView }
+        | Phase::Stopping { then: AfterStop::Stop | AfterStop::Disable { .. }, .. }
+        | Phase::Seeking { then: Some(AfterStop::Stop | AfterStop::Disable { .. }), .. } => return None,
+        Phase::Stopped { wanted: Wanted::InTurn } => Progress::InTurn,
+        Phase::Stopped { wanted: Wanted::Now } => policy.depend.as_ref().map_or(Progress::Blocked, Progress::Follows),
+        _ => Progress::Blocked,
+    })
+}
+
+/// The start by which a running service came to its host. A migration or an adoption sets both times at once, and a restart
+/// in place sets only the second.
+fn last_start(record: &ServiceRecord, policy: &Policy) -> Option<Start> {
+    let Phase::Started { owner: host } = record.phase else { return None };
+    let (began, ended) = (record.owned_since?, record.transition?);
+    let restarted = record.restarts.last().is_some_and(|at| *at > began);
+    (began < ended && ended <= began + policy.start_timeout && !restarted).then_some(Start { host, began, ended })
+}
+
+/// Adds the services that depend on those in `coming`, also through others. Returns the length of the longest chain.
+fn add_followers<'a>(
+    coming: &mut Vec<&'a ServiceName>,
+    mut followers: BTreeMap<&ServiceName, Vec<&'a ServiceName>>,
+) -> u64 {
+    let (mut done, mut in_a_row) = (0, 0);
+    while done < coming.len() {
+        let next: Vec<_> = coming.iter().skip(done).filter_map(|name| followers.remove(*name)).flatten().collect();
+        (done, in_a_row) = (coming.len(), in_a_row + 1);
+        coming.extend(next);
+    }
+    in_a_row
+}
+
+/// How fast services have started of late.
+struct Pace {
+    /// So many starts have ended in the time `within`.
+    starts: u64,
+    within: Span,
+    /// The median time of one start.
+    each: Span,
+}
+
+impl Pace {
+    /// `under_way` has the host and the beginning of each start that has not ended.
+    fn of(mut ended: Vec<Start>, under_way: &[(NodeId, Timestamp)], now: Timestamp) -> Option<Self> {
+        // A host that has started all its services does not help with the rest.
+        let busy: BTreeSet<NodeId> = under_way.iter().map(|(host, _)| *host).collect();
+        ended.retain(|start| busy.contains(&start.host));
+        ended.sort_unstable_by_key(|start| Reverse(start.ended));
+        let last = ended.first()?.ended;
+
+        // A turn passes on in the entry that ends a start. So the starts before a pause belong to another occasion.
+        let mut from = under_way.iter().map(|(_, began)| *began).min()?;
+        let mut times = Vec::new();
+        for start in &ended {
+            if start.ended < from {
+                break;
+            }
+            if times.len() >= ROUNDS * under_way.len() && start.ended + RECENT < last {
+                from = start.ended;
+                break;
+            }
+            from = from.min(start.began);
+            times.push(start.ended.since(start.began));
+        }
+        // The quick starts end first, and the others are not in the rate before each turn has passed on about once.
+        if times.len() < under_way.len().max(FEWEST_STARTS) {
+            return None;
+        }
+        times.sort_unstable();
+        let (each, silence) = (*times.get(times.len() / 2)?, now.since(last));
+        if silence > STALLED.max(Span(each.0.saturating_mul(STALLED_STARTS))) {
+            return None;
+        }
+        // Starts that began together end together, so a silence as long as one start is normal.
+        Some(Self { starts: times.len() as u64, within: (now - each).max(last).since(from), each })
+    }
+
+    /// The time for so many services, of which `in_a_row` must start one after the other.
+    fn time_for(&self, services: u64, in_a_row: u64) -> Span {
+        Span((self.within.0.saturating_mul(services) / self.starts).max(self.each.0.saturating_mul(in_a_row)))
+    }
+}
