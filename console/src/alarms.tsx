@@ -3,8 +3,10 @@
 import { useState } from "preact/hooks";
 import { type Action, whyNot } from "./action";
 import type { Cluster } from "./cluster";
-import type { Alarm, Status } from "./interface";
+import { alarmsOf } from "./forecast";
+import type { Alarm } from "./interface";
 import { consoleOf } from "./other-consoles";
+import { usePaged } from "./paging";
 import { Alert, Button, type Tone } from "./patternfly";
 import { untested } from "./protection";
 import { clock, short, word } from "./words";
@@ -61,10 +63,6 @@ export function actionsOf({ name, commands }: Alarm): Action[] {
   return name ? [...actions, { title: `Help: ${name}`, words: ["help", name], reads: true }] : actions;
 }
 
-/** An older daemon sends only texts. */
-export const alarmsOf = ({ alarms, alarm_details }: Status): Alarm[] =>
-  alarm_details ?? alarms.map((text) => ({ name: "", hosts: [], services: [], commands: [], text }));
-
 /** The administrator confirms what fencing could not prove. */
 export function acknowledge(host: string): Action {
   return {
@@ -105,7 +103,8 @@ export function AlarmList({ cluster, act }: { cluster: Cluster; act: (action: Ac
   }
   const notice = status.quorate && untested(status.members);
   if (notice) alarms.push({ subject: "untested", tone: "info", text: notice.text, actions: notice.action ? [notice.action] : [], from: notice.from });
-  const shown = all ? alarms : alarms.slice(0, SHOWN);
+  const [paged, more] = usePaged(alarms);
+  const shown = all ? paged : alarms.slice(0, SHOWN);
   return (
     <div class="alarms" role="region" aria-label="What needs you" aria-live="polite">
       {shown.map(({ subject, tone, text, actions, from }, at) => (
@@ -130,6 +129,7 @@ export function AlarmList({ cluster, act }: { cluster: Cluster; act: (action: Ac
           }
         />
       ))}
+      {all && more}
       {alarms.length > SHOWN && (
         <Button kind="link" onClick={() => showAll(!all)}>
           {all ? "Show fewer" : `Show ${alarms.length - SHOWN} more`}

@@ -6,6 +6,7 @@ import { type Cluster, useCluster } from "./cluster";
 import { ClusterPage } from "./cluster-page";
 import { ConfigurationPage } from "./configuration-page";
 import { FailoverPage } from "./failover-page";
+import { wordsOfForecast } from "./forecast";
 import { FRESH_MS, healthOf } from "./health";
 import { NoDaemon } from "./no-daemon";
 import { Icon } from "./patternfly";
@@ -68,7 +69,7 @@ export function App({ cluster }: { cluster: Cluster }) {
 
 /** One sentence about the whole cluster, and whose view it is. */
 function Health({ cluster }: { cluster: Cluster }) {
-  const { members, services, quorate, cluster: name, age_ms } = cluster.status!;
+  const { members, services, quorate, cluster: name, age_ms, forecast } = cluster.status!;
   const silent = age_ms > FRESH_MS;
   const old = Date.now() - cluster.seen + (quorate && !silent ? 0 : age_ms);
   const running = services.filter((service) => wordOfService(service) === "started").length;
@@ -83,6 +84,7 @@ function Health({ cluster }: { cluster: Cluster }) {
         {members.filter((member) => member.online).length} of {count(members.length, "host")} online, {running} of{" "}
         {count(services.length, "VM")} running. As {me} sees it, {old < FRESH_MS ? "now" : `${span(old)} ago`}.
       </p>
+      {forecast && !cluster.away && <p class="forecast">VMs start: {wordsOfForecast(forecast)}</p>}
     </div>
   );
 }

@@ -14,6 +14,9 @@ const DEFAULT_SOCKET = "/run/belay/control.sock";
 const WITHOUT_EVENT_MS = 3000;
 /** Events often come in groups, and one status is enough for a group. */
 const GROUP_MS = 100;
+/** A status costs the daemon time for each VM, and it has none to spare while thousands of them start. */
+const PER_VM_MS = 0.2;
+const LONGEST_GROUP_MS = 2000;
 const RECONNECT_MS = 1000;
 const AT_ONCE_MS = 100;
 /** After this time without an answer, the daemon hangs. */
@@ -163,6 +166,7 @@ export class Cluster {
     }
     this.#refreshing = true;
     this.#askedAt = Date.now();
+    const pause = Math.min(LONGEST_GROUP_MS, Math.max(GROUP_MS, (this.status?.services.length ?? 0) * PER_VM_MS));
     setTimeout(async () => {
       this.#again = false;
       try {
@@ -174,7 +178,7 @@ export class Cluster {
       }
       this.#refreshing = false;
       if (this.#again) this.#refreshSoon();
-    }, GROUP_MS);
+    }, pause);
   }
 
   #lose(error: CallError) {

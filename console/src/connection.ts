@@ -35,27 +35,16 @@ const NUL = new Uint8Array(1);
 
 /** Splits a byte stream into messages. */
 export class Frames {
-  #rest = new Uint8Array(0);
+  /** Text, because joining bytes would copy megabytes of a large status for each chunk. */
+  #rest = "";
   #decoder = new TextDecoder();
 
   /** Adds a chunk, and returns the messages that it completes. */
   push(chunk: Uint8Array): string[] {
-    const messages: string[] = [];
-    let start = 0;
-    for (let end = chunk.indexOf(0); end >= 0; end = chunk.indexOf(0, start)) {
-      messages.push(this.#decoder.decode(this.#joined(chunk.subarray(start, end))));
-      this.#rest = new Uint8Array(0);
-      start = end + 1;
-    }
-    this.#rest = this.#joined(chunk.subarray(start));
+    const messages = this.#decoder.decode(chunk, { stream: true }).split("\0");
+    messages[0] = this.#rest + messages[0];
+    this.#rest = messages.pop()!;
     return messages;
-  }
-
-  #joined(more: Uint8Array): Uint8Array<ArrayBuffer> {
-    const joined = new Uint8Array(this.#rest.length + more.length);
-    joined.set(this.#rest);
-    joined.set(more, this.#rest.length);
-    return joined;
   }
 }
 

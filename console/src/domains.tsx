@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import type { Change } from "./change";
+import { useChoices } from "./paging";
 import { Button, Checkbox, Dialog, DialogBody, Input, NextButtons, Select } from "./patternfly";
 import { list, short } from "./words";
 
@@ -22,7 +23,8 @@ export function DomainDetails({ domain, vms, change }: { domain: Domain; vms: st
   const before = [...domain.hosts].sort((one, other) => rank(one) - rank(other)).map((host) => host.name);
   const [order, setOrder] = useState(before);
   const own = domain.vms.map(short);
-  const free = vms.filter((vm) => !own.includes(vm));
+  const taken = new Set(own);
+  const [free, find] = useChoices(vms.filter((vm) => !taken.has(vm)), `Find a VM for ${name}`);
   return (
     <div class="domain">
       <h3>{name}</h3>
@@ -39,6 +41,7 @@ export function DomainDetails({ domain, vms, change }: { domain: Domain; vms: st
         >
           Save the order
         </Button>
+        {find}
         {free.length > 0 && (
           <Select
             label={`Add a VM to ${name}`}

@@ -6,6 +6,7 @@ import type { Cluster } from "./cluster";
 import { type Failover, failovers, phases, sentence } from "./failovers";
 import type { HistoryEvent } from "./interface";
 import { Lanes } from "./lanes";
+import { usePaged } from "./paging";
 import { Button, Card, Cell, Label, Row, Table } from "./patternfly";
 import { clock, exactClock, short } from "./words";
 
@@ -66,17 +67,22 @@ function Picture({ failover, name, now }: { failover: Failover; name: (host?: nu
   );
 }
 
+const EVENTS_SHOWN = 200;
 const TONES = { critical: "danger", error: "danger", warning: "warning", notice: "neutral", info: "neutral" } as const;
 
 export function Events({ events }: { events: HistoryEvent[] }) {
+  const [shown, more] = usePaged(events, EVENTS_SHOWN);
   return (
-    <ol class="events">
-      {events.map((event) => (
-        <li key={`${event.id.index}.${event.id.part}`} class={`event-${TONES[event.severity]}`}>
-          <time>{exactClock(event.time)}</time> {event.service && <b>{short(event.service)} </b>}
-          {event.text}
-        </li>
-      ))}
-    </ol>
+    <>
+      <ol class="events">
+        {shown.map((event) => (
+          <li key={`${event.id.index}.${event.id.part}`} class={`event-${TONES[event.severity]}`}>
+            <time>{exactClock(event.time)}</time> {event.service && <b>{short(event.service)} </b>}
+            {event.text}
+          </li>
+        ))}
+      </ol>
+      {more}
+    </>
   );
 }

@@ -53,6 +53,14 @@ export interface Alarm {
   text: string;
 }
 
+export interface Forecast {
+  running: number;
+  wanted: number;
+  blocked: number;
+  coming: string[];
+  left_ms: number | null;
+}
+
 export interface Status {
   cluster: string;
   config_version: number;
@@ -66,6 +74,8 @@ export interface Status {
   disarmed: { until: number; reason: string; by: string } | null;
   members: Member[];
   services: Service[];
+  /** Only while VMs wait for their turn. An older daemon sends none. */
+  forecast?: Forecast;
   alarms: string[];
   /** An older daemon sends none. */
   alarm_details?: Alarm[];

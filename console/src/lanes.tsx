@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { type Failover, type Lane, type Segment, type SegmentKind } from "./failovers";
+import { usePaged } from "./paging";
 import { clock, exactClock, short, span } from "./words";
 
 const WORDS: Record<SegmentKind, string> = {
@@ -26,6 +27,7 @@ interface Props {
 
 export function Lanes({ failover, name, now, timed = true }: Props) {
   const [chosen, choose] = useState<string>();
+  const [lanes, more] = usePaged(failover.lanes);
   const to = failover.to ?? now;
   const margin = Math.max(100, (to - failover.from) * 0.12);
   const [first, last] = [failover.from - margin, to + margin];
@@ -40,12 +42,12 @@ export function Lanes({ failover, name, now, timed = true }: Props) {
   const subject = (lane: Lane) => (lane.service ? short(lane.service) : name(lane.host));
   // New events make new objects for the same parts.
   const key = (lane: Lane, segment: Segment) => `${subject(lane)} ${segment.from}`;
-  const segments = failover.lanes.flatMap((lane) => lane.segments.map((segment) => ({ segment, id: key(lane, segment) })));
+  const segments = lanes.flatMap((lane) => lane.segments.map((segment) => ({ segment, id: key(lane, segment) })));
   const shown = segments.find(({ id }) => id === chosen)?.segment;
 
   return (
     <div class="lanes">
-      {failover.lanes.map((lane) => (
+      {lanes.map((lane) => (
         <div class="lane" key={subject(lane)} role="group" aria-label={subject(lane)}>
           <span class="lane-name" title={subject(lane)}>
             {subject(lane)}
@@ -84,6 +86,7 @@ export function Lanes({ failover, name, now, timed = true }: Props) {
           </div>
         </div>
       )}
+      {more}
       <p class="cause" aria-live="polite">
         {shown ? (shown.cause ? cause(shown, timed) : "So it was before.") : "Choose a part of a lane to see its cause."}
       </p>

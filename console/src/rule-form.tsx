@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import type { Change } from "./change";
+import { useChoices } from "./paging";
 import { Checkbox, Dialog, DialogBody, Input, NextButtons, Select } from "./patternfly";
 
 export function RuleForm({ vms, change, onClose }: { vms: string[]; change: (change: Change) => void; onClose: () => void }) {
@@ -9,6 +10,7 @@ export function RuleForm({ vms, change, onClose }: { vms: string[]; change: (cha
   const [kind, setKind] = useState("anti-affinity");
   const [required, setRequired] = useState(false);
   const [chosen, choose] = useState<string[]>([]);
+  const [offered, find] = useChoices(vms, "Find a VM");
   const words = ["rule", "add", name, kind, ...chosen, ...(required ? ["required=1"] : [])];
   return (
     <Dialog title="Add a placement rule" onClose={onClose}>
@@ -24,9 +26,10 @@ export function RuleForm({ vms, change, onClose }: { vms: string[]; change: (cha
               { value: "affinity", text: "on one host" },
             ]}
           />
+          {find}
           <fieldset class="choices">
             <legend>VMs</legend>
-            {vms.map((vm) => (
+            {[...chosen.filter((vm) => !offered.includes(vm)), ...offered].map((vm) => (
               <Checkbox
                 key={vm}
                 label={vm}

@@ -36,6 +36,8 @@ export const survivalOf = (cluster: Cluster, hosts: number) =>
 
 /** The least time between two simulations of all losses, which need the whole state. */
 const PAUSE_MS = 5000;
+/** The same for each VM of a large cluster. */
+const PER_VM_MS = 5;
 
 /** What happens when each host fails, again after each change of the places. None without quorum or the right to ask. */
 export function useSurvival(cluster: Cluster): Survival | undefined {
@@ -51,7 +53,8 @@ export function useSurvival(cluster: Cluster): Survival | undefined {
         asked.current = survival ? state : "";
         setSurvival(survival);
       }
-      timer = window.setTimeout(again, state ? PAUSE_MS : 500);
+      const pause = Math.max(PAUSE_MS, (cluster.status?.services.length ?? 0) * PER_VM_MS);
+      timer = window.setTimeout(again, state ? pause : 500);
     };
     void again();
     return () => clearTimeout(timer);

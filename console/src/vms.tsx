@@ -5,16 +5,16 @@ import { useMemo, useState } from "preact/hooks";
 import { type Action, whyNot } from "./action";
 import { cockpit } from "./cockpit";
 import type { Cluster } from "./cluster";
+import { comingOf } from "./forecast";
 import type { Member, Service } from "./interface";
 import { Menu } from "./menu";
+import { usePaged } from "./paging";
 import { Button, Card, Cell, Label, Row, Table } from "./patternfly";
 import type { Survival } from "./simulation";
 import { TONES, short, span, urgencyOfService, word, wordOfService } from "./words";
 
 /** `web2` comes before `web10`. */
 const byName = new Intl.Collator(undefined, { numeric: true });
-/** How many rows appear at once. */
-const PAGE = 50;
 /** With more VMs, there is a field to find one. */
 const SMALL = 15;
 
@@ -26,7 +26,6 @@ interface Props {
 }
 
 export function VmTable({ cluster, services, survival, act }: Props) {
-  const [shown, show] = useState(PAGE);
   const [filter, setFilter] = useState("");
   const members = cluster.status!.members;
   const hosts = useMemo(() => new Map(members.map((host) => [host.id, host.name])), [members.map((host) => host.name).join()]);
@@ -35,10 +34,14 @@ export function VmTable({ cluster, services, survival, act }: Props) {
     const wanted = filter.trim().toLowerCase();
     const fits = (service: Service) =>
       `${service.name} ${service.state} ${hosts.get(service.owner ?? -1) ?? ""}`.toLowerCase().includes(wanted);
+    const coming = comingOf(cluster.status!);
+    // A VM that is on its way comes after those that wait for something else.
+    const rank = (service: Service) => urgencyOfService(service) - (coming.has(service.name) ? 0.5 : 0);
     return services
       .filter((service) => !wanted || fits(service))
-      .sort((one, other) => urgencyOfService(other) - urgencyOfService(one) || byName.compare(one.name, other.name));
+      .sort((one, other) => rank(other) - rank(one) || byName.compare(one.name, other.name));
   }, [services, filter, hosts]);
+  const [shown, more] = usePaged(sorted);
   const next = useMemo(() => {
     const places = new Map<string, string>();
     for (const loss of survival?.losses ?? []) {
@@ -69,7 +72,7 @@ export function VmTable({ cluster, services, survival, act }: Props) {
       {services.length === 0 && <p>No VM is protected yet. Add one under “Configuration”.</p>}
       {services.length > 0 && (
         <Table label="VMs" head={["VM", "State", "Host", "Since", "Next host", ""]}>
-          {sorted.slice(0, shown).map((service) => (
+          {shown.map((service) => (
             <Vm
               key={service.name}
               service={service}
@@ -86,11 +89,7 @@ export function VmTable({ cluster, services, survival, act }: Props) {
           ))}
         </Table>
       )}
-      {sorted.length > shown && (
-        <Button kind="link" onClick={() => show(shown + PAGE)}>
-          Show more ({sorted.length - shown} left)
-        </Button>
-      )}
+      {more}
     </Card>
   );
 }

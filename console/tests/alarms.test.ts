@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import test from "node:test";
-import { actionsOf, alarmsOf } from "../src/alarms";
+import { actionsOf } from "../src/alarms";
+import { alarmsOf } from "../src/forecast";
 import type { Alarm, Status } from "../src/interface";
 import { word } from "../src/words";
 

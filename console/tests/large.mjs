@@ -1,6 +1,6 @@
 /**
- * The page with 50 hosts and 2,000 VMs, and a burst of 1,000 events. The answers come from this script, because no test
- * machine has such a cluster.
+ * The page with 50 hosts and 10,000 VMs: a burst of 1,000 events, and the start after a power failure. The answers come from
+ * this script, because no test machine has such a cluster.
  */
 
 import assert from "node:assert/strict";
@@ -13,7 +13,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { inspect, openBrowser, openPage } from "./browser.mjs";
 
 const HOSTS = 50;
-const VMS = 2000;
+const VMS = 10_000;
 const EVENTS = 1000;
 const PORT = 9191;
 
@@ -48,6 +48,7 @@ const members = Array.from({ length: HOSTS }, (_, at) => ({
   memory_mib: 512_000,
   used_mib: 400_000,
 }));
+let storm = {};
 const status = () => ({
   cluster: "large",
   config_version: 1,
@@ -72,6 +73,7 @@ const status = () => ({
     },
   ],
   rights: "read",
+  ...storm,
 });
 const event = (index) => ({
   id: { index, part: 0 },
@@ -115,7 +117,7 @@ const browser = await openBrowser();
 try {
   await sleep(1000);
   const page = await openPage(browser, `http://127.0.0.1:${PORT}`);
-  await page.getByRole("heading", { name: "2000 VMs" }).waitFor();
+  await page.getByRole("heading", { name: `${VMS} VMs` }).waitFor();
   await inspect(page, "large");
   assert.equal(await page.getByText("never fenced").count(), 1);
   await page.getByText("host1, host2 and host3 were never fenced").waitFor();
@@ -133,7 +135,7 @@ try {
     for (const feed of feeds) feed(Array.from({ length: 10 }, (_, at) => event(index + at)));
     await sleep(5);
   }
-  await sleep(1000);
+  await sleep(3000);
   const { longest, draws, rows } = await page.evaluate(() => ({
     longest: window.longest,
     draws: window.draws,
@@ -146,6 +148,39 @@ try {
   await page.getByLabel("Find a VM, host or state").fill("guest1999");
   await page.getByRole("button", { name: "guest1999", exact: true }).waitFor();
   assert.equal(await page.locator("tbody tr").count(), 1);
+  await page.getByLabel("Find a VM, host or state").fill("");
+
+  // 4,120 VMs run. The last one has no host, and the others wait for their turn.
+  const down = services.slice(4120).map((service, at, { length }) => {
+    const waiting = at === length - 1 ? "no host has enough memory" : "waits for its turn: host1 starts 8 at once";
+    return { ...service, state: "stopped", owner: null, waiting };
+  });
+  const up = services.slice(0, 4120).map((service) => ({ ...service, state: "started", owner: service.owner ?? 1, waiting: null }));
+  const alarms = down.map(({ name, waiting }) => {
+    const commands = [{ words: ["belay", "why", name], on: null }];
+    return { name: "vm-down", hosts: [], services: [name], commands, text: `${name} has been down for 11m: ${waiting}` };
+  });
+  const coming = down.slice(0, -1).map(({ name }) => name);
+  storm = {
+    services: [...up, ...down],
+    alarms: alarms.map(({ text }) => text),
+    alarm_details: alarms,
+    forecast: { running: up.length, wanted: VMS, blocked: 1, coming, left_ms: 900_000 },
+  };
+  await page.getByText("4,120 of 10,000 run, about 15 minutes left; 1 waits for something else").waitFor();
+  await page.getByRole("heading", { name: "2 problems for you" }).waitFor();
+  await page.getByText("vm:guest9999 has been down for 11m").waitFor();
+  await page.getByText("5,879 VMs have been down for long").waitFor();
+  assert.match(await page.locator("tbody tr", { hasText: "guest" }).first().innerText(), /guest9999/);
+  await inspect(page, "storm");
+
+  // A host with 1,250 VMs is lost.
+  const lost = { ...event(2000), kind: "member", severity: "warning", service: undefined, state: "lost", text: "host1 is lost" };
+  const ended = Array.from({ length: 1250 }, (_, at) => ({ ...event(2001 + at), state: "stopped", cause: lost.id }));
+  for (const feed of feeds) feed([lost, ...ended]);
+  await page.getByRole("link", { name: "Failovers" }).click();
+  await page.getByRole("button", { name: "Show more (1201 left)" }).waitFor();
+  assert.equal(await page.locator(".events li").count(), 200);
 } finally {
   await browser.close();
   server.kill();

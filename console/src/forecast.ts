@@ -1,0 +1,36 @@
+/** The progress of many starts. `cli/src/shared/forecast.rs` has the same words. */
+
+import type { Alarm, Forecast, Status } from "./interface";
+
+const grouped = (number: number) => number.toLocaleString("en-US");
+
+/** `412 of 1,000 run, about 3 minutes left`, and how many that leaves out. */
+export function wordsOfForecast({ running, wanted, blocked, left_ms }: Forecast): string {
+  const others = blocked > 0 ? `; ${grouped(blocked)} ${blocked === 1 ? "waits" : "wait"} for something else` : "";
+  return `${grouped(running)} of ${grouped(wanted)} run, ${timeLeft(left_ms)}${others}`;
+}
+
+/** The longer the time, the coarser its steps. */
+function timeLeft(ms: number | null): string {
+  if (ms === null) return "time left unknown";
+  if (ms < 45_000) return "less than a minute left";
+  const nearest = (minutes: number) => Math.round(ms / (minutes * 60_000));
+  if (nearest(1) <= 1) return "about a minute left";
+  if (nearest(1) <= 15) return `about ${nearest(1)} minutes left`;
+  return nearest(1) <= 100 ? `about ${nearest(5) * 5} minutes left` : `about ${nearest(60)} hours left`;
+}
+
+/** The VMs that are on their way, and so need no administrator. */
+export const comingOf = ({ forecast }: Status) => new Set(forecast?.coming);
+
+/** The alarms for people. The VMs that are down for long but on their way share one, which comes last. */
+export function alarmsOf(status: Status): Alarm[] {
+  const none = { hosts: [], services: [], commands: [] };
+  // An older daemon sends only texts.
+  const alarms = status.alarm_details ?? status.alarms.map((text) => ({ ...none, name: "", text }));
+  const coming = comingOf(status);
+  const others = alarms.filter(({ name, services }) => name !== "vm-down" || !services.some((vm) => coming.has(vm)));
+  const patient = alarms.length - others.length;
+  if (patient < 2) return alarms;
+  return [...others, { ...none, name: "vm-down", text: `${grouped(patient)} VMs have been down for long, and start in their turn` }];
+}
