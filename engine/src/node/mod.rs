@@ -445,7 +445,7 @@ impl Node {
             quorum_device: state.quorum_device(),
             services: state.service_statuses(),
             // Without quorum, no turn passes on.
-            forecast: self.quorate.then(|| state.forecast(self.clock(now))).flatten(),
+            forecast: self.quorate.then(|| crate::show::forecast(state.overview(), self.clock(now))).flatten(),
             alarms: alarms.iter().map(|alarm| alarm.text.clone()).collect(),
             alarm_details: alarms,
             rights: Rights::Read,

@@ -5,7 +5,6 @@
 
 use crate::life::{AfterStop, Phase, Wanted};
 use crate::overview::Overview;
-use crate::state::State;
 use crate::state::membership::record::Standing;
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::Policy;
@@ -40,50 +39,46 @@ struct Start {
     ended: Timestamp,
 }
 
-impl State {
-    /// The progress of the starts at this time of the cluster's clock. `None` if no service waits for its turn.
-    #[must_use]
-    pub fn forecast(&self, now: Timestamp) -> Option<Forecast> {
-        let overview = self.overview();
-        let (mut running, mut wanted, mut is_queue) = (0, 0, false);
-        let (mut coming, mut under_way, mut ended) = (Vec::new(), Vec::new(), Vec::new());
-        let mut followers: BTreeMap<&ServiceName, Vec<&ServiceName>> = BTreeMap::new();
-        for (name, record, service) in overview.configured_services() {
-            let Some(policy) = service.map(|service| &service.policy) else { continue };
-            let Some(progress) = progress(overview, record, policy, now) else { continue };
-            wanted += 1;
-            match progress {
-                Progress::Runs => {
-                    running += 1;
-                    ended.extend(last_start(record, policy));
-                }
-                Progress::Starts(host) => {
-                    coming.push(name);
-                    under_way.push((host, record.transition.unwrap_or(now)));
-                }
-                Progress::InTurn => {
-                    coming.push(name);
-                    is_queue = true;
-                }
-                Progress::Follows(other) => followers.entry(other).or_default().push(name),
-                Progress::Blocked => {}
+/// The progress of the starts at this time of the cluster's clock. `None` if no service waits for its turn.
+pub(crate) fn forecast(overview: Overview<'_>, now: Timestamp) -> Option<Forecast> {
+    let (mut running, mut wanted, mut is_queue) = (0, 0, false);
+    let (mut coming, mut under_way, mut ended) = (Vec::new(), Vec::new(), Vec::new());
+    let mut followers: BTreeMap<&ServiceName, Vec<&ServiceName>> = BTreeMap::new();
+    for (name, record, service) in overview.configured_services() {
+        let Some(policy) = service.map(|service| &service.policy) else { continue };
+        let Some(progress) = progress(overview, record, policy, now) else { continue };
+        wanted += 1;
+        match progress {
+            Progress::Runs => {
+                running += 1;
+                ended.extend(last_start(record, policy));
             }
+            Progress::Starts(host) => {
+                coming.push(name);
+                under_way.push((host, record.transition.unwrap_or(now)));
+            }
+            Progress::InTurn => {
+                coming.push(name);
+                is_queue = true;
+            }
+            Progress::Follows(other) => followers.entry(other).or_default().push(name),
+            Progress::Blocked => {}
         }
-        if !is_queue {
-            return None;
-        }
-        let in_a_row = add_followers(&mut coming, followers);
-        coming.sort_unstable();
-        let count = coming.len() as u64;
-        let left = Pace::of(ended, &under_way, now).map(|pace| pace.time_for(count, in_a_row));
-        Some(Forecast {
-            running,
-            wanted,
-            blocked: wanted - running - count,
-            coming: coming.into_iter().cloned().collect(),
-            left_ms: left.map(|left| left.0),
-        })
     }
+    if !is_queue {
+        return None;
+    }
+    let in_a_row = add_followers(&mut coming, followers);
+    coming.sort_unstable();
+    let count = coming.len() as u64;
+    let left = Pace::of(ended, &under_way, now).map(|pace| pace.time_for(count, in_a_row));
+    Some(Forecast {
+        running,
+        wanted,
+        blocked: wanted - running - count,
+        coming: coming.into_iter().cloned().collect(),
+        left_ms: left.map(|left| left.0),
+    })
 }
 
 /// `None` if an administrator keeps the service from running.
@@ -183,3 +178,6 @@ impl Pace {
         Span((self.within.0.saturating_mul(services) / self.starts).max(self.each.0.saturating_mul(in_a_row)))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -4,3 +4,5 @@ mod alarms;
 mod checks;
 mod forecast;
 mod status;
+
+pub(crate) use forecast::forecast;

@@ -1,9 +1,9 @@
 //! Many VMs start at once, after a power failure or the loss of a host: their order, the turns of the hosts, and the forecast.
 //! The test plays the hosts, and imagines how long each start takes.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // The tests' own tools stop a test that cannot go on.
 
-use belay_engine::life::{Phase, Wanted};
-use belay_engine::state::State;
+use super::forecast;
+use crate::life::{Phase, Wanted};
+use crate::state::State;
 use belay_proto::control::Forecast;
 use belay_proto::entry::{Entry, FenceOutcome, Member, ServiceRequest, View, What, WorkOutcome};
 use belay_proto::ring::{RingId, RoundId};
@@ -131,7 +131,7 @@ impl Room {
     }
 
     fn forecast(&self) -> Option<Forecast> {
-        self.state.forecast(self.now)
+        forecast(self.state.overview(), self.now)
     }
 
     fn count(&self, holds: impl Fn(&Phase) -> bool) -> u64 {
@@ -196,7 +196,7 @@ fn starts_that_all_take_the_same_time_give_a_steady_forecast() {
     room.power_returns(&HOSTS);
     (0..16).for_each(|_| assert!(room.step()));
     for later in [0, 20, 39] {
-        assert_eq!(room.state.forecast(room.now + Span::seconds(later)).unwrap().left_ms, Some(200_000));
+        assert_eq!(forecast(room.state.overview(), room.now + Span::seconds(later)).unwrap().left_ms, Some(200_000));
     }
 }
 
@@ -239,7 +239,7 @@ fn the_estimate_grows_when_starts_stall_and_is_then_withdrawn() {
     let mut room = Room::new(80, |_| String::new());
     room.power_returns(&HOSTS);
     (0..30).for_each(|_| assert!(room.step()));
-    let left = |later| room.state.forecast(room.now + Span::seconds(later)).unwrap().left_ms;
+    let left = |later| forecast(room.state.overview(), room.now + Span::seconds(later)).unwrap().left_ms;
     assert!(left(0).is_some() && left(0) < left(20) && left(20) < left(29), "{:?}", [0, 20, 29].map(left));
     assert_eq!(left(60), None);
 }
