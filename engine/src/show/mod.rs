@@ -2,4 +2,7 @@
 
 mod alarms;
 mod checks;
+mod forecast;
 mod status;
+
+pub(crate) use forecast::forecast;
