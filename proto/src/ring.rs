@@ -10,7 +10,7 @@ use crate::protocol::{Protocol, Software};
 use crate::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
+use std::{fmt, io};
 
 /// Identifies one membership of the ring, as corosync prints it: representative and sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -195,6 +195,54 @@ pub struct SnapshotPart {
     pub parts: u32,
     /// The text.
     pub data: String,
+    /// Whether `data` is the text compressed with zlib, in Base64.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub compressed: bool,
+}
+
+/// Passes the JSON of a value to `take` in parts of at most `bytes`, so that the whole text is never in memory.
+///
+/// # Errors
+/// If the value has a map with keys that are not text.
+pub fn json_in_parts(value: &impl Serialize, bytes: usize, take: impl FnMut(String)) -> serde_json::Result<()> {
+    let mut cutter = Cutter { part: Vec::new(), bytes, take };
+    serde_json::to_writer(&mut cutter, value)?;
+    io::Write::flush(&mut cutter).map_err(serde_json::Error::io)
+}
+
+struct Cutter<F> {
+    part: Vec<u8>,
+    bytes: usize,
+    take: F,
+}
+
+impl<F: FnMut(String)> io::Write for Cutter<F> {
+    fn write(&mut self, text: &[u8]) -> io::Result<usize> {
+        self.write_all(text).map(|()| text.len())
+    }
+
+    fn write_all(&mut self, mut text: &[u8]) -> io::Result<()> {
+        while self.part.len() + text.len() > self.bytes {
+            let begins_a_character = |byte: &u8| byte & 0xc0 != 0x80;
+            let cut = text.iter().take(self.bytes - self.part.len() + 1).rposition(begins_a_character);
+            let (fits, rest) = text.split_at(cut.unwrap_or_default());
+            self.part.extend_from_slice(fits);
+            if self.part.is_empty() {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            self.flush()?;
+            text = rest;
+        }
+        self.part.extend_from_slice(text);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let mut part = String::from_utf8(std::mem::take(&mut self.part)).map_err(io::Error::other)?;
+        part.shrink_to_fit();
+        (self.take)(part);
+        Ok(())
+    }
 }
 
 /// Why a message cannot be decoded.
@@ -215,6 +263,7 @@ impl RingMessage {
         match self {
             Self::Entry(entry) => entry.protocol,
             Self::EntryPart { .. } => Protocol::TRUST,
+            Self::Snapshot(part) if part.compressed => Protocol::SCALE,
             _ => Protocol::FIRST,
         }
     }
@@ -257,7 +306,7 @@ crate::since! {
     struct LifeSign { FIRST: boot, at_ms; }
     struct Hello { FIRST: round, boot, incarnation, progress, quorate_round, promised, outlived, protocol, software; }
     struct Outlived { FIRST: life, others; TRUST: passed; }
-    struct SnapshotPart { FIRST: round, part, parts, data; }
+    struct SnapshotPart { FIRST: round, part, parts, data; SCALE: compressed; }
 }
 
 #[cfg(test)]
@@ -281,6 +330,14 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn the_parts_of_a_value_are_its_json(texts in proptest::collection::vec(".*", 0..5), bytes in 4usize..40) {
+            let mut parts = Vec::new();
+            json_in_parts(&texts, bytes, |part| parts.push(part)).unwrap();
+            prop_assert!(parts.iter().all(|part| (1..=bytes).contains(&part.len())));
+            prop_assert_eq!(parts.concat(), serde_json::to_string(&texts).unwrap());
+        }
+
         #[test]
         fn any_bytes_are_read_or_refused_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = RingMessage::decode(&bytes);

@@ -2,13 +2,16 @@
 
 use super::Node;
 use crate::state::State;
-use belay_proto::Timestamp;
 use belay_proto::ring::Progress;
+use belay_proto::{Timestamp, hash};
+use std::collections::VecDeque;
 
 #[derive(Debug, Default)]
 pub(super) struct Cached {
     /// While the network flaps, many rounds compare the same state, and the winner of each sends it.
-    snapshot: Option<(String, Progress)>,
+    progress: Option<Progress>,
+    /// Only a snapshot of one part. A large one would double the memory of each member.
+    snapshot: Option<String>,
     uses_watchdogs: Option<bool>,
     /// Acknowledgements are far more frequent than entries.
     wake: Option<Option<Timestamp>>,
@@ -19,8 +22,23 @@ impl Node {
         (self.state, self.cached) = (state, Cached::default());
     }
 
-    pub(super) fn snapshot(&mut self) -> &(String, Progress) {
-        self.cached.snapshot.get_or_insert_with(|| self.state.snapshot_with_progress())
+    pub(super) fn progress(&mut self) -> Progress {
+        *self.cached.progress.get_or_insert_with(|| {
+            let (mut hash, mut parts) = (hash::START, 0);
+            self.state.snapshot_in_parts(|part| {
+                (hash, parts) = (hash::extend(hash, part.as_bytes()), parts + 1);
+                self.cached.snapshot = (parts == 1).then_some(part);
+            });
+            Progress { term: self.state.term(), index: self.state.index(), hash }
+        })
+    }
+
+    pub(super) fn snapshot_parts(&self) -> VecDeque<String> {
+        let mut parts = VecDeque::from_iter(self.cached.snapshot.clone());
+        if parts.is_empty() {
+            self.state.snapshot_in_parts(|part| parts.push_back(part));
+        }
+        parts
     }
 
     pub(super) fn uses_watchdogs(&mut self) -> bool {

@@ -5,14 +5,12 @@
 //! parts. The sender then proposes the whole entry again, like any other that the ring has not delivered.
 
 use super::{Action, Node, Now};
+use crate::state::snapshot::PART_BYTES;
 use belay_config::MAX_BYTES;
 use belay_proto::entry::{ClusterRequest, Entry, Request};
 use belay_proto::ring::{RingMessage, RoundId};
 use belay_proto::{DefinitionText, NodeId, Protocol};
 use serde::Serialize;
-
-/// The size of one part of an entry or a snapshot, in bytes. JSON may double it, and a message has at most 1 MiB.
-const PART_BYTES: usize = 256 * 1024;
 
 /// The longest JSON that members before [`Protocol::TRUST`] take.
 const WHOLE_MAX: usize = 1_000_000;
@@ -25,7 +23,7 @@ pub(super) struct PartialEntry {
 }
 
 /// Cuts a text into parts: the number of each, the number of all, and its text.
-pub(super) fn parts(text: &str) -> impl Iterator<Item = (u32, u32, String)> {
+fn parts(text: &str) -> impl Iterator<Item = (u32, u32, String)> {
     let mut pieces = Vec::new();
     let mut rest = text;
     while !rest.is_empty() {

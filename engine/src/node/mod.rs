@@ -28,10 +28,12 @@ mod other_versions;
 mod proposals;
 mod ring_stop;
 mod step;
+mod summary;
 mod survivor;
 mod sync;
 #[cfg(test)]
 mod tests;
+mod transfer;
 mod waiting;
 
 use crate::mutant::{self, Mutant};
@@ -55,6 +57,7 @@ use proposals::Proposals;
 use ring_stop::RingStop;
 use std::collections::{BTreeSet, VecDeque};
 pub use step::{Action, Event, History, Identity, Now, PersistRecord};
+pub use summary::Summary;
 use sync::Sync;
 use waiting::WaitingRequest;
 

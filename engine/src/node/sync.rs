@@ -4,7 +4,8 @@
 //! wins. The others take the winner's snapshot, and messages wait meanwhile. Each round has its own id, so that late
 //! answers to an earlier round have no effect.
 
-use super::large::{PartialEntry, parts};
+use super::large::PartialEntry;
+use super::transfer::{Awaiting, Unsent};
 use super::{Action, Node, Now, SILENT_AFTER_MS, survivor};
 use crate::mutant::{self, Mutant};
 use crate::state::{Electorate, State};
@@ -13,7 +14,7 @@ use belay_config::Validated;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::{Entry, Member, View, What};
 use belay_proto::history::Severity;
-use belay_proto::ring::{Hello, Progress, RingId, RingMessage, RoundId, SnapshotPart};
+use belay_proto::ring::{Hello, Progress, RingId, RingMessage, RoundId};
 use belay_proto::{NodeId, Protocol, Term, Timestamp};
 use std::collections::BTreeMap;
 
@@ -49,6 +50,8 @@ pub(super) struct Round {
     pub(super) hellos: BTreeMap<NodeId, Hello>,
     /// The snapshot that this host waits for, if it is behind.
     pub(super) awaiting: Option<Awaiting>,
+    /// The rest of the snapshot that this host sends, if its state has won.
+    pub(super) unsent: Unsent,
     /// The large entries that members are sending.
     pub(super) partial_entries: BTreeMap<NodeId, PartialEntry>,
     /// When each member was last heard, on the monotonic clock.
@@ -74,13 +77,6 @@ impl Round {
     pub(super) fn is_silent(&self, now: Now, node: NodeId) -> bool {
         self.heard.get(&node).is_none_or(|at| now.mono_ms.saturating_sub(*at) > SILENT_AFTER_MS)
     }
-}
-
-/// An incomplete snapshot, and the messages that came after it.
-#[derive(Debug, Default)]
-pub(super) struct Awaiting {
-    parts: BTreeMap<u32, String>,
-    pub(super) buffer: Vec<(NodeId, RingMessage)>,
 }
 
 impl Sync {
@@ -192,7 +188,7 @@ impl Node {
             round: id,
             boot: self.identity.boot.clone(),
             incarnation: self.identity.incarnation,
-            progress: self.snapshot().1,
+            progress: self.progress(),
             quorate_round: self.lost_round.or_else(|| self.state.quorate_round()),
             promised: self.promised,
             outlived: self.state.outlived(self.identity.node),
@@ -231,7 +227,7 @@ impl Node {
 
     fn complete_round(&mut self, now: Now) {
         let Sync::Syncing(mut round) = std::mem::replace(&mut self.sync, Sync::Out) else { return };
-        let (Some((winner, best)), Some(id)) = (Self::winner(&round), round.id) else { return };
+        let (Some((winner, best)), Some(_)) = (Self::winner(&round), round.id) else { return };
         let protocol = round.protocol(winner);
         round.leave_out(protocol);
         if round.cannot_follow.contains_key(&self.identity.node) {
@@ -248,7 +244,7 @@ impl Node {
         }
         self.sync = Sync::Joined(round);
         if winner == self.identity.node && others_behind {
-            self.send_snapshot(id);
+            self.send_snapshot();
         }
         if !me_behind {
             self.acknowledge();
@@ -281,29 +277,7 @@ impl Node {
         self.propose_quorate(now);
     }
 
-    fn send_snapshot(&mut self, round: RoundId) {
-        let message =
-            |(part, parts, data)| Action::Propose(RingMessage::Snapshot(SnapshotPart { round, part, parts, data }));
-        let messages: Vec<Action> = parts(&self.snapshot().0).map(message).collect();
-        self.actions.extend(messages);
-    }
-
-    pub(super) fn snapshot_part(&mut self, now: Now, part: SnapshotPart) {
-        let Some(round) = self.sync.joined_mut().filter(|round| round.id == Some(part.round)) else { return };
-        let Some(awaiting) = &mut round.awaiting else { return };
-        let parts = part.parts as usize;
-        awaiting.parts.insert(part.part, part.data);
-        if awaiting.parts.len() < parts {
-            return;
-        }
-        let text: String = std::mem::take(&mut awaiting.parts).into_values().collect();
-        match self.state.restore_other(&text) {
-            Ok(state) => self.take_over(now, state),
-            Err(error) => self.cannot_read_state(&error),
-        }
-    }
-
-    fn take_over(&mut self, now: Now, state: State) {
+    pub(super) fn take_over(&mut self, now: Now, state: State) {
         // The next view says that this host comes from another history. If this round ends before that, the next round
         // must learn it from this host, because its state does not show it any more.
         let last = self.state.quorate_round();

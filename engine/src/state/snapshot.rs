@@ -1,15 +1,19 @@
 //! The state as text, which members store and send to members that are behind, and the hashes that tell states and
 //! histories apart.
 
+mod secrets;
+
 use super::State;
-use super::belongings::AllBelongings;
-use super::definitions::Definitions;
 use crate::mutant::{self, Mutant};
 use belay_proto::entry::Entry;
-use belay_proto::ring::Progress;
+use belay_proto::ring::{Progress, json_in_parts};
 use belay_proto::{Protocol, Software, hash};
 use serde::de::IgnoredAny;
-use serde_json::Value;
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
+
+/// The size of one part of an entry or a snapshot, in bytes. JSON may double it, and a message has at most 1 MiB.
+pub(crate) const PART_BYTES: usize = 256 * 1024;
 
 /// Why a text is not a valid snapshot.
 #[derive(Debug, thiserror::Error)]
@@ -27,10 +31,31 @@ pub enum SnapshotError {
     Config(String),
 }
 
-#[derive(serde::Serialize)]
-struct Out<'a> {
+#[derive(Serialize)]
+struct Out<S> {
     protocol: Protocol,
-    state: &'a State,
+    state: S,
+}
+
+/// The parts of a state that a simulation needs.
+struct ForSimulation<'a>(&'a State);
+
+impl Serialize for ForSimulation<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        // A field of the state that is in neither list does not compile.
+        macro_rules! fields {
+            ($($field:ident),+; without $($(#[$only:meta])? $other:ident),+) => {
+                let State { $($field,)+ $($(#[$only])? $other: _,)+ } = self.0;
+                $(map.serialize_entry(stringify!($field), $field)?;)+
+            };
+        }
+        fields!(
+            term, chain, rounds, former_electorates, loss, context, membership, fencing, services, requests, corosync, checks,
+            renewal; without definitions, belongings, #[cfg(feature = "next-protocol")] greeted
+        );
+        map.end()
+    }
 }
 
 #[derive(serde::Deserialize)]
@@ -55,7 +80,7 @@ impl State {
     /// take seconds to write.
     #[must_use]
     pub fn snapshot_for_simulation(&self) -> String {
-        Self { definitions: Definitions::default(), belongings: AllBelongings::default(), ..self.clone() }.snapshot()
+        serde_json::to_string(&Out { protocol: self.context.protocol, state: ForSimulation(self) }).unwrap_or_default()
     }
 
     /// Reads a text that [`State::snapshot`] wrote.
@@ -109,40 +134,21 @@ impl State {
     ///
     /// If [`State::snapshot`] did not write the text.
     pub fn without_secrets(snapshot: &str) -> Result<String, SnapshotError> {
-        let malformed = |e: serde_json::Error| SnapshotError::Malformed(e.to_string());
-        let mut all: Value = serde_json::from_str(snapshot).map_err(malformed)?;
-        let config = all.pointer_mut("/state/context/config_text");
-        // Do not return a text whose configuration was not found: it may contain passwords.
-        let config = config.ok_or_else(|| SnapshotError::Malformed("it has no configuration".to_owned()))?;
-        if let Some(text) = config.as_str().filter(|text| !text.is_empty()) {
-            let cleared = belay_config::without_secrets(text).map_err(|e| SnapshotError::Config(e.to_string()))?;
-            *config = cleared.into();
-        }
-        // Definitions can contain passwords too, and a simulation starts no VM.
-        if let Some(definitions) = all.pointer_mut("/state/definitions") {
-            *definitions = serde_json::to_value(Definitions::default()).map_err(malformed)?;
-        }
-        // The state of a TPM contains keys.
-        if let Some(belongings) = all.pointer_mut("/state/belongings") {
-            *belongings = serde_json::to_value(AllBelongings::default()).map_err(malformed)?;
-        }
-        let services = all.pointer_mut("/state/services/records").and_then(Value::as_object_mut);
-        for record in services.into_iter().flat_map(serde_json::Map::values_mut).filter_map(Value::as_object_mut) {
-            record.remove("started_with");
-        }
-        serde_json::to_string(&all).map_err(malformed)
+        secrets::remove(snapshot)
     }
 
     /// The position of this state, to compare it with other members.
     #[must_use]
     pub fn progress(&self) -> Progress {
-        self.snapshot_with_progress().1
+        let mut hash = hash::START;
+        self.snapshot_in_parts(|part| hash = hash::extend(hash, part.as_bytes()));
+        Progress { term: self.term, index: self.context.index, hash }
     }
 
-    pub(crate) fn snapshot_with_progress(&self) -> (String, Progress) {
-        let text = self.snapshot();
-        let progress = Progress { term: self.term, index: self.context.index, hash: hash::of(text.as_bytes()) };
-        (text, progress)
+    /// The text of [`State::snapshot`], in parts of at most [`PART_BYTES`].
+    pub(crate) fn snapshot_in_parts(&self, take: impl FnMut(String)) {
+        let written = json_in_parts(&Out { protocol: self.context.protocol, state: self }, PART_BYTES, take);
+        debug_assert!(written.is_ok(), "{written:?}");
     }
 }
 
@@ -179,6 +185,7 @@ mod tests {
         assert!(!events.is_empty(), "the test needs an entry with events");
         let restored = State::restore(&state.snapshot()).unwrap();
         assert_eq!(restored.snapshot(), state.snapshot());
-        assert_ne!(restored.progress().hash, hash::START);
+        assert_eq!(restored.progress().hash, hash::of(state.snapshot().as_bytes()));
+        assert_eq!(State::restore(&state.snapshot_for_simulation()).unwrap(), restored);
     }
 }

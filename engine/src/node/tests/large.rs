@@ -6,14 +6,14 @@ use belay_proto::ClusterRequest;
 use belay_proto::control::Verdict;
 
 /// A configuration of this size. JSON doubles its quotes, and a part may end inside its other characters.
-fn conf(version: u64, bytes: usize) -> String {
+pub(super) fn conf(version: u64, bytes: usize) -> String {
     let text = CONF.replace(r#"config_version="1""#, &format!(r#"config_version="{version}""#));
     let room = bytes - text.len() - "<!---->".len();
     format!("{text}<!--{}{}-->", "\"\"\"\"\"ä".repeat(room / 7), "x".repeat(room % 7))
 }
 
 /// A quorate host in a cluster with this protocol.
-fn host_with(newest: Protocol) -> TestHost {
+pub(super) fn host_with(newest: Protocol) -> TestHost {
     let mut host = TestHost::blank();
     let identity = Identity { software: Software { newest, ..Software::this_build() }, ..host.node.identity.clone() };
     host.node = Node::new(identity, State::new(), Now { mono_ms: 0, wall: Timestamp(1000) });
@@ -129,7 +129,7 @@ fn a_snapshot_may_have_any_number_of_parts() {
     host.hear(PEER, RingMessage::Hello(hello_of_peer(round, &ahead, ahead.term())));
     for part in 0..2000 {
         let data = if part == 0 { ahead.snapshot() } else { " ".to_owned() };
-        host.hear(PEER, RingMessage::Snapshot(SnapshotPart { round, part, parts: 2000, data }));
+        host.hear(PEER, RingMessage::Snapshot(SnapshotPart { round, part, parts: 2000, data, compressed: false }));
     }
     assert_eq!(host.node.state().index(), ahead.index());
 }

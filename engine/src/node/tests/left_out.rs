@@ -74,7 +74,7 @@ fn a_host_that_cannot_read_the_state_tells_the_others_and_tries_again_with_the_n
     let round = host.sees_a_peer(3).round;
     host.hear(PEER, RingMessage::Hello(hello_of_peer(round, &ahead, ahead.term())));
     let data = ahead.snapshot().replace("\"Online\"", "\"Dozing\"");
-    host.hear(PEER, RingMessage::Snapshot(SnapshotPart { round, part: 0, parts: 1, data }));
+    host.hear(PEER, RingMessage::Snapshot(SnapshotPart { round, part: 0, parts: 1, data, compressed: false }));
 
     let told = host.tells();
     assert!(!told.software.follows(ahead.protocol()));

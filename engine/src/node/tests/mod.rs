@@ -7,6 +7,7 @@ mod large;
 mod left_out;
 mod names;
 mod requests;
+mod transfer;
 mod watchdog;
 
 use super::{Action, Event, FileRefusal, History, Identity, Node, Now};
@@ -120,7 +121,7 @@ impl TestHost {
     fn takes_over(&mut self, ahead: &State) -> Vec<Action> {
         let round = self.sees_a_peer(3).round;
         self.hear(PEER, RingMessage::Hello(hello_of_peer(round, ahead, ahead.term())));
-        let part = SnapshotPart { round, part: 0, parts: 1, data: ahead.snapshot() };
+        let part = SnapshotPart { round, part: 0, parts: 1, data: ahead.snapshot(), compressed: false };
         self.hear(PEER, RingMessage::Snapshot(part))
     }
 
@@ -507,4 +508,20 @@ fn an_idle_cluster_gets_an_entry_for_the_checks_of_the_night() {
     host.step(Event::Timer);
     host.deliver();
     assert_eq!(ordered(&host), before.map(|round| round + 1));
+}
+
+#[test]
+fn the_summary_has_the_numbers_of_the_status() {
+    let mut host = TestHost::quorate();
+    let boot = host.node.identity.boot.clone();
+    let inventory = What::Inventory { kind: "vm".into(), boot, running: vec!["a".parse().unwrap()] };
+    for (event, online) in [(Event::Report(inventory), 1), (Event::RingDown { reason: "it ended".into() }, 0)] {
+        host.step(event);
+        host.deliver();
+        let status = host.node.status(Now { mono_ms: 0, wall: Timestamp(1000) });
+        assert_eq!((status.members[0].online, status.services[0].owner), (online == 1, Some(ME)));
+        let expected =
+            super::Summary { phase: status.phase, quorate: status.quorate, members: 1, online, services_here: 1 };
+        assert_eq!(host.node.summary(), expected);
+    }
 }

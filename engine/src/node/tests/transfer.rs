@@ -1,0 +1,116 @@
+//! Snapshots of many parts: their compression, their pace, and the member that waits for them.
+
+use super::large::{conf, host_with};
+use super::*;
+use crate::node::transfer::PARTS_UNDER_WAY;
+use crate::node::{HEARTBEAT_MS, SILENT_AFTER_MS};
+use crate::state::snapshot::PART_BYTES;
+use base64ct::{Base64, Encoding};
+use belay_proto::control::Phase;
+
+/// A host with a large state, which has just begun to send it to a new peer.
+fn winner(protocol: Protocol) -> TestHost {
+    let mut host = host_with(protocol);
+    host.step(Event::ConfigFile { version: 2, text: conf(2, 6 * PART_BYTES) });
+    host.deliver();
+    let round = host.sees_a_peer(2).round;
+    host.hear(PEER, RingMessage::Hello(hello_of_peer(round, &State::new(), Term(0))));
+    host
+}
+
+fn parts_in<'a>(messages: impl IntoIterator<Item = &'a RingMessage>) -> Vec<SnapshotPart> {
+    let part =
+        |message: &RingMessage| if let RingMessage::Snapshot(part) = message { Some(part.clone()) } else { None };
+    messages.into_iter().filter_map(part).collect()
+}
+
+/// All parts that the winner sends.
+fn transfer(winner: &mut TestHost) -> Vec<SnapshotPart> {
+    let mut delivered = Vec::new();
+    while let Some(message) = winner.sent.pop_front() {
+        delivered.push(RingMessage::decode(&message.encode()).unwrap());
+        winner.hear(ME, message);
+        assert!(parts_in(&winner.sent).len() <= PARTS_UNDER_WAY);
+    }
+    parts_in(&delivered)
+}
+
+/// A new host that waits for this state, and its round.
+fn behind(ahead: &State) -> (TestHost, RoundId) {
+    let mut host = TestHost::with(CONF);
+    let round = host.sees_a_peer(3).round;
+    host.hear(PEER, RingMessage::Hello(hello_of_peer(round, ahead, ahead.term())));
+    (host, round)
+}
+
+#[test]
+fn a_large_snapshot_is_compressed_only_if_all_members_can_read_that() {
+    for (protocol, compressed) in [(Protocol::PLANS, false), (Protocol::SCALE, true)] {
+        let mut winner = winner(protocol);
+        let (state, parts) = (winner.node.state().clone(), transfer(&mut winner));
+        assert!(parts.len() > PARTS_UNDER_WAY && parts.iter().all(|part| part.compressed == compressed));
+        let bytes: usize = parts.iter().map(|part| part.data.len()).sum();
+        assert_eq!(bytes < state.snapshot().len() / 10, compressed);
+        let (mut host, round) = behind(&state);
+        for part in parts {
+            let message = RingMessage::Snapshot(SnapshotPart { round, ..part });
+            assert!(message.protocol() <= protocol);
+            host.hear(PEER, message);
+        }
+        assert!(host.node.state().snapshot() == state.snapshot());
+    }
+}
+
+#[test]
+fn a_small_snapshot_is_not_compressed() {
+    let mut host = TestHost::quorate();
+    let round = host.sees_a_peer(2).round;
+    host.hear(PEER, RingMessage::Hello(hello_of_peer(round, &State::new(), Term(0))));
+    let [part] = &parts_in(&host.sent)[..] else { panic!("one part") };
+    assert_eq!(part.data, host.node.state().snapshot());
+}
+
+#[test]
+fn the_rest_of_a_snapshot_is_not_sent_after_its_round() {
+    let mut winner = winner(Protocol::PLANS);
+    winner.step(Event::RingView { ring: ring(3), members: vec![ME], hosts: vec![ME] });
+    assert_eq!(transfer(&mut winner).len(), PARTS_UNDER_WAY);
+}
+
+#[test]
+fn the_snapshot_has_the_state_of_the_round_although_the_winner_goes_on() {
+    let mut winner = winner(Protocol::PLANS);
+    let snapshot = winner.node.state().snapshot();
+    winner.step(Event::RingQuorum { ring: ring(2), quorate: true });
+    let text: String = transfer(&mut winner).into_iter().map(|part| part.data).collect();
+    assert!(winner.node.quorate() && winner.node.state().snapshot() != snapshot);
+    assert!(text == snapshot);
+}
+
+#[test]
+fn a_member_is_not_silent_while_parts_arrive_and_acknowledges_no_entry() {
+    let (mut host, round) = behind(TestHost::quorate().node.state());
+    for part in 0..u32::try_from(SILENT_AFTER_MS / HEARTBEAT_MS).unwrap() {
+        host.sent.clear();
+        host.now_ms += HEARTBEAT_MS;
+        let part = SnapshotPart { round, part, parts: 100, data: " ".into(), compressed: false };
+        host.hear(PEER, RingMessage::Snapshot(part));
+        assert_eq!(host.sent, [RingMessage::Persisted { round, index: Index(0), on_disk: None }]);
+    }
+    assert_eq!(host.node.summary().phase, Phase::Synchronising);
+}
+
+#[test]
+fn a_compressed_part_may_not_be_larger_than_a_plain_one() {
+    let ahead = TestHost::quorate().node.state().clone();
+    let padded = |bytes: usize| {
+        let text = ahead.snapshot() + &" ".repeat(bytes - ahead.snapshot().len());
+        Base64::encode_string(&miniz_oxide::deflate::compress_to_vec_zlib(text.as_bytes(), 1))
+    };
+    for (data, is_read) in [(padded(PART_BYTES), true), (padded(PART_BYTES + 1), false), ("damaged".into(), false)] {
+        let (mut host, round) = behind(&ahead);
+        host.hear(PEER, RingMessage::Snapshot(SnapshotPart { round, part: 0, parts: 1, data, compressed: true }));
+        assert_eq!(host.node.state().index() == ahead.index(), is_read);
+        assert_eq!(host.node.unreadable_state.is_none(), is_read);
+    }
+}
