@@ -23,7 +23,7 @@ pub fn replies(bytes: &[u8]) -> std::io::Result<Vec<Vec<u8>>> {
         let (queries, mut asked) = mpsc::channel(1);
         let serving = async move {
             let settings = Settings::default();
-            let backend = Backend::new(queries, settings.answer);
+            let backend = Backend::new(queries, settings.answer, None);
             let slot = Slots::new(&settings).take(Peer { uid: 0, operator: true })?;
             Some(serve_client(server, &slot, &backend, &settings).await)
         };

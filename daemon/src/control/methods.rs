@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, MutexGuard, mpsc, oneshot};
+use tokio::sync::{Mutex, MutexGuard, mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -33,6 +33,12 @@ const CALL_EVERY: Duration = Duration::from_millis(10);
 
 const STOPPING: &str = "the daemon is stopping: try again when it is back";
 
+/// A status would have to name a state for each service, and "unknown" is none that clients can read. So it is an error.
+const LOADING: &str = "the daemon has started and loads its state; VMs keep running: try again, or ask another host";
+
+/// How long a call waits for a daemon that loads its state. Most need less.
+const LOADED_WITHIN: Duration = Duration::from_secs(1);
+
 /// The greatest age of the status that users other than operators get.
 const STATUS_AGE: Duration = Duration::from_millis(100);
 
@@ -42,6 +48,8 @@ pub(super) struct Backend {
     pub(super) queries: mpsc::Sender<ControlQuery>,
     /// How long the main loop may take for an answer.
     answer_within: Duration,
+    /// Its sender is dropped when the main loop begins to answer.
+    loaded: Option<watch::Receiver<()>>,
     /// The latest status reply for users other than operators, and when it was asked for.
     status: Mutex<Option<(Instant, Reply)>>,
     /// When the next call of these users may begin.
@@ -68,6 +76,12 @@ pub(super) async fn answer(call: &Call, peer: Peer, backend: &Backend) -> Result
     };
     let parameters = &call.parameters;
     drop(backend.turn(peer, &backend.next_call).await?);
+    if interface == INTERFACE_NAME
+        && let Some(mut loaded) = backend.loaded.clone()
+        && timeout(LOADED_WITHIN, loaded.changed()).await.is_err()
+    {
+        return Err(CallError::unavailable(LOADING));
+    }
     match (interface, method) {
         (SERVICE_INTERFACE_NAME, "GetInfo") => Ok(once(&info())),
         (SERVICE_INTERFACE_NAME, "GetInterfaceDescription") => Ok(once(&description(parameters)?)),
@@ -131,9 +145,13 @@ fn description(parameters: &Value) -> Result<Value, ServiceError> {
 }
 
 impl Backend {
-    pub(super) fn new(queries: mpsc::Sender<ControlQuery>, answer_within: Duration) -> Self {
+    pub(super) fn new(
+        queries: mpsc::Sender<ControlQuery>,
+        answer_within: Duration,
+        loaded: Option<watch::Receiver<()>>,
+    ) -> Self {
         let (next_call, next_query) = (Mutex::new(Instant::now()), Mutex::new(Instant::now()));
-        Self { queries, answer_within, status: Mutex::default(), next_call, next_query }
+        Self { queries, answer_within, loaded, status: Mutex::default(), next_call, next_query }
     }
 
     async fn status(&self, peer: Peer) -> Result<Reply, CallError> {

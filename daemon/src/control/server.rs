@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
@@ -28,14 +28,19 @@ const REFUSALS_EVERY: Duration = Duration::from_secs(60);
 /// How long the first lookup of the group may delay the start.
 const FIRST_GROUP_LOOKUP: Duration = Duration::from_secs(2);
 
-/// Serves the socket on a thread of its own, so that clients take no time from the threads that recover VMs.
+/// Serves the socket on a thread of its own, so that clients take no time from the threads that recover VMs. Until the
+/// sender of `loaded` is dropped, clients learn that the daemon loads its state.
 ///
 /// # Errors
 /// When the kernel has no thread or event queue left.
-pub fn spawn(listener: ControlListener, queries: mpsc::Sender<ControlQuery>) -> io::Result<JoinHandle<()>> {
+pub fn spawn(
+    listener: ControlListener,
+    queries: mpsc::Sender<ControlQuery>,
+    loaded: watch::Receiver<()>,
+) -> io::Result<JoinHandle<()>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name("belay-control".to_owned()).spawn(move || {
-        runtime.block_on(serve(listener, queries));
+        runtime.block_on(accept(listener, Server::new(queries, Settings::default(), Some(loaded))));
         // Does not wait for a directory service that hangs.
         runtime.shutdown_background();
     })
@@ -48,6 +53,10 @@ pub async fn serve(listener: ControlListener, queries: mpsc::Sender<ControlQuery
 
 /// Like [`serve`], with limits that a test chooses.
 pub async fn serve_with(listener: ControlListener, queries: mpsc::Sender<ControlQuery>, settings: Settings) {
+    accept(listener, Server::new(queries, settings, None)).await;
+}
+
+async fn accept(listener: ControlListener, server: Server) {
     let socket = match listener.socket.try_clone().and_then(UnixListener::from_std) {
         Ok(socket) => socket,
         Err(error) => {
@@ -55,7 +64,7 @@ pub async fn serve_with(listener: ControlListener, queries: mpsc::Sender<Control
             return;
         }
     };
-    let server = Arc::new(Server::new(queries, settings));
+    let server = Arc::new(server);
     let mut tasks = JoinSet::new();
     if timeout(FIRST_GROUP_LOOKUP, server.look_up_group()).await.is_err() {
         tracing::warn!(
@@ -102,8 +111,8 @@ struct Server {
 }
 
 impl Server {
-    fn new(queries: mpsc::Sender<ControlQuery>, settings: Settings) -> Self {
-        let (backend, slots) = (Backend::new(queries, settings.answer), Slots::new(&settings));
+    fn new(queries: mpsc::Sender<ControlQuery>, settings: Settings, loaded: Option<watch::Receiver<()>>) -> Self {
+        let (backend, slots) = (Backend::new(queries, settings.answer, loaded), Slots::new(&settings));
         Self { backend, settings, operators: Mutex::default(), slots }
     }
 

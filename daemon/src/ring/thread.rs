@@ -90,6 +90,11 @@ impl Ring {
         }
     }
 
+    /// The next event, if one waits.
+    pub(crate) fn waiting(&mut self) -> Option<RingEvent> {
+        self.events.try_recv().ok().inspect(|_| self.shared.made_room())
+    }
+
     /// Queues a message to all members, including this one. Messages keep their order, and none is dropped while the
     /// ring is up.
     ///

@@ -1,44 +1,31 @@
 //! Carries out the node's actions.
 
+use super::writes::Content;
 use super::{Shell, journal};
 use crate::ring::RingError;
-use crate::store::{Pending, Record, SnapshotSource};
-use belay_engine::node::{Action, Event, History, PersistRecord};
-use belay_proto::Index;
+use crate::store::{Record, SnapshotSource};
+use belay_engine::node::{Action, PersistRecord};
 use belay_proto::ring::RingMessage;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The store gets a snapshot after this many entries, so that the daemon replays only a few when it starts.
-const SNAPSHOT_EVERY: u64 = 512;
-
-/// A configuration counts as one entry for each of these bytes. Otherwise the log could hold gigabytes of them.
-const BYTES_LIKE_AN_ENTRY: u64 = 64 * 1024;
-
 impl Shell {
     pub(super) fn carry_out(&mut self, actions: Vec<Action>) {
-        let mut records = Vec::new();
-        let mut history = self.node.history();
+        let mut definitions = Vec::new();
         for action in actions {
             match action {
-                Action::Persist(more) => {
-                    history = more.last().map_or(history, |record| record.history);
-                    records.extend(more.into_iter().map(record));
-                    continue;
-                }
-                // All entries go to the store in one write, but before a snapshot that replaces them.
-                Action::PersistSnapshot { history: of_snapshot, index, term, json, events } => {
-                    self.persist(history, std::mem::take(&mut records));
+                Action::Persist(records) => self.unwritten.extend(records),
+                // The entries go to the store before a snapshot that replaces them.
+                Action::PersistSnapshot { history, index, term, json, events } => {
+                    self.persist();
                     let pending = self.store.put_snapshot(index, term, json, SnapshotSource::Peer);
-                    self.since_snapshot = 0;
-                    self.tell_when_written(pending, move |index| Event::Persisted { history: of_snapshot, index });
+                    self.writes.push(Content::Of(history), pending);
                     self.recorder.learn(events);
                 }
                 Action::Promise(term) => {
-                    self.persist(history, std::mem::take(&mut records));
-                    let pending = self.store.promise(term);
-                    self.tell_when_written(pending, move |_| Event::Promised(term));
+                    self.persist();
+                    self.writes.push(Content::Promise(term), self.store.promise(term));
                 }
                 Action::MarkIncomplete(incomplete) => drop(self.marks.send(incomplete)),
                 Action::Propose(message) => self.propose(&message),
@@ -70,12 +57,9 @@ impl Shell {
                     let in_ms = mono_ms.saturating_sub(super::now().mono_ms);
                     self.wake = Instant::now() + Duration::from_millis(in_ms);
                 }
-                Action::KeepConfig { version, text, replace_file } => {
-                    self.since_snapshot += text.len() as u64 / BYTES_LIKE_AN_ENTRY;
-                    self.keep_config(version, text, replace_file);
-                }
+                Action::KeepConfig { version, text, replace_file } => self.keep_config(version, text, replace_file),
                 Action::MaintainCorosync(work) => self.maintain_corosync(work),
-                Action::KeepDefinition { vm, version, text } => self.keep_definition(vm, version, text),
+                Action::KeepDefinition { vm, version, text } => definitions.push((vm, version, text)),
                 Action::GiveUp => super::reset::give_up(),
                 Action::PowerOff => self.power_off(),
                 Action::StopAlone(assignments) => self.vms.assign(assignments),
@@ -87,8 +71,7 @@ impl Shell {
                 Action::Log(severity, text) => journal::log(severity, &text),
             }
         }
-        self.persist(history, records);
-        self.snapshot_if_due();
+        self.keep_definitions(definitions);
         self.review_watchdog();
     }
 
@@ -102,7 +85,7 @@ impl Shell {
     }
 
     fn propose(&self, message: &RingMessage) {
-        // A large snapshot takes seconds. If signs of life waited behind it, the watchdog would reset this host. Each sign has
+        // A large entry has many parts. If signs of life waited behind them, the watchdog could reset this host. Each sign has
         // its own time, so its place in the order does not matter.
         let urgent = matches!(message, RingMessage::Alive { .. });
         match self.ring.queue(message.encode(), urgent) {
@@ -115,35 +98,22 @@ impl Shell {
         }
     }
 
-    fn persist(&mut self, history: History, records: Vec<Record>) {
-        if records.is_empty() {
-            return;
-        }
-        self.since_snapshot += records.len() as u64;
-        let pending = self.store.append(records);
-        self.tell_when_written(pending, move |index| Event::Persisted { history, index });
+    /// Gives the store the entries that were applied since the last call, in one write.
+    pub(super) fn persist(&mut self) {
+        let Some(history) = self.unwritten.last().map(|record| record.history) else { return };
+        let records = std::mem::take(&mut self.unwritten).into_iter().map(record).collect();
+        self.writes.push(Content::Of(history), self.store.append(records));
     }
 
-    fn tell_when_written(&self, pending: Pending, event: impl FnOnce(Index) -> Event + Send + 'static) {
-        let persisted = self.persisted.clone();
-        tokio::spawn(async move {
-            match pending.await {
-                // Fails only when the main loop has ended.
-                Ok(index) => drop(persisted.send(event(index))),
-                Err(error) => tracing::error!("the store did not take an entry: {error}"),
-            }
-        });
-    }
-
-    fn snapshot_if_due(&mut self) {
-        if self.since_snapshot < SNAPSHOT_EVERY {
+    /// Without quorum the state may be a peer's, which the store does not have yet.
+    pub(super) fn snapshot_if_due(&mut self) {
+        if !self.node.quorate() || !self.store.wants_snapshot() {
             return;
         }
-        self.since_snapshot = 0;
+        self.persist();
         let state = self.node.state();
         let pending = self.store.put_snapshot(state.index(), state.term(), state.snapshot(), SnapshotSource::Own);
-        let history = self.node.history();
-        self.tell_when_written(pending, move |index| Event::Persisted { history, index });
+        self.writes.push(Content::Of(self.node.history()), pending);
     }
 }
 

@@ -8,11 +8,17 @@ use belay_proto::{DefinitionText, ServiceName};
 use tokio::task::spawn_blocking;
 
 impl Shell {
-    pub(super) fn keep_definition(&self, vm: ServiceName, version: u64, text: DefinitionText) {
+    /// One thread writes all of them. After a start they are the definitions of all VMs.
+    pub(super) fn keep_definitions(&self, definitions: Vec<(ServiceName, u64, DefinitionText)>) {
+        if definitions.is_empty() {
+            return;
+        }
         let folder = self.settings.state_dir.join(KEPT_DEFINITIONS);
         spawn_blocking(move || {
-            if let Err(error) = keep(&folder.join(folder_of_vm(vm.name())), version, &text) {
-                tracing::warn!("version {version} of {vm} is not kept in {}: {error}", folder.display());
+            for (vm, version, text) in definitions {
+                if let Err(error) = keep(&folder.join(folder_of_vm(vm.name())), version, &text) {
+                    tracing::warn!("version {version} of {vm} is not kept in {}: {error}", folder.display());
+                }
             }
         });
     }

@@ -16,6 +16,7 @@ mod reset;
 mod systemd;
 mod terminals;
 mod this_host;
+mod writes;
 
 use crate::control::{self, ControlQuery};
 use crate::delays::DelayMeter;
@@ -30,7 +31,7 @@ use crate::settings::{RingKind, Settings};
 use crate::store::{self, Health, StoreHandle};
 use crate::watchdog::Watchdog;
 use anyhow::{Result, bail};
-use belay_engine::node::{Event, Node};
+use belay_engine::node::{Event, Node, PersistRecord};
 use belay_proto::control::Verdict;
 use belay_proto::entry::What;
 use belay_proto::ring::RingMessage;
@@ -51,9 +52,13 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
+use writes::Writes;
 
 /// How many queries of clients may wait. Further clients wait for room.
 const QUEUE: usize = 1024;
+
+/// For this long the main loop takes further events that wait in the ring, before it writes their entries together.
+const GATHER_FOR: Duration = Duration::from_millis(5);
 
 struct Shell {
     settings: Settings,
@@ -80,7 +85,9 @@ struct Shell {
     persisted: mpsc::UnboundedSender<Event>,
     systemd: systemd::Systemd,
     wake: Instant,
-    since_snapshot: u64,
+    /// The entries that this turn of the main loop has applied.
+    unwritten: Vec<PersistRecord>,
+    writes: Writes,
     leaving: Option<Leaving>,
     /// Takes the answer to whether the host shuts down, with the signal that led to the question.
     end: mpsc::UnboundedSender<(&'static str, bool)>,
@@ -105,9 +112,23 @@ struct EventSources {
 /// When it cannot start, or its store is broken.
 pub async fn run(settings: Settings) -> Result<()> {
     let watchdog = Watchdog::new(settings.watchdog.clone());
+    let (query, queries) = mpsc::channel(QUEUE);
+    let (loading, loaded) = watch::channel(());
+    tokio::spawn(systemd::extend_start(loaded.clone()));
+    let serve = |query| anyhow::Ok(control::spawn(control::bind(&settings.socket)?, query, loaded.clone())?);
+    // If this fails, the last daemon may not have ended yet, or the configuration has an error that matters more.
+    let serving = serve(query.clone());
     let seen_file = Stamp::of(&settings.config);
-    let host = boot::prepare(&settings)?;
-    let listener = control::bind(&settings.socket)?;
+    let host = match boot::prepare(&settings) {
+        Ok(host) => host,
+        Err(error) => {
+            // The control server ends without its queue, and removes the socket.
+            drop(queries);
+            let _ = serving.map(std::thread::JoinHandle::join);
+            return Err(error);
+        }
+    };
+    let serving = serving.or_else(|_| serve(query))?;
     // Not the state directory, if that has a newer store.
     let store_dir = host.store.file().with_file_name("");
     let recent = recorder::recent(&host.store);
@@ -131,8 +152,6 @@ pub async fn run(settings: Settings) -> Result<()> {
     let mut fence = FenceSettings { mark, links, ..FenceSettings::default() };
     fence.driver.time_limit = settings.fence_timeout.into();
     let fencing = FenceExecutor::spawn(fence, report, Arc::new(probe));
-    let (query, queries) = mpsc::channel(QUEUE);
-    let serving = control::spawn(listener, query)?;
     let (persisted, written) = mpsc::unbounded_channel();
     let marked = persisted.clone();
     let marks = store::marker(store_dir, move || drop(marked.send(Event::MarkedIncomplete)));
@@ -179,28 +198,31 @@ pub async fn run(settings: Settings) -> Result<()> {
         persisted,
         systemd: systemd::Systemd::new(),
         wake: Instant::now(),
-        since_snapshot: 0,
+        unwritten: Vec::new(),
+        writes: Writes::default(),
         leaving: None,
         end,
         ended: false,
     };
-    let result = shell.work(sources, host.file).await;
+    let result = shell.work(sources, host.file, loading).await;
     // The control server ends at once, because the main loop has dropped its queue. It removes the socket.
     let _ = serving.join();
     result
 }
 
 impl Shell {
-    async fn work(mut self, mut sources: EventSources, file: Event) -> Result<()> {
+    async fn work(mut self, mut sources: EventSources, file: Event, loading: watch::Sender<()>) -> Result<()> {
         self.explain_reset();
         self.step(file);
+        drop(loading);
         self.systemd.ready();
         let mut pulse = tokio::time::interval(self.systemd.pulse());
         while !self.ended {
             let deadline = self.leaving.as_ref().map(|leaving| leaving.deadline);
             let warns_in = self.watchdog.warns_in();
             tokio::select! {
-                event = self.ring.next() => self.ring_event(event),
+                event = self.ring.next() => self.ring_events(event),
+                event = self.writes.confirmed() => self.step(event),
                 Some(what) = sources.reports.recv() => self.step(Event::Report(what)),
                 Some(event) = sources.persisted.recv() => self.step(event),
                 Some(query) = sources.queries.recv() => self.query(query),
@@ -220,6 +242,8 @@ impl Shell {
                     self.leaving_overdue();
                 }
             }
+            self.persist();
+            self.snapshot_if_due();
             self.advance_leaving().await;
         }
         self.leave_ring().await;
@@ -254,10 +278,13 @@ impl Shell {
     }
 
     fn pulse(&mut self) {
-        let status = self.node.status(now());
-        self.systemd.alive(&status);
+        // The whole status has a text for each service, so only a daemon that leaves makes it.
+        let status = self.leaving.is_some().then(|| self.node.status(now()));
+        self.systemd.alive(self.node.summary(), status.as_ref().map_or("", leaving::own_detail));
         self.tell_quorum();
-        self.report_leaving(&status);
+        if let Some(status) = &status {
+            self.report_leaving(status);
+        }
         self.look_at_config();
         self.look_at_corosync();
         let now = std::time::Instant::now();
@@ -275,6 +302,18 @@ impl Shell {
         if let Ok(id) = id.parse() {
             let request = Request::Cluster(ClusterRequest::CheckVms {});
             self.step(Event::Submit { id, by: "belayd".to_owned(), request });
+        }
+    }
+
+    fn ring_events(&mut self, first: RingEvent) {
+        let began = Instant::now();
+        self.ring_event(first);
+        while self.leaving.is_none()
+            && !self.ended
+            && began.elapsed() < GATHER_FOR
+            && let Some(event) = self.ring.waiting()
+        {
+            self.ring_event(event);
         }
     }
 

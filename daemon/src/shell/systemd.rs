@@ -3,19 +3,23 @@
 //! Only the main loop resets the watchdog. If the loop hangs, systemd restarts the daemon (sd_notify(3),
 //! sd_watchdog_enabled(3)).
 
-use super::leaving::own_detail;
-use belay_proto::control::{Phase, Status};
+use belay_engine::node::Summary;
+use belay_proto::control::Phase;
 use sd_notify::NotifyState;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::Command;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 
 /// How often the status line is updated, unless the watchdog needs a shorter interval.
 const PULSE: Duration = Duration::from_secs(5);
 
-/// How much time the daemon asks for while its VMs leave. It asks again with each pulse, so `TimeoutStopSec` need not fit
-/// the configuration.
+/// How much time the daemon asks for while it loads its state, and while its VMs leave. It asks again with each pulse, so
+/// `TimeoutStartSec` and `TimeoutStopSec` need not fit the configuration.
 const MORE_TIME: Duration = Duration::from_secs(60);
+/// A daemon that loads its state for longer hangs, and asks for no more time.
+const LOADS_WITHIN: Duration = Duration::from_secs(15 * 60);
 /// How long systemd may take to say whether the host shuts down.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
@@ -39,11 +43,12 @@ impl Systemd {
         tell(&[NotifyState::Ready]);
     }
 
-    pub(super) fn alive(&mut self, status: &Status) {
+    /// `detail` is the cluster's sentence about a host that leaves.
+    pub(super) fn alive(&mut self, summary: Summary, detail: &str) {
         if self.watchdog.is_some() {
             tell(&[NotifyState::Watchdog]);
         }
-        let text = line(status);
+        let text = line(summary, detail);
         if text != self.shown {
             tell(&[NotifyState::Status(&text)]);
             self.shown = text;
@@ -56,7 +61,19 @@ impl Systemd {
 
     /// Keeps systemd from killing a daemon whose VMs are still leaving.
     pub(super) fn needs_time(&self) {
-        tell(&[NotifyState::ExtendTimeoutUsec(u32::try_from(MORE_TIME.as_micros()).unwrap_or(u32::MAX))]);
+        tell(&[more_time()]);
+    }
+}
+
+fn more_time() -> NotifyState<'static> {
+    NotifyState::ExtendTimeoutUsec(u32::try_from(MORE_TIME.as_micros()).unwrap_or(u32::MAX))
+}
+
+/// Keeps systemd from killing a daemon that loads a large state. Ends when the sender of `loaded` is dropped.
+pub(super) async fn extend_start(mut loaded: watch::Receiver<()>) {
+    let began = Instant::now();
+    while timeout(PULSE, loaded.changed()).await.is_err() && began.elapsed() < LOADS_WITHIN {
+        tell(&[NotifyState::Status("loading its state"), more_time()]);
     }
 }
 
@@ -72,7 +89,7 @@ pub(super) async fn host_shuts_down() -> bool {
     }
     let mut question = Command::new("systemctl");
     question.arg("is-system-running").stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-    match tokio::time::timeout(ANSWER_WITHIN, question.output()).await {
+    match timeout(ANSWER_WITHIN, question.output()).await {
         Ok(Ok(answer)) => answer.stdout.trim_ascii() == b"stopping",
         Ok(Err(error)) => {
             tracing::warn!("cannot ask systemd whether this host shuts down, so its VMs stay: {error}");
@@ -99,20 +116,17 @@ async fn systemctl(arguments: &[&str]) -> std::io::Result<()> {
     output.status.success().then_some(()).ok_or_else(refusal)
 }
 
-fn line(status: &Status) -> String {
-    if status.phase == Phase::Leaving && !own_detail(status).is_empty() {
-        return own_detail(status).to_owned();
-    }
-    let online = status.members.iter().filter(|member| member.online).count();
-    let phase = match status.phase {
+fn line(summary: Summary, detail: &str) -> String {
+    let Summary { phase, quorate, members, online, services_here } = summary;
+    let phase = match phase {
         Phase::Joining => "joining",
         Phase::Synchronising => "synchronising",
-        Phase::Working if status.quorate => "quorate",
+        Phase::Working if quorate => "quorate",
         Phase::Working => "inquorate",
-        Phase::Leaving => "leaving",
+        Phase::Leaving if detail.is_empty() => "leaving",
+        Phase::Leaving => return detail.to_owned(),
     };
-    let mine = status.services.iter().filter(|service| service.owner == Some(status.node)).count();
-    format!("{phase}, {online} of {} members online, {mine} VMs here", status.members.len())
+    format!("{phase}, {online} of {members} members online, {services_here} VMs here")
 }
 
 fn tell(states: &[NotifyState<'_>]) {

@@ -13,6 +13,8 @@ use belay_proto::{Index, Term};
 use std::collections::VecDeque;
 use std::path::Path;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::task::{Context, Poll};
 use std::thread::JoinHandle;
@@ -56,6 +58,7 @@ pub struct StoreHandle {
     writer: StoreThread<Sender<Command>>,
     health: watch::Receiver<Health>,
     reader: Reader,
+    wants_snapshot: Arc<AtomicBool>,
 }
 
 struct Command {
@@ -89,8 +92,11 @@ impl StoreHandle {
         let reader = reader::spawn(&file)?;
         let (commands, queue) = channel();
         let (tell, health) = watch::channel(Health::Writing);
-        let writer = Writer { store, queue, tell, waiting: VecDeque::new(), open: true };
-        Ok(Self { writer: StoreThread::spawn("belay-store", &file, commands, move || writer.run())?, health, reader })
+        let wants_snapshot = Arc::<AtomicBool>::default();
+        let ask = Arc::clone(&wants_snapshot);
+        let writer = Writer { store, queue, tell, waiting: VecDeque::new(), open: true, ask, asked: false };
+        let writer = StoreThread::spawn("belay-store", &file, commands, move || writer.run())?;
+        Ok(Self { writer, health, reader, wants_snapshot })
     }
 
     /// Queues entries. Resolves to the last entry on disk.
@@ -101,6 +107,12 @@ impl StoreHandle {
     /// Queues a snapshot, in order with the entries.
     pub fn put_snapshot(&self, index: Index, term: Term, json: String, source: SnapshotSource) -> Pending {
         self.send(Write::Snapshot { index, term, json, source })
+    }
+
+    /// Whether the caller has to queue a snapshot, because the entries have grown. Says so once for each snapshot.
+    #[must_use]
+    pub fn wants_snapshot(&self) -> bool {
+        self.wants_snapshot.swap(false, Ordering::Relaxed)
     }
 
     /// Queues a promise that this host never again opens a term up to this one.
@@ -171,6 +183,10 @@ struct Writer {
     waiting: VecDeque<Command>,
     /// The handle exists.
     open: bool,
+    /// Asks the handle's owner for a snapshot.
+    ask: Arc<AtomicBool>,
+    /// The thread has asked since the last snapshot.
+    asked: bool,
 }
 
 impl Writer {
@@ -227,7 +243,12 @@ impl Writer {
         {
             return Err(error.clone());
         }
-        for command in self.waiting.drain(..commands) {
+        let needs_snapshot = self.store.growth.needs_snapshot();
+        if needs_snapshot != std::mem::replace(&mut self.asked, needs_snapshot) {
+            self.ask.store(needs_snapshot, Ordering::Relaxed);
+        }
+        // The last one first: a caller that waits for the first one then finds all of them answered.
+        for command in self.waiting.drain(..commands).rev() {
             // The caller may no longer wait.
             let _ = command.done.send(result.clone());
         }

@@ -21,6 +21,8 @@ pub struct Loaded {
     pub snapshot: Option<SnapshotRow>,
     /// The entries after it, without a gap.
     pub entries: Vec<Record>,
+    /// The size of their JSON.
+    pub entry_bytes: usize,
     /// The highest term that this host promised to help to open.
     pub promised: Term,
     /// Whether the last store could not be read, and this host has not learned the cluster's state since.
@@ -116,7 +118,8 @@ pub(super) fn load(conn: &Connection, file: &Path) -> Result<Loaded, StoreError>
     let identity = read_identity(conn, file)?;
     let promised = Term(meta_number(conn, file, "promised")?.unwrap_or(0));
     let lost = meta(conn, file, LOST)?.is_some();
-    Ok(Loaded { identity, snapshot, entries, promised, lost, ..Loaded::default() })
+    let entry_bytes = rows.iter().map(|row| row.text.len()).sum();
+    Ok(Loaded { identity, snapshot, entries, entry_bytes, promised, lost, ..Loaded::default() })
 }
 
 fn read_snapshot(conn: &Connection, file: &Path) -> Result<Option<SnapshotRow>, StoreError> {

@@ -12,6 +12,7 @@ mod convert;
 mod error;
 #[cfg(test)]
 mod format_tests;
+mod growth;
 mod handle;
 mod history;
 mod incomplete;
@@ -37,6 +38,7 @@ use belay_engine::state::State;
 use belay_proto::control::EventsParameters;
 use belay_proto::history::HistoryEvent;
 use belay_proto::{Index, Term};
+use growth::Growth;
 use nix::fcntl::Flock;
 use row::{checksum, column, kind, service, unfit};
 use rusqlite::{Connection, Transaction, TransactionBehavior, params};
@@ -65,6 +67,7 @@ pub struct Store {
     /// Whether the store still has the note that this host lost its state.
     lost: bool,
     history_limit: u64,
+    growth: Growth,
     /// The last field, so that the connection is closed before the lock is released.
     lock: Flock<File>,
 }
@@ -101,7 +104,9 @@ impl Store {
             Err(error) => return Err((error, lock)),
         };
         let (last, lost) = (loaded.last(), loaded.lost);
-        let mut store = Self { conn, file, last, lost, history_limit: HISTORY_LIMIT, lock };
+        let snapshot_bytes = loaded.snapshot.as_ref().map_or(0, |snapshot| snapshot.json.len());
+        let growth = Growth { snapshot_bytes, entry_bytes: loaded.entry_bytes };
+        let mut store = Self { conn, file, last, lost, history_limit: HISTORY_LIMIT, growth, lock };
         let begun = store.take_mark(dir).and_then(|marked| Ok((marked, store.next_incarnation()?)));
         match begun {
             Ok((marked, incarnation)) => (loaded.lost, loaded.incarnation) = (lost || marked, incarnation),
@@ -162,19 +167,22 @@ impl Store {
             return Ok(last);
         }
         let (limit, lost) = (self.history_limit, self.lost);
+        let (mut bytes, mut has_events) = (0, false);
         self.commit(|tx| {
             if lost {
                 // Entries exist only in a quorate view, so this host knows the cluster's state now.
                 load::forget_loss(tx)?;
             }
             for record in records {
-                insert_entry(tx, record)?;
+                bytes += insert_entry(tx, record)?;
+                has_events |= !record.events.is_empty();
                 for event in &record.events {
                     history::insert(tx, event)?;
                 }
             }
-            history::prune(tx, limit)
+            if has_events { history::prune(tx, limit) } else { Ok(()) }
         })?;
+        self.growth.entry_bytes += bytes;
         (self.last, self.lost) = (last, false);
         Ok(last)
     }
@@ -207,6 +215,7 @@ impl Store {
             };
             Ok(())
         })?;
+        self.growth = Growth { snapshot_bytes: json.len(), entry_bytes: 0 };
         if source == SnapshotSource::Peer {
             self.last = index;
         }
@@ -244,7 +253,8 @@ impl Store {
     }
 }
 
-fn insert_entry(tx: &Transaction<'_>, record: &Record) -> rusqlite::Result<()> {
+/// Returns the size of its JSON.
+fn insert_entry(tx: &Transaction<'_>, record: &Record) -> rusqlite::Result<usize> {
     let Record { index, term, hash, entry, .. } = record;
     let (idx, term) = (column(index.0)?, column(term.0)?);
     let hash = format!("{hash:016x}");
@@ -264,5 +274,5 @@ fn insert_entry(tx: &Transaction<'_>, record: &Record) -> rusqlite::Result<()> {
         text,
         sum
     ])?;
-    Ok(())
+    Ok(text.len())
 }

@@ -593,3 +593,31 @@ fn the_log_of_an_emptied_store_is_kept_also_after_an_earlier_damage() {
     assert!(restart(&dir).1.lost);
     assert!(set_aside(&dir).contains(&(format!("{FILE_NAME}.unreadable-2-wal"), b"the log".to_vec())));
 }
+
+#[tokio::test]
+async fn the_larger_the_snapshot_is_the_later_the_store_wants_the_next_one() {
+    const MIB: usize = 1024 * 1024;
+    let dir = TempDir::new().unwrap();
+    let mut last = 0;
+    // Appends entries with this much text, and says how often the store then wants a snapshot.
+    let mut wanted = async |store: &StoreHandle, bytes: usize, entries: u64| {
+        let mut times = 0;
+        for _ in 0..entries {
+            last += 1;
+            let entry = Entry::new(NodeId(1), Timestamp(1), What::Config { text: "x".repeat(bytes) });
+            store.append(vec![Record { entry, ..tick(last) }]).await.unwrap();
+            times += u32::from(store.wants_snapshot());
+        }
+        times
+    };
+    let store = StoreHandle::spawn(open(&dir).0).unwrap();
+    assert_eq!(wanted(&store, MIB / 20, 2).await, 0);
+    assert_eq!(wanted(&store, MIB / 20, 3).await, 1);
+    store.put_snapshot(Index(5), Term(1), " ".repeat(4 * MIB), SnapshotSource::Own).await.unwrap();
+    assert_eq!(wanted(&store, MIB / 20, 3).await, 0);
+    // The next daemon goes on counting.
+    drop(store);
+    let store = StoreHandle::spawn(open(&dir).0).unwrap();
+    assert_eq!(wanted(&store, MIB / 20, 1).await, 0);
+    assert_eq!(wanted(&store, MIB / 20, 1).await, 1);
+}
