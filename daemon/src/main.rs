@@ -33,6 +33,7 @@ fn main() -> ExitCode {
         eprintln!("belayd: {error:#}");
         return ExitCode::FAILURE;
     }
+    shell::allocator::set_up();
     shell::journal::set_up(settings.log);
     let runtime = match tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build() {
         Ok(runtime) => runtime,

@@ -27,7 +27,8 @@ pub struct Settings {
     pub idle: Duration,
     /// How long a client may take to read a reply.
     pub write: Duration,
-    /// How long the main loop may take to answer a call other than `Submit`.
+    /// How long the main loop may take to answer a call other than `Submit`. The largest configuration or state keeps it
+    /// busy for seconds, and the commands wait for 10 s.
     pub answer: Duration,
 }
 
@@ -44,7 +45,7 @@ impl Default for Settings {
             reply_bytes_of_others: 16 * 1024 * 1024,
             idle: Duration::from_secs(30),
             write: Duration::from_secs(30),
-            answer: Duration::from_secs(2),
+            answer: Duration::from_secs(5),
         }
     }
 }

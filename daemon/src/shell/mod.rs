@@ -2,6 +2,7 @@
 //! node's actions in order. It decides nothing.
 
 mod actions;
+pub mod allocator;
 mod boot;
 mod clock;
 mod config_file;
@@ -134,6 +135,8 @@ pub async fn run(settings: Settings) -> Result<()> {
     let recent = recorder::recent(&host.store);
     let store = Arc::new(StoreHandle::spawn(host.store)?);
     let ring = boot::join_ring(&settings, &host.identity, &host.config).await?;
+    // The node has its own copy, and this function lasts as long as the daemon.
+    drop(host.config);
     let may_act = Arc::new(AtomicBool::new(false));
     let (report, reports) = mpsc::unbounded_channel();
     // The node knows whether the view is quorate. The ring knows whether this is still so at this moment.

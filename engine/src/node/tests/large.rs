@@ -6,7 +6,7 @@ use belay_proto::ClusterRequest;
 use belay_proto::control::Verdict;
 
 /// A configuration of this size. JSON doubles its quotes, and a part may end inside its other characters.
-pub(super) fn conf(version: u64, bytes: usize) -> String {
+fn conf(version: u64, bytes: usize) -> String {
     let text = CONF.replace(r#"config_version="1""#, &format!(r#"config_version="{version}""#));
     let room = bytes - text.len() - "<!---->".len();
     format!("{text}<!--{}{}-->", "\"\"\"\"\"ä".repeat(room / 7), "x".repeat(room % 7))

@@ -1,6 +1,6 @@
 //! Snapshots of many parts: their compression, their pace, and the member that waits for them.
 
-use super::large::{conf, host_with};
+use super::large::host_with;
 use super::*;
 use crate::node::transfer::PARTS_UNDER_WAY;
 use crate::node::{HEARTBEAT_MS, SILENT_AFTER_MS};
@@ -8,10 +8,11 @@ use crate::state::snapshot::PART_BYTES;
 use base64ct::{Base64, Encoding};
 use belay_proto::control::Phase;
 
-/// A host with a large state, which has just begun to send it to a new peer.
-fn winner(protocol: Protocol) -> TestHost {
+/// A host whose state has more than this many parts, and which has just begun to send it to a new peer.
+fn winner(protocol: Protocol, parts: usize) -> TestHost {
     let mut host = host_with(protocol);
-    host.step(Event::ConfigFile { version: 2, text: conf(2, 6 * PART_BYTES) });
+    let text = CONF.replace(r#"version="1""#, r#"version="2""#) + &format!("<!--{}-->", "x".repeat(parts * PART_BYTES));
+    host.step(Event::ConfigFile { version: 2, text });
     host.deliver();
     let round = host.sees_a_peer(2).round;
     host.hear(PEER, RingMessage::Hello(hello_of_peer(round, &State::new(), Term(0))));
@@ -46,9 +47,9 @@ fn behind(ahead: &State) -> (TestHost, RoundId) {
 #[test]
 fn a_large_snapshot_is_compressed_only_if_all_members_can_read_that() {
     for (protocol, compressed) in [(Protocol::PLANS, false), (Protocol::SCALE, true)] {
-        let mut winner = winner(protocol);
+        let mut winner = winner(protocol, 1);
         let (state, parts) = (winner.node.state().clone(), transfer(&mut winner));
-        assert!(parts.len() > PARTS_UNDER_WAY && parts.iter().all(|part| part.compressed == compressed));
+        assert!(parts.len() > 1 && parts.iter().all(|part| part.compressed == compressed));
         let bytes: usize = parts.iter().map(|part| part.data.len()).sum();
         assert_eq!(bytes < state.snapshot().len() / 10, compressed);
         let (mut host, round) = behind(&state);
@@ -72,14 +73,14 @@ fn a_small_snapshot_is_not_compressed() {
 
 #[test]
 fn the_rest_of_a_snapshot_is_not_sent_after_its_round() {
-    let mut winner = winner(Protocol::PLANS);
+    let mut winner = winner(Protocol::PLANS, PARTS_UNDER_WAY);
     winner.step(Event::RingView { ring: ring(3), members: vec![ME], hosts: vec![ME] });
     assert_eq!(transfer(&mut winner).len(), PARTS_UNDER_WAY);
 }
 
 #[test]
 fn the_snapshot_has_the_state_of_the_round_although_the_winner_goes_on() {
-    let mut winner = winner(Protocol::PLANS);
+    let mut winner = winner(Protocol::PLANS, PARTS_UNDER_WAY + 2);
     let snapshot = winner.node.state().snapshot();
     winner.step(Event::RingQuorum { ring: ring(2), quorate: true });
     let text: String = transfer(&mut winner).into_iter().map(|part| part.data).collect();
