@@ -57,6 +57,10 @@ TRACE ?=
 CUT   ?=
 # `make sim SCENARIO=tests/data/scenarios/recovery/….scenario`: one scenario with all that happens in it.
 
+# `make bench PARTS='growth engine'`: only these parts. `growth` takes BENCH_VMS='300 1000', BENCH_ONLY=plain or hard,
+# BENCH_PROGRAMS=FOLDER for another belayd and belay, and BENCH_KEEP=1 to keep the logs.
+PARTS ?=
+
 # `make bench-peers VMS='1 6'`: a cluster of each size with Belay and with Pacemaker. ADD=1 keeps the earlier measurements.
 VMS ?=
 ADD ?=
@@ -81,7 +85,8 @@ help:
 	@echo 'make distributions  the packages on Debian 13, with virtqemud, and with rpm (CI does not run it)'
 	@echo 'make machines       emulated machines with watchdogs, AppArmor, GFS2 and SCSI reservations (slow; CI does not run it)'
 	@echo 'make lint           formatting, clippy, licences'
-	@echo 'make bench          the engine and the way from a death to a replacement, against the budget'
+	@echo 'make bench          the growth with the number of VMs, the engine, and the way from a death to a replacement'
+	@echo 'make bench PARTS=growth BENCH_VMS=1000    one part, with one number of VMs'
 	@echo 'make bench-peers    Belay and Pacemaker on the same hosts, about an hour; writes docs/benchmarks.md'
 	@echo 'make sim            simulated clusters with everything going wrong (SEEDS=0..1000 STEPS=3000 HOSTS=3)'
 	@echo 'make sim SEED=42    one of them; with TRACE=1 line by line'
@@ -150,7 +155,7 @@ shellcheck:
 bench:
 	@packaging/install-prerequisites demo
 	$(CARGO) build --release --locked $(addprefix --package ,$(DEMO_CRATES))
-	$(CARGO) bench --locked --package belay-benches
+	$(CARGO) bench --locked --package belay-benches -- $(PARTS)
 
 bench-peers:
 	@packaging/install-prerequisites peers

@@ -1,15 +1,22 @@
-//! `cargo bench --package belay-benches` runs all benchmarks and prints one table. An argument selects a part:
-//! `engine`, `status`, `death`, `idle`.
+//! `cargo bench --package belay-benches` runs all benchmarks and prints their tables. An argument selects a part:
+//! `growth`, `engine`, `status`, `death`, `idle`.
 
 use belay_benches::noise::Noise;
 use belay_benches::table::Table;
-use belay_benches::{daemon, death, engine, idle, status};
+use belay_benches::{daemon, death, engine, idle, large, status};
+use std::process::ExitCode;
 
-fn main() -> anyhow::Result<()> {
+fn main() -> anyhow::Result<ExitCode> {
+    if let Some(ended) = large::run_as_agent() {
+        return ended;
+    }
     // Cargo itself passes options such as --bench.
     let only: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
     let wanted = |part: &str| only.is_empty() || only.iter().any(|word| word == part);
     let before = Noise::measure();
+    if wanted("growth") {
+        println!("\n{}", large::growth::measure()?);
+    }
     let mut table = Table::new();
     if wanted("engine") {
         engine::measure(&mut table);
@@ -26,8 +33,10 @@ fn main() -> anyhow::Result<()> {
             idle::measure(&mut table, &programs)?;
         }
     }
-    println!("\n{}", table.text());
+    if !table.is_empty() {
+        println!("\n{}", table.text());
+    }
     println!("The machine before: {}.", before.words());
     println!("The machine after:  {}.", Noise::measure().words());
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }

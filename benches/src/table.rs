@@ -18,6 +18,12 @@ impl Table {
         Self::default()
     }
 
+    /// Whether it has no rows.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
     /// Adds a duration, with or without a budget.
     pub fn time(&mut self, what: &str, sample: &Sample, budget: Option<Duration>) {
         let ratio = budget.map(|budget| sample.median().as_secs_f64() / budget.as_secs_f64());
@@ -40,24 +46,25 @@ impl Table {
     /// The table as Markdown with aligned columns.
     #[must_use]
     pub fn text(&self) -> String {
-        let head = HEAD.map(str::to_owned);
-        let mut widths = [0; 4];
-        for row in std::iter::once(&head).chain(&self.rows) {
-            for (width, cell) in widths.iter_mut().zip(row) {
-                *width = (*width).max(cell.chars().count());
-            }
-        }
-        let line = |cells: &[String; 4]| {
-            let padded: Vec<String> = cells.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-            format!("| {} |\n", padded.join(" | "))
-        };
-        let rule = widths.map(|width| "-".repeat(width));
-        let mut text = line(&head) + &line(&rule);
-        for row in &self.rows {
-            text += &line(row);
-        }
-        text
+        markdown(&HEAD.map(str::to_owned), &self.rows)
     }
+}
+
+/// Any table as Markdown with aligned columns.
+pub(crate) fn markdown(head: &[String], rows: &[impl AsRef<[String]>]) -> String {
+    let rows = || rows.iter().map(AsRef::as_ref);
+    let mut widths = vec![0; head.len()];
+    for row in std::iter::once(head).chain(rows()) {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = (*width).max(cell.chars().count());
+        }
+    }
+    let line = |cells: &[String]| {
+        let padded: Vec<String> = cells.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        format!("| {} |\n", padded.join(" | "))
+    };
+    let rule: Vec<String> = widths.iter().map(|width| "-".repeat(*width)).collect();
+    [head, &rule].into_iter().chain(rows()).map(line).collect()
 }
 
 #[cfg(test)]
