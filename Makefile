@@ -61,6 +61,10 @@ CUT   ?=
 # BENCH_PROGRAMS=FOLDER for another belayd and belay, and BENCH_KEEP=1 to keep the logs.
 PARTS ?=
 
+# `make bench-hosts BENCH_HOSTS=32 BENCH_VMS=1000 BENCH_TOKEN=3000`; BENCH_ONLY=failures or upgrade. The upgrade begins with the last
+# release, or with the programs in the folder BENCH_FORMER.
+BENCH_FORMER ?=
+
 # `make bench-peers VMS='1 6'`: a cluster of each size with Belay and with Pacemaker. ADD=1 keeps the earlier measurements.
 VMS ?=
 ADD ?=
@@ -75,7 +79,7 @@ MINIMISE ?=
 # The page for Cockpit. The packages that build it come from the npm registry.
 CONSOLE := console/dist/belay.js
 
-.PHONY: book pages console help demo test fresh fresh-12 fresh-13 distributions machines lint shellcheck bench bench-peers sim fuzz build install deb rpm clean
+.PHONY: book pages console help demo test fresh fresh-12 fresh-13 distributions machines lint shellcheck bench bench-hosts bench-peers sim fuzz build install deb rpm clean
 
 help:
 	@echo 'make demo           three hosts on this machine, real VMs, and a failover to watch (Ctrl-C ends it)'
@@ -87,6 +91,7 @@ help:
 	@echo 'make lint           formatting, clippy, licences'
 	@echo 'make bench          the growth with the number of VMs, the engine, and the way from a death to a replacement'
 	@echo 'make bench PARTS=growth BENCH_VMS=1000    one part, with one number of VMs'
+	@echo 'make bench-hosts    32 hosts with real corosync: a cold start, a reload, the loss of four, an upgrade'
 	@echo 'make bench-peers    Belay and Pacemaker on the same hosts, about an hour; writes docs/benchmarks.md'
 	@echo 'make sim            simulated clusters with everything going wrong (SEEDS=0..1000 STEPS=3000 HOSTS=3)'
 	@echo 'make sim SEED=42    one of them; with TRACE=1 line by line'
@@ -156,6 +161,12 @@ bench:
 	@packaging/install-prerequisites demo
 	$(CARGO) build --release --locked $(addprefix --package ,$(DEMO_CRATES))
 	$(CARGO) bench --locked --package belay-benches -- $(PARTS)
+
+bench-hosts:
+	@packaging/install-prerequisites test
+	@$(MAKE) --no-print-directory build
+	$(if $(BENCH_FORMER),,tests/release/build packages)
+	BENCH_FORMER='$(abspath $(or $(BENCH_FORMER),$(BUILT)/released))' $(CARGO) bench --locked --package belay-benches -- hosts
 
 bench-peers:
 	@packaging/install-prerequisites peers

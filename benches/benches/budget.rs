@@ -1,5 +1,5 @@
 //! `cargo bench --package belay-benches` runs all benchmarks and prints their tables. An argument selects a part:
-//! `growth`, `engine`, `status`, `death`, `idle`.
+//! `growth`, `engine`, `status`, `death`, `idle`. The part `hosts` needs root, and runs only if it is named.
 
 use belay_benches::noise::Noise;
 use belay_benches::table::Table;
@@ -16,6 +16,9 @@ fn main() -> anyhow::Result<ExitCode> {
     let before = Noise::measure();
     if wanted("growth") {
         println!("\n{}", large::growth::measure()?);
+    }
+    if only.iter().any(|word| word == "hosts") {
+        println!("\n{}", large::hosts::measure()?);
     }
     let mut table = Table::new();
     if wanted("engine") {

@@ -30,7 +30,9 @@ pub(super) enum Line {
 
 #[derive(Debug)]
 pub(super) struct Ledger {
-    file: BufReader<File>,
+    reader: BufReader<File>,
+    /// Opened apart, since a write moves the position to the end.
+    writer: File,
     /// The part of the last line that was written so far.
     partial: String,
     /// The host and the size of each VM that runs.
@@ -41,19 +43,27 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub(super) fn open(run: &Run) -> Result<Self> {
-        let file = OpenOptions::new().create(true).read(true).append(true).open(run.dir.join("ledger"))?;
+        let path = run.dir.join("ledger");
+        let writer = OpenOptions::new().create(true).append(true).open(&path)?;
         let (running, fenced) = (BTreeMap::new(), BTreeSet::new());
-        Ok(Self { file: BufReader::new(file), partial: String::new(), running, fenced, starts: 0 })
+        Ok(Self {
+            reader: BufReader::new(File::open(path)?),
+            writer,
+            partial: String::new(),
+            running,
+            fenced,
+            starts: 0,
+        })
     }
 
     /// Appends with a single write, so that the lines of two hosts do not mix.
     pub(super) fn append(&self, line: &Line) -> Result<()> {
-        Ok(self.file.get_ref().write_all((serde_json::to_string(line)? + "\n").as_bytes())?)
+        Ok((&self.writer).write_all((serde_json::to_string(line)? + "\n").as_bytes())?)
     }
 
     /// Reads the new lines. Fails if a VM ran twice at any time.
     pub(super) fn follow(&mut self) -> Result<()> {
-        while self.file.read_line(&mut self.partial)? > 0 && self.partial.ends_with('\n') {
+        while self.reader.read_line(&mut self.partial)? > 0 && self.partial.ends_with('\n') {
             match serde_json::from_str(&std::mem::take(&mut self.partial))? {
                 Line::Started { host, vm, size } => {
                     self.starts += 1;
@@ -95,14 +105,14 @@ mod tests {
     fn a_second_start_is_an_error_unless_the_first_host_was_fenced() {
         let folder = tempfile::tempdir().unwrap();
         let run = Run { dir: folder.path().to_owned() };
-        let (agent, mut ledger) = (Ledger::open(&run).unwrap(), Ledger::open(&run).unwrap());
+        let mut ledger = Ledger::open(&run).unwrap();
         let started = |host| Line::Started { host, vm: "web".into(), size: Size::default() };
         for line in [started(1), Line::Fenced { host: 1 }, started(2)] {
-            agent.append(&line).unwrap();
+            ledger.append(&line).unwrap();
         }
         ledger.follow().unwrap();
         assert_eq!((ledger.on(1).count(), ledger.on(2).count(), ledger.starts), (0, 1, 2));
-        agent.append(&started(3)).unwrap();
+        ledger.append(&started(3)).unwrap();
         assert!(ledger.follow().unwrap_err().to_string().contains("web runs twice"));
     }
 }

@@ -7,7 +7,9 @@
 mod agent;
 mod fence_agent;
 pub mod growth;
+pub mod hosts;
 mod ledger;
+mod namespaces;
 mod site;
 mod workload;
 
@@ -40,6 +42,11 @@ fn numbers(name: &str, default: &[u32]) -> Result<Vec<u32>> {
     let number = |word: &str| word.parse().ok().filter(|number| *number > 0);
     let numbers: Option<_> = value.split_whitespace().map(number).collect();
     numbers.with_context(|| format!("{name} must have positive numbers with blanks between them, not '{value}'"))
+}
+
+fn number(name: &str, default: u32) -> Result<u32> {
+    let [number] = numbers(name, &[default])?[..] else { bail!("{name} must be one number") };
+    Ok(number)
 }
 
 /// The folder with `belayd` and `belay` that a variable names, or else the one that was built with this program.

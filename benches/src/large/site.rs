@@ -34,6 +34,7 @@ pub(super) struct Site {
     /// The hosts whose power the benchmark has cut. No other host may be fenced.
     pub(super) cut: BTreeSet<u32>,
     pub(super) daemons: BTreeMap<u32, Child>,
+    pub(super) corosyncs: Vec<Child>,
     _folder: tempfile::TempDir,
 }
 
@@ -53,7 +54,7 @@ impl Site {
             fs::write(host.power(), "on\n")?;
         }
         let ledger = Ledger::open(&run)?;
-        Ok(Self { run, ledger, cut: BTreeSet::new(), daemons: BTreeMap::new(), _folder: folder })
+        Ok(Self { run, ledger, cut: BTreeSet::new(), daemons: BTreeMap::new(), corosyncs: Vec::new(), _folder: folder })
     }
 
     /// A program of a host that ends with the benchmark, and writes to a log. `enter` are the words before it.
@@ -179,8 +180,8 @@ impl Drop for Site {
         if let Err(error) = process::kill_below(&self.run.dir, CUT_LIMIT) {
             eprintln!("the benchmark leaves something behind: {error:#}");
         }
-        for daemon in self.daemons.values_mut() {
-            let _ = daemon.kill().and_then(|()| daemon.wait());
+        for child in self.daemons.values_mut().chain(&mut self.corosyncs) {
+            let _ = child.kill().and_then(|()| child.wait());
         }
     }
 }

@@ -27,8 +27,7 @@ impl Workload {
     pub(super) fn write(self, run: &Run) -> Result<()> {
         fs::create_dir_all(run.definitions())?;
         let mut memory_mib = 0;
-        for (number, (mib, vcpus)) in (0..self.vms).zip(SIZES.into_iter().cycle()) {
-            let name = name(number);
+        for (number, (name, Size { memory_mib: mib, vcpus })) in vms(self.vms).enumerate() {
             let text = format!(
                 "<domain type='kvm'>\n  <name>{name}</name>\n  <uuid>{}</uuid>\n  <memory unit='MiB'>{mib}</memory>\n  \
                  <vcpu>{vcpus}</vcpu>\n  <os><type arch='x86_64' machine='q35'>hvm</type></os>\n</domain>\n",
@@ -88,6 +87,11 @@ impl Workload {
         }
         text + "</placement>\n"
     }
+}
+
+/// The names and the sizes of the VMs.
+pub(super) fn vms(count: u32) -> impl Iterator<Item = (String, Size)> {
+    (0..count).map(name).zip(SIZES.map(|(memory_mib, vcpus)| Size { memory_mib, vcpus }).into_iter().cycle())
 }
 
 fn name(number: u32) -> String {

@@ -123,6 +123,8 @@ fn port(node: u32) -> String {
     format!("port{node}")
 }
 
-fn address(node: u32) -> String {
+/// The address of a host.
+#[must_use]
+pub fn address(node: u32) -> String {
     format!("{SUBNET}.{node}")
 }
