@@ -44,7 +44,7 @@ struct Begun {
 /// | variable | |
 /// |---|---|
 /// | `BENCH_HOSTS`, `BENCH_VMS` | the size of the cluster |
-/// | `BENCH_TOKEN` | corosync's token in milliseconds |
+/// | `BENCH_TOKEN`, `BENCH_JOIN` | corosync's `token` and `join` in milliseconds |
 /// | `BENCH_ONLY` | `failures` leaves out the upgrade, and `upgrade` everything else |
 /// | `BENCH_PROGRAMS`, `BENCH_FORMER` | the folders of `belayd` and `belay`, and of those before the upgrade |
 /// | `BENCH_KEEP` | keeps the folders with the logs and the stores |
@@ -90,10 +90,11 @@ pub fn measure() -> Result<String> {
 }
 
 fn cold_start(cluster: &mut Namespaces, workload: Workload, programs: &Path, steps: &mut Steps) -> Result<()> {
-    let begun = Begun { at: Instant::now(), cpu: CpuTimes::new(), rings: 0 };
     cluster.boot(programs)?;
+    let begun = Begun { cpu: CpuTimes::new(), ..Begun::now(cluster)? };
+    cluster.connect()?;
     cluster.site.wait("the first VM to start", |site| site.ledger.starts > 0)?;
-    let begun = steps.end("cold start: until the first VM runs", cluster, &begun)?;
+    let begun = steps.end("cold start: from the network until the first VM runs", cluster, &begun)?;
     cluster.site.wait("all VMs to start", |site| site.ledger.running.len() == workload.vms as usize)?;
     steps.end("cold start: from then until all run", cluster, &begun)?;
     cluster.site.verify(ASKED)?;
@@ -123,6 +124,7 @@ fn reload(
         }
     }
     steps.end("reload: until each corosync has the new token", cluster, &begun)?;
+    cluster.slow_down_joins()?;
     cluster.site.wait_until_idle()?;
     undisturbed(&mut cluster.site, workload, starts)
 }
@@ -148,6 +150,7 @@ fn adopt(cluster: &mut Namespaces, workload: Workload, programs: &Path) -> Resul
         cluster.site.ledger.append(&Line::Started { host, vm, size })?;
     }
     cluster.boot(programs)?;
+    cluster.connect()?;
     undisturbed(&mut cluster.site, workload, workload.vms as usize)?;
     cluster.site.wait_until_idle()
 }

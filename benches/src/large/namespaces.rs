@@ -1,15 +1,20 @@
 //! A large cluster with real corosync: each host has its own network and its own `/etc/corosync`, on a bridge that
 //! exists only in a namespace of the benchmark.
 
-use super::site::{Site, timed};
+use super::number;
+use super::site::{PATIENCE, Site, timed};
 use super::workload::Workload;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use belay_lab::netns::Lab;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
+
+/// The pause between corosync's join messages.
+const JOIN_MS: u32 = 500;
 
 pub(super) struct Namespaces {
     // Declared first, so that the processes end before their network.
@@ -34,6 +39,8 @@ impl Namespaces {
             fs::write(folder.join("corosync.conf"), belay_config::corosync::write(config, true))?;
             File::options().write(true).create_new(true).mode(0o400).open(folder.join("authkey"))?.write_all(&key)?;
             made.lab.host(host.id)?.run(&["mount", "--bind", &folder.to_string_lossy(), "/etc/corosync"])?;
+            // A corosync that is refused real-time priority would move itself to the machine's root control group.
+            made.lab.host(host.id)?.run(&["mount", "-t", "tmpfs", "tmpfs", "/sys/fs/cgroup"])?;
         }
         Ok(made)
     }
@@ -44,18 +51,46 @@ impl Namespaces {
         self.workload.cluster_conf(&self.site.run, version, &totem, address)
     }
 
-    /// Starts corosync and `belayd` on all hosts at once.
+    /// The words before a command that make it run on a host, without the right to raise its priority. With real-time
+    /// priority, so many corosyncs leave no CPU time to the rest of the machine.
+    fn enter(&self, id: u32) -> Result<Vec<String>> {
+        let no_priority = ["prlimit", "--rtprio=0", "--nice=0", "setpriv", "--bounding-set=-sys_nice"];
+        Ok(self.lab.host(id)?.words().into_iter().chain(no_priority.map(str::to_owned)).collect())
+    }
+
+    /// Starts corosync and `belayd` on all hosts, which are not connected yet.
     pub(super) fn boot(&mut self, programs: &Path) -> Result<()> {
         for host in (1..=self.workload.hosts).map(|id| self.site.run.host(id)) {
-            let (enter, log) = (self.lab.host(host.id)?.words(), host.dir.join("corosync.log"));
+            self.lab.disconnect(host.id)?;
+            let (enter, log) = (self.enter(host.id)?, host.dir.join("corosync.log"));
             let corosync = self.site.on_host(&host, &enter, Path::new("corosync"), &log)?.arg("-f").spawn()?;
             self.site.corosyncs.push(corosync);
         }
+        let start = Instant::now();
+        for id in 1..=self.workload.hosts {
+            while let Err(error) = self.rings(id) {
+                ensure!(start.elapsed() < PATIENCE, "corosync does not start: {error:#}");
+                std::thread::sleep(Duration::from_millis(500));
+            }
+        }
+        self.slow_down_joins()?;
         (1..=self.workload.hosts).try_for_each(|id| self.start_daemon(id, programs))
     }
 
+    /// Connects all hosts, as a switch does that starts last after a power failure.
+    pub(super) fn connect(&self) -> Result<()> {
+        (1..=self.workload.hosts).try_for_each(|id| self.lab.connect(id))
+    }
+
+    /// While a ring forms, each corosync sends to all others every 50 ms. Each real host receives 620 of these packets a
+    /// second in a cluster of 32, but this machine would receive all 20,000. A reload takes the setting back.
+    pub(super) fn slow_down_joins(&self) -> Result<()> {
+        let join_ms = number("BENCH_JOIN", JOIN_MS)?.to_string();
+        (1..=self.workload.hosts).try_for_each(|id| self.cmapctl(id, &["-s", "totem.join", "u32", &join_ms]).map(drop))
+    }
+
     pub(super) fn start_daemon(&mut self, id: u32, programs: &Path) -> Result<()> {
-        self.site.start_daemon(id, programs, &self.lab.host(id)?.words(), &[])
+        self.site.start_daemon(id, programs, &self.enter(id)?, &[])
     }
 
     /// The kernels of these hosts must be silent too: Belay does not believe that a host is off while it answers ping.
@@ -66,7 +101,7 @@ impl Namespaces {
 
     /// Runs `belay` on a host, and returns what it printed.
     pub(super) fn belay(&self, programs: &Path, id: u32, words: &[&str]) -> Result<String> {
-        Ok(timed(self.site.belay(programs, &self.lab.host(id)?.words(), id, words))?.1)
+        Ok(timed(self.site.belay(programs, &self.enter(id)?, id, words))?.1)
     }
 
     /// How many rings corosync on this host has been part of. Each change of the membership makes one.
@@ -79,10 +114,14 @@ impl Namespaces {
         self.corosync_number(id, "icmap", "runtime.config.totem.token")
     }
 
-    fn corosync_number(&self, id: u32, map: &str, key: &str) -> Result<u32> {
+    fn cmapctl(&self, id: u32, words: &[&str]) -> Result<String> {
         let mut command = Command::new("timeout");
-        command.arg("60").args(self.lab.host(id)?.words()).args(["corosync-cmapctl", "-m", map, "-g", key]);
-        let (_, text) = timed(command)?;
+        command.arg(PATIENCE.as_secs().to_string()).args(self.enter(id)?).arg("corosync-cmapctl").args(words);
+        Ok(timed(command)?.1)
+    }
+
+    fn corosync_number(&self, id: u32, map: &str, key: &str) -> Result<u32> {
+        let text = self.cmapctl(id, &["-m", map, "-g", key])?;
         let number = text.split_whitespace().last().and_then(|word| word.parse().ok());
         number.with_context(|| format!("corosync on node{id} does not tell {key}: {text}"))
     }
