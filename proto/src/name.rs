@@ -6,15 +6,56 @@ use crate::ids::{IdError, as_text};
 use crate::protocol::Protocol;
 use crate::since::Since;
 use crate::text::is_printable;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
 /// A service's full name, `type:name` (`vm:web1`). A bare name means `service:name`, as in rgmanager.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Deserialize)]
 #[serde(try_from = "String")]
-pub struct ServiceName(Arc<str>);
+pub struct ServiceName(Arc<str>, Prefix);
+
+/// The first bytes of a name as numbers. Large clusters spend much of their time comparing names, and most differ in these.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Prefix(u64, u64);
+
+impl Prefix {
+    fn of(text: &str) -> Self {
+        let mut bytes = text.bytes();
+        let mut word = || u64::from_be_bytes(std::array::from_fn(|_| bytes.next().unwrap_or(0)));
+        Self(word(), word())
+    }
+}
+
+/// The order of their bytes.
+impl Ord for ServiceName {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let whole = || if Arc::ptr_eq(&self.0, &other.0) { Ordering::Equal } else { self.0.cmp(&other.0) };
+        self.1.cmp(&other.1).then_with(whole)
+    }
+}
+
+impl PartialOrd for ServiceName {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Serialize for ServiceName {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.0)
+    }
+}
+
+impl fmt::Debug for ServiceName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ServiceName").field(&self.0).finish()
+    }
+}
 
 impl ServiceName {
     /// The longest name in bytes. libvirt cannot write the files of a VM with a longer one.
@@ -132,7 +173,7 @@ impl FromStr for ServiceName {
         if full.len() > Self::MAX_BYTES {
             return Err(IdError::ServiceNameTooLong(full));
         }
-        Ok(Self(full.into()))
+        Ok(Self(full.as_str().into(), Prefix::of(&full)))
     }
 }
 
@@ -141,6 +182,15 @@ as_text!(ServiceName);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_are_in_the_order_of_their_bytes() {
+        let texts =
+            ["a", "a\t", "ab", "abcde", "abcdef", "abcdefghijklm", "abcdefghijklma", "abcdefghijklmb", "b", "ä"];
+        for (one, other) in texts.iter().flat_map(|one| texts.map(|other| (*one, other))) {
+            assert_eq!(ServiceName::vm(one).unwrap().cmp(&ServiceName::vm(other).unwrap()), one.cmp(other));
+        }
+    }
     use std::collections::BTreeSet;
 
     /// Names that libvirt accepts. Before [`Protocol::BELONGINGS`], the second half could not be managed.

@@ -177,13 +177,13 @@ macro_rules! with_items {
 
 with_items!(Option<T>, Result<T, String>, Vec<T>, VecDeque<T>);
 
-impl<T: Since> Since for Box<T> {
+impl<T: Since + Clone> Since for std::sync::Arc<T> {
     fn since(&self) -> Protocol {
         T::since(self)
     }
 
     fn drop_newer_fields(&mut self, protocol: Protocol) {
-        T::drop_newer_fields(self, protocol);
+        Self::make_mut(self).drop_newer_fields(protocol);
     }
 }
 
