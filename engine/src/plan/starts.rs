@@ -3,13 +3,14 @@
 //! A restart on the same host does not use this plan: no change since the service's first start may keep it down.
 
 use super::{Plan, exclusive, long_queue, scope};
+use crate::life::Phase;
 use crate::mutant::{self, Mutant};
 use crate::overview::{Overview, Place, Turns, size_of};
 use crate::placement::{Input, Weighed};
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
 use crate::state::services::record::ServiceRecord;
-use crate::state::services::wait::{Hindrance, Wait};
+use crate::state::services::wait::{Hindrance, Wait, Waiting};
 use crate::state::services::{Concern, Rank};
 use belay_proto::{Code, NodeId, Protocol, ServiceName, Size, Timestamp};
 
@@ -87,14 +88,25 @@ pub(super) fn place(
     }
 }
 
-/// Decides, unless the service waits for its turn on that host already.
+/// Decides, unless the service waits for exactly this already.
 pub(super) fn decide(draft: &mut Draft<'_>, name: &ServiceName, order: ServiceOrder) {
     let context = draft.overview().context;
-    let queued_on = draft.service(name).filter(|record| record.by_hand_on.is_none()).and_then(ServiceRecord::queued_on);
+    let is_known = |record: &ServiceRecord| match &order {
+        ServiceOrder::Queue { on } => record.queued_on() == Some(*on) && record.by_hand_on.is_none(),
+        ServiceOrder::Wait(wait) => {
+            let has_words = |waiting: &Waiting| waiting.words() == wait.words(context);
+            record.hindrance() == Some(&wait.on)
+                && record.phase == Phase::WAITING
+                && record.request.is_none()
+                && record.waiting.as_ref().is_some_and(has_words)
+        }
+        _ => false,
+    };
     // A new configuration may change the words.
-    let is_known = matches!(order, ServiceOrder::Queue { on } if queued_on == Some(on));
-    if !is_known || context.configured == context.index {
+    if context.configured == context.index || !draft.service(name).is_some_and(is_known) {
         draft.decide(Decision::Service(name.clone(), order), Cause::Before);
+    } else if matches!(order, ServiceOrder::Wait(_)) {
+        draft.note_wait();
     }
 }
 

@@ -1,6 +1,7 @@
 //! Whether the cluster survives the loss of hosts: plays each loss, and names the services that would have no host.
 
 use super::{Rehearsal, RehearsalError, SimulatedEvent};
+use crate::state::services::record::ServiceRecord;
 use belay_proto::{NodeId, ServiceName};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +46,7 @@ impl Survival {
 ///
 /// If an event cannot be played.
 pub fn survival(rehearsal: &Rehearsal, count: usize) -> Result<Survival, RehearsalError> {
-    let (already, before) = (rehearsal.without_a_place(), rehearsal.places());
+    let already = rehearsal.without_a_place();
     let state = rehearsal.state();
     let hosts: Vec<NodeId> = state.online().collect();
     let mut losses = Vec::new();
@@ -54,11 +55,11 @@ pub fn survival(rehearsal: &Rehearsal, count: usize) -> Result<Survival, Rehears
         let played = copy.play(&SimulatedEvent::Fail(lost.clone()))?;
         let mut without_a_place = copy.without_a_place();
         without_a_place.retain(|name, _| !already.contains_key(name));
+        let is_lost = |record: &ServiceRecord| record.phase.owner().is_some_and(|host| lost.contains(&host));
         let ran_there =
-            |name: &ServiceName| before.get(name).copied().flatten().is_some_and(|host| lost.contains(&host));
-        let places = copy.places().into_iter().filter(|(name, _)| ran_there(name));
-        let places =
-            places.filter_map(|(name, host)| Some((name, host.filter(|host| !lost.contains(host))?))).collect();
+            lost.iter().flat_map(|host| state.overview().services.on(*host)).filter(|(_, old)| is_lost(old));
+        let place = |name: &ServiceName| copy.state().service(name).filter(|new| !is_lost(new))?.phase.owner();
+        let places = ran_there.filter_map(|(name, _)| Some((name.clone(), place(name)?))).collect();
         losses.push(Loss { hosts: lost, quorate: played.quorate, places, without_a_place });
     }
     let unsized_services = state.services().map(|(name, _)| name).filter(|name| state.size(name).0.is_none());

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// What runs on which host.
 #[derive(Clone, Debug, Default)]
 pub(super) struct World {
-    runs: BTreeMap<ServiceName, BTreeSet<NodeId>>,
+    runs: BTreeMap<NodeId, BTreeSet<ServiceName>>,
     /// How many times each host was switched on in this rehearsal.
     boots: BTreeMap<NodeId, u64>,
     /// Finished work, which stays in the list until the state knows the outcome.
@@ -28,21 +28,19 @@ impl World {
             if matches!(record.phase, Phase::Started { .. } | Phase::Stopping { .. } | Phase::Migrating { .. }) {
                 places.extend(record.phase.owner());
             }
-            world.runs.insert(name.clone(), places);
+            places.into_iter().for_each(|node| world.runs(name.clone(), node));
         }
         world
     }
 
     /// A service runs on a host.
     pub(super) fn runs(&mut self, service: ServiceName, node: NodeId) {
-        self.runs.entry(service).or_default().insert(node);
+        self.on(node).insert(service);
     }
 
     /// A host loses power.
     pub(super) fn lose(&mut self, node: NodeId) {
-        for places in self.runs.values_mut() {
-            places.remove(&node);
-        }
+        self.runs.remove(&node);
     }
 
     /// A host is switched on.
@@ -82,8 +80,7 @@ impl World {
     /// The inventories of a host, one for each kind of service.
     pub(super) fn inventories(&self, node: NodeId, state: &State) -> Vec<What> {
         let Some(boot) = self.boot_of(node, state) else { return Vec::new() };
-        let here: Vec<&ServiceName> =
-            self.runs.iter().filter(|(_, places)| places.contains(&node)).map(|(name, _)| name).collect();
+        let here: Vec<&ServiceName> = self.runs.get(&node).into_iter().flatten().collect();
         let running =
             |kind: &str| here.iter().filter(|name| name.kind() == kind).map(|name| name.name().to_owned()).collect();
         let inventory =
@@ -95,25 +92,24 @@ impl World {
     pub(super) fn carry_out(&mut self, node: NodeId, work: &Work) -> Option<What> {
         let (of, outcome, word) = match &work.what {
             WorkKind::Start(service) => {
-                self.places(&service.name).insert(node);
+                self.runs(service.name.clone(), node);
                 (service, WorkOutcome::Started, "start")
             }
             WorkKind::Stop(service) => {
-                self.places(&service.name).remove(&node);
+                self.on(node).remove(&service.name);
                 (service, WorkOutcome::Stopped, "stop")
             }
             WorkKind::StopStray(service) => {
-                self.places(&service.name).remove(&node);
+                self.on(node).remove(&service.name);
                 (service, WorkOutcome::StrayStopped, "stop stray")
             }
             WorkKind::Look(service) => {
-                let running = self.places(&service.name).contains(&node);
+                let running = self.on(node).contains(&service.name);
                 (service, WorkOutcome::Looked { running }, "look")
             }
             WorkKind::Migrate { service, to, .. } => {
-                let places = self.places(&service.name);
-                if places.remove(&node) {
-                    places.insert(*to);
+                if self.on(node).remove(&service.name) {
+                    self.runs(service.name.clone(), *to);
                 }
                 (service, WorkOutcome::MigrateEnded { ok: true, reason: String::new() }, "migrate")
             }
@@ -136,7 +132,7 @@ impl World {
         first.then(|| What::Outcome { service: of.name.clone(), epoch: of.epoch, outcome })
     }
 
-    fn places(&mut self, service: &ServiceName) -> &mut BTreeSet<NodeId> {
-        self.runs.entry(service.clone()).or_default()
+    fn on(&mut self, node: NodeId) -> &mut BTreeSet<ServiceName> {
+        self.runs.entry(node).or_default()
     }
 }

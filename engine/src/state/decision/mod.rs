@@ -62,6 +62,11 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// A service waits as it did before. A later start may change what it waits for.
+    pub(crate) fn note_wait(&mut self) {
+        self.has_waits = true;
+    }
+
     /// Ends a pass of the plans, and returns whether they need another one.
     pub(crate) fn end_pass(&mut self) -> bool {
         self.has_waits = false;

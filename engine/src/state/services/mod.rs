@@ -39,8 +39,8 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "Stored")]
 pub(crate) struct Services {
-    /// Records are large, and each change takes one out of the map.
-    records: BTreeMap<ServiceName, Box<ServiceRecord>>,
+    /// Records are large. Each change takes one out of the map, and a rehearsal changes few in its copy of the state.
+    records: BTreeMap<ServiceName, Arc<ServiceRecord>>,
     /// The highest epoch of all removed services. A service that is added again continues after it, so that late
     /// reports about its former life have no effect (design S9).
     retired: OwnershipEpoch,
@@ -81,7 +81,7 @@ pub(crate) struct Changes {
 /// What a snapshot contains.
 #[derive(Deserialize)]
 struct Stored {
-    records: BTreeMap<ServiceName, Box<ServiceRecord>>,
+    records: BTreeMap<ServiceName, Arc<ServiceRecord>>,
     retired: OwnershipEpoch,
 }
 
@@ -184,7 +184,7 @@ impl Services {
 
     pub(crate) fn insert(&mut self, name: ServiceName, record: ServiceRecord) {
         let before = self.mark(&name);
-        self.records.insert(name.clone(), Box::new(record));
+        self.records.insert(name.clone(), Arc::new(record));
         self.note_change(&name, &before, &self.mark(&name));
     }
 
@@ -194,7 +194,7 @@ impl Services {
         let record = self.records.remove(name)?;
         self.retired = self.retired.max(record.epoch);
         self.note_change(name, &before, &Mark::default());
-        Some(*record)
+        Some(Arc::unwrap_or_clone(record))
     }
 
     /// The epoch with which a new service begins.
@@ -228,8 +228,14 @@ impl Services {
         let policy = rules.policy(&name);
         self.taken_out = Some((name.clone(), Mark::of(&rules, &name, policy, &record)));
         let before = Watch::before(&record);
-        let service =
-            &mut ManagedService { name: &name, record: &mut record, context, membership, requests, others: self };
+        let service = &mut ManagedService {
+            name: &name,
+            record: Arc::make_mut(&mut record),
+            context,
+            membership,
+            requests,
+            others: self,
+        };
         let result = change(service);
         self.watch.note(&name, before, &record);
         let mark = self.taken_out.take().map(|(_, mark)| mark).unwrap_or_default();
@@ -241,7 +247,7 @@ impl Services {
     /// Changes one record in place.
     pub(crate) fn change<R>(&mut self, name: &ServiceName, change: impl FnOnce(&mut ServiceRecord) -> R) -> Option<R> {
         let before = self.mark(name);
-        let result = change(self.records.get_mut(name)?);
+        let result = change(Arc::make_mut(self.records.get_mut(name)?));
         self.note_change(name, &before, &self.mark(name));
         Some(result)
     }
