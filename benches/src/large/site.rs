@@ -36,6 +36,8 @@ pub(super) struct Site {
     pub(super) daemons: BTreeMap<u32, Child>,
     pub(super) corosyncs: Vec<Child>,
     _folder: tempfile::TempDir,
+    /// The sockets and the files for libvirt's hook are in memory, as in `/run`.
+    _memory: tempfile::TempDir,
 }
 
 impl Site {
@@ -49,12 +51,23 @@ impl Site {
             symlink(std::env::current_exe()?, run.bin().join(name))?;
         }
         workload.write(&run)?;
+        let memory = tempfile::Builder::new().prefix("bb").tempdir_in("/dev/shm")?;
         for host in (1..=workload.hosts).map(|id| run.host(id)) {
             fs::create_dir_all(host.store())?;
+            fs::create_dir(memory.path().join(&host.name))?;
+            symlink(memory.path().join(&host.name).join("control.sock"), host.socket())?;
             fs::write(host.power(), "on\n")?;
         }
         let ledger = Ledger::open(&run)?;
-        Ok(Self { run, ledger, cut: BTreeSet::new(), daemons: BTreeMap::new(), corosyncs: Vec::new(), _folder: folder })
+        Ok(Self {
+            run,
+            ledger,
+            cut: BTreeSet::new(),
+            daemons: BTreeMap::new(),
+            corosyncs: Vec::new(),
+            _folder: folder,
+            _memory: memory,
+        })
     }
 
     /// A program of a host that ends with the benchmark, and writes to a log. `enter` are the words before it.
@@ -71,7 +84,7 @@ impl Site {
         let host = self.run.host(id);
         let mut command = self.on_host(&host, enter, &programs.join("belayd"), &host.log())?;
         command.arg("--config").arg(host.config()).arg("--state-dir").arg(host.store());
-        command.arg("--socket").arg(host.socket()).arg("--agent").arg(self.run.bin().join(AGENT));
+        command.arg("--socket").arg(fs::read_link(host.socket())?).arg("--agent").arg(self.run.bin().join(AGENT));
         command.arg("--watchdog").arg(host.dir.join("no-watchdog"));
         command.args(["--node", &host.name, "--log", "stderr"]).args(options);
         command.args(["--boot-id", &format!("00000000-0000-4000-8000-{id:012}")]);

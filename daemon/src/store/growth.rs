@@ -5,7 +5,7 @@
 //! the time in which it reads the snapshot.
 
 /// The entries may have this part of the snapshot's size.
-const SHARE: usize = 16;
+const SHARE: usize = 4;
 
 /// They may always have this many bytes, which are some hundred ordinary entries.
 const LEAST_BYTES: usize = 128 * 1024;

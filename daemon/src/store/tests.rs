@@ -613,7 +613,7 @@ async fn the_larger_the_snapshot_is_the_later_the_store_wants_the_next_one() {
     let store = StoreHandle::spawn(open(&dir).0).unwrap();
     assert_eq!(wanted(&store, MIB / 20, 2).await, 0);
     assert_eq!(wanted(&store, MIB / 20, 3).await, 1);
-    store.put_snapshot(Index(5), Term(1), " ".repeat(4 * MIB), SnapshotSource::Own).await.unwrap();
+    store.put_snapshot(Index(5), Term(1), " ".repeat(MIB), SnapshotSource::Own).await.unwrap();
     assert_eq!(wanted(&store, MIB / 20, 3).await, 0);
     // The next daemon goes on counting.
     drop(store);

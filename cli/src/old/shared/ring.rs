@@ -4,7 +4,7 @@
 use crate::shared::client::{ClientError, status_at};
 use crate::shared::paths::cluster_conf;
 use belay_config::Cluster;
-use belay_proto::control::{MemberState, MemberStatus, Phase, QuorumDevice, Status};
+use belay_proto::control::{ControlError, MemberState, MemberStatus, Phase, QuorumDevice, Status};
 use belay_proto::{Index, NodeId, NodeMode, Term, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -135,14 +135,16 @@ impl Ring {
     }
 }
 
-/// The status from `belayd`, or from corosync while `belayd` does not run.
+/// The status from `belayd`, or from corosync while `belayd` does not run or loads its state.
 pub(crate) fn status(socket: &Path) -> Result<Status, ClientError> {
     let answer = status_at(socket);
     match answer {
-        Err(ClientError::Unreachable { .. }) => match Ring::ask() {
-            Some(ring) => Ok(ring.status(&configuration().unwrap_or_default())),
-            None => answer,
-        },
+        Err(ClientError::Unreachable { .. } | ClientError::Refused(ControlError::Unavailable { .. })) => {
+            match Ring::ask() {
+                Some(ring) => Ok(ring.status(&configuration().unwrap_or_default())),
+                None => answer,
+            }
+        }
         _ => answer,
     }
 }

@@ -17,7 +17,7 @@ const HEAD: usize = 9;
 /// Room for a view of any cluster.
 const MAX_REST: usize = MAX_MESSAGE + 64 * 1024;
 
-const READ_AT_ONCE: usize = 64 * 1024;
+const READ_AT_ONCE: usize = 16 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
