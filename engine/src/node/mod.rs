@@ -42,7 +42,7 @@ pub use crate::state::config::FileRefusal;
 use crate::work::Assignments;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{DefinitionReply, Disarmed, FoundDefinition, Phase, Rights, Status};
-use belay_proto::entry::{Departure, Entry};
+use belay_proto::entry::{Departure, Entry, What};
 use belay_proto::history::Severity;
 use belay_proto::ring::{RingId, RingMessage, RoundId};
 use belay_proto::{Index, NodeId, RequestId, ServiceName, Term, Timestamp};
@@ -69,6 +69,8 @@ const STORE_PROBE_MS: u64 = 5000;
 pub const SILENT_AFTER_MS: u64 = 15_000;
 /// How long each member waits for the one with the next lower id to propose a tick.
 const TICK_STEP_MS: u64 = 300;
+/// In a ring with more members, none repeats a tick that is under way. All of them would, and a slow ring would get slower.
+const SMALL_RING_MAX: usize = 8;
 
 /// One host's part in the cluster.
 #[derive(Debug)]
@@ -124,6 +126,8 @@ pub struct Node {
     last_ring_ms: u64,
     heartbeat_due_ms: u64,
     tick_due_ms: u64,
+    /// Whether the last tick of this host has not come back yet.
+    tick_under_way: bool,
     /// The entry that opened the present term.
     opened: Index,
     /// The last change of votes that this host called stored, and the term.
@@ -172,6 +176,7 @@ impl Node {
             last_ring_ms: now.mono_ms,
             heartbeat_due_ms: now.mono_ms,
             tick_due_ms: now.mono_ms,
+            tick_under_way: false,
             opened: Index(0),
             votes_told: None,
             assigned: None,
@@ -316,6 +321,7 @@ impl Node {
         }
         self.apply(now, entry);
         if from == self.identity.node {
+            self.tick_under_way &= entry.what != What::Tick;
             self.note_announcement(&entry.what);
             self.proposals.delivered(self.state.index(), &entry.what);
         }
@@ -394,7 +400,7 @@ impl Node {
     /// fencing the lost host. They begin nothing new, because they ask for quorum right before they act.
     fn stop_working(&mut self) {
         self.assigned_for = None;
-        self.acting = false;
+        (self.acting, self.tick_under_way) = (false, false);
         if self.quorate {
             self.quorate = false;
             self.actions.push(Action::Quorate(false));

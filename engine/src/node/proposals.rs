@@ -3,7 +3,7 @@
 //! A proposal may be lost with its ring. Each is kept, in order, until the ring delivers it, and is proposed again in
 //! every new quorate view. Duplicates do no harm: requests have ids, and reports have epochs.
 
-use super::{Action, HEARTBEAT_MS, Identity, Node, Now, STORE_PROBE_MS, TICK_STEP_MS, too_large};
+use super::{Action, HEARTBEAT_MS, Identity, Node, Now, SMALL_RING_MAX, STORE_PROBE_MS, TICK_STEP_MS, too_large};
 use crate::mutant::{self, Mutant};
 use crate::state::membership::record::{NodeRecord, Standing};
 use belay_proto::control::Verdict;
@@ -275,7 +275,10 @@ impl Node {
             let clock = self.clock(now);
             if at <= clock {
                 if now.mono_ms >= self.tick_due_ms {
-                    self.send(now, What::Tick);
+                    if !std::mem::replace(&mut self.tick_under_way, true) || self.sync.members().len() <= SMALL_RING_MAX
+                    {
+                        self.send(now, What::Tick);
+                    }
                     self.tick_due_ms = now.mono_ms + TICK_STEP_MS;
                 }
                 wake = wake.min(self.tick_due_ms);

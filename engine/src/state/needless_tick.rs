@@ -40,7 +40,7 @@ fn pass_over_all(copy: &mut State) -> Option<String> {
     if !is_long(Concern::NeedsHost) && !is_long(Concern::MoveWaits) {
         return plan::pass(&mut Draft::of(copy, Scope::All)).then(unsettled);
     }
-    // In long queues the services keep their hosts and their places, and the numbers in their reasons may be old.
+    // In long queues a service is weighed again only when its turn comes, and the numbers in reasons may be old.
     let mut copy = copy.clone();
     let names: Vec<ServiceName> = copy.services.keys().cloned().collect();
     let waits = |state: &State, name: &ServiceName| {
@@ -48,9 +48,15 @@ fn pass_over_all(copy: &mut State) -> Option<String> {
             (record.phase.clone(), record.hindrance().filter(|hindrance| !hindrance.is_about_room()).cloned())
         })
     };
-    let in_lanes: Vec<ServiceName> = copy.services.index().lanes.names(..).cloned().collect();
+    let (overview, index) = (copy.overview(), copy.services.index());
+    let lacks =
+        |name: &&ServiceName| overview.context.policy(name).and_then(|it| overview.dependency_missing(it)).is_some();
+    if let Some(name) = index.queues.names(..).find(lacks) {
+        return Some(format!("{name} waits for its turn without its dependency"));
+    }
+    let queued: Vec<ServiceName> = index.lanes.names(..).chain(index.queues.names(..)).cloned().collect();
     let before: Vec<_> = names.iter().map(|name| waits(&copy, name)).collect();
-    for name in names.iter().filter(|name| !in_lanes.contains(name)) {
+    for name in names.iter().filter(|name| !queued.contains(name)) {
         copy.services.change(name, |_| ());
     }
     let is_unsettled = plan::pass(&mut Draft::of(&mut copy, Scope::Changes));
