@@ -64,14 +64,14 @@ fn run(draft: &mut Draft<'_>) {
     let is_long = |draft: &Draft<'_>| scope::is_long(draft.overview(), Concern::MoveWaits);
     if let Some(changes) = draft.changes().filter(|_| is_long(draft)) {
         let mut next = changed(draft.overview(), changes);
-        let mut seen = BTreeSet::new();
+        let (mut seen, mut stuck) = (BTreeSet::new(), BTreeSet::new());
         loop {
-            next.extend(first_in_lanes(draft.overview()));
+            next.extend(first_in_lanes(draft.overview(), &stuck));
             next.retain(|name| seen.insert(name.clone()));
             if next.is_empty() {
                 break;
             }
-            review(draft, &std::mem::take(&mut next));
+            stuck.extend(review(draft, &std::mem::take(&mut next)));
         }
         if is_long(draft) {
             return;
@@ -96,15 +96,20 @@ fn changed(Overview { context, services, .. }: Overview<'_>, changes: &Changes) 
     changes.services.iter().chain(groups).chain(again).chain(blocked).cloned().collect()
 }
 
-/// The services that would get the free turns of their hosts.
-fn first_in_lanes(overview: Overview<'_>) -> BTreeSet<ServiceName> {
+/// The services that would get the free turns of their hosts. Those that are `stuck` must not hold up the ones behind them.
+fn first_in_lanes(overview: Overview<'_>, stuck: &BTreeSet<ServiceName>) -> BTreeSet<ServiceName> {
     let (turns, lanes) = (Turns::of_migrations(overview), &overview.services.index().lanes);
     let open: BTreeSet<_> = lanes.keys(..).map(|((lane, _), _)| lane).filter(|lane| turns.free([lane.from])).collect();
-    open.into_iter().flat_map(|lane| lanes.names((lane, 0)..=(lane, u32::MAX)).take(turns.max())).cloned().collect()
+    open.into_iter()
+        .flat_map(|lane| {
+            lanes.names((lane, 0)..=(lane, u32::MAX)).filter(|name| !stuck.contains(*name)).take(turns.max())
+        })
+        .cloned()
+        .collect()
 }
 
-/// Begins the migrations of these services, or notes what they wait for.
-fn review(draft: &mut Draft<'_>, names: &BTreeSet<ServiceName>) {
+/// Begins the migrations of these services, or notes what they wait for. Returns those that have no target.
+fn review(draft: &mut Draft<'_>, names: &BTreeSet<ServiceName>) -> Vec<ServiceName> {
     let wanted = wanted(draft.overview(), names);
     let named: BTreeSet<&ServiceName> = wanted.iter().map(|wanted| &wanted.service).collect();
     for name in names.iter().filter(|name| !named.contains(name)) {
@@ -112,11 +117,10 @@ fn review(draft: &mut Draft<'_>, names: &BTreeSet<ServiceName>) {
             draft.decide(Decision::Service(name.clone(), ServiceOrder::MoveWaits(None)), Cause::Before);
         }
     }
-    if wanted.is_empty() {
-        return;
-    }
+    let mut stuck = Vec::new();
+    let input = if wanted.is_empty() { None } else { draft.overview().placement_input() };
+    let Some(mut input) = input else { return stuck };
     let mut turns = Turns::of_migrations(draft.overview());
-    let Some(mut input) = draft.overview().placement_input() else { return };
     for wanted in wanted {
         let name = &wanted.service;
         let retry_at = draft.service(name).and_then(|record| record.moves.retry_at);
@@ -124,11 +128,12 @@ fn review(draft: &mut Draft<'_>, names: &BTreeSet<ServiceName>) {
             draft.decide(Decision::Service(name.clone(), ServiceOrder::MoveAgain), Cause::Before);
         }
         draft.overview().take_out(&mut input, name);
-        if let Some(order) = next_step(draft.overview(), &wanted, &mut turns, &input) {
+        if let Some(order) = next_step(draft.overview(), &wanted, &mut turns, &input, &mut stuck) {
             draft.decide(Decision::Service(name.clone(), order), wanted.cause.map_or(Cause::Before, Cause::Event));
         }
         draft.overview().put_in(&mut input, name);
     }
+    stuck
 }
 
 /// When the next round of migrations begins for a service that no member could take.
@@ -180,7 +185,13 @@ fn wanted(overview: Overview<'_>, names: &BTreeSet<ServiceName>) -> Vec<WantedMo
     wanted
 }
 
-fn next_step(overview: Overview<'_>, wanted: &WantedMove, turns: &mut Turns, input: &Input) -> Option<ServiceOrder> {
+fn next_step(
+    overview: Overview<'_>,
+    wanted: &WantedMove,
+    turns: &mut Turns,
+    input: &Input,
+    stuck: &mut Vec<ServiceName>,
+) -> Option<ServiceOrder> {
     let (record, from) = (overview.services.get(&wanted.service)?, wanted.from);
     // The migrations that began before this one may have put it right.
     if wanted.why == MoveReason::Rule {
@@ -188,6 +199,7 @@ fn next_step(overview: Overview<'_>, wanted: &WantedMove, turns: &mut Turns, inp
     }
     // Without a free turn at the source, do not search for a target: the host may have a thousand services.
     let target = if turns.free([from]) { target(overview, wanted, record, input) } else { Ok(from) };
+    stuck.extend(target.is_err().then(|| wanted.service.clone()));
     let waits = match target {
         Ok(to) if turns.free([from, to]) => {
             turns.take([from, to]);

@@ -57,6 +57,22 @@ fn a_host_that_comes_late_gets_its_share_of_the_vms_that_wait() {
     assert_eq!(storm.running(), [40, 40, 40]);
 }
 
+#[test]
+fn vms_that_wait_for_a_silent_host_do_not_hold_up_a_drain() {
+    let domain = "<failoverdomains><failoverdomain name='d' restricted='1' ordered='1'>\
+        <failoverdomainnode name='node1' priority='1'/><failoverdomainnode name='node3' priority='2'/>\
+        </failoverdomain></failoverdomains>";
+    let first = |number| if number < 2 { "priority='1' domain='d'" } else { "priority='2'" };
+    let mut storm = Storm::new(1, 3, Protocol::SCALE, |_| domain.to_owned() + &vms(240, |number| first(number).into()));
+    storm.finish();
+    let (boot, reason) = ("boot-0".parse().unwrap(), "libvirt hangs".to_owned());
+    storm.apply(NodeId(3), What::Unresponsive { kind: "vm".into(), boot, running: Vec::new(), reason });
+    let (node, mode) = (NodeId(1), NodeMode::Maintenance);
+    storm.ask(Request::Cluster(ClusterRequest::SetMode { node, mode, reason: String::new() }));
+    storm.finish();
+    assert_eq!(storm.running(), [2, 158, 80]);
+}
+
 const HOSTS: u32 = 4;
 const VMS: u64 = 280;
 
