@@ -7,7 +7,7 @@
 use super::{scope, starts};
 use crate::overview::{Overview, Place, Turns};
 use crate::placement::Obstacle;
-use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
+use crate::state::decision::{Draft, ServiceOrder};
 use crate::state::services::wait::Hindrance;
 use crate::state::services::{Changes, Concern, Rank};
 use belay_proto::{NodeId, ServiceName};
@@ -46,9 +46,7 @@ fn room_is_contested(draft: &Draft<'_>) -> bool {
 
 /// `None` if the service finds no room beside those that wait for their turns. It may be more important than they are.
 fn next_step(draft: &mut Draft<'_>, name: &ServiceName, turns: &mut Turns) -> Option<ServiceOrder> {
-    if draft.service(name)?.search.retry_at.is_some() {
-        draft.decide(Decision::Service(name.clone(), ServiceOrder::SearchAgain), Cause::Before);
-    }
+    starts::end_pause(draft, name);
     let overview = draft.overview();
     let record = overview.services.get(name)?;
     let input = overview.input_beside_queues(name)?.guessing(overview.services.index().placed.mean_size());
@@ -78,7 +76,10 @@ impl Due {
     }
 
     fn add<'a>(&mut self, overview: Overview<'_>, names: impl IntoIterator<Item = &'a ServiceName>) {
-        self.0.extend(names.into_iter().filter_map(|name| starts::rank_if_due(overview, name)));
+        let Overview { context, services, .. } = overview;
+        let due =
+            names.into_iter().filter(|name| services.get(name).is_some_and(|record| starts::is_due(overview, record)));
+        self.0.extend(due.map(|name| (Rank::of(context, name, context.policy(name)), name.clone())));
     }
 
     /// Adds the first service in the queue of a host, if the host has a turn for it.

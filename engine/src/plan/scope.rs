@@ -44,9 +44,19 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
         | What::WallClock { .. }
         | What::DevicesChecked { .. }
         | What::CorosyncFile(_)
+        | What::CorosyncRead { .. }
+        | What::SignOfLife { .. }
         | What::Watchdog { .. } => true,
-        What::Facts { host, .. } => sender.is_some_and(|sender| sender.facts == Some(*host)),
-        What::Checked { found, .. } => found.is_none(),
+        // Each member may propose these, and only the first has an effect.
+        What::Config { text } => *text == context.config_text,
+        What::Silent { node, .. } => !membership.is_online(*node),
+        What::Facts { host, .. } => {
+            sender.is_some_and(|sender| sender.facts == Some(*host) || !sender.takes_services())
+        }
+        What::Checked { found, .. } => found.as_ref().is_none_or(|new| {
+            let old = sender.into_iter().flat_map(|sender| &sender.check.found);
+            old.chain(new).all(|found| !found.finding.kind.prevents_start())
+        }),
         _ => false,
     };
     let moments = overview.hypervisor_wait_ends().into_iter().chain(leaving::next_moment(overview));

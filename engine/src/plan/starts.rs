@@ -38,7 +38,10 @@ fn due(state: &State) -> Option<Timestamp> {
 fn weigh_all(draft: &mut Draft<'_>, guess: Size) {
     let overview = draft.overview();
     let waiting = overview.services.with(Concern::NeedsHost);
-    let mut pending: Vec<_> = waiting.filter_map(|(name, _)| rank_if_due(overview, name)).collect();
+    let due = waiting.filter(|(_, record)| is_due(overview, record));
+    let context = overview.context;
+    let mut pending: Vec<_> =
+        due.map(|(name, _)| (Rank::of(context, name, context.policy(name)), name.clone())).collect();
     if pending.is_empty() {
         return;
     }
@@ -47,16 +50,21 @@ fn weigh_all(draft: &mut Draft<'_>, guess: Size) {
     let Some(mut input) = overview.placement_input().map(|input| input.guessing(guess)) else { return };
     let mut turns = Turns::of_starts(overview);
     for (_, name) in pending {
-        if draft.service(&name).is_some_and(|record| record.search.retry_at.is_some()) {
-            draft.decide(Decision::Service(name.clone(), ServiceOrder::SearchAgain), Cause::Before);
-        }
-        draft.overview().take_out(&mut input, &name);
+        end_pause(draft, &name);
         let Some(record) = draft.service(&name) else { continue };
+        // Nearly all have no host before and after, which saves looking them up.
+        let had_host = !record.extra_copies.is_empty() || !record.suspects.is_empty();
+        if had_host {
+            draft.overview().take_out(&mut input, &name);
+        }
         let (place, weighed) = place(draft.overview(), &name, record, &input);
         let Some(order) = order(draft, &name, (place, &weighed), &input, &mut turns) else { continue };
         let promised = if let ServiceOrder::Queue { on } = order { Some(on) } else { None };
+        let has_host = had_host || matches!(order, ServiceOrder::Start { .. });
         decide(draft, &name, order);
-        draft.overview().put_in(&mut input, &name);
+        if has_host {
+            draft.overview().put_in(&mut input, &name);
+        }
         if let Some((on, record)) = promised.and_then(|on| Some((on, draft.service(&name)?))) {
             // A service that waits for its turn keeps its room on the host, so that later services do not take it.
             let policy = draft.overview().context.policy(&name);
@@ -65,11 +73,16 @@ fn weigh_all(draft: &mut Draft<'_>, guess: Size) {
     }
 }
 
-/// The place of a service in the order of starts, if it needs a host now.
-pub(super) fn rank_if_due(overview: Overview<'_>, name: &ServiceName) -> Option<(Rank, ServiceName)> {
-    let (context, record) = (overview.context, overview.services.get(name)?);
-    let is_due = record.needs_host() && record.search.retry_at.is_none_or(|at| at <= context.time);
-    is_due.then(|| (Rank::of(context, name, context.policy(name)), name.clone()))
+/// Whether a service needs a host now.
+pub(super) fn is_due(overview: Overview<'_>, record: &ServiceRecord) -> bool {
+    record.needs_host() && record.search.retry_at.is_none_or(|at| at <= overview.context.time)
+}
+
+/// Begins a new round of starts for a service that is due after a pause.
+pub(super) fn end_pause(draft: &mut Draft<'_>, name: &ServiceName) {
+    if draft.service(name).is_some_and(|record| record.search.retry_at.is_some()) {
+        draft.decide(Decision::Service(name.clone(), ServiceOrder::SearchAgain), Cause::Before);
+    }
 }
 
 pub(super) fn place(

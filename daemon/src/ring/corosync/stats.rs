@@ -4,7 +4,7 @@ use super::connection::{open_map, read_millis};
 use belay_proto::NodeId;
 use rust_corosync::cmap;
 use rust_corosync::votequorum::{self, NodeInfoFlags};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// Measures how late the token comes. Without it, corosync counts the host that holds it up as lost.
@@ -96,12 +96,19 @@ pub type Links = Vec<(u8, bool)>;
 #[must_use]
 pub fn links(node: NodeId) -> Links {
     let Ok(stats) = open_map(|| cmap::Map::Stats) else { return Vec::new() };
-    let link = |number: u8| match cmap::get(&stats, &format!("stats.knet.node{node}.link{number}.connected")) {
-        Ok(cmap::Data::UInt8(connected)) => Some((number, connected != 0)),
+    links_among(&stats, node, &[0, 1])
+}
+
+fn links_among(stats: &cmap::Handle, node: NodeId, numbers: &[u8]) -> Links {
+    let link = |number: &u8| match cmap::get(stats, &format!("stats.knet.node{node}.link{number}.connected")) {
+        Ok(cmap::Data::UInt8(connected)) => Some((*number, connected != 0)),
         _ => None,
     };
-    (0..2).filter_map(link).collect()
+    numbers.iter().filter_map(link).collect()
 }
+
+/// The most links that corosync has to a host.
+const LINKS_MAX: u8 = 8;
 
 /// Links without which a host is still reached, and the vote of the quorum device.
 pub type Broken = BTreeSet<String>;
@@ -110,15 +117,21 @@ pub type Broken = BTreeSet<String>;
 #[must_use]
 pub fn broken_reserves() -> Option<Broken> {
     let (stats, settings) = (open_map(|| cmap::Map::Stats).ok()?, open_map(|| cmap::Map::Icmap).ok()?);
-    let mut links: BTreeMap<String, Vec<(String, bool)>> = BTreeMap::new();
-    for item in cmap::CmapIterStart::new(&stats, "stats.knet.node").ok()? {
-        let link = item.key_name().strip_suffix(".connected").and_then(|link| link.split_once(".link"));
-        if let (Some((node, number)), cmap::Data::UInt8(works)) = (link, item.data()) {
-            links.entry(node.to_owned()).or_default().push((format!("{node} {number}"), *works != 0));
+    // Each key costs a call to corosync, and with 32 hosts the map has more than a thousand about links. All hosts have the
+    // same links, and a single one is no reserve.
+    let has_link = |number: &u8| cmap::get(&settings, &format!("nodelist.node.0.ring{number}_addr")).is_ok();
+    let numbers: Vec<u8> = (0..LINKS_MAX).filter(has_link).collect();
+    let node = |position: u32| match cmap::get(&settings, &format!("nodelist.node.{position}.nodeid")) {
+        Ok(cmap::Data::UInt32(id)) => Some(NodeId(id)),
+        _ => None,
+    };
+    let mut broken = Broken::new();
+    for node in (0..).take_while(|_| numbers.len() > 1).map_while(node) {
+        let links = links_among(&stats, node, &numbers);
+        if links.iter().any(|(_, works)| *works) {
+            broken.extend(links.iter().filter(|(_, works)| !works).map(|(number, _)| format!("{node} {number}")));
         }
     }
-    let reached = links.into_values().filter(|links| links.iter().any(|(_, works)| *works)).flatten();
-    let mut broken: Broken = reached.filter(|(_, works)| !works).map(|(link, _)| link).collect();
     if cmap::get(&settings, "quorum.device.model").is_ok() && !quorum_device_votes(&settings)? {
         broken.insert("quorum device".to_owned());
     }
