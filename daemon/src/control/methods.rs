@@ -168,9 +168,9 @@ impl Backend {
         {
             return Ok(Arc::clone(status));
         }
-        let asked = Instant::now();
+        // Its age counts from the answer, which takes longer than that age in a large cluster.
         let status = ask().await?;
-        *last = Some((asked, Arc::clone(&status)));
+        *last = Some((Instant::now(), Arc::clone(&status)));
         Ok(status)
     }
 

@@ -46,6 +46,8 @@ use logind::Announcement;
 use places::{HOOKED, Places};
 use recorder::Recorder;
 use std::collections::BTreeMap;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -116,6 +118,8 @@ pub async fn run(settings: Settings) -> Result<()> {
     let (query, queries) = mpsc::channel(QUEUE);
     let (loading, loaded) = watch::channel(());
     tokio::spawn(systemd::extend_start(loaded.clone()));
+    // The socket's folder is open to all users, and may be the same. The store reports if this fails.
+    let _ = DirBuilder::new().recursive(true).mode(0o700).create(&settings.state_dir);
     let serve = |query| anyhow::Ok(control::spawn(control::bind(&settings.socket)?, query, loaded.clone())?);
     // If this fails, the last daemon may not have ended yet, or the configuration has an error that matters more.
     let serving = serve(query.clone());

@@ -288,7 +288,7 @@ impl Node {
                 self.sync_opened(now, from, (round, ring), hosts, &without);
             }
             RingMessage::Hello(hello) => self.hello(now, from, hello),
-            RingMessage::Snapshot(part) => self.snapshot_part(now, part),
+            RingMessage::Snapshot(part) => self.snapshot_part(now, from, part),
             RingMessage::Alive { sign, heard } => self.sign_arrived(now, from, sign, &heard),
             ordered => self.in_order(now, from, ordered),
         }

@@ -240,7 +240,7 @@ impl Node {
         round.term = Self::next_term(&round, best);
         let term = round.term;
         if me_behind {
-            round.awaiting = Some(Awaiting::default());
+            round.awaiting = Some(Awaiting::from(winner));
         }
         self.sync = Sync::Joined(round);
         if winner == self.identity.node && others_behind {

@@ -17,6 +17,9 @@ use std::collections::VecDeque;
 /// How many parts may be sent and not delivered.
 pub(super) const PARTS_UNDER_WAY: usize = 8;
 
+/// A compressed part may be tiny. So many make 4 GiB, which is more than the store takes.
+const PARTS_MAX: u32 = 16_384;
+
 /// The fastest level of zlib. Higher ones take longer than the ring needs for the bytes that they save.
 const LEVEL: u8 = 1;
 
@@ -30,13 +33,20 @@ pub(super) struct Unsent {
 }
 
 /// An incomplete snapshot, and the messages that came after it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Awaiting {
+    winner: NodeId,
     text: String,
     parts: u32,
     /// When this host last told the others that it is alive, on the monotonic clock.
     told_ms: u64,
     pub(super) buffer: Vec<(NodeId, RingMessage)>,
+}
+
+impl From<NodeId> for Awaiting {
+    fn from(winner: NodeId) -> Self {
+        Self { winner, text: String::new(), parts: 0, told_ms: 0, buffer: Vec::new() }
+    }
 }
 
 fn compress(text: &str) -> String {
@@ -72,12 +82,21 @@ impl Node {
     }
 
     /// The ring delivers the parts in the order in which the winner sent them, also to the winner itself.
-    pub(super) fn snapshot_part(&mut self, now: Now, part: SnapshotPart) {
+    pub(super) fn snapshot_part(&mut self, now: Now, from: NodeId, part: SnapshotPart) {
         let (id, parts) = (part.round, part.parts);
         let Some(round) = self.sync.joined_mut().filter(|round| round.id == Some(id)) else { return };
+        // An older build says nothing while it waits for a snapshot, and must not count as silent for that.
+        for (id, hello) in round.hellos.iter().filter(|_| parts > 1) {
+            if hello.software.newest < Protocol::SCALE && !self.commit.has_acknowledged(*id) {
+                round.heard.insert(*id, now.mono_ms);
+            }
+        }
         let Some(awaiting) = &mut round.awaiting else { return self.send_next_part() };
-        if part.part != awaiting.parts {
+        if from != awaiting.winner || part.part != awaiting.parts {
             return;
+        }
+        if parts > PARTS_MAX {
+            return self.cannot_read_state(&SnapshotError::Malformed(format!("it has {parts} parts")));
         }
         let Some(text) = text_of(part) else {
             return self.cannot_read_state(&SnapshotError::Malformed("a part cannot be decompressed".to_owned()));

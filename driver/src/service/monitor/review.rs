@@ -104,10 +104,12 @@ impl DomainMonitor {
             watched.expected = Some((assigned.epoch, self.clock));
             watched.misses = 0;
             if !running {
-                // Lists are compared with the known domains.
-                hypervisor.known(domain);
                 hypervisor.list_now(now);
             }
+        }
+        if !running && watched.expected.is_some() {
+            // Lists are compared with the known domains.
+            hypervisor.known(domain);
         }
         if !must_not_run(assigned) {
             watched.reported_copy = false;
