@@ -6,7 +6,8 @@ use crate::sample::Sample;
 use crate::table::Table;
 use belay_engine::rehearsal::{Rehearsal, SimulatedEvent};
 use belay_engine::state::State;
-use belay_proto::{Index, NodeId};
+use belay_proto::entry::{ClusterRequest, Request};
+use belay_proto::{Code, Index, NodeId, NodeMode};
 use std::time::{Duration, Instant};
 
 const FAR: Index = Index(u64::MAX);
@@ -19,6 +20,7 @@ pub fn measure(table: &mut Table) {
     lost_host(table, &large, "16 hosts");
     lost_host(table, &Cluster::running(RULED), "16 hosts, capacity and affinity on");
     derived(table, &large);
+    long_queues(table, &large);
     snapshots(table, &large);
     changed_configuration(table, &large);
     whole_node(table, &small, &large);
@@ -57,7 +59,7 @@ fn lost_host(table: &mut Table, large: &Cluster, words: &str) {
     cluster.last_is_fenced();
     assert_eq!(cluster.starting(), LARGE.on_last as usize, "not all VMs of the lost host got a place");
     let what = format!("engine: a host with 1,000 of 10,000 VMs lost and fenced, {words}: all new places decided");
-    table.time(&what, &sample, Some(Duration::from_millis(50)));
+    table.time(&what, &sample, Some(Duration::from_millis(20)));
 }
 
 fn derived(table: &mut Table, large: &Cluster) {
@@ -83,6 +85,21 @@ fn derived(table: &mut Table, large: &Cluster) {
     );
     let sample = Sample::of(50, || (), |()| (large.state.service_statuses(), large.state.alarms()));
     table.time("engine: status of 10,000 services", &sample, None);
+}
+
+/// All entries of work that concerns many VMs, if hosts do it at once.
+fn long_queues(table: &mut Table, large: &Cluster) {
+    let (node, mode) = (NodeId(LARGE.hosts), NodeMode::Maintenance);
+    let drain = ClusterRequest::SetMode { node, mode, reason: String::new() };
+    for (words, request) in
+        [("1,000 of 10,000 VMs migrate", drain), ("10,000 VMs shut down", ClusterRequest::ShutDown {})]
+    {
+        let event = SimulatedEvent::Request(Request::Cluster(request));
+        let play = |copy: &mut Option<Rehearsal>| Some(copy.as_mut()?.play(&event).ok()?.verdict?.code);
+        let copy = || Rehearsal::of(large.state.clone()).ok();
+        assert_eq!(play(&mut copy()), Some(Code::Success), "{words}");
+        table.time(&format!("engine: all entries while {words}"), &Sample::of(3, copy, play), None);
+    }
 }
 
 fn snapshots(table: &mut Table, large: &Cluster) {

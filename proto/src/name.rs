@@ -92,13 +92,19 @@ impl ServiceName {
     /// The part before the colon, `vm`.
     #[must_use]
     pub fn kind(&self) -> &str {
-        self.0.split_once(':').map_or("", |(kind, _)| kind)
+        self.parts().0
     }
 
     /// The part after the colon, `web1`. For a `vm` it is the libvirt domain's name.
     #[must_use]
     pub fn name(&self) -> &str {
-        self.0.split_once(':').map_or("", |(_, name)| name)
+        self.parts().1
+    }
+
+    /// The kind is short, so this is faster than `split_once`.
+    fn parts(&self) -> (&str, &str) {
+        let colon = self.0.bytes().position(|byte| byte == b':');
+        colon.and_then(|at| self.0.get(..at).zip(self.0.get(at + 1..))).unwrap_or_default()
     }
 
     /// The whole name as the commands of the Cluster Suite show it. Scripts know the names that could be managed before

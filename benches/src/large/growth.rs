@@ -81,7 +81,8 @@ pub fn measure() -> Result<String> {
 }
 
 fn cold_start(programs: &Path, workload: Workload, results: &mut Results) -> Result<Site> {
-    let (mut site, vms) = (Site::new(workload)?, workload.vms);
+    // In memory, as `/run` is.
+    let (mut site, vms) = (Site::new(workload, "/dev/shm")?, workload.vms);
     eprintln!("{vms} VMs on {HOSTS} hosts in {}", site.run.dir.display());
     let text = workload.cluster_conf(&site.run, 1, "", |_| String::new());
     let (ring, token) = (site.run.ring(), format!("{}s", TOKEN.as_secs()));

@@ -26,7 +26,8 @@ pub(super) struct Namespaces {
 impl Namespaces {
     /// Creates the hosts with the files that `belay init` and `belay join` would leave. No program runs yet.
     pub(super) fn new(workload: Workload, token_ms: u32) -> Result<Self> {
-        let made = Self { site: Site::new(workload)?, lab: Lab::start(workload.hosts)?, workload };
+        // Each of these hosts has its own `/dev/shm`.
+        let made = Self { site: Site::new(workload, "/tmp")?, lab: Lab::start(workload.hosts)?, workload };
         let text = made.cluster_conf(1, token_ms);
         let reading = belay_config::read("cluster.conf", &text);
         let config = reading.cluster.as_ref().with_context(|| reading.render(false))?;

@@ -36,13 +36,13 @@ pub(super) struct Site {
     pub(super) daemons: BTreeMap<u32, Child>,
     pub(super) corosyncs: Vec<Child>,
     _folder: tempfile::TempDir,
-    /// The sockets and the files for libvirt's hook are in memory, as in `/run`.
-    _memory: tempfile::TempDir,
+    /// Also has the files for libvirt's hook.
+    _sockets: tempfile::TempDir,
 }
 
 impl Site {
-    /// Writes all files except `cluster.conf`.
-    pub(super) fn new(workload: Workload) -> Result<Self> {
+    /// Writes all files except `cluster.conf`. The sockets get a folder in `sockets`.
+    pub(super) fn new(workload: Workload, sockets: &str) -> Result<Self> {
         let keep = variable("BENCH_KEEP").is_some();
         let folder = tempfile::Builder::new().prefix("bb").disable_cleanup(keep).tempdir_in("/tmp")?;
         let run = Run::at(folder.path())?;
@@ -51,11 +51,11 @@ impl Site {
             symlink(std::env::current_exe()?, run.bin().join(name))?;
         }
         workload.write(&run)?;
-        let memory = tempfile::Builder::new().prefix("bb").tempdir_in("/dev/shm")?;
+        let sockets = tempfile::Builder::new().prefix("bb").tempdir_in(sockets)?;
         for host in (1..=workload.hosts).map(|id| run.host(id)) {
             fs::create_dir_all(host.store())?;
-            fs::create_dir(memory.path().join(&host.name))?;
-            symlink(memory.path().join(&host.name).join("control.sock"), host.socket())?;
+            fs::create_dir(sockets.path().join(&host.name))?;
+            symlink(sockets.path().join(&host.name).join("control.sock"), host.socket())?;
             fs::write(host.power(), "on\n")?;
         }
         let ledger = Ledger::open(&run)?;
@@ -66,7 +66,7 @@ impl Site {
             daemons: BTreeMap::new(),
             corosyncs: Vec::new(),
             _folder: folder,
-            _memory: memory,
+            _sockets: sockets,
         })
     }
 

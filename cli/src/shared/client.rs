@@ -79,11 +79,12 @@ struct Call<'a, P> {
 }
 
 #[derive(Deserialize)]
-struct Reply {
+#[serde(bound = "P: Default + DeserializeOwned")]
+struct Reply<P> {
     #[serde(default)]
     error: Option<String>,
     #[serde(default)]
-    parameters: Value,
+    parameters: P,
     #[serde(default)]
     continues: bool,
 }
@@ -182,8 +183,14 @@ impl Client {
         safe_to_print: bool,
     ) -> Result<(T, bool), ClientError> {
         let message = self.message(timeout)?;
+        // The status of a large cluster is read several times faster without a `Value` in between.
+        if is_clean(&message)
+            && let Ok(Reply { parameters: Some(parameters), error: None, continues }) = serde_json::from_slice(&message)
+        {
+            return Ok((parameters, continues));
+        }
         let strange = |error: serde_json::Error| ClientError::Unexpected(error.to_string());
-        let mut reply: Reply = serde_json::from_slice(&message).map_err(strange)?;
+        let mut reply: Reply<Value> = serde_json::from_slice(&message).map_err(strange)?;
         if safe_to_print || reply.error.is_some() {
             clean(&mut reply.parameters);
         }
@@ -231,11 +238,21 @@ impl Client {
 /// Makes all texts of a reply safe to print. They may come from fence agents, libvirt and users of other hosts.
 fn clean(value: &mut Value) {
     match value {
+        Value::String(text) if text.bytes().all(is_plain) => {}
         Value::String(text) => *text = text::clean(text),
         Value::Array(items) => items.iter_mut().for_each(clean),
         Value::Object(fields) => fields.values_mut().for_each(clean),
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
+}
+
+fn is_plain(byte: u8) -> bool {
+    (b' '..=b'~').contains(&byte)
+}
+
+/// Whether [`clean`] certainly changes no text in this JSON.
+fn is_clean(json: &[u8]) -> bool {
+    json.iter().copied().all(is_plain) && json.windows(2).all(|pair| pair[0] != b'\\' || pair[1] == b'"')
 }
 
 fn timed_out(error: &io::Error) -> bool {

@@ -296,7 +296,7 @@ impl State {
         let mut listed = running.iter().peekable();
         let is_news = |(name, record): &(&ServiceName, &ServiceRecord)| {
             while listed.next_if(|other| other < name).is_some() {}
-            name.kind() == kind && !record.agrees_with_inventory(from, listed.peek() == Some(name))
+            !record.agrees_with_inventory(from, listed.peek() == Some(name)) && name.kind() == kind
         };
         let names: Vec<ServiceName> = self.services.iter().filter(is_news).map(|(name, _)| name.clone()).collect();
         for name in names {
@@ -311,6 +311,10 @@ impl State {
     #[must_use]
     pub fn called(&self, name: &ServiceName) -> ServiceName {
         if self.services.contains_key(name) {
+            return name.clone();
+        }
+        // Only these characters stand for others. Any user may ask for a name, and each look at all names takes long.
+        if !name.as_str().contains(['%', '~', '?', ' ']) {
             return name.clone();
         }
         let shown = |known: &&ServiceName| known.plain() == name.as_str() || clean(known.as_str()) == name.as_str();

@@ -147,7 +147,8 @@ impl Services {
 
     /// Begins an entry.
     pub(super) fn open(&mut self, what: &What) {
-        self.other_changes += u64::from(!matches!(what, What::Outcome { .. } | What::Observation { .. }));
+        self.other_changes +=
+            u64::from(!matches!(what, What::Outcome { .. } | What::Observation { .. } | What::Facts { .. }));
         self.watch.open();
         self.changes = Changes::default();
     }
