@@ -142,7 +142,7 @@ fn cluster(root: Xml<'_>, findings: &mut Findings<'_>) -> Cluster {
     processes::read(&rm, &failover_domains, &mut services, &mut elements, findings);
     depend::read(&mut services, &elements, findings);
     let (placement, places) = placement::read(&rm, &services, findings);
-    let whole = members.complete();
+    let (whole, hosts) = (members.complete(), members.nodes.len());
     #[allow(clippy::needless_update, reason = "rows of `rm` can name more fields")]
     let mut cluster = Cluster {
         name,
@@ -150,7 +150,7 @@ fn cluster(root: Xml<'_>, findings: &mut Findings<'_>) -> Cluster {
         nodes: members.nodes,
         two_node: quorum.two_node,
         expected_votes: quorum.expected_votes,
-        totem: network::totem(totem, findings),
+        totem: network::totem(totem, hosts, findings),
         qdevice: network::qdevice(qdevice, quorum.two_node, findings),
         fence_daemon: fence_daemon::read(fence_daemon, quorum.two_node, findings),
         fence_devices: devices,

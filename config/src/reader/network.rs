@@ -15,9 +15,11 @@ use std::collections::BTreeMap;
 const SAFE_TOKEN_MS: u32 = 500;
 /// The default of corosync. RHCS waited longer, often for its quorum disk.
 const SLOW_TOKEN_MS: u32 = 3000;
+/// In a cluster with more hosts, a long token is no mistake: it has to pass all of them.
+const FEW_HOSTS_MAX: usize = 8;
 
 /// `totem/@profile`, `@token` and `@secauth`.
-pub(super) fn totem(element: Option<Xml<'_>>, findings: &mut Findings<'_>) -> Totem {
+pub(super) fn totem(element: Option<Xml<'_>>, hosts: usize, findings: &mut Findings<'_>) -> Totem {
     let mut totem = Totem::default();
     let Some(element) = element else { return totem };
     let mut values = Values::of(element, findings);
@@ -32,7 +34,7 @@ pub(super) fn totem(element: Option<Xml<'_>>, findings: &mut Findings<'_>) -> To
         values
             .warning(at, format!("with token={token_ms}, a busy host can count as lost and be fenced"))
             .help("leave token out: with 1000, a lost host is noticed after 2.2 seconds");
-    } else if token_ms > SLOW_TOKEN_MS {
+    } else if token_ms > SLOW_TOKEN_MS && hosts <= FEW_HOSTS_MAX {
         let seconds = u64::from(token_ms) * 22 / 10_000;
         values
             .warning(at, format!("with token={token_ms}, a lost host is noticed only after {seconds} seconds"))

@@ -119,6 +119,16 @@ fn the_example_of_a_distribution_is_known() {
 }
 
 #[test]
+fn a_long_token_is_no_mistake_with_many_hosts() {
+    let hosts: String = (1..=9).map(|id| format!("<clusternode name='n{id}' nodeid='{id}'/>")).collect();
+    let text = format!(
+        "<cluster name='c' config_version='1'><totem token='7000'/><clusternodes>{hosts}</clusternodes></cluster>"
+    );
+    let said = said(&text);
+    assert!(said.iter().all(|finding| !finding.contains("token") && !finding.starts_with("error")), "{said:?}");
+}
+
+#[test]
 fn settings_that_corosync_refuses_are_errors() {
     for (more, finding) in [
         ("<totem token='100'/>", "error: token='100' is not a whole number from 127 to 600000"),
