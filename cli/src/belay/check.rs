@@ -8,7 +8,7 @@ use crate::shared::daemon::connect;
 use crate::shared::paths::cluster_conf;
 use crate::shared::simulation;
 use belay_config::{Diagnostic, Severity, decode, read_bytes};
-use belay_engine::rehearsal::{Rehearsal, Survival, survival};
+use belay_engine::rehearsal::{Rehearsal, Survival};
 use belay_engine::state::State;
 use belay_proto::control::MemberStatus;
 use clap::Args;
@@ -110,7 +110,7 @@ fn unjudged(host: &MemberStatus, hosts: usize, quorate: bool) -> Option<&'static
 
 /// Simulates each loss, and prints the services that would have no host.
 fn report_survival(rehearsal: &Rehearsal, hosts: usize, console: &mut Console) -> Result<u8, Failure> {
-    let survival = survival(rehearsal, hosts).map_err(Failure::of)?;
+    let survival = simulation::survival(rehearsal, hosts).map_err(Failure::of)?;
     let state = rehearsal.state();
     let mut out = String::new();
     for (name, reason) in &survival.already {

@@ -53,6 +53,9 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
         What::Facts { host, .. } => {
             sender.is_some_and(|sender| sender.facts == Some(*host) || !sender.takes_services())
         }
+        What::Inventory { .. } => {
+            membership.takes_services(entry.from) && membership.iter().all(|(_, host)| !host.unverified)
+        }
         What::Checked { found, .. } => found.as_ref().is_none_or(|new| {
             let old = sender.into_iter().flat_map(|sender| &sender.check.found);
             old.chain(new).all(|found| !found.finding.kind.prevents_start())

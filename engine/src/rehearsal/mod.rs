@@ -15,7 +15,7 @@ mod survival;
 mod tests;
 mod world;
 
-pub use survival::{Loss, Survival, survival};
+pub use survival::{Loss, Survival, possible_losses};
 
 use crate::life::Phase;
 use crate::state::State;

@@ -38,37 +38,43 @@ impl Survival {
     pub fn is_given(&self) -> bool {
         self.losses.iter().all(|loss| loss.quorate && loss.without_a_place.is_empty())
     }
-}
 
-/// Plays the loss of each set of `count` hosts.
-///
-/// # Errors
-///
-/// If an event cannot be played.
-pub fn survival(rehearsal: &Rehearsal, count: usize) -> Result<Survival, RehearsalError> {
-    let already = rehearsal.without_a_place();
-    let state = rehearsal.state();
-    let hosts: Vec<NodeId> = state.online().collect();
-    let mut losses = Vec::new();
-    for lost in subsets(&hosts, count) {
+    /// What is known before any loss is played.
+    #[must_use]
+    pub fn before(rehearsal: &Rehearsal) -> Self {
+        let state = rehearsal.state();
+        let unsized_services = state.services().map(|(name, _)| name).filter(|name| state.size(name).0.is_none());
+        Self {
+            already: rehearsal.without_a_place(),
+            losses: Vec::new(),
+            unsized_services: unsized_services.cloned().collect(),
+            unsized_hosts: state.online().filter(|node| state.capacity(*node).0.is_none()).collect(),
+        }
+    }
+
+    /// Plays the loss of some hosts.
+    ///
+    /// # Errors
+    ///
+    /// If the event cannot be played.
+    pub fn play(&self, rehearsal: &Rehearsal, lost: &BTreeSet<NodeId>) -> Result<Loss, RehearsalError> {
         let mut copy = rehearsal.clone();
         let played = copy.play(&SimulatedEvent::Fail(lost.clone()))?;
         let mut without_a_place = copy.without_a_place();
-        without_a_place.retain(|name, _| !already.contains_key(name));
+        without_a_place.retain(|name, _| !self.already.contains_key(name));
         let is_lost = |record: &ServiceRecord| record.phase.owner().is_some_and(|host| lost.contains(&host));
-        let ran_there =
-            lost.iter().flat_map(|host| state.overview().services.on(*host)).filter(|(_, old)| is_lost(old));
+        let services = rehearsal.state().overview().services;
+        let ran_there = lost.iter().flat_map(|host| services.on(*host)).filter(|(_, old)| is_lost(old));
         let place = |name: &ServiceName| copy.state().service(name).filter(|new| !is_lost(new))?.phase.owner();
         let places = ran_there.filter_map(|(name, _)| Some((name.clone(), place(name)?))).collect();
-        losses.push(Loss { hosts: lost, quorate: played.quorate, places, without_a_place });
+        Ok(Loss { hosts: lost.clone(), quorate: played.quorate, places, without_a_place })
     }
-    let unsized_services = state.services().map(|(name, _)| name).filter(|name| state.size(name).0.is_none());
-    Ok(Survival {
-        already,
-        losses,
-        unsized_services: unsized_services.cloned().collect(),
-        unsized_hosts: hosts.iter().copied().filter(|node| state.capacity(*node).0.is_none()).collect(),
-    })
+}
+
+/// Each set of `count` hosts that could be lost, in ascending order.
+#[must_use]
+pub fn possible_losses(rehearsal: &Rehearsal, count: usize) -> Vec<BTreeSet<NodeId>> {
+    subsets(&rehearsal.state().online().collect::<Vec<_>>(), count)
 }
 
 /// All subsets of this size, in ascending order.

@@ -152,3 +152,10 @@ fn events_carry_the_new_state_of_their_host_or_service() {
     let last = of_service.filter_map(|step| step.event.state).next_back();
     assert_eq!(last, Some(SubjectState::Service(ServiceState::Started)));
 }
+
+fn survival(rehearsal: &Rehearsal, count: usize) -> Result<Survival, RehearsalError> {
+    let before = Survival::before(rehearsal);
+    let losses =
+        possible_losses(rehearsal, count).iter().map(|lost| before.play(rehearsal, lost)).collect::<Result<_, _>>()?;
+    Ok(Survival { losses, ..before })
+}

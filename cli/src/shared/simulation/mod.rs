@@ -1,6 +1,9 @@
 //! Runs the cluster's engine on a copy of its state, or on a new cluster with a `cluster.conf`.
 
 pub(crate) mod report;
+mod survival;
+
+pub(crate) use survival::survival;
 
 use super::client::{Client, describe};
 use super::console::Failure;
