@@ -61,7 +61,7 @@ CUT   ?=
 # BENCH_PROGRAMS=FOLDER for another belayd and belay, and BENCH_KEEP=1 to keep the logs.
 PARTS ?=
 
-# `make bench-hosts BENCH_HOSTS=32 BENCH_VMS=1000 BENCH_TOKEN=3000`; BENCH_ONLY=failures or upgrade. The upgrade begins with the last
+# `make bench-hosts BENCH_HOSTS=32 BENCH_VMS=1000 BENCH_TOKEN=7000`; BENCH_ONLY=failures or upgrade. The upgrade begins with the last
 # release, or with the programs in the folder BENCH_FORMER.
 BENCH_FORMER ?=
 

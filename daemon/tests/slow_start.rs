@@ -1,4 +1,5 @@
 //! A daemon whose start takes long: clients and systemd learn that it loads its state.
+#![allow(clippy::expect_used)] // The test's own tools stop a test that cannot go on.
 
 use serde_json::Value;
 use std::fs::{self, File};

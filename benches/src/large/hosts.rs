@@ -54,7 +54,7 @@ struct Begun {
 pub fn measure() -> Result<String> {
     let workload = Workload { hosts: number("BENCH_HOSTS", 32)?, vms: number("BENCH_VMS", 1000)?, hard: false };
     ensure!((3 * LOST..=254).contains(&workload.hosts), "BENCH_HOSTS must be from {} to 254", 3 * LOST);
-    let (token_ms, new) = (number("BENCH_TOKEN", 3000)?, programs("BENCH_PROGRAMS")?);
+    let (token_ms, new) = (number("BENCH_TOKEN", 7000)?, programs("BENCH_PROGRAMS")?);
     let former = || {
         variable("BENCH_FORMER").context("set BENCH_FORMER to the folder of the belayd from which to upgrade")?;
         programs("BENCH_FORMER")

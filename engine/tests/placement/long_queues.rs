@@ -79,7 +79,7 @@ const VMS: u64 = 280;
 /// VMs of all kinds. The first twelve are in pairs with a rule, and the last one is exclusive in some clusters.
 fn mixed(storm: &mut Storm) -> String {
     let rule = |pair: u64| {
-        let element = ["affinity", "anti-affinity"][usize::from(pair % 2 == 0)];
+        let element = ["affinity", "anti-affinity"][usize::from(pair.is_multiple_of(2))];
         format!(
             "<{element} name='r{pair}' vms='v{:04} v{:04}' required='{}'/>",
             2 * pair,

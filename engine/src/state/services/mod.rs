@@ -175,7 +175,7 @@ impl Services {
 
     /// Whether debug builds look at all services after this entry. With thousands, tests would take hours if they always did.
     pub(crate) fn is_checked_at(&self, entry: belay_proto::Index) -> bool {
-        entry.0 % (1 + self.records.len() as u64 / 16) == 0
+        entry.0.is_multiple_of(1 + self.records.len() as u64 / 16)
     }
 
     fn mark(&self, name: &ServiceName) -> Mark {
