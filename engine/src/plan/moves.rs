@@ -19,7 +19,7 @@ use crate::state::membership::record::NodeRecord;
 use crate::state::services::record::{MoveWait, Search, ServiceRecord};
 use crate::state::services::{Changes, Concern};
 use belay_proto::history::EventId;
-use belay_proto::{Code, NodeId, NodeMode, ServiceName, Timestamp};
+use belay_proto::{Code, NodeId, NodeMode, ServiceName, Span, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -139,7 +139,8 @@ fn review(draft: &mut Draft<'_>, names: &BTreeSet<ServiceName>) -> Vec<ServiceNa
 /// When the next round of migrations begins for a service that no member could take.
 fn due(state: &State) -> Option<Timestamp> {
     let Overview { context, services, .. } = state.overview();
-    services.index().move_pauses.first(..).filter(|_| !context.goes_down())
+    // A pause that is over stays in the record while the migration is not wanted. Members would tick for ever.
+    services.index().move_pauses.first(context.time + Span(1)..).filter(|_| !context.goes_down())
 }
 
 /// The hosts that should be empty, each with the event that says so.

@@ -73,6 +73,22 @@ fn vms_that_wait_for_a_silent_host_do_not_hold_up_a_drain() {
     assert_eq!(storm.running(), [2, 158, 80]);
 }
 
+#[test]
+fn a_failed_migration_that_is_not_wanted_any_more_needs_no_ticks() {
+    let mut storm = Storm::new(1, 3, Protocol::SCALE, |_| vms(3, |_| String::new()));
+    storm.finish();
+    let node = NodeId(3);
+    let set = |mode| Request::Cluster(ClusterRequest::SetMode { node, mode, reason: String::new() });
+    storm.ask(set(NodeMode::Maintenance));
+    storm.finish();
+    storm.ask(set(NodeMode::Active));
+    storm.failures = 100;
+    assert!((0..20).any(|_| storm.step() && storm.state.services().any(|(_, vm)| vm.moves.retry_at.is_some())));
+    storm.switch(node);
+    storm.finish();
+    assert_eq!(storm.running().iter().sum::<usize>(), 3);
+}
+
 const HOSTS: u32 = 4;
 const VMS: u64 = 280;
 
@@ -150,9 +166,9 @@ fn work_off(storm: &mut Storm) {
 }
 
 /// A cold start, the maintenance of a host, and a shutdown.
-fn life_of_a_cluster(seed: u64, protocol: Protocol, checks_every: u64) -> Storm {
-    let mut storm = Storm::new(seed, HOSTS, protocol, mixed);
-    storm.checks_every = checks_every;
+fn life_of_a_cluster(seed: u64) {
+    let mut storm = Storm::new(seed, HOSTS, Protocol::SCALE, mixed);
+    storm.checks_every = 25;
     storm.memory_mib = if storm.below(3) == 0 { |_| 15_000 } else { |_| 30_000 };
     work_off(&mut storm);
     let node = *storm.hosts.keys().last().unwrap();
@@ -166,16 +182,13 @@ fn life_of_a_cluster(seed: u64, protocol: Protocol, checks_every: u64) -> Storm 
     storm.ask(Request::Cluster(ClusterRequest::ShutDown {}));
     assert!((0..10_000).any(|_| !storm.step() || storm.hosts.values().all(|host| host.runs.is_empty())));
     assert!(storm.hosts.values().all(|host| host.runs.is_empty()), "VMs run on after the shutdown");
-    storm
 }
 
-/// `STORM_SEEDS=300 cargo test --profile sim -p belay-engine --test placement whatever` runs more seeds, with more checks.
+/// `STORM_SEEDS=300 cargo test --profile sim -p belay-engine --test placement whatever` runs more seeds.
 #[test]
 fn whatever_disturbs_long_queues_all_members_agree_and_no_vm_is_forgotten() {
-    let more = std::env::var("STORM_SEEDS").ok().map(|seeds| (seeds.parse().unwrap(), 5));
-    let (seeds, checks_every) = more.unwrap_or((2, 100));
-    for seed in 0..seeds {
+    for seed in 0..std::env::var("STORM_SEEDS").map_or(2, |seeds| seeds.parse().unwrap()) {
         println!("seed {seed}");
-        life_of_a_cluster(seed, Protocol::SCALE, checks_every);
+        life_of_a_cluster(seed);
     }
 }

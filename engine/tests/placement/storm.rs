@@ -129,7 +129,10 @@ impl Storm {
 
     /// Goes on until nothing is left to do.
     pub(crate) fn finish(&mut self) {
-        assert!((0..100_000).any(|_| !self.step()), "the cluster does not come to rest");
+        let rests = (0..10_000).any(|_| !self.step());
+        let last = self.events.iter().rev().take(12).rev();
+        let last: Vec<_> = last.map(|event| format!("{:?} {:?} {}", event.time, event.service, event.text)).collect();
+        assert!(rests, "the cluster does not come to rest: {last:#?}");
     }
 
     fn work(&mut self, id: NodeId) -> bool {
