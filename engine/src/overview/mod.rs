@@ -84,6 +84,17 @@ impl<'a> Overview<'a> {
         Some(input)
     }
 
+    /// Whether a host has no room any more for all services that wait for their turn there.
+    pub(crate) fn is_overbooked(self) -> bool {
+        let index = self.services.index();
+        let Some(input) = self.hosts_with(&index.booked) else { return false };
+        self.membership.iter().any(|(id, _)| {
+            let (Host { load, memory_limit, vcpu_limit, .. }, placed) = (input.host(id), index.placed.of_host(id));
+            memory_limit.is_some_and(|limit| load.memory_mib > limit.max(placed.memory_mib))
+                || vcpu_limit.is_some_and(|limit| load.vcpus > limit.max(placed.vcpus))
+        })
+    }
+
     fn hosts_with(self, loads: &Loads) -> Option<Input> {
         let config = self.context.config()?;
         let host = |(id, node): (NodeId, &NodeRecord)| {
