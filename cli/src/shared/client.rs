@@ -183,7 +183,7 @@ impl Client {
         safe_to_print: bool,
     ) -> Result<(T, bool), ClientError> {
         let message = self.message(timeout)?;
-        // The status of a large cluster is read several times faster without a `Value` in between.
+        // A `Value` in between would allocate for each field of each VM.
         if is_clean(&message)
             && let Ok(Reply { parameters: Some(parameters), error: None, continues }) = serde_json::from_slice(&message)
         {

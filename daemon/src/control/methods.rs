@@ -50,7 +50,7 @@ pub(super) struct Backend {
     answer_within: Duration,
     /// Its sender is dropped when the main loop begins to answer.
     loaded: Option<watch::Receiver<()>>,
-    /// The latest status reply for users other than operators, and when it was asked for.
+    /// The latest status reply for users other than operators, and when the main loop gave it.
     status: Mutex<Option<(Instant, Reply)>>,
     /// When the next call of these users may begin.
     next_call: Mutex<Instant>,

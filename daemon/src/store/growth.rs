@@ -1,8 +1,7 @@
 //! When the store needs a new snapshot.
 //!
 //! A snapshot costs as much as the state is large. So it is due when the entries since the last one have a fixed share of its size.
-//! Then each entry pays the same for snapshots, however large the state is, and a daemon that starts replays the entries in about
-//! the time in which it reads the snapshot.
+//! Then each entry pays the same for snapshots, however large the state is, and a daemon that starts has little to replay.
 
 /// The entries may have this part of the snapshot's size.
 const SHARE: usize = 4;

@@ -20,7 +20,7 @@ pub(super) const PARTS_UNDER_WAY: usize = 8;
 /// A compressed part may be tiny. So many make 4 GiB, which is more than the store takes.
 const PARTS_MAX: u32 = 16_384;
 
-/// The fastest level of zlib. Higher ones take longer than the ring needs for the bytes that they save.
+/// The fastest level of zlib, because the main loop waits for it.
 const LEVEL: u8 = 1;
 
 /// The parts that the winner has not sent yet.

@@ -6,8 +6,8 @@
 //!   companions: services that must run on the same host ──────────────────────────┘
 //! ```
 //!
-//! Only `overview` builds the input. Starts, migrations, `belay simulate`, `belay check --survives` and
-//! `belay why` all use this function. Its answer is the same on every member.
+//! Starts, migrations, `belay simulate`, `belay check --survives` and `belay why` all use this function. Its answer is
+//! the same on every member. Only `overview` builds its input.
 //!
 //! What must never happen here: a host gets more than it has room for, or a required rule is broken.
 

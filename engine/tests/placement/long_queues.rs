@@ -184,7 +184,7 @@ fn life_of_a_cluster(seed: u64) {
     assert!(storm.hosts.values().all(|host| host.runs.is_empty()), "VMs run on after the shutdown");
 }
 
-/// `STORM_SEEDS=300 cargo test --profile sim -p belay-engine --test placement whatever` runs more seeds.
+/// For more seeds, run `STORM_SEEDS=300 cargo test --profile sim -p belay-engine --test placement whatever_disturbs`.
 #[test]
 fn whatever_disturbs_long_queues_all_members_agree_and_no_vm_is_forgotten() {
     for seed in 0..std::env::var("STORM_SEEDS").map_or(2, |seeds| seeds.parse().unwrap()) {
