@@ -510,6 +510,13 @@ pub enum ControlError {
     },
 }
 
+impl ControlError {
+    /// The reason of a daemon that loads its state. A status would have to name a state for each service, and "unknown" is none
+    /// that clients can read. Clients know this reason by its text.
+    pub const LOADING: &str =
+        "the daemon has started and loads its state; VMs keep running: try again, or ask another host";
+}
+
 /// The interface in Varlink's description language, for `org.varlink.service.GetInterfaceDescription`.
 pub const INTERFACE: &str = include_str!("io.belay.Cluster.varlink");
 

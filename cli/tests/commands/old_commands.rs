@@ -2,10 +2,12 @@
 //! printed on two hosts.
 
 use crate::support::{CommandOutput, Script, TestCluster, alpha, binary, said};
-use belay_proto::control::Status;
+use belay_proto::control::{ControlError, Status};
 use belay_proto::{NodeId, NodeMode};
 use std::fs::{self, Permissions};
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixListener;
 use std::path::Path;
 
 /// `corosync-quorumtool -s -i -a` of corosync 3.1.7.
@@ -107,6 +109,29 @@ fn without_belayd_corosync_knows_the_members_but_no_services() {
         neither.status == 1 && neither.err.contains("Cannot open connection to cman, is it running ?"),
         "{neither}"
     );
+}
+
+/// A script that got no services from a daemon that is only busy would take them for gone.
+#[test]
+fn corosync_answers_for_a_daemon_that_loads_but_not_for_a_busy_one() {
+    for (reason, status) in [(ControlError::LOADING, 0), ("too many calls at the same time: try again", 1)] {
+        let folder = tempfile::tempdir().unwrap();
+        prepare(folder.path());
+        let listener = UnixListener::bind(folder.path().join("control.sock")).unwrap();
+        let daemon = std::thread::spawn(move || {
+            let (mut client, _) = listener.accept().unwrap();
+            BufReader::new(&client).skip_until(0).unwrap();
+            let reply = serde_json::to_string(&ControlError::Unavailable { reason: reason.to_owned() }).unwrap();
+            client.write_all(format!("{reply}\0").as_bytes()).unwrap();
+        });
+        let said = run(folder.path(), "clustat");
+        assert_eq!(
+            (said.status, said.out.contains("node2"), said.err.contains(reason)),
+            (status, status == 0, status == 1),
+            "{said}"
+        );
+        daemon.join().unwrap();
+    }
 }
 
 #[test]

@@ -33,9 +33,6 @@ const CALL_EVERY: Duration = Duration::from_millis(10);
 
 const STOPPING: &str = "the daemon is stopping: try again when it is back";
 
-/// A status would have to name a state for each service, and "unknown" is none that clients can read. So it is an error.
-const LOADING: &str = "the daemon has started and loads its state; VMs keep running: try again, or ask another host";
-
 /// How long a call waits for a daemon that loads its state. Most need less.
 const LOADED_WITHIN: Duration = Duration::from_secs(1);
 
@@ -80,7 +77,7 @@ pub(super) async fn answer(call: &Call, peer: Peer, backend: &Backend) -> Result
         && let Some(mut loaded) = backend.loaded.clone()
         && timeout(LOADED_WITHIN, loaded.changed()).await.is_err()
     {
-        return Err(CallError::unavailable(LOADING));
+        return Err(CallError::unavailable(ControlError::LOADING));
     }
     match (interface, method) {
         (SERVICE_INTERFACE_NAME, "GetInfo") => Ok(once(&info())),

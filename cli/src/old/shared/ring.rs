@@ -138,14 +138,14 @@ impl Ring {
 /// The status from `belayd`, or from corosync while `belayd` does not run or loads its state.
 pub(crate) fn status(socket: &Path) -> Result<Status, ClientError> {
     let answer = status_at(socket);
-    match answer {
-        Err(ClientError::Unreachable { .. } | ClientError::Refused(ControlError::Unavailable { .. })) => {
-            match Ring::ask() {
-                Some(ring) => Ok(ring.status(&configuration().unwrap_or_default())),
-                None => answer,
-            }
-        }
-        _ => answer,
+    let is_away = match &answer {
+        Err(ClientError::Unreachable { .. }) => true,
+        Err(ClientError::Refused(ControlError::Unavailable { reason })) => reason == ControlError::LOADING,
+        _ => false,
+    };
+    match is_away.then(Ring::ask).flatten() {
+        Some(ring) => Ok(ring.status(&configuration().unwrap_or_default())),
+        None => answer,
     }
 }
 
