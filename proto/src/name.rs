@@ -188,6 +188,7 @@ as_text!(ServiceName);
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
 
     #[test]
     fn names_are_in_the_order_of_their_bytes() {
@@ -197,7 +198,6 @@ mod tests {
             assert_eq!(ServiceName::vm(one).unwrap().cmp(&ServiceName::vm(other).unwrap()), one.cmp(other));
         }
     }
-    use std::collections::BTreeSet;
 
     /// Names that libvirt accepts. Before [`Protocol::BELONGINGS`], the second half could not be managed.
     const NAMES: [&str; 20] = [

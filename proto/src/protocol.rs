@@ -29,7 +29,6 @@ impl Protocol {
     pub const TRUST: Self = Self(8);
     /// The plans repeat until none decides more, and a waiting service's record has the hindrance as data.
     pub const PLANS: Self = Self(9);
-
     /// In a long queue, a service keeps the host that it waits for.
     pub const SCALE: Self = Self(10);
     /// The newest one of the last release.
