@@ -10,6 +10,7 @@ mod notifications;
 mod placement;
 
 use crate::secret::{Masked, is_secret};
+use belay_proto::tree::Tree;
 use belay_proto::{NodeId, ServiceName, Span};
 pub use detection::{PROFILES, Survivor, Totem, shortest_safe_token};
 pub use fence_agents::{FenceEffect, ReservationKey};
@@ -69,7 +70,7 @@ pub struct Cluster {
     pub migration_uri: Option<String>,
     /// `rm/placement`: limits and rules for all services.
     pub placement: Placement,
-    /// `rm/vm` by full name (`vm:web1`).
+    /// `rm/vm` and `rm/service` by full name (`vm:web1`, `service:web`).
     pub services: BTreeMap<ServiceName, Service>,
     /// `notifications`: whom Belay tells about failovers and problems.
     #[serde(default)]
@@ -320,9 +321,8 @@ pub struct Policy {
 pub enum ServiceKind {
     /// `<vm>`: a virtual machine of libvirt.
     Vm(Vm),
-    /// `<process>`: a process that its agent starts and stops. Only tests use it.
-    #[cfg(feature = "process-kind")]
-    Process,
+    /// `<service>`: addresses, file systems and programs.
+    Tree(Tree),
 }
 
 /// The abilities of a kind. The engine uses only these, never the kind itself.
@@ -338,11 +338,7 @@ impl ServiceKind {
     /// The URI of the service's agent, if the configuration has one.
     #[must_use]
     pub fn agent_uri(&self) -> Option<&String> {
-        match self {
-            Self::Vm(vm) => vm.hypervisor_uri.as_ref(),
-            #[cfg(feature = "process-kind")]
-            Self::Process => None,
-        }
+        self.vm()?.hypervisor_uri.as_ref()
     }
 
     /// The settings of a VM; none if it is not one.
@@ -350,8 +346,16 @@ impl ServiceKind {
     pub fn vm(&self) -> Option<&Vm> {
         match self {
             Self::Vm(vm) => Some(vm),
-            #[cfg(feature = "process-kind")]
-            Self::Process => None,
+            Self::Tree(_) => None,
+        }
+    }
+
+    /// The resources of a `<service>`; none if it is not one.
+    #[must_use]
+    pub fn tree(&self) -> Option<&Tree> {
+        match self {
+            Self::Vm(_) => None,
+            Self::Tree(tree) => Some(tree),
         }
     }
 
@@ -360,8 +364,7 @@ impl ServiceKind {
     pub fn abilities(&self) -> Abilities {
         match self {
             Self::Vm(_) => Abilities { migrates: true, adoptable: true },
-            #[cfg(feature = "process-kind")]
-            Self::Process => Abilities::default(),
+            Self::Tree(_) => Abilities::default(),
         }
     }
 }
@@ -441,6 +444,12 @@ impl Cluster {
     #[must_use]
     pub fn policy(&self, name: &ServiceName) -> Option<&Policy> {
         self.services.get(name).map(|service| &service.policy)
+    }
+
+    /// The services that are trees of resources, in the order of their names.
+    pub fn trees(&self) -> impl Iterator<Item = (&ServiceName, &Tree)> {
+        // They come before the VMs, of which there may be thousands.
+        self.services.iter().map_while(|(name, service)| Some((name, service.kind.tree()?)))
     }
 
     /// Whether a member resets itself when it is lost, if it has a watchdog. With `two_node`, a host that is cut off is

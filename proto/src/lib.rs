@@ -1,6 +1,6 @@
 //! The data types that Belay's processes exchange.
 //!
-//! The daemon exchanges them with its peers ([`entry`], [`ring`]), with its libvirt agent ([`agent`]), and with the
+//! The daemon exchanges them with its peers ([`entry`], [`ring`]), with its agents ([`agent`], [`resources`]), and with the
 //! command-line tools ([`control`], [`history`]). This crate also has the types they share: ids, times, service states
 //! and result codes. It depends on no other crate of Belay, does no I/O, and makes no decisions.
 
@@ -23,12 +23,14 @@ pub mod name;
 pub mod protocol;
 pub mod renewal;
 pub mod request;
+pub mod resources;
 pub mod ring;
 pub mod service;
 pub mod since;
 mod table;
 pub mod text;
 pub mod time;
+pub mod tree;
 pub mod value;
 
 pub use code::Code;

@@ -70,6 +70,9 @@ impl ServiceName {
     /// The kind of virtual machines.
     pub const VM: &'static str = "vm";
 
+    /// The kind of services that are [trees of resources](crate::tree).
+    pub const TREE: &'static str = "service";
+
     /// The name of the virtual machine `name`.
     ///
     /// # Errors

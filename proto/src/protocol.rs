@@ -31,11 +31,13 @@ impl Protocol {
     pub const PLANS: Self = Self(9);
     /// In a long queue, a service keeps the host that it waits for.
     pub const SCALE: Self = Self(10);
+    /// Services with addresses, file systems and programs run beside VMs.
+    pub const SERVICES: Self = Self(11);
     /// The newest one of the last release.
     pub const RELEASED: Self = Self::FIRST;
     /// Only builds for tests know it.
     #[cfg(feature = "next-protocol")]
-    pub const NEXT: Self = Self(11);
+    pub const NEXT: Self = Self(12);
 }
 
 impl fmt::Display for Protocol {
@@ -63,7 +65,7 @@ impl Software {
         #[cfg(feature = "next-protocol")]
         let (version, newest) = (version + "+next", Protocol::NEXT);
         #[cfg(not(feature = "next-protocol"))]
-        let newest = Protocol::SCALE;
+        let newest = Protocol::SERVICES;
         Self { version, oldest: Protocol::FIRST, newest }
     }
 

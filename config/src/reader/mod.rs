@@ -23,8 +23,6 @@ mod notifications;
 mod pages;
 mod placement;
 mod policy;
-#[cfg(feature = "process-kind")]
-mod processes;
 mod quorum;
 mod relax_ng;
 mod rows;
@@ -67,6 +65,12 @@ const LONGEST_NAME: usize = 15;
 /// Reads a configuration. Findings name the file `file_name`.
 #[must_use]
 pub fn read(file_name: &str, text: &str) -> Reading {
+    read_for(Protocol::SERVICES, file_name, text)
+}
+
+/// Reads a configuration as the members of a cluster with this protocol do. Before [`Protocol::SERVICES`] they ignore `<service>`.
+#[must_use]
+pub fn read_for(_protocol: Protocol, file_name: &str, text: &str) -> Reading {
     if text.len() > MAX_BYTES {
         return too_large(file_name);
     }
@@ -136,10 +140,7 @@ fn cluster(root: Xml<'_>, findings: &mut Findings<'_>) -> Cluster {
     let quorum = quorum::read(cman, &members, nodes, findings);
     let failover_domains = domains::read(&rm, &members, findings);
     let migration_uri = rm.iter().find_map(|rm| machine::migration_uri(&mut Values::of(*rm, findings)));
-    #[cfg_attr(not(feature = "process-kind"), expect(unused_mut, reason = "only VMs are in it"))]
-    let (mut services, mut elements) = vms::read(&rm, migration_uri.clone(), &members, &failover_domains, findings);
-    #[cfg(feature = "process-kind")]
-    processes::read(&rm, &failover_domains, &mut services, &mut elements, findings);
+    let (mut services, elements) = vms::read(&rm, migration_uri.clone(), &members, &failover_domains, findings);
     depend::read(&mut services, &elements, findings);
     let (placement, places) = placement::read(&rm, &services, findings);
     let (whole, hosts) = (members.complete(), members.nodes.len());

@@ -1,7 +1,7 @@
 //! Writes `docs/settings.md` and the manual page from the reader's tables, for `make pages`.
 
 use super::attribute::{Attribute, Kind};
-use super::tables::{ELEMENTS, ONLY_IN_TESTS, Rule};
+use super::tables::{ELEMENTS, Rule};
 use crate::model::Policy;
 use belay_proto::Span;
 use serde_json::Value;
@@ -10,7 +10,7 @@ use serde_json::Value;
 const SECTION: &str = ".\\\" `make pages` writes the rest of this section from config/src/reader/rows.rs.\n";
 
 pub(super) fn rules() -> impl Iterator<Item = &'static Rule> {
-    ELEMENTS.iter().filter(|rule| rule.name != ONLY_IN_TESTS)
+    ELEMENTS.iter()
 }
 
 /// The default, as a file would have it.
@@ -47,7 +47,7 @@ fn cells(rule: &Rule, row: &Attribute) -> [String; 4] {
 /// What an element is for and what it contains, and its attributes in the order of the alphabet.
 fn described(rule: &Rule) -> (String, Vec<[String; 4]>) {
     let named = |name: &&str| format!("`{name}`{}", if rule.required.contains(name) { " (required)" } else { "" });
-    let children: Vec<String> = rule.children.iter().filter(|name| **name != ONLY_IN_TESTS).map(named).collect();
+    let children: Vec<String> = rule.children.iter().map(named).collect();
     let contains = if children.is_empty() { String::new() } else { format!(" It contains {}.", children.join(", ")) };
     let others = if rule.any_attribute { " All other attributes go to the fence agent." } else { "" };
     let mut rows: Vec<&Attribute> = rule.read().collect();

@@ -4,7 +4,7 @@
 //! to the reader. Elements that only RHCS used may contain anything.
 
 use super::attribute::{Attribute, Kind};
-use super::tables::{ELEMENTS, ONLY_IN_TESTS, Rule, each};
+use super::tables::{ELEMENTS, Rule, each};
 use std::fmt::Write;
 
 /// The pattern of the values that the reader accepts; none if it accepts any text. An empty value means the default.
@@ -35,7 +35,7 @@ pub fn relax_ng() -> String {
          datatypeLibrary=\"http://www.w3.org/2001/XMLSchema-datatypes\">\n  \
          <start><ref name=\"cluster\"/></start>\n",
     );
-    for rule in ELEMENTS.iter().filter(|rule| rule.name != ONLY_IN_TESTS) {
+    for rule in ELEMENTS.iter() {
         let _ = write!(text, "  <define name=\"{0}\">\n    <element name=\"{0}\">\n", rule.name);
         attributes(rule, &mut text);
         children(rule, &mut text);
@@ -89,7 +89,7 @@ fn attributes(rule: &Rule, text: &mut String) {
 
 fn children(rule: &Rule, text: &mut String) {
     let (required, others): (Vec<&str>, Vec<&str>) =
-        rule.children.iter().filter(|child| **child != ONLY_IN_TESTS).partition(|child| rule.required.contains(*child));
+        rule.children.iter().partition(|child| rule.required.contains(*child));
     let mut choices: String = others.iter().map(|name| format!("          <ref name=\"{name}\"/>\n")).collect();
     let unused: String = each(rule.unused_children).map(|(name, _)| format!("<name>{name}</name>")).collect();
     if !unused.is_empty() {

@@ -68,9 +68,6 @@ const fn element(name: &'static str, rows: &'static [&'static [Attribute]], help
     }
 }
 
-/// An element that only the simulator's build knows.
-pub(super) const ONLY_IN_TESTS: &str = "process";
-
 const UNICAST: &str = "corosync sends to the address of each host, with UDP port 5405";
 const KEY: &str = "the key is /etc/corosync/authkey";
 const EVENTS: &str = "Belay acts on events as they happen and does not poll";
@@ -150,13 +147,7 @@ pub(super) const ELEMENTS: &[Rule] = &[
             (&["status_poll_interval", "status_child_max", "statusmax", "transition_throttling"], EVENTS),
             (&["central_processing"], "all members decide the same from the same state; there is no central one"),
         ],
-        children: &[
-            "failoverdomains",
-            "placement",
-            "vm",
-            #[cfg(feature = "process-kind")]
-            ONLY_IN_TESTS,
-        ],
+        children: &["failoverdomains", "placement", "vm"],
         unused_children: &[
             (&["service", "resources"], ONLY_VMS),
             (&["resource-defaults"], "write the values at each vm"),
@@ -192,8 +183,6 @@ pub(super) const ELEMENTS: &[Rule] = &[
         unused_children: &[(RESOURCES, "a VM starts without the resources nested in it")],
         ..element("vm", &[Policy::ROWS, Vm::ROWS], "A virtual machine.")
     },
-    #[cfg(feature = "process-kind")]
-    Rule { children: &["action"], ..element(ONLY_IN_TESTS, &[Policy::ROWS], "A process.") },
     Rule { unused: &[(&["depth", "interval"], EVENTS)], ..element("action", &[rows::ACTION], "A time limit of a VM.") },
 ];
 

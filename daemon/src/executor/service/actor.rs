@@ -186,7 +186,7 @@ async fn ask(
             )
         }
         Question::Definition { name, kind } => {
-            let ServiceKind::Vm(vm) = *kind;
+            let ServiceKind::Vm(vm) = *kind else { return Reply::Definition(Err(format!("{name} is no VM"))) };
             Reply::Definition(definitions.read(&name, &vm).await.map_err(|error| error.to_string()))
         }
     }

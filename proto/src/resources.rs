@@ -1,0 +1,175 @@
+//! The protocol between the daemon and the resource agent: one JSON object a line, on a Unix socket.
+//! `agents/RESOURCES.md` says what the messages mean.
+//!
+//! The agent outlives the daemon. So it does not report events, which could be missed, but the whole [`Condition`] of a service
+//! whenever that changes, and before each answer about the service.
+
+use crate::check::Finding;
+use crate::tree::Tree;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The version of this protocol.
+pub const VERSION: u32 = 1;
+/// The agent's folder. It ends with the boot.
+pub const FOLDER: &str = "/run/belay-resources";
+/// The socket in that folder.
+pub const SOCKET: &str = "agent.sock";
+/// The folder in it with a file for each service that may run on this host. The file has the name of the service.
+pub const RECORDS: &str = "services";
+
+/// A line from the daemon.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Call {
+    /// The answer repeats it.
+    pub id: u64,
+    /// The agent answers [`Answer::Late`] if it cannot begin before this reading of `CLOCK_BOOTTIME`, in milliseconds. The
+    /// daemon has checked quorum for such a call, and that check gets old.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub begin_by_ms: Option<u64>,
+    /// What to do.
+    pub what: Order,
+}
+
+/// What the agent is to do. It carries out the orders for one service one after the other. Names lack `service:`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Order {
+    /// These are all services of the configuration. Before the answer, the agent reports the condition of each, and of each other
+    /// one that it has a record of. It does not wait for orders that are under way.
+    Watch {
+        /// By name.
+        trees: BTreeMap<String, Tree>,
+    },
+    /// Start all resources, unless the service runs already. After a failure, stop them all.
+    Start {
+        /// The service.
+        name: String,
+        /// Its resources.
+        tree: Tree,
+    },
+    /// Stop all resources that the record has. Without a record there is nothing to do.
+    Stop {
+        /// The service.
+        name: String,
+    },
+    /// Check all resources now.
+    Look {
+        /// The service.
+        name: String,
+    },
+    /// Make a running service like the watched one: stop and start only the resources that differ, with their children.
+    Change {
+        /// The service.
+        name: String,
+    },
+    /// Stop and start a resource with its children.
+    Restart {
+        /// The service.
+        name: String,
+        /// The resource's id.
+        resource: String,
+    },
+    /// Stop a resource with its children, and leave them stopped.
+    LeaveStopped {
+        /// The service.
+        name: String,
+        /// The resource's id.
+        resource: String,
+    },
+    /// Start the resources that were left stopped.
+    Convalesce {
+        /// The service.
+        name: String,
+    },
+    /// Find out what this host lacks for these resources, and change nothing.
+    Check {
+        /// The resources.
+        tree: Tree,
+    },
+}
+
+/// A line from the agent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Message {
+    /// The first line.
+    Hello {
+        /// The agent's [`VERSION`].
+        version: u32,
+    },
+    /// Only a client that has sent [`Order::Watch`] gets these.
+    Condition {
+        /// The service.
+        name: String,
+        /// It replaces the last one.
+        condition: Condition,
+    },
+    /// The end of a call.
+    Answer {
+        /// The call's id.
+        id: u64,
+        /// How it ended.
+        answer: Answer,
+    },
+}
+
+/// How a call ended. Only the [`Condition`] says what is on the host afterwards.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Answer {
+    /// All steps succeeded.
+    Done,
+    /// The text names the resource, the cause and the next step.
+    Failed(String),
+    /// Nothing was done, because of [`Call::begin_by_ms`].
+    Late,
+    /// What [`Order::Check`] has found.
+    Checked(Vec<Finding>),
+}
+
+/// What a host has of a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Condition {
+    /// What the agent has started.
+    pub presence: Presence,
+    /// Set if the host has something that the watched service [claims](crate::tree::Claim), and that the agent did not start for
+    /// it: `/dev/sdb1 is mounted on /mnt`. The agent never removes that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmanaged: Option<String>,
+}
+
+/// What the agent has started of a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Presence {
+    /// Nothing: it has no record. It removes a record only after it has looked at each resource itself.
+    #[default]
+    Absent,
+    /// An order that starts or stops resources is under way.
+    Busy,
+    /// Its start succeeded.
+    Running(Running),
+    /// A start, a stop or a change failed or was interrupted, and resources may be left. The text says which, and why.
+    Remains(String),
+}
+
+/// A service that was started.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Running {
+    /// The resources that fail now, in the order of their starts.
+    pub failed: Vec<Failure>,
+    /// The ids of the resources that were left stopped.
+    pub stopped: BTreeSet<String>,
+    /// Whether it runs with another tree than the watched one.
+    pub outdated: bool,
+}
+
+/// A resource that fails.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    /// Its id.
+    pub resource: String,
+    /// What the check has found.
+    pub reason: String,
+}

@@ -1,0 +1,234 @@
+//! The resources of a `<service>`: addresses, file systems and programs that run together on one host.
+//!
+//! The reader of `cluster.conf` resolves references, defaults and order, so the resource agent gets a plain list. The agent also
+//! keeps that list while the service may run, and a later version must read it: each new field needs a default.
+
+use crate::time::Span;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+
+/// All resources of a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tree {
+    /// In the order in which they start. A parent comes before its children.
+    pub resources: Vec<Resource>,
+    /// Their positions in the order in which they stop. That is not always the reverse.
+    pub stop_order: Vec<usize>,
+    /// What is wrong with it in `cluster.conf`. It does not start then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flaw: Option<String>,
+}
+
+/// One resource.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resource {
+    /// Its element and its name, as in `ip:10.0.0.5` or `fs:data`. No other one in the tree has it.
+    pub id: String,
+    /// The position of the resource that contains it; none directly below the service.
+    pub parent: Option<usize>,
+    /// What it is. A change of this restarts the resource and its children, and a change of any other field does not.
+    pub kind: ResourceKind,
+    /// The time limit of its start.
+    pub start_timeout: Span,
+    /// The time limit of its stop.
+    pub stop_timeout: Span,
+    /// Its regular checks. Of those that are due, the deepest runs.
+    pub checks: Vec<Check>,
+    /// `__max_failures`: checks count as failed only when so many have failed.
+    pub tolerance: Option<Limit>,
+    /// `__independent_subtree`.
+    pub subtree: Subtree,
+    /// `__max_restarts`: how often an independent subtree is restarted.
+    pub restarts: Option<Limit>,
+    /// `self_fence`: after a failed stop of the service, its host is fenced even if VMs cannot leave.
+    pub self_fence: bool,
+}
+
+/// A regular check of a resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Check {
+    /// `OCF_CHECK_LEVEL`. For a file system, 10 reads and 20 writes.
+    pub depth: u32,
+    /// The time between two checks.
+    pub interval: Span,
+    /// A check that takes longer has failed.
+    pub timeout: Span,
+}
+
+/// So many within a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limit {
+    /// How many, at least 1.
+    pub count: u32,
+    /// The time after which one does not count any more.
+    pub within: Span,
+}
+
+/// What recovers when a resource or one of its children fails.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Subtree {
+    /// Its parent, or the whole service.
+    #[default]
+    WithParent,
+    /// It restarts with its children. After too many restarts, its parent recovers.
+    Independent,
+    /// The same, but it stays stopped after too many restarts, and without a limit at once.
+    NonCritical,
+}
+
+/// The kinds of resources.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ResourceKind {
+    /// An IP address.
+    Address(Address),
+    /// A file system, or a folder that is mounted elsewhere.
+    Mount(Mount),
+    /// An init script. One in `/etc/init.d` runs as the systemd unit of its name, if there is one.
+    Script {
+        /// Its path.
+        file: String,
+    },
+    /// systemd units, which start in this order.
+    Units {
+        /// Their full names.
+        names: Vec<String>,
+    },
+    /// What an OCF agent runs.
+    Ocf(Ocf),
+    /// The primary role of a DRBD resource.
+    Drbd {
+        /// Its name in DRBD.
+        resource: String,
+    },
+    /// It only contains others, and nothing runs for it.
+    Group,
+}
+
+/// An IP address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Address {
+    /// The address.
+    pub address: IpAddr,
+    /// The length of its prefix; by default that of the interface's network.
+    pub prefix: Option<u8>,
+    /// Its interface; by default the one whose network contains it.
+    pub interface: Option<String>,
+    /// Whether it fails when the interface loses its link.
+    pub monitor_link: bool,
+}
+
+/// A mounted file system.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mount {
+    /// A device, `UUID=…`, `LABEL=…`, `host:/export`, or the folder of a bind mount.
+    pub source: String,
+    /// An absolute path without a final slash.
+    pub mountpoint: String,
+    /// Its type; by default `mount` finds it out.
+    pub fstype: Option<String>,
+    /// The options for `mount`. They may contain a password.
+    pub options: Option<String>,
+    /// Whether several hosts may mount it at the same time.
+    pub shared: bool,
+    /// Whether it stays mounted when the service stops. Only a shared one does.
+    pub stays: bool,
+    /// Whether a stop ends the processes that use it. It never ends a VM.
+    pub force_unmount: bool,
+    /// Whether to check it before each mount.
+    pub force_fsck: bool,
+}
+
+/// An OCF agent and its parameters.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ocf {
+    /// The agent's folder in `/usr/lib/ocf/resource.d`.
+    pub provider: String,
+    /// The agent's file.
+    pub agent: String,
+    /// They may contain passwords: never print them.
+    pub parameters: BTreeMap<String, String>,
+}
+
+/// What no two hosts may have at the same time.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Claim {
+    /// This address.
+    Address(IpAddr),
+    /// A mount of this device, as [`Mount::source`] names it.
+    Device(String),
+}
+
+impl Tree {
+    /// The position of a resource.
+    #[must_use]
+    pub fn position(&self, id: &str) -> Option<usize> {
+        self.resources.iter().position(|resource| resource.id == id)
+    }
+
+    /// A resource, and then those that contain it.
+    pub fn path_up(&self, position: usize) -> impl Iterator<Item = &Resource> {
+        let parent = |at: &usize| self.resources.get(*at)?.parent.filter(|parent| parent < at);
+        std::iter::successors(Some(position), parent).filter_map(|at| self.resources.get(at))
+    }
+
+    /// All that its resources claim.
+    pub fn claims(&self) -> impl Iterator<Item = Claim> {
+        self.resources.iter().filter_map(|resource| resource.kind.claim())
+    }
+}
+
+impl ResourceKind {
+    /// What it must have alone.
+    #[must_use]
+    pub fn claim(&self) -> Option<Claim> {
+        match self {
+            Self::Address(address) => Some(Claim::Address(address.address)),
+            Self::Mount(mount) => (!mount.shared).then(|| Claim::Device(mount.source.clone())),
+            Self::Ocf(ocf) => ocf.claim(),
+            Self::Script { .. } | Self::Units { .. } | Self::Drbd { .. } | Self::Group => None,
+        }
+    }
+}
+
+impl Ocf {
+    fn claim(&self) -> Option<Claim> {
+        let parameter = |name: &str| self.parameters.get(name);
+        let address = |name: &str| parameter(name)?.split('/').next()?.parse().ok().map(Claim::Address);
+        match self.agent.as_str() {
+            "IPaddr" | "IPaddr2" => address("ip"),
+            "IPv6addr" => address("ipv6addr"),
+            "Filesystem" => {
+                let is_local = ["ext2", "ext3", "ext4", "xfs", "btrfs"].contains(&parameter("fstype")?.as_str());
+                parameter("device").filter(|_| is_local).cloned().map(Claim::Device)
+            }
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Claim {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Address(address) => write!(f, "the address {address}"),
+            Self::Device(device) => write!(f, "the device {device}"),
+        }
+    }
+}
+
+impl fmt::Debug for Mount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { source, mountpoint, .. } = self;
+        f.debug_struct("Mount").field("source", source).field("mountpoint", mountpoint).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Ocf {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { provider, agent, .. } = self;
+        f.debug_struct("Ocf").field("provider", provider).field("agent", agent).finish_non_exhaustive()
+    }
+}
