@@ -1,6 +1,7 @@
-//! What is wrong with a host, and what keeps a VM from it. `belay vm check` and `belay doctor` show it before the VM
-//! has to start there.
+//! What is wrong with a host, and what keeps a VM or a service from it. `belay vm check`, `belay service check` and
+//! `belay doctor` show it before one of these has to start there.
 
+use crate::ServiceName;
 use serde::{Deserialize, Serialize};
 
 /// The longest sentence of a finding, in characters. Each member keeps all findings in its copy of the state.
@@ -9,7 +10,7 @@ const TEXT_MAX: usize = 400;
 /// The place of the VM's name in [`Finding::fix`]. So one finding can stand for many VMs.
 pub const NAME: &str = "{name}";
 
-/// One problem of a VM on a host, or of the host itself.
+/// One problem of a VM or a service on a host, or of the host itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Finding {
     /// The kind of problem.
@@ -68,17 +69,19 @@ pub enum FindingKind {
     PowerButton,
     /// The host could not check the VM. It may be able to run it.
     NotChecked,
+    /// What a resource of a service needs: a program, an agent, a unit, a device or a network.
+    Resource,
     /// A kind that older builds do not know.
     #[cfg(feature = "next-protocol")]
     Next,
 }
 
 impl FindingKind {
-    /// Whether the VM cannot start on the host.
+    /// Whether the VM or the service cannot start on the host.
     #[must_use]
     pub fn prevents_start(self) -> bool {
-        use FindingKind::{Cpu, Definition, Device, Firmware, Machine, Network, Secret, Storage};
-        matches!(self, Definition | Storage | Network | Cpu | Machine | Firmware | Device | Secret)
+        use FindingKind::{Cpu, Definition, Device, Firmware, Machine, Network, Resource, Secret, Storage};
+        matches!(self, Definition | Storage | Network | Cpu | Machine | Firmware | Device | Secret | Resource)
     }
 }
 
@@ -107,13 +110,41 @@ impl Finding {
     }
 }
 
-/// One finding, and the VMs that it concerns.
+/// One finding, and the VMs and services that it concerns. Without any, it concerns the host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Found {
     /// The finding.
     pub finding: Finding,
-    /// The names of the VMs, ascending. None if it concerns the host.
+    /// The names of the VMs, ascending.
     pub vms: Vec<String>,
+    /// The names of the services without `service:`, ascending.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<String>,
+}
+
+impl Found {
+    /// A finding about these VMs, or without any about the host.
+    #[must_use]
+    pub fn new(finding: Finding, vms: Vec<String>) -> Self {
+        Self { finding, vms, services: Vec::new() }
+    }
+
+    /// Whether it concerns the host itself.
+    #[must_use]
+    pub fn is_of_host(&self) -> bool {
+        self.vms.is_empty() && self.services.is_empty()
+    }
+
+    /// Whether it names this VM or service.
+    #[must_use]
+    pub fn names(&self, name: &ServiceName) -> bool {
+        let names = match name.kind() {
+            ServiceName::VM => &self.vms,
+            ServiceName::TREE => &self.services,
+            _ => return false,
+        };
+        names.binary_search_by(|own| own.as_str().cmp(name.name())).is_ok()
+    }
 }
 
 crate::since! {
@@ -121,7 +152,8 @@ crate::since! {
     enum FindingKind {
         FIRST: Conflict, Definition, Storage, Network, Cpu, Machine, Firmware, Device, Secret, OtherManager,
             LockManager, Name, Clock, Link, QuorumDevice, Migration, Watchdog, Updates, PowerButton, NotChecked;
+        SERVICES: Resource;
         NEXT: #[cfg(feature = "next-protocol")] Next;
     }
-    struct Found { FIRST: finding, vms; }
+    struct Found { FIRST: finding, vms; SERVICES: services; }
 }

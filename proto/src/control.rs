@@ -409,16 +409,19 @@ pub struct ChecksReply {
 pub struct CheckReport {
     /// The finding.
     pub finding: Finding,
-    /// The names of the VMs, ascending; none if it concerns the hosts.
+    /// The names of the VMs, ascending. A finding without VMs and services concerns the hosts.
     pub vms: Vec<String>,
+    /// The names of the services without `service:`, ascending. A report has either VMs or services.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<String>,
     /// The hosts, ascending.
     pub hosts: Vec<NodeId>,
 }
 
-/// A VM that has no other host.
+/// A VM or a service that has no other host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unprotected {
-    /// The VM.
+    /// Its name.
     pub service: ServiceName,
     /// The only host that can run it; none if no host can.
     pub only: Option<NodeId>,

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 fn world(findings: Vec<(Finding, &[u32])>) -> TestCluster {
     let report = |(finding, hosts): (Finding, &[u32])| CheckReport {
+        services: Vec::new(),
         finding,
         vms: Vec::new(),
         hosts: hosts.iter().copied().map(NodeId).collect(),

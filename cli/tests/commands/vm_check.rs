@@ -8,7 +8,7 @@ use belay_proto::{NodeId, ServiceState};
 
 fn report(finding: Finding, vms: &[&str], hosts: &[u32]) -> CheckReport {
     let vms = vms.iter().map(|vm| (*vm).to_owned()).collect();
-    CheckReport { finding, vms, hosts: hosts.iter().copied().map(NodeId).collect() }
+    CheckReport { finding, vms, services: Vec::new(), hosts: hosts.iter().copied().map(NodeId).collect() }
 }
 
 fn script(checks: ChecksReply) -> Script {

@@ -100,7 +100,7 @@ impl HostChecks {
     ) -> Answer {
         let host = Arc::new(Host { others, watchdog, agent: self.agent.clone(), ..Host::default() });
         let (own, answer) = tokio::join!(self.findings(host, within), call);
-        let of_host = |finding| Found { finding, vms: Vec::new() };
+        let of_host = |finding| Found::new(finding, Vec::new());
         let mut found = match answer {
             Ok(Answer::HostChecked(found)) => found,
             // The agent of the last release answers so.

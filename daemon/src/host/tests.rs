@@ -20,7 +20,7 @@ async fn texts(checks: &HostChecks, of_agent: Result<Answer, Fault>, within: Dur
 #[tokio::test]
 async fn no_finding_appears_twice_with_an_older_agent() {
     let old = [Finding::new(FindingKind::Clock, "in other words"), Finding::new(FindingKind::Migration, "refused")];
-    let with_vms = old.clone().map(|finding| Found { finding, vms: Vec::new() });
+    let with_vms = old.clone().map(|finding| Found::new(finding, Vec::new()));
     for answer in [Answer::Checked(old.into()), Answer::HostChecked(with_vms.into())] {
         assert_eq!(texts(&with(&[CLOCK]), Ok(answer), LONG).await, ["refused", "late"]);
     }

@@ -118,7 +118,8 @@ fn replies_match_the_declared_types() {
     replies("Domain", &DomainDefinition::default()).unwrap();
     replies("Validate", &Objections { refused: Some("no".into()), notes: vec!["a typo".into()] }).unwrap();
     let finding = Finding::new(FindingKind::OtherManager, "it is defined twice").fixed_by("virsh undefine {name}");
-    let findings = vec![CheckReport { finding, vms: vec!["web1".into()], hosts: vec![NodeId(1)] }];
+    let findings =
+        vec![CheckReport { finding, vms: vec!["web1".into()], services: vec!["web".into()], hosts: vec![NodeId(1)] }];
     let unprotected = vec![Unprotected { service: "vm:web1".parse().unwrap(), only: None, reason: "no bridge".into() }];
     let renewal = Renewal { hosts: [(NodeId(2), progress())].into(), ..Renewal::default() };
     replies("Renewal", &RenewalReply { renewal, runs: false, trouble: Some("a full disk".into()) }).unwrap();

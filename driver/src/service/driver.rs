@@ -354,7 +354,7 @@ impl ServiceDriver {
             ensure_agent(&mut self.agents, &uri, &mut self.out);
             let id = self.calls.begin(CallOwner::Check { round, step });
             let within = match question {
-                Question::Agent(_) => self.settings.check_within,
+                Question::Agent(_) | Question::Resources(_) => self.settings.check_within,
                 Question::Definition { .. } => self.settings.definition_within + self.settings.slack,
             };
             self.out.push(ServiceAction::Call(Call { id, uri, question, within, needs_quorum: false, work: None }));

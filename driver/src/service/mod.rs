@@ -31,6 +31,7 @@ use belay_engine::work::Assignments;
 use belay_proto::ServiceName;
 use belay_proto::agent::{AgentEvent, Answer, CallKind, Domain, Fault, FaultKind};
 use belay_proto::entry::What;
+use belay_proto::tree::Tree;
 use std::time::Duration;
 
 /// An input of the driver.
@@ -108,6 +109,8 @@ pub enum Question {
         /// Where its definition is.
         kind: Box<ServiceKind>,
     },
+    /// What this host lacks for the resources of a service. The resource agent knows it, and the reply is [`Answer::Checked`].
+    Resources(Tree),
 }
 
 /// The result of a call.

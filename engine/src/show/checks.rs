@@ -1,4 +1,4 @@
-//! What the checks of all hosts have found, for `belay vm check` and as alarms.
+//! What the checks of all hosts have found, for `belay vm check`, `belay service check`, and as alarms.
 
 use crate::overview::Overview;
 use crate::state::State;
@@ -40,26 +40,41 @@ impl State {
     }
 }
 
-/// Each finding once for all VMs that it concerns on the same hosts.
+/// Each finding once for all VMs that it concerns on the same hosts, and once for all such services.
 fn all_findings(overview: Overview<'_>) -> Vec<CheckReport> {
-    let mut hosts: BTreeMap<(&Finding, Option<&String>), Vec<NodeId>> = BTreeMap::new();
-    for (id, record) in overview.membership.iter() {
-        for Found { finding, vms } in &record.check.found {
-            let concerned = vms.iter().map(Some).chain(vms.is_empty().then_some(None));
-            concerned.for_each(|vm| hosts.entry((finding, vm)).or_default().push(id));
-        }
-    }
-    let mut vms: BTreeMap<(&Finding, Vec<NodeId>), Vec<String>> = BTreeMap::new();
-    for ((finding, vm), hosts) in hosts {
-        vms.entry((finding, hosts)).or_default().extend(vm.cloned());
-    }
-    let report = |((finding, hosts), vms): ((&Finding, _), _)| CheckReport { finding: finding.clone(), vms, hosts };
-    vms.into_iter().map(report).collect()
+    let of_vms = by_hosts(overview, |found| found.vms.iter().map(Some).chain(found.is_of_host().then_some(None)));
+    let of_services = by_hosts(overview, |found| found.services.iter().map(Some));
+    let report =
+        |(finding, hosts): (&Finding, _), vms, services| CheckReport { finding: finding.clone(), vms, services, hosts };
+    let of_vms = of_vms.into_iter().map(|(key, vms)| report(key, vms, Vec::new()));
+    of_vms.chain(of_services.into_iter().map(|(key, services)| report(key, Vec::new(), services))).collect()
 }
 
-/// Whether a VM has less than two hosts, and why. `silent` are the hosts that could not check it, with the reason.
+/// The names that `concerned` takes from the findings, by finding and hosts. `None` stands for the host itself.
+fn by_hosts<'a, Names: Iterator<Item = Option<&'a String>>>(
+    overview: Overview<'a>,
+    concerned: impl Fn(&'a Found) -> Names,
+) -> BTreeMap<(&'a Finding, Vec<NodeId>), Vec<String>> {
+    let mut hosts: BTreeMap<(&Finding, Option<&String>), Vec<NodeId>> = BTreeMap::new();
+    for (id, record) in overview.membership.iter() {
+        for found in &record.check.found {
+            concerned(found).for_each(|name| hosts.entry((&found.finding, name)).or_default().push(id));
+        }
+    }
+    let mut names: BTreeMap<(&Finding, Vec<NodeId>), Vec<String>> = BTreeMap::new();
+    for ((finding, name), hosts) in hosts {
+        names.entry((finding, hosts)).or_default().extend(name.cloned());
+    }
+    names
+}
+
+/// Whether a VM or a service has less than two hosts, and why. `silent` are the hosts that could not check it, with the reason.
 fn unprotected(overview: Overview<'_>, name: &ServiceName, silent: &BTreeMap<NodeId, &str>) -> Option<Unprotected> {
     let (policy, config) = (overview.context.policy(name)?, overview.context.cluster()?);
+    if let Some(flaw) = config.services.get(name).and_then(|service| service.kind.tree()?.flaw.as_ref()) {
+        let reason = format!("it has a mistake in cluster.conf: {flaw}");
+        return Some(Unprotected { service: name.clone(), only: None, reason });
+    }
     let (unfit, allowed) = (overview.unfit_hosts(name), allowed_hosts(overview, policy));
     let mut usable = allowed.iter().filter(|id| !unfit.contains(id) && !silent.contains_key(id));
     let only = usable.next().copied();
@@ -116,13 +131,27 @@ pub(super) fn alarms(overview: Overview<'_>) -> Vec<Alarm> {
         let text = format!("{count} VMs can run on one host only, or on none; see why with: belay vm check");
         alarms.push(AlarmKind::ManyVmsUnprotected.alarm(text).of(unprotected.iter().map(|vm| &vm.service)));
     } else {
-        alarms.extend(unprotected.into_iter().map(|Unprotected { service, only, reason }| {
-            let only = only.map(|only| overview.context.node_name(only));
-            let place = only.as_ref().map_or("no host".to_owned(), |only| format!("{only} only"));
-            AlarmKind::VmUnprotected.alarm(format!("{service} can run on {place} ({reason})")).on(only).of([&service])
-        }));
+        alarms.extend(unprotected.into_iter().map(|vm| unprotected_alarm(overview, AlarmKind::VmUnprotected, vm)));
     }
+    alarms.extend(service_alarms(overview));
     alarms
+}
+
+/// Services that have less than two hosts because hosts lack something.
+fn service_alarms(overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
+    let found = overview.membership.iter().flat_map(|(_, record)| &record.check.found);
+    let lacking = found.filter(|found| found.finding.kind.prevents_start()).flat_map(|found| &found.services);
+    let lacking: BTreeSet<ServiceName> =
+        lacking.filter_map(|name| ServiceName::of_kind(ServiceName::TREE, name).ok()).collect();
+    let services = lacking.into_iter().filter_map(move |name| unprotected(overview, &name, &BTreeMap::new()));
+    services.map(move |service| unprotected_alarm(overview, AlarmKind::ServiceUnprotected, service))
+}
+
+fn unprotected_alarm(overview: Overview<'_>, kind: AlarmKind, unprotected: Unprotected) -> Alarm {
+    let Unprotected { service, only, reason } = unprotected;
+    let only = only.map(|only| overview.context.node_name(only));
+    let place = only.as_ref().map_or("no host".to_owned(), |only| format!("{only} only"));
+    kind.alarm(format!("{service} can run on {place} ({reason})")).on(only).of([&service])
 }
 
 /// Hosts with a problem that is not visible before another host fails.
@@ -145,7 +174,7 @@ fn migration_alarm(overview: Overview<'_>) -> Option<Alarm> {
     let broken = |record: &NodeRecord| record.check.found.iter().any(|f| f.finding.kind == FindingKind::Migration);
     let hosts = overview.membership.iter().filter(|(_, record)| record.in_view() && broken(record));
     let hosts: Vec<String> = hosts.map(|(id, _)| overview.context.node_name(id)).collect();
-    let alarms = !hosts.is_empty() && overview.services.iter().next().is_some();
+    let alarms = !hosts.is_empty() && overview.services.iter().any(|(name, _)| name.kind() == ServiceName::VM);
     alarms.then(|| {
         let text =
             format!("VMs cannot migrate from {} to some other host; see why with: belay doctor", hosts.join(", "));

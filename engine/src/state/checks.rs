@@ -1,4 +1,4 @@
-//! What is wrong with the hosts, and whether VMs can run on each, as the hosts found out (`belay doctor`, `belay vm check`).
+//! What is wrong with the hosts, and whether VMs and services can run on each, as the hosts found out (`belay doctor`, `belay vm check`).
 //!
 //! A round of checks begins with each change of the configuration or of a definition, every night, and on request, and again soon while a host
 //! lacks something. Each member then checks the VMs that it may run, and reports once. A host that joins does so too.
@@ -59,10 +59,10 @@ impl Checks {
         self.begun
     }
 
-    /// Whether a host has found in the present round that nothing keeps a VM from it.
+    /// Whether a host has found in the present round that nothing keeps a VM or a service from it.
     pub(crate) fn has_passed(&self, record: &NodeRecord, name: &ServiceName) -> bool {
         let HostCheck { round, by, found } = &record.check;
-        let about = |found: &Found| found.vms.is_empty() || found.vms.iter().any(|vm| vm == name.name());
+        let about = |found: &Found| found.is_of_host() || found.names(name);
         let unclear = |found: &Found| found.finding.kind == FindingKind::NotChecked && about(found);
         *round == self.round
             && *by == record.incarnation
@@ -93,11 +93,10 @@ impl HostCheck {
         *self == Self::default()
     }
 
-    /// What keeps a VM from the host.
+    /// What keeps a VM or a service from the host.
     fn lacks(&self, name: &ServiceName) -> Option<&Finding> {
-        let about = |found: &&Found| found.vms.binary_search_by(|vm| vm.as_str().cmp(name.name())).is_ok();
         let mut found = self.found.iter().filter(|found| found.finding.kind.prevents_start());
-        found.find(about).filter(|_| name.kind() == ServiceName::VM).map(|found| &found.finding)
+        found.find(|found| found.names(name)).map(|found| &found.finding)
     }
 }
 
@@ -107,7 +106,10 @@ impl State {
         // A report may arrive again, after a later one.
         let Some(record) = self.membership.get(from).filter(|record| record.check.round <= round) else { return };
         let mut found = found.cloned().unwrap_or_else(|| record.check.found.clone());
-        found.iter_mut().for_each(|found| found.vms.sort());
+        for found in &mut found {
+            found.vms.sort();
+            found.services.sort();
+        }
         self.membership.note_check(from, HostCheck { round, by: record.incarnation, found });
     }
 }

@@ -11,7 +11,7 @@ fn missing_bridge() -> Finding {
 }
 
 fn found(finding: Finding, vms: &[&str]) -> Found {
-    Found { finding, vms: vms.iter().map(|vm| (*vm).to_owned()).collect() }
+    Found::new(finding, vms.iter().map(|vm| (*vm).to_owned()).collect())
 }
 
 impl Cluster {

@@ -461,7 +461,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         let kinds = [FindingKind::Network, FindingKind::Conflict, FindingKind::OtherManager];
         let found = (0..self.dice.below(4)).map(|_| {
             let finding = Finding::new(kinds[self.dice.below(kinds.len())], self.text());
-            Found { finding, vms: (0..self.dice.below(4)).map(|_| self.domain()).collect() }
+            Found::new(finding, (0..self.dice.below(4)).map(|_| self.domain()).collect())
         });
         let found = found.collect();
         let round = [1, 2, 3, 0, u64::MAX][self.dice.below(5)];

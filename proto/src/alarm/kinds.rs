@@ -99,6 +99,8 @@ Vm {
         "The other hosts lack something that it needs. The alarm says what."
     ManyVmsUnprotected "many-vms-unprotected" "Many VMs can run on one host only, or on none" ["belay vm check"]
         "This alarm replaces `vm-unprotected` for more than three VMs. `belay vm check` says what the other hosts lack."
+    ServiceUnprotected "service-unprotected" "A service can run on one host only, or on none" ["belay service check"]
+        "The other hosts lack a program, an agent, a device or a network that one of its resources needs. The alarm says what."
     MigrationBroken "migration-broken" "VMs cannot migrate from a host" ["belay doctor"]
         "`belay doctor` names the hosts and what keeps VMs from migrating: names, certificates, or a firewall."
     VmBreaksRule "vm-breaks-rule" "A VM breaks a placement rule and stays" ["belay why SERVICE"]

@@ -146,7 +146,7 @@ fn a_host_does_not_send_what_belongs_to_a_protocol_that_is_not_in_force() {
     assert!(!node.step(now, Event::Report(What::Greeting)).iter().any(is_greeting));
 
     let checked = |kinds: &[FindingKind]| {
-        let found = kinds.iter().map(|kind| Found { finding: Finding::new(*kind, "it is wrong"), vms: Vec::new() });
+        let found = kinds.iter().map(|kind| Found::new(Finding::new(*kind, "it is wrong"), Vec::new()));
         What::Checked { round: 1, found: Some(found.collect()) }
     };
     let sent = node.step(now, Event::Report(checked(&[FindingKind::Next, FindingKind::Clock])));

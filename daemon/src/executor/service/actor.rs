@@ -185,6 +185,10 @@ async fn ask(
                 answer.unwrap_or_else(|error| Err(Fault { kind: FaultKind::Failed, message: error.to_string() })),
             )
         }
+        Question::Resources(_) => {
+            let message = "this belayd cannot ask the resource agent".to_owned();
+            Reply::Answer(Err(Fault { kind: FaultKind::Unreachable, message }))
+        }
         Question::Definition { name, kind } => {
             let ServiceKind::Vm(vm) = *kind else { return Reply::Definition(Err(format!("{name} is no VM"))) };
             Reply::Definition(definitions.read(&name, &vm).await.map_err(|error| error.to_string()))

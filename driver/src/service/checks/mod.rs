@@ -1,5 +1,5 @@
 //! Checks which VMs can run on this host (`belay vm check`): reads each definition, compares it with the others, and asks
-//! the libvirt agent what it lacks here.
+//! the libvirt agent what it lacks here. For each service it asks the resource agent (`belay service check`).
 //!
 //! Nothing waits for a check, so there are only a few at the same time, and none begins while this host starts VMs.
 
@@ -43,7 +43,14 @@ struct Round {
     waiting: VecDeque<Step>,
     open: usize,
     claims: Claims,
-    found: BTreeMap<Finding, BTreeSet<String>>,
+    found: BTreeMap<Finding, Concerned>,
+}
+
+/// The names of what a finding concerns.
+#[derive(Debug, Default)]
+struct Concerned {
+    vms: BTreeSet<String>,
+    services: BTreeSet<String>,
 }
 
 /// A call of a round.
@@ -55,6 +62,8 @@ pub(super) enum Step {
     Read(ServiceName),
     /// Ask whether this VM could start with this definition.
     Ask(ServiceName, String),
+    /// Ask whether the resources of this service could start.
+    Resources(ServiceName),
 }
 
 impl Checks {
@@ -94,9 +103,13 @@ impl Checks {
         let Round { order, claims, mut found, .. } = self.round.take()?;
         self.reported = number;
         for (finding, vms) in claims.conflicts() {
-            found.entry(finding).or_default().extend(vms);
+            found.entry(finding).or_default().vms.extend(vms);
         }
-        let found = found.into_iter().map(|(finding, vms)| Found { finding, vms: vms.into_iter().collect() });
+        let found = found.into_iter().map(|(finding, Concerned { vms, services })| Found {
+            finding,
+            vms: vms.into_iter().collect(),
+            services: services.into_iter().collect(),
+        });
         let found = shortened(found);
         Some(What::Checked { round: number, found: (found != order.reported).then_some(found) })
     }
@@ -105,8 +118,11 @@ impl Checks {
 impl Round {
     fn new(now: Moment, order: Arc<CheckOrder>) -> Self {
         let vms = order.config.services.keys().filter(|name| name.kind() == ServiceName::VM);
+        // A service with a flaw starts nowhere, and its list of resources is not complete.
+        let trees = order.config.trees().filter(|(name, tree)| tree.flaw.is_none() && is_allowed(&order, name));
+        let trees = trees.map(|(name, _)| Step::Resources(name.clone()));
         // The last step needs a call in any case, and its answer ends the round.
-        let waiting = vms.cloned().map(Step::Read).chain([Step::Host]).collect();
+        let waiting = trees.chain(vms.cloned().map(Step::Read)).chain([Step::Host]).collect();
         let ends_at = now + ROUND_WITHIN;
         Self { order, ends_at, waiting, open: 0, claims: Claims::default(), found: BTreeMap::new() }
     }
@@ -142,6 +158,10 @@ impl Round {
                 let what = CallKind::Check { name: name.name().to_owned(), xml: xml.clone(), kept_by_libvirt, disks };
                 (uri(name).clone(), Question::Agent(what))
             }
+            Step::Resources(name) => {
+                let tree = service(name).and_then(|service| service.kind.tree()).cloned().unwrap_or_default();
+                (settings.hypervisor.clone(), Question::Resources(tree))
+            }
         }
     }
 
@@ -149,17 +169,11 @@ impl Round {
         ServiceName::vm(domain).ok().filter(|name| self.order.config.services.contains_key(name))
     }
 
-    /// Whether the failover domain of a VM allows this host.
-    fn is_allowed(&self, name: &ServiceName) -> bool {
-        let config = &self.order.config;
-        config.policy(name).is_some_and(|policy| permits(config, policy, self.order.node))
-    }
-
     fn note(&mut self, step: Step, reply: Reply) {
         let not_checked = |fault: Fault| Finding::new(FindingKind::NotChecked, fault.message);
         match (step, reply) {
             (Step::Read(name), Reply::Definition(Ok(xml))) => {
-                let allowed = self.is_allowed(&name);
+                let allowed = is_allowed(&self.order, &name);
                 if let Ok(definition) = VmDefinition::read_of(name.name(), &xml) {
                     self.claims.add(name.name(), &definition, allowed);
                 }
@@ -168,11 +182,11 @@ impl Round {
                     self.waiting.push_front(Step::Ask(name, xml));
                 }
             }
-            (Step::Read(name), Reply::Definition(Err(reason))) if self.is_allowed(&name) => {
+            (Step::Read(name), Reply::Definition(Err(reason))) if is_allowed(&self.order, &name) => {
                 self.add(Some(&name), Finding::new(FindingKind::Definition, reason));
             }
             (Step::Read(_), _) | (_, Reply::Definition(_)) => {}
-            (Step::Ask(name, _), reply) => match reply.answer() {
+            (Step::Ask(name, _) | Step::Resources(name), reply) => match reply.answer() {
                 Ok(Answer::Checked(found)) => found.into_iter().for_each(|finding| self.add(Some(&name), finding)),
                 Ok(_) => {}
                 Err(fault) => self.add(Some(&name), not_checked(fault)),
@@ -185,7 +199,7 @@ impl Round {
         }
     }
 
-    fn add_of_host(&mut self, Found { finding, vms }: Found) {
+    fn add_of_host(&mut self, Found { finding, vms, .. }: Found) {
         // Other domains run here too.
         let own: Vec<ServiceName> = vms.iter().filter_map(|vm| self.managed(vm)).collect();
         own.iter().for_each(|name| self.add(Some(name), finding.clone()));
@@ -195,8 +209,15 @@ impl Round {
     }
 
     fn add(&mut self, name: Option<&ServiceName>, finding: Finding) {
-        self.found.entry(finding).or_default().extend(name.map(|name| name.name().to_owned()));
+        let Concerned { vms, services } = self.found.entry(finding).or_default();
+        let names = if name.is_some_and(|name| name.kind() == ServiceName::TREE) { services } else { vms };
+        names.extend(name.map(|name| name.name().to_owned()));
     }
+}
+
+/// Whether the failover domain of a VM or a service allows this host.
+fn is_allowed(order: &CheckOrder, name: &ServiceName) -> bool {
+    order.config.policy(name).is_some_and(|policy| permits(&order.config, policy, order.node))
 }
 
 /// As many findings as one message can carry. The others appear when these are solved.
@@ -204,11 +225,11 @@ fn shortened(found: impl Iterator<Item = Found>) -> Vec<Found> {
     let (mut bytes, mut kept) = (0, Vec::new());
     for found in found {
         let Finding { text, fix, .. } = &found.finding;
-        let vms: usize = found.vms.iter().map(|vm| vm.len() + 3).sum();
-        bytes += 100 + text.len() + fix.as_ref().map_or(0, String::len) + vms;
+        let names: usize = found.vms.iter().chain(&found.services).map(|name| name.len() + 3).sum();
+        bytes += 100 + text.len() + fix.as_ref().map_or(0, String::len) + names;
         if bytes > REPORT_MAX {
             let text = "there are more findings than can be shown: solve the others first, and check again";
-            kept.push(Found { finding: Finding::new(FindingKind::NotChecked, text), vms: Vec::new() });
+            kept.push(Found::new(Finding::new(FindingKind::NotChecked, text), Vec::new()));
             break;
         }
         kept.push(found);

@@ -36,9 +36,8 @@ fn missing_bridge() -> Finding {
 
 /// The clock, and running domains that cannot migrate.
 fn of_host() -> Vec<Found> {
-    let found = |kind, text, vms: &[&str]| Found {
-        finding: Finding::new(kind, text),
-        vms: vms.iter().map(|vm| (*vm).to_owned()).collect(),
+    let found = |kind, text, vms: &[&str]| {
+        Found::new(Finding::new(kind, text), vms.iter().map(|vm| (*vm).to_owned()).collect())
     };
     vec![
         found(FindingKind::Clock, "it is late", &[]),
@@ -67,6 +66,7 @@ fn round(host: &mut Host, order: CheckOrder) -> (Vec<String>, Option<What>) {
             Question::Agent(CallKind::Check { name, .. }) if name == "a" => ok(Answer::Checked(vec![missing_bridge()])),
             Question::Agent(CallKind::CheckHost { .. }) => ok(Answer::HostChecked(of_host())),
             Question::Agent(_) => ok(Answer::Checked(Vec::new())),
+            Question::Resources(_) => ok(Answer::Checked(vec![Finding::new(FindingKind::Resource, "it has no nginx")])),
         };
         calls.push(words(&call));
         actions.extend(host.driver.step(host.now, ServiceEvent::Answered { call: call.id, reply }));
@@ -125,7 +125,7 @@ fn a_report_stays_short_enough_for_a_message() {
             ServiceAction::Call(Call { id, question, .. }) => {
                 let reply = match question {
                     Question::Definition { name, .. } => Reply::Definition(Err(format!("{name}{}", "x".repeat(300)))),
-                    Question::Agent(_) => ok(Answer::Checked(Vec::new())),
+                    Question::Agent(_) | Question::Resources(_) => ok(Answer::Checked(Vec::new())),
                 };
                 actions.extend(host.driver.step(host.now, ServiceEvent::Answered { call: id, reply }));
             }

@@ -130,6 +130,7 @@ fn words(call: &Call) -> String {
     let quorum = if call.needs_quorum { " with quorum" } else { "" };
     let what = match &call.question {
         Question::Definition { name, .. } => format!("define {name}"),
+        Question::Resources(tree) => format!("check {}", tree.resources[0].id),
         Question::Agent(CallKind::List) => "list".to_owned(),
         Question::Agent(CallKind::Start { name, .. }) => format!("start {name}"),
         Question::Agent(CallKind::Stop { name, grace_ms, .. }) => format!("stop {name} in {grace_ms}"),

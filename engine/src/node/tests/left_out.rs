@@ -37,7 +37,7 @@ fn alarms(host: &TestHost) -> String {
 }
 
 fn checked(kinds: &[FindingKind]) -> Entry {
-    let found = kinds.iter().map(|kind| Found { finding: Finding::new(*kind, "it is wrong"), vms: Vec::new() });
+    let found = kinds.iter().map(|kind| Found::new(Finding::new(*kind, "it is wrong"), Vec::new()));
     Entry::new(ME, Timestamp(1000), What::Checked { round: 1, found: Some(found.collect()) })
 }
 

@@ -185,6 +185,7 @@ impl Sim {
             Question::Definition { name, .. } if call.work.is_none() => {
                 Reply::Definition(Ok(format!("<domain><name>{name}</name></domain>")))
             }
+            Question::Resources(_) => done(Answer::Checked(Vec::new())),
             Question::Agent(CallKind::CheckHost { .. }) => done(Answer::HostChecked(Vec::new())),
             Question::Agent(CallKind::Check { name, .. }) => {
                 let fails = self.rules.of_vm(Operation::Check, host, name) == Some(Outcome::Fails);
@@ -220,6 +221,7 @@ impl Sim {
         let within = u64::try_from(call.within.as_millis()).unwrap_or(u64::MAX);
         let what = match call.question {
             Question::Agent(ref what) => what.clone(),
+            Question::Resources(_) => return,
             Question::Definition { .. } if self.shape.keeps_definitions => {
                 let reason = "the cluster has no definition of it".to_owned();
                 return self.reply(host, 1, &caller, Reply::Definition(Err(reason)));

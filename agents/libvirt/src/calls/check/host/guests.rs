@@ -72,7 +72,7 @@ pub(super) fn findings(cpus: &BTreeMap<GuestCpu, Vec<String>>, others: &[OtherHo
                 "it cannot migrate to {}, only restart there. Write a <cpu> into its definition that all hosts have. {reason}",
                 other.name
             );
-            Found { finding: Finding::new(FindingKind::Migration, text), vms: (*vms).clone() }
+            Found::new(Finding::new(FindingKind::Migration, text), (*vms).clone())
         };
         missing(uri, cpu).map(found)
     })

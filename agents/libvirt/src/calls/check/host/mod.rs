@@ -20,7 +20,7 @@ use std::sync::Arc;
 pub(super) fn findings(link: &Arc<Link>, others: &[OtherHost]) -> Vec<Found> {
     let here = Here::ask(link);
     let of_host =
-        |findings: Vec<Finding>| findings.into_iter().map(|finding| Found { finding, vms: Vec::new() }).collect();
+        |findings: Vec<Finding>| findings.into_iter().map(|finding| Found::new(finding, Vec::new())).collect();
     let checks: [&(dyn Fn() -> Vec<Found> + Sync); 4] = [
         &|| of_host(migration::findings(here.uuid.as_deref(), others)),
         &|| of_host(hook::findings()),
