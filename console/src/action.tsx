@@ -5,6 +5,7 @@ import { useEffect, useState } from "preact/hooks";
 import { type Cluster, useCluster } from "./cluster";
 import { type Ended, type Running, belay } from "./commands";
 import { Events } from "./failover-page";
+import { isTree, kindsIn } from "./kinds";
 import { Alert, Button, Dialog, DialogBody, DialogButtons, Input } from "./patternfly";
 import { type Simulation, simulate } from "./simulation";
 import { list, short } from "./words";
@@ -112,6 +113,7 @@ function Prediction({ cluster, request }: { cluster: Cluster; request: string })
     .map(([vm, host]) => {
       const from = before.get(vm);
       if (host === null) return `${short(vm)} stops on ${name(from)}.`;
+      if (from != null && isTree(vm)) return `${vm} stops on ${name(from)}, and starts on ${name(host)}.`;
       return from == null ? `${short(vm)} starts on ${name(host)}.` : `${short(vm)} moves from ${name(from)} to ${name(host)}.`;
     });
   const host = /^(?:maintenance|standby) (\S+)$/.exec(request)?.[1];
@@ -135,7 +137,7 @@ function Prediction({ cluster, request }: { cluster: Cluster; request: string })
         ))}
       </ul>
       {moves.length > 12 && <p>… and {moves.length - 12} more</p>}
-      {moves.length === 0 && texts.length < 2 && stay.length === 0 && <p>No VM moves.</p>}
+      {moves.length === 0 && texts.length < 2 && stay.length === 0 && <p>No {kindsIn(cluster.status!).any} moves.</p>}
     </div>
   );
 }

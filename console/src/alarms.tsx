@@ -5,10 +5,12 @@ import { type Action, whyNot } from "./action";
 import type { Cluster } from "./cluster";
 import { alarmsOf } from "./forecast";
 import type { Alarm } from "./interface";
+import { kindsIn } from "./kinds";
 import { consoleOf } from "./other-consoles";
 import { usePaged } from "./paging";
 import { Alert, Button, type Tone } from "./patternfly";
 import { untested } from "./protection";
+import { convalesce } from "./requests";
 import { clock, short, word } from "./words";
 
 interface Shown {
@@ -34,10 +36,12 @@ const request = (verb: string, title: string) => (name: string) => ({
 const COMMANDS: Record<string, (name: string) => Action> = {
   "ack-fence NAME": (name) => acknowledge(name),
   arm: () => ARM,
+  check: () => ({ title: "See why", words: ["check"], reads: true, asRoot: true }),
   "config apply": () => ({ title: "Put the edited file into force", words: ["config", "apply"], change: true }),
   "config corosync": () => ({ title: "Let Belay write corosync.conf", words: ["config", "corosync"], change: true }),
   "config diff": () => ({ title: "See the difference", words: ["config", "diff"], reads: true, asRoot: true }),
   "config revert": () => ({ title: "Take the edit back", words: ["config", "revert"], asRoot: true }),
+  "convalesce NAME": convalesce,
   "disable NAME": request("disable", "Disable"),
   doctor: () => ({ title: "See why", words: ["doctor"], reads: true, asRoot: true }),
   "enable NAME": request("enable", "Enable"),
@@ -57,6 +61,7 @@ const COMMANDS: Record<string, (name: string) => Action> = {
 /** The buttons of an alarm: its commands, and the manual's section. */
 export function actionsOf({ name, commands }: Alarm): Action[] {
   const actions = commands.flatMap(({ words: [program, ...words] }) => {
+    if (program === "clusvcadm" && words.length === 2 && words[0] === "-c") return [convalesce(words[1]!)];
     const make = COMMANDS[words.join(" ")] ?? COMMANDS[`${words.slice(0, -1).join(" ")} NAME`];
     return program === "belay" && make ? [make(words.at(-1) ?? "")] : [];
   });
@@ -87,12 +92,12 @@ export function AlarmList({ cluster, act }: { cluster: Cluster; act: (action: Ac
   const alarms: Shown[] = [];
   if (!status.quorate) {
     const missing = status.members.filter((member) => !member.online).map((member) => member.name);
-    const text = `No quorum: VMs run on, but none is started or moved. Start ${missing.join(", ") || "the other hosts"}, or repair the network between them.`;
+    const text = `No quorum: ${kindsIn(status).all} run on, but none is started or moved. Start ${missing.join(", ") || "the other hosts"}, or repair the network between them.`;
     alarms.push({ subject: "no-quorum", tone: "danger", text, actions: [] });
   }
   if (status.disarmed) {
     const { until, reason, by } = status.disarmed;
-    const text = `Until ${clock(until)}, the cluster fences no host and starts no VM elsewhere: ${reason} (${by})`;
+    const text = `Until ${clock(until)}, the cluster fences no host and starts no ${kindsIn(status).any} elsewhere: ${reason} (${by})`;
     alarms.push({ subject: "cluster-disarmed", tone: "warning", text, actions: [ARM] });
   }
   for (const alarm of alarmsOf(status)) {

@@ -6,14 +6,14 @@ import { type Cluster, useCluster } from "./cluster";
 import { ClusterPage } from "./cluster-page";
 import { ConfigurationPage } from "./configuration-page";
 import { FailoverPage } from "./failover-page";
-import { wordsOfForecast } from "./forecast";
-import { FRESH_MS, healthOf } from "./health";
+import { starting, wordsOfForecast } from "./forecast";
+import { FRESH_MS, healthOf, running } from "./health";
 import { NoDaemon } from "./no-daemon";
 import { Icon } from "./patternfly";
+import { ServicePage } from "./service-page";
 import { useSurvival } from "./simulation";
-import { VmPage } from "./vm-page";
 import { WhatIfPage } from "./what-if-page";
-import { count, span, wordOfService } from "./words";
+import { count, span } from "./words";
 
 const PAGES = [
   { path: "", title: "Cluster" },
@@ -30,6 +30,7 @@ export function App({ cluster }: { cluster: Cluster }) {
   if (!cluster.status) {
     return <main class="page">{cluster.away ? <NoDaemon cluster={cluster} /> : <p>Connecting to belayd …</p>}</main>;
   }
+  const isOfOne = page === "vm" || page === "service";
   return (
     <>
       <header class="top">
@@ -37,7 +38,7 @@ export function App({ cluster }: { cluster: Cluster }) {
         <nav class="pf-v6-c-tabs" aria-label="Pages">
           <ul class="pf-v6-c-tabs__list">
             {PAGES.map(({ path, title }) => {
-              const current = path === (page === "vm" ? "" : page);
+              const current = path === (isOfOne ? "" : page);
               return (
                 <li key={path} class={`pf-v6-c-tabs__item ${current ? "pf-m-current" : ""}`}>
                   <a class="pf-v6-c-tabs__link" href={`#/${path}`} aria-current={current ? "page" : undefined}>
@@ -57,8 +58,8 @@ export function App({ cluster }: { cluster: Cluster }) {
           <WhatIfPage cluster={cluster} survival={survival} />
         ) : page === "configuration" ? (
           <ConfigurationPage cluster={cluster} />
-        ) : page === "vm" && detail ? (
-          <VmPage key={detail} cluster={cluster} name={detail} />
+        ) : isOfOne && detail ? (
+          <ServicePage key={detail} cluster={cluster} name={detail} />
         ) : (
           <ClusterPage cluster={cluster} survival={survival} />
         )}
@@ -72,7 +73,6 @@ function Health({ cluster }: { cluster: Cluster }) {
   const { members, services, quorate, cluster: name, age_ms, forecast } = cluster.status!;
   const silent = age_ms > FRESH_MS;
   const old = Date.now() - cluster.seen + (quorate && !silent ? 0 : age_ms);
-  const running = services.filter((service) => wordOfService(service) === "started").length;
   const [tone, words] = healthOf(cluster.status!, Boolean(cluster.away));
   const me = members.find((member) => member.local)?.name;
   return (
@@ -81,10 +81,10 @@ function Health({ cluster }: { cluster: Cluster }) {
         <Icon tone={tone} /> {name}: {words}
       </h1>
       <p>
-        {members.filter((member) => member.online).length} of {count(members.length, "host")} online, {running} of{" "}
-        {count(services.length, "VM")} running. As {me} sees it, {old < FRESH_MS ? "now" : `${span(old)} ago`}.
+        {members.filter((member) => member.online).length} of {count(members.length, "host")} online, {running(services)}{" "}
+        running. As {me} sees it, {old < FRESH_MS ? "now" : `${span(old)} ago`}.
       </p>
-      {forecast && !cluster.away && <p class="forecast">VMs start: {wordsOfForecast(forecast)}</p>}
+      {forecast && !cluster.away && <p class="forecast">{starting(cluster.status!)} start: {wordsOfForecast(forecast)}</p>}
     </div>
   );
 }

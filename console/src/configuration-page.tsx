@@ -7,6 +7,7 @@ import { ask, run } from "./commands";
 import { type Domain, DomainDetails, NewDomain } from "./domains";
 import { FenceDeviceForm } from "./fence-device-form";
 import { Invitation } from "./invitation";
+import { isTree } from "./kinds";
 import { Alert, Button, Card, Cell, Row, Table } from "./patternfly";
 import { RuleForm } from "./rule-form";
 import { TextEditor } from "./text-editor";
@@ -41,7 +42,8 @@ export function ConfigurationPage({ cluster }: { cluster: Cluster }) {
   const [open, setOpen] = useState<Open>();
   const [change, setChange] = useState<Change>();
   const status = cluster.status!;
-  const vms = status.services.map((service) => short(service.name));
+  const names = status.services.map((service) => service.name);
+  const vms = names.filter((name) => !isTree(name)).map(short);
   const version = status.config_version;
   useEffect(() => {
     const asRoot = { asRoot: true };
@@ -129,7 +131,7 @@ export function ConfigurationPage({ cluster }: { cluster: Cluster }) {
       </Card>
       <Card title="Failover domains" actions={<Button onClick={() => setOpen("domain")}>Add a failover domain</Button>}>
         {parts.domains.map((domain) => (
-          <DomainDetails key={JSON.stringify(domain)} domain={domain} vms={vms} change={setChange} />
+          <DomainDetails key={JSON.stringify(domain)} domain={domain} names={names} change={setChange} />
         ))}
         {parts.domains.length === 0 && <p>VMs may run on all hosts. A domain gives some VMs preferred hosts.</p>}
       </Card>

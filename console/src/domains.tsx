@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import type { Change } from "./change";
+import { bare, isTree, kindsOf } from "./kinds";
 import { useChoices } from "./paging";
 import { Button, Checkbox, Dialog, DialogBody, Input, NextButtons, Select } from "./patternfly";
 import { list, short } from "./words";
@@ -18,18 +19,21 @@ export interface Domain {
 /** A host without a priority comes after all others. */
 const rank = (host: Domain["hosts"][number]) => host.priority ?? 101;
 
-export function DomainDetails({ domain, vms, change }: { domain: Domain; vms: string[]; change: (change: Change) => void }) {
+export function DomainDetails({ domain, names, change }: { domain: Domain; names: string[]; change: (change: Change) => void }) {
   const { name } = domain;
   const before = [...domain.hosts].sort((one, other) => rank(one) - rank(other)).map((host) => host.name);
   const [order, setOrder] = useState(before);
   const own = domain.vms.map(short);
   const taken = new Set(own);
-  const [free, find] = useChoices(vms.filter((vm) => !taken.has(vm)), `Find a VM for ${name}`);
+  const { any } = kindsOf(names);
+  const [free, find] = useChoices(names.map(short).filter((one) => !taken.has(one)), `Find a ${any} for ${name}`);
+  const add = (one: string) =>
+    change({ title: `Add ${one} to ${name}`, words: [...(isTree(one) ? ["service", "set", bare(one)] : ["vm", "set", one]), `domain=${name}`] });
   return (
     <div class="domain">
       <h3>{name}</h3>
       <p>
-        {own.length > 0 ? list(own) : "No VM so far"}
+        {own.length > 0 ? list(own) : `No ${any} so far`}
         {domain.ordered ? ", if possible on the first of these hosts" : ""}
         {domain.restricted ? ", and on no others" : ""}
       </p>
@@ -44,10 +48,10 @@ export function DomainDetails({ domain, vms, change }: { domain: Domain; vms: st
         {find}
         {free.length > 0 && (
           <Select
-            label={`Add a VM to ${name}`}
+            label={`Add a ${any} to ${name}`}
             value=""
             options={[{ value: "", text: "…" }, ...free]}
-            onInput={(vm) => vm && change({ title: `Add ${vm} to ${name}`, words: ["vm", "set", vm, `domain=${name}`] })}
+            onInput={(one) => one && add(one)}
           />
         )}
         <Button

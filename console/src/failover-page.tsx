@@ -5,6 +5,7 @@ import { cockpit } from "./cockpit";
 import type { Cluster } from "./cluster";
 import { type Failover, failovers, phases, sentence } from "./failovers";
 import type { HistoryEvent } from "./interface";
+import { kindsIn } from "./kinds";
 import { Lanes } from "./lanes";
 import { usePaged } from "./paging";
 import { Button, Card, Cell, Label, Row, Table } from "./patternfly";
@@ -27,7 +28,7 @@ export function FailoverPage({ cluster, id }: { cluster: Cluster; id: string | u
         <Picture failover={shown} name={name} now={cluster.now} />
       ) : (
         <Card title="No failover">
-          <p>No host and no VM has failed in the events that this host has fetched.</p>
+          <p>No host and no {kindsIn(cluster.status!).any} has failed in the events that this host has fetched.</p>
         </Card>
       )}
       {found.length > 0 && (

@@ -1,10 +1,11 @@
 /**
- * Finds failovers in a list of events, and turns each into lanes: what happened to each host and VM, on one clock. The
+ * Finds failovers in a list of events, and turns each into lanes: what happened to each host, VM and service, on one clock. The
  * same picture shows a past failover, one that goes on, and a simulated one.
  */
 
 import type { HistoryEvent } from "./interface";
-import { count, list, short, span } from "./words";
+import { isTree, kindsOf } from "./kinds";
+import { list, short, span } from "./words";
 
 export type SegmentKind = "online" | "silent" | "fencing" | "off" | "left" | "runs" | "down" | "moves" | "given-up";
 
@@ -43,11 +44,13 @@ const FINAL = new Set(["started", "disabled", "failed"]);
 
 const key = (event: HistoryEvent) => `${event.id.index}.${event.id.part}`;
 
-/** Whether a host or a VM failed, other than by a request. */
+/** Whether a host, a VM or a service failed, other than by a request. */
 function isFailure(event: HistoryEvent): boolean {
   if (event.severity === "notice" || event.severity === "info") return false;
-  // A VM that migrates is paused for a moment.
+  // A VM that migrates is paused for a moment. A service runs on while an independent resource restarts.
   const runs = event.state === "started" || event.state === "migrating";
+  // An error of a service is about another host, which has its address or device.
+  if (event.service && isTree(event.service) && event.severity !== "warning") return false;
   if (event.service) return event.kind === "observation" && !runs;
   return event.state === "lost" || event.state === "down";
 }
@@ -198,12 +201,13 @@ export function failedHosts(failover: Failover): number[] {
 export function sentence(failover: Failover, name: (host: number | undefined) => string): string {
   const hosts = failedHosts(failover).map(name);
   const vms = failover.lanes.filter((lane) => lane.service);
-  const names = vms.length > 4 ? count(vms.length, "VM") : list(vms.map((lane) => short(lane.service!)));
+  const kinds = kindsOf(vms.map((lane) => lane.service!));
+  const names = vms.length > 4 ? kinds.counted : list(vms.map((lane) => short(lane.service!)));
   const deaths = failover.events.filter((event) => event.service && isFailure(event)).length;
   const what =
     hosts.length > 0
       ? `${list(hosts)} ${hosts.length === 1 ? "was" : "were"} lost.`
-      : `${names} died${deaths > vms.length ? ` ${deaths} times` : ""}.`;
+      : `${names} ${kinds.trees > 0 ? "failed" : "died"}${deaths > vms.length ? ` ${deaths} times` : ""}.`;
   if (vms.length === 0) return `${what} No VM was affected.`;
   const waiting = vms.filter((lane) => downtime(lane) === undefined);
   if (waiting.length > 0) {
@@ -220,11 +224,11 @@ export function sentence(failover: Failover, name: (host: number | undefined) =>
 /** The times from the beginning until the hosts were off and until the last VM ran. */
 export function phases(failover: Failover): string {
   const off = failover.lanes.flatMap((lane) => lane.segments.filter((segment) => segment.kind === "off"));
-  const runs = failover.lanes.flatMap((lane) =>
-    lane.service && downtime(lane) !== undefined ? [lane.segments.at(-1)!.from] : [],
-  );
+  const back = failover.lanes.filter((lane) => lane.service && downtime(lane) !== undefined);
+  const runs = back.map((lane) => lane.segments.at(-1)!.from);
+  const kinds = kindsOf(back.map((lane) => lane.service!));
   const parts = [];
   if (off.length > 0) parts.push(`off after ${span(Math.min(...off.map((segment) => segment.from)) - failover.from)}`);
-  if (runs.length > 0) parts.push(`VMs run after ${span(Math.max(...runs) - failover.from)}`);
+  if (runs.length > 0) parts.push(`${kinds.all} run after ${span(Math.max(...runs) - failover.from)}`);
   return parts.join(", ");
 }

@@ -1,6 +1,7 @@
 /** The progress of many starts. `cli/src/shared/forecast.rs` has the same words. */
 
 import type { Alarm, Forecast, Status } from "./interface";
+import { capital, kindsIn } from "./kinds";
 
 const grouped = (number: number) => number.toLocaleString("en-US");
 
@@ -9,6 +10,9 @@ export function wordsOfForecast({ running, wanted, blocked, left_ms }: Forecast)
   const others = blocked > 0 ? `; ${grouped(blocked)} ${blocked === 1 ? "waits" : "wait"} for something else` : "";
   return `${grouped(running)} of ${grouped(wanted)} run, ${timeLeft(left_ms)}${others}`;
 }
+
+/** What the numbers of the forecast count: `VMs`, or `VMs and services`. */
+export const starting = (status: Status) => capital(kindsIn(status).all);
 
 /** The longer the time, the coarser its steps. */
 function timeLeft(ms: number | null): string {
@@ -20,17 +24,20 @@ function timeLeft(ms: number | null): string {
   return nearest(1) <= 100 ? `about ${nearest(5) * 5} minutes left` : `about ${nearest(60)} hours left`;
 }
 
-/** The VMs that are on their way, and so need no administrator. */
+/** The VMs and services that are on their way, and so need no administrator. */
 export const comingOf = ({ forecast }: Status) => new Set(forecast?.coming);
 
-/** The alarms for people. The VMs that are down for long but on their way share one, which comes last. */
+/** The alarms for people. The VMs that are down for long but on their way share one, which comes last. So do the services. */
 export function alarmsOf(status: Status): Alarm[] {
   const none = { hosts: [], services: [], commands: [] };
   // An older daemon sends only texts.
   const alarms = status.alarm_details ?? status.alarms.map((text) => ({ ...none, name: "", text }));
   const coming = comingOf(status);
-  const others = alarms.filter(({ name, services }) => name !== "vm-down" || !services.some((vm) => coming.has(vm)));
-  const patient = alarms.length - others.length;
-  if (patient < 2) return alarms;
-  return [...others, { ...none, name: "vm-down", text: `${grouped(patient)} VMs have been down for long, and start in their turn` }];
+  const joined = (alarms: Alarm[], down: string, kind: string) => {
+    const others = alarms.filter(({ name, services }) => name !== down || !services.some((one) => coming.has(one)));
+    const patient = alarms.length - others.length;
+    if (patient < 2) return alarms;
+    return [...others, { ...none, name: down, text: `${grouped(patient)} ${kind} have been down for long, and start in their turn` }];
+  };
+  return joined(joined(alarms, "service-down", "services"), "vm-down", "VMs");
 }

@@ -1,15 +1,25 @@
 /** The heading's few words about the whole cluster. */
 
-import { alarmsOf, comingOf } from "./forecast";
-import type { Status } from "./interface";
+import { alarmsOf, comingOf, starting } from "./forecast";
+import type { Service, Status } from "./interface";
+import { isTree } from "./kinds";
 import type { Tone } from "./patternfly";
 import { isUntested } from "./protection";
-import { count, list, short, urgencyOfHost, urgencyOfService } from "./words";
+import { count, list, short, urgencyOfHost, urgencyOfService, wordOfService } from "./words";
 
 /** The age up to which a status is current. */
 export const FRESH_MS = 5000;
 
 const are = (names: string[], what: string) => `${list(names, 3)} ${names.length === 1 ? "is" : "are"} ${what}`;
+
+/** `4 of 5 VMs and 1 of 1 service`. */
+export function running(services: Service[]): string {
+  const share = (all: Service[], kind: string) =>
+    `${all.filter((service) => wordOfService(service) === "started").length} of ${count(all.length, kind)}`;
+  const [vms, trees] = [services.filter(({ name }) => !isTree(name)), services.filter(({ name }) => isTree(name))];
+  if (trees.length === 0) return share(vms, "VM");
+  return vms.length === 0 ? share(trees, "service") : `${share(vms, "VM")} and ${share(trees, "service")}`;
+}
 
 /** The most serious thing that is true. `away`: the page has lost the daemon, and the status is its last one. */
 export function healthOf(status: Status, away: boolean): [Tone, string] {
@@ -19,12 +29,16 @@ export function healthOf(status: Status, away: boolean): [Tone, string] {
   if (age_ms > FRESH_MS) return ["danger", "The cluster stands still"];
   const [alarms, coming] = [alarmsOf(status), comingOf(status)];
   if (alarms.length > 0) return ["warning", `${count(alarms.length, "problem")} for you`];
+  const isPartial = (service: Service) => service.partial && service.state === "started";
+  const isDown = (service: Service) => urgencyOfService(service) > 1 && !coming.has(service.name) && !isPartial(service);
   const down = [
     ...members.filter((host) => urgencyOfHost(host) > 1).map((host) => host.name),
-    ...services.filter((service) => urgencyOfService(service) > 1 && !coming.has(service.name)).map((service) => short(service.name)),
+    ...services.filter(isDown).map((service) => short(service.name)),
   ];
   if (down.length > 0) return ["warning", are(down, "down")];
-  if (status.forecast) return ["warning", "VMs are starting"];
+  const partial = services.filter(isPartial).map((service) => service.name);
+  if (partial.length > 0) return ["warning", are(partial, "partly stopped")];
+  if (status.forecast) return ["warning", `${starting(status)} are starting`];
   const exposed = members.filter((host) => host.unprotected && !isUntested(host)).map((host) => host.name);
   if (exposed.length > 0) return ["warning", are(exposed, "not protected")];
   if (members.some(isUntested)) return ["info", "Fencing needs a test"];

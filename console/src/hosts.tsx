@@ -5,10 +5,11 @@ import { type Action, whyNot } from "./action";
 import { acknowledge } from "./alarms";
 import type { Cluster } from "./cluster";
 import type { Member } from "./interface";
+import { type Kinds, kindsOf } from "./kinds";
 import { Menu } from "./menu";
 import { Button, Card, Dialog, DialogBody, Input, Label, NextButtons, Select } from "./patternfly";
 import { fenceTest, isUntested } from "./protection";
-import { TONES, count, gib, urgencyOfHost, wordOfHost } from "./words";
+import { TONES, gib, urgencyOfHost, wordOfHost } from "./words";
 
 const SHOWN = 8;
 
@@ -19,10 +20,8 @@ export function HostTable({ cluster, act }: { cluster: Cluster; act: (action: Ac
   const [disarming, disarm] = useState(false);
   const { members, services, disarmed } = cluster.status!;
   const sorted = [...members].sort((one, other) => Number(isBad(other)) - Number(isBad(one)) || one.id - other.id);
-  const running = new Map<number, number>();
-  for (const service of services) {
-    if (service.owner !== null) running.set(service.owner, (running.get(service.owner) ?? 0) + 1);
-  }
+  const running = new Map<number | null, string[]>(members.map(({ id }) => [id, []]));
+  for (const { name, owner } of services) running.get(owner)?.push(name);
   const refused = whyNot(cluster);
   return (
     <Card
@@ -37,7 +36,7 @@ export function HostTable({ cluster, act }: { cluster: Cluster; act: (action: Ac
     >
       <ul class="hosts">
         {(all ? sorted : sorted.slice(0, SHOWN)).map((host) => (
-          <Host key={host.id} host={host} vms={running.get(host.id) ?? 0} refused={(action) => whyNot(cluster, action)} act={act} />
+          <Host key={host.id} host={host} has={kindsOf(running.get(host.id) ?? [])} refused={(action) => whyNot(cluster, action)} act={act} />
         ))}
       </ul>
       {members.length > SHOWN && (
@@ -45,20 +44,20 @@ export function HostTable({ cluster, act }: { cluster: Cluster; act: (action: Ac
           {all ? "Show fewer" : `Show all ${members.length}`}
         </Button>
       )}
-      {disarming && <Disarm act={act} onClose={() => disarm(false)} />}
+      {disarming && <Disarm kinds={kindsOf(services.map(({ name }) => name))} act={act} onClose={() => disarm(false)} />}
     </Card>
   );
 }
 
 interface HostProps {
   host: Member;
-  vms: number;
+  has: Kinds;
   refused: (action: Action) => string | false;
   act: (action: Action) => void;
 }
 
 function Host(props: HostProps) {
-  const { host, vms, refused, act } = props;
+  const { host, has, refused, act } = props;
   const { name, mode, memory_mib: total, used_mib: used } = host;
   const state = wordOfHost(host);
   const share = total ? Math.min(100, Math.round((used / total) * 100)) : 0;
@@ -68,7 +67,11 @@ function Host(props: HostProps) {
           title: `Empty ${name} for work on it`,
           words: ["maintenance", name],
           simulated: `maintenance ${name}`,
-          explanation: <p>Its VMs move to other hosts while they run. They return when the work ends.</p>,
+          explanation: (
+            <p>
+              Its VMs move to other hosts while they run. {has.trees > 0 && "Its services stop, and start on other hosts. "}They return when the work ends.
+            </p>
+          ),
         }
       : { title: `Put ${name} back into service`, words: [mode, "--off", name], simulated: `${mode} --off ${name}` },
     { title: `Why is ${name} ${state}?`, words: ["why", name], reads: true },
@@ -84,8 +87,12 @@ function Host(props: HostProps) {
       <Label tone={TONES[urgencyOfHost(host)]}>{mode === "active" ? state : host.online ? mode : `${state}, ${mode}`}</Label>
       <Menu label={`Actions for ${name}`} refused={refused} actions={choices} act={act} />
       <span class="host-load">
-        {count(vms, "VM")}
-        {total !== null && `, ${gib(used)} of ${gib(total)} GiB`}
+        {has.counted}
+        {total !== null && (
+          <>
+            , <span class="unbroken">{`${gib(used)} of ${gib(total)} GiB`}</span>
+          </>
+        )}
       </span>
       {total !== null && (
         <svg class="meter" viewBox="0 0 100 4" preserveAspectRatio="none" aria-hidden="true">
@@ -95,7 +102,7 @@ function Host(props: HostProps) {
       )}
       {host.detail && <p class="note">{host.detail}</p>}
       {host.unprotected && !isUntested(host) && (
-        <p class="note" title="If this host fails, its VMs may wait for you">
+        <p class="note" title={`If this host fails, its ${has.all} may wait for you`}>
           Not protected: {host.unprotected}
         </p>
       )}
@@ -103,13 +110,13 @@ function Host(props: HostProps) {
   );
 }
 
-function Disarm({ act, onClose }: { act: (action: Action) => void; onClose: () => void }) {
+function Disarm({ kinds, act, onClose }: { kinds: Kinds; act: (action: Action) => void; onClose: () => void }) {
   const [time, setTime] = useState("30m");
   const [reason, setReason] = useState("");
   return (
     <Dialog title="Stop fencing and recovery for a time" onClose={onClose}>
       <DialogBody>
-        <p>For work on the network. Lost hosts are not fenced, and their VMs start nowhere else until the time is over.</p>
+        <p>For work on the network. Lost hosts are not fenced, and their {kinds.all} start nowhere else until the time is over.</p>
         <Select
           label="For"
           value={time}

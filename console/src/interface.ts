@@ -31,11 +31,14 @@ export interface Member {
   used_mib: number;
 }
 
+/** A VM (`vm:NAME`) or a service with resources (`service:NAME`). */
 export interface Service {
   name: string;
   state: ServiceState;
   frozen: boolean;
   guarded: string | null;
+  /** Some resources of a service were left stopped. */
+  partial: boolean;
   owner: number | null;
   last_owner: number | null;
   restarts: number;

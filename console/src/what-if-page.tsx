@@ -4,6 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { whyNot } from "./action";
 import type { Cluster } from "./cluster";
 import { type Failover, failover } from "./failovers";
+import { type Kinds, kindsIn, kindsOf } from "./kinds";
 import { Lanes } from "./lanes";
 import { Alert, Button, Card, Checkbox, Select } from "./patternfly";
 import { type Simulation, type Survival, simulate, survivalOf } from "./simulation";
@@ -17,6 +18,7 @@ export function WhatIfPage({ cluster, survival }: { cluster: Cluster; survival: 
   const [problem, setProblem] = useState<string>();
   const { members, quorate, config_version } = cluster.status!;
   const online = members.filter((member) => member.online);
+  const kinds = kindsIn(cluster.status!);
   const name: Name = (host) => cluster.host(host)?.name ?? `node ${host}`;
 
   const play = async (hosts: string[]) => {
@@ -33,7 +35,7 @@ export function WhatIfPage({ cluster, survival }: { cluster: Cluster; survival: 
 
   const refused = whyNot(cluster);
   if (refused) return <Alert tone="info" title={refused} />;
-  if (!quorate) return <Alert tone="warning" title="Without quorum, the cluster recovers no VM until more hosts are back" />;
+  if (!quorate) return <Alert tone="warning" title={`Without quorum, the cluster recovers no ${kinds.any} until more hosts are back`} />;
   return (
     <div class="stack">
       <Card title="Which hosts may fail">
@@ -94,7 +96,8 @@ function WhichMayFail(props: { cluster: Cluster; ofOne: Survival | undefined; on
     };
   }, [hosts, ofOne]);
   const survival = hosts === 1 ? ofOne : ofMore;
-  if (online < 2) return <p>Only one host is online. If it fails, its VMs wait until a host is back.</p>;
+  const kinds = kindsIn(cluster.status!);
+  if (online < 2) return <p>Only one host is online. If it fails, its {kinds.all} wait until a host is back.</p>;
   return (
     <>
       {online > 2 && (
@@ -106,7 +109,7 @@ function WhichMayFail(props: { cluster: Cluster; ofOne: Survival | undefined; on
         />
       )}
       {survival ? (
-        <Losses survival={survival} hosts={hosts} name={name} />
+        <Losses survival={survival} hosts={hosts} kinds={kinds} name={name} />
       ) : (
         <p>{problem ?? "Trying each combination …"}</p>
       )}
@@ -116,9 +119,9 @@ function WhichMayFail(props: { cluster: Cluster; ofOne: Survival | undefined; on
 
 const LOSSES_SHOWN = 10;
 
-function Losses({ survival, hosts, name }: { survival: Survival; hosts: number; name: Name }) {
+function Losses({ survival, hosts, kinds, name }: { survival: Survival; hosts: number; kinds: Kinds; name: Name }) {
   const bad = survival.losses.filter((loss) => !loss.quorate || Object.keys(loss.without_a_place).length > 0);
-  if (bad.length === 0) return <p>Any {hosts === 1 ? "one host" : `${hosts} hosts`} may fail: all VMs would run on the others.</p>;
+  if (bad.length === 0) return <p>Any {hosts === 1 ? "one host" : `${hosts} hosts`} may fail: all {kinds.all} would run on the others.</p>;
   return (
     <ul class="pf-v6-c-list">
       {bad.slice(0, LOSSES_SHOWN).map((loss) => (
@@ -126,7 +129,7 @@ function Losses({ survival, hosts, name }: { survival: Survival; hosts: number; 
           Without {list(loss.hosts.map(name))},{" "}
           {loss.quorate
             ? `${list(Object.keys(loss.without_a_place).map(short))} would have no host: ${Object.values(loss.without_a_place)[0]}`
-            : "the others have no quorum, and no VM is recovered"}
+            : `the others have no quorum, and no ${kinds.any} is recovered`}
         </li>
       ))}
       {bad.length > LOSSES_SHOWN && <li>… and {count(bad.length - LOSSES_SHOWN, "other combination")}</li>}
@@ -146,13 +149,14 @@ function Result({ hosts, simulation, name }: { hosts: string[]; simulation: Simu
   const without = Object.entries(simulation.without_a_place);
   const quorate = simulation.steps.every((step) => step.result.quorate);
   const moved = Object.entries(simulation.places).filter(([vm, host]) => simulation.places_before[vm] !== host);
+  const kinds = kindsOf(Object.keys(simulation.places));
   return (
     <div class="stack" aria-live="polite">
       {!quorate && (
-        <Alert tone="danger" title={`Without ${list(hosts)}, the others have no quorum. They recover no VM until more hosts are back.`} />
+        <Alert tone="danger" title={`Without ${list(hosts)}, the others have no quorum. They recover no ${kinds.any} until more hosts are back.`} />
       )}
       {quorate && without.length === 0 && (
-        <Alert tone="success" title={`All VMs would run. ${count(moved.length, "VM")} would start on another host.`} />
+        <Alert tone="success" title={`All ${kinds.all} would run. ${kindsOf(moved.map(([one]) => one)).counted} would start on another host.`} />
       )}
       {quorate &&
         without.map(([vm, reason]) => <Alert key={vm} tone="danger" title={`${short(vm)} would have no host: ${reason}`} />)}

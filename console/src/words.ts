@@ -3,6 +3,7 @@
 import type { HostState, Member, Service } from "./interface";
 import type { Tone } from "./patternfly";
 
+/** A service keeps its prefix, because a VM may have the same name. */
 export const short = (service: string) => service.replace(/^vm:/, "");
 
 /** A name as a shell reads it as one word. */
@@ -36,9 +37,13 @@ export function urgencyOfHost(host: Member): Urgency {
 /** A VM whose guest stands still does not count as started. */
 export const wordOfService = (service: Service) => (service.paused ? "paused" : service.state);
 
+export const labelOfService = (service: Service) =>
+  [wordOfService(service), service.partial && "partial", service.frozen && "frozen"].filter(Boolean).join(", ");
+
 export function urgencyOfService(service: Service): Urgency {
   if (service.state === "failed" || service.guarded || service.paused) return 3;
   if (service.state === "stopped" || service.state === "recovering" || service.state === "recoverable") return 2;
+  if (service.state === "started" && service.partial) return 2;
   if (service.state === "started") return service.frozen || service.waiting ? 1 : 0;
   return service.state === "disabled" ? 0 : 1;
 }

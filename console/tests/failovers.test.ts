@@ -90,6 +90,32 @@ test("what an administrator asks for is no failover", () => {
   assert.deepEqual(failovers(asked), []);
 });
 
+test("a service and a VM of the same name have their own lanes", () => {
+  const [failover] = failovers([
+    ...LOST_HOST.slice(0, 6),
+    event(7, 2400, "service", "warning", { node: 1, service: "service:web1", state: "starting" }, 4),
+    event(8, 3000, "service", "notice", { node: 3, service: "service:web1", state: "started" }, 7),
+  ]);
+  assert.equal(sentence(failover!, name), "node1 was lost. 2.0 s later, web1 and service:web1 ran on node2 and node3.");
+  assert.equal(phases(failover!), "off after 0.5 s, VMs and services run after 2.0 s");
+});
+
+test("a service is down from the failure of its resource, also while it stops", () => {
+  const web = (state: ServiceState) => ({ node: 1, service: "service:web", state });
+  const [failover] = failovers([
+    event(1, 0, "observation", "warning", web("recoverable")),
+    event(2, 300, "service", "notice", web("starting"), 1),
+    event(3, 800, "service", "notice", web("started"), 2),
+  ]);
+  assert.equal(sentence(failover!, name), "service:web failed. 0.8 s later, it ran on node1.");
+});
+
+test("a resource that restarts alone, and an address on another host, are no failover", () => {
+  const restarted = event(1, 0, "observation", "warning", { node: 1, service: "service:web", state: "started" });
+  const unmanaged = event(2, 0, "observation", "error", { node: 2, service: "service:db", state: "stopped" });
+  assert.deepEqual(failovers([restarted, unmanaged]), []);
+});
+
 test("messages do not depend on the size of the chunks", () => {
   const bytes = new TextEncoder().encode('{"a":"ä"}\0{"b":"€"}\0{"c');
   for (let size = 1; size <= bytes.length; size++) {

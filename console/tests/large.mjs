@@ -1,6 +1,6 @@
 /**
- * The page with 50 hosts and 10,000 VMs: a burst of 1,000 events, and the start after a power failure. The answers come from
- * this script, because no test machine has such a cluster.
+ * The page with 50 hosts and 10,000 VMs: a burst of 1,000 events, the start after a power failure, and 200 services beside the
+ * VMs. The answers come from this script, because no test machine has such a cluster.
  */
 
 import assert from "node:assert/strict";
@@ -14,6 +14,7 @@ import { inspect, openBrowser, openPage } from "./browser.mjs";
 
 const HOSTS = 50;
 const VMS = 10_000;
+const TREES = 200;
 const EVENTS = 1000;
 const PORT = 9191;
 
@@ -97,12 +98,26 @@ const daemon = createServer((client) => {
       if (method.endsWith(".Events")) {
         reply({ events: [event(1)] }, true);
         feeds.add((events) => reply({ events }, true));
+      } else if (method.endsWith(".Why")) {
+        const hosts = members.slice(0, 3).map(({ id }) => ({ node: id, obstacle: "", lacks: id === 3 ? "nginx.service is not installed" : null }));
+        reply({ chain: [{ ...event(1), service: "service:guest0", severity: "warning", text: "runs on host1 without script:backup" }], hosts });
       } else {
         reply(status());
       }
     }
   });
 }).listen(socket);
+
+// The page's `belay` lists the resources of one service, and repeats the words of other commands.
+const resources = [
+  { id: "fs:www", parent: null, text: "/dev/sdb1 on /srv/www" },
+  { id: "ip:10.0.0.5", parent: null, text: "10.0.0.5/24" },
+  { id: "systemd:nginx", parent: "ip:10.0.0.5", text: "nginx.service" },
+  { id: "script:backup", parent: null, text: "/etc/init.d/backup" },
+];
+const listed = JSON.stringify([{ name: "service:guest0", resources }]);
+const script = `#!/bin/sh\nif [ "$*" = "--json service list" ]; then echo '${listed}'; else echo "got: $*"; fi\n`;
+writeFileSync(join(folder, "belay"), script, { mode: 0o755 });
 
 const data = join(folder, "cockpit/belay");
 cpSync("dist", data, { recursive: true });
@@ -111,7 +126,7 @@ writeFileSync(join(data, "manifest.json"), JSON.stringify(manifest));
 const server = spawn(
   "/usr/lib/cockpit/cockpit-ws",
   ["--local-session=/usr/bin/cockpit-bridge", "--address=127.0.0.1", `--port=${PORT}`, "--no-tls"],
-  { env: { ...process.env, XDG_DATA_HOME: folder, BELAY_SOCKET: socket }, stdio: "inherit" },
+  { env: { ...process.env, PATH: `${folder}:${process.env.PATH}`, XDG_DATA_HOME: folder, BELAY_SOCKET: socket }, stdio: "inherit" },
 );
 const browser = await openBrowser();
 try {
@@ -181,6 +196,33 @@ try {
   await page.getByRole("link", { name: "Failovers" }).click();
   await page.getByRole("button", { name: "Show more (1201 left)" }).waitFor();
   assert.equal(await page.locator(".events li").count(), 200);
+
+  // Services with the names of VMs. One runs without a resource.
+  const trees = up.slice(0, TREES).map((vm, at) => ({
+    ...vm,
+    name: `service:guest${at}`,
+    partial: at === 0,
+    waiting: at === 0 ? "runs without script:backup; repair that, then run: clusvcadm -c service:guest0" : null,
+  }));
+  const commands = [{ words: ["clusvcadm", "-c", "service:guest0"], on: null }];
+  const partial = { name: "service-partial", hosts: ["host1"], services: ["service:guest0"], commands, text: `service:guest0 ${trees[0].waiting}` };
+  storm = { services: [...trees, ...services], alarms: [partial.text], alarm_details: [partial], rights: "operate" };
+  await page.getByRole("link", { name: "Cluster" }).click();
+  await page.getByText(`9995 of ${VMS} VMs and ${TREES} of ${TREES} services running`).waitFor();
+  await page.getByRole("heading", { name: `${VMS} VMs` }).waitFor();
+  await page.getByText("199 VMs and 8 services").waitFor();
+  await page.getByLabel("Find a service, host or state").fill("partial");
+  await inspect(page, "services");
+  await page.getByRole("table", { name: "Services" }).getByRole("button", { name: "guest0", exact: true }).click();
+  await page.getByRole("heading", { name: "service:guest0 is started on host1, without some resources" }).waitFor();
+  await page.getByText("/dev/sdb1 on /srv/www").waitFor();
+  await page.getByRole("button", { name: "Relocate it there" }).first().waitFor();
+  assert.equal(await page.getByText(/Migrate|Its screen/).count(), 0);
+  await inspect(page, "service");
+  const convalesce = { name: "Start the stopped resources of service:guest0" };
+  await page.getByRole("button", convalesce).click();
+  await page.getByRole("dialog").getByRole("button", convalesce).click();
+  await page.getByText("got: convalesce service:guest0").waitFor();
 } finally {
   await browser.close();
   server.kill();

@@ -1,4 +1,4 @@
-/** One VM: how it got into its state, and which hosts may run it. */
+/** One VM or service: how it got into its state, and which hosts may run it. */
 
 import { useEffect, useState } from "preact/hooks";
 import { type Action, ActionDialog, whyNot } from "./action";
@@ -6,12 +6,14 @@ import { cockpit } from "./cockpit";
 import type { Cluster } from "./cluster";
 import { Events } from "./failover-page";
 import type { Why } from "./interface";
+import { bare, isTree } from "./kinds";
 import { consoleOf } from "./other-consoles";
 import { Alert, Button, Card, Cell, Label, Row, Table } from "./patternfly";
+import { actions, move } from "./requests";
+import { Resources } from "./resources";
 import { short, wordOfService } from "./words";
-import { actions, migrate } from "./vms";
 
-export function VmPage({ cluster, name }: { cluster: Cluster; name: string }) {
+export function ServicePage({ cluster, name }: { cluster: Cluster; name: string }) {
   const [why, setWhy] = useState<Why>();
   const [problem, setProblem] = useState<string>();
   const [action, act] = useState<Action>();
@@ -26,32 +28,26 @@ export function VmPage({ cluster, name }: { cluster: Cluster; name: string }) {
       (error: Error) => setProblem(error.message),
     );
   }, [name, state]);
-  if (!service) return <Alert tone="warning" title={`There is no VM ${short(name)} in this cluster`} />;
+  const tree = isTree(name);
+  if (!service) return <Alert tone="warning" title={`There is no ${tree ? "service" : "VM"} ${bare(name)} in this cluster`} />;
 
   const refused = whyNot(cluster);
   const owner = cluster.host(service.owner);
-  const hosts = cluster.status!.members.filter((member) => member.online && member.mode === "active");
   return (
     <div class="stack">
-      <Card title={`${short(name)} is ${wordOfService(service)}${owner ? ` on ${owner.name}` : ""}`}>
+      <Card title={`${short(name)} is ${wordOfService(service)}${owner ? ` on ${owner.name}` : ""}${service.partial ? ", without some resources" : ""}`}>
         {service.guarded && <Alert tone="danger" title={service.guarded} />}
         {service.waiting && <p>{service.waiting}</p>}
         <div class="row">
-          {actions(service, hosts)
-            .filter((action) => action.words[0] !== "migrate")
-            .map((action) => (
-              <Button
-                key={action.title}
-                kind={action.danger ? "danger" : "secondary"}
-                disabledBecause={refused}
-                onClick={() => act(action)}
-              >
-                {action.title}
-              </Button>
-            ))}
-          {name.startsWith("vm:") && owner && <MachineLink local={owner.local} host={owner.name} vm={short(name)} />}
+          {actions(service, []).map((action) => (
+            <Button key={action.title} kind={action.danger ? "danger" : "secondary"} disabledBecause={refused} onClick={() => act(action)}>
+              {action.title}
+            </Button>
+          ))}
+          {!tree && owner && <MachineLink local={owner.local} host={owner.name} vm={short(name)} />}
         </div>
       </Card>
+      {tree && <Resources cluster={cluster} name={name} />}
       {problem && <Alert tone="warning" title={problem} />}
       {why && (
         <Card title="Its places">
@@ -71,8 +67,8 @@ export function VmPage({ cluster, name }: { cluster: Cluster; name: string }) {
                   </Cell>
                   <Cell label="">
                     {!here && !obstacle && service.state === "started" && (
-                      <Button kind="link" disabledBecause={refused} onClick={() => act(migrate(service, host))}>
-                        Migrate it there
+                      <Button kind="link" disabledBecause={refused} onClick={() => act(move(service, host))}>
+                        {tree ? "Relocate" : "Migrate"} it there
                       </Button>
                     )}
                   </Cell>

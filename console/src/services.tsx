@@ -1,4 +1,4 @@
-/** The VMs: where each runs, since when, and where it would go next. */
+/** The VMs or the services: where each runs, since when, and where it would go next. */
 
 import { memo } from "preact/compat";
 import { useMemo, useState } from "preact/hooks";
@@ -7,25 +7,29 @@ import { cockpit } from "./cockpit";
 import type { Cluster } from "./cluster";
 import { comingOf } from "./forecast";
 import type { Member, Service } from "./interface";
+import { bare, capital, pathOf } from "./kinds";
 import { Menu } from "./menu";
 import { usePaged } from "./paging";
 import { Button, Card, Cell, Label, Row, Table } from "./patternfly";
+import { actions } from "./requests";
 import type { Survival } from "./simulation";
-import { TONES, short, span, urgencyOfService, word, wordOfService } from "./words";
+import { TONES, count, labelOfService, short, span, urgencyOfService } from "./words";
 
 /** `web2` comes before `web10`. */
 const byName = new Intl.Collator(undefined, { numeric: true });
-/** With more VMs, there is a field to find one. */
+/** With more rows, there is a field to find one. */
 const SMALL = 15;
 
 interface Props {
   cluster: Cluster;
+  kind: "VM" | "service";
+  /** All of that kind. */
   services: Service[];
   survival: Survival | undefined;
   act: (action: Action) => void;
 }
 
-export function VmTable({ cluster, services, survival, act }: Props) {
+export function ServiceTable({ cluster, kind, services, survival, act }: Props) {
   const [filter, setFilter] = useState("");
   const members = cluster.status!.members;
   const hosts = useMemo(() => new Map(members.map((host) => [host.id, host.name])), [members.map((host) => host.name).join()]);
@@ -33,9 +37,9 @@ export function VmTable({ cluster, services, survival, act }: Props) {
   const sorted = useMemo(() => {
     const wanted = filter.trim().toLowerCase();
     const fits = (service: Service) =>
-      `${service.name} ${service.state} ${hosts.get(service.owner ?? -1) ?? ""}`.toLowerCase().includes(wanted);
+      `${service.name} ${service.state}${service.partial ? " partial" : ""} ${hosts.get(service.owner ?? -1) ?? ""}`.toLowerCase().includes(wanted);
     const coming = comingOf(cluster.status!);
-    // A VM that is on its way comes after those that wait for something else.
+    // One that is on its way comes after those that wait for something else.
     const rank = (service: Service) => urgencyOfService(service) - (coming.has(service.name) ? 0.5 : 0);
     return services
       .filter((service) => !wanted || fits(service))
@@ -54,14 +58,14 @@ export function VmTable({ cluster, services, survival, act }: Props) {
   const notHere = (next: string | undefined, service: Service) => (next === hosts.get(service.owner ?? -1) ? "" : (next ?? ""));
   return (
     <Card
-      title={services.length === 1 ? "1 VM" : `${services.length} VMs`}
+      title={count(services.length, kind)}
       actions={
         services.length > SMALL && (
           <span class="pf-v6-c-form-control filter">
             <input
               type="search"
-              placeholder="Find a VM, host or state"
-              aria-label="Find a VM, host or state"
+              placeholder={`Find a ${kind}, host or state`}
+              aria-label={`Find a ${kind}, host or state`}
               value={filter}
               onInput={(event) => setFilter(event.currentTarget.value)}
             />
@@ -71,10 +75,11 @@ export function VmTable({ cluster, services, survival, act }: Props) {
     >
       {services.length === 0 && <p>No VM is protected yet. Add one under “Configuration”.</p>}
       {services.length > 0 && (
-        <Table label="VMs" head={["VM", "State", "Host", "Since", "Next host", ""]}>
+        <Table label={`${capital(kind)}s`} head={[capital(kind), "State", "Host", "Since", "Next host", ""]}>
           {shown.map((service) => (
-            <Vm
+            <Line
               key={service.name}
+              kind={kind}
               service={service}
               state={JSON.stringify(service)}
               host={hosts.get(service.owner ?? -1) ?? ""}
@@ -94,7 +99,8 @@ export function VmTable({ cluster, services, survival, act }: Props) {
   );
 }
 
-interface VmProps {
+interface LineProps {
+  kind: string;
   service: Service;
   /** The service as text, to compare. */
   state: string;
@@ -108,26 +114,25 @@ interface VmProps {
   act: (action: Action) => void;
 }
 
-const Vm = memo(
-  ({ service, host, since, next, hosts, refused, act }: VmProps) => {
-    const name = short(service.name);
+const Line = memo(
+  ({ kind, service, host, since, next, hosts, refused, act }: LineProps) => {
     const note = service.guarded ?? service.waiting;
     return (
       <Row>
-        <Cell label="VM">
-          <Button kind="link" onClick={() => cockpit.location.go(["vm", service.name])}>
-            {name}
+        <Cell label={capital(kind)}>
+          <Button kind="link" onClick={() => cockpit.location.go(pathOf(service.name))}>
+            {bare(service.name)}
           </Button>
         </Cell>
         <Cell label="State">
-          <Label tone={TONES[urgencyOfService(service)]}>{service.frozen ? `${wordOfService(service)}, frozen` : wordOfService(service)}</Label>
+          <Label tone={TONES[urgencyOfService(service)]}>{labelOfService(service)}</Label>
           {note && <p class="note">{note}</p>}
         </Cell>
         <Cell label="Host">{host}</Cell>
         <Cell label="Since">{since}</Cell>
         <Cell label="Next host">{next === "none" ? <Label tone="warning">none</Label> : next}</Cell>
         <Cell label="">
-          <Menu label={`Actions for ${name}`} refused={refused} actions={actions(service, hosts)} act={act} />
+          <Menu label={`Actions for ${short(service.name)}`} refused={refused} actions={actions(service, hosts)} act={act} />
         </Cell>
       </Row>
     );
@@ -140,39 +145,3 @@ const Vm = memo(
     one.names === other.names &&
     one.rights === other.rights,
 );
-
-const request = (title: string, ...words: string[]): Action => ({ title, words, simulated: words.map(word).join(" ") });
-
-export const migrate = (service: Service, host: string) =>
-  request(`Migrate ${short(service.name)} to ${host}`, "migrate", service.name, "--to", host);
-
-/** The least loaded hosts, of which the menu offers so many. */
-const TARGETS = 5;
-
-/** What an administrator can do with a VM in its state. */
-export function actions(service: Service, hosts: Member[]): Action[] {
-  const name = short(service.name);
-  if (service.frozen) return [request(`Unfreeze ${name}`, "unfreeze", service.name)];
-  const disable = (title: string) => ({ ...request(title, "disable", service.name), danger: true });
-  switch (service.state) {
-    case "started":
-      break;
-    case "migrating":
-      return [disable(`Stop ${name} after its migration`)];
-    case "failed":
-      return [{ ...disable(`Disable ${name}`), explanation: <p>First look whether it still runs, and stop it there.</p> }];
-    case "disabled":
-      return [request(`Start ${name}`, "enable", service.name)];
-    default:
-      return [request(`Start ${name}`, "enable", service.name), disable(`Keep ${name} stopped`)];
-  }
-  const load = (host: Member) => host.used_mib / (host.memory_mib ?? 1);
-  const others = hosts.filter((host) => host.id !== service.owner).sort((one, other) => load(one) - load(other));
-  return [
-    ...others.slice(0, TARGETS).map((host) => migrate(service, host.name)),
-    request(`Restart ${name}`, "restart", service.name),
-    request(`Restart ${name} on another host`, "relocate", service.name),
-    disable(`Stop ${name}`),
-    request(`Freeze ${name}`, "freeze", service.name),
-  ];
-}

@@ -1,0 +1,58 @@
+/** What an administrator can do with a VM or a service. */
+
+import type { Action } from "./action";
+import type { Member, Service } from "./interface";
+import { isTree } from "./kinds";
+import { short, word } from "./words";
+
+const request = (title: string, ...words: string[]): Action => ({ title, words, simulated: words.map(word).join(" ") });
+
+/** A VM migrates while it runs. A service cannot. */
+export function move({ name }: Service, host: string): Action {
+  if (!isTree(name)) return request(`Migrate ${short(name)} to ${host}`, "migrate", name, "--to", host);
+  const explanation = <p>It stops, and then starts on {host}. Its clients get no answer meanwhile.</p>;
+  return { ...request(`Relocate ${name} to ${host}`, "relocate", name, "--to", host), explanation };
+}
+
+export const convalesce = (name: string) => request(`Start the stopped resources of ${name}`, "convalesce", name);
+
+/** The least loaded hosts, of which the menu offers so many. */
+const TARGETS = 5;
+
+/** The actions that fit its state, with moves to some of these hosts. */
+export function actions(service: Service, hosts: Member[]): Action[] {
+  const name = short(service.name);
+  const tree = isTree(service.name);
+  if (service.frozen) return [request(`Unfreeze ${name}`, "unfreeze", service.name)];
+  const disable = (title: string): Action => ({
+    ...request(title, "disable", service.name),
+    danger: true,
+    ...(tree && { explanation: <p>The VMs and services that depend on it stop first.</p> }),
+  });
+  switch (service.state) {
+    case "started":
+      break;
+    case "migrating":
+      return [disable(`Stop ${name} after its migration`)];
+    case "failed": {
+      const advice = tree
+        ? "First look which of its addresses, mounts and programs are left on its host, and remove them there."
+        : "First look whether it still runs, and stop it there.";
+      return [{ ...disable(`Disable ${name}`), explanation: <p>{advice}</p> }];
+    }
+    case "disabled":
+      return [request(`Start ${name}`, "enable", service.name)];
+    default:
+      return [request(`Start ${name}`, "enable", service.name), disable(`Keep ${name} stopped`)];
+  }
+  const load = (host: Member) => host.used_mib / (host.memory_mib ?? 1);
+  const others = hosts.filter((host) => host.id !== service.owner).sort((one, other) => load(one) - load(other));
+  return [
+    ...(service.partial ? [convalesce(service.name)] : []),
+    ...others.slice(0, TARGETS).map((host) => move(service, host.name)),
+    request(`Restart ${name}`, "restart", service.name),
+    request(tree ? `Relocate ${name}` : `Restart ${name} on another host`, "relocate", service.name),
+    disable(`Stop ${name}`),
+    request(`Freeze ${name}`, "freeze", service.name),
+  ];
+}
