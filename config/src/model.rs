@@ -446,6 +446,14 @@ impl Cluster {
         self.services.get(name).map(|service| &service.policy)
     }
 
+    /// Whether a host runs on after this fence method, and has lost only its storage.
+    #[must_use]
+    pub fn only_cuts_off(&self, node: &Node, method: &Method) -> bool {
+        let ends = |device: &FenceDevice| matches!(device.effect(), FenceEffect::Power | FenceEffect::Dumps);
+        let mut others = method.devices.iter().filter(|used| !node.opens_with(&used.fence_device));
+        !others.any(|used| self.fence_devices.get(&used.fence_device).is_some_and(ends))
+    }
+
     /// The services that are trees of resources, in the order of their names.
     pub fn trees(&self) -> impl Iterator<Item = (&ServiceName, &Tree)> {
         // They come before the VMs, of which there may be thousands.

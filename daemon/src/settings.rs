@@ -45,6 +45,9 @@ pub struct Settings {
     /// The program that connects to libvirt.
     #[arg(long, value_name = "PATH", default_value = "/usr/libexec/belay/belay-agent-libvirt")]
     pub agent: PathBuf,
+    /// The folder of the agent for the addresses, file systems and programs of services.
+    #[arg(long, value_name = "DIR", default_value = belay_proto::resources::FOLDER)]
+    pub resources: PathBuf,
     /// The id of this boot of the host [default: from /proc/sys/kernel/random/boot_id].
     #[arg(long, value_name = "ID")]
     pub boot_id: Option<String>,

@@ -221,6 +221,18 @@ mutants! {
     PlansRunOnce,
     /// A plan that depends on the time does not say when it is due.
     PlanIsNeverDue,
+    /// The resource agent's word that a stop has succeeded counts, although resources are left.
+    StopIsBelieved,
+    /// A start that failed and could not be taken back counts as stopped.
+    FailedUndoIsStopped,
+    /// A service starts although another host has its address or its device outside of the service.
+    UnmanagedIsIgnored,
+    /// A host that is only cut off from its storage counts as having no address.
+    CutOffHostHasNoAddress,
+    /// A host that cannot stop a service is fenced with the VMs that could not leave it.
+    FailedStopKillsVms,
+    /// A service is stopped before the services that depend on it.
+    DependantsStopLast,
 }
 
 #[cfg(feature = "mutants")]

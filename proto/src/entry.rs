@@ -21,7 +21,7 @@ use crate::since::{Since, known_items_if_any};
 use crate::table::table;
 use crate::time::{Span, Timestamp};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -357,7 +357,7 @@ pub enum WorkOutcome {
     /// The host did not have to stop the domain: it did not run here, or had left by a migration. It may run on another
     /// host.
     NothingToStop,
-    /// All attempts to stop the domain failed. It runs, or its state is unknown.
+    /// All attempts to stop the domain failed, or to take back a failed start. It runs, or its state is unknown.
     StopFailed {
         /// The last error.
         reason: String,
@@ -382,6 +382,11 @@ pub enum WorkOutcome {
     },
     /// The host destroyed a copy that must not run here.
     StrayStopped,
+    /// The host has tried to start the resources that were left stopped.
+    Convalesced {
+        /// The error, if one did not start.
+        trouble: Option<String>,
+    },
 }
 
 /// An observation of a service's domain.
@@ -419,6 +424,30 @@ pub enum Seen {
     Unknown {
         /// The error.
         reason: String,
+    },
+    /// A resource has failed, and the whole service must recover. Its other resources still run.
+    ResourceFailed {
+        /// The resource, and what is wrong with it.
+        reason: String,
+    },
+    /// The host restarts, stops or changes some resources, and the service stays started.
+    ResourcesTouched {
+        /// Which, and why.
+        what: String,
+        /// Whether a failure is the reason.
+        failed: bool,
+    },
+    /// These resources are left stopped.
+    ResourcesStopped {
+        /// Their ids.
+        ids: BTreeSet<String>,
+    },
+    /// Whether the host has an address or a device of the service outside of it. The epoch does not matter.
+    Unmanaged {
+        /// The version of the configuration for which the host has looked.
+        version: u64,
+        /// What it has.
+        found: Option<String>,
     },
 }
 

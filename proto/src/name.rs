@@ -98,6 +98,12 @@ impl ServiceName {
         self.parts().0
     }
 
+    /// Whether it names a tree of resources.
+    #[must_use]
+    pub fn is_tree(&self) -> bool {
+        self.kind() == Self::TREE
+    }
+
     /// The part after the colon, `web1`. For a `vm` it is the libvirt domain's name.
     #[must_use]
     pub fn name(&self) -> &str {

@@ -175,6 +175,12 @@ impl Tree {
         std::iter::successors(Some(position), parent).filter_map(|at| self.resources.get(at))
     }
 
+    /// Whether it has an address, which a host keeps when it loses its storage.
+    #[must_use]
+    pub fn has_address(&self) -> bool {
+        self.claims().any(|claim| matches!(claim, Claim::Address(_)))
+    }
+
     /// All that its resources claim.
     pub fn claims(&self) -> impl Iterator<Item = Claim> {
         self.resources.iter().filter_map(|resource| resource.kind.claim())

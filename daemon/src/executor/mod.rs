@@ -5,3 +5,4 @@ pub mod agent;
 mod clock;
 pub mod fence;
 pub mod service;
+pub mod tree;

@@ -35,6 +35,7 @@ impl Shell {
                         places.tell(&assignments.services, self.node.identity().node, |node| state.node_name(node));
                     }
                     self.fencing.assign(&assignments);
+                    self.trees.assign(&assignments);
                     self.vms.assign(assignments);
                 }
                 Action::Quorate(quorate) => {
@@ -62,7 +63,10 @@ impl Shell {
                 Action::KeepDefinition { vm, version, text } => definitions.push((vm, version, text)),
                 Action::GiveUp => super::reset::give_up(),
                 Action::PowerOff => self.power_off(),
-                Action::StopAlone(assignments) => self.vms.assign(assignments),
+                Action::StopAlone(assignments) => {
+                    self.trees.assign(&assignments);
+                    self.vms.assign(assignments);
+                }
                 Action::LeaveRing => self.may_leave_ring(),
                 Action::ArmWatchdog { asked, timeout } => self.arm_watchdog(asked, timeout),
                 Action::DisarmWatchdog => self.watchdog.disarm(),

@@ -24,6 +24,7 @@ use crate::delays::DelayMeter;
 use crate::executor::agent::AgentSettings;
 use crate::executor::fence::{FenceExecutor, FenceSettings};
 use crate::executor::service::{ServiceExecutor, ServiceSettings};
+use crate::executor::tree::TreeExecutor;
 use crate::hook::HookFiles;
 use crate::reserves::Reserves;
 use crate::ring::corosync::{self, TokenMeter};
@@ -73,6 +74,7 @@ struct Shell {
     seen_file: Option<Stamp>,
     corosync: CorosyncConf,
     vms: ServiceExecutor,
+    trees: TreeExecutor,
     /// `None` if the hypervisor has no hooks.
     places: Option<Places>,
     fencing: FenceExecutor,
@@ -154,6 +156,8 @@ pub async fn run(settings: Settings) -> Result<()> {
     let driver = belay_driver::service::Settings::new(&settings.hypervisor, host.identity.boot.clone());
     let service_settings = ServiceSettings { agent, driver, hook: hook.clone() };
     let vms = ServiceExecutor::spawn(service_settings, report.clone(), probe.clone());
+    let trees =
+        TreeExecutor::spawn(settings.resources.clone(), host.identity.boot.clone(), report.clone(), probe.clone());
     let mark = Some(settings.state_dir.clone().into_os_string());
     let links = (settings.ring == RingKind::Corosync).then_some(corosync::links as fn(_) -> _);
     let mut fence = FenceSettings { mark, links, ..FenceSettings::default() };
@@ -197,6 +201,7 @@ pub async fn run(settings: Settings) -> Result<()> {
         seen_file,
         corosync: CorosyncConf::default(),
         vms,
+        trees,
         places: hook.map(Places::new),
         fencing,
         may_act,

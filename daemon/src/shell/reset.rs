@@ -13,7 +13,7 @@ const GAVE_UP: i32 = 79;
 
 /// Ends the daemon at once, so that the others fence this host. The history has the reason.
 pub(super) fn give_up() -> ! {
-    tracing::error!("belayd ends and is not started again: the other hosts fence this one, since its storage hangs");
+    tracing::error!("belayd ends and is not started again: the other hosts fence this one; belay events says why");
     std::process::exit(GAVE_UP)
 }
 

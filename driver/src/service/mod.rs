@@ -22,6 +22,7 @@ mod slots;
 mod tests;
 
 pub use driver::ServiceDriver;
+pub(crate) use job::shorten;
 pub use job::{Kind, WorkId};
 #[doc(hidden)] // For the fuzz targets.
 pub use settings::Settings;

@@ -47,6 +47,8 @@ pub(crate) enum Event<'a> {
     Started,
     /// Its owner could not start it.
     StartFailed { reason: &'a str },
+    /// Its owner could not start it, and could not take back what it had started.
+    UndoFailed { reason: &'a str },
     /// Its owner stopped it.
     Stopped,
     /// It did not run on its owner when it was to be stopped, and other hosts may have it.
@@ -136,6 +138,11 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
         }
         (Starting { owner }, Event::StartFailed { reason }) => {
             Next::enters(waiting, Severity::Error, format!("could not be started on {}: {reason}", name(*owner)))
+        }
+        (Starting { owner }, Event::UndoFailed { reason }) => {
+            let text = format!("could not be started on {}, and is partly left there: {reason}", name(*owner));
+            let why = Failure::NotStopped { then: AfterStop::Start { prefer: None, avoid: Some(*owner) } };
+            Next::enters(Failed { at: *owner, why }, Severity::Critical, text)
         }
 
         // Its owner stops it.
@@ -261,8 +268,9 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
             }
         }
 
-        // The host that had it is down.
-        (Stopping { then, .. } | Failed { why: Failure::NotStopped { then }, .. }, Event::HostDown { .. }) => {
+        // The host that had it is down, or has got rid of it after all.
+        (Stopping { then, .. } | Failed { why: Failure::NotStopped { then }, .. }, Event::HostDown { .. })
+        | (Failed { why: Failure::NotStopped { then }, .. }, Event::Stopped) => {
             Next { decides: true, ..after_stop(phase, *then) }
         }
         (Starting { .. } | Started { .. } | Migrating { .. }, Event::HostDown { host, proof, disarmed }) => {

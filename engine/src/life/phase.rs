@@ -202,6 +202,12 @@ impl Phase {
         }
     }
 
+    /// Whether it is failed because this host could not stop it.
+    #[must_use]
+    pub fn is_stuck_on(&self, host: NodeId) -> bool {
+        matches!(self, Self::Failed { at, why: Failure::NotStopped { .. } } if *at == host)
+    }
+
     /// Whether no work on it is under way, so that its next request can begin.
     #[must_use]
     pub fn rests(&self) -> bool {

@@ -132,7 +132,8 @@ impl Node {
     /// The file was edited, but not its version, so the cluster cannot know that it is newer.
     fn ignored_edit(&self) -> Option<String> {
         let (file, in_force) = (self.file.config.as_ref()?, self.state.config()?);
-        (file.version == in_force.version && file != in_force).then(|| {
+        // The cluster may follow an older protocol, and read the same text without its services.
+        (file.version == in_force.version && self.file.text != self.state.config_text() && file != in_force).then(|| {
             format!(
                 "cluster.conf differs from the configuration in force, but has the same config_version {}: {EDITED_HINT}",
                 file.version

@@ -135,7 +135,10 @@ impl Node {
     pub(super) fn repropose(&mut self, now: Now) {
         // The new view asks for another inventory. A VM that has started since is missing from an old one.
         // It also asks corosync again, which may have been restarted since it refused its file.
-        let is_old = |what: &What| matches!(what, What::Inventory { .. } | What::CorosyncRead { trouble: Some(_), .. });
+        let is_old = |what: &What| {
+            matches!(what, What::Inventory { .. } | What::CorosyncRead { trouble: Some(_), .. })
+                || matches!(what, What::Observation { seen: Seen::Unmanaged { .. }, .. })
+        };
         self.proposals.unconfirmed.retain(|what| !is_old(what));
         self.proposals.drop_late_requests(now);
         let waiting: Vec<What> = self.proposals.unconfirmed.iter().cloned().collect();

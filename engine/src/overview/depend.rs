@@ -9,17 +9,20 @@ use super::Overview;
 use crate::life::Phase;
 use crate::mutant::{self, Mutant};
 use crate::state::membership::record::NodeRecord;
+use crate::state::services::Concern;
+use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::{Hindrance, Wait};
 use belay_config::model::{DependMode, Policy};
 use belay_proto::{Code, Protocol, ServiceName};
 
-impl Overview<'_> {
+impl<'a> Overview<'a> {
     /// What a service must wait for because of its dependency.
     pub(crate) fn dependency_missing(self, policy: &Policy) -> Option<Wait> {
         let other = policy.depend.as_ref().filter(|_| !mutant::is(Mutant::DependencyIgnored))?;
         // An unknown service counts as started, as in the original. The configuration's reader reports it.
-        let phase = &self.services.get(other)?.phase;
+        let phase = &self.services.get(other).filter(|record| !record.tree.ignored)?.phase;
         let hindrance = match phase {
+            _ if self.is_about_to_stop(other) => Hindrance::DependencyStops(other.clone()),
             // The dependency is about to be stopped, and the service would be stopped with it.
             Phase::Started { .. }
                 if !self.context.locked
@@ -45,11 +48,30 @@ impl Overview<'_> {
         Some(Wait::new(code, hindrance))
     }
 
+    /// Whether a request waits to stop this service, or one that it depends on.
+    fn is_about_to_stop(self, name: &ServiceName) -> bool {
+        let waits = |name| self.services.get(name).is_some_and(|record| record.tree.dependants_first);
+        self.services.count(Concern::DependantsFirst) > 0 && self.context.chain_from(name, |_| true).any(waits)
+    }
+
+    /// The services that may run, and that depend on this one directly or through others.
+    pub(crate) fn running_dependants(self, name: &ServiceName) -> Vec<&'a ServiceName> {
+        let rules = self.context.rules();
+        let (mut open, mut running) = (Vec::from_iter(rules.dependants_of(name)), Vec::new());
+        while let Some(other) = open.pop() {
+            open.extend(rules.dependants_of(other));
+            running.extend(self.services.get(other).filter(|record| record.phase.hosts()[0].is_some()).map(|_| other));
+        }
+        running
+    }
+
     /// The hard dependency that a running service lacks.
     pub(crate) fn hard_dependency_gone(self, name: &ServiceName) -> Option<ServiceName> {
         let policy = self.context.policy(name)?;
         let other = policy.depend.as_ref().filter(|_| policy.depend_mode == DependMode::Hard)?;
-        let gone = self.services.get(other)?.phase.owner().is_none();
+        // What runs before a new tree of resources has ever started does not need it.
+        let has_run = |record: &&ServiceRecord| record.last_owner.is_some() || !other.is_tree();
+        let gone = self.services.get(other).filter(has_run)?.phase.owner().is_none();
         let record = self.services.get(name)?;
         let stoppable = matches!(record.phase, Phase::Started { .. }) && !record.frozen;
         (gone && stoppable).then(|| other.clone())

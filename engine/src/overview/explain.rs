@@ -75,7 +75,10 @@ impl<'a> Overview<'a> {
         let here = self.context.node_name(node);
         match obstacle {
             Obstacle::Offline => format!("{here} is not online"),
-            Obstacle::NotReady => format!("the hypervisor of {here} has not answered yet"),
+            Obstacle::NotReady => match self.membership.get(node).and_then(|host| host.evacuation.as_ref()) {
+                Some(evacuation) => format!("{here} could not stop {}, and is being emptied", evacuation.service),
+                None => format!("the hypervisor of {here} has not answered yet"),
+            },
             Obstacle::CutOff => format!("{here} is cut off from its storage"),
             Obstacle::Mode(NodeMode::Standby) => format!("{here} is in standby"),
             Obstacle::Mode(_) => format!("{here} is in maintenance"),

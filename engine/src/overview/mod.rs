@@ -127,7 +127,9 @@ impl<'a> Overview<'a> {
         let Some(policy) = self.context.policy(name) else {
             return (Place::Wait(Wait::new(Code::NoService, Hindrance::NotConfigured)), Vec::new());
         };
-        let wait = self.must_wait(record).or_else(|| self.dependency_missing(policy));
+        let flaw = self.context.tree(name).and_then(|tree| tree.flaw.clone());
+        let wait = flaw.map(|flaw| Wait::new(Code::Invalid, Hindrance::Flaw).with(flaw));
+        let wait = wait.or_else(|| self.must_wait(record)).or_else(|| self.dependency_missing(policy));
         if let Some(wait) = wait.or_else(|| self.await_hypervisors(policy, record)) {
             return (Place::Wait(wait), Vec::new());
         }

@@ -41,6 +41,9 @@ impl Overview<'_> {
         if !record.unanswered.is_empty() {
             return self.cannot_say(record).or_else(|| short(Hindrance::Asked));
         }
+        if let Some(wait) = self.in_the_way(record) {
+            return Some(wait);
+        }
         if let Some(id) = record.extra_copies.keys().next() {
             // A copy on a present member is gone in moments. Without the member or its hypervisor it may take long.
             return if self.membership.can_look(*id) {
@@ -56,6 +59,25 @@ impl Overview<'_> {
         // it may start on neither.
         let alone = record.suspects.len() == 1;
         long(Hindrance::Suspect(*record.suspects.iter().find(|id| !alone || !self.membership.takes_services(**id))?))
+    }
+
+    /// A host that has an address or a device of a service outside of it, or has not said whether it does.
+    pub(crate) fn in_the_way(self, record: &ServiceRecord) -> Option<Wait> {
+        let tree = Some(&record.tree).filter(|tree| !tree.is_clear())?;
+        if let Some((host, found)) = tree.unmanaged.first_key_value() {
+            return Some(Wait::new(Code::Depend, Hindrance::Unmanaged(*host)).with(found.clone()));
+        }
+        let absent = tree.unchecked.iter().find(|host| !self.membership.is_present(**host));
+        let code = if absent.is_some() { Code::Fencing } else { Code::Again };
+        Some(Wait::new(code, Hindrance::Unchecked(*absent.or(tree.unchecked.first())?)))
+    }
+
+    /// Why a running service that cannot migrate would not start again after a stop.
+    pub(crate) fn keeps_from_relocation(self, name: &ServiceName, record: &ServiceRecord) -> Option<Wait> {
+        if self.context.locked {
+            return Some(Wait::new(Code::Depend, Hindrance::Locked));
+        }
+        self.must_wait(record).or_else(|| self.dependency_missing(self.context.policy(name)?))
     }
 
     /// Why one of the hosts that were asked for the service may not answer for a long time.
@@ -106,6 +128,7 @@ impl Overview<'_> {
             // A copy on another host must be gone first, and so must one that a failed stop may have left there.
             && (record.extra_copies.is_empty() || mutant::is(Mutant::InPlaceBesideCopies))
             && record.suspects.iter().all(|id| *id == owner)
+            && record.tree.is_clear()
             && self.was_there_before_any_split(record)
     }
 

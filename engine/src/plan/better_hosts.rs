@@ -1,7 +1,7 @@
 //! Remembers each host that has become available, for all services that it suits better by their failover domain.
 //!
 //! A host becomes available when it joins, when its hypervisor answers, or when it leaves maintenance or standby.
-//! `failback.rs` migrates the services.
+//! `failback.rs` moves the services.
 
 use super::{Plan, never};
 use crate::overview::Overview;
@@ -19,10 +19,7 @@ fn run(draft: &mut Draft<'_>) {
     }
     let came: Vec<NodeId> = changed.into_iter().filter_map(|(id, available)| available.then_some(id)).collect();
     for (name, host) in suited(draft.overview(), &came) {
-        // Only live migration takes a service to a better host. To stop one for that is the administrator's decision.
-        let migrates = draft.overview().context.abilities(&name).migrates;
-        let order = if migrates { ServiceOrder::Better { host } } else { ServiceOrder::StaysDespite { host } };
-        draft.decide(Decision::Service(name, order), Cause::Root);
+        draft.decide(Decision::Service(name, ServiceOrder::Better { host }), Cause::Root);
     }
 }
 

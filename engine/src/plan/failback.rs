@@ -56,7 +56,9 @@ fn may_follow_from(overview: Overview<'_>, changes: &Changes) -> bool {
         };
         overview.services.get(name).is_some_and(moves) || overview.group(name).next().is_some()
     };
-    changes.frees_room || changes.services.iter().any(matters)
+    // A tree of resources also waits for its dependency.
+    let frees_tree = |name: &ServiceName| overview.context.rules().dependants_of(name).iter().any(ServiceName::is_tree);
+    changes.frees_room || changes.services.iter().any(frees_tree) || changes.services.iter().any(matters)
 }
 
 fn fits(overview: Overview<'_>, name: &ServiceName, (from, to): (NodeId, NodeId), input: &Input) -> bool {
@@ -88,6 +90,9 @@ fn of_service(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord
     };
     let busy = record.frozen || record.request.is_some() || !record.extra_copies.is_empty();
     if busy || record.trouble.is_some() || !overview.membership.is_online(from) {
+        return Vec::new();
+    }
+    if !overview.context.abilities(name).migrates && overview.keeps_from_relocation(name, record).is_some() {
         return Vec::new();
     }
     let is_better = |to: &NodeId| overview.is_better(name, from, *to) && overview.lacks(name, *to).is_none();

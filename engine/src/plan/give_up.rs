@@ -39,26 +39,28 @@ fn earliest(state: &State) -> Option<Timestamp> {
 }
 
 fn reason(state: &State, id: NodeId, record: &NodeRecord) -> Option<HostOrder> {
-    let Overview { context, membership, services } = state.overview();
-    let hanging = &record.hanging_storage.services;
-    if hanging.is_empty() || record.standing != Standing::Online || context.disarmed.is_some() {
-        return None;
-    }
-    let rest: Vec<NodeId> = membership.online().into_iter().filter(|other| *other != id).collect();
-    let methods = &context.host(id)?.methods;
-    let has_method = methods.iter().any(|method| !state.fencing().is_wrong(id, method));
-    let can_be_proven_down = record.watchdog.timeout.is_some()
-        || has_method && state.fencing().unusable(state.overview(), id, methods).is_none();
-    if !state.are_majority(&rest) || !can_be_proven_down {
-        return None;
-    }
+    let hanging = Some(&record.hanging_storage.services).filter(|hanging| !hanging.is_empty())?;
+    let rest = survivors(state, id)?;
     let mut owned = hanging.iter().filter(|(name, _)| {
-        services.get(name).is_some_and(|record| record.phase == Phase::Started { owner: id } && !record.frozen)
+        state.service(name).is_some_and(|record| record.phase == Phase::Started { owner: id } && !record.frozen)
     });
     owned.find_map(|(name, place)| {
         let other = *rest.iter().find(|other| could_run(state, name, **other))?;
         Some(HostOrder::GiveUp { place: place.clone(), service: name.clone(), other })
     })
+}
+
+/// The other members, if they would keep their quorum without a host and could prove that it is down.
+pub(super) fn survivors(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
+    let Overview { context, membership, .. } = state.overview();
+    let record =
+        membership.get(id).filter(|record| record.standing == Standing::Online && context.disarmed.is_none())?;
+    let rest: Vec<NodeId> = membership.online().into_iter().filter(|other| *other != id).collect();
+    let methods = &context.host(id)?.methods;
+    let has_method = methods.iter().any(|method| !state.fencing().is_wrong(id, method));
+    let can_be_proven_down = record.watchdog.timeout.is_some()
+        || has_method && state.fencing().unusable(state.overview(), id, methods).is_none();
+    (state.are_majority(&rest) && can_be_proven_down).then_some(rest)
 }
 
 /// Whether a member has found in the present round of checks that it can run a service.

@@ -8,9 +8,11 @@ mod better_hosts;
 pub(crate) mod checks;
 mod copies;
 mod dependants;
+mod dependants_first;
 mod drains;
 mod exclusive;
 mod failback;
+mod failed_stops;
 mod fence_requests;
 mod fencing;
 mod give_up;
@@ -56,6 +58,7 @@ const PLANS: &[Plan] = &[
     going_down::PLAN,
     checks::PLAN,
     give_up::PLAN,
+    failed_stops::PLAN,
     stuck::PLAN,
     leaving::PLAN,
     reboots::PLAN,
@@ -66,6 +69,7 @@ const PLANS: &[Plan] = &[
     unfencing::PLAN,
     copies::PLAN,
     better_hosts::PLAN,
+    dependants_first::PLAN,
     place::PLAN,
     // A service that found no host to migrate to is stopped now, also where an older protocol allows only one pass.
     leaving::AGAIN,

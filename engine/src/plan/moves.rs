@@ -6,15 +6,16 @@
 //! list. While many migrations wait, an entry that changes only some services looks at those and at the first in each lane.
 //!
 //! A failed migration leaves the VM where it runs, and Belay never stops a VM to move it. The next member is tried.
-//! After all have failed, the VM is reported as blocking, and tried again later.
+//! After all have failed, the VM is reported as blocking, and tried again later. A service that cannot migrate is
+//! stopped and started on the target. It needs no turn.
 
 use super::{Plan, scope};
-use crate::life::Phase;
+use crate::life::{AfterStop, Phase};
 use crate::mutant::{self, Mutant};
 use crate::overview::{Overview, Turns};
 use crate::placement::{Input, Obstacle, best};
 use crate::state::State;
-use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
+use crate::state::decision::{Cause, Decision, Draft, ServiceOrder, StopReason};
 use crate::state::membership::record::NodeRecord;
 use crate::state::services::record::{MoveWait, Search, ServiceRecord};
 use crate::state::services::{Changes, Concern};
@@ -31,7 +32,7 @@ enum MoveReason {
     Follow,
     /// An administrator asked for it.
     Asked,
-    /// Its host is in maintenance or standby, or shuts down.
+    /// Its host is in maintenance or standby, shuts down, or is about to give up.
     Drain,
     /// The host that it left for maintenance is active again.
     Home,
@@ -145,8 +146,10 @@ fn due(state: &State) -> Option<Timestamp> {
 
 /// The hosts that should be empty, each with the event that says so.
 fn draining(Overview { membership, .. }: Overview<'_>) -> BTreeMap<NodeId, Option<EventId>> {
-    let drained =
-        membership.iter().filter(|(_, node)| node.mode != NodeMode::Active && node.in_view() || node.shuts_down());
+    let is_emptied = |node: &NodeRecord| {
+        node.mode != NodeMode::Active && node.in_view() || node.shuts_down() || node.evacuation.is_some()
+    };
+    let drained = membership.iter().filter(|(_, node)| is_emptied(node));
     drained.map(|(id, node)| (id, node.drain.as_ref().map(|drain| drain.cause).or(node.last_event))).collect()
 }
 
@@ -199,9 +202,19 @@ fn next_step(
         overview.broken_by(&wanted.service, record)?;
     }
     // Without a free turn at the source, do not search for a target: the host may have a thousand services.
-    let target = if turns.free([from]) { target(overview, wanted, record, input) } else { Ok(from) };
+    let migrates = overview.context.abilities(&wanted.service).migrates;
+    let target = if turns.free([from]) || !migrates { target(overview, wanted, record, input) } else { Ok(from) };
     stuck.extend(target.is_err().then(|| wanted.service.clone()));
     let waits = match target {
+        Ok(to) if !migrates => match overview.lacks(&wanted.service, to) {
+            Some(lack) => {
+                MoveWait::Blocked(format!("could not start on {}: {}", overview.context.node_name(to), lack.text))
+            }
+            None => {
+                let then = AfterStop::Start { prefer: Some(to), avoid: Some(from) };
+                return Some(ServiceOrder::Stop { then, why: StopReason::Relocates { to } });
+            }
+        },
         Ok(to) if turns.free([from, to]) => {
             turns.take([from, to]);
             let comes_back = |node: &NodeRecord| node.mode == NodeMode::Maintenance || node.shuts_down();
@@ -236,10 +249,10 @@ fn target(
         return wait(Code::NoService, "it is not in the configuration".into());
     };
     if !context.abilities(name).migrates {
-        let reason = format!("a {} cannot move while it runs; relocate it, which stops it first", name.kind());
-        return wait(Code::Invalid, reason);
-    }
-    if membership.get(wanted.from).is_some_and(|node| node.unresponsive.is_some()) {
+        if let Some(hindrance) = overview.keeps_from_relocation(name, record) {
+            return wait(hindrance.code, hindrance.words(context));
+        }
+    } else if membership.get(wanted.from).is_some_and(|node| node.unresponsive.is_some()) {
         return wait(Code::Depend, format!("the hypervisor of {} does not answer", context.node_name(wanted.from)));
     }
     if let Some(other) = record.extra_copies.keys().chain(&record.suspects).next() {

@@ -43,6 +43,6 @@ fn ready_queues(state: &State) -> Vec<ServiceName> {
 }
 
 fn anything_moves(Overview { membership, services, .. }: Overview<'_>) -> bool {
-    membership.iter().any(|(_, node)| node.drain.is_some() || node.shuts_down())
+    membership.iter().any(|(_, node)| node.drain.is_some() || node.shuts_down() || node.evacuation.is_some())
         || [Concern::HasMoves, Concern::Meets, Concern::Migrates].into_iter().any(|concern| services.count(concern) > 0)
 }

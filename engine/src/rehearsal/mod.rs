@@ -264,6 +264,10 @@ impl Rehearsal {
         let mut any = false;
         for node in self.online.clone() {
             let list = work_of(&self.state, node, Index(u64::MAX));
+            for what in World::looks(node, &self.state) {
+                any = true;
+                self.apply_from(node, self.state.time(), what);
+            }
             if let Some(wanted) = inventory_wanted(&self.state, node)
                 && self.inventories.insert(node, wanted) != Some(wanted)
             {

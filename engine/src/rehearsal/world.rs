@@ -3,7 +3,7 @@
 use crate::life::Phase;
 use crate::state::State;
 use crate::work::{Work, WorkKind};
-use belay_proto::entry::{FenceOutcome, Member, View, What, WorkOutcome};
+use belay_proto::entry::{FenceOutcome, Member, Seen, View, What, WorkOutcome};
 use belay_proto::ring::{RingId, RoundId};
 use belay_proto::{BootId, Incarnation, Index, NodeId, ServiceName, Term};
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,6 +88,17 @@ impl World {
         state.kinds().into_iter().map(inventory).collect()
     }
 
+    /// The answers of a host about addresses and devices. Only what the state knows of is in the way.
+    pub(super) fn looks(node: NodeId, state: &State) -> Vec<What> {
+        let Some(config) = state.config() else { return Vec::new() };
+        let look = |(name, _): (&ServiceName, _)| {
+            let record = state.service(name).filter(|record| record.tree.unchecked.contains(&node))?;
+            let seen = Seen::Unmanaged { version: config.version, found: record.tree.unmanaged.get(&node).cloned() };
+            Some(What::Observation { service: name.clone(), epoch: record.epoch, seen })
+        };
+        config.trees().filter_map(look).collect()
+    }
+
     /// Carries out a piece of work and returns the outcome. `None` if it was done already.
     pub(super) fn carry_out(&mut self, node: NodeId, work: &Work) -> Option<What> {
         let (of, outcome, word) = match &work.what {
@@ -107,6 +118,7 @@ impl World {
                 let running = self.on(node).contains(&service.name);
                 (service, WorkOutcome::Looked { running }, "look")
             }
+            WorkKind::Convalesce(service) => (service, WorkOutcome::Convalesced { trouble: None }, "convalesce"),
             WorkKind::Migrate { service, to, .. } => {
                 if self.on(node).remove(&service.name) {
                     self.runs(service.name.clone(), *to);

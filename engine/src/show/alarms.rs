@@ -27,6 +27,7 @@ impl State {
                 alarms.push(copy_alarm(context, name, record, *node, *copy));
             }
         }
+        alarms.extend(super::trees::alarms(overview));
         alarms.extend(self.fencing().alarms(overview));
         alarms.extend(self.fencing().device_alarms(overview));
         alarms.extend(self.fencing().lock_manager_alarms(overview));
@@ -55,7 +56,8 @@ impl State {
                 let reason = waits_for(self, name, record).unwrap_or_else(|| record.phase.shown().to_string());
                 let place = owner().map(|owner| format!(" on {owner}")).unwrap_or_default();
                 let text = format!("{name} has been down for {down}{place}: {reason}");
-                alarms.push(AlarmKind::VmDown.alarm(text).on(owner()).of([name]));
+                let kind = if name.is_tree() { AlarmKind::ServiceDown } else { AlarmKind::VmDown };
+                alarms.push(kind.alarm(text).on(owner()).of([name]));
             }
             alarms.extend(failure_alarm(context, name, record));
         }
@@ -103,6 +105,7 @@ fn copy_alarm(context: &Context, name: &ServiceName, record: &ServiceRecord, nod
     };
     let there = |kind: AlarmKind, words: String| kind.alarm(format!("{name} {words}")).on([&place]);
     let alarm = match (copy, &record.phase) {
+        _ if name.is_tree() => there(AlarmKind::ServiceHasCopy, format!("has resources on {place}, which it must not")),
         (ExtraCopy::AskingOwner, _) => twice(", which is asked for its own"),
         (ExtraCopy::BeingStopped, _) => twice(&format!("; the copy on {place} is being destroyed")),
         (ExtraCopy::Tolerated, _) if record.frozen => there(
@@ -130,6 +133,8 @@ fn failure_alarm(context: &Context, name: &ServiceName, record: &ServiceRecord) 
     let place = context.node_name(*at);
     let alarm = match why {
         Failure::MovedAway => AlarmKind::VmLeftCluster.alarm(format!("{name} {}", moved_away(&place))),
+        Failure::NotStopped { .. } if name.is_tree() => AlarmKind::ServiceNotStopped
+            .alarm(format!("{name} could not be stopped on {place}; see what is left there with: belay why {name}")),
         Failure::NotStopped { .. } => AlarmKind::VmNotStopped
             .alarm(format!("{name} could not be stopped on {place}: look there, then disable it")),
     };

@@ -4,5 +4,6 @@ mod alarms;
 mod checks;
 mod forecast;
 mod status;
+mod trees;
 
 pub(crate) use forecast::forecast;

@@ -8,7 +8,7 @@ use crate::state::membership::record::{NodeRecord, Standing};
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_proto::control::{Copy, CopyFate, MemberStatus, ServiceStatus, WhyReply};
 use belay_proto::entry::Departure;
-use belay_proto::{NodeId, ServiceName};
+use belay_proto::{NodeId, ServiceName, ServiceState};
 use std::collections::BTreeMap;
 
 impl State {
@@ -73,6 +73,9 @@ pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord) -> S
     if let Some(refused) = &record.refused {
         return format!("a decision about it was refused by Belay itself: {}", refused.words());
     }
+    if let Some(evacuation) = &record.evacuation {
+        return format!("could not stop {}; all else leaves, and then it is fenced", evacuation.service);
+    }
     if let Some(detail) = state.overview().mode_detail(id) {
         return detail;
     }
@@ -97,10 +100,10 @@ pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord) -> S
 fn service_status(state: &State, name: &ServiceName, record: &ServiceRecord) -> ServiceStatus {
     ServiceStatus {
         name: name.clone(),
-        state: record.phase.shown(),
+        state: if record.tree.recovers { ServiceState::Recoverable } else { record.phase.shown() },
         frozen: record.frozen,
         guarded: record.tripped.as_ref().map(Tripped::words),
-        partial: false,
+        partial: !record.tree.stopped.is_empty(),
         owner: record.phase.owner(),
         last_owner: record.last_owner,
         restarts: u32::try_from(record.restarts.len()).unwrap_or(u32::MAX),
@@ -120,7 +123,10 @@ pub(super) fn waits_for(state: &State, name: &ServiceName, record: &ServiceRecor
         .map(|waiting| waiting.words().to_owned())
         .or_else(|| state.overview().standstill_words(name, record));
     let noted = noted.or_else(|| record.trouble.as_ref().map(ToString::to_string));
-    noted.or_else(|| waits_to_move(record)).or_else(|| waits_for_owner(state, record))
+    let noted = noted.or_else(|| waits_to_move(record)).or_else(|| waits_for_owner(state, record));
+    let dependants =
+        || record.tree.dependants_first.then(|| "is stopped after the services that depend on it".to_owned());
+    noted.or_else(dependants).or_else(|| super::trees::partial_words(name, record))
 }
 
 /// A service on an absent host waits until that host returns or is proven down.

@@ -1,11 +1,11 @@
 //! A new configuration: whether it can come into force, and the services and members that it adds, changes or removes.
 
-use super::State;
 use super::definitions::check;
 use super::fencing::proof::FencedProof;
 use super::journal::{Cause, event, node_event};
 use super::membership::record::{NodeRecord, Standing};
 use super::services::record::ServiceRecord;
+use super::{State, trees};
 use crate::life::{Phase, Wanted};
 use crate::overview::Overview;
 use belay_config::Validated;
@@ -69,7 +69,7 @@ impl State {
     }
 
     fn take_config(&mut self, text: &str, definitions: &NewDefinitions) -> Result<u64, String> {
-        let reading = belay_config::read("cluster.conf", text);
+        let reading = belay_config::read_for(self.context.protocol, "cluster.conf", text);
         let refusal = reading.refusal().unwrap_or_default();
         let config = reading.cluster.ok_or(refusal)?;
         if !self.context.follows(reading.protocol) {
@@ -86,9 +86,8 @@ impl State {
                     present.version
                 ));
             }
-            if let Some(why) =
-                strands_services(self.overview(), &config).or_else(|| costs_quorum(self.overview(), present, &config))
-            {
+            let why = strands_services(self.overview(), &config).or_else(|| trees::refusal(self.overview(), &config));
+            if let Some(why) = why.or_else(|| costs_quorum(self.overview(), present, &config)) {
                 return Err(why);
             }
         }
@@ -108,7 +107,8 @@ impl State {
         let nodes: Vec<NodeId> = config.nodes.keys().copied().collect();
         let note = format!("configuration version {} of cluster {} is in force", config.version, config.name);
         let switch_ons = self.fencing.pending_switch_ons(&self.context);
-        let quorum = self.context.config().map_or(0, |old| old.quorum());
+        let old = self.context.config().cloned();
+        let quorum = old.as_ref().map_or(0, |old| old.quorum());
         self.review_fence_devices(&config);
         self.context.configure(text, config);
         self.services.follow(&self.context);
@@ -128,6 +128,7 @@ impl State {
         for (name, autostart) in services {
             self.add_service(name, autostart);
         }
+        trees::review_claims(self, old.as_deref().map(std::ops::Deref::deref));
         self.membership.review_ready(&self.context);
         self.checks.begin(&self.context);
         // The hypervisor of any VM may have changed.

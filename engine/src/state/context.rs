@@ -10,6 +10,7 @@ use belay_config::Validated;
 use belay_config::model::{Abilities, Cluster, Node, Placement, Policy};
 use belay_proto::control::Disarmed;
 use belay_proto::history::{EventId, HistoryEvent};
+use belay_proto::tree::Tree;
 use belay_proto::{Index, NodeId, Protocol, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -107,6 +108,11 @@ impl Context {
     /// The policy of a service.
     pub(crate) fn policy(&self, name: &ServiceName) -> Option<&Policy> {
         self.cluster()?.policy(name)
+    }
+
+    /// The resources of a service; none for a VM.
+    pub(crate) fn tree(&self, name: &ServiceName) -> Option<&Tree> {
+        self.cluster().filter(|_| name.is_tree())?.services.get(name)?.kind.tree()
     }
 
     /// The abilities of a service's kind. A service that the configuration does not have has none.

@@ -17,7 +17,7 @@ use crate::overview::Overview;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::DomainName;
 use belay_proto::history::{EventKind, Severity};
-use belay_proto::{Index, NodeId, ServiceName};
+use belay_proto::{Index, NodeId, Protocol, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,7 +67,9 @@ impl State {
             return;
         }
         let name = self.context.node_name(from);
-        let (before, now) = (record.hanging_storage.places(), HangingStorage { services, gives_up: None });
+        // A host may give up for another reason too.
+        let gives_up = record.hanging_storage.gives_up.filter(|_| self.context.protocol >= Protocol::SERVICES);
+        let (before, now) = (record.hanging_storage.places(), HangingStorage { services, gives_up });
         let (severity, text) = if now.services.is_empty() {
             (Severity::Notice, format!("{before} answers again on {name}"))
         } else {

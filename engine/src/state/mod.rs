@@ -48,6 +48,7 @@ pub(crate) mod shutdown;
 pub mod snapshot;
 mod split;
 mod switches;
+pub(crate) mod trees;
 #[cfg(test)]
 mod two_hosts;
 mod view;

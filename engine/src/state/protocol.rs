@@ -31,8 +31,11 @@ impl State {
             self.services.change_each(|record| record.ran_on = record.phase.owner().or(record.last_owner));
             self.services.mark_all_told();
         }
-        self.context.protocol = known;
+        let former = std::mem::replace(&mut self.context.protocol, known);
         self.services.follow(&self.context);
+        if former < Protocol::SERVICES && known >= Protocol::SERVICES {
+            super::trees::after_upgrade(self);
+        }
     }
 }
 

@@ -112,12 +112,11 @@ impl State {
         let mut state = read.map_err(malformed)?.state;
         state.context.protocol = protocol;
         let text = std::mem::take(&mut state.context.config_text);
-        if text == self.context.config_text {
+        if text == self.context.config_text && protocol == self.context.protocol {
             state.context.configure_as(&self.context);
         } else if !text.is_empty() {
-            let reading = belay_config::read("cluster.conf", &text);
-            let refusal = reading.refusal().unwrap_or_default();
-            state.context.configure(&text, reading.cluster.ok_or(SnapshotError::Config(refusal))?);
+            let config = super::trees::read_in_force(&state.context, &text).map_err(SnapshotError::Config)?;
+            state.context.configure(&text, config);
         }
         state.services.follow(&state.context);
         let is_mutant = mutant::is(Mutant::SnapshotForgetsFrozen) || mutant::is(Mutant::SnapshotLosesRestarts);

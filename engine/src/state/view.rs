@@ -1,11 +1,11 @@
 //! A new quorate view, and members that fall silent, answer again or leave.
 
-use super::State;
 use super::fencing::proof::FencedProof;
 use super::journal::{Cause, event};
 use super::membership::record::{NodeRecord, Standing};
 use super::services::Concern;
 use super::services::record::ExtraCopy;
+use super::{State, trees};
 use crate::life::{Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use belay_proto::entry::{Member, View};
@@ -53,6 +53,7 @@ impl State {
             } else {
                 self.avert_fencing(member.node, event);
             }
+            trees::host_joins(self, member.node);
         }
         self.review_protocol();
         self.review_calendar();
@@ -108,6 +109,9 @@ impl State {
                 && self.services.with(Concern::Copies).any(|(_, record)| record.extra_copies.contains_key(&node));
         let empty = said && self.services.on(node).all(|(_, record)| has_left(&record.phase)) && !has_copy;
         self.membership.depart(&mut self.context, node, host_alive, empty);
+        if self.membership.standing(node) == Some(&Standing::Left { stopped: true }) {
+            trees::host_has_left(self, node);
+        }
         let runs_on = self.membership.standing(node) == Some(&Standing::Left { stopped: false });
         let event = self.membership.last_event(node).filter(|_| runs_on);
         if let Some(proof) = event.and_then(|id| FencedProof::forged(Mutant::LeaveRunningIsClean, id)) {

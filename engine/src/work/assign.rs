@@ -1,6 +1,6 @@
 //! Derives the work of one host from the state.
 
-use super::{Assigned, Assignments, CheckOrder, ServiceList, ServiceWork, Work, WorkKind};
+use super::{Assigned, AssignedTree, Assignments, CheckOrder, ServiceList, ServiceWork, Trees, Work, WorkKind};
 use crate::life::{Phase, Task};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
@@ -39,6 +39,9 @@ impl State {
         let since = assignments.as_of.services.replace(services.told());
         let mut changed = assign_services(self, me, since, &mut assignments.services);
         changed |= assign_work(self, me, committed, assignments);
+        let trees = Trees::of(self, committed);
+        changed |= trees != assignments.trees;
+        assignments.trees = trees;
         changed |= order_check(self, me, &mut assignments.check);
         changed |= self.fencing().order_devices(self.overview(), me, &mut assignments.devices);
         let known = (assignments.facts_known, assignments.inventory_wanted, assignments.definitions_settled);
@@ -170,6 +173,7 @@ fn assigned(
         agent_uri: service.and_then(|service| service.kind.agent_uri()).cloned(),
         definition: state.definitions().assigned(me, name, record, service),
         belongings: state.belongings().assigned(state.overview(), me, name, record, service),
+        tree: name.is_tree().then(|| AssignedTree::of(me, record)),
     }
 }
 
@@ -200,6 +204,9 @@ fn service_work(state: &State, me: NodeId, name: &ServiceName, record: &ServiceR
     let owner_is_asked = record.extra_copies.values().any(|copy| *copy == ExtraCopy::AskingOwner);
     if record.phase == (Phase::Started { owner: me }) && owner_is_asked {
         return Some(WorkKind::Look(work()?));
+    }
+    if record.phase == (Phase::Started { owner: me }) && record.tree.convalesces.is_some() {
+        return Some(WorkKind::Convalesce(work()?));
     }
     match record.phase.task(me)? {
         // An old state ordered this start, and another host may have the service.

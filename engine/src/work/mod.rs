@@ -3,9 +3,11 @@
 
 mod assign;
 mod list;
+mod trees;
 
 pub(crate) use assign::{inventory_wanted, work_of};
 pub use list::ServiceList;
+pub use trees::{AssignedTree, Trees};
 
 use belay_config::Validated;
 use belay_config::model::{Device, FenceDevice, Method, Service};
@@ -51,6 +53,8 @@ pub enum WorkKind {
     Look(ServiceWork),
     /// Destroy an extra copy. Report `StrayStopped`.
     StopStray(ServiceWork),
+    /// Start the resources that were left stopped. Report `Convalesced`.
+    Convalesce(ServiceWork),
     /// Run the fence methods for a victim. Report `FenceOutcome`.
     Fence(FenceWork),
     /// Switch on a host that is proven off. Report `FenceOutcome`.
@@ -153,6 +157,8 @@ pub struct Assigned {
     pub definition: Option<AssignedDefinition>,
     /// Set for a VM that this host runs, or ran last.
     pub belongings: Option<AssignedBelongings>,
+    /// Set for a tree of resources.
+    pub tree: Option<AssignedTree>,
 }
 
 impl Assigned {
@@ -170,6 +176,7 @@ impl Assigned {
             agent_uri: None,
             definition: None,
             belongings: None,
+            tree: None,
         }
     }
 }
@@ -213,6 +220,8 @@ pub struct Assignments {
     pub work: Arc<Vec<Work>>,
     /// All services of the configuration, of all kinds.
     pub services: ServiceList,
+    /// Set if some are trees of resources.
+    pub trees: Option<Trees>,
     /// Changes when the host should send new inventories: once in each quorate term that contains this host.
     pub inventory_wanted: Option<u64>,
     /// Whether the state knows the sizes that this host reported. If not, the host must report them again.

@@ -196,6 +196,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
     fn report(&mut self, work: &WorkKind) -> What {
         let bad = self.dice.once_in(4);
         let (vm, outcome) = match work {
+            WorkKind::Convalesce(vm) => (vm, WorkOutcome::Convalesced { trouble: None }),
             WorkKind::Start(vm) if bad => (vm, WorkOutcome::StartFailed { reason: self.text() }),
             WorkKind::Start(vm) => (vm, WorkOutcome::Started),
             WorkKind::Stop(vm) if bad => (vm, WorkOutcome::StopFailed { reason: self.text() }),
@@ -640,6 +641,7 @@ pub(crate) fn kind(what: &What) -> &'static str {
             WorkOutcome::Looked { .. } => "looked",
             WorkOutcome::Received { .. } => "received",
             WorkOutcome::StrayStopped => "stray stopped",
+            WorkOutcome::Convalesced { .. } => "convalesced",
         },
         What::Observation { seen, .. } => match seen {
             Seen::Gone { .. } => "gone",
@@ -650,6 +652,8 @@ pub(crate) fn kind(what: &What) -> &'static str {
             Seen::Panicked { .. } => "panicked",
             Seen::IoError { .. } => "io error",
             Seen::Unknown { .. } => "unknown",
+            Seen::ResourceFailed { .. } | Seen::ResourcesTouched { .. } | Seen::ResourcesStopped { .. } => "resources",
+            Seen::Unmanaged { .. } => "unmanaged",
         },
         What::Inventory { .. } => "inventory",
         What::Facts { .. } => "facts",

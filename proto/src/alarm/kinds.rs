@@ -74,6 +74,16 @@ Urgent {
         "Belay asks the host whether it still has the VM, and then takes it over. Wait some seconds."
     VmsConflict "vms-conflict" "Two VMs have the same disk or identity" ["belay vm check"]
         "The VMs were copied from each other. Correct one now, before both run: `belay vm edit web1`."
+    ServiceNotStopped "service-not-stopped" "A host could not stop a service" ["belay why SERVICE"]
+        "A resource is left on that host, so the service starts nowhere else. Belay \
+         [fences the host if that costs no other VM](services.md#a-stop-that-fails). Otherwise remove the resource there by hand, \
+         and the service goes on by itself. Or move the VMs away, and run `belay fence node1`."
+    ServiceHasCopy "service-has-copy" "Resources of a service are left on the wrong host" ["belay why SERVICE"]
+        "A stop has failed there, or the host was cut off. Belay stops them, unless the service is disabled or frozen. If the \
+         alarm stays, remove them by hand: `journalctl -u belay-resources` on that host says which."
+    ResourceUnmanaged "resource-unmanaged" "A host has an address or a device of a service" ["belay doctor"]
+        "Belay did not put it there, and [does not remove it](services.md#what-belay-did-not-start). Until you do, the service \
+         starts nowhere. If the service runs, two hosts may write to one file system: unmount it now."
 }
 Vm {
     GuestPanicked "guest-panicked" "A guest panicked" ["belay restart SERVICE"]
@@ -95,6 +105,13 @@ Vm {
     VmDown "vm-down" "A VM has been down for ten minutes" ["belay why SERVICE"]
         "The alarm ends with the reason, and `belay why vm:web1` lists what keeps the VM from each host. If Belay cannot tell \
          the newest image of a disk: [choose one](snapshots.md#a-vm-waits-because-its-newest-image-is-not-known)."
+    ServiceDown "service-down" "A service has been down for ten minutes" ["belay why SERVICE"]
+        "The alarm ends with the reason. `journalctl -u belay-resources` on a host has the output of each start there."
+    ServiceFlawed "service-flawed" "A service has a mistake in cluster.conf" ["belay check"]
+        "It does not start. Correct it with `belay config edit`, or disable it."
+    ServicePartial "service-partial" "Resources of a service are stopped" ["clusvcadm -c SERVICE"]
+        "They failed too often, and [are not critical](services.md#resources-that-recover-on-their-own). Repair them, then start \
+         them."
     VmUnprotected "vm-unprotected" "A VM can run on one host only, or on none" ["belay vm check"]
         "The other hosts lack something that it needs. The alarm says what."
     ManyVmsUnprotected "many-vms-unprotected" "Many VMs can run on one host only, or on none" ["belay vm check"]

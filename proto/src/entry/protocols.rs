@@ -29,10 +29,13 @@ crate::since! {
             MigrateEnded { ok, reason }, Looked { running }, StrayStopped;
         BELONGINGS: Received { ran };
         WIRING: Killed;
+        SERVICES: Convalesced { trouble };
     }
     enum Seen {
         FIRST: Gone { why }, Running, Paused { why }, Resumed, Rebooted, IoError { detail }, Unknown { reason };
         BELONGINGS: Panicked { restarted };
+        SERVICES: ResourceFailed { reason }, ResourcesTouched { what, failed }, ResourcesStopped { ids },
+            Unmanaged { version, found };
     }
     enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; BELONGINGS: Saved, Interrupted, Halted; }
     struct DeviceProblem { FIRST: node, device, says_off, reason; }

@@ -97,7 +97,7 @@ impl Task {
             }
             WorkKind::Look(vm) => (Kind::Look, vm),
             WorkKind::StopStray(vm) => (Kind::StopStray, vm),
-            WorkKind::Fence(_) | WorkKind::SwitchOn(_) | WorkKind::Unfence(_) => return None,
+            WorkKind::Convalesce(_) | WorkKind::Fence(_) | WorkKind::SwitchOn(_) | WorkKind::Unfence(_) => return None,
         };
         let id = WorkId { service: vm.name.clone(), epoch: vm.epoch, kind };
         let migrates = services.get(&vm.name).is_some_and(|known| known.mine && known.state == ServiceState::Migrating);
@@ -296,7 +296,7 @@ fn shorten_reason(outcome: WorkOutcome) -> WorkOutcome {
 }
 
 /// Cuts a text that is too long for the replicated history.
-pub(super) fn shorten(mut reason: String) -> String {
+pub(crate) fn shorten(mut reason: String) -> String {
     if let Some((end, _)) = reason.char_indices().nth(REASON) {
         reason.truncate(end);
         reason.push('…');

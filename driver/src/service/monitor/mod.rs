@@ -410,7 +410,7 @@ fn running_after(outcome: &WorkOutcome) -> Option<bool> {
         | WorkOutcome::Received { .. }
         | WorkOutcome::StrayStopped => Some(false),
         WorkOutcome::Looked { running } => Some(*running),
-        WorkOutcome::StopFailed { .. } | WorkOutcome::MigrateEnded { .. } => None,
+        WorkOutcome::StopFailed { .. } | WorkOutcome::MigrateEnded { .. } | WorkOutcome::Convalesced { .. } => None,
     }
 }
 

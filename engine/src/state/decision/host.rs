@@ -4,6 +4,7 @@ use crate::overview::Left;
 use crate::state::State;
 use crate::state::fencing::proof::FencedProof;
 use crate::state::journal::node_event;
+use crate::state::membership::record::Evacuation;
 use belay_proto::history::{EventId, EventKind, Severity};
 use belay_proto::{Code, NodeId, ServiceName, Span};
 
@@ -11,6 +12,10 @@ use belay_proto::{Code, NodeId, ServiceName, Span};
 pub(crate) enum HostOrder {
     /// It ends its daemon, so that the others fence it: this place does not answer there, and `other` could run the service.
     GiveUp { place: String, service: ServiceName, other: NodeId },
+    /// The same, because it could not stop this service.
+    GiveUpForStop(ServiceName),
+    /// Its services leave it before that, or need not any more.
+    Evacuate(Option<Evacuation>),
     /// Nothing proves any more that it is down.
     CountAsLost,
     /// It is absent, and becomes a victim. With `clean_start`, a host that was never seen counts as off instead.
@@ -65,7 +70,7 @@ pub(crate) enum DrainState {
 }
 
 pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Option<EventId>) {
-    let State { context, membership, fencing, requests, .. } = state;
+    let State { context, membership, fencing, requests, services, .. } = state;
     match order {
         HostOrder::GiveUp { place, service, other } => {
             let (name, other) = (context.node_name(node), context.node_name(other));
@@ -74,6 +79,22 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
             );
             context.note(node_event(EventKind::Member, Severity::Error, node, text), cause);
             membership.give_up(context, node);
+        }
+        HostOrder::GiveUpForStop(service) => {
+            let text =
+                format!("{} gives up, and has to be fenced: it could not stop {service}", context.node_name(node));
+            context.note(node_event(EventKind::Member, Severity::Error, node, text), cause);
+            membership.give_up(context, node);
+            services.change(&service, |record| record.tree.cost_a_host = Some(context.time));
+        }
+        HostOrder::Evacuate(evacuation) => {
+            if let Some(Evacuation { service, until }) = &evacuation {
+                let (name, time) = (context.node_name(node), until.since(context.time));
+                let text =
+                    format!("{name} could not stop {service}: all else has {time} to leave, before {name} is fenced");
+                context.note(node_event(EventKind::Member, Severity::Error, node, text), cause);
+            }
+            membership.evacuate(node, evacuation);
         }
         HostOrder::CountAsLost => membership.count_as_lost(context, node),
         HostOrder::AccountFor => state.account_for(node, false),

@@ -3,14 +3,14 @@
 use crate::life::{AfterStop, Event, Phase};
 use crate::mutant::{self, Mutant};
 use crate::overview::Turns;
-use crate::state::journal::{Cause, event};
+use crate::state::journal::Cause;
 use crate::state::requests::Refusal;
 use crate::state::services::extra_copies::{BESIDES_OWNER, CUT_OFF};
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::{ExtraCopy, MoveWait, Moves, Search};
 use crate::state::services::wait::{Hindrance, Wait, Waiting};
 use crate::state::shutdown::GOES_DOWN;
-use belay_proto::history::{EventKind, HistoryEvent, Severity};
+use belay_proto::history::{EventKind, Severity};
 use belay_proto::{Code, NodeId, ServiceName, Span};
 use std::collections::BTreeSet;
 
@@ -37,6 +37,8 @@ pub(crate) enum ServiceOrder {
     Resume,
     /// Its host stops it.
     Stop { then: AfterStop, why: StopReason },
+    /// The host that could not stop it is not fenced, because this other service cannot leave.
+    StayFailed { host: NodeId, other: ServiceName },
 
     /// Its host migrates it. If it `returns`, that host becomes its home.
     Move { from: NodeId, to: NodeId, returns: bool },
@@ -58,9 +60,7 @@ pub(crate) enum ServiceOrder {
     KeepsRules,
     /// It migrates to this host of its failover domain as soon as it can.
     Better { host: NodeId },
-    /// This host would be better, but its kind cannot migrate.
-    StaysDespite { host: NodeId },
-    /// Its host migrates it to a better one.
+    /// Its host migrates it to a better one, or stops it for that.
     FailBack { from: NodeId, to: NodeId },
 
     /// Its copy on a host that is cut off from its storage is destroyed.
@@ -76,6 +76,8 @@ pub(crate) enum ServiceOrder {
 
     /// Its queued requests begin, as far as they can.
     BeginQueued,
+    /// The request that stops it does not wait for its dependants any more. With a refusal, that is its answer.
+    DependantsDone { refusal: Option<String> },
     /// Its present work cannot end, so all its requests get their answers.
     FailRequests { reason: String },
 }
@@ -88,6 +90,10 @@ pub(crate) enum StopReason {
     GoesDown,
     /// Its hard dependency is gone.
     Without(ServiceName),
+    /// An administrator stops this service, which it depends on.
+    Before(ServiceName),
+    /// It has to leave its host, and cannot migrate.
+    Relocates { to: NodeId },
     /// A more important exclusive service needs its host.
     MakesRoom { host: NodeId, service: ServiceName },
 }
@@ -116,6 +122,12 @@ pub(super) fn apply(service: &mut ManagedService<'_>, order: ServiceOrder, cause
         ServiceOrder::SearchAgain => (record.search.retry_at, record.search.tried) = (None, BTreeSet::new()),
         ServiceOrder::Resume => drop(record.quietly(&Event::WaitOver)),
         ServiceOrder::Stop { then, why } => stop(service, then, why, cause),
+        ServiceOrder::StayFailed { host, other } => {
+            record.tree.stays_failed = true;
+            let text = format!("stays failed: {} is not fenced, because {other} is still there", service.place(host));
+            service.note(EventKind::Blocked, Severity::Critical, text.clone(), cause);
+            service.record.waiting = Some(text.into());
+        }
 
         ServiceOrder::Move { from, to, returns } => {
             record.home = record.home.or(returns.then_some(from));
@@ -145,18 +157,13 @@ pub(super) fn apply(service: &mut ManagedService<'_>, order: ServiceOrder, cause
         ServiceOrder::Follow { to } => (record.misplaced, record.moves.follows) = (true, to),
         ServiceOrder::KeepsRules => record.misplaced = false,
         ServiceOrder::Better { host } => drop(record.failback_targets.insert(host)),
-        ServiceOrder::StaysDespite { host } => {
-            let (better, name) = (is_better(service, host), service.name);
-            let text =
-                format!("{better}, but a {} cannot move while it runs; relocate it, which stops it first", name.kind());
-            let stays =
-                HistoryEvent { service: Some(name.clone()), ..event(EventKind::Service, Severity::Notice, text) };
-            service.context.note(stays, cause.or_last(None));
-        }
         ServiceOrder::FailBack { from, to } => {
             let mut others = std::mem::take(&mut record.failback_targets);
             others.retain(|host| *host != to || mutant::is(Mutant::FailbackRepeated));
             service.note(EventKind::Service, Severity::Notice, is_better(service, to), cause);
+            if !service.context.abilities(service.name).migrates {
+                return service.begin_stop(AfterStop::Start { prefer: Some(to), avoid: None });
+            }
             service.begin_move(from, to, Cause::Before);
             service.record.failback_targets = others;
         }
@@ -168,7 +175,15 @@ pub(super) fn apply(service: &mut ManagedService<'_>, order: ServiceOrder, cause
         ServiceOrder::AskHosts(hosts) => service.ask_hosts(hosts),
 
         ServiceOrder::BeginQueued => service.run_queue(),
+        ServiceOrder::DependantsDone { refusal } => {
+            record.tree.dependants_first = false;
+            if let Some(reason) = refusal.filter(|_| !record.queue.is_empty()) {
+                let id = record.queue.remove(0);
+                service.answer_request(&id, Code::Depend, reason);
+            }
+        }
         ServiceOrder::FailRequests { reason } => {
+            record.tree.convalesces = None;
             for id in std::mem::take(&mut record.queue) {
                 service.answer_request(&id, Code::Again, reason.clone());
             }
@@ -218,10 +233,12 @@ fn pause(first: Span, rounds: u32) -> Span {
 }
 
 fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, cause: Cause) {
+    // Its return would be a second outage.
+    let returns = service.context.abilities(service.name).migrates;
     let record = &mut *service.record;
     let (severity, text) = match why {
         StopReason::HostLeaves { host, comes_back } => {
-            record.home = record.home.or(comes_back.then_some(host));
+            record.home = record.home.or((comes_back && returns).then_some(host));
             if let Phase::Migrating { to, .. } = record.phase {
                 // It may have a copy.
                 record.suspects.insert(to);
@@ -230,12 +247,14 @@ fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, caus
             return;
         }
         StopReason::GoesDown => {
-            record.home = record.home.or(record.phase.owner());
+            record.home = record.home.or(record.phase.owner().filter(|_| returns));
             (Severity::Notice, format!("is stopped: {GOES_DOWN}"))
         }
         StopReason::Without(other) => {
             (Severity::Warning, format!("is stopped, because {other}, which it depends on, is gone"))
         }
+        StopReason::Before(other) => (Severity::Notice, format!("is stopped before {other}, which it depends on")),
+        StopReason::Relocates { to } => (Severity::Notice, format!("has to leave, and moves to {}", service.place(to))),
         StopReason::MakesRoom { host, service: other } => {
             let here = service.place(host);
             (

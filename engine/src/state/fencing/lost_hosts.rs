@@ -1,10 +1,10 @@
 //! From a lost host to the recovery of its services: who has to be fenced, the reports about that, and the proof.
 
 use super::proof::FencedProof;
-use crate::state::State;
 use crate::state::membership::record::Standing;
 use crate::state::services::Concern;
 use crate::state::services::record::ServiceRecord;
+use crate::state::{State, trees};
 use belay_proto::NodeId;
 use belay_proto::entry::FenceOutcome;
 
@@ -32,11 +32,18 @@ impl State {
         if failure.is_some_and(|failure| from == node && self.apply_unfenced(node, number, failure)) {
             return;
         }
+        let addresses = match outcome {
+            FenceOutcome::Confirmed { method, .. } | FenceOutcome::FoundOff { method } => {
+                trees::addresses_left_by(self, node, method)
+            }
+            _ => Vec::new(),
+        };
         let context = &mut self.context;
         match outcome {
             FenceOutcome::FoundOff { .. } | FenceOutcome::WatchdogFired => {
                 if let Some(proof) = self.fencing.confirmed(context, from, node, number, outcome) {
                     self.mark_down(node, &proof);
+                    trees::keep_addresses(self, node, &addresses);
                     if *outcome == FenceOutcome::WatchdogFired {
                         self.membership.note_fenced(&self.context, node);
                     }
@@ -46,6 +53,7 @@ impl State {
                 if let Some(proof) = self.fencing.confirmed(context, from, node, number, outcome) {
                     super::wrong_devices::note_method_works(&mut self.fencing, node, method);
                     self.mark_down(node, &proof);
+                    trees::keep_addresses(self, node, &addresses);
                     self.membership.note_fenced(&self.context, node);
                     let devices = (method.as_str(), switch_on.as_slice());
                     self.fencing.order_switch_on(&mut self.context, node, from, devices, proof.event());
@@ -102,6 +110,7 @@ impl State {
                 || record.extra_copies.contains_key(&node)
                 || record.suspects.contains(&node)
                 || record.unanswered.contains(&node)
+                || record.tree.doubts(node)
         };
         for name in self.services.names_where(concerned) {
             self.change(&name, |service| service.host_down(node, proof));

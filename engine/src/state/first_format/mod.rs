@@ -94,7 +94,7 @@ fn of_last_history(history: &[HistoryEvent], first: EventId) -> Vec<&HistoryEven
 }
 
 fn read_config(text: &str) -> Result<Validated, ConversionError> {
-    let reading = belay_config::read("cluster.conf", text);
+    let reading = belay_config::read_for(Protocol::FIRST, "cluster.conf", text);
     let refusal = reading.refusal().unwrap_or_else(|| "use new functions only after the upgrade".to_owned());
     reading.cluster.filter(|_| reading.protocol <= Protocol::FIRST).ok_or(ConversionError::Config(refusal))
 }

@@ -25,7 +25,7 @@ use belay_proto::ring::Outlived;
 use belay_proto::{
     BootId, Delays, HostFacts, Incarnation, Index, NodeId, Protocol, ServiceName, Span, Term, Timestamp,
 };
-use record::{NodeRecord, Standing};
+use record::{Evacuation, NodeRecord, Standing};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -258,10 +258,17 @@ impl Membership {
         }
     }
 
-    /// A host on which storage hangs ends its daemon.
+    /// A host ends its daemon, because its storage hangs or it cannot stop a service.
     pub(super) fn give_up(&mut self, context: &Context, node: NodeId) {
         if let Some(record) = self.nodes.get_mut(&node) {
             record.hanging_storage.gives_up = Some(context.index);
+        }
+    }
+
+    /// The services of a host begin or end to leave it.
+    pub(super) fn evacuate(&mut self, node: NodeId, evacuation: Option<Evacuation>) {
+        if let Some(record) = self.nodes.get_mut(&node) {
+            record.evacuation = evacuation;
         }
     }
 
@@ -306,7 +313,7 @@ impl Membership {
         if !record.in_view() || record.boot.as_ref() != Some(boot) {
             return false;
         }
-        if record.unresponsive.take().is_some() {
+        if kind == ServiceName::VM && record.unresponsive.take().is_some() {
             record.unheard = false;
             let text = format!("the hypervisor of {} answers again", context.node_name(node));
             context.note(node_event(EventKind::Member, Severity::Notice, node, text), None);
@@ -476,7 +483,8 @@ impl Membership {
 
     /// Whether the hypervisor of a host does not answer, and the host does not see the service without it.
     pub(super) fn seems_not_to_run(&self, node: NodeId, name: &ServiceName) -> bool {
-        self.nodes.get(&node).is_some_and(|node| node.unresponsive.is_some() && !node.running.contains(name))
+        let is_silent = |node: &NodeRecord| node.unresponsive.is_some() && !name.is_tree();
+        self.nodes.get(&node).is_some_and(|node| is_silent(node) && !node.running.contains(name))
     }
 
     /// The hosts that must say whether a service that is new to the configuration already runs there. An administrator

@@ -49,6 +49,9 @@ pub struct NodeRecord {
     /// The storage that does not answer there.
     #[serde(default, skip_serializing_if = "HangingStorage::is_default")]
     pub hanging_storage: HangingStorage,
+    /// Set while its services leave it, because it could not stop one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evacuation: Option<Evacuation>,
     /// The build of that daemon.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub software: Option<Software>,
@@ -114,6 +117,15 @@ pub struct NodeRecord {
     /// Whether the host took services after the last entry.
     #[serde(default)]
     pub available: bool,
+}
+
+/// The time that the services of a host have to leave it, before it gives up.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Evacuation {
+    /// The service that it could not stop.
+    pub service: ServiceName,
+    /// The end of that time.
+    pub until: Timestamp,
 }
 
 /// The progress of emptying a host.
@@ -220,6 +232,7 @@ impl NodeRecord {
             && active
             && self.storage.is_open()
             && self.hanging_storage.gives_up().is_none()
+            && self.evacuation.is_none()
     }
 }
 
@@ -229,7 +242,9 @@ belay_proto::since! {
             hanging_storage, software, ready, reported, unverified, diverged, unresponsive, store_trouble, unheard,
             running, left_behind, mode, mode_reason, mode_event, drain, facts, delays, check, devices, fenced, refused,
             last_event, available;
+        SERVICES: evacuation;
     }
+    struct Evacuation { SERVICES: service, until; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }
     enum Standing { FIRST: Unknown, Online, Leaving { how }, Lost { host_alive }, Down(proof), Left { stopped }; }
 }

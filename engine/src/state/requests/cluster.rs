@@ -54,6 +54,9 @@ impl State {
         };
         match standing {
             Standing::Online | Standing::Leaving { .. } | Standing::Down(_) | Standing::Left { stopped: true } => {
+                if !self.membership.is_present(node) && crate::state::trees::confirm_off(self, node, by) {
+                    return self.answer(id, Code::Success, "");
+                }
                 self.answer(id, Code::Invalid, format!("{name} is not waiting to be fenced"));
             }
             Standing::Unknown | Standing::Lost { .. } | Standing::Left { stopped: false } => {

@@ -1,4 +1,4 @@
-//! Freeze, unfreeze and convalesce: requests that are answered at once.
+//! Freeze, unfreeze and convalesce: requests that never wait in the queue.
 
 use super::Refusal;
 use super::service::Progress;
@@ -42,10 +42,40 @@ impl ManagedService<'_> {
         self.recover_unfrozen();
         Ok(Progress::Done)
     }
+
+    /// Lets the owner start the resources that it has left stopped.
+    pub(super) fn convalesce(&mut self) -> Result<Progress, Refusal> {
+        if !self.name.is_tree() {
+            return Err(without_parts(self.record));
+        }
+        let refusal = match self.record.phase {
+            Phase::Started { .. } if self.record.tree.stopped.is_empty() => {
+                (Code::Running, "all its resources run".into())
+            }
+            Phase::Started { .. } if self.record.tree.convalesces.is_some() => {
+                (Code::Again, "its resources are being started".into())
+            }
+            Phase::Started { owner } if !self.membership.is_online(owner) => {
+                (Code::Again, format!("{} is not online", self.place(owner)))
+            }
+            Phase::Started { .. } => match self.overview().in_the_way(self.record) {
+                Some(wait) => wait.refusal(self.context),
+                None => {
+                    // The owner's driver does each kind of work once in an epoch.
+                    (self.record.epoch, self.record.decided) = (self.record.epoch.next(), self.context.index);
+                    self.record.tree.convalesces = Some(self.context.time);
+                    return Ok(Progress::UnderWay);
+                }
+            },
+            Phase::Stopped { .. } | Phase::Disabled | Phase::Failed { .. } => (Code::Invalid, "it does not run".into()),
+            _ => busy(self.record),
+        };
+        Err(refusal)
+    }
 }
 
 /// A VM has no parts that could be stopped on their own, so convalesce never succeeds.
-pub(super) fn convalesce(record: &ServiceRecord) -> Refusal {
+fn without_parts(record: &ServiceRecord) -> Refusal {
     match record.phase {
         Phase::Started { .. } | Phase::EndedFrozen { .. } | Phase::Seeking { then: None, .. } => {
             (Code::Running, "a VM has no parts that could be left stopped".into())

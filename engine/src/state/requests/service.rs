@@ -2,8 +2,9 @@
 
 use super::record::RequestRecord;
 use super::start::StartTarget;
-use super::{Refusal, Requests, flags};
+use super::{Refusal, Requests};
 use crate::life::{AfterStop, Phase};
+use crate::mutant::{self, Mutant};
 use crate::state::journal::{Cause, event};
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::ServiceRecord;
@@ -33,6 +34,9 @@ impl ManagedService<'_> {
             if !at_once(self.record, request) {
                 return self.wait_for_turn(id);
             }
+        }
+        if self.must_stop_dependants(request) {
+            return self.wait_for_dependants(id);
         }
         let Some(received) = self.requests.get(id).cloned() else { return };
         let what = self.describe(request);
@@ -82,7 +86,7 @@ impl ManagedService<'_> {
             ServiceRequest::Migrate { target, .. } => self.migrate(*target),
             ServiceRequest::Freeze { .. } => self.freeze(),
             ServiceRequest::Unfreeze { .. } => self.unfreeze(),
-            ServiceRequest::Convalesce { .. } => Err(flags::convalesce(self.record)),
+            ServiceRequest::Convalesce { .. } => self.convalesce(),
         }
     }
 
@@ -92,6 +96,9 @@ impl ManagedService<'_> {
             self.record.moves.asked = None;
         }
         let Some(former) = former else { return };
+        if !matches!(by, ServiceRequest::Convalesce { .. } | ServiceRequest::Unfreeze { .. }) {
+            self.record.tree.convalesces = None;
+        }
         match by {
             ServiceRequest::Unfreeze { .. } => self.record.request = Some(former),
             // A frozen service does not start, so the client that waits for its start gets an answer now.
@@ -100,6 +107,23 @@ impl ManagedService<'_> {
             }
             _ => self.answer_request(&former, Code::Again, "superseded by a later request"),
         }
+    }
+
+    fn must_stop_dependants(&self, request: &ServiceRequest) -> bool {
+        matches!(request, ServiceRequest::Disable { .. } | ServiceRequest::Stop { .. })
+            && self.name.is_tree()
+            && matches!(self.record.phase, Phase::Started { .. })
+            && !self.record.frozen
+            && !self.overview().running_dependants(self.name).is_empty()
+            && !mutant::is(Mutant::DependantsStopLast)
+    }
+
+    /// `plan/dependants_first.rs` stops them, and then lets the queue go on.
+    fn wait_for_dependants(&mut self, id: &RequestId) {
+        if std::mem::replace(&mut self.record.tree.dependants_first, true) {
+            return self.wait_for_turn(id);
+        }
+        self.record.queue.insert(0, id.clone());
     }
 
     fn wait_for_turn(&mut self, id: &RequestId) {
@@ -195,6 +219,6 @@ impl Requests {
     /// Whether the first request in a service's queue can begin. One that the state has dropped only has to leave the queue.
     pub(crate) fn next_is_ready(&self, record: &ServiceRecord) -> bool {
         let ready = |id| self.about_service(id).is_none_or(|request| is_its_turn(record, request));
-        record.queue.first().is_some_and(ready)
+        record.queue.first().is_some_and(ready) && !record.tree.dependants_first
     }
 }

@@ -48,6 +48,7 @@ impl ManagedService<'_> {
         };
         self.record.search = Search { prefer, ..Search::default() };
         self.record.restarts.clear();
+        (self.record.tree.ignored, self.record.tree.cost_a_host) = (false, None);
         self.forbid_starts_by_hand();
         self.happens(&Event::Enabled, Cause::Before);
         Ok(Progress::UnderWay)
@@ -101,6 +102,9 @@ impl ManagedService<'_> {
                 }
                 let policy = self.context.policy(self.name);
                 if let Some(wait) = policy.and_then(|p| self.overview().dependency_missing(p)) {
+                    return Err(wait.refusal(self.context));
+                }
+                if let Some(wait) = self.overview().in_the_way(self.record).filter(|wait| wait.code != Code::Again) {
                     return Err(wait.refusal(self.context));
                 }
                 self.begin_stop(AfterStop::Start { prefer: Some(owner), avoid: None });

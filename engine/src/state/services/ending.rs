@@ -159,6 +159,7 @@ impl ManagedService<'_> {
     /// at this moment.
     pub(in crate::state) fn forbid_starts_by_hand(&mut self) {
         let place = self.record.only_place().filter(|_| self.context.protocol >= Protocol::BELONGINGS);
+        let place = place.filter(|_| !self.name.is_tree());
         self.record.by_hand_on = place.or(self.record.by_hand_on);
     }
 

@@ -71,6 +71,7 @@ impl ManagedService<'_> {
 
     /// Changes the phase, and resets what belongs to the former one.
     fn enter(&mut self, phase: Phase, severity: Severity, text: String, cause: Cause) {
+        self.leave_phase();
         let record = &mut *self.record;
         let former = record.phase.owner();
         if former.is_some() && phase.owner() != former {

@@ -1,6 +1,7 @@
 //! Under which keys the [index](super::index) has a service. Most services run or stay off, and have few.
 
 use super::record::{MoveWait, Moves, ServiceRecord};
+use super::resources::TreeRecord;
 use super::wait::Hindrance;
 use crate::life::{Phase, Wanted};
 use crate::overview::size_of;
@@ -27,6 +28,10 @@ pub(crate) enum Concern {
     InDoubt,
     /// A guard has frozen it.
     Tripped,
+    /// It is a tree of resources, and its host could not stop it.
+    NotStopped,
+    /// A request stops it when its dependants have stopped.
+    DependantsFirst,
 
     /// It should run, and Belay looks for a host.
     NeedsHost,
@@ -119,7 +124,7 @@ pub(super) struct Mark {
 }
 
 /// What every host is told of a service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Told {
     epoch: OwnershipEpoch,
     state: ServiceState,
@@ -132,13 +137,14 @@ pub(super) struct Told {
     frozen: bool,
     /// Whether its guest stands still.
     paused: bool,
+    tree: Option<Box<TreeRecord>>,
 }
 
 impl Mark {
     pub(super) fn of(context: &Context, name: &ServiceName, policy: Option<&Policy>, record: &ServiceRecord) -> Self {
         let (phase, moves) = (&record.phase, &record.moves);
         let mut mark = Self {
-            concerns: concerns(context, policy, record),
+            concerns: concerns(context, name, policy, record),
             queue: record.queued_on().map(|host| (host, Rank::of(context, name, policy))),
             start_pause: record.retry_at(),
             move_pause: moves.retry_at.filter(|_| phase.counts_as_started()),
@@ -156,6 +162,7 @@ impl Mark {
                 place: record.only_place(),
                 frozen: record.frozen,
                 paused: record.standstill().is_some(),
+                tree: name.is_tree().then(|| Box::new(record.tree.clone())),
             }),
             ..Self::default()
         };
@@ -189,11 +196,12 @@ impl Mark {
     }
 }
 
-fn concerns(context: &Context, policy: Option<&Policy>, record: &ServiceRecord) -> Vec<Concern> {
+fn concerns(context: &Context, name: &ServiceName, policy: Option<&Policy>, record: &ServiceRecord) -> Vec<Concern> {
     let (phase, moves) = (&record.phase, &record.moves);
     let (needs_host, migrates) = (record.needs_host(), matches!(phase, Phase::Migrating { .. }));
     let has_copies = !record.extra_copies.is_empty();
-    let is_doubted = has_copies || !record.unanswered.is_empty() || !record.suspects.is_empty() && is_busy(record);
+    let is_asked = !record.unanswered.is_empty() || !record.tree.is_clear();
+    let is_doubted = has_copies || is_asked || !record.suspects.is_empty() && is_busy(record);
     let forbidden = |home| !policy.is_some_and(|policy| context.allows(policy, home));
     let plain = [
         (Concern::ToStop, record.is_to_stop()),
@@ -201,6 +209,8 @@ fn concerns(context: &Context, policy: Option<&Policy>, record: &ServiceRecord) 
         (Concern::Copies, has_copies),
         (Concern::InDoubt, is_doubted),
         (Concern::Tripped, record.tripped.is_some()),
+        (Concern::NotStopped, matches!(phase, Phase::Failed { .. }) && name.is_tree()),
+        (Concern::DependantsFirst, record.tree.dependants_first),
         (Concern::NeedsHost, needs_host),
         (Concern::NeedsRoom, needs_host && record.hindrance().is_some_and(Hindrance::is_about_room)),
         (Concern::NeedsEmptyHost, needs_host && policy.is_some_and(|policy| policy.exclusive.is_some())),
@@ -217,7 +227,8 @@ fn concerns(context: &Context, policy: Option<&Policy>, record: &ServiceRecord) 
     let mut all: Vec<Concern> = plain.into_iter().filter_map(|(concern, holds)| holds.then_some(concern)).collect();
     let hosts = || phase.hosts().into_iter().flatten();
     all.extend(hosts().map(Concern::On));
-    all.extend(hosts().filter(|host| has_copies || phase.task(*host).is_some()).map(Concern::Work));
+    let has_work = has_copies || record.tree.convalesces.is_some();
+    all.extend(hosts().filter(|host| has_work || phase.task(*host).is_some()).map(Concern::Work));
     all.extend(record.extra_copies.keys().copied().map(Concern::Work));
     all.extend(record.unanswered.iter().copied().filter(|_| record.transition.is_some()).map(Concern::Work));
     all.extend(record.search.prefer.filter(|_| needs_host).map(Concern::Prefers));

@@ -13,6 +13,7 @@ mod migration;
 mod panic;
 pub mod record;
 mod reports;
+pub mod resources;
 mod standstill;
 #[cfg(test)]
 mod tests;

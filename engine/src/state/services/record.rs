@@ -1,5 +1,6 @@
 //! One service's record: its phase, its last decision, and what is left to try.
 
+use super::resources::TreeRecord;
 use super::trouble::Trouble;
 use super::wait::{Hindrance, Waiting};
 use crate::life::{self, Event, Failure, MigrationStage, Phase};
@@ -187,6 +188,9 @@ pub struct ServiceRecord {
     /// Better hosts that became available since it was placed, and that it was not moved to yet.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub failback_targets: BTreeSet<NodeId>,
+    /// What only a tree of resources has.
+    #[serde(default, skip_serializing_if = "TreeRecord::is_default")]
+    pub tree: TreeRecord,
     /// The events that led to its present state, oldest first.
     #[serde(deserialize_with = "belay_proto::since::known_items")]
     pub chain: Vec<HistoryEvent>,
@@ -251,6 +255,7 @@ impl ServiceRecord {
                     || self.unanswered.contains(&host)
                     || self.suspects.contains(&host)
                     || self.extra_copies.contains_key(&host)
+                    || self.tree.doubts(host)
             }
         };
         may_have_it && !self.frozen
@@ -297,7 +302,7 @@ impl ServiceRecord {
             Phase::Stopping { .. } => policy.stop_timeout,
             Phase::Migrating { stage: MigrationStage::Moving, .. } => policy.migrate_timeout,
             Phase::Migrating { .. } => Span::ZERO,
-            _ => return None,
+            _ => return Some(self.tree.convalesces? + policy.start_timeout),
         };
         Some(self.transition? + within)
     }
@@ -320,5 +325,6 @@ belay_proto::since! {
             home, misplaced, moves, failback_targets, chain;
         BELONGINGS: ran_on, by_hand_on, moments_on, saved_on, resumes;
         ELECTORATE: state_lost;
+        SERVICES: tree;
     }
 }

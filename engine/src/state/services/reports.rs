@@ -34,6 +34,7 @@ impl ManagedService<'_> {
             WorkOutcome::Stopped if is_owner => self.stopped(&Event::Stopped, Cause::Before),
             WorkOutcome::NothingToStop if is_owner => self.nothing_to_stop(from),
             WorkOutcome::StopFailed { reason } if is_owner => self.stop_failed(from, reason),
+            WorkOutcome::Convalesced { trouble } if is_owner => self.convalesced(from, trouble.as_ref()),
             WorkOutcome::MigrateEnded { ok, reason } if is_owner => self.migration_ended(*ok, reason),
             WorkOutcome::Looked { running } => self.looked(from, *running),
             WorkOutcome::Received { ran } => self.received(from, *ran),
@@ -70,7 +71,7 @@ impl ManagedService<'_> {
         }
     }
 
-    fn start_failed(&mut self, owner: NodeId, reason: &str) {
+    pub(super) fn start_failed(&mut self, owner: NodeId, reason: &str) {
         if self.happens(&Event::StartFailed { reason }, Cause::Before) {
             self.record.search.tried.insert(owner);
             self.record.search.last_failure = Some(format!("{}: {reason}", self.place(owner)));
@@ -132,6 +133,9 @@ impl ManagedService<'_> {
     }
 
     fn stop_failed(&mut self, owner: NodeId, reason: &str) {
+        if matches!(self.record.phase, Phase::Starting { .. }) && self.name.is_tree() {
+            return self.undo_failed(owner, reason);
+        }
         let Phase::Stopping { then, .. } = self.record.phase else { return };
         if mutant::is(Mutant::FailedStopIsStopped) {
             return self.stopped(&Event::Stopped, Cause::Before);
@@ -164,11 +168,25 @@ impl ManagedService<'_> {
 
     /// A hypervisor observed something about the service.
     pub(in crate::state) fn apply_observation(&mut self, from: NodeId, epoch: OwnershipEpoch, seen: &Seen) {
+        let is_tree = self.name.is_tree();
         match seen {
             Seen::Running => self.found_on(from),
             // A copy that its host reports gone is gone, in whichever epoch the host saw it.
             Seen::Gone { .. } if self.record.extra_copies.contains_key(&from) => self.extra_copy_gone(from),
-            _ if self.record.epoch != epoch || self.record.phase.owner() != Some(from) => {}
+            Seen::Unmanaged { version, found } if is_tree => self.note_unmanaged(from, *version, found.as_ref()),
+            _ if self.record.epoch != epoch => {}
+            Seen::Gone { .. } if is_tree && self.record.phase.is_stuck_on(from) => self.remains_are_gone(from),
+            _ if self.record.phase.owner() != Some(from) => {}
+            Seen::ResourceFailed { reason } if is_tree => self.resource_failed(from, reason),
+            Seen::ResourcesStopped { ids } if is_tree => self.note_stopped_resources(from, ids),
+            Seen::ResourcesTouched { what, failed } if is_tree => {
+                let severity = if *failed { Severity::Warning } else { Severity::Notice };
+                self.observe(from, severity, format!("on {}: {what}", self.place(from)), Cause::Root);
+            }
+            Seen::Unmanaged { .. }
+            | Seen::ResourceFailed { .. }
+            | Seen::ResourcesStopped { .. }
+            | Seen::ResourcesTouched { .. } => {}
             Seen::Gone { why } => match self.record.phase {
                 Phase::Started { .. } => self.ended(from, *why),
                 Phase::Seeking { left: GoneReason::Missing, then: None, .. } => self.end_explained(from, *why),

@@ -76,6 +76,12 @@ pub enum Hindrance {
     },
     /// This host starts other services first.
     Turn(NodeId),
+    /// It has a mistake in the configuration.
+    Flaw,
+    /// This host has its address or its device outside of the service.
+    Unmanaged(NodeId),
+    /// This host has not said whether it does.
+    Unchecked(NodeId),
 }
 
 impl Hindrance {
@@ -159,6 +165,9 @@ impl Wait {
                 format!("{service} is being stopped on {}, which it takes over", name(host))
             }
             Hindrance::Turn(host) => Turns::no_start(context, *host),
+            Hindrance::Flaw => "it has a mistake in cluster.conf".to_owned(),
+            Hindrance::Unmanaged(id) => format!("{} is in its way", name(id)),
+            Hindrance::Unchecked(id) => format!("{} has not said whether it has its address or its device", name(id)),
         };
         match &self.details {
             Some(details) => format!("{first}: {details}"),
@@ -226,5 +235,6 @@ belay_proto::since! {
             Dependency { service, state }, DependencyStops(service), DependencyLeaves(service), Hypervisors(hosts),
             Storage, NoMember(domain), Memory(needs), Cpus(needs), NoRoom, TakesOver { service, host };
         SCALE: Turn(host);
+        SERVICES: Flaw, Unmanaged(host), Unchecked(host);
     }
 }

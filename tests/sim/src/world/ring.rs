@@ -323,7 +323,11 @@ impl Sim {
         }
         for work in work {
             let about = match &work.what {
-                WorkKind::Start(vm) | WorkKind::Stop(vm) | WorkKind::Look(vm) | WorkKind::StopStray(vm) => &vm.name,
+                WorkKind::Convalesce(vm)
+                | WorkKind::Start(vm)
+                | WorkKind::Stop(vm)
+                | WorkKind::Look(vm)
+                | WorkKind::StopStray(vm) => &vm.name,
                 WorkKind::Migrate { service: vm, .. } => &vm.name,
                 WorkKind::Fence(_) | WorkKind::SwitchOn(_) | WorkKind::Unfence(_) => continue,
             };

@@ -1,0 +1,154 @@
+//! Compares what the agent sees of a service with what the state says, while there is no work on it.
+
+use super::link::{Sight, no_agent};
+use super::recovery::Recovery;
+use super::service::{Facts, Output, Purpose, Service, Topic};
+use crate::Moment;
+use crate::service::shorten;
+use belay_engine::work::Assigned;
+use belay_proto::ServiceState;
+use belay_proto::entry::{GoneReason, Seen};
+use belay_proto::resources::{Answer, Failure, Order, Presence, Running};
+use belay_proto::tree::Tree;
+
+const GONE: Seen = Seen::Gone { why: GoneReason::Died };
+
+impl Service {
+    /// Reports resources that should not be here, and their end.
+    pub(super) fn review_copy(&mut self, facts: Facts<'_>, out: &mut Output) {
+        let Facts { assigned, state, .. } = facts;
+        match facts.sight.may_run() {
+            _ if assigned.mine => self.is_copy = false,
+            true if state.failed_here => {}
+            true => {
+                self.is_copy = true;
+                self.tell(Topic::Presence, assigned, Seen::Running, out);
+            }
+            false if std::mem::take(&mut self.is_copy) || state.failed_here => {
+                self.tell(Topic::Presence, assigned, GONE, out);
+            }
+            false => {}
+        }
+    }
+
+    /// Reports addresses and devices of the service that are here outside of it. Without the agent, the last report stays.
+    pub(super) fn review_unmanaged(&mut self, facts: Facts<'_>, out: &mut Output) {
+        let found = match facts.sight {
+            Sight::Clear(condition) => condition.unmanaged.clone().map(shorten),
+            Sight::Blind { .. } => facts.state.unmanaged.clone(),
+        };
+        let is_shown = found == facts.state.unmanaged && !facts.state.unchecked;
+        self.keep_current(Topic::Unmanaged, facts, Seen::Unmanaged { version: facts.version, found }, is_shown, out);
+    }
+
+    /// Looks after a service that is started here.
+    pub(super) fn supervise(&mut self, facts: Facts<'_>, out: &mut Output) {
+        let assigned = facts.assigned;
+        if !assigned.mine || assigned.state != ServiceState::Started {
+            return;
+        }
+        let presence = match facts.sight {
+            sight if !sight.may_run() => return self.tell(Topic::Presence, assigned, GONE, out),
+            Sight::Blind { reason, .. } if !self.told.contains_key(&Topic::Agent) => {
+                return self.tell(Topic::Agent, assigned, Seen::Unknown { reason: no_agent(reason) }, out);
+            }
+            Sight::Blind { .. } => return,
+            Sight::Clear(condition) => &condition.presence,
+        };
+        if self.told.remove(&Topic::Agent).is_some() {
+            out.observe(assigned, Seen::Resumed);
+        }
+        if self.told.get(&Topic::Presence) == Some(&(assigned.epoch, GONE)) {
+            self.tell(Topic::Presence, assigned, Seen::Running, out);
+        }
+        if assigned.frozen {
+            // The cluster has ignored a failure that it heard of after the freeze.
+            self.told.retain(|_, (_, seen)| !matches!(seen, Seen::ResourceFailed { .. }));
+            return self.was_frozen = true;
+        }
+        match presence {
+            _ if self.has_failed(assigned) => {}
+            Presence::Absent | Presence::Busy => {}
+            _ if self.was_frozen => self.call(Purpose::Look, Order::Look { name: facts.name() }, out),
+            Presence::Remains(reason) => self.fail(assigned, reason.clone(), out),
+            Presence::Running(running) => self.review_running(facts, running, out),
+        }
+    }
+
+    fn review_running(&mut self, facts: Facts<'_>, running: &Running, out: &mut Output) {
+        let Facts { state, version, .. } = facts;
+        let stopped = Seen::ResourcesStopped { ids: running.stopped.clone() };
+        self.keep_current(Topic::Stopped, facts, stopped, running.stopped == state.stopped, out);
+        let may_change = facts.settled && state.is_clear && facts.tree.flaw.is_none();
+        // The change may be the repair of a failure, so it comes first.
+        if running.outdated && may_change && self.changed_to != Some(version) {
+            self.call(Purpose::Change { version }, Order::Change { name: facts.name() }, out);
+        } else if !running.failed.is_empty() {
+            self.recover(facts, &running.failed, out);
+        }
+    }
+
+    fn recover(&mut self, facts: Facts<'_>, failed: &[Failure], out: &mut Output) {
+        self.not_before = self.recoveries.pause(facts.now);
+        let decided = failed.iter().map(|it| (self.recoveries.decide(facts.now, facts.tree, &it.resource), it));
+        // A parent comes before its children, and its recovery includes them.
+        let first = decided.min_by_key(|(recovery, _)| *recovery != Recovery::Whole);
+        let Some((recovery, Failure { resource, reason })) = first.filter(|_| self.not_before.is_none()) else {
+            return;
+        };
+        let (name, failure) = (facts.name(), format!("{resource}: {reason}"));
+        match recovery {
+            Recovery::Whole => self.fail(facts.assigned, failure, out),
+            Recovery::Restart(id) => {
+                let order = Order::Restart { name, resource: id.to_owned() };
+                self.call(Purpose::Restart { resource: id.to_owned(), failure }, order, out);
+            }
+            Recovery::LeaveStopped(id) => {
+                let order = Order::LeaveStopped { name, resource: id.to_owned() };
+                self.call(Purpose::LeaveStopped { resource: id.to_owned(), failure }, order, out);
+            }
+        }
+    }
+
+    fn has_failed(&self, assigned: &Assigned) -> bool {
+        matches!(self.told.get(&Topic::Presence), Some((epoch, Seen::ResourceFailed { .. })) if *epoch == assigned.epoch)
+    }
+
+    fn fail(&mut self, assigned: &Assigned, reason: String, out: &mut Output) {
+        self.tell(Topic::Presence, assigned, Seen::ResourceFailed { reason: shorten(reason) }, out);
+    }
+
+    /// The agent has answered a call that belongs to no work. Returns what the history should say.
+    pub(super) fn touched(
+        &mut self,
+        now: Moment,
+        tree: Option<&Tree>,
+        purpose: Purpose,
+        answer: Answer,
+    ) -> Option<Seen> {
+        let trouble = if let Answer::Failed(reason) = answer { Some(reason) } else { None };
+        let (what, failed) = match (purpose, trouble) {
+            (Purpose::Look | Purpose::Work(_), _) => {
+                self.was_frozen = false;
+                return None;
+            }
+            (Purpose::Change { version }, trouble) => {
+                self.changed_to = Some(version);
+                // After a failure, the whole service recovers and says why.
+                trouble
+                    .is_none()
+                    .then(|| (format!("its resources follow version {version} of the configuration"), false))?
+            }
+            (Purpose::Restart { resource, failure }, trouble) => {
+                self.recoveries.restarted(now, tree, &resource);
+                let end = trouble.map_or("was restarted".to_owned(), |why| format!("could not be restarted: {why}"));
+                (format!("{failure}; {resource} {end}"), true)
+            }
+            (Purpose::LeaveStopped { resource, failure }, trouble) => {
+                let end = trouble.map_or("stays stopped".to_owned(), |why| format!("could not be stopped: {why}"));
+                (format!("{failure}; {resource} is not critical, and {end}"), true)
+            }
+        };
+        Some(Seen::ResourcesTouched { what: shorten(what), failed })
+    }
+}

@@ -1,0 +1,1 @@
+//! The driver with an agent whose part the tests play.

@@ -1,0 +1,45 @@
+//! Before an administrator stops a tree of resources: stops all services that depend on it, the last in each chain first. Their
+//! disks may be on it, and a guest without its disk cannot shut down.
+
+use super::{Plan, never};
+use crate::life::{AfterStop, Phase};
+use crate::overview::Overview;
+use crate::state::decision::{Cause, Decision, Draft, ServiceOrder, StopReason};
+use crate::state::services::Concern;
+use belay_proto::ServiceName;
+
+pub(super) const PLAN: Plan = Plan { run, due: never };
+
+fn run(draft: &mut Draft<'_>) {
+    for name in draft.overview().services.names_with(Concern::DependantsFirst) {
+        let overview = draft.overview();
+        let running = overview.running_dependants(&name);
+        let refusal = running.iter().find_map(|other| cannot_stop(overview, other));
+        let is_asked = overview.services.get(&name).is_some_and(|record| !record.queue.is_empty());
+        if running.is_empty() || refusal.is_some() || !is_asked {
+            draft.decide(Decision::Service(name, ServiceOrder::DependantsDone { refusal }), Cause::Before);
+            continue;
+        }
+        let is_next = |other: &&ServiceName| {
+            overview.services.get(other).is_some_and(|record| matches!(record.phase, Phase::Started { .. }))
+                && overview.running_dependants(other).is_empty()
+        };
+        for other in running.into_iter().filter(is_next).cloned().collect::<Vec<_>>() {
+            let (then, why) = (AfterStop::Start { prefer: None, avoid: None }, StopReason::Before(name.clone()));
+            draft.decide(Decision::Service(other, ServiceOrder::Stop { then, why }), Cause::Root);
+        }
+    }
+}
+
+/// Why the request must not wait for a dependant.
+fn cannot_stop(Overview { context, membership, services }: Overview<'_>, name: &ServiceName) -> Option<String> {
+    let record = services.get(name)?;
+    let mut hosts = record.phase.hosts().into_iter().flatten().chain(record.unanswered.iter().copied());
+    let why = match hosts.find(|host| !membership.can_look(*host)) {
+        _ if record.frozen => "is frozen: unfreeze it".to_owned(),
+        _ if matches!(record.phase, Phase::Failed { .. }) => "has failed: disable it".to_owned(),
+        Some(host) => format!("may run on {}, which cannot stop it now", context.node_name(host)),
+        None => return None,
+    };
+    Some(format!("it keeps running, because {name} depends on it and {why}"))
+}

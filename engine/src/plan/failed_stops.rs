@@ -1,0 +1,104 @@
+//! Gives up a host that cannot stop the resources of a service, if the service is wanted elsewhere.
+//!
+//! ```text
+//!   failed ──► the host's other services leave ─┬─ the host is empty ───────────────────────────► it gives up, and is fenced
+//!                                               └─ after a minute ─┬─ only dependants are left ──► the same
+//!                                                                  ├─ a resource has self_fence ─► the same
+//!                                                                  └─ otherwise ────────────────► the service stays failed
+//! ```
+//!
+//! What must never happen here: one stuck web server kills VMs that have nothing to do with it, or a service whose stop fails
+//! everywhere takes one host after the other.
+
+use super::{Plan, give_up};
+use crate::life::{AfterStop, Failure, Phase};
+use crate::mutant::{self, Mutant};
+use crate::overview::Overview;
+use crate::state::State;
+use crate::state::decision::{Cause, Decision, Draft, HostOrder, ServiceOrder};
+use crate::state::membership::record::Evacuation;
+use crate::state::services::Concern;
+use crate::state::services::record::ServiceRecord;
+use crate::state::trees::leaves_addresses;
+use belay_proto::{NodeId, ServiceName, Span, Timestamp};
+
+pub(super) const PLAN: Plan = Plan { run, due };
+
+/// How long the other services of the host have to leave.
+const LEAVE_WITHIN: Span = Span::seconds(60);
+/// For this long after a host gave up because of a service, no other one does.
+const ONCE_WITHIN: Span = Span::seconds(3600);
+
+fn run(draft: &mut Draft<'_>) {
+    let Some((host, Evacuation { service, until })) = evacuation(draft.overview()) else { return begin(draft) };
+    let cause = Cause::from(draft.service(&service).and_then(ServiceRecord::last_event));
+    if stuck_on(draft, &service) != Some(host) {
+        return draft.decide(Decision::Host(host, HostOrder::Evacuate(None)), cause);
+    }
+    let overview = draft.overview();
+    let is_stuck = |record: &ServiceRecord| matches!(record.phase, Phase::Failed { .. });
+    let left: Vec<_> = overview.services.on(host).filter(|(name, _)| **name != service).collect();
+    if until > draft.time() && !left.iter().all(|(_, record)| is_stuck(record)) {
+        return;
+    }
+    let depends = |name: &ServiceName| overview.context.chain_from(name, |_| true).any(|other| *other == service);
+    let may_end =
+        |(name, record): &(&ServiceName, &ServiceRecord)| !record.frozen && (depends(name) || is_stuck(record));
+    let insists = overview.context.tree(&service).is_some_and(|tree| tree.resources.iter().any(|it| it.self_fence));
+    let spared = left.iter().find(|left| !may_end(left)).map(|(name, _)| (*name).clone());
+    let spared = spared.filter(|_| !insists && !mutant::is(Mutant::FailedStopKillsVms));
+    draft.decide(Decision::Host(host, HostOrder::Evacuate(None)), cause);
+    match spared {
+        Some(other) => draft.decide(Decision::Service(service, ServiceOrder::StayFailed { host, other }), cause),
+        None => draft.decide(Decision::Host(host, HostOrder::GiveUpForStop(service)), cause),
+    }
+}
+
+fn due(state: &State) -> Option<Timestamp> {
+    let until = evacuation(state.overview()).map(|(_, evacuation)| evacuation.until);
+    let failed = state.overview().services.with(Concern::NotStopped);
+    let again = failed.filter_map(|(_, record)| Some(record.tree.cost_a_host? + ONCE_WITHIN));
+    until.into_iter().chain(again.filter(|at| *at > state.time())).min()
+}
+
+fn evacuation(Overview { membership, .. }: Overview<'_>) -> Option<(NodeId, Evacuation)> {
+    membership.iter().find_map(|(id, node)| Some((id, node.evacuation.clone()?)))
+}
+
+fn begin(draft: &mut Draft<'_>) {
+    let mut failed = draft.overview().services.with(Concern::NotStopped);
+    let found = failed.find_map(|(name, record)| Some((name.clone(), stuck_on(draft, name)?, record.last_event())));
+    drop(failed);
+    if let Some((service, host, cause)) = found {
+        let evacuation = Evacuation { service, until: draft.time() + LEAVE_WITHIN };
+        draft.decide(Decision::Host(host, HostOrder::Evacuate(Some(evacuation))), Cause::from(cause));
+    }
+}
+
+/// The host that could not stop a service, if its end would let the service run again.
+fn stuck_on(state: &State, name: &ServiceName) -> Option<NodeId> {
+    let overview @ Overview { context, membership, services } = state.overview();
+    let (record, tree, policy) = (services.get(name)?, context.tree(name)?, context.policy(name)?);
+    // After `disable` and `stop`, an administrator is there.
+    let Phase::Failed { at, why: Failure::NotStopped { then: AfterStop::Start { .. } } } = record.phase else {
+        return None;
+    };
+    let is_spent =
+        record.tree.stays_failed || record.tree.cost_a_host.is_some_and(|at| at + ONCE_WITHIN > context.time);
+    let could_start = !record.frozen
+        && !context.locked
+        && !context.goes_down()
+        && record.tree.unmanaged.keys().all(|host| *host == at)
+        && overview.dependency_missing(policy).is_none();
+    let is_alone = state.victims().next().is_none()
+        && membership.iter().all(|(_, node)| !node.in_view() || node.hanging_storage.gives_up().is_none());
+    let first_method = context.host(at)?.methods.first();
+    let keeps_address = tree.has_address() && first_method.is_some_and(|it| leaves_addresses(context, at, &it.name));
+    if is_spent || !could_start || !is_alone || keeps_address || !record.suspects.contains(&at) {
+        return None;
+    }
+    let can_run = |other: &NodeId| {
+        membership.takes_services(*other) && context.allows(policy, *other) && overview.lacks(name, *other).is_none()
+    };
+    give_up::survivors(state, at)?.iter().any(can_run).then_some(at)
+}

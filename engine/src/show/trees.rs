@@ -1,0 +1,36 @@
+//! The alarms and the words that only trees of resources have.
+
+use crate::life::Phase;
+use crate::overview::Overview;
+use crate::state::services::record::ServiceRecord;
+use crate::state::services::resources::unmanaged_words;
+use belay_proto::ServiceName;
+use belay_proto::alarm::{Alarm, AlarmKind};
+
+pub(super) fn alarms(Overview { context, services, .. }: Overview<'_>) -> Vec<Alarm> {
+    let mut alarms = Vec::new();
+    for (name, tree) in context.cluster().into_iter().flat_map(|config| config.trees()) {
+        let Some(record) = services.get(name) else { continue };
+        let is_disabled = record.phase == Phase::Disabled;
+        // While a service is disabled or frozen, an administrator may use its address and its device.
+        for (host, found) in record.tree.unmanaged.iter().filter(|_| !is_disabled && !record.frozen) {
+            let host = context.node_name(*host);
+            let text = format!("{name} cannot start anywhere, because {}", unmanaged_words(&host, found));
+            alarms.push(AlarmKind::ResourceUnmanaged.alarm(text).on([host]).of([name]));
+        }
+        if let Some(flaw) = tree.flaw.as_ref().filter(|_| !is_disabled) {
+            alarms.push(AlarmKind::ServiceFlawed.alarm(format!("{name} cannot start: {flaw}")).of([name]));
+        }
+        if let Some((words, owner)) = partial_words(name, record).zip(record.phase.owner()) {
+            let text = format!("{name} {words}");
+            alarms.push(AlarmKind::ServicePartial.alarm(text).on([context.node_name(owner)]).of([name]));
+        }
+    }
+    alarms
+}
+
+/// Which resources of a running service are stopped.
+pub(super) fn partial_words(name: &ServiceName, record: &ServiceRecord) -> Option<String> {
+    let ids = Vec::from_iter(record.tree.stopped.iter().map(String::as_str)).join(", ");
+    (!ids.is_empty()).then(|| format!("runs without {ids}; repair that, then run: clusvcadm -c {name}"))
+}

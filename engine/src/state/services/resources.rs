@@ -1,0 +1,171 @@
+//! What happens only to services that are trees of resources: one resource fails while the others run on.
+//!
+//! ```text
+//!   a resource fails ─┬─ its host restarts its subtree, or leaves it stopped ──► the service stays started
+//!                     └─ otherwise: the service is stopped ─┬─► what its recovery policy said at the failure
+//!                                                           └─► the stop fails ──► failed (`plan/failed_stops.rs`)
+//! ```
+//!
+//! What must never happen here: a service starts while another host has its address or has mounted its device.
+
+use super::managed::ManagedService;
+use crate::life::recovery::{self, Decision};
+use crate::life::{AfterStop, Event, Phase};
+use crate::mutant::{self, Mutant};
+use crate::state::journal::Cause;
+use belay_proto::history::{EventKind, Severity};
+use belay_proto::{Code, NodeId, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The part of a service's record that VMs leave empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TreeRecord {
+    /// The resources that its owner has left stopped.
+    pub stopped: BTreeSet<String>,
+    /// The hosts that have its address or its device outside of the service, and what each has.
+    pub unmanaged: BTreeMap<NodeId, String>,
+    /// The hosts that have yet to say whether they do.
+    pub unchecked: BTreeSet<NodeId>,
+    /// Since when its owner is to start the stopped resources.
+    pub convalesces: Option<Timestamp>,
+    /// It is being stopped because a resource has failed.
+    pub recovers: bool,
+    /// Its first queued request stops it, and waits until the services that depend on it have stopped.
+    pub dependants_first: bool,
+    /// It could not be stopped, and its host could not be emptied.
+    pub stays_failed: bool,
+    /// When a host last gave up because of it.
+    pub cost_a_host: Option<Timestamp>,
+    /// An older Belay ignored it, and no administrator has enabled it since. Its dependants run without it, as they did.
+    pub ignored: bool,
+}
+
+impl TreeRecord {
+    pub(super) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether all hosts have said that they have nothing of it outside of the service.
+    pub(crate) fn is_clear(&self) -> bool {
+        self.unchecked.is_empty() && (self.unmanaged.is_empty() || mutant::is(Mutant::UnmanagedIsIgnored))
+    }
+
+    /// Whether this host may have something of it outside of the service.
+    pub(in crate::state) fn doubts(&self, host: NodeId) -> bool {
+        self.unchecked.contains(&host) || self.unmanaged.contains_key(&host)
+    }
+
+    /// A host is proven to have nothing.
+    pub(in crate::state) fn forget(&mut self, host: NodeId) {
+        self.unchecked.remove(&host);
+        self.unmanaged.remove(&host);
+    }
+}
+
+impl ManagedService<'_> {
+    /// A resource has failed on the owner. The others still run, so the service is stopped before it recovers.
+    pub(super) fn resource_failed(&mut self, owner: NodeId, reason: &str) {
+        if self.record.phase != (Phase::Started { owner }) || self.record.frozen {
+            return;
+        }
+        let place = self.place(owner);
+        self.observe(owner, Severity::Warning, format!("failed on {place}: {reason}"), Cause::Root);
+        let policy = self.context.policy(self.name).cloned().unwrap_or_default();
+        let decision = recovery::decide(&policy, &mut self.record.restarts, self.context.time);
+        self.note(EventKind::Service, Severity::Notice, decision.words(&policy, &place), Cause::Before);
+        self.begin_stop(match decision {
+            Decision::Restart(_) => AfterStop::Start { prefer: Some(owner), avoid: None },
+            Decision::RelocateExceeded | Decision::Relocate => AfterStop::Start { prefer: None, avoid: Some(owner) },
+            Decision::DisableExceeded | Decision::Disable => AfterStop::Disable { even_if_failed: false },
+        });
+        self.record.tree.recovers = true;
+    }
+
+    /// A start has failed, and its host could not take back all of it.
+    pub(super) fn undo_failed(&mut self, owner: NodeId, reason: &str) {
+        if mutant::is(Mutant::FailedUndoIsStopped) {
+            return self.start_failed(owner, reason);
+        }
+        if self.happens(&Event::UndoFailed { reason }, Cause::Before) {
+            self.record.suspects.insert(owner);
+            self.answer(Code::Aborted, reason);
+        }
+    }
+
+    /// The resources that a failed stop had left are gone: they ended late, or an administrator removed them.
+    pub(super) fn remains_are_gone(&mut self, host: NodeId) {
+        let text = format!("nothing of it is left on {}", self.place(host));
+        self.observe(host, Severity::Notice, text, Cause::Before);
+        self.record.suspects.remove(&host);
+        self.stopped(&Event::Stopped, Cause::Before);
+    }
+
+    /// The owner says which resources it has left stopped.
+    pub(super) fn note_stopped_resources(&mut self, owner: NodeId, stopped: &BTreeSet<String>) {
+        if self.record.phase != (Phase::Started { owner }) || self.record.tree.stopped == *stopped {
+            return;
+        }
+        self.record.tree.stopped.clone_from(stopped);
+        let place = self.place(owner);
+        let (severity, text) = match Vec::from_iter(stopped.iter().map(String::as_str)).join(", ") {
+            none if none.is_empty() => (Severity::Notice, format!("all its resources run again on {place}")),
+            ids => (Severity::Warning, format!("runs on {place} without {ids}")),
+        };
+        self.observe(owner, severity, text, Cause::Before);
+    }
+
+    /// The owner has tried to start the stopped resources.
+    pub(super) fn convalesced(&mut self, owner: NodeId, trouble: Option<&String>) {
+        if self.record.tree.convalesces.take().is_none() {
+            return;
+        }
+        match trouble {
+            Some(reason) => self.answer(Code::Failure, reason),
+            None => {
+                self.note_stopped_resources(owner, &BTreeSet::new());
+                self.answer_success();
+            }
+        }
+    }
+
+    /// A host has looked for the service's addresses and devices, as this version of the configuration has them.
+    pub(super) fn note_unmanaged(&mut self, host: NodeId, version: u64, found: Option<&String>) {
+        if self.context.cluster().is_none_or(|config| config.version != version) {
+            return;
+        }
+        let tree = &mut self.record.tree;
+        tree.unchecked.remove(&host);
+        let before = match found {
+            Some(found) => tree.unmanaged.insert(host, found.clone()),
+            None => tree.unmanaged.remove(&host),
+        };
+        let place = self.place(host);
+        match found {
+            _ if before.as_ref() == found => {}
+            Some(found) => self.observe(host, Severity::Error, unmanaged_words(&place, found), Cause::Before),
+            None => self.observe(host, Severity::Notice, format!("{place} is not in its way any more"), Cause::Before),
+        }
+    }
+
+    /// Resets what belongs to the former phase.
+    pub(super) fn leave_phase(&mut self) {
+        if self.record.tree.convalesces.take().is_some() {
+            self.answer(Code::Failure, "the whole service is being recovered");
+        }
+        let tree = &mut self.record.tree;
+        tree.stopped.clear();
+        (tree.recovers, tree.stays_failed) = (false, false);
+    }
+}
+
+/// What a host has of a service that it must not have.
+pub(crate) fn unmanaged_words(host: &str, found: &str) -> String {
+    format!("{host} is in its way: {found}")
+}
+
+belay_proto::since! {
+    struct TreeRecord {
+        SERVICES: stopped, unmanaged, unchecked, convalesces, recovers, dependants_first, stays_failed, cost_a_host, ignored;
+    }
+}

@@ -1,0 +1,151 @@
+//! What a new configuration, an upgrade, or a change of a host means for the services that are trees of resources.
+
+use super::State;
+use super::context::Context;
+use super::journal::{Cause, event, node_event};
+use super::membership::record::{NodeRecord, Standing};
+use super::services::record::ServiceRecord;
+use crate::life::Phase;
+use crate::mutant::{self, Mutant};
+use crate::overview::Overview;
+use belay_config::Validated;
+use belay_config::model::Cluster;
+use belay_proto::history::{EventKind, Severity};
+use belay_proto::tree::{Claim, Tree};
+use belay_proto::{NodeId, ServiceName};
+use std::collections::BTreeSet;
+
+/// Why a configuration cannot replace the one in force. Belay could not stop the resources of a service that it has forgotten.
+pub(super) fn refusal(Overview { context, services, .. }: Overview<'_>, new: &Cluster) -> Option<String> {
+    context.cluster()?.trees().find_map(|(name, old)| match tree_of(new, name) {
+        Some(tree) => tree.flaw.as_ref().filter(|_| old.flaw.is_none()).map(|flaw| format!("{name}: {flaw}")),
+        None => {
+            let host = services.get(name)?.phase.hosts().into_iter().flatten().next()?;
+            Some(format!(
+                "{name} is on {}, and this removes it: first run belay disable {name}",
+                context.node_name(host)
+            ))
+        }
+    })
+}
+
+fn tree_of<'a>(config: &'a Cluster, name: &ServiceName) -> Option<&'a Tree> {
+    config.services.get(name)?.kind.tree()
+}
+
+/// After a new configuration: all hosts look for the addresses and devices that services have gained. One may come from another
+/// service, whose host has not given it up yet.
+pub(super) fn review_claims(state: &mut State, old: Option<&Cluster>) {
+    let Some(config) = state.context.config().cloned() else { return };
+    let may_have_any = |node: &NodeRecord| {
+        node.in_view() || matches!(node.standing, Standing::Lost { .. } | Standing::Left { stopped: false })
+    };
+    let hosts: Vec<NodeId> = state.membership.iter().filter(|(_, node)| may_have_any(node)).map(|(id, _)| id).collect();
+    for (name, tree) in config.trees() {
+        let had: BTreeSet<Claim> = old.and_then(|old| tree_of(old, name)).into_iter().flat_map(Tree::claims).collect();
+        let has: BTreeSet<Claim> = tree.claims().collect();
+        state.services.change(name, |ServiceRecord { tree, .. }| {
+            tree.unchecked.extend(hosts.iter().filter(|_| !has.is_subset(&had)));
+            tree.unchecked.retain(|host| config.nodes.contains_key(host) && !has.is_empty());
+            tree.unmanaged.retain(|host, _| config.nodes.contains_key(host) && !has.is_empty());
+        });
+    }
+}
+
+/// A host that joins may have mounted a device at its boot.
+pub(super) fn host_joins(state: &mut State, host: NodeId) {
+    let Some(config) = state.context.config().cloned().filter(|config| config.nodes.contains_key(&host)) else {
+        return;
+    };
+    for (name, _) in config.trees().filter(|(_, tree)| tree.claims().next().is_some()) {
+        state.services.change(name, |record| record.tree.unchecked.insert(host));
+    }
+}
+
+/// A host has left without any service, and answers no more questions.
+pub(super) fn host_has_left(state: &mut State, host: NodeId) {
+    let Some(config) = state.context.config().cloned() else { return };
+    for (name, _) in config.trees() {
+        state.services.change(name, |record| record.tree.unchecked.remove(&host));
+    }
+}
+
+/// Whether a host runs on after this fence method, with its addresses.
+pub(crate) fn leaves_addresses(context: &Context, host: NodeId, method: &str) -> bool {
+    let found = context.cluster().zip(context.host(host));
+    found
+        .is_some_and(|(config, node)| node.methods.iter().any(|it| it.name == method && config.only_cuts_off(node, it)))
+}
+
+/// The services whose addresses a host may still have after this fence method.
+pub(super) fn addresses_left_by(state: &State, host: NodeId, method: &str) -> Vec<ServiceName> {
+    if !leaves_addresses(&state.context, host, method) || mutant::is(Mutant::CutOffHostHasNoAddress) {
+        return Vec::new();
+    }
+    let is_there = |record: &ServiceRecord| {
+        record.phase.may_run_on(host)
+            || record.suspects.contains(&host)
+            || record.extra_copies.contains_key(&host)
+            || record.tree.unmanaged.contains_key(&host)
+    };
+    let trees = state.context.cluster().into_iter().flat_map(Cluster::trees).filter(|(_, tree)| tree.has_address());
+    trees.filter(|(name, _)| state.services.get(name).is_some_and(is_there)).map(|(name, _)| name.clone()).collect()
+}
+
+/// These services wait until the host is back or an administrator confirms that it is off.
+pub(super) fn keep_addresses(state: &mut State, host: NodeId, services: &[ServiceName]) {
+    let text = format!(
+        "it was only cut off from its storage, and may still have the address; restart it, or switch it off and run: belay \
+         ack-fence {}",
+        state.context.node_name(host)
+    );
+    for name in services {
+        state.services.change(name, |record| record.tree.unmanaged.insert(host, text.clone()));
+    }
+}
+
+/// An administrator confirms that a host is off, which counted as down already. Returns whether a service waited for that.
+pub(super) fn confirm_off(state: &mut State, host: NodeId, by: &str) -> bool {
+    let waiting = state.services.names_where(|record| record.tree.doubts(host));
+    for name in &waiting {
+        state.services.change(name, |record| record.tree.forget(host));
+    }
+    if !waiting.is_empty() {
+        let text = format!("{by} confirmed that {} is off", state.context.node_name(host));
+        state.context.note(node_event(EventKind::Fence, Severity::Warning, host, text), None);
+    }
+    !waiting.is_empty()
+}
+
+/// All hosts know services now. Those that the configuration has arrive disabled: an administrator may run them by other means,
+/// and an upgrade starts nothing.
+pub(super) fn after_upgrade(state: &mut State) {
+    let text = state.context.config_text.clone();
+    let reading = belay_config::read_for(state.context.protocol, "cluster.conf", &text);
+    let Some(config) = reading.cluster.filter(|config| config.trees().next().is_some()) else { return };
+    let names: Vec<ServiceName> = config.trees().map(|(name, _)| name.clone()).collect();
+    state.context.configure(&text, config);
+    state.services.follow(&state.context);
+    for name in names {
+        let mut record = ServiceRecord::new(Phase::Disabled);
+        (record.epoch, record.tree.ignored) = (state.services.first_epoch(), true);
+        let text =
+            format!("was ignored by the former version of Belay, and is disabled; to run it: belay enable {name}");
+        let seen = event(EventKind::Config, Severity::Warning, text);
+        state.context.journal.note_service(&name, &mut record.chain, seen, Cause::Root);
+        state.services.insert(name, record);
+    }
+    review_claims(state, None);
+    state.membership.inquire(state.term);
+    state.membership.review_ready(&state.context);
+    state.checks.begin(&state.context);
+    state.services.mark_all_told();
+}
+
+/// Reads a configuration that is in force. If it came before services did, and has errors with them, it stays without them.
+pub(super) fn read_in_force(context: &Context, text: &str) -> Result<Validated, String> {
+    let reading = belay_config::read_for(context.protocol, "cluster.conf", text);
+    let refusal = reading.refusal().unwrap_or_default();
+    let without = || belay_config::read_for(belay_proto::Protocol::SCALE, "cluster.conf", text).cluster;
+    reading.cluster.or_else(without).ok_or(refusal)
+}

@@ -1,0 +1,62 @@
+//! What a host must know of the services that are trees of resources.
+
+use crate::state::State;
+use crate::state::services::record::ServiceRecord;
+use belay_config::Validated;
+use belay_proto::{Index, NodeId};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A configuration that has such services.
+#[derive(Clone, Debug)]
+pub struct Trees {
+    /// The configuration in force.
+    pub config: Arc<Validated>,
+    /// Whether a majority has it on disk. Before that, no host may change a running service.
+    pub settled: bool,
+}
+
+/// Most comparisons are of one configuration with itself, and it may have thousands of VMs.
+impl PartialEq for Trees {
+    fn eq(&self, other: &Self) -> bool {
+        self.settled == other.settled && (Arc::ptr_eq(&self.config, &other.config) || self.config == other.config)
+    }
+}
+
+impl Eq for Trees {}
+
+/// What the state says about such a service and this host. A driver reports where it knows better.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AssignedTree {
+    /// The resources that were left stopped.
+    pub stopped: BTreeSet<String>,
+    /// What this host has of it outside of the service.
+    pub unmanaged: Option<String>,
+    /// Whether the cluster waits for this host to say that.
+    pub unchecked: bool,
+    /// Whether no host has anything of it outside of the service, so that its owner may start new resources.
+    pub is_clear: bool,
+    /// Whether the service is failed because this host could not stop it.
+    pub failed_here: bool,
+}
+
+impl Trees {
+    pub(super) fn of(state: &State, committed: Index) -> Option<Self> {
+        let context = state.overview().context;
+        let config = context.config().filter(|config| config.trees().next().is_some())?;
+        Some(Self { config: Arc::clone(config), settled: context.configured <= committed })
+    }
+}
+
+impl AssignedTree {
+    pub(super) fn of(me: NodeId, record: &ServiceRecord) -> Self {
+        let tree = &record.tree;
+        Self {
+            stopped: tree.stopped.clone(),
+            unmanaged: tree.unmanaged.get(&me).cloned(),
+            unchecked: tree.unchecked.contains(&me),
+            is_clear: tree.is_clear(),
+            failed_here: record.phase.is_stuck_on(me),
+        }
+    }
+}
