@@ -1,4 +1,4 @@
-//! The model of a `cluster.conf`: members, fence methods, failover domains and virtual machines.
+//! The model of a `cluster.conf`: members, fence methods, failover domains, virtual machines and services.
 //!
 //! The data has a fixed order, so that every member makes the same decisions from the same file. The defaults are in
 //! `reader/rows.rs`.
@@ -75,6 +75,9 @@ pub struct Cluster {
     /// `notifications`: whom Belay tells about failovers and problems.
     #[serde(default)]
     pub notifications: Notifications,
+    /// Whether a resource has a password, even one that is in no service of the model.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resources_have_passwords: bool,
 }
 
 /// A member.
@@ -489,14 +492,14 @@ impl Cluster {
         self.nodes.get(&id).map_or_else(|| format!("node {id}"), |node| node.name.clone())
     }
 
-    /// Whether a fence device has a password or a key.
+    /// Whether a fence device or a resource has a password or a key.
     #[must_use]
     pub fn has_passwords(&self) -> bool {
         let methods = self.nodes.values().flat_map(|node| &node.methods).flat_map(|method| &method.devices);
         let uses = methods.chain(self.nodes.values().flat_map(|node| &node.unfence));
         let arguments = uses.flat_map(|device| &device.arguments);
         let all = arguments.chain(self.fence_devices.values().flat_map(|device| &device.arguments));
-        all.into_iter().any(|(key, value)| is_secret(key) && !value.is_empty())
+        self.resources_have_passwords || all.into_iter().any(|(key, value)| is_secret(key) && !value.is_empty())
     }
 
     /// The sum of all votes, or `expected_votes` if that is more.

@@ -4,6 +4,7 @@
 //! bug report, but a finding shows the line that it is about. So the text for findings has asterisks in place of each
 //! secret value, byte for byte, which keeps all positions.
 
+use roxmltree::{Attribute, Node};
 use std::fmt;
 use std::ops::Range;
 
@@ -27,6 +28,54 @@ pub(crate) fn is_secret_of(element: &str, attribute: &str) -> bool {
     is_secret(attribute) && (element, attribute) != ("totem", "token")
 }
 
+/// The positions of the secrets in the value of an attribute, in their order: all of it, or the values of options in it, as in
+/// `options="user=a,password=b"`. Passwords in URIs are not among them.
+pub(crate) fn parts(element: Node<'_, '_>, attribute: Attribute<'_, '_>) -> Vec<Range<usize>> {
+    let (kind, name, text) = (element.tag_name().name(), attribute.name(), attribute.value());
+    let is_value = (kind, name) == ("parameter", "value");
+    let label = if is_value { element.attribute("name") } else { Some(name) };
+    if label.is_none_or(|label| is_secret_of(kind, label.trim())) {
+        return std::iter::once(0..text.len()).collect();
+    }
+    if !is_value && !name.ends_with("options") {
+        return Vec::new();
+    }
+    let mut parts: Vec<Range<usize>> = Vec::new();
+    for (at, _) in text.match_indices('=') {
+        let is_inside = parts.last().is_some_and(|last| at < last.end);
+        if !is_inside && text[..at].rsplit(|c| !is_name(c)).next().is_some_and(is_secret) {
+            parts.push(at + 1..at + 1 + option_length(&text[at + 1..], label == Some("options")));
+        }
+    }
+    parts
+}
+
+/// The length of an option's value. Among options of `mount` it ends at a comma, and two commas stand for one in the value.
+/// Otherwise it ends at a blank. Neither counts between quotes.
+fn option_length(text: &str, has_commas: bool) -> usize {
+    let (mut chars, mut quote) = (text.char_indices().peekable(), None);
+    while let Some((at, c)) = chars.next() {
+        match c {
+            _ if quote.is_some() => quote = quote.filter(|quote| *quote != c),
+            '"' | '\'' => quote = Some(c),
+            ',' if has_commas && chars.next_if(|(_, next)| *next == ',').is_none() => return at,
+            ' ' if !has_commas => return at,
+            _ => {}
+        }
+    }
+    text.len()
+}
+
+/// Whether the `<parameter` before this text may have a secret value. It has none only if it has one name, which is harmless.
+fn is_secret_parameter(after: &str) -> bool {
+    let tag = after.split('<').next().unwrap_or(after);
+    let mut names = tag.match_indices("name").filter_map(|(at, word)| {
+        let value = tag[at + word.len()..].trim_start().strip_prefix('=')?.trim_start();
+        value.strip_prefix(['"', '\''])?.split(['"', '\'']).next()
+    });
+    names.next().is_none_or(is_secret) || names.next().is_some()
+}
+
 /// The debug output of a fence agent's arguments, with asterisks in place of secrets.
 pub(crate) struct Masked<'a>(pub(crate) &'a [(String, String)]);
 
@@ -48,7 +97,7 @@ pub fn mask(text: &str) -> String {
     let text = mask_uris(text);
     let mut shown = String::with_capacity(text.len());
     let mut rest = text.as_str();
-    let mut element = "";
+    let (mut element, mut hides_value) = ("", false);
     while let Some(at) = rest.find(is_name) {
         let length = rest[at..].find(|c| !is_name(c)).unwrap_or(rest.len() - at);
         let (before, name, after) = (&rest[..at], &rest[at..at + length], &rest[at + length..]);
@@ -57,9 +106,10 @@ pub fn mask(text: &str) -> String {
         rest = after;
         if before.ends_with('<') {
             element = name;
+            hides_value = name == "parameter" && is_secret_parameter(after);
         }
         let opened = after.trim_start().starts_with(['=', '"', '\'']);
-        if opened && is_secret_of(element, name) {
+        if opened && (is_secret_of(element, name) || hides_value && name == "value") {
             let (head, value) = after.split_at(value_start(after));
             let (value, tail) = value.split_at(value_length(value));
             shown.push_str(head);

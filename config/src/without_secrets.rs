@@ -1,5 +1,6 @@
 //! Removes all passwords from a `cluster.conf`, for clients that simulate on a copy of the cluster's state, and for bug
-//! reports. Only fencing would work differently with it. The same for definitions of VMs.
+//! reports. Only fencing and resources with passwords would work differently with it.
+//! The same for definitions of VMs.
 //!
 //! The new text has only elements and attributes: comments and other text may contain old passwords. Of fence devices,
 //! only the attributes that the reader checks keep their values, because agents may have secret arguments that this
@@ -8,8 +9,8 @@
 use crate::edit::{EditError, escaped};
 use crate::limits::parse_xml;
 use crate::model::Cluster;
-use crate::secret::{is_secret_of, mask_uris, uri_passwords};
-use roxmltree::Node;
+use crate::secret::{self, is_secret_of, mask_uris, uri_passwords};
+use roxmltree::{Attribute, Node};
 use std::collections::BTreeSet;
 
 /// The attributes of fence devices that the reader checks.
@@ -65,11 +66,12 @@ pub fn definition_without_secrets(text: &str) -> Result<String, EditError> {
 pub fn secrets(text: &str) -> BTreeSet<String> {
     let Ok(document) = parse_xml(text) else { return BTreeSet::new() };
     let secret = |element: Node<'_, '_>| {
-        let name = element.tag_name().name().to_owned();
-        let secret = element.attributes().filter(move |attribute| is_secret_of(&name, attribute.name()));
+        let secret = element.attributes().flat_map(|attribute| {
+            secret::parts(element, attribute).into_iter().map(move |part| attribute.value()[part].to_owned())
+        });
         let values = element.attributes().map(|attribute| attribute.value());
         let in_uris = values.flat_map(|value| uri_passwords(value).map(|password| value[password].to_owned()));
-        secret.map(|attribute| attribute.value().to_owned()).chain(in_uris).collect::<Vec<_>>()
+        secret.chain(in_uris).collect::<Vec<_>>()
     };
     document.descendants().filter(Node::is_element).flat_map(secret).collect()
 }
@@ -79,6 +81,15 @@ fn cleared(text: &str, texts: &[&str]) -> Result<String, EditError> {
     let mut out = String::with_capacity(text.len());
     write(document.root_element(), texts, &mut out);
     Ok(out)
+}
+
+fn cleared_value(element: Node<'_, '_>, attribute: Attribute<'_, '_>) -> String {
+    let (text, mut cleared, mut end) = (attribute.value(), String::new(), 0);
+    for part in secret::parts(element, attribute) {
+        cleared.extend([&text[end..part.start], HIDDEN]);
+        end = part.end;
+    }
+    cleared + &text[end..]
 }
 
 /// A URI can have a password after the user, and others among its parameters. Other values stay as they are.
@@ -98,10 +109,8 @@ fn write(element: Node<'_, '_>, texts: &[&str], out: &mut String) {
     let fencing = matches!(name, "fencedevice" | "device");
     out.push_str(&format!("<{name}"));
     for attribute in element.attributes().filter(|attribute| attribute.namespace().is_none()) {
-        let hidden = is_secret_of(name, attribute.name())
-            || attribute.name() == "query"
-            || fencing && !CHECKED.contains(&attribute.name());
-        let value = if hidden { HIDDEN.to_owned() } else { escaped(&cleared_uri(attribute.value())) };
+        let hidden = attribute.name() == "query" || fencing && !CHECKED.contains(&attribute.name());
+        let value = if hidden { HIDDEN.to_owned() } else { escaped(&cleared_uri(&cleared_value(element, attribute))) };
         out.push_str(&format!(" {}=\"{value}\"", attribute.name()));
     }
     out.push('>');

@@ -8,10 +8,13 @@ use std::ops::Range;
 
 /// A new element.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Element {
-    pub(super) name: &'static str,
-    pub(super) attributes: Vec<(String, String)>,
-    pub(super) children: Vec<Element>,
+pub struct Element {
+    /// The name of its tag.
+    pub name: &'static str,
+    /// Its attributes with their values, in this order.
+    pub attributes: Vec<(String, String)>,
+    /// The elements in it.
+    pub children: Vec<Element>,
 }
 
 impl Element {

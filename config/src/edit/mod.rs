@@ -9,8 +9,9 @@ use crate::model::{Device, FenceDevice, Method, Node};
 use crate::reader::xml::{self, Xml};
 use crate::suggest;
 use belay_proto::ServiceName;
+pub use layout::Element;
+use layout::Layout;
 pub(crate) use layout::replaced;
-use layout::{Element, Layout};
 
 /// The element whose attribute changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +20,8 @@ pub enum Subject {
     Cluster,
     /// `rm/vm` of this name.
     Vm(String),
+    /// `rm/service` of this name, or the definition that its `ref` names.
+    Service(String),
     /// `clusternodes/clusternode` of this name.
     Node(String),
     /// `fencedevices/fencedevice` of this name.
@@ -58,6 +61,10 @@ pub enum Edit {
     AddVm(String, Attributes),
     /// Removes a VM.
     RemoveVm(String),
+    /// Adds a service of this name with its resources.
+    AddService(String, Attributes, Vec<Element>),
+    /// Removes a service. Definitions in `<resources>` stay.
+    RemoveService(String),
     /// Adds a node with its fence methods.
     AddNode(Node),
     /// Removes a node, also from the failover domains.
@@ -75,7 +82,7 @@ pub enum Edit {
     RemoveFenceDevice(String),
     /// Adds a failover domain of this name without nodes.
     AddDomain(String, Attributes),
-    /// Removes a failover domain, also from its VMs.
+    /// Removes a failover domain, also from its VMs and services.
     RemoveDomain(String),
     /// Adds a node to the failover domain of this name, with its priority in an ordered domain.
     AddDomainNode(String, String, Option<u8>),
@@ -166,6 +173,8 @@ struct Kind {
 }
 
 const VM: Kind = Kind { called: "VM", path: &["rm"], element: "vm" };
+const SERVICE: Kind = Kind { called: "service", path: &["rm"], element: "service" };
+const SERVICE_DEFINITION: Kind = Kind { path: &["rm", "resources"], ..SERVICE };
 const NODE: Kind = Kind { called: "node", path: &["clusternodes"], element: "clusternode" };
 const METHOD: Kind = Kind { called: "fence method", path: &["fence"], element: "method" };
 const UNFENCE: Kind = Kind { called: "device", path: &["unfence"], element: "device" };
@@ -190,14 +199,19 @@ impl Kind {
         })
     }
 
+    /// A service may have `ref` instead of a name.
+    fn name<'a>(self, element: Xml<'a>) -> Option<&'a str> {
+        let reference = element.attribute("ref").filter(|name| self.element == SERVICE.element && !name.is_empty());
+        reference.or_else(|| element.attribute("name"))
+    }
+
     /// The element of this name. The names of two VMs may differ only in case, so an exact match is better.
     fn find<'a>(self, parent: Xml<'a>, name: &str) -> Result<Xml<'a>, EditError> {
         let all = self.all(parent);
-        let called = |same: fn(&str, &str) -> bool| {
-            all.iter().find(|node| node.attribute("name").is_some_and(|own| same(own, name)))
-        };
+        let called =
+            |same: fn(&str, &str) -> bool| all.iter().find(|node| self.name(**node).is_some_and(|own| same(own, name)));
         called(|own, name| own == name).or_else(|| called(str::eq_ignore_ascii_case)).copied().ok_or_else(|| {
-            let names: Vec<String> = all.iter().filter_map(|node| node.attribute("name")).map(str::to_owned).collect();
+            let names: Vec<String> = all.iter().filter_map(|node| self.name(*node)).map(str::to_owned).collect();
             let near = suggest::nearest(name, names.iter().map(String::as_str)).map(str::to_owned);
             EditError::Missing { kind: self.called, name: name.to_owned(), near, names }
         })
@@ -218,6 +232,10 @@ impl<'a> Change<'a> {
             Edit::Set { subject, attribute, value } => self.set(subject, attribute, value.as_deref()),
             Edit::AddVm(name, attributes) => self.add(root, VM, name, attributes.clone(), Vec::new()),
             Edit::RemoveVm(name) => self.remove(VM.find(root, name)?),
+            Edit::AddService(name, attributes, resources) => {
+                self.add(root, SERVICE, name, attributes.clone(), resources.clone())
+            }
+            Edit::RemoveService(name) => self.remove(SERVICE.find(root, name)?),
             Edit::AddNode(node) => self.add_node(node),
             Edit::RemoveNode(name) => {
                 let node = NODE.find(root, name)?;
@@ -248,13 +266,7 @@ impl<'a> Change<'a> {
                 self.remove(device)
             }
             Edit::AddDomain(name, attributes) => self.add(root, DOMAIN, name, attributes.clone(), Vec::new()),
-            Edit::RemoveDomain(name) => {
-                let domain = DOMAIN.find(root, name)?;
-                let is_its =
-                    |vm: &Xml<'_>| vm.attribute("domain").is_some_and(|own| own.trim().eq_ignore_ascii_case(name));
-                VM.all(root).into_iter().filter(is_its).for_each(|vm| self.layout.set(vm, "domain", None));
-                self.remove(domain)
-            }
+            Edit::RemoveDomain(name) => self.remove_domain(name),
             Edit::AddDomainNode(domain, node, priority) => {
                 let node = NODE.find(root, node)?.attribute("name").unwrap_or_default();
                 let priority = priority.map(|priority| ("priority".to_owned(), priority.to_string()));
@@ -281,6 +293,10 @@ impl<'a> Change<'a> {
         let present = match subject {
             Subject::Cluster => Ok(root),
             Subject::Vm(name) => Ok(VM.find(root, name)?),
+            Subject::Service(name) => Ok(match SERVICE.find(root, name)? {
+                service if service.attribute("ref").is_none_or(str::is_empty) => service,
+                _ => SERVICE_DEFINITION.find(root, name)?,
+            }),
             Subject::Node(name) => Ok(NODE.find(root, name)?),
             Subject::FenceDevice(name) => Ok(FENCE_DEVICE.find(root, name)?),
             Subject::Domain(name) => Ok(DOMAIN.find(root, name)?),
@@ -307,6 +323,14 @@ impl<'a> Change<'a> {
         Ok(())
     }
 
+    fn remove_domain(&mut self, name: &str) -> Result<(), EditError> {
+        let domain = DOMAIN.find(self.root, name)?;
+        let is_its = |user: &Xml<'_>| user.attribute("domain").is_some_and(|own| own.trim().eq_ignore_ascii_case(name));
+        let users = [VM, SERVICE, SERVICE_DEFINITION].into_iter().flat_map(|kind| kind.all(self.root));
+        users.filter(is_its).for_each(|user| self.layout.set(user, "domain", None));
+        self.remove(domain)
+    }
+
     fn add(
         &mut self,
         parent: Xml<'a>,
@@ -315,7 +339,7 @@ impl<'a> Change<'a> {
         mut attributes: Attributes,
         children: Vec<Element>,
     ) -> Result<(), EditError> {
-        if kind.all(parent).iter().any(|other| other.attribute("name") == Some(name)) {
+        if kind.all(parent).iter().any(|other| kind.name(*other) == Some(name)) {
             return Err(EditError::Exists { kind: kind.called, name: name.to_owned() });
         }
         attributes.insert(0, ("name".to_owned(), name.to_owned()));

@@ -1,7 +1,7 @@
-//! Reads `depend` and `depend_mode`, and finds VMs that wait for each other.
+//! Reads `depend` and `depend_mode`, and finds VMs and services that wait for each other.
 //!
-//! This runs after all VMs are known. As in RHCS, a service that the file does not have counts as running. A circle is
-//! an error, because none of its VMs could ever start.
+//! This runs after all of them are known. As in RHCS, a service that the file does not have counts as running. Nothing in a
+//! circle could ever start. So a circle of VMs is an error, and one through services is their flaw.
 
 use super::attribute::Model;
 use super::findings::{Findings, quoted};
@@ -9,39 +9,61 @@ use super::names::Names;
 use super::values::Values;
 use super::vms::Elements;
 use super::xml::{self, Xml};
-use crate::model::Service;
+use crate::model::{Service, ServiceKind};
 use belay_proto::ServiceName;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most VMs that a message names.
+/// The most members of a circle that a message names.
 const MOST_NAMED: usize = 40;
 
-/// `vm/@depend` and `vm/@depend_mode`.
-pub(super) fn read(vms: &mut BTreeMap<ServiceName, Service>, elements: &Elements<'_>, findings: &mut Findings<'_>) {
+/// `@depend` and `@depend_mode`. `defaults` has the defaults of `<service>`.
+pub(super) fn read<'a>(
+    services: &mut BTreeMap<ServiceName, Service>,
+    elements: &Elements<'a>,
+    defaults: Option<Xml<'a>>,
+    findings: &mut Findings<'_>,
+) {
     let names = Names::of(elements);
     for (name, element) in elements {
-        let mut values = Values::of(*element, findings);
-        let depend = depend(name, &mut values, &names);
-        if let (Some(mode), None) = (values.text("depend_mode"), values.text("depend")) {
-            values.info(mode.at, "depend_mode has no effect without depend");
-        }
-        if let Some(vm) = vms.get_mut(name) {
-            vm.policy.depend = depend;
-            vm.policy.read("depend_mode", &mut values);
-        }
+        let Some(Service { policy, kind }) = services.get_mut(name) else { continue };
+        let defaults = defaults.filter(|_| kind.tree().is_some());
+        about(name, kind, findings, |findings| {
+            let mut values = Values::of(*element, findings).or(defaults);
+            policy.depend = depend(name, &mut values, &names);
+            if let (Some(mode), None) = (values.text("depend_mode"), values.text("depend")) {
+                values.info(mode.at, "depend_mode has no effect without depend");
+            }
+            policy.read("depend_mode", &mut values);
+        });
     }
-    circles(vms, elements, findings);
+    for circle in circles(services) {
+        report(&circle, services, elements, findings);
+    }
 }
 
-/// The VM that `@depend` names, if it exists.
+/// Reads a part of a VM or a service. An error refuses the file for a VM, and is the flaw of a service.
+fn about(
+    name: &ServiceName,
+    kind: &mut ServiceKind,
+    findings: &mut Findings<'_>,
+    read: impl FnOnce(&mut Findings<'_>),
+) {
+    match kind {
+        ServiceKind::Vm(_) => read(findings),
+        ServiceKind::Tree(tree) => tree.flaw = tree.flaw.take().or(findings.of_service(name, read).1),
+    }
+}
+
+/// The VM or service that `@depend` names, if it exists.
 fn depend(name: &ServiceName, values: &mut Values<'_, '_, '_>, names: &Names<'_, Xml<'_>>) -> Option<ServiceName> {
     let value = values.text("depend")?;
     let wanted = value.value.trim();
     let known = names.find(wanted, values.findings);
+    let noun = values.noun();
     if known.as_ref() == Some(name) {
         values
             .error(value.at, format!("{name} depends on itself: it could never start"))
-            .help("name the VM that has to run first, or leave depend out");
+            .help("name the VM or service that has to run first, or leave depend out");
         return None;
     }
     if known.is_none() {
@@ -50,9 +72,9 @@ fn depend(name: &ServiceName, values: &mut Values<'_, '_, '_>, names: &Names<'_,
         let help = match bare.map(String::from).or(near) {
             Some(meant) => format!("did you mean '{meant}'?"),
             None if wanted.split_whitespace().nth(1).is_some() || wanted.contains(',') => {
-                "a VM can depend on one other; let that one depend on the next".to_owned()
+                format!("a {noun} can depend on one other; let that one depend on the next")
             }
-            None => "write vm: and the name of a VM of this file".to_owned(),
+            None => "write vm: or service: and a name of this file".to_owned(),
         };
         values
             .warning(value.at, format!("there is no {} here: {name} does not wait for it", quoted(wanted)))
@@ -61,8 +83,9 @@ fn depend(name: &ServiceName, values: &mut Values<'_, '_, '_>, names: &Names<'_,
     known
 }
 
-/// Reports each circle once, at its first VM in the file.
-fn circles(vms: &BTreeMap<ServiceName, Service>, elements: &Elements<'_>, findings: &mut Findings<'_>) {
+/// Each circle once.
+fn circles(vms: &BTreeMap<ServiceName, Service>) -> Vec<Vec<ServiceName>> {
+    let mut circles = Vec::new();
     let next = |name: &ServiceName| vms.get(name).and_then(|vm| vm.policy.depend.as_ref());
     let mut seen: BTreeSet<&ServiceName> = BTreeSet::new();
     for start in vms.keys() {
@@ -76,22 +99,40 @@ fn circles(vms: &BTreeMap<ServiceName, Service>, elements: &Elements<'_>, findin
         let Some(entered) = at.and_then(|name| walk.iter().position(|walked| *walked == name)) else {
             continue;
         };
-        report(&walk[entered..], elements, findings);
+        circles.push(walk[entered..].iter().copied().cloned().collect());
     }
+    circles
 }
 
-fn report(circle: &[&ServiceName], elements: &Elements<'_>, findings: &mut Findings<'_>) {
+/// Reports a circle of VMs at its first one in the file, and another circle at each of its services. These then wait for
+/// nothing, so that the model has no circle.
+fn report(
+    circle: &[ServiceName],
+    services: &mut BTreeMap<ServiceName, Service>,
+    elements: &Elements<'_>,
+    findings: &mut Findings<'_>,
+) {
     let place = |name: &ServiceName| elements.get(name).map_or(0, |element| element.range().start);
-    let first = (0..circle.len()).min_by_key(|index| place(circle[*index])).unwrap_or(0);
+    let first = (0..circle.len()).min_by_key(|index| place(&circle[*index])).unwrap_or(0);
     let around = circle.iter().cycle().skip(first).take(circle.len());
     let mut names: Vec<&str> = around.take(MOST_NAMED).map(|name| name.as_str()).collect();
     if circle.len() > MOST_NAMED {
         names.push("…");
     }
     names.push(circle[first].as_str());
-    let Some(element) = elements.get(circle[first]) else { return };
-    let at = xml::place(*element, "depend");
-    findings
-        .error(at, format!("these VMs wait for each other and could never start: {}", names.join(" -> ")))
-        .help("take depend out of one of them");
+    let (names, help) = (names.join(" -> "), "take depend out of one of them");
+    let at = |name: &ServiceName| elements.get(name).map_or(0..0, |element| xml::place(*element, "depend"));
+    let trees: Vec<_> = circle.iter().filter(|name| name.kind() == ServiceName::TREE).collect();
+    if trees.is_empty() {
+        findings
+            .error(at(&circle[first]), format!("these VMs wait for each other and could never start: {names}"))
+            .help(help);
+    }
+    for name in trees {
+        let Some(Service { policy, kind }) = services.get_mut(name) else { continue };
+        policy.depend = None;
+        about(name, kind, findings, |findings| {
+            findings.error(at(name), format!("these wait for each other: {names}")).help(help);
+        });
+    }
 }

@@ -3,8 +3,8 @@
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::source::Source;
 use crate::suggest;
-use belay_proto::{Protocol, value};
-use std::collections::BTreeMap;
+use belay_proto::{Protocol, ServiceName, value};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// Further findings are only counted, because a file of a million unknown elements must not fill the memory.
@@ -20,6 +20,10 @@ pub(super) struct Findings<'s> {
     counts: BTreeMap<String, usize>,
     /// The first protocol whose members read the file in this way.
     pub(super) protocol: Protocol,
+    /// Within [`Self::of_service`]: the service, and its first error.
+    service: Option<(ServiceName, Option<String>)>,
+    /// The places and messages of the findings about services. A definition is read once for each `ref`.
+    reported: BTreeSet<(usize, String)>,
 }
 
 /// A new finding, to add advice to.
@@ -37,7 +41,28 @@ impl Finding<'_> {
 impl<'s> Findings<'s> {
     pub(super) fn new(source: &'s Source) -> Self {
         let (kept, counts) = (Vec::new(), BTreeMap::new());
-        Self { source, kept, errors: 0, dropped: 0, counts, protocol: Protocol::FIRST }
+        Self {
+            source,
+            kept,
+            errors: 0,
+            dropped: 0,
+            counts,
+            protocol: Protocol::FIRST,
+            service: None,
+            reported: BTreeSet::new(),
+        }
+    }
+
+    /// Reads a part of a `<service>`, and returns its first error too. Older versions of Belay accepted any service, so these
+    /// errors become [mistakes](Self::mistake).
+    pub(super) fn of_service<T>(
+        &mut self,
+        name: &ServiceName,
+        read: impl FnOnce(&mut Self) -> T,
+    ) -> (T, Option<String>) {
+        self.service = Some((name.clone(), None));
+        let result = read(self);
+        (result, self.service.take().and_then(|(_, flaw)| flaw))
     }
 
     /// Notes that members with an older protocol refuse the file, or read it in another way.
@@ -47,8 +72,14 @@ impl<'s> Findings<'s> {
 
     /// Adds an error: the configuration is refused.
     pub(super) fn error(&mut self, at: Range<usize>, message: impl Into<String>) -> Finding<'_> {
+        let message = message.into();
+        if let Some((name, flaw)) = &mut self.service {
+            let named = format!("{name} cannot start: {message}");
+            flaw.get_or_insert(message);
+            return self.mistake(at, named);
+        }
         self.errors += 1;
-        self.push(Severity::Error, at, message.into())
+        self.push(Severity::Error, at, message)
     }
 
     /// Adds a warning: the configuration may not mean what its author expects.
@@ -116,6 +147,9 @@ impl<'s> Findings<'s> {
     }
 
     fn keep(&mut self, severity: Severity, mistake: bool, span: Range<usize>, message: String) -> Finding<'_> {
+        if self.service.is_some() && !self.reported.insert((span.start, message.clone())) {
+            return Finding(None);
+        }
         let file = self.source.file.clone();
         self.kept.push(Diagnostic { severity, message, mistake, help: None, file, span, line: 0, column: 0 });
         Finding(self.kept.last_mut())

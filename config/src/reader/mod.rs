@@ -1,8 +1,8 @@
 //! Reads a configuration's text into a checked model.
 //!
 //! The order follows the references: [`fencing`] reads the fence devices, [`members`] the nodes with their fence
-//! methods, [`domains`] the failover domains, [`vms`] the virtual machines. Each part reads the attributes that have
-//! [`rows`]; [`schema`] reports all others. The reader goes on after an error, to report all findings at once.
+//! methods, [`domains`] the failover domains, [`vms`] the virtual machines, [`services`] the trees of resources. Each
+//! part reads the attributes that have [`rows`]; [`schema`] reports all others. The reader goes on after an error, to report all findings at once.
 
 mod affinity_groups;
 mod agents;
@@ -28,6 +28,7 @@ mod relax_ng;
 mod rows;
 mod rules;
 mod schema;
+mod services;
 mod survivor;
 mod syntax_error;
 mod tables;
@@ -70,14 +71,14 @@ pub fn read(file_name: &str, text: &str) -> Reading {
 
 /// Reads a configuration as the members of a cluster with this protocol do. Before [`Protocol::SERVICES`] they ignore `<service>`.
 #[must_use]
-pub fn read_for(_protocol: Protocol, file_name: &str, text: &str) -> Reading {
+pub fn read_for(protocol: Protocol, file_name: &str, text: &str) -> Reading {
     if text.len() > MAX_BYTES {
         return too_large(file_name);
     }
     let source = Source::new(file_name, text);
     let mut findings = Findings::new(&source);
     let cluster = match xml::parse(text, &mut findings) {
-        Some(document) => cluster(document.root_element(), &mut findings),
+        Some(document) => cluster(document.root_element(), protocol, &mut findings),
         None => Cluster::default(),
     };
     let usable = !findings.any_error();
@@ -118,7 +119,7 @@ fn refused(file_name: &str, (text, at): (&str, usize), message: String, help: &s
 }
 
 /// Reads the model. Parts with errors are left out, because the model is used only if there are none.
-fn cluster(root: Xml<'_>, findings: &mut Findings<'_>) -> Cluster {
+fn cluster(root: Xml<'_>, protocol: Protocol, findings: &mut Findings<'_>) -> Cluster {
     if !xml::is(root, "cluster") {
         findings
             .error(xml::tag(root), format!("the file describes <{}>, not a <cluster>", root.tag_name().name()))
@@ -140,9 +141,11 @@ fn cluster(root: Xml<'_>, findings: &mut Findings<'_>) -> Cluster {
     let quorum = quorum::read(cman, &members, nodes, findings);
     let failover_domains = domains::read(&rm, &members, findings);
     let migration_uri = rm.iter().find_map(|rm| machine::migration_uri(&mut Values::of(*rm, findings)));
-    let (mut services, elements) = vms::read(&rm, migration_uri.clone(), &members, &failover_domains, findings);
-    depend::read(&mut services, &elements, findings);
-    let (placement, places) = placement::read(&rm, &services, findings);
+    let (mut services, vms) = vms::read(&rm, migration_uri.clone(), &members, &failover_domains, findings);
+    let mut elements = vms.clone();
+    let defaults = services::read(&rm, protocol, &failover_domains, (&mut services, &mut elements), findings);
+    depend::read(&mut services, &elements, defaults, findings);
+    let (placement, places) = placement::read(&rm, &vms, findings);
     let (whole, hosts) = (members.complete(), members.nodes.len());
     #[allow(clippy::needless_update, reason = "rows of `rm` can name more fields")]
     let mut cluster = Cluster {
@@ -160,6 +163,7 @@ fn cluster(root: Xml<'_>, findings: &mut Findings<'_>) -> Cluster {
         placement,
         services,
         notifications: notifications::read(notifications, findings),
+        resources_have_passwords: protocol >= Protocol::SERVICES && services::have_passwords(&rm),
         ..Cluster::default()
     };
     rm.iter().for_each(|rm| cluster.read_all(&mut Values::of(*rm, findings)));
@@ -170,6 +174,9 @@ fn cluster(root: Xml<'_>, findings: &mut Findings<'_>) -> Cluster {
     if disabled(&rm, findings) {
         cluster.services.clear();
         cluster.placement.affinities.clear();
+    }
+    if cluster.trees().next().is_some() {
+        findings.needs(Protocol::SERVICES);
     }
     cluster
 }
@@ -183,8 +190,8 @@ fn disabled(rm: &[Xml<'_>], findings: &mut Findings<'_>) -> bool {
             any = true;
             let at = xml::place(*element, "disabled");
             values
-                .warning(at, "<rm> is disabled: Belay manages no VM, and leaves those that run alone")
-                .help("to manage the VMs again, remove this attribute");
+                .warning(at, "<rm> is disabled: Belay manages no VM and no service, and leaves VMs that run alone")
+                .help("to manage them again, remove this attribute");
         }
     }
     any

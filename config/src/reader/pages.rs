@@ -1,7 +1,9 @@
 //! Writes `docs/settings.md` and the manual page from the reader's tables, for `make pages`.
 
 use super::attribute::{Attribute, Kind};
-use super::tables::{ELEMENTS, Rule};
+use super::services::tables::{COMMON, TYPES};
+use super::services::timing;
+use super::tables::{Rule, element, rules};
 use crate::model::Policy;
 use belay_proto::Span;
 use serde_json::Value;
@@ -9,8 +11,17 @@ use serde_json::Value;
 /// The line of the manual page after which this module writes it, up to the next section.
 const SECTION: &str = ".\\\" `make pages` writes the rest of this section from config/src/reader/rows.rs.\n";
 
-pub(super) fn rules() -> impl Iterator<Item = &'static Rule> {
-    ELEMENTS.iter()
+/// Stands for all types of resources, so that the pages have their common attributes once.
+const RESOURCE: Rule = element(
+    "RESOURCE",
+    &[COMMON],
+    "Each of the following elements but `parameter`. A resource has these attributes besides its own, and may contain other \
+     resources and `action`. One that runs an OCF agent may also contain `parameter`.",
+);
+
+/// The elements in the order of the pages.
+fn sections() -> impl Iterator<Item = &'static Rule> {
+    rules().flat_map(|rule| (rule.name == TYPES[0]).then_some(&RESOURCE).into_iter().chain([rule]))
 }
 
 /// The default, as a file would have it.
@@ -47,12 +58,22 @@ fn cells(rule: &Rule, row: &Attribute) -> [String; 4] {
 /// What an element is for and what it contains, and its attributes in the order of the alphabet.
 fn described(rule: &Rule) -> (String, Vec<[String; 4]>) {
     let named = |name: &&str| format!("`{name}`{}", if rule.required.contains(name) { " (required)" } else { "" });
-    let children: Vec<String> = rule.children.iter().map(named).collect();
+    let others = rule.children.iter().filter(|child| !rule.is_resource && !TYPES.contains(child));
+    let resources = (!rule.is_resource && rule.children.contains(&TYPES[0])).then_some(&RESOURCE.name);
+    let children: Vec<String> = others.chain(resources).map(named).collect();
     let contains = if children.is_empty() { String::new() } else { format!(" It contains {}.", children.join(", ")) };
     let others = if rule.any_attribute { " All other attributes go to the fence agent." } else { "" };
-    let mut rows: Vec<&Attribute> = rule.read().collect();
+    let mut rows: Vec<&Attribute> = rule.rows.iter().copied().flatten().collect();
     rows.sort_by_key(|row| (row.name != "name", row.name));
     (format!("{}{contains}{others}", rule.help), rows.into_iter().map(|row| cells(rule, row)).collect())
+}
+
+/// The row of a type of resource in the table of time limits.
+fn limits(kind: &str) -> String {
+    let (start, stop, checks) = timing::defaults(kind, None);
+    let check = |&(depth, every, limit)| format!("{depth}, {}, {}", Span::seconds(every), Span::seconds(limit));
+    let checks: Vec<String> = checks.iter().map(check).collect();
+    format!("| `{kind}` | {} | {} | {} |\n", Span::seconds(start), Span::seconds(stop), checks.join("; "))
 }
 
 fn settings() -> String {
@@ -60,12 +81,17 @@ fn settings() -> String {
         "# All names of `cluster.conf`\n\n[cluster.conf](cluster-conf.md) has an example, and explains the kinds of \
          [values](cluster-conf.md#values). Attributes marked + are new in Belay.\n"
             .to_owned();
-    for rule in rules() {
+    for rule in sections() {
         let (text, rows) = described(rule);
         let head = if rows.is_empty() { "" } else { "\n| attribute | value | default | |\n|---|---|---|---|\n" };
         page += &format!("\n## `{}`\n\n{text}\n{head}", rule.name);
         page.extend(rows.iter().map(|cells| format!("| {} |\n", cells.join(" | "))));
     }
+    page += "\n## Time limits of resources\n\nThese are the defaults, which `action` changes. The limits of a service are the \
+         sums of those of its resources. Of the checks that are due, the deepest runs. For a file system, depth 10 reads and \
+         depth 20 writes. An `ocf` gets more time if its agent is known to need it, such as `SAPDatabase`.\n\n\
+         | resource | start | stop | checks: depth, interval, limit |\n|---|---|---|---|\n";
+    page.extend(TYPES.iter().map(|kind| limits(kind)));
     page += "\n## Settings of the Cluster Suite that Belay ignores\n\n\
          A file with these works. `belay check` names each of them once.\n\n\
          | in | ignored | why, or what to use |\n|---|---|---|\n";
@@ -99,7 +125,7 @@ fn roff(markdown: &str) -> String {
 fn manual(old: &str) -> Option<String> {
     let (before, rest) = old.split_once(SECTION)?;
     let mut page = format!("{before}{SECTION}");
-    for rule in rules() {
+    for rule in sections() {
         let (text, rows) = described(rule);
         page += &format!(".SS <{}>\n{}\n", roff(rule.name), roff(&text));
         for [name, values, default, help] in rows {

@@ -7,8 +7,9 @@ use super::findings::{Findings, quoted};
 use super::names::Names;
 use super::schema;
 use super::values::{Value, Values};
+use super::vms::Elements;
 use super::xml::{self, Xml};
-use crate::model::{Affinity, Placement, Service};
+use crate::model::{Affinity, Placement};
 use belay_proto::ServiceName;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,11 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const MOST_RULES: usize = 1000;
 
 /// `rm/placement`, and the position of each rule.
-pub(super) fn read<'a>(
-    rm: &[Xml<'a>],
-    vms: &BTreeMap<ServiceName, Service>,
-    findings: &mut Findings<'_>,
-) -> (Placement, Vec<Xml<'a>>) {
+pub(super) fn read<'a>(rm: &[Xml<'a>], vms: &Elements<'_>, findings: &mut Findings<'_>) -> (Placement, Vec<Xml<'a>>) {
     let mut placement = Placement::default();
     let mut places = Vec::new();
     let Some(element) = schema::single(rm, "placement", findings) else {
@@ -59,7 +56,7 @@ fn rules<'a>(placement: Xml<'a>) -> impl Iterator<Item = Xml<'a>> {
 }
 
 /// A rule; none without a name or a list. Warns of a rule with fewer than two VMs.
-fn rule(element: Xml<'_>, names: &Names<'_, Service>, findings: &mut Findings<'_>) -> Option<Affinity> {
+fn rule(element: Xml<'_>, names: &Names<'_, Xml<'_>>, findings: &mut Findings<'_>) -> Option<Affinity> {
     let mut values = Values::of(element, findings);
     let name = values.required_name("name").map(|name| name.value.to_owned());
     let mut rule = Affinity::default();
@@ -87,7 +84,7 @@ fn rule(element: Xml<'_>, names: &Names<'_, Service>, findings: &mut Findings<'_
 fn listed(
     Value { value: list, at, .. }: &Value<'_>,
     rule: &Option<String>,
-    names: &Names<'_, Service>,
+    names: &Names<'_, Xml<'_>>,
     findings: &mut Findings<'_>,
 ) -> BTreeSet<ServiceName> {
     let rule = quoted(rule.as_deref().unwrap_or("?"));

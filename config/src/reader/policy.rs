@@ -2,27 +2,25 @@
 
 use super::attribute::Model;
 use super::findings::{Findings, quoted};
-use super::schema;
 use super::values::Values;
 use super::xml::Xml;
+use super::{schema, tables};
 use crate::model::{FailoverDomain, Policy, Recovery};
 use belay_proto::Span;
 use std::collections::BTreeMap;
 
 /// The policy of a service, without `depend` and `depend_mode`, which need the names of all services.
-pub(super) fn read(
-    element: Xml<'_>,
-    domains: &BTreeMap<String, FailoverDomain>,
-    findings: &mut Findings<'_>,
-) -> Policy {
-    let (mut policy, mut values) = (Policy::default(), Values::of(element, findings));
-    for row in Policy::ROWS {
+pub(super) fn read(mut values: Values<'_, '_, '_>, domains: &BTreeMap<String, FailoverDomain>) -> Policy {
+    let mut policy = Policy::default();
+    for row in tables::attributes(values.kind()) {
         match row.name {
             "domain" => policy.domain = domain(&mut values, domains),
             "exclusive" => policy.exclusive = exclusive(&mut values),
             "max_restarts" => {
                 restarts(&mut values, &mut policy);
-                timeouts(element, &mut policy, values.findings);
+                if values.kind() == "vm" {
+                    timeouts(values.element(), &mut policy, values.findings);
+                }
             }
             "recovery" | "restart_expire_time" | "depend_mode" => {}
             name => policy.read(name, &mut values),
@@ -40,8 +38,12 @@ fn domain(values: &mut Values<'_, '_, '_>, domains: &BTreeMap<String, FailoverDo
     }
     let names = domains.values().map(|domain| domain.name.as_str());
     let help = values.findings.meant(value.value, names, "describe it with a <failoverdomain> in <failoverdomains>");
+    let noun = values.noun();
     values
-        .warning(value.at, format!("there is no failover domain {}: this VM may run everywhere", quoted(value.value)))
+        .warning(
+            value.at,
+            format!("there is no failover domain {}: this {noun} may run everywhere", quoted(value.value)),
+        )
         .help(help);
     None
 }
@@ -74,14 +76,15 @@ fn restarts(values: &mut Values<'_, '_, '_>, policy: &mut Policy) {
     let written_zero = policy.restart_expire_time.is_zero()
         && values.text("restart_expire_time").is_some_and(|value| value.value.parse::<Span>().is_ok());
     let (max_at, expire_at) = (values.at("max_restarts"), values.at("restart_expire_time"));
+    let noun = values.noun();
     match (max_at, expire_at) {
         (Some(at), _) if policy.max_restarts > 0 && !counts => {
-            values.info(at, "max_restarts has no effect: this VM is never restarted in place");
+            values.info(at, format!("max_restarts has no effect: this {noun} is never restarted in place"));
         }
         (Some(_), Some(at)) if policy.max_restarts > 0 && written_zero => {
-            values
-                .warning(at, "restart_expire_time is 0: restarts are never forgotten")
-                .help("once max_restarts is reached, each failure moves the VM; write a window such as 10m");
+            values.warning(at, "restart_expire_time is 0: restarts are never forgotten").help(format!(
+                "once max_restarts is reached, each failure moves the {noun}; write a window such as 10m"
+            ));
         }
         (Some(at), _) if policy.max_restarts > 0 && policy.restart_expire_time.is_zero() => {
             values
@@ -89,9 +92,9 @@ fn restarts(values: &mut Values<'_, '_, '_>, policy: &mut Policy) {
                 .help("write restart_expire_time=\"10m\" to forget a restart after ten minutes");
         }
         (_, Some(at)) if policy.max_restarts == 0 && !policy.restart_expire_time.is_zero() && counts => {
-            values
-                .info(at, "restart_expire_time has no effect without max_restarts")
-                .help("the VM is restarted in place without end; max_restarts=\"2\" moves it on after two restarts");
+            values.info(at, "restart_expire_time has no effect without max_restarts").help(format!(
+                "the {noun} is restarted in place without end; max_restarts=\"2\" moves it on after two restarts"
+            ));
         }
         _ => {}
     }
@@ -101,6 +104,11 @@ fn restarts(values: &mut Values<'_, '_, '_>, policy: &mut Policy) {
 fn timeouts(element: Xml<'_>, policy: &mut Policy, findings: &mut Findings<'_>) {
     for action in schema::listed(&[element], "action", findings) {
         let mut values = Values::of(action, findings);
+        for name in ["depth", "interval"] {
+            if let Some(value) = values.text(name) {
+                values.findings.once(value.at, format!("{name} of <action> is not used for a VM")).help(tables::EVENTS);
+            }
+        }
         let Some(name) = values.required_name("name") else {
             continue;
         };

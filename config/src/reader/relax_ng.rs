@@ -4,7 +4,8 @@
 //! to the reader. Elements that only RHCS used may contain anything.
 
 use super::attribute::{Attribute, Kind};
-use super::tables::{ELEMENTS, Rule, each};
+use super::services::tables::{TYPES, UNSUPPORTED};
+use super::tables::{Rule, each, rules};
 use std::fmt::Write;
 
 /// The pattern of the values that the reader accepts; none if it accepts any text. An empty value means the default.
@@ -35,14 +36,18 @@ pub fn relax_ng() -> String {
          datatypeLibrary=\"http://www.w3.org/2001/XMLSchema-datatypes\">\n  \
          <start><ref name=\"cluster\"/></start>\n",
     );
-    for rule in ELEMENTS.iter() {
+    for rule in rules() {
         let _ = write!(text, "  <define name=\"{0}\">\n    <element name=\"{0}\">\n", rule.name);
         attributes(rule, &mut text);
         children(rule, &mut text);
         text.push_str("    </element>\n  </define>\n");
     }
+    let types: String = TYPES.iter().map(|name| format!("      <ref name=\"{name}\"/>\n")).collect();
+    let unsupported: String = UNSUPPORTED.iter().map(|name| format!("<name>{name}</name>")).collect();
+    let _ = write!(text, "  <define name=\"resource\">\n    <choice>\n{types}");
+    let _ = writeln!(text, "      <element><choice>{unsupported}</choice><ref name=\"anything\"/></element>");
     text.push_str(
-        "  <define name=\"anything\">\n    \
+        "    </choice>\n  </define>\n  <define name=\"anything\">\n    \
          <zeroOrMore>\n      \
          <choice><attribute><anyName/></attribute><text/><element><anyName/><ref name=\"anything\"/></element></choice>\n    \
          </zeroOrMore>\n  \
@@ -65,10 +70,13 @@ fn attribute(Attribute { name, kind, .. }: &Attribute) -> String {
 }
 
 fn attributes(rule: &Rule, text: &mut String) {
-    let reference = rule.read().find(|row| row.name == "ref").map(attribute);
-    for row in rule.read().filter(|row| row.name != "ref") {
+    let is_reference = |row: &&Attribute| row.name == "ref" && !rule.is_in_tree();
+    let reference = rule.read().find(is_reference).map(attribute);
+    for row in rule.read().filter(|row| !is_reference(row)) {
         let one = attribute(row);
         let _ = match &reference {
+            // The attribute may be in a definition or among the defaults.
+            _ if rule.is_in_tree() => writeln!(text, "      <optional>{one}</optional>"),
             // A reference has no name of its own.
             Some(reference) if row.name == "name" => {
                 writeln!(text, "      <choice><group>{one}<optional>{reference}</optional></group>{reference}</choice>")
@@ -90,7 +98,12 @@ fn attributes(rule: &Rule, text: &mut String) {
 fn children(rule: &Rule, text: &mut String) {
     let (required, others): (Vec<&str>, Vec<&str>) =
         rule.children.iter().partition(|child| rule.required.contains(*child));
-    let mut choices: String = others.iter().map(|name| format!("          <ref name=\"{name}\"/>\n")).collect();
+    // One line stands for all types of resources.
+    let others = others.iter().filter_map(|name| match TYPES.iter().position(|kind| kind == name) {
+        Some(position) => (position == 0).then_some("resource"),
+        None => Some(*name),
+    });
+    let mut choices: String = others.map(|name| format!("          <ref name=\"{name}\"/>\n")).collect();
     let unused: String = each(rule.unused_children).map(|(name, _)| format!("<name>{name}</name>")).collect();
     if !unused.is_empty() {
         let _ = writeln!(choices, "          <element><choice>{unused}</choice><ref name=\"anything\"/></element>");

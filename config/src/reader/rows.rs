@@ -21,12 +21,16 @@ use super::values::Values;
 use crate::model::{Affinity, Cluster, FailoverDomain, FenceDaemon, Node, PROFILES, Placement, Policy, Totem, Vm};
 use belay_proto::Span;
 
-const COUNT: Kind = Number(0, u32::MAX as u64);
+pub(super) const COUNT: Kind = Number(0, u32::MAX as u64);
 /// More processors than libvirt or Linux supports. The limit prevents overflows in the engine.
-const PROCESSORS: Kind = Number(1, 65_536);
+pub(super) const PROCESSORS: Kind = Number(1, 65_536);
 /// More than any host can do in parallel.
 const AT_ONCE: Kind = Number(1, 10_000);
-const ON_SHUTDOWN: Kind = Words(
+pub(super) const RECOVERY: Kind = OldWords(
+    &["restart", "relocate", "disable", "restart-disable"],
+    "write restart, relocate, disable or restart-disable",
+);
+pub(super) const ON_SHUTDOWN: Kind = Words(
     &["migrate", "stop", "return"],
     "write migrate to move a VM before its host shuts down, stop to start it elsewhere, or return to start it there again \
      after the reboot",
@@ -144,14 +148,14 @@ rows! { Cluster {
     /// definition that users other than root can change.
     "definition_writers" new:
         Words(&["root", "any"], "write root to refuse definitions that other users can change, or any to accept them");
-    /// With 1, Belay manages no VM. Those that run are left alone, and hosts are still fenced. Afterwards all VMs count as
-    /// new: Belay adopts those that run, and starts the others unless they have `autostart="0"`.
+    /// With 1, Belay manages no VM and no service. VMs that run are left alone, and hosts are still fenced. Afterwards all VMs
+    /// count as new: Belay adopts those that run, and starts the others unless they have `autostart="0"`.
     "disabled": Switch(Same);
     /// The `migration_uri` of all VMs that have none. `belay init` sets `qemu+tls://%s/system`.
     "migration_uri" new: Text;
 } other fields {
     name, version, nodes, two_node, expected_votes, totem, qdevice, fence_daemon, fence_devices, failover_domains,
-    migration_uri, placement, services, notifications
+    migration_uri, placement, services, notifications, resources_have_passwords
 }}
 
 rows! { FailoverDomain {
@@ -200,7 +204,7 @@ rows! { Affinity {
     "required" new: Switch(Same) => required;
 } other fields { name, together, vms }}
 
-// The attributes of all kinds of services.
+// The policy of a VM. A `<service>` has rows of its own for the same fields.
 rows! { Policy {
     /// The name of the libvirt domain, as it is: `name="Home Assistant"`. A VM with a name that libvirt does not accept is not
     /// managed.
@@ -212,10 +216,7 @@ rows! { Policy {
     /// With 1, the VM needs a host of its own. A higher number does the same with a lower priority.
     "exclusive": Switch(Integer);
     /// What Belay does after a failure.
-    "recovery": OldWords(
-        &["restart", "relocate", "disable", "restart-disable"],
-        "write restart, relocate, disable or restart-disable",
-    ) => recovery;
+    "recovery": RECOVERY => recovery;
     /// Belay leaves the VM running if it does not stop, instead of killing it.
     "no_kill": Switch(Same) => no_kill;
     /// The start order, lower first.
@@ -232,7 +233,8 @@ rows! { Policy {
     "max_restarts": COUNT => max_restarts;
     /// The time after which a restart no longer counts. 0 means never.
     "restart_expire_time": Duration => restart_expire_time;
-    /// The VM starts only while this one runs: `depend="vm:db"`. An unknown service is ignored, with a warning.
+    /// The VM starts only while this VM or service runs: `depend="vm:db"`, `depend="service:images"`. An unknown one is ignored,
+    /// with a warning.
     "depend": Text;
     /// How strictly the VM depends on the other one. `hard`: it also stops when the other VM stops. `soft`: it only waits for
     /// its start.
@@ -277,10 +279,15 @@ rows! { Vm {
 } other fields { definition, definition_writers, migration_uri, migration_mapping, hypervisor_uri }}
 
 rows! { const ACTION {
-    /// `start`, `stop` or `migrate`.
+    /// `start` or `stop`; for a VM also `migrate`, and for a resource also `status` or `monitor`, which mean its checks.
     "name" required: Name;
-    /// The time limit of that action. Belay always enforces it.
+    /// The time limit of that action. Belay always enforces it. The defaults here are those of a VM; resources have
+    /// [their own](settings.md#time-limits-of-resources).
     "timeout": Duration;
+    /// The time between two checks of a resource. 0 means never.
+    "interval": Duration;
+    /// The depth of the checks that are meant. Without it, or with `*`, all are.
+    "depth": Text;
 }}
 
 #[cfg(test)]

@@ -5,9 +5,9 @@
 //! [`super::tables`].
 
 use super::findings::{Findings, quoted, unquoted};
-use super::tables::{ELEMENTS, Rule, each, rule};
+use super::tables::{Rule, each, rule, rules};
 use super::xml::{self, Xml};
-use crate::secret::is_secret_of;
+use crate::secret;
 use belay_proto::value::{described, misleading};
 use roxmltree::Attribute;
 
@@ -20,7 +20,9 @@ pub(super) fn check(element: Xml<'_>, findings: &mut Findings<'_>) {
     attributes(element, rule, findings);
     for child in element.children() {
         if child.is_element() {
-            child_element(child, rule, findings);
+            if !rule.is_in_tree() {
+                child_element(child, rule, findings);
+            }
         } else if child.is_text() && child.text().is_some_and(|text| !text.trim().is_empty()) {
             let at = child.range();
             let text = child.text().unwrap_or("");
@@ -39,7 +41,7 @@ fn attributes(element: Xml<'_>, rule: &Rule, findings: &mut Findings<'_>) {
         let name = attribute.name();
         let plain = attribute.namespace().is_none();
         if plain && (rule.any_attribute || rule.read().any(|row| row.name == name) || rule.quiet.contains(&name)) {
-            characters(rule, attribute, findings);
+            characters(element, attribute, findings);
             continue;
         }
         let unused = each(rule.unused).find(|(unused, _)| plain && *unused == name);
@@ -63,7 +65,7 @@ fn attributes(element: Xml<'_>, rule: &Rule, findings: &mut Findings<'_>) {
 }
 
 /// Warns of a value that is another one than it seems to be. Such a VM is never found, and such a password never works.
-fn characters(rule: &Rule, attribute: Attribute<'_, '_>, findings: &mut Findings<'_>) {
+fn characters(element: Xml<'_>, attribute: Attribute<'_, '_>, findings: &mut Findings<'_>) {
     let (name, value) = (attribute.name(), attribute.value());
     // The two bytes of a letter in UTF-8, read as ISO-8859-1.
     let twice_encoded = value.split('Ã').skip(1).any(|rest| rest.starts_with(|c| matches!(c, '\u{80}'..='\u{bf}')));
@@ -74,7 +76,7 @@ fn characters(rule: &Rule, attribute: Attribute<'_, '_>, findings: &mut Findings
         Some(c) => (described(c), "it may come from a web page or a word processor: type the value again"),
         None => return,
     };
-    let message = if is_secret_of(rule.name, name) {
+    let message = if !secret::parts(element, attribute).is_empty() {
         format!("{name} has a character that is invisible, or looks like another one")
     } else {
         format!("{name}={} has {found}", quoted(value))
@@ -97,7 +99,7 @@ fn child_element(child: Xml<'_>, parent: &Rule, findings: &mut Findings<'_>) {
         }
         return;
     }
-    let home = ELEMENTS.iter().find(|rule| ours && rule.children.contains(&name));
+    let home = rules().find(|rule| ours && rule.children.contains(&name));
     let known = parent.children.iter().copied().chain(each(parent.unused_children).map(|(name, _)| name));
     let near = findings.near(name, known);
     let (at, message) = (xml::tag(child), format!("unknown element <{}> in <{}>", unquoted(name), parent.name));

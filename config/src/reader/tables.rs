@@ -3,6 +3,7 @@
 use super::attribute::{Attribute, Model};
 use super::quorum::Quorum;
 use super::rows;
+use super::services::tables::{self as services, COMMON, TYPES, UNSUPPORTED};
 use crate::model::{Affinity, Cluster, FailoverDomain, FenceDaemon, Node, Placement, Policy, Totem, Vm};
 
 /// Groups of names that had an effect in RHCS, each with its replacement or an empty text.
@@ -16,7 +17,9 @@ pub(super) struct Rule {
     #[cfg_attr(not(test), expect(dead_code, reason = "only `make pages` uses it"))]
     pub(super) help: &'static str,
     /// Attributes that the reader uses.
-    rows: &'static [&'static [Attribute]],
+    pub(super) rows: &'static [&'static [Attribute]],
+    /// Whether it is a type of resource. It has the attributes of all resources too.
+    pub(super) is_resource: bool,
     /// Known attributes that never had an effect. They cause no message.
     pub(super) quiet: &'static [&'static str],
     /// Attributes that only RHCS used.
@@ -34,13 +37,23 @@ pub(super) struct Rule {
 impl Rule {
     /// The attributes that the reader uses.
     pub(super) fn read(&self) -> impl Iterator<Item = &'static Attribute> + use<> {
-        self.rows.iter().copied().flatten()
+        self.rows.iter().copied().flatten().chain(if self.is_resource { COMMON } else { &[] })
     }
+
+    /// Whether its children are resources. The reader of services reports the unknown ones.
+    pub(super) fn is_in_tree(&self) -> bool {
+        self.is_resource || self.name == "service"
+    }
+}
+
+/// All elements that the reader uses.
+pub(super) fn rules() -> impl Iterator<Item = &'static Rule> {
+    ELEMENTS.iter().chain(services::ELEMENTS)
 }
 
 /// The rule of an element.
 pub(super) fn rule(element: &str) -> Option<&'static Rule> {
-    ELEMENTS.iter().find(|rule| rule.name == element)
+    rules().find(|rule| rule.name == element)
 }
 
 /// The attributes of an element that Belay uses; none if it does not know the element.
@@ -53,12 +66,13 @@ pub(super) fn each(unused: Unused) -> impl Iterator<Item = (&'static str, &'stat
     unused.iter().flat_map(|(names, instead)| names.iter().map(|name| (*name, *instead)))
 }
 
-const fn element(name: &'static str, rows: &'static [&'static [Attribute]], help: &'static str) -> Rule {
+pub(super) const fn element(name: &'static str, rows: &'static [&'static [Attribute]], help: &'static str) -> Rule {
     let any_attribute = false;
     Rule {
         name,
         help,
         rows,
+        is_resource: false,
         quiet: &[],
         unused: &[],
         any_attribute,
@@ -70,13 +84,13 @@ const fn element(name: &'static str, rows: &'static [&'static [Attribute]], help
 
 const UNICAST: &str = "corosync sends to the address of each host, with UDP port 5405";
 const KEY: &str = "the key is /etc/corosync/authkey";
-const EVENTS: &str = "Belay acts on events as they happen and does not poll";
+pub(super) const EVENTS: &str = "Belay acts on events as they happen and does not poll";
 const JOURNAL: &str = "Belay logs to the journal";
 const DLM: &str = "set it in dlm.conf, which configures the lock manager";
-const ONLY_VMS: &str = "only virtual machines are managed so far";
+const IN_A_VM: &str = "a VM starts without the resources nested in it; put them into a <service>, and use depend";
 
-/// All elements that the reader uses.
-pub(super) const ELEMENTS: &[Rule] = &[
+/// The elements other than those of services.
+const ELEMENTS: &[Rule] = &[
     Rule {
         quiet: &["alias"],
         children: &["cman", "totem", "qdevice", "clusternodes", "fencedevices", "fence_daemon", "notifications", "rm"],
@@ -147,14 +161,9 @@ pub(super) const ELEMENTS: &[Rule] = &[
             (&["status_poll_interval", "status_child_max", "statusmax", "transition_throttling"], EVENTS),
             (&["central_processing"], "all members decide the same from the same state; there is no central one"),
         ],
-        children: &["failoverdomains", "placement", "vm"],
-        unused_children: &[
-            (&["service", "resources"], ONLY_VMS),
-            (&["resource-defaults"], "write the values at each vm"),
-            (&["events"], ""),
-            (RESOURCES, ONLY_VMS),
-        ],
-        ..element("rm", &[Cluster::ROWS], "The VMs, and the settings for all of them.")
+        children: &["failoverdomains", "placement", "vm", "service", "resources", "resource-defaults"],
+        unused_children: &[(&["events"], ""), (TYPES, "put it into a <service>"), (UNSUPPORTED, "")],
+        ..element("rm", &[Cluster::ROWS], "The VMs and services, and the settings for all of them.")
     },
     Rule { children: &["failoverdomain"], ..element("failoverdomains", &[], "The failover domains.") },
     Rule {
@@ -180,39 +189,8 @@ pub(super) const ELEMENTS: &[Rule] = &[
             (&["__restart_expire_time"], "use restart_expire_time"),
         ],
         children: &["action"],
-        unused_children: &[(RESOURCES, "a VM starts without the resources nested in it")],
+        unused_children: &[(TYPES, IN_A_VM), (UNSUPPORTED, IN_A_VM)],
         ..element("vm", &[Policy::ROWS, Vm::ROWS], "A virtual machine.")
     },
-    Rule { unused: &[(&["depth", "interval"], EVENTS)], ..element("action", &[rows::ACTION], "A time limit of a VM.") },
-];
-
-/// The types of resources.
-const RESOURCES: &[&str] = &[
-    "ip",
-    "fs",
-    "clusterfs",
-    "netfs",
-    "bind-mount",
-    "lvm",
-    "script",
-    "nfsexport",
-    "nfsclient",
-    "nfsserver",
-    "samba",
-    "smb",
-    "apache",
-    "mysql",
-    "named",
-    "openldap",
-    "postgres-8",
-    "tomcat-5",
-    "tomcat-6",
-    "oracledb",
-    "oradg",
-    "orainstance",
-    "oralistener",
-    "ASEHAagent",
-    "drbd",
-    "SAPInstance",
-    "SAPDatabase",
+    element("action", &[rows::ACTION], "A time limit of a VM or a resource, or the checks of a resource."),
 ];

@@ -65,12 +65,36 @@ impl<T: Setting> Setting for Option<T> {
 /// An element's attributes.
 pub(super) struct Values<'a, 'f, 's> {
     element: Xml<'a>,
+    /// The elements whose attributes count if it lacks one, in this order.
+    fallbacks: [Option<Xml<'a>>; 2],
     pub(super) findings: &'f mut Findings<'s>,
 }
 
 impl<'a, 'f, 's> Values<'a, 'f, 's> {
     pub(super) fn of(element: Xml<'a>, findings: &'f mut Findings<'s>) -> Self {
-        Self { element, findings }
+        Self { element, fallbacks: [None; 2], findings }
+    }
+
+    /// Adds an element that has the attributes that are missing so far. There is room for two.
+    pub(super) fn or(mut self, fallback: Option<Xml<'a>>) -> Self {
+        if let Some(free) = self.fallbacks.iter_mut().find(|free| free.is_none()) {
+            *free = fallback;
+        }
+        self
+    }
+
+    pub(super) fn element(&self) -> Xml<'a> {
+        self.element
+    }
+
+    /// The element's name.
+    pub(super) fn kind(&self) -> &'a str {
+        self.element.tag_name().name()
+    }
+
+    /// The word for the element in messages, if it is a `<vm>` or a `<service>`.
+    pub(super) fn noun(&self) -> &'static str {
+        if self.kind() == "vm" { "VM" } else { "service" }
     }
 
     pub(super) fn error(&mut self, at: Range<usize>, message: impl Into<String>) -> Finding<'_> {
@@ -90,13 +114,20 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
         #[cfg(test)]
         super::rows::tests::ASKED
             .with_borrow_mut(|asked| asked.insert((self.element.tag_name().name().into(), name.into())));
-        let attribute = self.element.attributes().find(|a| a.namespace().is_none() && a.name() == name)?;
+        let elements = std::iter::once(self.element).chain(self.fallbacks.into_iter().flatten());
+        let attribute =
+            elements.flat_map(|element| element.attributes()).find(|a| a.namespace().is_none() && a.name() == name)?;
         Some(Value { name: attribute.name(), value: attribute.value(), at: attribute.range() })
     }
 
     /// The attribute's position.
     pub(super) fn at(&self, name: &str) -> Option<Range<usize>> {
         self.find(name).map(|value| value.at)
+    }
+
+    /// The attribute's position, or else that of the element's tag.
+    pub(super) fn place(&self, name: &str) -> Range<usize> {
+        self.at(name).unwrap_or_else(|| xml::tag(self.element))
     }
 
     /// The attribute; none if it is empty. Configuration tools write `domain=""` for "none".
@@ -211,7 +242,7 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
                 let thousands = value.value.trim().parse::<u64>().is_ok_and(|n| n > 0 && n.is_multiple_of(1000));
                 if !read.usual {
                     self.unusual(&value, read.value);
-                } else if thousands && value.name != "restart_expire_time" {
+                } else if thousands && !value.name.ends_with("_expire_time") {
                     self.warning(value.at.clone(), format!("{value} is read as {}", read.value))
                         .help("a number without a unit counts seconds, not milliseconds: write the unit");
                 }

@@ -14,7 +14,7 @@ use crate::model::{FailoverDomain, Service, ServiceKind, Vm};
 use belay_proto::{Protocol, ServiceName, Since};
 use std::collections::BTreeMap;
 
-/// The element of each VM, for findings about several VMs.
+/// The element of each VM or service, for findings about several of them.
 pub(super) type Elements<'a> = BTreeMap<ServiceName, Xml<'a>>;
 
 /// `rm/vm` by full name.
@@ -33,7 +33,7 @@ pub(super) fn read<'a>(
         let Some(service) = name(element, findings) else {
             continue;
         };
-        let policy = policy::read(element, domains, findings);
+        let policy = policy::read(Values::of(element, findings), domains);
         let vm = machine::read(&mut Values::of(element, findings), defaults.clone(), members);
         if let Some(other) = elements.get(&service) {
             let line = findings.line(other.range().start);

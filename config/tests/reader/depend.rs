@@ -29,8 +29,8 @@ fn a_vm_can_depend_on_one_that_comes_later_in_the_file() {
 fn a_missing_dependency_is_a_warning_and_is_ignored() {
     for (depend, meant) in [
         ("b", "did you mean 'vm:b'?"),
-        ("service:b", "write vm: and the name of a VM of this file"),
-        ("vm:database", "write vm: and the name of a VM of this file"),
+        ("service:b", "write vm: or service: and a name of this file"),
+        ("vm:database", "write vm: or service: and a name of this file"),
         ("vm:c", "did you mean 'vm:a'?"),
         ("vm:b vm:x", "a VM can depend on one other; let that one depend on the next"),
         ("vm:b,vm:x", "a VM can depend on one other; let that one depend on the next"),

@@ -20,8 +20,9 @@ fn findings(folder: &Path) -> String {
         let result = match &reading.cluster {
             Some(cluster) => {
                 let methods = cluster.nodes.values().filter(|node| !node.methods.is_empty()).count();
-                let (nodes, vms) = (cluster.nodes.len(), cluster.services.len());
-                format!("can be used; nodes: {nodes}, with a fence method: {methods}, VMs: {vms}")
+                let (nodes, services) = (cluster.nodes.len(), cluster.trees().count());
+                let vms = cluster.services.len() - services;
+                format!("can be used; nodes: {nodes}, with a fence method: {methods}, VMs: {vms}, services: {services}")
             }
             None => "is refused".to_owned(),
         };

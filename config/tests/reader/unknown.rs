@@ -31,7 +31,7 @@ fn settings_that_only_rhcs_used_are_warnings() {
         assert_eq!(found(&text), [format!("8:1: warning: <{name}> is not used by Belay yet")]);
         assert_eq!(found(&with(&format!("<{name}/>"))), Vec::<String>::new(), "nothing is lost");
     }
-    for name in ["service", "resources", "events", "resource-defaults", "ip"] {
+    for name in ["events", "ip"] {
         let text = with_rm(&format!("<{name} a='1'><inner b='2'/></{name}>"));
         assert_eq!(found(&text), [format!("8:5: warning: <{name}> is not used by Belay yet")]);
     }
@@ -44,11 +44,11 @@ fn settings_that_only_rhcs_used_are_warnings() {
 
 #[test]
 fn what_is_not_used_is_named_once() {
-    let text = with_rm("<service name='a'/>\n<service name='b'/>\n<ip address='1'/>\n<service name='c'/>");
+    let text = with_rm("<events a='a'/>\n<events a='b'/>\n<ip address='1'/>\n<events a='c'/>");
     assert_eq!(
         found(&text),
         [
-            "8:5: warning: <service> is not used by Belay yet (here and in 2 other places)",
+            "8:5: warning: <events> is not used by Belay yet (here and in 2 other places)",
             "10:1: warning: <ip> is not used by Belay yet"
         ]
     );

@@ -1,7 +1,6 @@
 use super::{found, model, said, with, with_rm};
 use belay_config::model::{
-    Definition, DefinitionWriters, DependMode, GuestShutdown, Migration, OnShutdown, Policy, Recovery, Service,
-    ServiceKind, Vm,
+    Definition, DefinitionWriters, DependMode, GuestShutdown, Migration, OnShutdown, Policy, Recovery, Service, Vm,
 };
 use belay_proto::{ServiceName, Span};
 
@@ -23,7 +22,8 @@ fn read_vm(attributes: &str) -> Vm {
 }
 
 fn named(text: &str, name: &str) -> (Policy, Vm) {
-    let Service { policy, kind: ServiceKind::Vm(vm) } = model(text).services[&ServiceName::vm(name).unwrap()].clone();
+    let Service { policy, kind } = model(text).services[&ServiceName::vm(name).unwrap()].clone();
+    let vm = kind.vm().unwrap().clone();
     (policy, vm)
 }
 
@@ -258,7 +258,7 @@ fn time_limits_are_for_start_stop_and_migrate() {
         said(&status),
         [
             "warning: action 'status' of <vm> is not used by Belay yet",
-            "warning: interval of <action> is not used by Belay yet"
+            "warning: interval of <action> is not used for a VM"
         ]
     );
     let zero = text("<action name='stop' timeout='0'/>");

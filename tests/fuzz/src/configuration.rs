@@ -93,6 +93,7 @@ fn set(changed: &str, subject: &Subject, attribute: &str, value: &str) {
     let (element, name) = match subject {
         Subject::Cluster => (root.tag_name().name(), None),
         Subject::Vm(name) => ("vm", Some(name)),
+        Subject::Service(name) => ("service", Some(name)),
         Subject::Node(name) => ("clusternode", Some(name)),
         Subject::Domain(name) => ("failoverdomain", Some(name)),
         Subject::Cman => ("cman", None),

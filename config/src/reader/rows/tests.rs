@@ -1,7 +1,8 @@
 //! The rows and the reader agree.
 
 use super::Kind;
-use crate::reader::tables::{ELEMENTS, Rule};
+use crate::reader::services::tables::TYPES;
+use crate::reader::tables::{Rule, rules};
 use crate::reader::{Attribute, pages};
 use crate::{Reading, read};
 use std::cell::RefCell;
@@ -29,6 +30,7 @@ const CONF: &str = "<cluster name='c' config_version='1'><cman @cman@/><totem @t
         <affinity name='together' vms='a b' @affinity@/><anti-affinity name='apart' vms='a c' @anti-affinity@/>
       </placement>
       <vm name='a' depend='vm:b' @vm@><action name='start'/></vm><vm name='b'/><vm name='c'/>
+      <service name='s' depend='vm:b' @service@>@RESOURCES@</service>
     </rm></cluster>";
 
 fn with(element: &str, setting: &str) -> Reading {
@@ -42,15 +44,21 @@ fn with(element: &str, setting: &str) -> Reading {
 
 /// The rows of the elements that [`CONF`] lets a test change.
 fn rows() -> impl Iterator<Item = (&'static Rule, &'static Attribute)> {
-    let rules = ELEMENTS.iter().filter(|rule| CONF.contains(&format!("@{}@", rule.name)));
+    let rules = rules().filter(|rule| CONF.contains(&format!("@{}@", rule.name)));
     rules.flat_map(|rule| rule.read().map(move |row| (rule, row)))
 }
 
 #[test]
 fn the_reader_reads_each_row_and_no_attribute_without_one() {
     ASKED.take();
-    assert!(!with("", "").has_errors());
-    let rows = pages::rules().flat_map(|rule| rule.read().map(|row| (rule.name.to_owned(), row.name.to_owned())));
+    let resource = |kind: &&str| {
+        let name = if *kind == "ip" { "address='10.0.0.1'" } else { "name='a'" };
+        let needed = "mountpoint='/a' device='/dev/a' source='/b' host='h' export='/e' vg_name='v' resource='r' path='/a' \
+             target='*' file='/a' agent='a'";
+        format!("<{kind} {name} {needed}><action name='status'/><parameter name='a' value=''/></{kind}>")
+    };
+    assert!(!with("RESOURCES", &TYPES.iter().map(resource).collect::<String>()).has_errors());
+    let rows = rules().flat_map(|rule| rule.read().map(|row| (rule.name.to_owned(), row.name.to_owned())));
     let (rows, asked) = (rows.collect::<BTreeSet<_>>(), ASKED.take());
     assert_eq!(asked.difference(&rows).collect::<Vec<_>>(), [] as [&(String, String); 0], "these have no row");
     assert_eq!(rows.difference(&asked).collect::<Vec<_>>(), [] as [&(String, String); 0], "these are never read");
@@ -74,6 +82,8 @@ fn the_values_of_a_row_give_different_models() {
         let values = match row.kind {
             // `CONF` has it already.
             _ if row.name == "nodeid" => continue,
+            // It only causes a hint.
+            _ if row.name == "nfslock" => continue,
             Kind::Number(low, high) => vec![low.max(2).to_string(), (low.max(2) + 1).min(high).to_string()],
             Kind::Duration => vec!["10s".to_owned(), "20s".to_owned()],
             Kind::Memory(_) => vec!["4G".to_owned(), "8G".to_owned()],

@@ -1,0 +1,149 @@
+//! Reads `<nfsserver>`, `<nfsexport>` and `<nfsclient>`.
+//!
+//! A client keeps its file handles and locks when the service moves. That needs the same `fsid` on each host, and a server that
+//! has its state on the moved disk and presents itself as the same server.
+
+use super::tree::Placed;
+use super::{parameters, text};
+use crate::reader::values::Values;
+use crate::reader::xml;
+use belay_proto::tree::{Claim, Resource, ResourceKind};
+use belay_proto::{ServiceName, hash};
+
+/// The folder with the state of the NFS server, below its `path`, as in rgmanager.
+const STATE: &str = ".clumanager/nfs";
+
+/// What a resource takes from those that contain it.
+#[derive(Clone, Default)]
+pub(super) struct Inherited {
+    /// The nearest `mountpoint` or `path`.
+    pub(super) path: Option<String>,
+    /// The nearest `fsid` within the same file system.
+    pub(super) fsid: Option<String>,
+}
+
+/// The forms of `fsid` that exports(5) has.
+pub(super) fn fsid(text: &str) -> Result<String, &'static str> {
+    let is_uuid = text.chars().all(|c| c.is_ascii_hexdigit() || matches!(c, '-' | ':'))
+        && text.chars().filter(char::is_ascii_hexdigit).count() == 32;
+    match text.parse::<u32>() {
+        Ok(number) => Ok(number.to_string()),
+        Err(_) if text == "root" => Ok("0".to_owned()),
+        Err(_) if is_uuid => text::name(text),
+        Err(_) => Err("be a number, a UUID or root"),
+    }
+}
+
+/// `<nfsexport>`. It only hands its attributes to the clients in it.
+pub(super) fn export(values: &mut Values<'_, '_, '_>, inherited: &mut Inherited) -> Option<ResourceKind> {
+    inherited.path = text::optional(values, "path", text::path).or(inherited.path.take());
+    inherited.fsid = text::optional(values, "fsid", fsid).or(inherited.fsid.take());
+    Some(ResourceKind::Group)
+}
+
+/// `<nfsclient>`.
+pub(super) fn client(values: &mut Values<'_, '_, '_>, inherited: &mut Inherited) -> Option<ResourceKind> {
+    export(values, inherited);
+    let target = text::needed(values, "target", text::word);
+    let options = text::optional(values, "options", |options| {
+        let mut ids = options.split(',').filter_map(|option| option.strip_prefix("fsid="));
+        ids.try_for_each(|id| fsid(id).map(drop).map_err(|_| "have a number, a UUID or root as fsid"))?;
+        text::word(options)
+    });
+    let directory = folder(values, inherited)?;
+    // The agent would replace an fsid among the options with its parameter.
+    let (ids, options): (Vec<&str>, Vec<&str>) =
+        options.iter().flat_map(|options| options.split(',')).partition(|option| option.starts_with("fsid="));
+    let written = ids.last().and_then(|id| fsid(id.strip_prefix("fsid=")?).ok()).or_else(|| inherited.fsid.clone());
+    let fsid = written.unwrap_or_else(|| fsid_of(&directory));
+    Some(parameters::agent(
+        "exportfs",
+        [
+            ("clientspec", Some(target?)),
+            ("directory", Some(directory)),
+            ("fsid", Some(fsid)),
+            ("options", Some(options.join(",")).filter(|options| !options.is_empty())),
+            ("unlock_on_stop", Some("1".to_owned())),
+            // Otherwise each check writes a file into the exported folder.
+            ("rmtab_backup", Some("none".to_owned())),
+        ],
+    ))
+}
+
+/// The `fsid` of an export that has none. It is above the numbers that people choose, and fits a signed 32-bit number.
+/// It must never change: the file handles of all clients contain it.
+fn fsid_of(directory: &str) -> String {
+    (1_000_000 + hash::of(directory.as_bytes()) % 2_000_000_000).to_string()
+}
+
+/// `<nfsserver>`. [`complete`] adds the parameters that depend on the whole service.
+pub(super) fn server(values: &mut Values<'_, '_, '_>, inherited: &mut Inherited) -> Option<ResourceKind> {
+    inherited.path = text::optional(values, "path", text::path).or(inherited.path.take());
+    let state = text::optional(values, "nfspath", |path| text::plain_path(&format!("/{path}")));
+    let state = state.unwrap_or_else(|| format!("/{STATE}"));
+    let folder = folder(values, inherited)?;
+    Some(parameters::agent(
+        "nfsserver",
+        [("nfs_shared_infodir", Some(folder.trim_end_matches('/').to_owned() + &state))],
+    ))
+}
+
+/// The folder that a client or a server has or inherits.
+fn folder(values: &mut Values<'_, '_, '_>, inherited: &Inherited) -> Option<String> {
+    let (kind, at) = (values.kind(), values.place("path"));
+    let Some(path) = &inherited.path else {
+        values
+            .error(at, format!("<{kind}> has no path"))
+            .help("put it inside the <fs> that has the files, or write path");
+        return None;
+    };
+    text::plain_path(path)
+        .map_err(|demand| drop(values.error(at, format!("the folder of <{kind}> must {demand}"))))
+        .ok()
+}
+
+/// Whether a resource runs this OCF agent.
+pub(super) fn runs(resource: &Resource, agent: &str) -> bool {
+    matches!(&resource.kind, ResourceKind::Ocf(ocf) if ocf.agent == agent)
+}
+
+/// Tells each `<nfsserver>` its identity and the addresses of the service, and gives hints about what clients would notice.
+pub(super) fn complete(name: &ServiceName, placed: &mut Placed<'_>, service: &mut Values<'_, '_, '_>) {
+    let address = |claim| if let Claim::Address(address) = claim { Some(address.to_string()) } else { None };
+    let addresses = placed.tree.claims().filter_map(address).collect::<Vec<_>>().join(",");
+    let mut resources = placed.tree.resources.iter_mut().zip(&placed.elements);
+    if let Some((Resource { kind: ResourceKind::Ocf(ocf), .. }, _)) =
+        resources.find(|(_, at)| xml::is(**at, "nfsserver"))
+    {
+        // Clients of NFS 4.1 reclaim their locks only from a server with the same scope. The agent uses it as a host name.
+        let scope = format!("belay-{:016x}", hash::of(name.as_str().as_bytes()));
+        ocf.parameters.entry("nfs_server_scope".to_owned()).or_insert(scope);
+        if !addresses.is_empty() {
+            ocf.parameters.entry("nfs_ip".to_owned()).or_insert(addresses);
+        }
+    }
+    let any = |agent| placed.tree.resources.iter().any(|resource| runs(resource, agent));
+    if service.get("nfslock") == Some(true) && any("exportfs") && !any("nfsserver") {
+        let at = service.place("nfslock");
+        service
+            .info(at, format!("the NFS clients of {name} cannot reclaim their locks after a move"))
+            .help("write <nfsserver> instead of <nfsexport>: it moves the state of the locks with the disk");
+    }
+    hint_at_order(placed, service);
+}
+
+/// A client that reaches the address while its export is missing gets an error instead of waiting.
+fn hint_at_order(placed: &Placed<'_>, service: &mut Values<'_, '_, '_>) {
+    let resources = &placed.tree.resources;
+    let is_nfs = |resource: &Resource| runs(resource, "exportfs") || runs(resource, "nfsserver");
+    let Some(last) = resources.iter().rposition(is_nfs) else { return };
+    let mut before = resources.iter().zip(&placed.elements).take(last);
+    if let Some((address, element)) = before.find(|(resource, _)| matches!(resource.kind, ResourceKind::Address(_))) {
+        service
+            .info(
+                xml::tag(*element),
+                format!("{} starts before the NFS exports: clients can get errors during a move", address.id),
+            )
+            .help("write the <ip> beside the <fs> with the <nfsexport>, or inside the <nfsserver>");
+    }
+}

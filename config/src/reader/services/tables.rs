@@ -1,0 +1,172 @@
+//! The elements of services and resources, in the form of [`crate::reader::tables`].
+
+use super::programs::USE_AN_AGENT;
+use super::rows::{self, CONFIG_FILE, DEVICE, EXPORT, FILE_SYSTEM, MOUNT, NAME};
+use crate::reader::attribute::Attribute;
+use crate::reader::tables::{Rule, element};
+
+/// The types of resources, and these other names.
+macro_rules! types {
+    ($($other:literal),*) => {
+        &[
+            "ip", "fs", "clusterfs", "netfs", "bind-mount", "lvm", "drbd", "nfsserver", "nfsexport", "nfsclient", "script",
+            "systemd", "ocf", "apache", "mysql", "postgres-8", "named", "openldap", "tomcat-5", "tomcat-6", "samba", "smb",
+            $($other),*
+        ]
+    };
+}
+
+/// The types of resources that Belay runs.
+pub(in crate::reader) const TYPES: &[&str] = types![];
+
+/// The types that only rgmanager had.
+pub(in crate::reader) const UNSUPPORTED: &[&str] =
+    &["oracledb", "oradg", "orainstance", "oralistener", "ASEHAagent", "SAPInstance", "SAPDatabase"];
+
+/// The attributes of all resources.
+pub(in crate::reader) const COMMON: &[Attribute] = rows::RESOURCE;
+
+/// The attribute that identifies an element.
+pub(super) fn primary(kind: &str) -> &'static str {
+    if kind == "ip" { "address" } else { "name" }
+}
+
+const fn resource(name: &'static str, rows: &'static [&'static [Attribute]], help: &'static str) -> Rule {
+    Rule { is_resource: true, children: types!["action"], ..element(name, rows, help) }
+}
+
+/// A resource that runs an OCF agent.
+const fn agent(name: &'static str, rows: &'static [&'static [Attribute]], help: &'static str) -> Rule {
+    Rule { children: types!["action", "parameter"], quiet: &["service_name"], ..resource(name, rows, help) }
+}
+
+const fn list(name: &'static str, help: &'static str) -> Rule {
+    let unused_children = &[(UNSUPPORTED, USE_AN_AGENT), (&["vm"], "write all attributes at each vm in <rm>")];
+    Rule { children: types!["service"], unused_children, ..element(name, &[], help) }
+}
+
+type Ignored = (&'static [&'static str], &'static str);
+const WAITS: Ignored =
+    (&["startup_wait", "shutdown_wait"], "write a time limit: <action name=\"stop\" timeout=\"…\"/>");
+const NFS_RESTART: Ignored = (&["nfsrestart"], "an <nfsserver> inside the file system stops before the unmount");
+const TOMCAT_FILE: Ignored = (&["config_file"], "write its settings as <parameter>");
+const TOMCAT: &str = "Tomcat, with the agent `tomcat`. It needs the parameters `java_home` and `catalina_home`.";
+
+/// The elements in `rm` that describe services.
+pub(in crate::reader) const ELEMENTS: &[Rule] = &[
+    Rule {
+        quiet: &["nfs_client_cache"],
+        unused: &[
+            (&["hardrecovery"], "write self_fence at a resource to fence a host on which the service does not stop"),
+            (&["__independent_subtree", "__enforce_timeouts"], "write it at a resource"),
+            (&["__max_failures", "__failure_expire_time"], "write it at a resource"),
+            (&["__max_restarts", "__restart_expire_time"], "use max_restarts and restart_expire_time"),
+        ],
+        children: types!["action"],
+        ..element("service", &[rows::SERVICE], "Resources that run together on one host.")
+    },
+    list("resources", "Definitions that a `ref` can name."),
+    list(
+        "resource-defaults",
+        "For each type one element without a name, whose attributes are the defaults of that type.",
+    ),
+    Rule {
+        quiet: &["family", "sleeptime", "disable_rdisc", "nfslock"],
+        ..resource("ip", &[rows::IP], "An IP address.")
+    },
+    Rule {
+        quiet: &["use_findmnt", "nfslock"],
+        unused: &[NFS_RESTART],
+        ..resource("fs", &[NAME, MOUNT, FILE_SYSTEM, DEVICE, rows::FS], "A file system that only one host may mount.")
+    },
+    Rule {
+        quiet: &["use_findmnt", "nfslock"],
+        unused: &[NFS_RESTART],
+        ..resource(
+            "clusterfs",
+            &[NAME, MOUNT, FILE_SYSTEM, DEVICE],
+            "A file system for several hosts, such as GFS2. Without `force_unmount`, it stays mounted when the service stops.",
+        )
+    },
+    Rule {
+        quiet: &["use_findmnt"],
+        ..resource("netfs", &[NAME, MOUNT, FILE_SYSTEM, rows::NETFS], "A mount from a server, by default with NFS.")
+    },
+    Rule {
+        quiet: &["fstype"],
+        ..resource("bind-mount", &[NAME, MOUNT, rows::BIND_MOUNT], "A folder that is mounted at a second place.")
+    },
+    Rule {
+        quiet: &["nfslock"],
+        ..agent(
+            "lvm",
+            &[NAME, rows::LVM],
+            "Volumes of LVM, with the agent `LVM-activate` and `vg_access_mode=system_id`.",
+        )
+    },
+    resource("drbd", &[NAME, rows::DRBD], "The primary role of a DRBD resource."),
+    Rule {
+        unused: &[(&["statdport", "krbhost"], "set it in /etc/nfs.conf")],
+        ..agent(
+            "nfsserver",
+            &[NAME, rows::NFS_SERVER],
+            "The NFS server, with the agent `nfsserver`. A host can run one.",
+        )
+    },
+    Rule {
+        quiet: &["device", "type"],
+        ..resource(
+            "nfsexport",
+            &[NAME, EXPORT],
+            "Contains `nfsclient` for an NFS server that runs on each host anyway.",
+        )
+    },
+    Rule {
+        quiet: &["allow_recover", "use_cache", "svcname", "service_name"],
+        ..agent("nfsclient", &[NAME, EXPORT, rows::NFS_CLIENT], "An NFS export, with the agent `exportfs`.")
+    },
+    Rule { quiet: &["service_name"], ..resource("script", &[NAME, rows::SCRIPT], "An init script.") },
+    resource("systemd", &[NAME, rows::SYSTEMD], "A systemd unit. This element is new in Belay."),
+    agent("ocf", &[NAME, rows::OCF], "What an OCF agent runs. This element is new in Belay."),
+    Rule {
+        unused: &[WAITS],
+        ..agent("apache", &[NAME, CONFIG_FILE, rows::APACHE], "Apache, with the agent `apache`.")
+    },
+    Rule {
+        unused: &[WAITS],
+        ..agent(
+            "mysql",
+            &[NAME, CONFIG_FILE, rows::MYSQL],
+            "MySQL or MariaDB, with the agent `mysql`. The parameter `datadir` names the folder of the data.",
+        )
+    },
+    Rule {
+        unused: &[WAITS],
+        ..agent(
+            "postgres-8",
+            &[NAME, CONFIG_FILE, rows::POSTGRES],
+            "PostgreSQL of any version, with the agent `pgsql`.",
+        )
+    },
+    Rule {
+        unused: &[WAITS, (&["named_sdb", "named_working_dir", "update_source"], "set it in named.conf")],
+        ..agent("named", &[NAME, CONFIG_FILE, rows::NAMED], "BIND, with the agent `named`.")
+    },
+    Rule {
+        unused: &[WAITS],
+        ..agent("openldap", &[NAME, CONFIG_FILE, rows::OPENLDAP], "OpenLDAP, with the agent `slapd`.")
+    },
+    Rule { unused: &[WAITS, TOMCAT_FILE], ..agent("tomcat-5", &[NAME, rows::TOMCAT], TOMCAT) },
+    Rule { unused: &[WAITS, TOMCAT_FILE], ..agent("tomcat-6", &[NAME, rows::TOMCAT], TOMCAT) },
+    Rule {
+        quiet: &["service_name"],
+        unused: &[WAITS, (&["smbd_options", "nmbd_options"], "set them in the units smbd and nmbd")],
+        ..resource("samba", &[NAME, CONFIG_FILE], "The units `smbd` and `nmbd`. They read only `/etc/samba/smb.conf`.")
+    },
+    Rule {
+        quiet: &["service_name"],
+        unused: &[(&["workgroup"], "set it in /etc/samba/smb.conf")],
+        ..resource("smb", &[NAME], "The same as `samba`, but it starts before scripts.")
+    },
+    element("parameter", &[rows::PARAMETER], "A parameter of an OCF agent. It overrides what an attribute sets."),
+];

@@ -1,0 +1,71 @@
+//! Checks the texts of resources. They become paths, arguments and variables of programs that run as root.
+
+use crate::reader::values::Values;
+
+/// The longest value, in bytes.
+pub(super) const LONGEST: usize = 4096;
+/// The longest name or path, in bytes. Children inherit paths, so these must be short.
+const LONGEST_PATH: usize = 255;
+
+/// Gives the value as the model has it, or says what it must be.
+pub(super) type Form = fn(&str) -> Result<String, &'static str>;
+
+/// An attribute without blanks around it; none if it is missing, or after an error. The message has no value, which may be secret.
+pub(super) fn optional(values: &mut Values<'_, '_, '_>, name: &str, form: Form) -> Option<String> {
+    let value = values.text(name)?;
+    let kind = values.kind();
+    let report = |demand| drop(values.error(value.at.clone(), format!("{name} of <{kind}> must {demand}")));
+    any(value.value.trim()).and_then(|text| form(&text)).map_err(report).ok()
+}
+
+/// The same, but it is an error if it is missing.
+pub(super) fn needed(values: &mut Values<'_, '_, '_>, name: &str, form: Form) -> Option<String> {
+    if values.text(name).is_none() {
+        values.required_name(name);
+    }
+    optional(values, name, form)
+}
+
+fn demand(holds: bool, text: &str, demand: &'static str) -> Result<String, &'static str> {
+    if holds { Ok(text.to_owned()) } else { Err(demand) }
+}
+
+/// Any text on one line.
+pub(super) fn any(text: &str) -> Result<String, &'static str> {
+    demand(text.len() <= LONGEST && !text.contains(char::is_control), text, "be one line of at most 4096 bytes")
+}
+
+/// The name of a resource.
+pub(super) fn name(text: &str) -> Result<String, &'static str> {
+    demand(text.len() <= LONGEST_PATH, text, "have at most 255 bytes")
+}
+
+/// An argument that no program takes for an option.
+pub(super) fn argument(text: &str) -> Result<String, &'static str> {
+    demand(!text.starts_with('-'), text, "not begin with '-'")
+}
+
+/// The same, for an agent that splits it at blanks.
+pub(super) fn word(text: &str) -> Result<String, &'static str> {
+    demand(!text.contains(char::is_whitespace), &argument(text)?, "have no blank")
+}
+
+/// The name of a file, a user, a volume or an interface.
+pub(super) fn identifier(text: &str) -> Result<String, &'static str> {
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "_.+-".contains(c));
+    let holds = is_plain && !text.starts_with(['-', '.']);
+    demand(holds, &name(text)?, "have only letters, digits and _ . + -, and not begin with '.' or '-'")
+}
+
+/// An absolute path, without repeated and final slashes.
+pub(super) fn path(text: &str) -> Result<String, &'static str> {
+    let parts: Vec<&str> = text.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    let holds = text.starts_with('/') && !parts.contains(&"..");
+    demand(holds, &name(&format!("/{}", parts.join("/")))?, "be an absolute path without '..'")
+}
+
+/// The same, for an agent that splits it at blanks and expands patterns.
+pub(super) fn plain_path(text: &str) -> Result<String, &'static str> {
+    let is_odd = |c: char| c.is_whitespace() || "*?[]\\'\"`$;&|<>()".contains(c);
+    demand(!text.contains(is_odd), &path(text)?, "be a path without blanks, quotes and other characters of the shell")
+}
