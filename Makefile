@@ -37,7 +37,7 @@ SELINUXDIR ?= /usr/share/selinux/packages
 # Which build to install: release, or debug for a try.
 PROFILE    ?= release
 
-INSTALLED := belayd belay belay-agent-libvirt
+INSTALLED := belayd belay belay-agent-libvirt belay-agent-resources
 # Commands of the Cluster Suite, which are links to belay.
 OLD_NAMES := clustat clusvcadm ccs_tool ccs_config_validate ccs_config_dump cman_tool fence_node fence_ack_manual fence_tool \
     group_tool clulog clufindhostname ccs_sync ccs_test ccs_update_schema clubufflush mkqdisk rg_test
@@ -211,7 +211,7 @@ console/node_modules/.package-lock.json: console/package-lock.json
 	@npm --prefix console ci --no-audit --no-fund --loglevel=error
 
 build:
-	$(CARGO) build --release --locked --package belayd --package belay-cli --package belay-agent-libvirt
+	$(CARGO) build --release --locked --package belayd --package belay-cli --package belay-agent-libvirt --package belay-agent-resources
 
 # Built by whoever called `make build`, installed by root; `make install` alone builds what is missing.
 $(addprefix $(BUILT)/release/,$(INSTALLED)):
@@ -221,6 +221,7 @@ install: $(addprefix $(BUILT)/$(PROFILE)/,$(INSTALLED))
 	install -D -m 0755 $(BUILT)/$(PROFILE)/belayd $(DESTDIR)$(SBINDIR)/belayd
 	install -D -m 0755 $(BUILT)/$(PROFILE)/belay $(DESTDIR)$(BINDIR)/belay
 	install -D -m 0755 $(BUILT)/$(PROFILE)/belay-agent-libvirt $(DESTDIR)$(LIBEXECDIR)/belay-agent-libvirt
+	install -D -m 0755 $(BUILT)/$(PROFILE)/belay-agent-resources $(DESTDIR)$(LIBEXECDIR)/belay-agent-resources
 	for name in $(OLD_NAMES); do ln -sfr $(DESTDIR)$(BINDIR)/belay $(DESTDIR)$(SBINDIR)/$$name; done
 	ln -sfr $(DESTDIR)$(BINDIR)/belay $(DESTDIR)$(LIBEXECDIR)/dlm-fence
 	install -d $(DESTDIR)$(UNITDIR)
@@ -229,12 +230,13 @@ install: $(addprefix $(BUILT)/$(PROFILE)/,$(INSTALLED))
 	    echo '.so man8/belay-rhcs-compat.8' | install -m 0644 /dev/stdin $(DESTDIR)$(MANDIR)/man8/$$name.8 || exit; \
 	done
 	for name in $(OLD_SERVICES); do ln -sf belayd.service $(DESTDIR)$(UNITDIR)/$$name.service; done
-	for unit in belayd.service belay-notify.service belay-renew.service belay-shutdown.service belay-metrics@.service; do \
+	for unit in belayd.service belay-resources.service belay-notify.service belay-renew.service belay-shutdown.service \
+	        belay-metrics@.service; do \
 	    sed -e 's|@SBINDIR@|$(SBINDIR)|g' -e 's|@BINDIR@|$(BINDIR)|g' -e 's|@LIBEXECDIR@|$(LIBEXECDIR)|g' \
 	        -e 's|@DOCDIR@|$(DOCDIR)|g' systemd/$$unit.in > $(DESTDIR)$(UNITDIR)/$$unit && \
 	    chmod 0644 $(DESTDIR)$(UNITDIR)/$$unit || exit; \
 	done
-	install -m 0644 systemd/belay-metrics.socket $(DESTDIR)$(UNITDIR)
+	install -m 0644 systemd/belay-metrics.socket systemd/belay-resources.socket $(DESTDIR)$(UNITDIR)
 	install -D -m 0644 systemd/catalog/belay.catalog $(DESTDIR)$(CATALOGDIR)/belay.catalog
 	install -D -m 0644 packaging/monitoring/dashboard.json $(DESTDIR)$(SHAREDIR)/belay/dashboard.json
 	sed -e 's|@DOCDIR@|$(DOCDIR)|g' packaging/monitoring/alerts.yml > $(DESTDIR)$(SHAREDIR)/belay/alerts.yml
@@ -269,7 +271,7 @@ install: $(addprefix $(BUILT)/$(PROFILE)/,$(INSTALLED))
 	install -m 0644 docs/pictures/* $(DESTDIR)$(DOCDIR)/docs/pictures
 	install -m 0644 docs/developers/*.md $(DESTDIR)$(DOCDIR)/docs/developers
 	install -m 0644 docs/developers/decisions/*.md $(DESTDIR)$(DOCDIR)/docs/developers/decisions
-	install -m 0644 agents/PROTOCOL.md $(DESTDIR)$(DOCDIR)/agents
+	install -m 0644 agents/*.md $(DESTDIR)$(DOCDIR)/agents
 	@if [ -z '$(DESTDIR)' ] && [ -d /run/systemd/system ]; then \
 	    systemd-sysusers && systemd-tmpfiles --create belay.conf && systemctl daemon-reload && \
 	    journalctl --update-catalog && \

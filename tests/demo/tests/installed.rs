@@ -15,7 +15,7 @@ fn checkout() -> PathBuf {
 fn install(root: &Path) {
     let built = root.join("target/debug");
     fs::create_dir_all(&built).unwrap();
-    for program in ["belayd", "belay", "belay-agent-libvirt"] {
+    for program in ["belayd", "belay", "belay-agent-libvirt", "belay-agent-resources"] {
         fs::write(built.join(program), "#!/bin/sh\n").unwrap();
         fs::set_permissions(built.join(program), fs::Permissions::from_mode(0o755)).unwrap();
     }
@@ -47,7 +47,10 @@ fn an_installation_contains_all_files_with_their_final_paths() {
         "usr/sbin/belayd",
         "usr/bin/belay",
         "usr/libexec/belay/belay-agent-libvirt",
+        "usr/libexec/belay/belay-agent-resources",
         "usr/lib/systemd/system/belayd.service",
+        "usr/lib/systemd/system/belay-resources.service",
+        "usr/lib/systemd/system/belay-resources.socket",
         "usr/lib/systemd/system/belay-notify.service",
         "usr/lib/systemd/system/belay-renew.service",
         "usr/lib/systemd/system/belay-shutdown.service",
@@ -107,6 +110,8 @@ fn systemd_accepts_the_units() {
         "belay-renew.service",
         "belay-shutdown.service",
         "belay-metrics.socket",
+        "belay-resources.service",
+        "belay-resources.socket",
         "belayd.service",
     ] {
         assert_eq!(verify(&unit(name)), (true, String::new()));

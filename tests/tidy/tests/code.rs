@@ -127,6 +127,7 @@ fn crates_depend_only_on_the_crates_below_them() {
         ("belay-driver", &["belay-proto", "belay-config", "belay-engine"]),
         ("belayd", &["belay-proto", "belay-config", "belay-files", "belay-engine", "belay-driver"]),
         ("belay-agent-libvirt", &["belay-proto", "belay-config", "belay-files"]),
+        ("belay-agent-resources", &["belay-proto", "belay-files"]),
         ("fence-belay-demo", &["belay-proto"]),
         ("belay-cli", &["belay-proto", "belay-config", "belay-files", "belay-engine"]),
     ]);

@@ -1,0 +1,179 @@
+//! What the agent knows about each service. Each change goes to the clients at once and under one lock, so that no condition
+//! overtakes another one or comes after an answer.
+
+use crate::lock;
+use crate::server::Client;
+use crate::service::record::{Record, Stage};
+use belay_proto::resources::{Condition, Failure, Message, Presence, Running};
+use belay_proto::tree::{Claim, Tree};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+
+#[derive(Default)]
+pub(crate) struct Board(Mutex<Contents>);
+
+#[derive(Default)]
+struct Contents {
+    services: BTreeMap<String, Entry>,
+    clients: BTreeMap<u64, Client>,
+    /// The number of surveys that have begun.
+    surveys: u64,
+}
+
+#[derive(Default)]
+struct Entry {
+    watched: Option<Tree>,
+    record: Option<Record>,
+    /// What the monitors have found, by resource.
+    failed: BTreeMap<String, String>,
+    unmanaged: Option<String>,
+    /// The survey that `unmanaged` comes from.
+    surveyed: u64,
+    /// Surveys up to this one began before the record or the watched tree changed.
+    changed: u64,
+    sent: Condition,
+}
+
+impl Board {
+    /// Never returns if a thread hangs with the lock. systemd's watchdog then replaces the agent.
+    pub(crate) fn wait_for_lock(&self) {
+        drop(lock(&self.0));
+    }
+
+    pub(crate) fn watch(&self, mut trees: BTreeMap<String, Tree>) {
+        let mut contents = lock(&self.0);
+        let names: BTreeSet<String> = contents.services.keys().chain(trees.keys()).cloned().collect();
+        let surveys = contents.surveys;
+        for name in names {
+            contents.change(&name, |entry| {
+                entry.watched = trees.remove(&name);
+                entry.changed = surveys;
+            });
+        }
+    }
+
+    /// Sends all conditions now, and each later one.
+    pub(crate) fn subscribe(&self, number: u64, client: &Client) {
+        let mut contents = lock(&self.0);
+        for (name, entry) in &contents.services {
+            client.send(Message::Condition { name: name.clone(), condition: entry.sent.clone() });
+        }
+        contents.clients.insert(number, client.clone());
+    }
+
+    pub(crate) fn unsubscribe(&self, number: u64) {
+        lock(&self.0).clients.remove(&number);
+    }
+
+    pub(crate) fn watched(&self, name: &str) -> Option<Tree> {
+        lock(&self.0).services.get(name)?.watched.clone()
+    }
+
+    pub(crate) fn set_record(&self, name: &str, record: Option<&Record>) {
+        let mut contents = lock(&self.0);
+        let surveys = contents.surveys;
+        contents.change(name, |entry| {
+            entry.record = record.cloned();
+            entry.changed = surveys;
+        });
+    }
+
+    pub(crate) fn set_health(&self, name: &str, resource: &str, failure: Option<String>) {
+        lock(&self.0).change(name, |entry| {
+            match failure {
+                Some(reason) => entry.failed.insert(resource.to_owned(), reason),
+                None => entry.failed.remove(resource),
+            };
+        });
+    }
+
+    /// How many resources of all services have the part with this identity.
+    pub(crate) fn holders(&self, identity: &str) -> usize {
+        let contents = lock(&self.0);
+        let records = contents.services.values().filter_map(|entry| entry.record.as_ref());
+        records
+            .flat_map(|record| record.held.values().flatten())
+            .filter(|held| held.part.identity() == identity)
+            .count()
+    }
+
+    /// Where the record of a service has file systems mounted.
+    pub(crate) fn mountpoints(&self, name: &str) -> Vec<std::path::PathBuf> {
+        let contents = lock(&self.0);
+        let record = contents.services.get(name).and_then(|entry| entry.record.as_ref());
+        let held = record.iter().flat_map(|record| record.held.values().flatten());
+        held.filter_map(|held| held.part.mountpoint().map(ToOwned::to_owned)).collect()
+    }
+
+    pub(crate) fn names(&self) -> Vec<String> {
+        lock(&self.0).services.keys().cloned().collect()
+    }
+
+    /// The number of a new survey, and for each service the watched claims that are not in its record.
+    pub(crate) fn begin_survey(&self, names: &[String]) -> (u64, Vec<Vec<Claim>>) {
+        let mut contents = lock(&self.0);
+        contents.surveys += 1;
+        let claims = names.iter().map(|name| contents.services.get(name).map(Entry::open_claims).unwrap_or_default());
+        (contents.surveys, claims.collect())
+    }
+
+    /// Returns false if the service has changed meanwhile: the survey may have seen what the agent itself has started.
+    pub(crate) fn end_survey(&self, survey: u64, name: &str, found: Option<String>) -> bool {
+        lock(&self.0).change(name, |entry| {
+            let is_valid = survey > entry.changed;
+            if is_valid && survey > entry.surveyed {
+                (entry.unmanaged, entry.surveyed) = (found, survey);
+            }
+            is_valid
+        })
+    }
+}
+
+impl Contents {
+    fn change<T>(&mut self, name: &str, change: impl FnOnce(&mut Entry) -> T) -> T {
+        let entry = self.services.entry(name.to_owned()).or_default();
+        let result = change(entry);
+        let unmanaged = entry.unmanaged.clone().filter(|_| entry.watched.is_some());
+        let condition = Condition { presence: entry.presence(), unmanaged };
+        if condition != entry.sent {
+            let message = Message::Condition { name: name.to_owned(), condition: condition.clone() };
+            self.clients.retain(|_, client| client.send(message.clone()));
+            entry.sent = condition;
+        }
+        if entry.watched.is_none() && entry.record.is_none() {
+            self.services.remove(name);
+        }
+        result
+    }
+}
+
+impl Entry {
+    fn presence(&self) -> Presence {
+        let Some(record) = &self.record else { return Presence::Absent };
+        match &record.stage {
+            Stage::Busy(_) => Presence::Busy,
+            Stage::Remains(text) | Stage::Damaged(text) => Presence::Remains(text.clone()),
+            Stage::Running => {
+                let failure = |id: &String| {
+                    let reason = record.not_restarted.get(id).or_else(|| self.failed.get(id))?;
+                    Some(Failure { resource: id.clone(), reason: reason.clone() })
+                };
+                Presence::Running(Running {
+                    failed: record.tree.resources.iter().filter_map(|resource| failure(&resource.id)).collect(),
+                    stopped: record.stopped.clone(),
+                    outdated: self.watched.as_ref().is_some_and(|watched| *watched != record.tree),
+                })
+            }
+        }
+    }
+
+    fn open_claims(&self) -> Vec<Claim> {
+        // A damaged record may have had any claim.
+        if self.record.as_ref().is_some_and(|record| matches!(record.stage, Stage::Damaged(_))) {
+            return Vec::new();
+        }
+        let held = self.record.iter().flat_map(|record| record.held.values().flatten());
+        let own: Vec<Claim> = held.filter_map(|held| held.part.claim()).collect();
+        self.watched.iter().flat_map(Tree::claims).filter(|claim| !own.contains(claim)).collect()
+    }
+}

@@ -1,0 +1,169 @@
+//! Finds out what this host lacks for a tree, and what else would start its resources. It changes nothing.
+
+use crate::host::mounts::{self, unescape};
+use crate::host::program::{PATH, Runner};
+use crate::host::systemd;
+use crate::parts::{address, ocf, script, unit};
+use belay_proto::check::{Finding, FindingKind};
+use belay_proto::tree::{Claim, Mount, Resource, ResourceKind, Tree};
+use std::path::Path;
+use std::time::Duration;
+
+/// The time for one resource.
+const WITHIN: Duration = Duration::from_secs(10);
+
+pub(crate) fn findings(folder: &Path, tree: &Tree) -> Vec<Finding> {
+    let fstab = std::fs::read_to_string("/etc/fstab").unwrap_or_default();
+    let mut found = Vec::new();
+    for (position, resource) in tree.resources.iter().enumerate() {
+        let runner = Runner::new(folder, "check", WITHIN);
+        found.extend(lacks(resource, &tree.resources[..position], &runner));
+        if let Some(claim) = resource.kind.claim() {
+            found.extend(fstab.lines().filter_map(|line| in_fstab(line, &claim, &runner)));
+        }
+    }
+    found.sort();
+    found.dedup();
+    found
+}
+
+fn missing(text: String) -> Finding {
+    Finding::new(FindingKind::Resource, text)
+}
+
+fn lacks(resource: &Resource, earlier: &[Resource], runner: &Runner) -> Vec<Finding> {
+    let is_on_own_mount = |path: &str| {
+        earlier.iter().any(|it| match &it.kind {
+            ResourceKind::Mount(mount) => Path::new(path).starts_with(&mount.mountpoint),
+            ResourceKind::Ocf(ocf) => ocf.parameters.get("directory").is_some_and(|it| Path::new(path).starts_with(it)),
+            _ => false,
+        })
+    };
+    match &resource.kind {
+        ResourceKind::Address(wanted) => {
+            let placed = address::Address::place(wanted).err().map(missing);
+            placed.into_iter().chain(program("ip", "iproute2", "iproute")).collect()
+        }
+        ResourceKind::Mount(mount) => of_mount(mount, earlier, runner),
+        ResourceKind::Script { file } if is_on_own_mount(file) => Vec::new(),
+        ResourceKind::Script { file } => match script::unit_of(file, runner) {
+            Ok(Some(name)) => of_unit(&name, runner),
+            _ => {
+                let at_boot = script::unit_name(file).map(|name| starters(&name, runner)).unwrap_or_default();
+                script::Script::find(file, runner).err().map(missing).into_iter().chain(at_boot).collect()
+            }
+        },
+        ResourceKind::Units { names } => names.iter().flat_map(|name| of_unit(name, runner)).collect(),
+        ResourceKind::Ocf(wanted) => match ocf::Ocf::find(&resource.id, wanted) {
+            Err(text) if wanted.provider == "heartbeat" => {
+                vec![missing(text).fixed_by(install("resource-agents", "resource-agents"))]
+            }
+            Err(text) => vec![missing(text)],
+            Ok(_) => program_of_agent(&wanted.agent).into_iter().collect(),
+        },
+        ResourceKind::Drbd { resource } => {
+            Vec::from_iter(program("drbdadm", "drbd-utils", "drbd-utils").or_else(|| {
+                let error = runner.output(&["drbdadm", "sh-dev", resource]).err()?;
+                Some(missing(format!(
+                    "DRBD does not know the resource {resource} ({error}); describe it in /etc/drbd.d"
+                )))
+            }))
+        }
+        ResourceKind::Group => Vec::new(),
+    }
+}
+
+fn of_mount(mount: &Mount, earlier: &[Resource], runner: &Runner) -> Vec<Finding> {
+    let source = &mount.source;
+    // DRBD, LVM and others make their devices only when they start.
+    let may_come = earlier
+        .iter()
+        .any(|it| !matches!(it.kind, ResourceKind::Address(_) | ResourceKind::Mount(_) | ResourceKind::Group));
+    let is_missing = !may_come && mounts::must_be_device(source) && mounts::find_device(source, runner) == Ok(None);
+    let helper = match mount.fstype.as_deref() {
+        Some("nfs" | "nfs4") => program("mount.nfs", "nfs-common", "nfs-utils"),
+        Some("cifs") => program("mount.cifs", "cifs-utils", "cifs-utils"),
+        Some("glusterfs") => program("mount.glusterfs", "glusterfs-client", "glusterfs-fuse"),
+        _ => None,
+    };
+    let device = is_missing.then(|| missing(format!("the device {source} does not exist; connect it to this host")));
+    device.into_iter().chain(helper).collect()
+}
+
+fn of_unit(name: &str, runner: &Runner) -> Vec<Finding> {
+    match unit::Unit::find(name, runner) {
+        Ok(_) => starters(name, runner),
+        Err(text) => match text.split_once("; run: ") {
+            Some((text, fix)) => vec![missing(text.to_owned()).fixed_by(fix)],
+            None => vec![missing(text)],
+        },
+    }
+}
+
+/// Findings if systemd starts a unit at boot, or through a socket or a timer.
+fn starters(name: &str, runner: &Runner) -> Vec<Finding> {
+    let Ok(unit) = systemd::Unit::read(name, runner) else { return Vec::new() };
+    let is_enabled = |unit: &systemd::Unit| match unit.get("UnitFileState") {
+        "enabled" => true,
+        "generated" => !unit.get("WantedBy").is_empty(),
+        _ => false,
+    };
+    let other = |text: String, fix: String| Finding::new(FindingKind::OtherManager, text).fixed_by(fix);
+    let mut found = Vec::new();
+    if is_enabled(&unit) {
+        found.push(other(
+            format!("{name} is enabled, so systemd starts it at boot"),
+            format!("systemctl disable {name}"),
+        ));
+    }
+    for trigger in unit.get("TriggeredBy").split_whitespace() {
+        if systemd::Unit::read(trigger, runner).is_ok_and(|trigger| is_enabled(&trigger)) {
+            let text = format!("{trigger} is enabled, so systemd may start {name}");
+            found.push(other(text, format!("systemctl disable --now {trigger}")));
+        }
+    }
+    found
+}
+
+fn in_fstab(line: &str, claim: &Claim, runner: &Runner) -> Option<Finding> {
+    let mut fields = line.split_whitespace().map(unescape);
+    let (source, point, fstype) = (fields.next().filter(|it| !it.starts_with('#'))?, fields.next()?, fields.next()?);
+    let options = fields.next().unwrap_or_default();
+    let has = |wanted: &str| options.split(',').any(|option| option == wanted);
+    let text = match claim {
+        Claim::Device(device) if !has("noauto") || has("x-systemd.automount") => {
+            let number = |source: &str| mounts::known_device(source, runner);
+            let is_same = source == *device || number(device).is_some_and(|it| number(&source) == Some(it));
+            is_same.then(|| format!("/etc/fstab mounts {device} on {point} at boot; remove that line"))?
+        }
+        Claim::Address(address) if fstype.starts_with("nfs") && !has("x-systemd.automount") && !has("noauto") => {
+            let server = source.split_once(":/")?.0.trim_matches(['[', ']']);
+            belay_files::addresses_in_time(server).contains(address).then(|| {
+                format!(
+                    "/etc/fstab mounts {source} at boot, so belayd would wait for the service that it has to start; add the \
+                     option x-systemd.automount to that line"
+                )
+            })?
+        }
+        _ => return None,
+    };
+    Some(Finding::new(FindingKind::OtherManager, text))
+}
+
+fn program_of_agent(agent: &str) -> Option<Finding> {
+    match agent {
+        "exportfs" | "nfsserver" => program("exportfs", "nfs-kernel-server", "nfs-utils"),
+        "LVM-activate" => program("lvm", "lvm2", "lvm2"),
+        _ => None,
+    }
+}
+
+/// A finding if a program is missing. The packages are those of Debian and of RHEL.
+fn program(name: &str, deb: &str, rpm: &str) -> Option<Finding> {
+    let is_there = PATH.split(':').any(|folder| Path::new(folder).join(name).exists());
+    (!is_there).then(|| missing(format!("the program {name} is missing")).fixed_by(install(deb, rpm)))
+}
+
+fn install(deb: &str, rpm: &str) -> String {
+    if Path::new("/etc/debian_version").exists() { format!("apt install {deb}") } else { format!("dnf install {rpm}") }
+}

@@ -1,0 +1,104 @@
+//! The agent's program as a child process. It leaves the agent's session and settings behind, and then becomes another program, or
+//! does an errand that may hang in the kernel.
+
+mod users;
+
+use crate::host::group::Group;
+use crate::host::{kernel, mounts};
+use nix::sys::signal::{SigSet, Signal};
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, ExitCode};
+
+/// The first argument. The agent's process id, the group's note, its scope and the command follow.
+pub(crate) const FLAG: &str = "--child";
+/// The names of errands begin with it.
+pub(crate) const MARK: char = '@';
+/// Makes a mountpoint if it is missing, and prints its path without links.
+pub(crate) const MOUNTPOINT: &str = "@the search for the mountpoint";
+/// Prints the number of a block device, and nothing for other paths.
+pub(crate) const DEVICE: &str = "@the search for the device";
+/// Prints `held` if a mount or a driver has a block device.
+pub(crate) const HELD: &str = "@the look at the device";
+/// Reads a folder, and the device if one is given.
+pub(crate) const READ: &str = "@the read test";
+/// Writes a file into a folder.
+pub(crate) const WRITE: &str = "@the write test";
+/// Prints the processes that use a mount, and sends them the signal if one is given.
+pub(crate) const USERS: &str = "@the search for processes";
+
+pub(crate) fn main(arguments: &[OsString]) -> ExitCode {
+    let Err(error) = run(arguments) else { return ExitCode::SUCCESS };
+    let _ = writeln!(io::stderr(), "{error}");
+    // As in the shell. Neither LSB nor OCF reads this as "stopped".
+    ExitCode::from(126)
+}
+
+fn run(arguments: &[OsString]) -> io::Result<()> {
+    let [agent, note, scope, program, rest @ ..] = arguments else { return Err(io::ErrorKind::InvalidInput.into()) };
+    Group(note.into()).found(&scope.to_string_lossy())?;
+    // The next agent may have read the notes already, and would not know of this process.
+    if *agent != *nix::unistd::getppid().to_string() {
+        return Err(io::Error::other("the agent has ended"));
+    }
+    SigSet::empty().thread_set_mask()?;
+    let _ = fs::write("/proc/self/oom_score_adj", "0");
+    kernel::limit_open_files(1024);
+    let words: Vec<&str> = rest.iter().filter_map(|word| word.to_str()).collect();
+    let print = |text: &dyn std::fmt::Display| writeln!(io::stdout(), "{text}");
+    match (program.to_str().unwrap_or_default(), &words[..]) {
+        (MOUNTPOINT, [path]) => print(&mountpoint(Path::new(path))?.display()),
+        (DEVICE, [path]) => mounts::block_device(path).map_or(Ok(()), |number| print(&number)),
+        (HELD, [path]) => match File::options().read(true).custom_flags(libc::O_EXCL).open(path) {
+            Err(error) if error.raw_os_error() == Some(libc::EBUSY) => print(&"held"),
+            _ => Ok(()),
+        },
+        (READ, [folder, device @ ..]) => read(Path::new(folder), device.first().copied()),
+        (WRITE, [folder]) => write(Path::new(folder)),
+        (USERS, [point, signal]) => print(&users::find(Path::new(point), signal.parse::<Signal>().ok())?),
+        (name, _) => Err(io::Error::other(format!("cannot run {name}: {}", Command::new(program).args(rest).exec()))),
+    }
+}
+
+fn mountpoint(path: &Path) -> io::Result<std::path::PathBuf> {
+    if !path.exists() {
+        fs::create_dir_all(path)?;
+    }
+    path.canonicalize()
+}
+
+fn read(folder: &Path, device: Option<&str>) -> io::Result<()> {
+    const BLOCK: usize = 4096;
+    nix::sys::statvfs::statvfs(folder)?;
+    // A file can be mounted too. A server may deny root the folder, which also is an answer.
+    match fs::read_dir(folder).and_then(|mut entries| entries.next().transpose()) {
+        Err(error) if !matches!(error.kind(), io::ErrorKind::NotADirectory | io::ErrorKind::PermissionDenied) => {
+            return Err(error);
+        }
+        _ => {}
+    }
+    // The folder may come from the cache.
+    let Some(device) = device else { return Ok(()) };
+    let mut buffer = vec![0; 2 * BLOCK];
+    let aligned = buffer.as_ptr().addr().wrapping_neg() % BLOCK;
+    File::options().read(true).custom_flags(libc::O_DIRECT).open(device)?.read_exact(&mut buffer[aligned..][..BLOCK])
+}
+
+fn write(folder: &Path) -> io::Result<()> {
+    use io::ErrorKind::{NotADirectory, PermissionDenied, QuotaExceeded, StorageFull};
+    let path = folder.join(format!(".belay-write-test-{}-{}", belay_files::boot_id()?, std::process::id()));
+    let written = File::create_new(&path).and_then(|mut file| {
+        let written = file.write_all(b"test\n").and_then(|()| file.sync_all());
+        drop(file);
+        written.and(fs::remove_file(&path))
+    });
+    match written {
+        // The file system works, and would be the same on another host.
+        Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded | PermissionDenied | NotADirectory) => Ok(()),
+        written => written,
+    }
+}

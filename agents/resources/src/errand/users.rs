@@ -1,0 +1,56 @@
+//! Finds the processes that use a mount, for `force_unmount`.
+//!
+//! A path alone proves nothing, since it means something else in another mount namespace. So each path of a process is looked up
+//! in the mount table of that process.
+
+use crate::host::mounts::{Entry, Table};
+use crate::host::processes::{self, Process};
+use nix::sys::signal::Signal;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The beginnings of the names of programs that VMs or the cluster need.
+const SPARED: [&str; 10] =
+    ["qemu", "kvm", "swtpm", "virtiofsd", "libvirtd", "virtqemud", "virtlogd", "virtlockd", "belay", "corosync"];
+
+/// Names the users for a message.
+pub(super) fn find(point: &Path, signal: Option<Signal>) -> io::Result<String> {
+    let table = Table::read().map_err(io::Error::other)?;
+    let Some(mount) = table.top(point) else { return Ok(String::new()) };
+    let mut users = processes::all();
+    users.retain(|process| uses(process, mount, &table));
+    if let Some(signal) = signal {
+        users.iter().filter(|process| !is_spared(process)).for_each(|process| process.signal(signal));
+        // The NFS server keeps the files open that its clients have locked. This drops the locks of a whole file system.
+        if mount.root == "/" && table.0.iter().filter(|entry| entry.device == mount.device).count() == 1 {
+            let _ = fs::write("/proc/fs/nfsd/unlock_filesystem", format!("{}\n", point.display()));
+        }
+    }
+    Ok(processes::describe(&users))
+}
+
+fn is_spared(process: &Process) -> bool {
+    let program = fs::read_link(format!("/proc/{}/exe", process.pid)).unwrap_or_default();
+    let program = program.file_name().unwrap_or_default().to_string_lossy();
+    SPARED.iter().any(|name| process.name.starts_with(name) || program.starts_with(name))
+}
+
+fn uses(process: &Process, mount: &Entry, own_table: &Table) -> bool {
+    let folder = PathBuf::from(format!("/proc/{}", process.pid));
+    let open = fs::read_dir(folder.join("fd")).into_iter().flatten().flatten().map(|entry| entry.path());
+    let links = ["cwd", "root", "exe"].map(|name| folder.join(name)).into_iter().chain(open);
+    let maps = fs::read(folder.join("maps")).unwrap_or_default();
+    let maps = String::from_utf8_lossy(&maps);
+    let mapped = maps.lines().filter_map(|line| Some(PathBuf::from(&line[line.find('/')?..])));
+    let mut paths = links.filter_map(|link| fs::read_link(link).ok()).chain(mapped).collect::<Vec<_>>();
+    paths.retain(|path| path.starts_with(&mount.point));
+    if paths.is_empty() {
+        return false;
+    }
+    let is_here = fs::read_link(folder.join("ns/mnt")).ok() == fs::read_link("/proc/self/ns/mnt").ok();
+    let other_table = if is_here { None } else { Table::of_process(&process.pid.to_string()).ok() };
+    let Some(table) = other_table.as_ref().or(is_here.then_some(own_table)) else { return false };
+    let is_it = |entry: &Entry| (entry.device, &entry.root, &entry.point) == (mount.device, &mount.root, &mount.point);
+    paths.iter().filter_map(|path| table.containing(path)).any(is_it)
+}

@@ -1,0 +1,116 @@
+//! Wakes threads when addresses, links, mounts or systemd's units change. An event only says where to look again.
+
+use super::systemd;
+use crate::{lock, log};
+use ::systemd::bus::Bus;
+use belay_files::Waker;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, socket};
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Topic {
+    Network,
+    Mounts,
+    /// The unit with this path on D-Bus.
+    Unit(String),
+}
+
+impl Topic {
+    pub(crate) fn unit(name: &str) -> Self {
+        let plain = |at: usize, byte: u8| byte.is_ascii_alphabetic() || (at > 0 && byte.is_ascii_digit());
+        let escape = |(at, byte)| if plain(at, byte) { char::from(byte).to_string() } else { format!("_{byte:02x}") };
+        let label: String = name.bytes().enumerate().map(escape).collect();
+        Self::Unit(format!("/org/freedesktop/systemd1/unit/{label}"))
+    }
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Events(Arc<Mutex<Vec<Listener>>>);
+
+type Listener = (Topic, Weak<Waker>);
+
+impl Events {
+    pub(crate) fn start() -> io::Result<Self> {
+        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+        let netlink = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
+        let groups = libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR;
+        bind(netlink.as_raw_fd(), &NetlinkAddr::new(0, groups as u32))?;
+        let mounts = File::open("/proc/self/mountinfo")?;
+        let events = Self::default();
+        let (of_kernel, of_systemd) = (events.clone(), events.clone());
+        std::thread::spawn(move || of_kernel.follow_kernel(&netlink, &mounts));
+        if systemd::is_there() {
+            std::thread::spawn(move || of_systemd.follow_systemd());
+        }
+        Ok(events)
+    }
+
+    /// Wakes the waker after each event, as long as it exists.
+    pub(crate) fn listen(&self, topic: Topic, waker: &Arc<Waker>) {
+        let mut listeners = lock(&self.0);
+        listeners.retain(|(_, waker)| waker.strong_count() > 0);
+        listeners.push((topic, Arc::downgrade(waker)));
+    }
+
+    fn wake(&self, concerns: impl Fn(&Topic) -> bool) {
+        let listeners = lock(&self.0);
+        let concerned = listeners.iter().filter(|(topic, _)| concerns(topic));
+        concerned.filter_map(|(_, waker)| waker.upgrade()).for_each(|waker| waker.wake());
+    }
+
+    fn follow_kernel(&self, netlink: &OwnedFd, mounts: &File) {
+        loop {
+            let mut polled =
+                [PollFd::new(netlink.as_fd(), PollFlags::POLLIN), PollFd::new(mounts.as_fd(), PollFlags::POLLPRI)];
+            let _ = poll(&mut polled, PollTimeout::NONE);
+            if polled[0].any() == Some(true) {
+                while recv(netlink.as_raw_fd(), &mut [0; 64], MsgFlags::empty()).is_ok() {}
+                self.wake(|topic| *topic == Topic::Network);
+            }
+            if polled[1].any() == Some(true) {
+                self.wake(|topic| *topic == Topic::Mounts);
+            }
+        }
+    }
+
+    fn follow_systemd(&self) {
+        let mut reported = false;
+        loop {
+            let Err(error) = self.receive_signals();
+            if !std::mem::replace(&mut reported, true) {
+                log::warn(format_args!("D-Bus does not report the end of units ({error}); looking each second"));
+            }
+            std::thread::sleep(Duration::from_secs(1));
+            self.wake(|topic| matches!(topic, Topic::Unit(_)));
+        }
+    }
+
+    fn receive_signals(&self) -> ::systemd::Result<std::convert::Infallible> {
+        const SYSTEMD: &str = "org.freedesktop.systemd1";
+        const BUS: &str = "org.freedesktop.DBus";
+        let mut bus = Bus::open_system()?;
+        let mut add_match = bus.new_method_call(BUS, "/org/freedesktop/DBus", BUS, "AddMatch")?;
+        let rule = format!("type='signal',sender='{SYSTEMD}',member='PropertiesChanged',arg0='{SYSTEMD}.Unit'");
+        add_match.append(rule.as_str())?;
+        let subscribe =
+            bus.new_method_call(SYSTEMD, "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager", "Subscribe")?;
+        for mut request in [add_match, subscribe] {
+            request.call(10_000_000).map_err(|error| io::Error::other(error.to_string()))?;
+        }
+        self.wake(|topic| matches!(topic, Topic::Unit(_)));
+        loop {
+            let Some(progress) = bus.process()? else {
+                bus.wait(None)?;
+                continue;
+            };
+            if let Some(path) = progress.as_ref().and_then(|message| message.path()) {
+                self.wake(|topic| matches!(topic, Topic::Unit(unit) if unit.as_bytes() == path.to_bytes()));
+            }
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The table of mounts, and the block devices that sources name.
+
+use super::program::{Program, Runner};
+use crate::{Outcome, errand};
+use std::fs;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+/// Later entries cover earlier ones on the same mountpoint.
+pub(crate) struct Table(pub(crate) Vec<Entry>);
+
+pub(crate) struct Entry {
+    pub(crate) device: u64,
+    /// The folder of the file system that is mounted.
+    pub(crate) root: String,
+    pub(crate) point: PathBuf,
+    pub(crate) source: String,
+}
+
+impl Table {
+    pub(crate) fn read() -> Outcome<Self> {
+        Self::of_process("self")
+    }
+
+    pub(crate) fn of_process(process: &str) -> Outcome<Self> {
+        let path = format!("/proc/{process}/mountinfo");
+        let bytes = fs::read(&path).map_err(|error| format!("cannot read {path}: {error}"))?;
+        Ok(Self(String::from_utf8_lossy(&bytes).lines().filter_map(Entry::parse).collect()))
+    }
+
+    /// What is visible on a mountpoint.
+    pub(crate) fn top(&self, point: &Path) -> Option<&Entry> {
+        self.0.iter().rfind(|entry| entry.point == point)
+    }
+
+    /// The mount that has a path.
+    pub(crate) fn containing(&self, path: &Path) -> Option<&Entry> {
+        path.ancestors().find_map(|folder| self.top(folder))
+    }
+}
+
+impl Entry {
+    fn parse(line: &str) -> Option<Self> {
+        let (mount, file_system) = line.split_once(" - ")?;
+        let mut fields = mount.split(' ').skip(2);
+        let (major, minor) = fields.next()?.split_once(':')?;
+        Some(Self {
+            device: nix::sys::stat::makedev(major.parse().ok()?, minor.parse().ok()?),
+            root: unescape(fields.next()?),
+            point: unescape(fields.next()?).into(),
+            source: unescape(file_system.split(' ').nth(1)?),
+        })
+    }
+
+    /// Whether it is a mount of this block device. Mounts of btrfs and FUSE have device numbers of their own.
+    pub(crate) fn is_of(&self, device: u64) -> bool {
+        self.device == device || (self.source.starts_with("/dev/") && block_device(&self.source) == Some(device))
+    }
+}
+
+/// Reads a field of mountinfo, fstab or etab.
+pub(crate) fn unescape(field: &str) -> String {
+    field.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
+}
+
+/// The number of a block device. Outside of `/dev` this may block.
+pub(crate) fn block_device(path: &str) -> Option<u64> {
+    fs::metadata(path).ok().filter(|it| it.file_type().is_block_device()).map(|it| it.rdev())
+}
+
+/// The link that udev makes for `UUID=…` and the like.
+fn udev_link(source: &str) -> Option<String> {
+    let (tag, value) = source.split_once('=')?;
+    let escape = |it: char| {
+        let is_plain = !it.is_ascii() || it.is_ascii_alphanumeric() || "#+-.:=@_".contains(it);
+        if is_plain { it.to_string() } else { format!("\\x{:02x}", u32::from(it)) }
+    };
+    let value: String = value.trim_matches('"').chars().map(escape).collect();
+    ["UUID", "LABEL", "PARTUUID", "PARTLABEL"]
+        .contains(&tag)
+        .then(|| format!("/dev/disk/by-{}/{value}", tag.to_lowercase()))
+}
+
+/// Whether a source can only be a block device.
+pub(crate) fn must_be_device(source: &str) -> bool {
+    (source.starts_with("/dev/") && !source.starts_with("/dev/shm/")) || udev_link(source).is_some()
+}
+
+/// The path and the number of the block device that a source names. It may read all disks.
+pub(crate) fn find_device(source: &str, runner: &Runner) -> Outcome<Option<(String, u64)>> {
+    let path = match udev_link(source) {
+        Some(link) if block_device(&link).is_some() => link,
+        Some(_) => match runner.run(Program::new(&["findfs", source]))?.success() {
+            Ok(found) => found.trim().to_owned(),
+            Err(_) => return Ok(None),
+        },
+        None => source.to_owned(),
+    };
+    let number = match path.as_str() {
+        path if path.starts_with("/dev/") => block_device(path),
+        path if path.starts_with('/') => runner.output(&[errand::DEVICE, path])?.trim().parse().ok(),
+        _ => None,
+    };
+    Ok(number.map(|number| (path, number)))
+}
+
+/// The number of the block device that a source names. This reads disks only on a host without udev.
+pub(crate) fn known_device(source: &str, runner: &Runner) -> Option<u64> {
+    match udev_link(source) {
+        Some(link) if Path::new("/run/udev/control").exists() => block_device(&link),
+        _ => runner.nothing_stuck().and_then(|()| find_device(source, runner)).ok()?.map(|(_, number)| number),
+    }
+}

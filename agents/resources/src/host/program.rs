@@ -1,0 +1,218 @@
+//! Runs programs with a time limit. Each begins as a copy of the agent (see `errand`), so that even its `exec` cannot block a thread.
+
+use super::group::{Group, KEPT, NOTES, STUCK};
+use super::{kernel, systemd, wait};
+use crate::{Outcome, errand};
+use belay_files::Waker;
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::os::fd::AsFd;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// How much of the end of the output is read, in bytes.
+const OUTPUT_MAX: u64 = 64 << 10;
+/// Longer time limits would overflow the clock.
+const LIMIT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// Runs the programs of one step, within one time limit.
+#[derive(Clone)]
+pub(crate) struct Runner<'a> {
+    notes: PathBuf,
+    owner: String,
+    pub(crate) limit: Duration,
+    deadline: Instant,
+    cancel: Option<&'a Waker>,
+}
+
+/// A program to run.
+#[derive(Default)]
+pub(crate) struct Program {
+    /// How messages call it.
+    pub(crate) title: String,
+    pub(crate) words: Vec<String>,
+    pub(crate) environment: Vec<(String, String)>,
+    /// Texts that its output must not show, each with a replacement.
+    pub(crate) secrets: Vec<(String, String)>,
+    pub(crate) role: Role,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It gets no scope, which would take time and fill the journal.
+    #[default]
+    Brief,
+    /// What it leaves running is kept, in a scope.
+    Start,
+    /// It has a scope, and what it leaves running is ended with the part.
+    Stop,
+}
+
+/// A program that has ended in time.
+pub(crate) struct Ended {
+    title: String,
+    /// None after a signal.
+    pub(crate) code: Option<i32>,
+    pub(crate) output: String,
+}
+
+impl Program {
+    pub(crate) fn new(words: &[&str]) -> Self {
+        let title = words.first().copied().unwrap_or_default().trim_start_matches(errand::MARK).to_owned();
+        Self { title, words: words.iter().map(|word| (*word).to_owned()).collect(), ..Self::default() }
+    }
+
+    pub(crate) fn titled(self, title: impl Into<String>) -> Self {
+        Self { title: title.into(), ..self }
+    }
+}
+
+impl Ended {
+    /// The output, if the program succeeded.
+    pub(crate) fn success(self) -> Outcome<String> {
+        if self.code == Some(0) { Ok(self.output) } else { Err(self.describe()) }
+    }
+
+    /// The exit status, and the line of the output that most likely has the cause.
+    pub(crate) fn describe(&self) -> String {
+        let lines = || self.output.lines().rev().filter(|line| !line.trim().is_empty());
+        let cause = (lines().find_map(|line| line.strip_prefix("ocf-exit-reason:")))
+            .or_else(|| lines().find_map(|line| Some(line.split_once("ERROR: ")?.1)))
+            .or_else(|| lines().find(|line| !line.starts_with([' ', '\t']) && !line.starts_with("See ")));
+        let cause: String = cause.unwrap_or_default().trim().chars().filter(|it| !it.is_control()).take(200).collect();
+        let end = self.code.map_or_else(|| "was killed".to_owned(), |code| format!("ended with status {code}"));
+        format!("{} {end}{}{}", self.title, if cause.is_empty() { "" } else { ": " }, cause.trim_end_matches('.'))
+    }
+}
+
+impl<'a> Runner<'a> {
+    /// The time begins now. `identity` says whose processes these are.
+    pub(crate) fn new(folder: &Path, identity: &str, limit: Duration) -> Self {
+        // FNV-1a: later versions of the agent must compute the same.
+        let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+        let owner = format!("{:016x}.", identity.bytes().fold(0xcbf2_9ce4_8422_2325, mix));
+        let limit = limit.min(LIMIT_MAX);
+        Self { notes: folder.join(NOTES), owner, limit, deadline: Instant::now() + limit, cancel: None }
+    }
+
+    /// Its programs are killed when the waker is readable.
+    pub(crate) fn cancelled_by(self, cancel: Option<&'a Waker>) -> Self {
+        Self { cancel, ..self }
+    }
+
+    /// One for the same owner, with a new time limit.
+    pub(crate) fn renewed(&self, limit: Duration) -> Self {
+        Self { limit, deadline: Instant::now() + limit, ..self.clone() }
+    }
+
+    pub(crate) fn left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    /// Waits before another attempt. Returns false if there is no time for one.
+    pub(crate) fn pause(&self, pause: Duration) -> bool {
+        let cancel: Vec<_> = self.cancel.iter().map(AsFd::as_fd).collect();
+        self.left() > pause + Duration::from_millis(300) && wait(&cancel, Some(Instant::now() + pause)).is_none()
+    }
+
+    /// What the last start has left running.
+    pub(crate) fn kept(&self) -> Group {
+        Group(self.notes.join(format!("{}{KEPT}", self.owner)))
+    }
+
+    /// Ends what is left of earlier actions, except what a start has left running.
+    pub(crate) fn end_actions(&self) -> Outcome {
+        let groups = Group::all(&self.notes, &self.owner);
+        groups.iter().filter(|group| !group.is_kept()).try_for_each(|group| group.end(Duration::ZERO))
+    }
+
+    /// Fails while an earlier action is stuck in the kernel.
+    pub(crate) fn nothing_stuck(&self) -> Outcome {
+        Group::all(&self.notes, &format!("{}{STUCK}", self.owner)).iter().try_for_each(|it| it.end(Duration::ZERO))
+    }
+
+    /// Runs a brief program that must succeed.
+    pub(crate) fn output(&self, words: &[&str]) -> Outcome<String> {
+        self.run(Program::new(words))?.success()
+    }
+
+    /// Fails if the program does not end in time. Its processes are ended then.
+    pub(crate) fn run(&self, program: Program) -> Outcome<Ended> {
+        static ACTIONS: AtomicU64 = AtomicU64::new(0);
+        let number = format!("{}-{}", std::process::id(), ACTIONS.fetch_add(1, Ordering::Relaxed));
+        let group = Group(self.notes.join(format!("{}{number}", self.owner)));
+        let title = &program.title;
+        let (mut child, output) = spawn(&program, &group, &number).map_err(|error| {
+            group.forget();
+            format!("cannot run {title}: {error}")
+        })?;
+        let is_cancelled = self.wait_for(&mut child);
+        let Ok(Some(status)) = child.try_wait() else {
+            // First the group: only the living parent leads to children in other sessions.
+            let _ = group.end(Duration::ZERO);
+            let _ = child.kill();
+            let stuck = group.end(Duration::ZERO).err().map(|error| format!("; {error}")).unwrap_or_default();
+            group.give_role(&format!("{STUCK}{number}"));
+            std::thread::spawn(move || child.wait());
+            let end =
+                if is_cancelled { "was cancelled".to_owned() } else { format!("did not end within {:?}", self.limit) };
+            return Err(format!("{title} {end}{stuck}"));
+        };
+        let mut output = read_end(output).unwrap_or_default();
+        for (secret, replacement) in &program.secrets {
+            output = output.replace(secret, replacement);
+        }
+        match program.role {
+            Role::Brief => group.forget(),
+            Role::Start => group.give_role(KEPT),
+            Role::Stop => {}
+        }
+        Ok(Ended { title: program.title, code: status.code(), output })
+    }
+
+    /// Returns whether the wait was cancelled.
+    fn wait_for(&self, child: &mut Child) -> bool {
+        let ended = kernel::pidfd(child.id() as i32).ok();
+        let descriptors: Vec<_> = self.cancel.iter().map(AsFd::as_fd).chain(ended.iter().map(AsFd::as_fd)).collect();
+        while matches!(child.try_wait(), Ok(None)) && !self.left().is_zero() {
+            // Old kernels have no pidfd.
+            let until = if ended.is_some() { self.deadline } else { Instant::now() + Duration::from_millis(10) };
+            if wait(&descriptors, Some(until)) == Some(0) && self.cancel.is_some() {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+fn spawn(program: &Program, group: &Group, number: &str) -> io::Result<(Child, File)> {
+    // No pipe: a daemon that keeps it would get SIGPIPE when the agent ends.
+    let output = File::options().create(true).append(true).open(group.output())?;
+    let reader = File::open(group.output())?;
+    let has_scope = program.role != Role::Brief && systemd::is_there();
+    let scope = if has_scope { format!("belay-resource-{number}.scope") } else { String::new() };
+    let mut command = Command::new("/proc/self/exe");
+    command
+        .arg0("belay-agent-resources")
+        .arg(errand::FLAG)
+        .arg(std::process::id().to_string())
+        .arg(&group.0)
+        .arg(&scope);
+    if has_scope {
+        command.args(systemd::in_scope(&scope, &program.title, program.role == Role::Start));
+    }
+    command.args(&program.words).env_clear().env("PATH", PATH).envs(program.environment.iter().cloned());
+    command.current_dir("/").stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
+    Ok((command.spawn()?, reader))
+}
+
+fn read_end(mut file: File) -> io::Result<String> {
+    file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(OUTPUT_MAX)))?;
+    let mut bytes = Vec::new();
+    file.take(OUTPUT_MAX).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}

@@ -1,0 +1,96 @@
+//! Asks systemd about units, and keeps it from stopping resources before `belayd` has ended.
+//!
+//! `systemctl` reaches systemd without D-Bus, which may be gone during a shutdown.
+
+use super::program::Runner;
+use crate::{Outcome, log};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,Result,Job,NRestarts,ControlGroup,SourcePath,\
+    UnitFileState,WantedBy,TriggeredBy,After";
+
+pub(crate) fn is_there() -> bool {
+    sd_notify::booted().unwrap_or(false)
+}
+
+/// The properties of a unit.
+pub(crate) struct Unit(BTreeMap<String, String>);
+
+impl Unit {
+    pub(crate) fn read(name: &str, runner: &Runner) -> Outcome<Self> {
+        if !is_there() {
+            return Err(format!("{name} needs systemd, which does not run on this host"));
+        }
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            match runner.output(&["systemctl", "show", PROPERTIES, "--", name]) {
+                Ok(text) => {
+                    let pairs = text.lines().filter_map(|line| line.split_once('='));
+                    return Ok(Self(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()));
+                }
+                // systemd does not answer while it replaces itself after an upgrade.
+                Err(_) if attempts < 10 && runner.pause(Duration::from_millis(300)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Empty if the unit has no such property.
+    pub(crate) fn get(&self, property: &str) -> &str {
+        self.0.get(property).map_or("", String::as_str)
+    }
+
+    pub(crate) fn has_job(&self) -> bool {
+        !matches!(self.get("Job"), "" | "0")
+    }
+}
+
+pub(crate) fn is_shutting_down(runner: &Runner) -> bool {
+    runner.output(&["systemctl", "show", "--property=SystemState"]).is_ok_and(|text| text.contains("=stopping"))
+}
+
+/// The words before a command that run it in a new scope.
+pub(crate) fn in_scope(scope: &str, title: &str, lasts: bool) -> Vec<String> {
+    // During a shutdown, systemd refuses new units with the default dependencies. A stop must work then.
+    let property = if lasts { "--property=Before=belayd.service" } else { "--property=DefaultDependencies=no" };
+    let (unit, description) = (format!("--unit={scope}"), format!("--description=Belay: {title}"));
+    ["systemd-run", "--scope", "--quiet", "--collect", &unit, &description, property, "--"].map(String::from).into()
+}
+
+/// Makes systemd stop a unit only after `belayd` at shutdown. A transient unit stands between them until then, which needs no
+/// `daemon-reload`.
+pub(crate) fn outlast_belayd(unit: &str, runner: &Runner) {
+    let between = format!("belay-keeps-{}.service", unit.replace('@', "_"));
+    if !is_there() || Path::new("/run/systemd/transient").join(&between).exists() {
+        return;
+    }
+    let result = runner.output(&[
+        "systemd-run",
+        "--quiet",
+        "--no-block",
+        "--collect",
+        "--remain-after-exit",
+        &format!("--unit={between}"),
+        &format!("--description=Belay: at shutdown, {unit} stops after belayd"),
+        &format!("--property=After={}", unit.replace('\\', "\\\\")),
+        "--property=Before=belayd.service",
+        "true",
+    ]);
+    if let Err(error) = result {
+        log::warn(format_args!("at shutdown, systemd may stop {unit} before belayd has moved it: {error}"));
+    }
+}
+
+/// The name of the unit that systemd makes for a mount.
+pub(crate) fn mount_unit(point: &str) -> String {
+    let escape = |(at, byte): (usize, u8)| match byte {
+        b'/' => "-".to_owned(),
+        b'.' if at > 0 => ".".to_owned(),
+        _ if byte.is_ascii_alphanumeric() || b":_".contains(&byte) => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02x}"),
+    };
+    point.trim_matches('/').bytes().enumerate().map(escape).collect::<String>() + ".mount"
+}

@@ -1,0 +1,17 @@
+//! Messages on standard error, which systemd passes to the journal.
+
+use std::fmt::Display;
+use std::io::Write;
+
+pub(crate) fn info(text: impl Display) {
+    write("<6>", &text);
+}
+
+pub(crate) fn warn(text: impl Display) {
+    write("<4>", &text);
+}
+
+fn write(priority: &str, text: &dyn Display) {
+    let priority = if std::env::var_os("JOURNAL_STREAM").is_some() { priority } else { "" };
+    let _ = std::io::stderr().write_all(format!("{priority}{text}\n").as_bytes());
+}

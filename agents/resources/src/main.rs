@@ -1,0 +1,138 @@
+//! The resource agent: it starts, stops and checks the resources of services for `belayd`, and decides nothing.
+//! `agents/RESOURCES.md` describes its behaviour.
+//!
+//! ```text
+//! server ──orders──► service (a thread for each) ──► parts ──► host
+//!   ▲                   │        └─► monitor (a thread for each resource)
+//!   └──conditions── board ◄──────────────┘
+//! ```
+//!
+//! No thread touches a file system or a disk of a service. Child processes do that, because the kernel may never return.
+
+mod board;
+mod check;
+mod errand;
+mod host;
+mod log;
+mod parts;
+mod server;
+mod service;
+mod unmanaged;
+
+use belay_proto::resources::{FOLDER, RECORDS, SOCKET};
+use board::Board;
+use clap::Parser;
+use host::events::Events;
+use nix::fcntl::{Flock, FlockArg};
+use nix::sys::signal::{SigSet, Signal};
+use sd_notify::NotifyState;
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::time::Duration;
+
+/// Starts, stops and checks the resources of Belay's services. systemd starts it when belayd connects.
+#[derive(Parser)]
+#[command(version)]
+struct Settings {
+    /// The folder for the socket and the records. It must be empty after a boot.
+    #[arg(long, value_name = "DIR", default_value = FOLDER)]
+    folder: PathBuf,
+}
+
+/// What all threads share.
+struct Agent {
+    folder: PathBuf,
+    board: Board,
+    events: Events,
+    services: service::Queues,
+    locks: service::PartLocks,
+    /// The number of calls without an answer.
+    open_calls: Mutex<usize>,
+}
+
+/// The result of a step. The error is a text for the administrator.
+type Outcome<T = ()> = Result<T, String>;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn main() -> ExitCode {
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    if let Some((_, rest)) = arguments.split_first().filter(|(first, _)| *first == errand::FLAG) {
+        return errand::main(rest);
+    }
+    let settings = Settings::parse();
+    // Without one of its threads the agent would report old conditions. The next agent continues from the records.
+    std::panic::set_hook(Box::new(|panic| {
+        log::warn(panic);
+        std::process::exit(70);
+    }));
+    let Err(error) = serve(&settings.folder);
+    log::warn(format_args!("cannot work in {}: {error}", settings.folder.display()));
+    ExitCode::FAILURE
+}
+
+fn serve(folder: &Path) -> io::Result<std::convert::Infallible> {
+    let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]);
+    signals.thread_block()?;
+    host::kernel::limit_open_files(u64::MAX);
+    let folder = std::path::absolute(folder)?;
+    let _lock = take_folder(&folder)?;
+    let listener = listen(&folder.join(SOCKET))?;
+    host::group::end_interrupted(&folder);
+    let agent = Arc::new(Agent {
+        folder,
+        board: Board::default(),
+        events: Events::start()?,
+        services: service::Queues::default(),
+        locks: service::PartLocks::default(),
+        open_calls: Mutex::new(0),
+    });
+    service::resume(&agent)?;
+    unmanaged::follow(&agent)?;
+    server::accept(&agent, listener);
+    let (ending, ends) = mpsc::channel();
+    std::thread::spawn(move || ending.send(signals.wait()));
+    let _ = sd_notify::notify(&[NotifyState::Ready]);
+    let pause = sd_notify::watchdog_enabled().map_or(Duration::from_secs(3600), |limit| limit / 3);
+    while ends.recv_timeout(pause).is_err() {
+        agent.board.wait_for_lock();
+        let _ = sd_notify::notify(&[NotifyState::Watchdog]);
+    }
+    // An interrupted order leaves remains. The agent takes new orders meanwhile, so that a long one delays no other service.
+    loop {
+        let open_calls = lock(&agent.open_calls);
+        if *open_calls == 0 {
+            std::process::exit(0);
+        }
+        drop(open_calls);
+        let _ = sd_notify::notify(&[NotifyState::Watchdog, NotifyState::ExtendTimeoutUsec(30_000_000)]);
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn take_folder(folder: &Path) -> io::Result<Flock<File>> {
+    fs::create_dir_all(folder)?;
+    fs::set_permissions(folder, Permissions::from_mode(0o700))?;
+    let taken = Flock::lock(File::create(folder.join("lock"))?, FlockArg::LockExclusiveNonblock)
+        .map_err(|_| io::Error::other("another agent uses this folder"))?;
+    fs::create_dir_all(folder.join(RECORDS))?;
+    fs::create_dir_all(folder.join(host::group::NOTES))?;
+    Ok(taken)
+}
+
+fn listen(socket: &Path) -> io::Result<UnixListener> {
+    if let Some(listener) = host::kernel::socket_from_systemd()? {
+        return Ok(listener);
+    }
+    let _ = fs::remove_file(socket);
+    let listener = UnixListener::bind(socket)?;
+    fs::set_permissions(socket, Permissions::from_mode(0o600))?;
+    Ok(listener)
+}

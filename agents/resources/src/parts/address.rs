@@ -1,0 +1,135 @@
+//! An IP address on an interface.
+
+use super::{Actions, Past};
+use crate::host::events::Topic;
+use crate::host::neighbours;
+use crate::host::network::{Assigned, Network};
+use crate::host::program::Runner;
+use crate::{Outcome, log};
+use belay_proto::tree::{self, Claim};
+use serde::{Deserialize, Serialize};
+use std::fs;
+use std::net::IpAddr;
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Address {
+    address: IpAddr,
+    prefix: u8,
+    interface: String,
+    monitor_link: bool,
+}
+
+impl Address {
+    /// Chooses the interface: of those whose network contains the address, one with a link and the smallest network.
+    pub(crate) fn place(wanted: &tree::Address) -> Outcome<Self> {
+        let tree::Address { address, monitor_link, .. } = *wanted;
+        let network = Network::read()?;
+        let is_allowed = |name: &String| wanted.interface.as_ref().is_none_or(|wanted| wanted == name);
+        let has_link = |name: &str| network.interface(name).is_some_and(|interface| interface.has_link);
+        let fitting = network.addresses.iter().filter(|it| it.contains(address) && is_allowed(&it.interface));
+        let best = fitting.rev().max_by_key(|it| (has_link(&it.interface), it.prefix));
+        let interface = wanted.interface.clone().or_else(|| best.map(|it| it.interface.clone())).ok_or_else(|| {
+            format!("no interface is in the network of {address}; give one an address there, or name the interface")
+        })?;
+        if network.interface(&interface).is_none() {
+            return Err(format!("the interface {interface} for {address} does not exist; create it, or name another"));
+        }
+        let alone = if address.is_ipv4() { 32 } else { 128 };
+        let prefix = wanted.prefix.or(best.map(|it| it.prefix)).unwrap_or(alone);
+        Ok(Self { address, prefix, interface, monitor_link })
+    }
+
+    fn has_link(&self, network: &Network) -> Outcome {
+        if self.monitor_link && !network.interface(&self.interface).is_some_and(|interface| interface.has_link) {
+            return Err(format!("{} has no link; check its cable and its switch", self.interface));
+        }
+        Ok(())
+    }
+}
+
+impl Actions for Address {
+    fn identity(&self) -> String {
+        format!("address {}", self.address)
+    }
+
+    fn may_start(&self, _runner: &Runner) -> Outcome {
+        let (address, network) = (self.address, Network::read()?);
+        if let Some(found) = network.find(address).next() {
+            return Err(format!("{address} is on {} already, and Belay did not add it; remove it", found.interface));
+        }
+        self.has_link(&network)?;
+        let Some(interface) = network.interface(&self.interface) else { return Ok(()) };
+        match neighbours::owner(interface, address) {
+            Ok(None) => Ok(()),
+            Ok(Some(mac)) => Err(format!("the machine with the MAC address {mac} has {address}; remove it there")),
+            Err(error) => Err(format!("cannot ask on {} who has {address}: {error}", self.interface)),
+        }
+    }
+
+    fn start(&self, runner: &Runner) -> Outcome {
+        let with_prefix = format!("{}/{}", self.address, self.prefix);
+        let mut words = vec!["ip", "address", "add", &with_prefix, "dev", &self.interface];
+        if self.address.is_ipv6() {
+            // `may_start` has looked for duplicates. The host's own connections must not use an address that can leave.
+            words.extend(["nodad", "preferred_lft", "0"]);
+        }
+        runner.output(&words)?;
+        if let Some(Err(error)) =
+            Network::read()?.interface(&self.interface).map(|it| neighbours::announce(it, self.address))
+        {
+            log::warn(format_args!("cannot announce {} on {}: {error}", self.address, self.interface));
+        }
+        Ok(())
+    }
+
+    fn stop(&self, runner: &Runner, _past: Past) -> Outcome {
+        let network = Network::read()?;
+        network.find(self.address).try_for_each(|assigned| remove(assigned, &network, runner))
+    }
+
+    fn is_gone(&self, _runner: &Runner, _past: Past) -> Outcome {
+        is_absent(self.address)
+    }
+
+    fn glance(&self, _runner: &Runner) -> Outcome {
+        let network = Network::read()?;
+        if !network.find(self.address).any(|found| found.interface == self.interface) {
+            return Err(format!("{} is no longer on {}", self.address, self.interface));
+        }
+        self.has_link(&network)
+    }
+
+    fn topic(&self) -> Option<Topic> {
+        Some(Topic::Network)
+    }
+
+    fn claim(&self) -> Option<Claim> {
+        Some(Claim::Address(self.address))
+    }
+}
+
+pub(super) fn is_absent(address: IpAddr) -> Outcome {
+    match Network::read()?.find(address).next() {
+        Some(Assigned { prefix, interface, .. }) => {
+            Err(format!("{address} is still on {interface}; run: ip address del {address}/{prefix} dev {interface}"))
+        }
+        None => Ok(()),
+    }
+}
+
+fn remove(assigned: &Assigned, network: &Network, runner: &Runner) -> Outcome {
+    let Assigned { address, prefix, interface } = assigned;
+    let is_alike = |it: &&Assigned| it.interface == *interface && it.prefix == *prefix && assigned.contains(it.address);
+    let alike: Vec<_> = network.addresses.iter().filter(is_alike).collect();
+    // With the first IPv4 address of a network, the kernel removes all others, unless it may promote one. The setting stays, since
+    // another service may be removing its address too.
+    if address.is_ipv4() && alike.len() > 1 {
+        let setting = format!("/proc/sys/net/ipv4/conf/{interface}/promote_secondaries");
+        let promotes =
+            fs::read_to_string(&setting).is_ok_and(|it| it.trim() == "1") || fs::write(&setting, "1").is_ok();
+        if !promotes && alike.first().is_some_and(|first| first.address == *address) {
+            return Err(format!("other addresses would go with {address}, since {setting} cannot be set"));
+        }
+    }
+    runner.output(&["ip", "address", "del", &format!("{address}/{prefix}"), "dev", interface]).map(drop)
+}

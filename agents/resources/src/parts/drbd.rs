@@ -1,0 +1,81 @@
+//! The primary role of a DRBD resource.
+
+use super::{Actions, Past};
+use crate::Outcome;
+use crate::host::program::{Program, Runner};
+use belay_proto::tree::Check;
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+use std::time::Duration;
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Drbd {
+    pub(super) resource: String,
+}
+
+impl Drbd {
+    /// Asks the kernel, so that it does not depend on DRBD's configuration. `None` if the resource is not up.
+    fn is_primary(&self, runner: &Runner) -> Outcome<Option<bool>> {
+        if !Path::new("/proc/drbd").exists() {
+            return Ok(None);
+        }
+        let status = runner.run(Program::new(&["drbdsetup", "status", &self.resource]))?;
+        if status.output.contains("No such resource") {
+            return Ok(None);
+        }
+        // The first role is that of this host.
+        match status.success()?.split_whitespace().find_map(|word| word.strip_prefix("role:")) {
+            Some(role) => Ok(Some(role != "Secondary")),
+            None => Err(format!("drbdsetup status {} shows no role", self.resource)),
+        }
+    }
+
+    fn drbdadm(&self, action: &str, runner: &Runner) -> Outcome {
+        let program = Program::new(&["drbdadm", action, &self.resource]).titled(format!("drbdadm {action}"));
+        let ended = runner.run(program)?;
+        // Its last line only repeats the command.
+        let cause = ended.output.lines().find(|line| line.contains("failed")).map(ToOwned::to_owned);
+        ended.success().map(drop).map_err(|error| cause.unwrap_or(error))
+    }
+
+    /// The peer may count as primary for some seconds after its end, and udev may have the device open.
+    fn insist(&self, action: &str, runner: &Runner) -> Outcome {
+        loop {
+            match self.drbdadm(action, runner) {
+                Err(_) if runner.pause(Duration::from_millis(250)) => {}
+                result => return result.map_err(|error| format!("{error}; see: drbdadm status {}", self.resource)),
+            }
+        }
+    }
+}
+
+impl Actions for Drbd {
+    fn identity(&self) -> String {
+        format!("drbd {}", self.resource)
+    }
+
+    fn start(&self, runner: &Runner) -> Outcome {
+        if self.is_primary(runner)?.is_none() {
+            self.drbdadm("up", runner)?;
+        }
+        self.insist("primary", runner)
+    }
+
+    fn stop(&self, runner: &Runner, _past: Past) -> Outcome {
+        if self.is_primary(runner)? == Some(true) { self.insist("secondary", runner) } else { Ok(()) }
+    }
+
+    fn is_gone(&self, runner: &Runner, _past: Past) -> Outcome {
+        match self.is_primary(runner)? {
+            Some(true) => Err(format!("{0} is still primary; run: drbdadm secondary {0}", self.resource)),
+            _ => Ok(()),
+        }
+    }
+
+    fn check(&self, runner: &Runner, _check: Check) -> Outcome {
+        match self.is_primary(runner)? {
+            Some(true) => Ok(()),
+            _ => Err(format!("{} is no longer primary", self.resource)),
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! What a resource is on this host. Most resources have one part; a list of units has several, and a group none.
+//!
+//! Records contain parts, and later versions must read them: each new field needs a default.
+
+pub(crate) mod address;
+mod drbd;
+mod mount;
+pub(crate) mod ocf;
+pub(crate) mod script;
+pub(crate) mod unit;
+
+use crate::Outcome;
+use crate::host::events::Topic;
+use crate::host::processes;
+use crate::host::program::Runner;
+use belay_proto::tree::{Check, Claim, Resource, ResourceKind};
+use serde::{Deserialize, Serialize};
+use std::ops::Deref;
+use std::path::Path;
+use std::time::Duration;
+
+/// How long the processes that a stop has left may take to end after SIGTERM.
+const LEFTOVERS_END_WITHIN: Duration = Duration::from_secs(2);
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Part {
+    Address(address::Address),
+    Mount(mount::Mount),
+    Script(script::Script),
+    Unit(unit::Unit),
+    Ocf(ocf::Ocf),
+    Drbd(drbd::Drbd),
+}
+
+/// What the agent does with each kind of part.
+pub(crate) trait Actions {
+    /// Equal for parts that are the same thing on the host. It may contain passwords, and must be the same in later versions.
+    fn identity(&self) -> String;
+
+    /// Fails if the part must not start. No stop follows then.
+    fn may_start(&self, _runner: &Runner) -> Outcome {
+        Ok(())
+    }
+
+    fn start(&self, runner: &Runner) -> Outcome;
+
+    /// Its result only explains why [`Self::is_gone`] fails afterwards.
+    fn stop(&self, runner: &Runner, past: Past) -> Outcome;
+
+    /// Fails unless the agent sees that nothing of the part is left. It changes nothing.
+    fn is_gone(&self, runner: &Runner, past: Past) -> Outcome;
+
+    /// A regular check.
+    fn check(&self, runner: &Runner, _check: Check) -> Outcome {
+        self.glance(runner)
+    }
+
+    /// A cheap check, after an event of [`Self::topic`].
+    fn glance(&self, _runner: &Runner) -> Outcome {
+        Ok(())
+    }
+
+    fn topic(&self) -> Option<Topic> {
+        None
+    }
+
+    fn claim(&self) -> Option<Claim> {
+        None
+    }
+
+    fn mountpoint(&self) -> Option<&Path> {
+        None
+    }
+}
+
+/// What the record says about a part that is to stop.
+#[derive(Clone, Copy)]
+pub(crate) struct Past {
+    /// Whether its start succeeded.
+    pub(crate) started: bool,
+    /// Whether another resource of the service still has the same claim, as two subvolumes of one device do.
+    pub(crate) claim_stays: bool,
+}
+
+impl Deref for Part {
+    type Target = dyn Actions;
+
+    fn deref(&self) -> &Self::Target {
+        match self {
+            Self::Address(part) => part,
+            Self::Mount(part) => part,
+            Self::Script(part) => part,
+            Self::Unit(part) => part,
+            Self::Ocf(part) => part,
+            Self::Drbd(part) => part,
+        }
+    }
+}
+
+impl Part {
+    /// The parts of a resource, in the order of their starts. The resources before it must run.
+    pub(crate) fn all_of(resource: &Resource, runner: &Runner) -> Outcome<Vec<Self>> {
+        Ok(match &resource.kind {
+            ResourceKind::Address(wanted) => vec![Self::Address(address::Address::place(wanted)?)],
+            ResourceKind::Mount(wanted) => vec![Self::Mount(mount::Mount::place(wanted, runner)?)],
+            ResourceKind::Script { file } => match script::unit_of(file, runner)? {
+                Some(name) => vec![Self::Unit(unit::Unit::find(&name, runner)?)],
+                None => vec![Self::Script(script::Script::find(file, runner)?)],
+            },
+            ResourceKind::Units { names } => {
+                names.iter().map(|name| unit::Unit::find(name, runner).map(Self::Unit)).collect::<Outcome<_>>()?
+            }
+            ResourceKind::Ocf(wanted) => vec![Self::Ocf(ocf::Ocf::find(&resource.id, wanted)?)],
+            ResourceKind::Drbd { resource } => vec![Self::Drbd(drbd::Drbd { resource: resource.clone() })],
+            ResourceKind::Group => Vec::new(),
+        })
+    }
+
+    /// Whether the processes that its start leaves belong to it. The helper of a mount may start daemons for the whole host.
+    pub(crate) fn owns_processes(&self) -> bool {
+        matches!(self, Self::Script(_) | Self::Ocf(_))
+    }
+
+    /// Ends what its start has left running.
+    pub(crate) fn end_processes(&self, runner: &Runner) -> Outcome {
+        if self.owns_processes() { runner.kept().end(LEFTOVERS_END_WITHIN) } else { Ok(()) }
+    }
+
+    /// Fails unless the part and all its processes are gone. An action that is stuck could still bring it back.
+    pub(crate) fn confirm_gone(&self, runner: &Runner, past: Past) -> Outcome {
+        runner.end_actions()?;
+        let left = if self.owns_processes() { runner.kept().members() } else { Vec::new() };
+        if !left.is_empty() {
+            return Err(format!("{} still runs", processes::describe(&left)));
+        }
+        self.is_gone(runner, past)?;
+        runner.kept().forget();
+        Ok(())
+    }
+}

@@ -1,0 +1,230 @@
+//! A mounted file system.
+
+use super::{Actions, Past};
+use crate::host::events::Topic;
+use crate::host::mounts::{self, Entry, Table};
+use crate::host::program::{Program, Role, Runner};
+use crate::host::systemd;
+use crate::{Outcome, errand};
+use belay_proto::tree::{self, Check, Claim};
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+use std::time::Duration;
+
+/// udev may still be making the link to a device that the resource before has activated.
+const DEVICE_APPEARS_WITHIN: Duration = Duration::from_secs(2);
+/// How long `force_unmount` waits after SIGTERM, at most.
+const USERS_END_WITHIN: Duration = Duration::from_secs(5);
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Mount {
+    wanted: tree::Mount,
+    /// The mountpoint without links.
+    point: String,
+    /// The path and the number of its block device.
+    device: Option<(String, u64)>,
+}
+
+impl Mount {
+    pub(super) fn place(wanted: &tree::Mount, runner: &Runner) -> Outcome<Self> {
+        let source = &wanted.source;
+        let patience = runner.renewed(DEVICE_APPEARS_WITHIN.min(runner.left()));
+        let mut device = mounts::find_device(source, runner)?;
+        while device.is_none() && mounts::must_be_device(source) {
+            if !patience.pause(Duration::from_millis(100)) {
+                return Err(format!("the device {source} does not exist; connect it to this host"));
+            }
+            device = mounts::find_device(source, runner)?;
+        }
+        let point = runner.output(&[errand::MOUNTPOINT, &wanted.mountpoint])?.trim_end_matches('\n').to_owned();
+        Ok(Self { wanted: wanted.clone(), point, device })
+    }
+
+    fn options(&self) -> impl Iterator<Item = &str> {
+        self.wanted.options.iter().flat_map(|options| options.split(','))
+    }
+
+    fn is_bind(&self) -> bool {
+        self.options().any(|option| matches!(option, "bind" | "rbind"))
+    }
+
+    /// The mount that this part has made. Without a device any counts, since the mountpoint was free at the start, and the kernel
+    /// may spell the source differently.
+    fn own<'a>(&self, table: &'a Table) -> Option<&'a Entry> {
+        let is_own = |entry: &&Entry| self.device.as_ref().is_none_or(|(_, number)| entry.is_of(*number));
+        table.0.iter().filter(|entry| entry.point == Path::new(&self.point)).find(is_own)
+    }
+
+    /// Whether a mount that was there before is the wanted one.
+    fn is_same(&self, entry: &Entry, table: &Table) -> bool {
+        let source = &self.wanted.source;
+        match &self.device {
+            Some((_, number)) => entry.is_of(*number),
+            None if self.is_bind() => table.containing(Path::new(source)).is_some_and(|outer| {
+                let inside = Path::new(source).strip_prefix(&outer.point).unwrap_or(Path::new(""));
+                outer.device == entry.device && Path::new(&outer.root).join(inside) == Path::new(&entry.root)
+            }),
+            None => entry.source.trim_end_matches('/') == source.trim_end_matches('/'),
+        }
+    }
+
+    fn fsck(&self, runner: &Runner) -> Outcome {
+        let has_no_journal = matches!(self.wanted.fstype.as_deref(), Some("ext2" | "vfat" | "msdos" | "minix"));
+        let is_wanted = !self.wanted.shared && (self.wanted.force_fsck || has_no_journal);
+        let Some((path, _)) = self.device.as_ref().filter(|_| is_wanted) else { return Ok(()) };
+        let ended = runner.run(Program::new(&["fsck", "-p", path]))?;
+        // 1 and 2 mean that it has corrected errors.
+        if matches!(ended.code, Some(0..=3)) { Ok(()) } else { Err(format!("{}; run: fsck {path}", ended.describe())) }
+    }
+
+    fn mount_program(&self) -> Program {
+        let source = self.device.as_ref().map_or(&self.wanted.source, |(path, _)| path);
+        let fstype = self.wanted.fstype.as_deref();
+        let mut program = Program::new(&["mount", "--source", source, "--target", &self.point]);
+        program.words.extend(fstype.iter().flat_map(|fstype| ["-t".to_owned(), (*fstype).to_owned()]));
+        let mut options = Vec::new();
+        for option in self.options() {
+            let secret =
+                option.split_once('=').filter(|(name, value)| super::ocf::is_secret(name) && !value.is_empty());
+            program.secrets.extend(secret.map(|(name, value)| (value.to_owned(), format!("<{name}>"))));
+            match secret {
+                // All users can read arguments.
+                Some(("password" | "pass", value)) if matches!(fstype, Some("cifs" | "smb3")) => {
+                    program.environment.push(("PASSWD".to_owned(), value.to_owned()));
+                }
+                _ => options.push(option),
+            }
+        }
+        if !options.is_empty() {
+            program.words.extend(["-o".to_owned(), options.join(",")]);
+        }
+        // FUSE leaves a process.
+        if !self.is_bind()
+            && (self.device.is_none() || fstype.is_some_and(|it| it.contains("fuse") || it.contains("ntfs")))
+        {
+            program.role = Role::Start;
+        }
+        program
+    }
+
+    /// Tries until the time is over. It is never lazy: that would hide a file system that is still written to.
+    fn unmount(&self, runner: &Runner) -> Outcome {
+        let grace = USERS_END_WITHIN.min(runner.limit / 3);
+        let mut pause = Duration::from_millis(20);
+        loop {
+            let table = Table::read()?;
+            let Some(own) = self.own(&table) else { return Ok(()) };
+            if let Some(top) = table.top(&own.point).filter(|top| top.device != own.device) {
+                return Err(format!("{} is mounted over it", top.source));
+            }
+            let Err(error) = runner.run(Program::new(&["umount", "--no-canonicalize", &self.point]))?.success() else {
+                continue;
+            };
+            let signal = match self.wanted.force_unmount {
+                false => "",
+                true if runner.limit - runner.left() < grace => "SIGTERM",
+                true => "SIGKILL",
+            };
+            let users = runner.output(&[errand::USERS, &self.point, signal]).unwrap_or_default();
+            if !runner.pause(pause) {
+                return Err(if users.trim().is_empty() { error } else { format!("it is used by {}", users.trim()) });
+            }
+            pause = (pause * 2).min(Duration::from_millis(500));
+        }
+    }
+
+    /// Fails while the file system is mounted elsewhere, also in another mount namespace.
+    fn is_released(&self, runner: &Runner, past: Past) -> Outcome {
+        let is_alone = !self.wanted.shared && !past.claim_stays;
+        let Some((path, number)) = self.device.as_ref().filter(|_| is_alone) else { return Ok(()) };
+        if let Some(entry) = Table::read()?.0.iter().find(|entry| entry.is_of(*number)) {
+            return Err(format!("{path} is also mounted on {0}; run: umount {0}", entry.point.display()));
+        }
+        // After a mount that failed, the holder is its cause and no remainder.
+        if past.started && runner.output(&[errand::HELD, path])?.trim() == "held" {
+            return Err(format!(
+                "{path} is still in use, probably in another mount namespace; find its processes with: grep -l ' {} ' \
+                 /proc/*/mountinfo",
+                self.point
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl Actions for Mount {
+    fn identity(&self) -> String {
+        let source = self.device.as_ref().map_or_else(|| self.wanted.source.clone(), |(_, number)| number.to_string());
+        format!("mount {source} {}", self.point)
+    }
+
+    fn may_start(&self, _runner: &Runner) -> Outcome {
+        let (table, point) = (Table::read()?, &self.point);
+        match table.top(Path::new(point)) {
+            Some(entry) if !(self.wanted.shared && self.is_same(entry, &table)) => {
+                Err(format!("{} is mounted on {point}, and Belay did not mount it; run: umount {point}", entry.source))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn start(&self, runner: &Runner) -> Outcome {
+        if self.own(&Table::read()?).is_none() {
+            self.fsck(runner)?;
+            runner.run(self.mount_program())?.success()?;
+        }
+        systemd::outlast_belayd(&systemd::mount_unit(&self.point), runner);
+        self.glance(runner)
+    }
+
+    fn stop(&self, runner: &Runner, past: Past) -> Outcome {
+        if self.wanted.stays {
+            return Ok(());
+        }
+        self.unmount(runner)?;
+        // The namespace of a process that is ending may hold it for a moment.
+        let patience = runner.renewed(USERS_END_WITHIN.min(runner.left()));
+        while self.is_released(runner, past).is_err() && patience.pause(Duration::from_millis(100)) {}
+        Ok(())
+    }
+
+    fn is_gone(&self, runner: &Runner, past: Past) -> Outcome {
+        if self.wanted.stays {
+            return Ok(());
+        }
+        if self.own(&Table::read()?).is_some() {
+            return Err(format!("{} is still mounted on {1}; run: umount {1}", self.wanted.source, self.point));
+        }
+        self.is_released(runner, past)
+    }
+
+    fn check(&self, runner: &Runner, check: Check) -> Outcome {
+        self.glance(runner)?;
+        if check.depth >= 10 {
+            let mut words = vec![errand::READ, &self.point];
+            words.extend(self.device.iter().map(|(path, _)| path.as_str()));
+            runner.output(&words)?;
+        }
+        if check.depth >= 20 && !self.options().any(|option| option == "ro") {
+            runner.output(&[errand::WRITE, &self.point])?;
+        }
+        Ok(())
+    }
+
+    fn glance(&self, _runner: &Runner) -> Outcome {
+        let missing = || format!("{} is not mounted on {}", self.wanted.source, self.point);
+        self.own(&Table::read()?).map(drop).ok_or_else(missing)
+    }
+
+    fn topic(&self) -> Option<Topic> {
+        Some(Topic::Mounts)
+    }
+
+    fn claim(&self) -> Option<Claim> {
+        (!self.wanted.shared).then(|| Claim::Device(self.wanted.source.clone()))
+    }
+
+    fn mountpoint(&self) -> Option<&Path> {
+        Some(Path::new(&self.point))
+    }
+}

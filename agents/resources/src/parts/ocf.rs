@@ -1,0 +1,245 @@
+//! What an OCF agent runs (OCF 1.1). For some agents, Belay also looks at the host itself.
+
+use super::{Actions, Past, address};
+use crate::host::events::Topic;
+use crate::host::mounts::{self, Table};
+use crate::host::program::{Ended, Program, Role, Runner};
+use crate::unmanaged::View;
+use crate::{Outcome, errand};
+use belay_proto::tree::{self, Check, Claim, ResourceKind};
+use serde::{Deserialize, Serialize};
+use std::fs;
+use std::net::IpAddr;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+const ROOT: &str = "/usr/lib/ocf";
+/// Agents keep their state here. It must last until the boot.
+const STATE: &str = "/run/resource-agents";
+const NOT_RUNNING: i32 = 7;
+const DEGRADED: i32 = 190;
+/// Without an interval, `monitor` is a probe, in which agents call a broken resource stopped.
+const INTERVAL_MS: u64 = 10_000;
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ocf {
+    wanted: tree::Ocf,
+    instance: String,
+}
+
+/// Whether the name of a parameter suggests a secret.
+pub(super) fn is_secret(name: &str) -> bool {
+    ["pass", "pwd", "secret", "token", "key", "credential"].iter().any(|word| name.to_lowercase().contains(word))
+}
+
+impl Ocf {
+    pub(crate) fn find(id: &str, wanted: &tree::Ocf) -> Outcome<Self> {
+        // Agents use it in the names of files, and read what follows a colon as the number of a clone.
+        let instance = id.replace(|it: char| !it.is_ascii_alphanumeric() && !"-._".contains(it), "_");
+        let found = Self { wanted: wanted.clone(), instance };
+        let is_name = |name: &String| !name.contains('/') && !name.starts_with('.');
+        let is_program =
+            fs::metadata(found.path()).is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
+        if !(is_name(&wanted.provider) && is_name(&wanted.agent) && is_program) {
+            return Err(format!("the OCF agent {} is missing; install it on this host", found.path()));
+        }
+        Ok(found)
+    }
+
+    fn path(&self) -> String {
+        format!("{ROOT}/resource.d/{}/{}", self.wanted.provider, self.wanted.agent)
+    }
+
+    fn parameter(&self, name: &str) -> &str {
+        self.wanted.parameters.get(name).map_or("", String::as_str)
+    }
+
+    fn run(&self, action: &str, role: Role, check: Option<Check>, runner: &Runner) -> Outcome<Ended> {
+        let tree::Ocf { provider, agent, parameters } = &self.wanted;
+        fs::create_dir_all(STATE).map_err(|error| format!("cannot make {STATE}: {error}"))?;
+        let interval = check.map(|check| check.interval.0).filter(|interval| *interval > 0).unwrap_or(INTERVAL_MS);
+        let depth = check.map_or(0, |check| check.depth).to_string();
+        let fixed = [
+            ("OCF_ROOT", ROOT),
+            ("OCF_RA_VERSION_MAJOR", "1"),
+            ("OCF_RA_VERSION_MINOR", "1"),
+            ("OCF_RESOURCE_INSTANCE", &self.instance),
+            ("OCF_RESOURCE_PROVIDER", provider),
+            ("OCF_RESOURCE_TYPE", agent),
+            ("OCF_CHECK_LEVEL", &depth),
+            ("OCF_RESKEY_OCF_CHECK_LEVEL", &depth),
+            ("OCF_RESKEY_CRM_meta_timeout", &runner.limit.as_millis().to_string()),
+            ("OCF_RESKEY_CRM_meta_interval", &if action == "monitor" { interval } else { 0 }.to_string()),
+            ("HA_LOGFILE", "/dev/stderr"),
+        ];
+        let mut program = Program::new(&[&self.path(), action]).titled(format!("{agent} {action}"));
+        program
+            .environment
+            .extend(parameters.iter().map(|(name, value)| (format!("OCF_RESKEY_{name}"), value.clone())));
+        program.environment.extend(fixed.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        // Any parameter may be a password, except paths, addresses and short words.
+        let is_harmless = |value: &str| value.len() < 6 || value.starts_with('/') || value.parse::<IpAddr>().is_ok();
+        let hidden =
+            parameters.iter().filter(|(name, value)| !value.is_empty() && (is_secret(name) || !is_harmless(value)));
+        program.secrets = hidden.map(|(name, value)| (value.clone(), format!("<{name}>"))).collect();
+        program.secrets.sort_by_key(|(value, _)| std::cmp::Reverse(value.len()));
+        runner.run(Program { role, ..program })
+    }
+
+    /// Fails if the host still has what a well-known agent makes.
+    fn left_nothing(&self, runner: &Runner, past: Past) -> Outcome {
+        match (self.claim(), self.wanted.agent.as_str()) {
+            (Some(Claim::Address(address)), _) => address::is_absent(address),
+            (_, "Filesystem") => self.is_unmounted(runner, past),
+            (_, "LVM-activate") => volumes_are_inactive(self.parameter("vgname"), self.parameter("lvname")),
+            (_, "LVM") => volumes_are_inactive(self.parameter("volgrpname"), ""),
+            (_, "exportfs") => {
+                let table = fs::read_to_string("/var/lib/nfs/etab").unwrap_or_default();
+                is_not_exported(&table, self.parameter("directory"), self.parameter("clientspec"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn is_unmounted(&self, runner: &Runner, past: Past) -> Outcome {
+        let folder = self.parameter("directory");
+        if Table::read()?.top(Path::new(folder)).is_some() {
+            return Err(format!("{folder} is still mounted; run: umount {folder}"));
+        }
+        let Some(claim) = self.claim().filter(|_| !past.claim_stays) else { return Ok(()) };
+        if let Some(found) = View::default().find(&claim, &[], runner)? {
+            return Err(format!("{found}; unmount it"));
+        }
+        match mounts::find_device(self.parameter("device"), runner)? {
+            Some((path, _)) if past.started && runner.output(&[errand::HELD, &path])?.trim() == "held" => {
+                Err(format!("{path} is still in use, probably in another mount namespace; end its processes"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Actions for Ocf {
+    fn identity(&self) -> String {
+        let parameters: String =
+            self.wanted.parameters.iter().map(|(name, value)| format!("\0{name}={value}")).collect();
+        format!("ocf {} {}{parameters}", self.path(), self.instance)
+    }
+
+    fn may_start(&self, runner: &Runner) -> Outcome {
+        let found = match self.claim() {
+            Some(Claim::Device(_)) => self.mountpoint().and_then(|point| {
+                Some(format!("{} is mounted on {}", Table::read().ok()?.top(point)?.source, point.display()))
+            }),
+            Some(claim) => View::default().find(&claim, &[], runner)?,
+            None => None,
+        };
+        found.map_or(Ok(()), |found| Err(format!("{found}, and Belay did not start that; remove it")))
+    }
+
+    fn start(&self, runner: &Runner) -> Outcome {
+        self.run("start", Role::Start, None, runner)?.success().map(drop)
+    }
+
+    fn stop(&self, runner: &Runner, _past: Past) -> Outcome {
+        self.run("stop", Role::Stop, None, runner)?.success().map(drop)
+    }
+
+    fn is_gone(&self, runner: &Runner, past: Past) -> Outcome {
+        self.left_nothing(runner, past)?;
+        let monitor = self.run("monitor", Role::Brief, None, runner)?;
+        match monitor.code {
+            Some(NOT_RUNNING) => Ok(()),
+            // The agent refuses its parameters or misses a program, as it did at the start. That must not fence a host.
+            Some(2..=6 | 126 | 127) if !past.started => Ok(()),
+            Some(0 | DEGRADED) => {
+                Err(format!("{} monitor says that it still runs; stop it by hand", self.wanted.agent))
+            }
+            _ => Err(format!("{}; only status {NOT_RUNNING} means stopped", monitor.describe())),
+        }
+    }
+
+    fn check(&self, runner: &Runner, check: Check) -> Outcome {
+        self.glance(runner)?;
+        let monitor = self.run("monitor", Role::Brief, Some(check), runner)?;
+        match monitor.code {
+            Some(0 | DEGRADED) => Ok(()),
+            Some(NOT_RUNNING) => Err(format!("{} monitor says that it does not run", self.wanted.agent)),
+            _ => Err(monitor.describe()),
+        }
+    }
+
+    fn glance(&self, runner: &Runner) -> Outcome {
+        match self.claim() {
+            Some(claim @ Claim::Address(_)) if View::default().find(&claim, &[], runner)?.is_none() => {
+                Err(format!("{claim} is gone"))
+            }
+            Some(Claim::Device(source)) => match mounts::known_device(&source, runner) {
+                Some(device) if !Table::read()?.0.iter().any(|entry| entry.is_of(device)) => {
+                    Err(format!("{source} is not mounted"))
+                }
+                _ => Ok(()),
+            },
+            _ => Ok(()),
+        }
+    }
+
+    fn topic(&self) -> Option<Topic> {
+        self.claim().map(|claim| if matches!(claim, Claim::Address(_)) { Topic::Network } else { Topic::Mounts })
+    }
+
+    fn claim(&self) -> Option<Claim> {
+        ResourceKind::Ocf(self.wanted.clone()).claim()
+    }
+
+    fn mountpoint(&self) -> Option<&Path> {
+        (self.wanted.agent == "Filesystem").then(|| Path::new(self.parameter("directory")))
+    }
+}
+
+/// Looks at one volume, or at all of the group if `volume` is empty.
+fn volumes_are_inactive(group: &str, volume: &str) -> Outcome {
+    let devices = fs::read_dir("/sys/block").into_iter().flatten().flatten();
+    let mut names = devices.filter_map(|device| fs::read_to_string(device.path().join("dm/name")).ok());
+    match names.find(|name| is_volume(name.trim(), group, volume)) {
+        Some(name) => Err(format!("/dev/mapper/{} is still active; deactivate it with lvchange -an", name.trim())),
+        None => Ok(()),
+    }
+}
+
+/// The device mapper joins both names with a hyphen, and doubles the hyphens in them.
+fn is_volume(name: &str, group: &str, volume: &str) -> bool {
+    let rest = name.strip_prefix(&format!("{}-", group.replace('-', "--")));
+    rest.is_some_and(|rest| if volume.is_empty() { !rest.starts_with('-') } else { rest == volume.replace('-', "--") })
+}
+
+fn is_not_exported(table: &str, folders: &str, clients: &str) -> Outcome {
+    let plain = |client: &str| client.replace(['[', ']'], "").replace("<world>", "*").to_lowercase();
+    for (folder, rest) in table.lines().filter_map(|line| line.split_once(char::is_whitespace)) {
+        let (folder, client) = (mounts::unescape(folder), rest.trim().split('(').next().unwrap_or_default());
+        let has_folder = folders.split_whitespace().chain([folders]).any(|it| Path::new(it) == Path::new(&folder));
+        if has_folder && clients.split_whitespace().any(|it| plain(it) == plain(client)) {
+            return Err(format!("{folder} is still exported; run: exportfs -u '{client}:{folder}'"));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_group_is_told_from_one_with_a_longer_name() {
+        assert!(is_volume("my--vg-data", "my-vg", "") && is_volume("vg-my--data", "vg", "my-data"));
+        assert!(!is_volume("my--vg-data", "my", "") && !is_volume("vg-data2", "vg", "data"));
+    }
+
+    #[test]
+    fn an_export_to_another_client_is_no_remainder() {
+        let table = "/srv/a\t10.0.0.0/24(rw,sync)\n/srv/b\\040c\t*(ro)\n";
+        assert!(is_not_exported(table, "/srv/a/", "10.0.0.0/24").is_err());
+        assert!(is_not_exported(table, "/srv/b c", "*").is_err());
+        assert!(is_not_exported(table, "/srv/a", "10.0.1.0/24").is_ok());
+    }
+}

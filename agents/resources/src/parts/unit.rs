@@ -1,0 +1,119 @@
+//! A unit of systemd.
+
+use super::{Actions, LEFTOVERS_END_WITHIN, Past};
+use crate::host::events::Topic;
+use crate::host::processes::{self, Process};
+use crate::host::program::{Program, Runner};
+use crate::host::systemd;
+use crate::{Outcome, log};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The time for systemd to notice that the agent has killed the processes of a unit.
+const SETTLES_WITHIN: Duration = Duration::from_secs(5);
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Unit {
+    /// Its main name. D-Bus reports nothing for the others.
+    name: String,
+    /// Whether systemd starts it after `belayd`. The opposite order for the shutdown would make a cycle.
+    follows_belayd: bool,
+}
+
+impl Unit {
+    pub(crate) fn find(name: &str, runner: &Runner) -> Outcome<Self> {
+        let unit = systemd::Unit::read(name, runner)?;
+        let is_late = |other| matches!(other, "belayd.service" | "multi-user.target" | "graphical.target");
+        match unit.get("LoadState") {
+            "loaded" => {
+                Ok(Self { name: unit.get("Id").to_owned(), follows_belayd: unit.get("After").split(' ').any(is_late) })
+            }
+            "not-found" => Err(format!("the unit {name} does not exist; install it on this host")),
+            "masked" => Err(format!("the unit {name} is masked; run: systemctl unmask {name}")),
+            _ => Err(format!("systemd cannot load the unit {name}; see: systemctl status {name}")),
+        }
+    }
+
+    fn systemctl(&self, words: &[&str], runner: &Runner) -> Outcome {
+        let title = format!("systemctl {} {}", words.first().unwrap_or(&""), self.name);
+        let program = Program::new(&[&["systemctl"], words, &["--", &self.name]].concat()).titled(title);
+        runner.run(program)?.success().map(drop)
+    }
+}
+
+fn processes_of(unit: &systemd::Unit) -> Vec<Process> {
+    match unit.get("ControlGroup") {
+        "" | "/" => Vec::new(),
+        path => processes::in_cgroup(path),
+    }
+}
+
+impl Actions for Unit {
+    fn identity(&self) -> String {
+        format!("unit {}", self.name)
+    }
+
+    fn start(&self, runner: &Runner) -> Outcome {
+        if self.follows_belayd {
+            log::warn(format_args!("{} starts after belayd, so at shutdown systemd stops it first", self.name));
+        } else {
+            systemd::outlast_belayd(&self.name, runner);
+        }
+        // This also clears the start limit and `NRestarts`. It fails for a unit that systemd has not loaded.
+        let _ = self.systemctl(&["reset-failed"], runner);
+        // A unit that is active began before the resources that it needs.
+        self.systemctl(&["restart"], runner)
+            .and_then(|()| self.glance(runner))
+            .map_err(|error| format!("{error}; see: journalctl -u {}", self.name))
+    }
+
+    fn stop(&self, runner: &Runner, _past: Past) -> Outcome {
+        // During a shutdown the stop would wait for the end of belayd, which waits for the stop.
+        let mode =
+            if systemd::is_shutting_down(runner) { "--job-mode=ignore-dependencies" } else { "--job-mode=replace" };
+        let stopped = self.systemctl(&["stop", mode], runner);
+        let runner = runner.renewed(SETTLES_WITHIN + LEFTOVERS_END_WITHIN);
+        loop {
+            let unit = systemd::Unit::read(&self.name, &runner)?;
+            // systemd refused the stop, so the program has had no chance to end well.
+            if unit.get("ActiveState") == "active" && !unit.has_job() {
+                return stopped;
+            }
+            processes::end(
+                || processes_of(&unit),
+                if stopped.is_ok() { LEFTOVERS_END_WITHIN } else { Duration::ZERO },
+            )?;
+            if !unit.has_job() || !runner.pause(Duration::from_millis(100)) {
+                return stopped;
+            }
+        }
+    }
+
+    fn is_gone(&self, runner: &Runner, _past: Past) -> Outcome {
+        let (name, unit) = (&self.name, systemd::Unit::read(&self.name, runner)?);
+        let state = unit.get("ActiveState");
+        if !matches!(state, "inactive" | "failed") || unit.has_job() {
+            return Err(format!("{name} is still {state}; see: systemctl status {name}"));
+        }
+        let left = processes_of(&unit);
+        if left.is_empty() { Ok(()) } else { Err(format!("{} of {name} still runs", processes::describe(&left))) }
+    }
+
+    fn glance(&self, runner: &Runner) -> Outcome {
+        let (name, unit) = (&self.name, systemd::Unit::read(&self.name, runner)?);
+        if !matches!(unit.get("NRestarts"), "" | "0") || unit.get("SubState").starts_with("auto-restart") {
+            return Err(format!("{name} has ended, and systemd restarts it"));
+        }
+        match (unit.get("ActiveState"), unit.get("Result")) {
+            ("active" | "reloading" | "refreshing", _) => Ok(()),
+            // An administrator or a package restarts or stops it. An event follows at the end of the job.
+            (_, "success" | "") if unit.has_job() => Ok(()),
+            (state, "success" | "") => Err(format!("{name} is {state}")),
+            (_, result) => Err(format!("{name} has failed ({result})")),
+        }
+    }
+
+    fn topic(&self) -> Option<Topic> {
+        Some(Topic::unit(&self.name))
+    }
+}

@@ -1,0 +1,150 @@
+//! The socket: a thread that reads and one that writes for each client.
+
+use crate::{Agent, check, lock, log, service, unmanaged};
+use belay_proto::resources::{Answer, Call, Message, Order, VERSION};
+use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::Shutdown;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::Duration;
+
+/// The longest line, in bytes. `Watch` has all services of the configuration.
+const LINE_MAX: u64 = 16 << 20;
+/// A client that reads nothing for so long loses its connection.
+const WRITE_WITHIN: Duration = Duration::from_secs(30);
+
+/// The way to a client. Sending never waits.
+#[derive(Clone)]
+pub(crate) struct Client(mpsc::Sender<(Message, Option<OpenCall>)>);
+
+impl Client {
+    /// Returns whether the client is still connected.
+    pub(crate) fn send(&self, message: Message) -> bool {
+        self.0.send((message, None)).is_ok()
+    }
+}
+
+/// Keeps the agent from ending, until the answer is written.
+struct OpenCall(Arc<Agent>);
+
+impl Drop for OpenCall {
+    fn drop(&mut self) {
+        *lock(&self.0.open_calls) -= 1;
+    }
+}
+
+/// The duty to answer a call.
+pub(crate) struct Reply {
+    id: u64,
+    client: Client,
+    open: OpenCall,
+}
+
+impl Reply {
+    fn new(agent: &Arc<Agent>, client: &Client, id: u64) -> Self {
+        *lock(&agent.open_calls) += 1;
+        Self { id, client: client.clone(), open: OpenCall(agent.clone()) }
+    }
+
+    pub(crate) fn send(self, answer: Answer) {
+        let _ = self.client.0.send((Message::Answer { id: self.id, answer }, Some(self.open)));
+    }
+}
+
+pub(crate) fn accept(agent: &Arc<Agent>, listener: UnixListener) {
+    let agent = agent.clone();
+    thread::spawn(move || {
+        for (number, stream) in (0..).zip(listener.incoming()) {
+            let Ok(stream) = stream else {
+                thread::sleep(Duration::from_millis(100));
+                continue;
+            };
+            let agent = agent.clone();
+            thread::spawn(move || {
+                if let Err(error) = converse(&agent, number, &stream) {
+                    log::warn(format_args!("closed the connection of a client: {error}"));
+                    let _ = stream.shutdown(Shutdown::Both);
+                }
+                agent.board.unsubscribe(number);
+            });
+        }
+    });
+}
+
+fn converse(agent: &Arc<Agent>, number: u64, stream: &UnixStream) -> io::Result<()> {
+    if getsockopt(stream, PeerCredentials)?.uid() != 0 {
+        return Err(io::Error::other("only root may connect"));
+    }
+    let client = write_to(stream.try_clone()?)?;
+    client.send(Message::Hello { version: VERSION });
+    let mut reader = BufReader::new(stream);
+    loop {
+        let mut line = Vec::new();
+        match reader.by_ref().take(LINE_MAX).read_until(b'\n', &mut line) {
+            Ok(length) if line.ends_with(b"\n") || length as u64 == LINE_MAX => {}
+            _ => return Ok(()),
+        }
+        if !line.ends_with(b"\n") {
+            return Err(io::Error::other(format!("a line has more than {LINE_MAX} bytes")));
+        }
+        match serde_json::from_slice(&line) {
+            Ok(call) => dispatch(agent, number, &client, call),
+            Err(_) => refuse(agent, &client, &line)?,
+        }
+    }
+}
+
+/// Answers a call that this version does not know. The parser's message is left out, since it may quote a password.
+fn refuse(agent: &Arc<Agent>, client: &Client, line: &[u8]) -> io::Result<()> {
+    let id = serde_json::from_slice::<serde_json::Value>(line).ok().and_then(|call| call.get("id")?.as_u64());
+    let id = id.ok_or_else(|| io::Error::other("a line is no call"))?;
+    let text = "the resource agent does not know this order; run: systemctl restart belay-resources";
+    Reply::new(agent, client, id).send(Answer::Failed(text.to_owned()));
+    Ok(())
+}
+
+fn write_to(mut stream: UnixStream) -> io::Result<Client> {
+    stream.set_write_timeout(Some(WRITE_WITHIN))?;
+    let (sender, messages) = mpsc::channel::<(Message, Option<OpenCall>)>();
+    thread::spawn(move || {
+        for (message, _open) in messages {
+            let Ok(mut line) = serde_json::to_vec(&message) else { break };
+            line.push(b'\n');
+            if stream.write_all(&line).is_err() {
+                break;
+            }
+        }
+        let _ = stream.shutdown(Shutdown::Both);
+    });
+    Ok(Client(sender))
+}
+
+fn dispatch(agent: &Arc<Agent>, number: u64, client: &Client, call: Call) {
+    let reply = Reply::new(agent, client, call.id);
+    let name = match call.what {
+        Order::Watch { .. } | Order::Check { .. } if service::is_late(call.begin_by_ms) => {
+            return reply.send(Answer::Late);
+        }
+        Order::Watch { trees } => {
+            agent.board.watch(trees);
+            unmanaged::survey(agent, None);
+            agent.board.subscribe(number, client);
+            return reply.send(Answer::Done);
+        }
+        Order::Check { tree } => {
+            let agent = agent.clone();
+            thread::spawn(move || reply.send(Answer::Checked(check::findings(&agent.folder, &tree))));
+            return;
+        }
+        Order::Start { ref name, .. }
+        | Order::Stop { ref name }
+        | Order::Look { ref name }
+        | Order::Change { ref name }
+        | Order::Restart { ref name, .. }
+        | Order::LeaveStopped { ref name, .. }
+        | Order::Convalesce { ref name } => name.clone(),
+    };
+    service::enqueue(agent, &name, call, reply);
+}

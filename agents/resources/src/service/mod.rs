@@ -1,0 +1,179 @@
+//! A thread for each service, which carries out its orders one after the other.
+
+mod monitor;
+mod orders;
+pub(crate) mod record;
+mod steps;
+
+pub(crate) use steps::PartLocks;
+
+use crate::server::Reply;
+use crate::{Agent, Outcome, lock, log, unmanaged};
+use belay_files::Waker;
+use belay_proto::resources::{Answer, Call, RECORDS};
+use belay_proto::time::Span;
+use monitor::Monitor;
+use nix::time::{ClockId, clock_gettime};
+use record::{Record, Stage};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::{Arc, Mutex, mpsc};
+use std::time::Duration;
+use std::{fs, io};
+
+/// The time between two looks at what a service has left.
+const LOOK_AT_REMAINS_EVERY: Duration = Duration::from_secs(3);
+/// The time limit of an action that has none.
+const DEFAULT_LIMIT: Duration = Duration::from_secs(120);
+
+/// The ways to the threads, by service.
+#[derive(Default)]
+pub(crate) struct Queues(Mutex<BTreeMap<String, Queue>>);
+
+struct Queue {
+    calls: mpsc::Sender<(Call, Reply)>,
+    /// Cancels a look at remains.
+    has_calls: Arc<Waker>,
+}
+
+struct Service {
+    agent: Arc<Agent>,
+    name: String,
+    /// Whether the service has a record. Otherwise `record` is empty.
+    is_recorded: bool,
+    record: Record,
+    /// By resource.
+    monitors: BTreeMap<String, Monitor>,
+}
+
+pub(crate) fn is_late(begin_by_ms: Option<u64>) -> bool {
+    let now_ms = clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(u128::MAX, |now| Duration::from(now).as_millis());
+    begin_by_ms.is_some_and(|limit| now_ms > u128::from(limit))
+}
+
+fn limit(span: Span) -> Duration {
+    if span.is_zero() { DEFAULT_LIMIT } else { Duration::from_millis(span.0) }
+}
+
+/// Continues with the records of the last agent.
+pub(crate) fn resume(agent: &Arc<Agent>) -> io::Result<()> {
+    let mut records = Vec::new();
+    for entry in fs::read_dir(agent.folder.join(RECORDS))? {
+        let entry = entry?;
+        let (name, record) = (entry.file_name().to_string_lossy().into_owned(), Record::read(&entry.path()));
+        agent.board.set_record(&name, Some(&record));
+        records.push((name, record));
+    }
+    // Only now, because a thread asks the board who else has its parts.
+    for (name, record) in records {
+        let queue = spawn(agent, &name, Some(record))?;
+        lock(&agent.services.0).insert(name, queue);
+    }
+    Ok(())
+}
+
+pub(crate) fn enqueue(agent: &Arc<Agent>, name: &str, call: Call, reply: Reply) {
+    if matches!(name, "" | "." | "..") || name.contains(['/', '\0']) || name.len() > 255 {
+        return reply.send(Answer::Failed(format!("{name:?} cannot be the name of a file; rename the service")));
+    }
+    let mut queues = lock(&agent.services.0);
+    let queue = match queues.entry(name.to_owned()) {
+        Entry::Occupied(entry) => entry.into_mut(),
+        Entry::Vacant(entry) => match spawn(agent, name, None) {
+            Ok(queue) => entry.insert(queue),
+            Err(error) => return reply.send(Answer::Failed(format!("the resource agent cannot begin: {error}"))),
+        },
+    };
+    let _ = queue.calls.send((call, reply));
+    queue.has_calls.wake();
+}
+
+fn spawn(agent: &Arc<Agent>, name: &str, record: Option<Record>) -> io::Result<Queue> {
+    let (calls, received) = mpsc::channel();
+    let queue = Queue { calls, has_calls: Arc::new(Waker::new()?) };
+    let service = Service {
+        agent: agent.clone(),
+        name: name.to_owned(),
+        is_recorded: record.is_some(),
+        record: record.unwrap_or_default(),
+        monitors: BTreeMap::new(),
+    };
+    let has_calls = queue.has_calls.clone();
+    std::thread::Builder::new().spawn(move || service.work(&received, &has_calls))?;
+    Ok(queue)
+}
+
+impl Service {
+    fn work(mut self, calls: &mpsc::Receiver<(Call, Reply)>, has_calls: &Waker) {
+        self.monitor_all();
+        loop {
+            has_calls.clear();
+            let pause = if self.has_remains() { LOOK_AT_REMAINS_EVERY } else { Duration::MAX };
+            let Ok((call, reply)) = calls.recv_timeout(pause) else {
+                self.look_at_remains(Some(has_calls));
+                continue;
+            };
+            if is_late(call.begin_by_ms) {
+                reply.send(Answer::Late);
+                continue;
+            }
+            let outcome = self.obey(call.what);
+            self.monitor_all();
+            unmanaged::survey(&self.agent, Some(&self.name));
+            if let Err(error) = &outcome {
+                log::warn(format_args!("service:{}: {error}", self.name));
+            }
+            reply.send(outcome.map_or_else(Answer::Failed, |()| Answer::Done));
+        }
+    }
+
+    fn is_running(&self) -> bool {
+        self.is_recorded && self.record.stage == Stage::Running
+    }
+
+    fn has_remains(&self) -> bool {
+        matches!(self.record.stage, Stage::Remains(_) | Stage::Damaged(_))
+    }
+
+    /// Writes the record and reports it. A start must not go on after an error, but a stop does.
+    fn save(&mut self) -> Outcome {
+        self.is_recorded = true;
+        let written = self.record.write(&self.agent.folder, &self.name);
+        self.agent.board.set_record(&self.name, Some(&self.record));
+        written.map_err(|error| format!("cannot write to {}: {error}", self.agent.folder.display()))
+    }
+
+    fn enter(&mut self, stage: Stage) -> Outcome {
+        self.record.stage = stage;
+        self.save()
+    }
+
+    fn drop_record(&mut self) {
+        let path = record::path(&self.agent.folder, &self.name);
+        if let Some(error) = fs::remove_file(&path).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+            log::warn(format_args!("cannot remove {}: {error}", path.display()));
+        }
+        (self.is_recorded, self.record) = (false, Record::default());
+        self.agent.board.set_record(&self.name, None);
+    }
+
+    /// Gives each resource that should run a monitor, and no other.
+    fn monitor_all(&mut self) {
+        let record = &self.record;
+        let wanted = record.positions(|at| self.is_running() && !record.is_off(at));
+        let wanted: Vec<_> = wanted.iter().filter_map(|at| record.tree.resources.get(*at)).collect();
+        self.monitors.retain(|_, monitor| wanted.iter().any(|resource| monitor.is_for(resource)));
+        for resource in wanted {
+            if let (Entry::Vacant(entry), Some(held)) =
+                (self.monitors.entry(resource.id.clone()), record.held.get(&resource.id))
+            {
+                match Monitor::start(&self.agent, &self.name, resource, held) {
+                    Ok(monitor) => drop(entry.insert(monitor)),
+                    Err(error) => {
+                        log::warn(format_args!("service:{}: cannot check {}: {error}", self.name, resource.id))
+                    }
+                }
+            }
+        }
+    }
+}

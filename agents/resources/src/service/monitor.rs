@@ -1,0 +1,233 @@
+//! A thread for each running resource. It checks the resource when a check is due, after an event, and when one of its processes ends.
+
+use super::limit;
+use super::record::Held;
+use crate::host::program::Runner;
+use crate::host::{kernel, wait};
+use crate::parts::Part;
+use crate::{Agent, Outcome, log};
+use belay_files::Waker;
+use belay_proto::time::Span;
+use belay_proto::tree::{Check, Resource};
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+/// The time between checks of a failed resource.
+const AGAIN_AFTER: Duration = Duration::from_secs(1);
+/// How often the output of the started programs is thrown away, at least.
+const TIDY_EVERY: Duration = Duration::from_secs(60);
+/// The most processes of a part whose end is noticed at once.
+const PROCESSES_MAX: usize = 16;
+
+/// The thread ends when this is dropped.
+pub(super) struct Monitor {
+    resource: Resource,
+    wake: Arc<Waker>,
+    cancel: Arc<Waker>,
+    requests: mpsc::Sender<mpsc::Sender<()>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+struct Watcher {
+    agent: Arc<Agent>,
+    service: String,
+    resource: Resource,
+    parts: Vec<Part>,
+    wake: Arc<Waker>,
+    cancel: Arc<Waker>,
+    /// The regular checks, and when each is due.
+    schedule: Vec<(Check, Instant)>,
+    /// A check outside of the schedule, and when it is due.
+    extra: Option<(Check, Instant)>,
+    /// When checks have failed, as far as they count for the tolerance.
+    failures: Vec<Instant>,
+    health: Health,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Health {
+    Good,
+    /// The last check has failed, but too few have.
+    Tolerated,
+    /// This check has failed. Only its success ends that.
+    Failed(Check),
+}
+
+pub(super) fn lightest_check(resource: &Resource) -> Check {
+    let default = Check { depth: 0, interval: Span(0), timeout: Span::seconds(20) };
+    Check { depth: 0, ..resource.checks.iter().min_by_key(|check| check.depth).copied().unwrap_or(default) }
+}
+
+fn next_time(check: Check) -> Instant {
+    Instant::now() + Duration::from_millis(check.interval.0.min(u64::from(u32::MAX)))
+}
+
+impl Monitor {
+    pub(super) fn start(agent: &Arc<Agent>, service: &str, resource: &Resource, held: &[Held]) -> io::Result<Self> {
+        let (wake, cancel) = (Arc::new(Waker::new()?), Arc::new(Waker::new()?));
+        let parts: Vec<Part> = held.iter().map(|held| held.part.clone()).collect();
+        parts.iter().filter_map(|part| part.topic()).for_each(|topic| agent.events.listen(topic, &wake));
+        // Events before this moment are lost.
+        wake.wake();
+        let regular = resource.checks.iter().filter(|check| !check.interval.is_zero());
+        let schedule: Vec<_> = regular.map(|check| (*check, next_time(*check))).collect();
+        // The daemon of a script may write its pid file after the script has ended.
+        let delay = if matches!(parts[..], [Part::Script(_)]) { AGAIN_AFTER } else { Duration::ZERO };
+        let watcher = Watcher {
+            agent: agent.clone(),
+            service: service.to_owned(),
+            resource: resource.clone(),
+            parts,
+            wake: wake.clone(),
+            cancel: cancel.clone(),
+            extra: (!schedule.is_empty()).then(|| (lightest_check(resource), Instant::now() + delay)),
+            schedule,
+            failures: Vec::new(),
+            health: Health::Good,
+        };
+        let (requests, received) = mpsc::channel();
+        let thread = std::thread::Builder::new().spawn(move || watcher.run(&received))?;
+        Ok(Self { resource: resource.clone(), wake, cancel, requests, thread: Some(thread) })
+    }
+
+    pub(super) fn is_for(&self, resource: &Resource) -> bool {
+        let own = &self.resource;
+        (&own.id, &own.checks, own.tolerance) == (&resource.id, &resource.checks, resource.tolerance)
+    }
+
+    /// The channel closes when the result is on the board.
+    pub(super) fn check_now(&self) -> mpsc::Receiver<()> {
+        let (done, receiver) = mpsc::channel();
+        let _ = self.requests.send(done);
+        self.wake.wake();
+        receiver
+    }
+}
+
+impl Drop for Monitor {
+    fn drop(&mut self) {
+        self.cancel.wake();
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+impl Watcher {
+    fn run(mut self, requests: &mpsc::Receiver<mpsc::Sender<()>>) {
+        let mut processes: Vec<OwnedFd> = Vec::new();
+        loop {
+            let times = self.schedule.iter().chain(&self.extra).map(|(_, due)| *due);
+            let deadline = times.fold(Instant::now() + TIDY_EVERY, Instant::min);
+            let descriptors =
+                [self.cancel.as_fd(), self.wake.as_fd()].into_iter().chain(processes.iter().map(AsFd::as_fd));
+            let woken = wait(&descriptors.collect::<Vec<_>>(), Some(deadline));
+            if woken == Some(0) {
+                break;
+            }
+            self.wake.clear();
+            let asked: Vec<_> = requests.try_iter().collect();
+            let has_ended = woken > Some(1);
+            let due = self.take_due().or((has_ended || !asked.is_empty()).then(|| lightest_check(&self.resource)));
+            if has_ended {
+                // A script may take the process for alive until its parent has collected it.
+                self.extra = Some((lightest_check(&self.resource), Instant::now() + AGAIN_AFTER));
+                processes.clear();
+            }
+            match (due, self.health) {
+                (Some(check), Health::Failed(failed)) if failed.depth > check.depth => self.examine(failed, false),
+                (Some(check), _) => self.examine(check, false),
+                (None, Health::Good) if woken.is_some() => self.examine(lightest_check(&self.resource), true),
+                (None, _) => {}
+            }
+            drop(asked);
+            // After the end of a process, this waits for the second check: a program that forks often costs little then.
+            if processes.is_empty() && due.is_some() && self.extra.is_none() && !self.schedule.is_empty() {
+                processes = self.main_processes();
+            }
+            self.discard_output();
+        }
+        self.agent.board.set_health(&self.service, &self.resource.id, None);
+    }
+
+    /// The deepest check that is due. It stands for the others that are due.
+    fn take_due(&mut self) -> Option<Check> {
+        let now = Instant::now();
+        let mut due: Vec<Check> =
+            self.extra.take_if(|(_, due)| *due <= now).map(|(check, _)| check).into_iter().collect();
+        for (check, time) in self.schedule.iter_mut().filter(|(_, time)| *time <= now) {
+            due.push(*check);
+            *time = next_time(*check);
+        }
+        due.into_iter().max_by_key(|check| check.depth)
+    }
+
+    fn runner(&self, part: &Part, check: Check) -> Runner<'_> {
+        Runner::new(&self.agent.folder, &part.identity(), limit(check.timeout)).cancelled_by(Some(&self.cancel))
+    }
+
+    fn examine(&mut self, check: Check, only_glance: bool) {
+        let outcome = self.parts.iter().try_for_each(|part| {
+            let runner = self.runner(part, check);
+            // Each further check of storage that hangs would leave another process.
+            if only_glance {
+                part.glance(&runner)
+            } else {
+                runner.nothing_stuck().and_then(|()| part.check(&runner, check))
+            }
+        });
+        if wait(&[self.cancel.as_fd()], Some(Instant::now())).is_none() {
+            self.judge(check, outcome);
+        }
+    }
+
+    fn judge(&mut self, check: Check, outcome: Outcome) {
+        let (service, id) = (&self.service, &self.resource.id);
+        let had_failed = matches!(self.health, Health::Failed(_));
+        let Err(reason) = outcome else {
+            if had_failed {
+                log::info(format_args!("service:{service}: {id} works again"));
+                self.agent.board.set_health(service, id, None);
+            }
+            self.health = Health::Good;
+            return;
+        };
+        if !had_failed {
+            log::warn(format_args!("service:{service}: a check of {id} failed: {reason}"));
+            if let Some(tolerance) = self.resource.tolerance {
+                let within = Duration::from_millis(tolerance.within.0);
+                self.failures.retain(|time| within.is_zero() || time.elapsed() < within);
+                self.failures.push(Instant::now());
+                if self.failures.len() < tolerance.count as usize {
+                    self.health = Health::Tolerated;
+                    // Only the schedule counts further failures, so that one cause does not use the tolerance up at once.
+                    self.extra = self.schedule.is_empty().then(|| (check, Instant::now() + AGAIN_AFTER));
+                    return;
+                }
+                self.failures.clear();
+            }
+        }
+        self.health = Health::Failed(check);
+        self.extra = Some((check, Instant::now() + AGAIN_AFTER));
+        self.agent.board.set_health(service, id, Some(reason));
+    }
+
+    /// The processes that a start has left, without their children: workers come and go.
+    fn main_processes(&self) -> Vec<OwnedFd> {
+        let owners = self.parts.iter().filter(|part| part.owns_processes());
+        let all: Vec<_> =
+            owners.flat_map(|part| self.runner(part, lightest_check(&self.resource)).kept().members()).collect();
+        let main = all.iter().filter(|process| all.iter().all(|other| other.pid != process.parent));
+        main.take(PROCESSES_MAX).filter_map(|process| kernel::pidfd(process.pid).ok()).collect()
+    }
+
+    /// A daemon may go on writing to the output of its start, which is in memory.
+    fn discard_output(&self) {
+        for part in &self.parts {
+            let output = self.runner(part, lightest_check(&self.resource)).kept().output();
+            let _ = File::options().write(true).truncate(true).open(output);
+        }
+    }
+}

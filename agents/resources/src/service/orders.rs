@@ -1,0 +1,271 @@
+//! What each order does with the resources of a service, and in which stage it leaves the record.
+
+use super::record::{self, Record, Stage};
+use super::{Monitor, Service};
+use crate::host::program::Runner;
+use crate::unmanaged::{self, View};
+use crate::{Outcome, log};
+use belay_files::Waker;
+use belay_proto::resources::Order;
+use belay_proto::tree::{Resource, Tree};
+use std::collections::BTreeSet;
+
+impl Service {
+    pub(super) fn obey(&mut self, order: Order) -> Outcome {
+        match order {
+            Order::Start { tree, .. } => self.start(tree),
+            Order::Stop { .. } => self.stop(),
+            Order::Look { .. } => {
+                self.look();
+                Ok(())
+            }
+            _ if !self.is_running() => Err("the service does not run on this host".to_owned()),
+            Order::Change { .. } => self.change(),
+            Order::Restart { resource, .. } => self.restart(&resource),
+            Order::LeaveStopped { resource, .. } => self.leave_stopped(&resource),
+            Order::Convalesce { .. } => self.convalesce(),
+            Order::Watch { .. } | Order::Check { .. } => Err("this is no order for a service".to_owned()),
+        }
+    }
+
+    fn start(&mut self, tree: Tree) -> Outcome {
+        if self.is_running() {
+            return Ok(());
+        }
+        is_sound(&tree)?;
+        if let Some(found) = unmanaged::survey(&self.agent, Some(&self.name)) {
+            return Err(foreign(&found));
+        }
+        if self.is_recorded {
+            // The record stays, so that the service is never absent in between.
+            self.stop_all()?;
+        }
+        if let Err(error) = self.claims_are_free(&tree) {
+            self.drop_record();
+            return Err(error);
+        }
+        self.record = Record { tree, ..Record::default() };
+        let started = self.enter(Stage::Busy("start".to_owned())).and_then(|()| self.start_these(&self.all()));
+        let Err(error) = started else {
+            self.settle();
+            return Ok(());
+        };
+        match self.stop_these(&self.all()) {
+            Ok(()) => {
+                self.drop_record();
+                Err(error)
+            }
+            Err(left) => self.remain(format!("{error}. After that, {left}")),
+        }
+    }
+
+    /// The tree of a start may be another than the watched one.
+    fn claims_are_free(&self, tree: &Tree) -> Outcome {
+        let view = View::default();
+        for resource in tree.resources.iter().filter(|resource| !self.record.held.contains_key(&resource.id)) {
+            let Some(claim) = resource.kind.claim() else { continue };
+            let own = self.agent.board.mountpoints(&self.name);
+            let runner = Runner::new(&self.agent.folder, "survey", super::limit(resource.start_timeout));
+            if let Some(found) = view.find(&claim, &own, &runner)? {
+                return Err(foreign(&found));
+            }
+        }
+        Ok(())
+    }
+
+    fn stop(&mut self) -> Outcome {
+        if self.is_recorded {
+            self.stop_all()?;
+            self.drop_record();
+        }
+        Ok(())
+    }
+
+    fn stop_all(&mut self) -> Outcome {
+        if let Stage::Damaged(text) = &self.record.stage {
+            return if self.file_exists() { Err(text.clone()) } else { Ok(()) };
+        }
+        self.begin("stop");
+        self.stop_these(&self.all()).or_else(|left| self.remain(left))
+    }
+
+    fn look(&mut self) {
+        let asked: Vec<_> = self.monitors.values().map(Monitor::check_now).collect();
+        for done in asked {
+            let _ = done.recv();
+        }
+        if self.has_remains() {
+            self.look_at_remains(None);
+        }
+    }
+
+    /// Drops the record when the administrator has removed all that was left.
+    pub(super) fn look_at_remains(&mut self, cancel: Option<&Waker>) {
+        let is_gone = match self.record.stage {
+            Stage::Damaged(_) => !self.file_exists(),
+            _ => self.release_what_is_gone(cancel),
+        };
+        if is_gone {
+            log::info(format_args!("service:{}: nothing is left of it", self.name));
+            self.drop_record();
+            unmanaged::survey(&self.agent, Some(&self.name));
+        }
+    }
+
+    fn change(&mut self) -> Outcome {
+        let Some(new) = self.agent.board.watched(&self.name).filter(|new| *new != self.record.tree) else {
+            return Ok(());
+        };
+        is_sound(&new)?;
+        let old = self.record.tree.clone();
+        let is_alike = |(a, b): (&Resource, &Resource)| a.id == b.id && a.kind == b.kind;
+        let stays = |id: &String| {
+            old.position(id).zip(new.position(id)).is_some_and(|(before, after)| {
+                old.path_up(before).count() == new.path_up(after).count()
+                    && old.path_up(before).zip(new.path_up(after)).all(is_alike)
+            })
+        };
+        let differing = |tree: &Tree| -> BTreeSet<usize> {
+            tree.resources.iter().enumerate().filter(|(_, resource)| !stays(&resource.id)).map(|(at, _)| at).collect()
+        };
+        self.begin("change");
+        self.stop_these(&differing(&old)).or_else(|left| self.remain(left))?;
+        self.record.stopped.retain(stays);
+        self.record.not_restarted.retain(|id, _| stays(id));
+        self.record.tree = new.clone();
+        // New children of a stopped resource wait with it.
+        for id in self.record.stopped.clone() {
+            self.mark_stopped(&id);
+        }
+        let mut starting = differing(&new);
+        starting.retain(|at| !self.record.is_off(*at));
+        self.claims_are_free(&new).and_then(|()| self.start_these(&starting)).or_else(|error| self.remain(error))?;
+        self.settle();
+        Ok(())
+    }
+
+    fn restart(&mut self, id: &str) -> Outcome {
+        let position = self.position(id)?;
+        if self.record.stopped.contains(id) || self.parent_is_off(position) {
+            return Err(format!("{id} or a resource that contains it is stopped"));
+        }
+        let mut subtree = self.record.subtree(id);
+        self.begin(&format!("restart of {id}"));
+        self.stop_these(&subtree).or_else(|left| self.remain(left))?;
+        self.forget_failed_restarts(&subtree);
+        subtree.retain(|at| !self.record.is_off(*at));
+        let started = self.start_these(&subtree);
+        if let Err(error) = &started {
+            self.stop_these(&subtree).or_else(|left| self.remain(format!("{error}. After that, {left}")))?;
+            self.record.not_restarted.insert(id.to_owned(), error.clone());
+        }
+        self.settle();
+        started
+    }
+
+    fn leave_stopped(&mut self, id: &str) -> Outcome {
+        self.position(id)?;
+        let subtree = self.record.subtree(id);
+        self.begin(&format!("stop of {id}"));
+        let stopped = self.stop_these(&subtree);
+        self.forget_failed_restarts(&subtree);
+        self.mark_stopped(id);
+        self.settle();
+        stopped
+    }
+
+    fn convalesce(&mut self) -> Outcome {
+        let is_top = |id: &&String| self.record.tree.position(id).is_some_and(|at| !self.parent_is_off(at));
+        let ids = self.record.tree.resources.iter().map(|resource| &resource.id);
+        let tops: Vec<String> = ids.filter(|id| self.record.stopped.contains(*id)).filter(is_top).cloned().collect();
+        if tops.is_empty() {
+            return Ok(());
+        }
+        self.begin("start of its stopped resources");
+        let mut errors = Vec::new();
+        for id in tops {
+            let subtree = self.record.subtree(&id);
+            // The stop that left them stopped may have failed.
+            match self.stop_these(&subtree).and_then(|()| self.start_or_undo(&subtree)) {
+                Ok(()) => self.ids(&subtree).iter().for_each(|id| _ = self.record.stopped.remove(id)),
+                Err(error) => errors.push(error),
+            }
+        }
+        self.settle();
+        if errors.is_empty() { Ok(()) } else { Err(errors.join(". ")) }
+    }
+
+    fn start_or_undo(&mut self, positions: &BTreeSet<usize>) -> Outcome {
+        self.start_these(positions).map_err(|error| match self.stop_these(positions) {
+            Ok(()) => error,
+            Err(left) => format!("{error}. After that, {left}"),
+        })
+    }
+
+    fn begin(&mut self, what: &str) {
+        self.note(Stage::Busy(what.to_owned()));
+    }
+
+    fn settle(&mut self) {
+        // First the monitors, so that the condition has no failures of resources that have changed.
+        self.record.stage = Stage::Running;
+        self.monitor_all();
+        self.note(Stage::Running);
+    }
+
+    /// Always fails, with this text.
+    fn remain(&mut self, text: String) -> Outcome {
+        self.note(Stage::Remains(text.clone()));
+        Err(text)
+    }
+
+    fn note(&mut self, stage: Stage) {
+        if let Err(error) = self.enter(stage) {
+            log::warn(error);
+        }
+    }
+
+    fn mark_stopped(&mut self, id: &str) {
+        let ids = self.ids(&self.record.subtree(id));
+        self.record.stopped.extend(ids);
+    }
+
+    fn forget_failed_restarts(&mut self, positions: &BTreeSet<usize>) {
+        let ids = self.ids(positions);
+        self.record.not_restarted.retain(|id, _| !ids.contains(id));
+    }
+
+    fn all(&self) -> BTreeSet<usize> {
+        self.record.positions(|_| true)
+    }
+
+    fn ids(&self, positions: &BTreeSet<usize>) -> Vec<String> {
+        positions.iter().filter_map(|at| self.record.tree.resources.get(*at)).map(|it| it.id.clone()).collect()
+    }
+
+    fn position(&self, id: &str) -> Outcome<usize> {
+        self.record.tree.position(id).ok_or_else(|| format!("the service runs without a resource {id}"))
+    }
+
+    fn parent_is_off(&self, position: usize) -> bool {
+        self.record.tree.resources.get(position).and_then(|it| it.parent).is_some_and(|at| self.record.is_off(at))
+    }
+
+    fn file_exists(&self) -> bool {
+        record::path(&self.agent.folder, &self.name).symlink_metadata().is_ok()
+    }
+}
+
+fn is_sound(tree: &Tree) -> Outcome {
+    if let Some(flaw) = &tree.flaw {
+        return Err(format!("{flaw}; correct cluster.conf"));
+    }
+    match tree.resources.iter().enumerate().find(|(at, resource)| tree.position(&resource.id) != Some(*at)) {
+        Some((_, resource)) => Err(format!("the service has {} twice; correct cluster.conf", resource.id)),
+        None => Ok(()),
+    }
+}
+
+fn foreign(found: &str) -> String {
+    format!("{found}, and Belay did not start that for this service; remove it by hand")
+}

@@ -1,0 +1,89 @@
+//! The record of a service: its file says that the service may run on this host, and has all that a stop needs.
+//!
+//! Later versions must read it: each new field needs a default.
+
+use crate::parts::Part;
+use belay_proto::resources::RECORDS;
+use belay_proto::tree::Tree;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) stage: Stage,
+    pub(crate) tree: Tree,
+    /// The parts that may be on the host, by resource. A part is here from before its start until it is seen to be gone.
+    pub(crate) held: BTreeMap<String, Vec<Held>>,
+    /// The resources that were left stopped, with their children.
+    pub(crate) stopped: BTreeSet<String>,
+    /// Why resources did not start again. They and their children are stopped, and count as failed.
+    pub(crate) not_restarted: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Stage {
+    /// The name of what is under way.
+    Busy(String),
+    #[default]
+    Running,
+    Remains(String),
+    /// The file cannot be read, and the agent leaves it as it is.
+    #[serde(skip)]
+    Damaged(String),
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Held {
+    pub(crate) part: Part,
+    /// Whether its start has succeeded.
+    pub(crate) started: bool,
+}
+
+pub(super) fn path(folder: &Path, name: &str) -> PathBuf {
+    folder.join(RECORDS).join(name)
+}
+
+impl Record {
+    /// Reads what the last agent has left.
+    pub(super) fn read(path: &Path) -> Self {
+        let read = fs::read(path).ok().and_then(|bytes| serde_json::from_slice::<Self>(&bytes).ok());
+        let is_whole = |record: &Self| record.held.keys().all(|id| record.tree.position(id).is_some());
+        let Some(mut record) = read.filter(is_whole) else {
+            let path = path.display();
+            let text = format!("its record is damaged; stop its resources by hand, and then run: rm {path}");
+            return Self { stage: Stage::Damaged(text), ..Self::default() };
+        };
+        if let Stage::Busy(what) = &record.stage {
+            record.stage = Stage::Remains(format!("the resource agent ended during the {what}"));
+        }
+        record
+    }
+
+    /// Replaces the file in one step. It need not reach a disk, since it ends with the boot.
+    pub(super) fn write(&self, folder: &Path, name: &str) -> io::Result<()> {
+        // `belayd` takes each file among the records for a service.
+        let draft = folder.join(format!("draft-{}", nix::unistd::gettid()));
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
+        file.write_all(&serde_json::to_vec(self)?)?;
+        fs::rename(draft, path(folder, name))
+    }
+
+    /// The position of a resource, and those of all that it contains.
+    pub(super) fn subtree(&self, id: &str) -> BTreeSet<usize> {
+        self.positions(|at| self.tree.path_up(at).any(|resource| resource.id == id))
+    }
+
+    pub(super) fn positions(&self, is_wanted: impl Fn(usize) -> bool) -> BTreeSet<usize> {
+        (0..self.tree.resources.len()).filter(|at| is_wanted(*at)).collect()
+    }
+
+    /// Whether a resource is stopped although the service runs.
+    pub(super) fn is_off(&self, position: usize) -> bool {
+        self.tree.path_up(position).any(|it| self.stopped.contains(&it.id) || self.not_restarted.contains_key(&it.id))
+    }
+}

@@ -1,0 +1,189 @@
+//! Starts and stops resources in their order, and keeps the record of their parts.
+
+use super::record::Held;
+use super::{Service, limit, monitor};
+use crate::host::program::Runner;
+use crate::parts::{Part, Past};
+use crate::{Outcome, lock, log};
+use belay_files::Waker;
+use belay_proto::tree::{Claim, Resource, ResourceKind};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::{Condvar, Mutex, PoisonError};
+use std::time::Instant;
+
+/// The identities of the parts that are starting or stopping. Two services that share a part take turns.
+#[derive(Default)]
+pub(crate) struct PartLocks {
+    taken: Mutex<BTreeSet<String>>,
+    freed: Condvar,
+}
+
+impl PartLocks {
+    fn with<T>(&self, identity: &str, work: impl FnOnce() -> T) -> T {
+        let free = self.freed.wait_while(lock(&self.taken), |taken| taken.contains(identity));
+        free.unwrap_or_else(PoisonError::into_inner).insert(identity.to_owned());
+        let result = work();
+        lock(&self.taken).remove(identity);
+        self.freed.notify_all();
+        result
+    }
+}
+
+impl Service {
+    /// Ends at the first failure.
+    pub(super) fn start_these(&mut self, positions: &BTreeSet<usize>) -> Outcome {
+        for position in positions {
+            let Some(resource) = self.record.tree.resources.get(*position).cloned() else { continue };
+            let began = Instant::now();
+            self.start_resource(&resource).map_err(|error| format!("{} did not start: {error}", resource.id))?;
+            log::info(format_args!("service:{}: started {} in {:.0?}", self.name, resource.id, began.elapsed()));
+        }
+        Ok(())
+    }
+
+    fn start_resource(&mut self, resource: &Resource) -> Outcome {
+        let (agent, limit) = (self.agent.clone(), limit(resource.start_timeout));
+        for part in Part::all_of(resource, &Runner::new(&agent.folder, "search", limit))? {
+            let identity = part.identity();
+            agent
+                .locks
+                .with(&identity, || self.start_part(resource, &part, &Runner::new(&agent.folder, &identity, limit)))?;
+        }
+        Ok(())
+    }
+
+    fn start_part(&mut self, resource: &Resource, part: &Part, runner: &Runner) -> Outcome {
+        let is_shared = part.claim().is_none() && self.agent.board.holders(&part.identity()) > 0;
+        let runs = is_shared && part.check(runner, monitor::lightest_check(resource)).is_ok();
+        if !runs {
+            part.may_start(runner)?;
+        }
+        let held = Held { part: part.clone(), started: runs };
+        self.record.held.entry(resource.id.clone()).or_default().push(held);
+        self.save()?;
+        if runs {
+            return Ok(());
+        }
+        part.end_processes(runner)?;
+        part.start(runner)?;
+        self.mark_started(&resource.id);
+        self.save()
+    }
+
+    fn mark_started(&mut self, id: &str) {
+        if let Some(held) = self.record.held.get_mut(id).and_then(|parts| parts.last_mut()) {
+            held.started = true;
+        }
+    }
+
+    /// The positions of all resources in the order of their stops, even if the tree's list lacks some.
+    fn stop_order(&self) -> Vec<usize> {
+        let (tree, mut seen) = (&self.record.tree, BTreeSet::new());
+        let listed = tree.stop_order.iter().copied().chain((0..tree.resources.len()).rev());
+        listed.filter(|at| *at < tree.resources.len() && seen.insert(*at)).collect()
+    }
+
+    /// Goes on after failures.
+    pub(super) fn stop_these(&mut self, positions: &BTreeSet<usize>) -> Outcome {
+        for id in positions.iter().filter_map(|at| self.record.tree.resources.get(*at)).map(|it| &it.id) {
+            self.monitors.remove(id);
+        }
+        let (mut errors, mut left) = (Vec::new(), Vec::new());
+        for position in self.stop_order().into_iter().filter(|at| positions.contains(at)) {
+            let resource = self.record.tree.resources[position].clone();
+            if !self.record.held.contains_key(&resource.id) {
+                continue;
+            }
+            if left.iter().any(|upper| self.carries(position, *upper)) {
+                errors.push(format!("{} stays for it", resource.id));
+                left.push(position);
+                continue;
+            }
+            let began = Instant::now();
+            match self.release_parts(&resource, |part, past, folder| stop_part(&resource, part, past, folder)) {
+                Ok(()) => {
+                    log::info(format_args!("service:{}: stopped {} in {:.0?}", self.name, resource.id, began.elapsed()))
+                }
+                Err(error) => {
+                    errors.push(format!("{} did not stop: {error}", resource.id));
+                    left.push(position);
+                }
+            }
+        }
+        if errors.is_empty() { Ok(()) } else { Err(errors.join(". ")) }
+    }
+
+    /// Whether the stop of a resource could take the storage from under one that is still there.
+    fn carries(&self, lower: usize, upper: usize) -> bool {
+        let tree = &self.record.tree;
+        let (Some(below), Some(above)) = (tree.resources.get(lower), tree.resources.get(upper)) else { return false };
+        let is_storage = |kind: &ResourceKind| match kind {
+            ResourceKind::Mount(_) | ResourceKind::Drbd { .. } => true,
+            ResourceKind::Ocf(ocf) => matches!(ocf.agent.as_str(), "Filesystem" | "LVM" | "LVM-activate"),
+            _ => false,
+        };
+        match &below.kind {
+            kind if matches!(kind.claim(), Some(Claim::Address(_))) => false,
+            kind if is_storage(kind) && tree.path_up(upper).any(|it| it.id == below.id) => true,
+            // The kernel refuses to unmount what is in use, but a program may log out of iSCSI under a mount.
+            ResourceKind::Mount(_) => false,
+            _ => lower < upper && is_storage(&above.kind),
+        }
+    }
+
+    /// Only looks. Returns whether all is gone.
+    pub(super) fn release_what_is_gone(&mut self, cancel: Option<&Waker>) -> bool {
+        for position in self.stop_order() {
+            let resource = self.record.tree.resources[position].clone();
+            let _ = self.release_parts(&resource, |part, past, folder| {
+                let runner = Runner::new(folder, &part.identity(), limit(monitor::lightest_check(&resource).timeout));
+                part.confirm_gone(&runner.cancelled_by(cancel), past)
+            });
+        }
+        self.record.held.is_empty()
+    }
+
+    /// Takes those parts of a resource out of the record for which `end` succeeds, or that another resource has too.
+    fn release_parts(&mut self, resource: &Resource, end: impl Fn(&Part, Past, &Path) -> Outcome) -> Outcome {
+        let (agent, id) = (self.agent.clone(), &resource.id);
+        let mut outcome = Ok(());
+        let parts = self.record.held.get(id).cloned().unwrap_or_default();
+        for (at, Held { part, started }) in parts.into_iter().enumerate().rev() {
+            let identity = part.identity();
+            let others = self.record.held.iter().filter(|(other, _)| *other != id).flat_map(|(_, parts)| parts);
+            let claim_stays = others.filter_map(|other| other.part.claim()).any(|claim| Some(claim) == part.claim());
+            let released = agent.locks.with(&identity, || {
+                if agent.board.holders(&identity) <= 1 {
+                    end(&part, Past { started, claim_stays }, &agent.folder)?;
+                }
+                if let Some(parts) = self.record.held.get_mut(id) {
+                    parts.remove(at);
+                }
+                self.record.held.retain(|_, parts| !parts.is_empty());
+                self.save().unwrap_or_else(log::warn);
+                Ok(())
+            });
+            outcome = outcome.and(released);
+        }
+        outcome
+    }
+}
+
+/// The agent's own look decides, whatever the stop has answered.
+fn stop_part(resource: &Resource, part: &Part, mut past: Past, folder: &Path) -> Outcome {
+    let runner = Runner::new(folder, &part.identity(), limit(resource.stop_timeout));
+    // A start that was interrupted or too slow may have mounted it all the same.
+    past.started |= matches!(part, Part::Mount(_)) && part.glance(&runner).is_ok();
+    let stopped = part.stop(&runner, past);
+    let runner = runner.renewed(limit(monitor::lightest_check(resource).timeout));
+    let gone = part.end_processes(&runner).and_then(|()| part.confirm_gone(&runner.renewed(runner.limit), past));
+    match (stopped, gone) {
+        (Err(cause), Err(left)) => Err(format!("{cause}; {left}")),
+        (Err(cause), Ok(())) => {
+            log::warn(format_args!("{} is gone, although its stop failed: {cause}", resource.id));
+            Ok(())
+        }
+        (Ok(()), gone) => gone,
+    }
+}

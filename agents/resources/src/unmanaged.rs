@@ -1,0 +1,88 @@
+//! Finds the addresses and mounts that a service claims, and that the agent has not started for it.
+
+use crate::host::events::Topic;
+use crate::host::mounts::{self, Table};
+use crate::host::network::Network;
+use crate::host::program::Runner;
+use crate::host::wait;
+use crate::{Agent, Outcome};
+use belay_files::Waker;
+use belay_proto::tree::Claim;
+use std::cell::OnceCell;
+use std::io;
+use std::os::fd::AsFd;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the search for a device may take.
+const FIND_WITHIN: Duration = Duration::from_secs(5);
+
+/// The addresses and mounts of the host, each read once when it is needed.
+#[derive(Default)]
+pub(crate) struct View {
+    network: OnceCell<Outcome<Network>>,
+    mounts: OnceCell<Outcome<Table>>,
+}
+
+impl View {
+    /// Says where the host has what is claimed. Mounts on `own` do not count.
+    pub(crate) fn find(&self, claim: &Claim, own: &[PathBuf], runner: &Runner) -> Outcome<Option<String>> {
+        match claim {
+            Claim::Address(address) => {
+                let network = self.network.get_or_init(Network::read).as_ref()?;
+                Ok(network.find(*address).next().map(|found| format!("{address} is on {}", found.interface)))
+            }
+            Claim::Device(source) => {
+                let device = mounts::known_device(source, runner);
+                let table = self.mounts.get_or_init(Table::read).as_ref()?;
+                let mut entries = table.0.iter().filter(|entry| !own.contains(&entry.point));
+                let found = entries.find(|entry| match device {
+                    Some(device) => entry.is_of(device),
+                    None => source.contains('/') && entry.source == *source,
+                });
+                Ok(found.map(|entry| format!("{source} is mounted on {}", entry.point.display())))
+            }
+        }
+    }
+}
+
+/// Starts the thread that looks again after each change of addresses or mounts.
+pub(crate) fn follow(agent: &Arc<Agent>) -> io::Result<()> {
+    let (agent, waker) = (agent.clone(), Arc::new(Waker::new()?));
+    agent.events.listen(Topic::Network, &waker);
+    agent.events.listen(Topic::Mounts, &waker);
+    std::thread::spawn(move || {
+        loop {
+            wait(&[waker.as_fd()], None);
+            waker.clear();
+            survey(&agent, None);
+            // Many VMs or containers that start together cause many events.
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    });
+    Ok(())
+}
+
+/// Brings `unmanaged` of one service or of all up to date. Returns one of the things that it has found.
+pub(crate) fn survey(agent: &Agent, only: Option<&str>) -> Option<String> {
+    let mut names = only.map_or_else(|| agent.board.names(), |name| vec![name.to_owned()]);
+    let mut result = None;
+    while !names.is_empty() {
+        let (survey, claims) = agent.board.begin_survey(&names);
+        let view = View::default();
+        for (name, claims) in std::mem::take(&mut names).into_iter().zip(claims) {
+            let own = agent.board.mountpoints(&name);
+            let found = claims.iter().find_map(|claim| {
+                let runner = Runner::new(&agent.folder, "survey", FIND_WITHIN);
+                view.find(claim, &own, &runner).unwrap_or_else(Some)
+            });
+            if agent.board.end_survey(survey, &name, found.clone()) {
+                result = result.or(found);
+            } else {
+                names.push(name);
+            }
+        }
+    }
+    result
+}

@@ -1,0 +1,11 @@
+//! Tests the real program. Each test has its own namespaces for mounts, network and processes, and no systemd: `tests/lab` has that.
+
+#![allow(clippy::unwrap_used, clippy::panic)]
+
+mod addresses;
+mod host;
+mod mounts;
+mod programs;
+mod protocol;
+mod subtrees;
+mod trees;

@@ -1,0 +1,150 @@
+use crate::host::{Host, assert_fails, eventually};
+use crate::trees::{IS_MOUNTED, actions, below, fs, impatient, ip, ocf, script, tree};
+use belay_proto::resources::{Answer, Order, Presence};
+use belay_proto::time::Span;
+use belay_proto::tree::Check;
+
+#[test]
+fn a_failed_start_leaves_nothing_mounted() {
+    let mut host = Host::new();
+    let disk = host.disk();
+    let tree = tree([fs(&disk, |it| it.force_fsck = true), ip("192.0.2.50"), script(&host, "a"), script(&host, "b")]);
+    host.must("echo 'mountpoint -q my*data && echo no licence; exit 1' >/run/t/a.start");
+    let mut client = host.watch(&tree);
+    assert_fails(client.start("web", &tree), "start ended with status 1: no licence");
+    assert_eq!(actions(&host), "start a, stop a");
+    assert!(!host.is(IS_MOUNTED) && !host.has_address("192.0.2.50"));
+    assert!(client.seen["web"].iter().map(|it| &it.presence).eq(&[Presence::Absent, Presence::Busy, Presence::Absent]));
+}
+
+#[test]
+fn a_device_is_recognised_under_each_of_its_names() {
+    let mut host = Host::new();
+    let disk = host.disk();
+    let uuid = host.must(&format!("ln -s {disk} /run/t/link; mkdir /run/t/other; blkid -p -o value -s UUID {disk}"));
+    for source in [format!("UUID={uuid}"), "/run/t/link".to_owned()] {
+        let tree = tree([fs(&source, |_| {})]);
+        let mut client = host.watch(&tree);
+        host.must(&format!("mount {disk} /run/t/other"));
+        client.until(|it| it.unmanaged == Some(format!("{source} is mounted on /run/t/other")));
+        assert_fails(client.start("web", &tree), "is mounted on /run/t/other");
+        host.must("umount /run/t/other");
+        assert_eq!(client.start("web", &tree), Answer::Done);
+        host.must("umount /run/t/my*data");
+        client.until_failed(&["fs:data"]);
+        assert_eq!(client.stop("web"), Answer::Done);
+    }
+}
+
+#[test]
+fn another_file_system_on_the_mountpoint_stays() {
+    let mut host = Host::new();
+    let tree = tree([fs(&host.disk(), |_| {})]);
+    host.must("mkdir '/run/t/my data'; mount -t tmpfs foreign /run/t/my*data");
+    let mut client = host.watch(&tree);
+    assert_fails(client.start("web", &tree), "foreign is mounted on");
+    assert_eq!((client.presence(), host.is(IS_MOUNTED)), (&Presence::Absent, true));
+}
+
+#[test]
+fn force_unmount_ends_only_the_users_and_never_a_vm() {
+    let mut host = Host::new();
+    let disk = host.disk();
+    let mut client = host.started(&tree([impatient(fs(&disk, |it| it.force_unmount = true))]));
+    host.must(
+        "exec >/dev/null 2>&1; cp /bin/sleep /run/t/qemu-system-x86; mkdir '/run/t/my data2'
+        (cd '/run/t/my data2'; exec sleep 1001) & (cd '/run/t/my data'; trap '' TERM; exec sleep 1002) &
+        /run/t/qemu-system-x86 1003 3>'/run/t/my data/disk' & echo $! >/run/t/vm",
+    );
+    eventually("all run", || ["sleep 1001", "sleep 1002", ".*x86 1003"].iter().all(|it| host.runs(it)));
+    assert_fails(client.stop("web"), "still mounted");
+    eventually("the user has ended", || client.stop("web") != Answer::Done && !host.runs("sleep 1002"));
+    assert!(host.runs("sleep 1001") && host.runs(".*x86 1003") && host.is(IS_MOUNTED));
+    host.must("kill $(cat /run/t/vm)");
+    eventually("the stop succeeds", || client.stop("web") == Answer::Done);
+    assert!(!host.is(IS_MOUNTED));
+}
+
+#[test]
+fn a_busy_file_system_keeps_its_users_and_its_storage() {
+    let mut host = Host::new();
+    let disk = host.disk();
+    let mut client = host.started(&tree([ip("192.0.2.50"), script(&host, "iscsi"), impatient(fs(&disk, |_| {}))]));
+    host.must("cd /run/t/my*data; sleep 1001 >/dev/null 2>&1 &");
+    assert_fails(client.stop("web"), "script:iscsi stays");
+    assert!(host.runs("sleep 1001") && host.is(IS_MOUNTED) && !host.has_address("192.0.2.50"));
+    assert_eq!(actions(&host), "start iscsi");
+}
+
+#[test]
+fn a_file_system_stays_under_a_program_that_does_not_stop() {
+    let mut host = Host::new();
+    let disk = host.disk();
+    let mut client = host.started(&tree([fs(&disk, |_| {}), below(0, script(&host, "a"))]));
+    host.must("echo exit 0 >/run/t/a.stop");
+    assert_fails(client.stop("web"), "status says that it still runs");
+    assert!(host.is(IS_MOUNTED));
+}
+
+#[test]
+fn a_mount_in_another_namespace_is_a_remainder() {
+    let mut host = Host::new();
+    let disk = host.disk();
+    let mut client = host.started(&tree([impatient(fs(&disk, |_| {}))]));
+    host.must("unshare --mount sleep 1001 >/dev/null 2>&1 & echo $! >/run/t/holder");
+    eventually("the namespace exists", || host.runs("sleep 1001"));
+    assert_fails(client.stop("web"), "another mount namespace");
+    host.must("kill $(cat /run/t/holder)");
+    client.until(|it| it.presence == Presence::Absent);
+}
+
+#[test]
+fn a_shared_mount_is_accepted_and_stops_with_the_last_service() {
+    let mut host = Host::new();
+    let disk = host.disk();
+    host.must(&format!("mkdir '/run/t/my data'; mount {disk} /run/t/my*data"));
+    for stays in [true, false] {
+        let tree = tree([fs(&disk, |it| (it.shared, it.stays) = (true, stays))]);
+        let mut client = host.started(&tree);
+        assert_eq!((client.start("other", &tree), client.stop("web")), (Answer::Done, Answer::Done));
+        assert!(host.is(IS_MOUNTED));
+        assert_eq!((client.stop("other"), host.is(IS_MOUNTED)), (Answer::Done, stays));
+    }
+}
+
+#[test]
+fn a_bind_mount_leaves_its_source_alone() {
+    let host = Host::new();
+    host.must("mkdir /run/t/source; cd /run/t/source; touch file; sleep 1001 >/dev/null 2>&1 &");
+    let bind = fs("/run/t/source", |it| (it.options, it.force_unmount) = (Some("bind".to_owned()), true));
+    let mut client = host.started(&tree([bind]));
+    host.must("cd /run/t/my*data; test -e file; sleep 1002 >/dev/null 2>&1 &");
+    assert_eq!(client.stop("web"), Answer::Done);
+    assert!(!host.is(IS_MOUNTED) && host.runs("sleep 1001") && !host.runs("sleep 1002"));
+}
+
+#[test]
+fn only_the_deep_check_ends_its_own_failure() {
+    let mut host = Host::new();
+    let mut data = fs(&host.disk(), |_| {});
+    data.checks.push(Check { depth: 20, interval: Span::millis(200), timeout: Span::seconds(50) });
+    let mut client = host.started(&tree([data]));
+    eventually("it is read-only", || host.is("mount -o remount,ro /run/t/my*data"));
+    client.until_failed(&["fs:data"]);
+    assert_eq!(client.call(Order::Look { name: "web".into() }), Answer::Done);
+    assert!(client.running().failed[0].reason.contains("Read-only"), "{:?}", client.running());
+    host.must("mount -o remount,rw /run/t/my*data");
+    client.until_failed(&[]);
+}
+
+#[test]
+fn the_agent_filesystem_mounts_and_unmounts() {
+    let mut host = Host::new();
+    let disk = host.disk();
+    // It insists on modprobe, which a machine without modules lacks.
+    host.must("command -v modprobe || { mount -t tmpfs bin /usr/local/sbin; cp /bin/true /usr/local/sbin/modprobe; }");
+    let parameters = [("device", &*disk), ("directory", "/run/t/data"), ("fstype", "ext4"), ("force_unmount", "false")];
+    let mut client = host.started(&tree([ocf("heartbeat", "Filesystem", &parameters)]));
+    assert!(host.is("mountpoint -q /run/t/data") && client.condition().unmanaged.is_none());
+    assert_eq!((client.stop("web"), host.is("mountpoint -q /run/t/data")), (Answer::Done, false));
+}
