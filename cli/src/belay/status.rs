@@ -133,8 +133,7 @@ fn heading(status: &Status, names: &BTreeMap<NodeId, &str>, console: &Console) -
         let _ = writeln!(out, "The states below are the last that this host knew. Other hosts may know more.");
     }
     if let Some(forecast) = &status.forecast {
-        let _ =
-            writeln!(out, "{}", paint(&format!("VMs start: {}", forecast::words(forecast)), Paint::Attention, colour));
+        let _ = writeln!(out, "{}", paint(&forecast::line(status, forecast), Paint::Attention, colour));
     }
     if let Some(warning) = warning::disarmed(status) {
         let _ = writeln!(out, "{}", paint(&warning, Paint::Bad, colour));

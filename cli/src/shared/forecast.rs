@@ -1,11 +1,17 @@
 //! The words for the progress of many starts, and the alarms that remain beside it. `console/src/forecast.ts` has the same.
 
+use super::kinds::Kinds;
 use belay_proto::ServiceName;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{Forecast, Status};
 
+/// `VMs start: 412 of 1,000 run, about 3 minutes left`. The numbers count services too.
+pub(crate) fn line(status: &Status, forecast: &Forecast) -> String {
+    format!("{} start: {}", Kinds::in_cluster(status).capital(), words(forecast))
+}
+
 /// `412 of 1,000 run, about 3 minutes left`, and how many that leaves out.
-pub(crate) fn words(forecast: &Forecast) -> String {
+fn words(forecast: &Forecast) -> String {
     let Forecast { running, wanted, blocked, .. } = *forecast;
     let others = match blocked {
         0 => String::new(),
@@ -33,16 +39,18 @@ pub(crate) fn is_coming(status: &Status, service: &ServiceName) -> bool {
     status.forecast.as_ref().is_some_and(|forecast| forecast.coming.binary_search(service).is_ok())
 }
 
-/// The alarms for people. The VMs that are down for long but on their way share one, which comes last.
+/// The alarms for people. The VMs that are down for long but on their way share one, which comes last. So do the services.
 pub(crate) fn alarms(status: &Status) -> Vec<Alarm> {
-    let is_patient =
-        |alarm: &Alarm| alarm.is(AlarmKind::VmDown) && alarm.services.iter().any(|vm| is_coming(status, vm));
-    let (patient, mut alarms): (Vec<Alarm>, Vec<Alarm>) = status.all_alarms().into_iter().partition(is_patient);
-    if patient.len() > 1 {
-        let count = grouped(patient.len() as u64);
-        alarms.push(AlarmKind::VmDown.alarm(format!("{count} VMs have been down for long, and start in their turn")));
-    } else {
-        alarms.extend(patient);
+    let mut alarms = status.all_alarms();
+    for (down, kind) in [(AlarmKind::ServiceDown, "services"), (AlarmKind::VmDown, "VMs")] {
+        let is_patient = |alarm: &mut Alarm| alarm.is(down) && alarm.services.iter().any(|one| is_coming(status, one));
+        let patient: Vec<Alarm> = alarms.extract_if(.., is_patient).collect();
+        if patient.len() > 1 {
+            let count = grouped(patient.len() as u64);
+            alarms.push(down.alarm(format!("{count} {kind} have been down for long, and start in their turn")));
+        } else {
+            alarms.extend(patient);
+        }
     }
     alarms
 }

@@ -9,6 +9,7 @@ pub(crate) mod daemon;
 pub(crate) mod examination;
 pub(crate) mod fence;
 pub(crate) mod forecast;
+pub(crate) mod kinds;
 pub(crate) mod markdown;
 pub(crate) mod mode;
 pub(crate) mod names;

@@ -21,6 +21,10 @@ const KEYS: [&str; 2] = [
     " Enter why  e enable  d disable  s stop  r restart  m migrate  z (un)freeze",
     " ↑↓ move  / filter  o order  h why a host  M maintenance of a host  q quit",
 ];
+/// The first line while a service is selected, which cannot migrate.
+const KEYS_OF_SERVICE: &str = " Enter why  e enable  d disable  s stop  r restart  m relocate  z (un)freeze";
+/// The first line while a service with stopped resources is selected.
+const KEYS_OF_PARTIAL: &str = " c convalesce  Enter why  d disable  s stop  r restart  m relocate  z (un)freeze";
 /// The most alarms that are shown.
 const ALARMS: usize = 3;
 /// The age above which the view says that it is old. A new status comes every three seconds.
@@ -51,10 +55,19 @@ pub(super) fn screen(frame: &mut Frame, view: &View, now: Timestamp, zone: &Time
     draw_services(frame, view, Timestamp(view.status.time.0.saturating_add(now.since(view.seen).0)), below);
     draw_history(frame, view, zone, history);
     frame.render_widget(Paragraph::new(view.message.as_str()).wrap(Wrap { trim: true }).bold(), message);
-    frame.render_widget(Text::from(KEYS.map(Line::from).to_vec()).dim(), keys);
+    frame.render_widget(Text::from(keys_of(view).map(Line::from).to_vec()).dim(), keys);
     if let Some(popup) = &view.popup {
         draw_popup(frame, popup, area);
     }
+}
+
+fn keys_of(view: &View) -> [&'static str; 2] {
+    let first = match view.services().get(view.position()) {
+        Some(service) if service.partial => KEYS_OF_PARTIAL,
+        Some(service) if service.name.is_tree() => KEYS_OF_SERVICE,
+        _ => KEYS[0],
+    };
+    [first, KEYS[1]]
 }
 
 fn style(paint: Paint) -> Style {
@@ -83,7 +96,7 @@ fn head(view: &View, now: Timestamp, width: u16) -> Vec<Line<'static>> {
     let old = view.away.is_some() || silent.is_some() || age > LATE;
     let mut lines = vec![if old || !status.quorate { title.white().on_red() } else { title.black().on_green() }];
     if let Some(forecast) = &status.forecast {
-        let text = format!("VMs start: {}", forecast::words(forecast));
+        let text = forecast::line(status, forecast);
         lines.push(Line::from(format!(" {}", cut(&text, width.into()))).style(style(Paint::Attention)));
     }
     let mut warn =
@@ -184,7 +197,7 @@ fn draw_services(frame: &mut Frame, view: &View, now: Timestamp, area: Rect) {
         let waits = service.waiting.as_ref().map(|reason| {
             // One reason often holds for many services.
             match told.insert(reason) {
-                true if service.paused => reason.clone(),
+                true if service.paused || service.partial => reason.clone(),
                 true => format!("waits: {reason}"),
                 false => "waits, as above".to_owned(),
             }

@@ -29,7 +29,7 @@ const REDRAW: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The screen shows the keys. Before an action, it shows the command and simulates its
-effects.
+effects. For a service, m relocates, and c starts the resources that were left stopped.
 
 Example:
   belay top")]

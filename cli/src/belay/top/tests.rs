@@ -157,6 +157,23 @@ fn an_action_shows_its_command_and_effects_before_it_runs() {
 }
 
 #[test]
+fn a_service_is_relocated_and_convalesces() {
+    let mut view = view();
+    view.status.services.insert(0, ServiceStatus { name: "service:web01".parse().unwrap(), ..service(1) });
+    view.status.forecast = Some(Forecast::default());
+    view.selected = "service:web01".parse().ok();
+    let screen = drawn(&view, 80, 24);
+    assert!(screen.contains("m relocate") && screen.contains("VMs and services start: "), "{screen}");
+    let simulated = |request: &str| Effect::Run(["simulate", "--request", request].map(str::to_owned).into());
+    let relocation = simulated("relocate service:web01 --to node1.example.com");
+    assert_eq!(press(&mut view, &[KeyCode::Char('m'), KeyCode::Enter]), relocation);
+    assert_eq!(press(&mut view, &[KeyCode::Esc, KeyCode::Char('c')]), Effect::None);
+    view.status.services[0].partial = true;
+    assert!(drawn(&view, 80, 24).contains("c convalesce"));
+    assert_eq!(press(&mut view, &[KeyCode::Char('c')]), simulated("convalesce service:web01"));
+}
+
+#[test]
 fn an_old_view_says_so_and_keeps_the_selected_service() {
     let mut view = view();
     press(&mut view, &[KeyCode::End]);

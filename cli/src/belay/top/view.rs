@@ -217,22 +217,27 @@ impl View {
         let position = self.position();
         let Some(service) = self.services().get(position).copied().cloned() else { return Effect::None };
         let command = |verb: &str| vec![verb.to_owned(), service.name.to_string()];
+        let (verb, title, done) = match service.name.is_tree() {
+            true => ("relocate", "Relocate", "relocated"),
+            false => ("migrate", "Migrate", "migrated"),
+        };
         match key {
             KeyCode::Enter => self.show(command("why"), None),
             KeyCode::Char('e') => self.confirm(command("enable")),
             KeyCode::Char('d') => self.confirm(command("disable")),
             KeyCode::Char('s') => self.confirm(command("stop")),
             KeyCode::Char('r') => self.confirm(command("restart")),
+            KeyCode::Char('c') if service.partial => self.confirm(command("convalesce")),
             KeyCode::Char('z') => Effect::Run(command(if service.frozen { "unfreeze" } else { "freeze" })),
             KeyCode::Char('m') if service.state == ServiceState::Started => {
                 let others = |member: &&MemberStatus| member.online && Some(member.id) != service.owner;
                 let hosts = self.status.members.iter().filter(others).map(|member| member.name.clone()).collect();
-                let command = [command("migrate"), vec!["--to".to_owned()]].concat();
-                self.choose(&format!("Migrate {} to", service.name), command, hosts);
+                let command = [command(verb), vec!["--to".to_owned()]].concat();
+                self.choose(&format!("{title} {} to", service.name), command, hosts);
                 Effect::None
             }
             KeyCode::Char('m') => {
-                self.message = format!("{} does not run, so it cannot be migrated; start it with e", service.name);
+                self.message = format!("{} does not run, so it cannot be {done}; start it with e", service.name);
                 Effect::None
             }
             _ => Effect::None,
