@@ -1,4 +1,4 @@
-//! One failover: all hosts and VMs that fail until the cluster is calm again.
+//! One failover: all hosts, VMs and services that fail until the cluster is calm again.
 
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus, Status};
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
@@ -36,7 +36,7 @@ pub(super) struct Trouble {
     pub(super) text: String,
     /// The host with which it failed.
     pub(super) with_host: Option<NodeId>,
-    /// How often it died.
+    /// How often it died or failed.
     pub(super) times: u32,
 }
 
@@ -65,7 +65,9 @@ impl Failover {
         let with_host = event.node.filter(|node| ended && self.hosts.contains_key(node));
         let new = || Trouble { at: event.time, text: event.text.clone(), with_host, times: 0 };
         let trouble = self.services.entry(service.clone()).or_insert_with(new);
-        trouble.times += u32::from(event.kind == EventKind::Observation);
+        // One failure of a resource can have further observations, such as that it stays stopped.
+        let follows = service.is_tree() && event.cause.is_some();
+        trouble.times += u32::from(event.kind == EventKind::Observation && !follows);
     }
 
     /// The present status of its services.

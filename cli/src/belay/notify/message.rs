@@ -2,6 +2,7 @@
 
 use super::failover::{Failover, Trouble};
 use crate::shared::checks::several;
+use crate::shared::kinds::Kinds;
 use crate::shared::names::{self, members_by_id};
 use crate::shared::tables::service_word;
 use crate::shared::times::clock;
@@ -14,16 +15,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-/// How many VMs that died are listed one by one.
+/// How many VMs and services that failed alone are listed one by one.
 const LISTED: usize = 20;
 
 /// What a message is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Kind {
-    /// Hosts or VMs failed, and the cluster is still recovering VMs.
+    /// Hosts, VMs or services failed, and the cluster is still recovering.
     Failing,
-    /// Hosts or VMs failed, and the cluster has done what it can.
+    /// Hosts, VMs or services failed, and the cluster has done what it can.
     Failed,
     /// Something stays wrong until an administrator acts.
     Problem,
@@ -122,47 +123,62 @@ pub(super) fn about_failover(
     for (name, trouble) in alone.clone().take(LISTED) {
         let _ = writeln!(details, "{}", service_words(name, trouble, status, zone));
     }
-    if let more @ 1.. = alone.count().saturating_sub(LISTED) {
-        let _ = writeln!(details, "The same for {more} more VMs.");
+    let more = Kinds::of(alone.skip(LISTED).map(|(name, _)| name));
+    if more.total() > 0 {
+        let _ = writeln!(details, "The same for {} more {}.", more.total(), more.plural());
     }
     let down: Vec<&ServiceStatus> = failover.services(status).filter(|service| !runs(service)).collect();
     let (id, kind) = if over { ("over", Kind::Failed) } else { ("open", Kind::Failing) };
-    let summary = summary(&hosts, failover, down.len());
+    let summary = summary(&hosts, failover, down.len(), status);
     let mut message = Message::new(format!("{}-{id}", failover.first), kind, status, summary, alarms);
-    message.to_do.splice(0..0, down.iter().filter_map(|service| action(service)));
+    // The alarm of a service has the same words as its status.
+    let has_alarm =
+        |name: &ServiceName| name.is_tree() && message.alarms.iter().any(|alarm| alarm.services.contains(name));
+    let actions = down.iter().filter(|service| !has_alarm(&service.name)).filter_map(|service| action(service));
+    let actions: Vec<String> = actions.collect();
+    message.to_do.splice(0..0, actions);
     message.time = failover.began;
     message.hosts = hosts.iter().map(|host| host.name.clone()).collect();
     message.services = failover.services.keys().map(ToString::to_string).collect();
     message.with_text(details)
 }
 
-fn summary(hosts: &[&MemberStatus], failover: &Failover, down: usize) -> String {
+fn summary(hosts: &[&MemberStatus], failover: &Failover, down: usize, status: &Status) -> String {
     let names = hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
-    let all = failover.services.len();
+    let kinds = Kinds::of(failover.services.keys());
+    let all = kinds.total();
     let what = match (hosts, failover.services.first_key_value()) {
         ([], Some((name, trouble))) if all == 1 => return format!("{name} {}", trouble.text),
         ([], None) => return "All hosts are back".to_owned(),
-        ([], _) => format!("{all} VMs failed"),
+        ([], _) => format!("{} failed", kinds.counted()),
         _ if hosts.iter().any(|host| host.state == MemberState::Lost) => {
-            return format!("{names} failed, and VMs wait until fencing succeeds");
+            let waiting = owned(status, hosts).plural();
+            return format!("{names} failed, and {waiting} wait until fencing succeeds");
         }
         _ => format!("{names} failed"),
     };
     match (all, down) {
         (0, _) => what,
-        (1, 0) => format!("{what}, and its VM runs again"),
-        (_, 0) => format!("{what}, and all {all} VMs run again"),
-        _ => format!("{what}, and {down} of {all} VMs do not run"),
+        (1, 0) => format!("{what}, and its {} runs again", kinds.word()),
+        (_, 0) => format!("{what}, and all {all} {} run again", kinds.plural()),
+        _ => format!("{what}, and {down} of {all} {} do not run", kinds.plural()),
     }
 }
 
-/// What happened to a host, and where its VMs are.
+/// What these hosts have.
+fn owned(status: &Status, hosts: &[&MemberStatus]) -> Kinds {
+    let is_there = |service: &&ServiceStatus| hosts.iter().any(|host| service.owner == Some(host.id));
+    Kinds::of(status.services.iter().filter(is_there).map(|service| &service.name))
+}
+
+/// What happened to a host, and where its VMs and services are.
 fn host_words(host: &MemberStatus, failover: &Failover, status: &Status, zone: &TimeZone) -> String {
     let at = failover.hosts.get(&host.id).map_or_else(String::new, |at| format!(" at {}", clock(*at, zone)));
     let name = &host.name;
     if host.state == MemberState::Lost {
-        let waiting = status.services.iter().filter(|service| service.owner == Some(host.id)).count();
-        return format!("{name} failed{at}, and is not proven to be off: {}. VMs that wait: {waiting}.", host.detail);
+        let waiting = owned(status, &[host]);
+        let waiting = format!("{} that wait: {}", waiting.capital(), waiting.total());
+        return format!("{name} failed{at}, and is not proven to be off: {}. {waiting}.", host.detail);
     }
     let end = match host.fenced.is_some_and(|fenced| fenced >= failover.began) {
         true => " and was fenced".to_owned(),
@@ -178,20 +194,27 @@ fn host_words(host: &MemberStatus, failover: &Failover, status: &Status, zone: &
         return format!("{name} failed{at}{end}{back}.");
     };
     let mut places: BTreeMap<Option<NodeId>, Vec<String>> = BTreeMap::new();
-    running.iter().for_each(|service| places.entry(service.owner).or_default().push(service.name.name().to_owned()));
+    for ServiceStatus { name, owner, .. } in &running {
+        // A service keeps its prefix, because a VM may have the same name.
+        places.entry(*owner).or_default().push(if name.is_tree() { name.as_str() } else { name.name() }.to_owned());
+    }
     let place = |(owner, vms): (_, Vec<String>)| format!("{}: {}", name_of(owner, status), several(&vms));
     let places = places.into_iter().map(place).collect::<Vec<_>>().join("; ");
-    let (count, last) = (running.len(), clock(last, zone));
-    let its = if count == 1 { "Its VM runs".to_owned() } else { format!("Its {count} VMs run") };
+    let (kinds, last) = (Kinds::of(running.iter().map(|service| &service.name)), clock(last, zone));
+    let its =
+        if kinds.total() == 1 { format!("Its {} runs", kinds.word()) } else { format!("Its {} run", kinds.counted()) };
     format!("{name} failed{at}{end}{back}. {its} since {last} ({places}).")
 }
 
-/// What happened to a VM whose host did not fail.
+/// What happened to a VM or service whose host did not fail.
 fn service_words(name: &ServiceName, trouble: &Trouble, status: &Status, zone: &TimeZone) -> String {
     let times = if trouble.times > 1 { format!(" ({} times)", trouble.times) } else { String::new() };
     let began = format!("{} {name} {}{times}.", clock(trouble.at, zone), trouble.text);
     match names::service(status, name) {
-        Some(service) if runs(service) => format!("{began} It runs on {}.", name_of(service.owner, status)),
+        Some(service) if runs(service) => {
+            let partly = if service.partial { ", without some resources" } else { "" };
+            format!("{began} It runs on {}{partly}.", name_of(service.owner, status))
+        }
         Some(service) => format!("{began} It is {}.", service_word(service)),
         None => began,
     }

@@ -1,8 +1,11 @@
 //! Messages about events of the real engine.
 
+mod services;
+
 use super::message::{Kind, Message};
 use super::watch::Watch;
 use belay_engine::rehearsal::{Played, Rehearsal, SimulatedEvent};
+use belay_engine::state::State;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{Phase, Status};
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
@@ -10,24 +13,32 @@ use belay_proto::{ClusterRequest, NodeId, Span, Timestamp};
 use jiff::tz::TimeZone;
 use std::collections::BTreeSet;
 
-/// Five hosts with ten VMs. The last host has no fence device.
+/// Five hosts with ten VMs.
 fn cluster() -> Rehearsal {
+    cluster_with(&(0..10).map(|vm| format!("<vm name='vm{vm}'/>")).collect::<String>())
+}
+
+/// Five hosts with these contents of `rm`. The last host has no fence device.
+fn cluster_with(rm: &str) -> Rehearsal {
     let host = |id: u32| {
         let method = format!("<fence><method name='1'><device name='bmc' port='{id}'/></method></fence>");
         format!("<clusternode name='node{id}' nodeid='{id}'>{}</clusternode>", if id < 5 { &method } else { "" })
     };
     let hosts: String = (1..=5).map(host).collect();
-    let vms: String = (0..10).map(|vm| format!("<vm name='vm{vm}'/>")).collect();
     let text = format!(
         "<cluster name='alpha' config_version='1'><clusternodes>{hosts}</clusternodes><fencedevices>\
-         <fencedevice name='bmc' agent='fence_x'/></fencedevices><rm>{vms}</rm></cluster>"
+         <fencedevice name='bmc' agent='fence_x'/></fencedevices><rm>{rm}</rm></cluster>"
     );
     Rehearsal::cold(&text, &BTreeSet::new()).unwrap().0
 }
 
 /// The status after these events. The rehearsal went on for an hour, after which a host that is missing is an alarm.
 fn status(of: &Rehearsal, me: u32, events: &[HistoryEvent]) -> Status {
-    let (state, me) = (of.state(), NodeId(me));
+    status_of(of.state(), me, events)
+}
+
+fn status_of(state: &State, me: u32, events: &[HistoryEvent]) -> Status {
+    let me = NodeId(me);
     let mut alarms = state.alarms();
     alarms.retain(|alarm| !alarm.is(AlarmKind::HostMissing));
     Status {

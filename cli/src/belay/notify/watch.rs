@@ -6,6 +6,7 @@
 
 use super::failover::Failover;
 use super::message::{Message, about_failover, runs};
+use crate::shared::kinds::Kinds;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{MemberStatus, Status};
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
@@ -18,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const CALM: Span = Span::seconds(3);
 /// After this time there is a first message about a failover that goes on.
 const LONG: Span = Span::seconds(60);
-/// Messages about VMs that died and run again have this distance at least. A VM may die every few seconds.
+/// Messages about VMs and services that failed and run again have this distance at least. A VM may die every few seconds.
 const PAUSE: Span = Span::seconds(600);
 /// A problem that lasts shorter gets no message.
 const STAYS: Span = Span::seconds(120);
@@ -122,7 +123,11 @@ impl Watch {
         }
         let about_host = matches!(event.kind, EventKind::Member | EventKind::Fence);
         let about_service = matches!(event.kind, EventKind::Observation | EventKind::Service);
-        let bad = event.severity <= Severity::Warning && (about_host || about_service);
+        // An error that a host observes is an address or a device in a service's way. The service has not failed, and has an alarm.
+        let is_in_the_way = event.kind == EventKind::Observation
+            && event.severity == Severity::Error
+            && event.service.as_ref().is_some_and(ServiceName::is_tree);
+        let bad = event.severity <= Severity::Warning && (about_host || about_service) && !is_in_the_way;
         let known = self.failovers.iter().position(|failover| failover.knows(event));
         let open = self.failovers.iter().position(|failover| bad && !failover.told);
         let at = known.or(open).unwrap_or(self.failovers.len());
@@ -222,9 +227,11 @@ fn online(status: &Status) -> BTreeSet<NodeId> {
 /// What is wrong now.
 fn alarms(status: &Status) -> Vec<Alarm> {
     let me = status.members.iter().find(|member| member.local).map_or("this host", |member| &member.name);
-    let no_quorum =
-        format!("{me} has no quorum and starts no VMs: start the missing hosts, or repair the network between them");
-    let no_quorum = (!status.quorate).then(|| AlarmKind::NoQuorum.alarm(no_quorum).on([me]));
+    let no_quorum = (!status.quorate).then(|| {
+        let kinds = Kinds::in_cluster(status).plural();
+        let advice = "start the missing hosts, or repair the network between them";
+        AlarmKind::NoQuorum.alarm(format!("{me} has no quorum and starts no {kinds}: {advice}")).on([me])
+    });
     no_quorum.into_iter().chain(status.all_alarms()).collect()
 }
 
