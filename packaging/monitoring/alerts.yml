@@ -58,6 +58,27 @@ groups:
         annotations:
           summary: "VMs that should run and cannot: {{ $value }}"
           runbook_url: file://@DOCDIR@/docs/monitoring.md#belayservicewaits
+      - alert: BelayResourceGroupFailed
+        expr: max without (instance) (belay_resource_groups{state="failed"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Services that could not be stopped: {{ $value }}"
+          runbook_url: file://@DOCDIR@/docs/monitoring.md#belayresourcegroupfailed
+      - alert: BelayResourceGroupWaits
+        expr: max without (instance) (belay_resource_groups_waiting) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Services that should run and cannot: {{ $value }}"
+          runbook_url: file://@DOCDIR@/docs/monitoring.md#belayresourcegroupwaits
+      - alert: BelayResourceGroupPartial
+        expr: max without (instance) (belay_resource_groups_partial) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Services that run without some of their resources: {{ $value }}"
+          runbook_url: file://@DOCDIR@/docs/monitoring.md#belayresourcegrouppartial
       - alert: BelayAlarm
         expr: >-
           max without (instance) (belay_alarms_by_name or (belay_alarms unless ignoring (name) belay_alarms_by_name)) > 0

@@ -1,6 +1,8 @@
 //! `belay metrics`: the state of the cluster in the text format of Prometheus. The comments are also the `--help` texts.
 //!
 //! `belay-metrics.socket` runs it for each request, so Belay needs no web server.
+//!
+//! The metrics with `services` in their names count only VMs. Services with resources are `resource_groups`.
 
 use crate::shared::client::{Client, ClientError, REPLY_TIMEOUT};
 use crate::shared::console::{Console, Failure, json};
@@ -9,7 +11,7 @@ use belay_proto::control::{
     EventsParameters, EventsReply, MAX_EVENTS, MemberState, MemberStatus, ServiceStatus, Status,
 };
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
-use belay_proto::{ServiceState, Span, Timestamp};
+use belay_proto::{ServiceName, ServiceState, Span, Timestamp};
 use clap::Args;
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -18,6 +20,25 @@ use std::path::Path;
 
 /// The longest request that is read, in bytes.
 const REQUEST_MAX: u64 = 16 * 1024;
+
+/// VMs or services, and the names of their metrics.
+struct Kind {
+    is_tree: bool,
+    word: &'static str,
+    name: &'static str,
+    failover: &'static str,
+}
+
+const VMS: Kind = Kind { is_tree: false, word: "VMs", name: "services", failover: "belay_last_failover" };
+const TREES: Kind =
+    Kind { is_tree: true, word: "services", name: "resource_groups", failover: "belay_resource_groups_last_failover" };
+
+impl Kind {
+    fn of<'a>(&self, status: Option<&'a Status>) -> Vec<&'a ServiceStatus> {
+        let all = status.into_iter().flat_map(|status| &status.services);
+        all.filter(|service| service.name.is_tree() == self.is_tree).collect()
+    }
+}
 
 /// Print the state of the cluster for Prometheus
 #[derive(Debug, Args)]
@@ -86,18 +107,15 @@ fn metrics(known: Option<&(Status, Vec<HistoryEvent>)>) -> Result<String, Failur
     text.one("belay_alarms", "Problems that need an administrator.", number(&|status| count(&status.alarms, |_| true)));
     alarms(&mut text, status)?;
     members(&mut text, status)?;
-    services(&mut text, status)?;
-    let last = known.and_then(|(_, events)| last_failover(events)).unwrap_or_default();
-    text.one(
-        "belay_last_failover_timestamp_seconds",
-        "When a host with services last failed; 0 if unknown.",
-        seconds(last.0.0),
-    );
-    text.one(
-        "belay_last_failover_duration_seconds",
-        "How long it took until all its services ran elsewhere.",
-        seconds(last.1.0),
-    );
+    for kind in [&VMS, &TREES] {
+        services(&mut text, status, kind)?;
+        let last = known.and_then(|(_, events)| last_failover(events, kind)).unwrap_or_default();
+        let (name, word) = (kind.failover, kind.word);
+        let help = format!("When a host with {word} last failed; 0 if unknown.");
+        text.one(&format!("{name}_timestamp_seconds"), &help, seconds(last.0.0));
+        let help = format!("How long it took until all its {word} ran elsewhere.");
+        text.one(&format!("{name}_duration_seconds"), &help, seconds(last.1.0));
+    }
     Ok(text.0)
 }
 
@@ -135,30 +153,40 @@ fn members(text: &mut Text, status: Option<&Status>) -> Result<(), Failure> {
     each("belay_host_fenced_timestamp_seconds", "When the host was last fenced; 0 for never.", &|member| {
         member.fenced.map_or(0, Timestamp::seconds)
     })?;
-    each("belay_host_services", "Services that the host has.", &|member| {
-        status.map_or(0, |status| count(&status.services, |service| service.owner == Some(member.id)))
-    })
-}
-
-fn services(text: &mut Text, status: Option<&Status>) -> Result<(), Failure> {
-    let services = status.map(|status| status.services.as_slice()).unwrap_or_default();
-    let of_state = |state| Ok((format!("{{state={}}}", json(&state)?), count(services, |it| it.state == state)));
-    let states = ServiceState::ALL.into_iter().map(of_state).collect::<Result<Vec<_>, Failure>>()?;
-    text.several("belay_services", "Services by state.", states);
-    text.one("belay_services_frozen", "Frozen services.", count(services, |service| service.frozen));
-    let waits = |service: &ServiceStatus| service.state != ServiceState::Started && service.waiting.is_some();
-    let waits = count(services, |service| service.paused || waits(service));
-    text.one("belay_services_waiting", "Services that should run and cannot.", waits);
+    for kind in [&VMS, &TREES] {
+        let services = kind.of(status);
+        let has = |member: &MemberStatus| count(&services, |service| service.owner == Some(member.id));
+        each(&format!("belay_host_{}", kind.name), &format!("The {} that the host has.", kind.word), &has)?;
+    }
     Ok(())
 }
 
-/// When the last host with services failed, and how long it took until they ran again.
-fn last_failover(events: &[HistoryEvent]) -> Option<(Timestamp, Span)> {
+fn services(text: &mut Text, status: Option<&Status>, kind: &Kind) -> Result<(), Failure> {
+    let (services, name, word) = (kind.of(status), format!("belay_{}", kind.name), kind.word);
+    let of_state = |state| Ok((format!("{{state={}}}", json(&state)?), count(&services, |it| it.state == state)));
+    let states = ServiceState::ALL.into_iter().map(of_state).collect::<Result<Vec<_>, Failure>>()?;
+    text.several(&name, &format!("The {word} by state."), states);
+    text.one(&format!("{name}_frozen"), &format!("Frozen {word}."), count(&services, |service| service.frozen));
+    // A service that is failed or disabled may have a text too, but does not wait.
+    let rests = |state| kind.is_tree && matches!(state, ServiceState::Failed | ServiceState::Disabled);
+    let waits = |it: &ServiceStatus| it.state != ServiceState::Started && !rests(it.state) && it.waiting.is_some();
+    let waits = count(&services, |service| service.paused || waits(service));
+    text.one(&format!("{name}_waiting"), &format!("The {word} that should run and cannot."), waits);
+    if kind.is_tree {
+        let partial = count(&services, |service| service.partial);
+        text.one(&format!("{name}_partial"), "The services that run without some of their resources.", partial);
+    }
+    Ok(())
+}
+
+/// When the last host with services of this kind failed, and how long it took until they ran again.
+fn last_failover(events: &[HistoryEvent], kind: &Kind) -> Option<(Timestamp, Span)> {
     let by_id: BTreeMap<EventId, &HistoryEvent> = events.iter().map(|event| (event.id, event)).collect();
     let cause = |event: &HistoryEvent| event.cause.and_then(|id| by_id.get(&id).copied());
     // A service that ended with its host is a warning. Its chain leads over the fencing to the loss of the host.
     let loss = |event: &HistoryEvent| {
         let ended = event.kind == EventKind::Service && event.severity == Severity::Warning;
+        let ended = ended && event.service.as_ref().is_some_and(ServiceName::is_tree) == kind.is_tree;
         let mut chain = std::iter::successors(cause(event).filter(|_| ended), |event| cause(event));
         chain.find(|event| event.kind != EventKind::Fence).filter(|event| event.kind == EventKind::Member)
     };

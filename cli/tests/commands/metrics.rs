@@ -44,6 +44,25 @@ fn prometheus_gets_the_state_of_the_cluster() {
 }
 
 #[test]
+fn services_and_vms_are_counted_apart() {
+    let mut status = alpha();
+    status.services.iter_mut().for_each(|service| service.partial = service.name.as_str() == "service:web");
+    let of_web = |event| HistoryEvent { service: "service:web".parse().ok(), ..event };
+    let world =
+        TestCluster::new(Script { events: failover().into_iter().map(of_web).collect(), ..Script::new(status) });
+    let printed = run(world.socket(), 80, "belay metrics").out;
+    for sample in [
+        "belay_resource_groups_partial 1",
+        "belay_resource_groups{state=\"disabled\"} 1",
+        "belay_services{state=\"disabled\"} 0",
+        "belay_resource_groups_last_failover_duration_seconds 2.500",
+        "belay_last_failover_duration_seconds 0.000",
+    ] {
+        assert!(printed.lines().any(|line| line == sample), "{sample} is not in:\n{printed}");
+    }
+}
+
+#[test]
 fn without_the_daemon_every_metric_is_zero() {
     let printed = run(Path::new("/nowhere/control.sock"), 80, "belay metrics");
     assert_eq!(printed.status, 0);
