@@ -1,6 +1,7 @@
 //! `belay import`.
 
 use crate::support::{CommandOutput, binary, run, said};
+use belay_proto::tree::ResourceKind;
 use std::path::Path;
 
 #[test]
@@ -116,4 +117,62 @@ fn no_setting_is_dropped_without_a_word() {
     has(&said.err, &["no-quorum-policy", ": mail:", ": gone:", ": rack:", ": optional:"]);
     has(&said.out, &["on_shutdown=\"stop\""]);
     assert!(!said.err.contains("maintenance-mode") && !said.out.contains("affinity") && !said.out.contains("depend"));
+}
+
+#[test]
+fn groups_and_colocated_resources_become_services_that_start_in_the_same_order() {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/commands/pacemaker-services.xml");
+    let said = run(Path::new("/nowhere"), 80, &format!("belay import pacemaker {}", file.display()));
+    insta::assert_snapshot!("services", said.to_string());
+    let cluster = belay_config::read("cluster.conf", &said.out).cluster.unwrap();
+    let (_, nfs) = cluster.trees().find(|(name, _)| name.name() == "nfs").unwrap();
+    let ids: Vec<&str> = nfs.resources.iter().map(|resource| resource.id.as_str()).collect();
+    assert_eq!(ids, ["drbd:r0", "lvm:nfs-lvm", "fs:nfs-fs", "ocf:nfs-export", "ip:192.0.2.50/24"]);
+    assert_eq!(nfs.stop_order, [4, 3, 2, 1, 0]);
+    assert!(cluster.trees().all(|(_, tree)| tree.flaw.is_none()), "{said}");
+}
+
+fn resource(id: &str, agent: &str, parameters: &[(&str, &str)]) -> String {
+    let parameters = set("instance_attributes", parameters);
+    format!("<primitive id='{id}' class='ocf' provider='heartbeat' type='{agent}'>{parameters}</primitive>")
+}
+
+#[test]
+fn a_long_group_with_each_kind_of_mount_is_accepted() {
+    let mount = |id, device, fstype, options| {
+        let directory = format!("/srv/{id}");
+        let parameters =
+            [("device", device), ("directory", directory.as_str()), ("fstype", fstype), ("options", options)];
+        resource(id, "Filesystem", &parameters)
+    };
+    let mounts = [
+        mount("a", "//nas/share", "cifs", ""),
+        mount("b", "[2001:db8::1]:/b", "nfs4", "hard"),
+        mount("c", "/srv/b/c", "none", "bind"),
+        mount("d", "--uuid=0a1b", "ext4", ""),
+    ];
+    let addresses = (1..=60).map(|at| resource(&format!("ip{at}"), "IPaddr2", &[("ip", &format!("2001:db8::1:{at}"))]));
+    let said = imported(&format!("<group id='g'>{}{}</group>", mounts.concat(), addresses.collect::<String>()), "");
+    let cluster = belay_config::read("cluster.conf", &said.out).cluster.unwrap_or_else(|| panic!("{said}"));
+    let (_, tree) = cluster.trees().next().unwrap();
+    let sources = tree.resources.iter().filter_map(|resource| match &resource.kind {
+        ResourceKind::Mount(mount) => Some(mount.source.as_str()),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(sources), ["//nas/share", "[2001:db8::1]:/b", "/srv/b/c", "UUID=0a1b"]);
+    assert_eq!((tree.resources.len(), &tree.flaw), (64, &None));
+    let ids = tree.resources.iter().skip(4).map(|resource| resource.id.clone());
+    assert!(
+        ids.eq((1..=60).map(|at| format!("ip:2001:db8::1:{at}"))) && tree.stop_order.iter().copied().eq((0..64).rev())
+    );
+}
+
+#[test]
+fn drbd_with_two_primaries_and_a_replicating_database_are_named() {
+    let two = set("meta_attributes", &[("master-max", "2")]);
+    let drbd = format!("<master id='ms'>{two}<primitive id='r0' class='ocf' provider='linbit' type='drbd'/></master>");
+    let with = "<constraints><rsc_colocation id='on' rsc='db' with-rsc='ms' with-rsc-role='Master' score='INFINITY'/></constraints>";
+    let said = imported(&(drbd + &resource("db", "pgsql", &[("rep_mode", "sync")])), with);
+    has(&said.err, &["r0 is in a clone", "db: the agent pgsql replicates only with Pacemaker", ": on:"]);
+    assert!(!said.out.contains("<service") && !said.err.contains("does not adopt"), "{said}");
 }

@@ -1,6 +1,6 @@
 //! Reads the configuration of Pacemaker, its "cluster information base".
 
-use belay_proto::{Span, value};
+use belay_proto::{ServiceName, Span, value};
 use roxmltree::Node;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -39,7 +39,16 @@ impl<'a> Cib<'a> {
 
     /// Its agent, such as `VirtualDomain` or `fence_ipmilan`.
     pub(super) fn agent(self, resource: Element<'a>) -> &'a str {
-        self.with_template(resource).find_map(|element| element.attribute("type")).unwrap_or_default()
+        self.attribute(resource, "type")
+    }
+
+    pub(super) fn is_vm(self, resource: Element<'a>) -> bool {
+        self.agent(resource) == "VirtualDomain"
+    }
+
+    /// An attribute of the resource or of its template.
+    pub(super) fn attribute(self, resource: Element<'a>, name: &str) -> &'a str {
+        self.with_template(resource).find_map(|element| element.attribute(name)).unwrap_or_default()
     }
 
     /// Its parameters for the agent.
@@ -105,18 +114,29 @@ pub(super) fn score(text: &str) -> i64 {
     }
 }
 
-/// A VM that Pacemaker manages.
-pub(super) struct Vm<'a> {
-    /// The domain's name in libvirt. The resource can have another one.
-    pub(super) name: String,
-    pub(super) policy: Settings<'a>,
-    pub(super) parameters: Settings<'a>,
-    pub(super) resource: Element<'a>,
+/// Whether this is the id of a resource, or of a group or clone around it.
+pub(super) fn has(resource: Element<'_>, id: Option<&str>) -> bool {
+    id.is_some() && resource.ancestors().any(|element| element.attribute("id") == id)
 }
 
-impl Vm<'_> {
-    /// Whether this is the id of its resource, or of a group around that.
+/// A VM or a service of the new file.
+pub(super) struct Managed<'a> {
+    /// For a VM, the domain's name in libvirt. The resource can have another one.
+    pub(super) name: String,
+    pub(super) is_vm: bool,
+    /// Whether all of its resources come along.
+    pub(super) is_whole: bool,
+    /// Its primitives, in the order in which they start. A VM has one.
+    pub(super) resources: Vec<Element<'a>>,
+}
+
+impl Managed<'_> {
     pub(super) fn has(&self, id: Option<&str>) -> bool {
-        id.is_some() && self.resource.ancestors().any(|element| element.attribute("id") == id)
+        self.resources.iter().any(|resource| has(*resource, id))
+    }
+
+    /// The name of its element, which is also the kind in its full name.
+    pub(super) fn kind(&self) -> &'static str {
+        if self.is_vm { ServiceName::VM } else { ServiceName::TREE }
     }
 }

@@ -1,16 +1,17 @@
 //! Pacemaker's constraints: locations become failover domains, colocations affinity rules, and orders `depend`.
 
-use super::cib::{Cib, INFINITY, Vm, id, score, switch};
+use super::cib::{Cib, Element, INFINITY, Managed, id, score, switch};
 use super::element::element;
 use belay_config::edit::listed;
 use belay_proto::value;
+use std::ptr;
 
 /// A failover domain without its name: its settings and hosts. None if all hosts are equal.
-pub(super) fn domain(cib: Cib<'_>, vm: &Vm<'_>, hosts: &[&str]) -> Option<(Vec<&'static str>, Vec<String>)> {
+pub(super) fn domain<'a>(cib: Cib<'a>, of: &Managed<'a>, hosts: &[&str]) -> Option<(Vec<&'static str>, Vec<String>)> {
     let opt_in = switch(&cib.properties(), "symmetric-cluster") == Some(false);
     let score_on = |host: &str| {
         let locations =
-            cib.all("rsc_location").filter(|l| l.attribute("node") == Some(host) && vm.has(l.attribute("rsc")));
+            cib.all("rsc_location").filter(|l| l.attribute("node") == Some(host) && of.has(l.attribute("rsc")));
         let scores: Vec<i64> = locations.filter_map(|location| location.attribute("score")).map(score).collect();
         let never = scores.contains(&-INFINITY) || scores.is_empty() && opt_in;
         if never { -INFINITY } else { scores.iter().sum() }
@@ -20,7 +21,8 @@ pub(super) fn domain(cib: Cib<'_>, vm: &Vm<'_>, hosts: &[&str]) -> Option<(Vec<&
     scores.sort_by_key(|(score, _)| -score);
     let [best, worst] = [scores.first(), scores.last()].map(|host| host.map_or(0, |(score, _)| *score));
     let difference = best - worst;
-    let stays = vm.policy.get("resource-stickiness").map_or(0, |text| score(text)) >= difference;
+    let stickiness = of.resources.iter().filter_map(|resource| cib.policy(*resource).remove("resource-stickiness"));
+    let stays = stickiness.map(score).sum::<i64>() >= difference;
     let switches = [
         ("ordered", difference > 0),
         ("restricted", scores.len() < hosts.len()),
@@ -37,15 +39,18 @@ pub(super) fn domain(cib: Cib<'_>, vm: &Vm<'_>, hosts: &[&str]) -> Option<(Vec<&
 }
 
 /// The affinity rules. A group keeps its VMs together.
-pub(super) fn rules(cib: Cib<'_>, vms: &[Vm<'_>], left_out: &mut Vec<String>) -> Vec<String> {
-    let groups = cib.all("group").map(|group| (group.attribute("id"), members(vms, group.attribute("id")), INFINITY));
+pub(super) fn rules<'a>(cib: Cib<'_>, all: &'a [Managed<'a>], left_out: &mut Vec<String>) -> Vec<String> {
+    let vms = |id| Vec::from_iter(members(all, id).into_iter().filter(|one| one.is_vm).map(|vm| vm.name.as_str()));
+    let groups = cib.all("group").map(|group| (group.attribute("id"), vms(group.attribute("id")), INFINITY));
     let mut rules: Vec<_> = groups.filter(|(_, members, _)| members.len() > 1).collect();
-    for colocation in cib.all("rsc_colocation") {
-        let [one, other] = ["rsc", "with-rsc"].map(|name| members(vms, colocation.attribute(name)));
+    let or =
+        if all.iter().all(|one| one.is_vm) { "" } else { ", or a mandatory one of two resources that come along," };
+    for colocation in cib.all("rsc_colocation").filter(|it| !is_within_a_service(all, *it, ["rsc", "with-rsc"])) {
+        let [one, other] = ["rsc", "with-rsc"].map(|name| vms(colocation.attribute(name)));
         let score = colocation.attribute("score").map_or(0, score);
         // An anti-affinity rule would also keep the VMs of one group apart.
         if one.is_empty() || other.is_empty() || score < 0 && one.len() + other.len() > 2 {
-            left_out.push(format!("{}: only a colocation of two VMs has an equivalent", id(colocation)));
+            left_out.push(format!("{}: only a colocation of two VMs{or} has an equivalent", id(colocation)));
         } else if colocation.attribute("node-attribute").is_some_and(|name| name != "#uname") {
             left_out.push(format!("{}: Belay compares hosts, and not their attributes", id(colocation)));
         } else if score != 0 {
@@ -61,31 +66,55 @@ pub(super) fn rules(cib: Cib<'_>, vms: &[Vm<'_>], left_out: &mut Vec<String>) ->
     rules.into_iter().map(rule).collect()
 }
 
-/// The VMs that start after another one, each with that one. A group starts its VMs in order.
-pub(super) fn depends<'a>(cib: Cib<'_>, vms: &'a [Vm<'_>], left_out: &mut Vec<String>) -> Vec<(&'a str, &'a str)> {
-    let groups = cib.all("group").map(|group| members(vms, group.attribute("id")));
-    let mut depends: Vec<_> = groups.flat_map(|vms| vms.windows(2).map(|w| (w[1], w[0])).collect::<Vec<_>>()).collect();
-    for order in cib.all("rsc_order") {
+/// That a VM or service starts after another one.
+pub(super) struct Depend<'a> {
+    pub(super) then: &'a Managed<'a>,
+    pub(super) first: &'a Managed<'a>,
+    pub(super) is_soft: bool,
+}
+
+/// All that start after another one. A group starts its VMs in order.
+pub(super) fn depends<'a>(cib: Cib<'_>, all: &'a [Managed<'a>], left_out: &mut Vec<String>) -> Vec<Depend<'a>> {
+    let mut depends = Vec::new();
+    for vms in cib.all("group").map(|group| members(all, group.attribute("id"))) {
+        depends.extend(vms.windows(2).map(|pair| Depend { then: pair[1], first: pair[0], is_soft: false }));
+    }
+    for order in cib.all("rsc_order").filter(|order| !is_within_a_service(all, *order, ["first", "then"])) {
         let is = |name, usual| order.attribute(name).is_none_or(|value| value == usual);
         // Before there was `kind`, a score of 0 made an order optional.
         let optional = !order.has_attribute("kind") && order.attribute("score").map(score) == Some(0);
         let usual = !optional && is("kind", "Mandatory") && is("first-action", "start") && is("then-action", "start");
-        let [first, then] = ["first", "then"].map(|name| members(vms, order.attribute(name)));
-        match (first.last(), then.first()) {
-            (Some(first), Some(then)) if usual && depends.iter().all(|(vm, _)| vm != then) => {
-                depends.push((then, first));
-                if order.attribute("symmetrical").is_some_and(|text| value::switch(text).is_ok_and(|on| !on.value)) {
-                    let advice = "to keep it running, write depend_mode=\"soft\"";
-                    left_out.push(format!("{}: symmetrical: {then} stops when {first} stops; {advice}", id(order)));
+        let [first, then] = ["first", "then"].map(|name| members(all, order.attribute(name)));
+        let one_way = order.attribute("symmetrical").is_some_and(|text| value::switch(text).is_ok_and(|on| !on.value));
+        let known = then.first().and_then(|then| depends.iter().find(|known| ptr::eq(known.then, *then)));
+        match (first.last(), then.first(), known) {
+            (Some(first), Some(then), None) if usual => {
+                // A VM that waits for lost storage goes on later. A stop would only lose its state.
+                let is_soft = if then.is_vm { !first.is_vm } else { one_way };
+                depends.push(Depend { then, first, is_soft });
+                if one_way && !is_soft {
+                    let (then, first, advice) = (&then.name, &first.name, "write depend_mode=\"soft\"");
+                    let text = format!("symmetrical: {then} stops when {first} stops; to keep it running, {advice}");
+                    left_out.push(format!("{}: {text}", id(order)));
                 }
             }
-            _ => left_out.push(format!("{}: a VM can only wait for the start of one other VM", id(order))),
+            // Two orders can name two resources of one service.
+            (Some(first), _, Some(known)) if usual && ptr::eq(known.first, *first) => {}
+            _ if all.iter().all(|one| one.is_vm) => {
+                left_out.push(format!("{}: a VM can only wait for the start of one other VM", id(order)));
+            }
+            _ => left_out.push(format!("{}: a VM or service can only wait for the start of one other", id(order))),
         }
     }
     depends
 }
 
-/// The names of the VMs of a resource or group.
-fn members<'a>(vms: &'a [Vm<'_>], id: Option<&str>) -> Vec<&'a str> {
-    vms.iter().filter(|vm| vm.has(id)).map(|vm| vm.name.as_str()).collect()
+/// Whether both sides of a constraint are in one service, whose tree then expresses it.
+fn is_within_a_service(all: &[Managed<'_>], constraint: Element<'_>, sides: [&str; 2]) -> bool {
+    all.iter().any(|one| !one.is_vm && sides.iter().all(|side| one.has(constraint.attribute(*side))))
+}
+
+/// The VMs or the service of a resource or group.
+fn members<'a>(all: &'a [Managed<'a>], id: Option<&str>) -> Vec<&'a Managed<'a>> {
+    all.iter().filter(|one| one.has(id)).collect()
 }

@@ -4,8 +4,11 @@ mod cib;
 mod constraints;
 mod element;
 mod fencing;
+mod operations;
 mod pacemaker;
+mod resources;
 mod rest;
+mod services;
 
 use crate::shared::client::describe;
 use crate::shared::config::corosync::{present, with_present_addresses};
@@ -20,8 +23,12 @@ pub(super) enum ImportCommand {
     /// Write a cluster.conf from the configuration of Pacemaker
     #[command(after_help = "\
 Nothing is changed. The new file goes to standard output, with the passwords of the
-fence devices. What has no equivalent goes to standard error, with the reason. Run
-this on a host of the cluster, where corosync.conf and the definitions of the VMs are.
+fence devices and resources. What has no equivalent goes to standard error, with the
+reason. Run this on a host of the cluster, where corosync.conf and the definitions of
+the VMs are.
+
+Groups and other resources become services. Belay adopts running VMs, but no running
+services: after the import, stop those in Pacemaker.
 
 Example:
   cibadmin --query > cib.xml && belay import pacemaker cib.xml > cluster.conf.new
@@ -38,7 +45,8 @@ pub(super) fn run(command: &ImportCommand, console: &mut Console) -> Result<u8, 
     let failed = |error: &str| Failure::of(format!("cannot import {}: {error}", file.display()));
     let bytes = std::fs::read(file).map_err(|error| failed(&describe(&error)))?;
     let text = belay_config::decode(&bytes).map_err(|error| failed(&error.to_string()))?;
-    let (conf, mut left_out) = pacemaker::import(&text).map_err(|error| failed(&error))?;
+    let pacemaker::Imported { conf, mut left_out, advice } =
+        pacemaker::import(&text).map_err(|error| failed(&error))?;
     let (conf, present) = (with_present_addresses(&conf)?, present());
     let mut reading = belay_config::read("cluster.conf", &conf);
     reading.check_fencing(&conf, None);
@@ -53,5 +61,8 @@ pub(super) fn run(command: &ImportCommand, console: &mut Console) -> Result<u8, 
         console.print_error(&format!("not taken over: {what}"));
     }
     console.print_error(reading.render(false).trim_end());
+    if let Some(advice) = advice {
+        console.print_error(&advice);
+    }
     Ok(u8::from(reading.has_errors()))
 }
