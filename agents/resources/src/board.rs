@@ -2,6 +2,7 @@
 //! overtakes another one or comes after an answer.
 
 use crate::lock;
+use crate::parts::Part;
 use crate::server::Client;
 use crate::service::record::{Record, Stage};
 use belay_proto::resources::{Condition, Failure, Message, Presence, Running};
@@ -87,14 +88,16 @@ impl Board {
         });
     }
 
-    /// How many resources of all services have the part with this identity.
-    pub(crate) fn holders(&self, identity: &str) -> usize {
+    /// The parts with this identity in all records.
+    pub(crate) fn alike(&self, identity: &str) -> Vec<Part> {
         let contents = lock(&self.0);
         let records = contents.services.values().filter_map(|entry| entry.record.as_ref());
         records
             .flat_map(|record| record.held.values().flatten())
-            .filter(|held| held.part.identity() == identity)
-            .count()
+            .map(|held| &held.part)
+            .filter(|part| part.identity() == identity)
+            .cloned()
+            .collect()
     }
 
     /// Where the record of a service has file systems mounted.

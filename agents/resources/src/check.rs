@@ -17,11 +17,14 @@ pub(crate) fn findings(folder: &Path, tree: &Tree) -> Vec<Finding> {
     let mut found = Vec::new();
     for (position, resource) in tree.resources.iter().enumerate() {
         let runner = Runner::new(folder, "check", WITHIN);
-        found.extend(lacks(resource, &tree.resources[..position], &runner));
+        let named =
+            |it: Finding| Finding { text: Finding::new(it.kind, format!("{}: {}", resource.id, it.text)).text, ..it };
+        found.extend(lacks(resource, &tree.resources[..position], &runner).into_iter().map(named));
         if let Some(claim) = resource.kind.claim() {
-            found.extend(fstab.lines().filter_map(|line| in_fstab(line, &claim, &runner)));
+            found.extend(fstab.lines().filter_map(|line| in_fstab(line, &claim, &runner)).map(named));
         }
     }
+    found.extend(of_nfs_server(tree, &Runner::new(folder, "check", WITHIN)));
     found.sort();
     found.dedup();
     found
@@ -54,7 +57,7 @@ fn lacks(resource: &Resource, earlier: &[Resource], runner: &Runner) -> Vec<Find
             }
         },
         ResourceKind::Units { names } => names.iter().flat_map(|name| of_unit(name, runner)).collect(),
-        ResourceKind::Ocf(wanted) => match ocf::Ocf::find(&resource.id, wanted) {
+        ResourceKind::Ocf(wanted) => match ocf::Ocf::find("", &resource.id, wanted) {
             Err(text) if wanted.provider == "heartbeat" => {
                 vec![missing(text).fixed_by(install("resource-agents", "resource-agents"))]
             }
@@ -148,6 +151,25 @@ fn in_fstab(line: &str, claim: &Claim, runner: &Runner) -> Option<Finding> {
         _ => return None,
     };
     Some(Finding::new(FindingKind::OtherManager, text))
+}
+
+/// A finding if the tree has exports, and neither it nor the host runs a server for them.
+fn of_nfs_server(tree: &Tree, runner: &Runner) -> Option<Finding> {
+    let export =
+        tree.resources.iter().find(|it| matches!(&it.kind, ResourceKind::Ocf(ocf) if ocf.agent == "exportfs"))?;
+    let is_server = |resource: &Resource| match &resource.kind {
+        ResourceKind::Ocf(ocf) => ocf.agent == "nfsserver",
+        ResourceKind::Units { names } => names.iter().any(|name| name.contains("nfs")),
+        ResourceKind::Script { file } => file.contains("nfs"),
+        _ => false,
+    };
+    let runs = std::fs::read_to_string("/proc/fs/nfsd/threads").is_ok_and(|threads| threads.trim() != "0");
+    let is_enabled =
+        || systemd::Unit::read("nfs-server.service", runner).is_ok_and(|it| it.get("UnitFileState") == "enabled");
+    (!runs && !tree.resources.iter().any(is_server) && !is_enabled()).then(|| {
+        missing(format!("{} needs an NFS server, and none runs", export.id))
+            .fixed_by("systemctl enable --now nfs-server")
+    })
 }
 
 fn program_of_agent(agent: &str) -> Option<Finding> {

@@ -51,7 +51,7 @@ pub(crate) fn all() -> Vec<Process> {
     pids().filter_map(Process::read).collect()
 }
 
-/// The processes in a control group whose path ends so, and in those below it.
+/// The processes in a control group, and in those below it. `end` is the end of its line in `/proc/PID/cgroup`.
 pub(crate) fn in_cgroup(end: &str) -> Vec<Process> {
     let (here, below) = (format!("{end}\n"), format!("{end}/"));
     let is_inside = |pid: &i32| {

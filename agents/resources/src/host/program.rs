@@ -1,6 +1,7 @@
 //! Runs programs with a time limit. Each begins as a copy of the agent (see `errand`), so that even its `exec` cannot block a thread.
 
 use super::group::{Group, KEPT, NOTES, STUCK};
+use super::processes::Process;
 use super::{kernel, systemd, wait};
 use crate::{Outcome, errand};
 use belay_files::Waker;
@@ -10,6 +11,7 @@ use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -109,6 +111,17 @@ impl<'a> Runner<'a> {
         Self { limit, deadline: Instant::now() + limit, ..self.clone() }
     }
 
+    /// One for work in the background, which belongs to no part.
+    pub(crate) fn apart(&self, limit: Duration) -> Runner<'static> {
+        Runner {
+            notes: self.notes.clone(),
+            owner: "host.".to_owned(),
+            limit,
+            deadline: Instant::now() + limit,
+            cancel: None,
+        }
+    }
+
     pub(crate) fn left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
@@ -143,7 +156,12 @@ impl<'a> Runner<'a> {
     /// Fails if the program does not end in time. Its processes are ended then.
     pub(crate) fn run(&self, program: Program) -> Outcome<Ended> {
         static ACTIONS: AtomicU64 = AtomicU64::new(0);
-        let number = format!("{}-{}", std::process::id(), ACTIONS.fetch_add(1, Ordering::Relaxed));
+        // The scopes of earlier agents still exist, and one of them may have had the same process id.
+        static AGENT: LazyLock<String> = LazyLock::new(|| {
+            let own = Process::read(std::process::id() as i32);
+            format!("{}-{}", std::process::id(), own.map_or(0, |own| own.began))
+        });
+        let number = format!("{}-{}", *AGENT, ACTIONS.fetch_add(1, Ordering::Relaxed));
         let group = Group(self.notes.join(format!("{}{number}", self.owner)));
         let title = &program.title;
         let (mut child, output) = spawn(&program, &group, &number).map_err(|error| {

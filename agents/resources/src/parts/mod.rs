@@ -100,7 +100,7 @@ impl Deref for Part {
 
 impl Part {
     /// The parts of a resource, in the order of their starts. The resources before it must run.
-    pub(crate) fn all_of(resource: &Resource, runner: &Runner) -> Outcome<Vec<Self>> {
+    pub(crate) fn all_of(service: &str, resource: &Resource, runner: &Runner) -> Outcome<Vec<Self>> {
         Ok(match &resource.kind {
             ResourceKind::Address(wanted) => vec![Self::Address(address::Address::place(wanted)?)],
             ResourceKind::Mount(wanted) => vec![Self::Mount(mount::Mount::place(wanted, runner)?)],
@@ -111,7 +111,7 @@ impl Part {
             ResourceKind::Units { names } => {
                 names.iter().map(|name| unit::Unit::find(name, runner).map(Self::Unit)).collect::<Outcome<_>>()?
             }
-            ResourceKind::Ocf(wanted) => vec![Self::Ocf(ocf::Ocf::find(&resource.id, wanted)?)],
+            ResourceKind::Ocf(wanted) => vec![Self::Ocf(ocf::Ocf::find(service, &resource.id, wanted)?)],
             ResourceKind::Drbd { resource } => vec![Self::Drbd(drbd::Drbd { resource: resource.clone() })],
             ResourceKind::Group => Vec::new(),
         })

@@ -24,6 +24,8 @@ const INTERVAL_MS: u64 = 10_000;
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ocf {
     wanted: tree::Ocf,
+    /// The id of the resource, without the number of a second use.
+    name: String,
     instance: String,
 }
 
@@ -33,10 +35,12 @@ pub(super) fn is_secret(name: &str) -> bool {
 }
 
 impl Ocf {
-    pub(crate) fn find(id: &str, wanted: &tree::Ocf) -> Outcome<Self> {
+    pub(crate) fn find(service: &str, id: &str, wanted: &tree::Ocf) -> Outcome<Self> {
         // Agents use it in the names of files, and read what follows a colon as the number of a clone.
-        let instance = id.replace(|it: char| !it.is_ascii_alphanumeric() && !"-._".contains(it), "_");
-        let found = Self { wanted: wanted.clone(), instance };
+        let instance =
+            format!("{service}_{id}").replace(|it: char| !it.is_ascii_alphanumeric() && !"-._".contains(it), "_");
+        let name = id.rsplit_once('#').map_or(id, |(name, _)| name).to_owned();
+        let found = Self { wanted: wanted.clone(), name, instance };
         let is_name = |name: &String| !name.contains('/') && !name.starts_with('.');
         let is_program =
             fs::metadata(found.path()).is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
@@ -123,7 +127,7 @@ impl Actions for Ocf {
     fn identity(&self) -> String {
         let parameters: String =
             self.wanted.parameters.iter().map(|(name, value)| format!("\0{name}={value}")).collect();
-        format!("ocf {} {}{parameters}", self.path(), self.instance)
+        format!("ocf {} {}{parameters}", self.path(), self.name)
     }
 
     fn may_start(&self, runner: &Runner) -> Outcome {

@@ -44,7 +44,8 @@ impl Unit {
 fn processes_of(unit: &systemd::Unit) -> Vec<Process> {
     match unit.get("ControlGroup") {
         "" | "/" => Vec::new(),
-        path => processes::in_cgroup(path),
+        // The whole path, because a container may have a unit of the same name.
+        path => processes::in_cgroup(&format!(":{path}")),
     }
 }
 

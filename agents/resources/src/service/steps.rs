@@ -44,7 +44,7 @@ impl Service {
 
     fn start_resource(&mut self, resource: &Resource) -> Outcome {
         let (agent, limit) = (self.agent.clone(), limit(resource.start_timeout));
-        for part in Part::all_of(resource, &Runner::new(&agent.folder, "search", limit))? {
+        for part in Part::all_of(&self.name, resource, &Runner::new(&agent.folder, "search", limit))? {
             let identity = part.identity();
             agent
                 .locks
@@ -54,8 +54,10 @@ impl Service {
     }
 
     fn start_part(&mut self, resource: &Resource, part: &Part, runner: &Runner) -> Outcome {
-        let is_shared = part.claim().is_none() && self.agent.board.holders(&part.identity()) > 0;
-        let runs = is_shared && part.check(runner, monitor::lightest_check(resource)).is_ok();
+        let shared = self.agent.board.alike(&part.identity()).pop().filter(|_| part.claim().is_none());
+        // An OCF agent finds its state under the name of the instance that has started.
+        let part = shared.as_ref().filter(|it| matches!(it, Part::Ocf(_))).unwrap_or(part);
+        let runs = shared.is_some() && part.check(runner, monitor::lightest_check(resource)).is_ok();
         if !runs {
             part.may_start(runner)?;
         }
@@ -154,7 +156,7 @@ impl Service {
             let others = self.record.held.iter().filter(|(other, _)| *other != id).flat_map(|(_, parts)| parts);
             let claim_stays = others.filter_map(|other| other.part.claim()).any(|claim| Some(claim) == part.claim());
             let released = agent.locks.with(&identity, || {
-                if agent.board.holders(&identity) <= 1 {
+                if agent.board.alike(&identity).len() <= 1 {
                     end(&part, Past { started, claim_stays }, &agent.folder)?;
                 }
                 if let Some(parts) = self.record.held.get_mut(id) {

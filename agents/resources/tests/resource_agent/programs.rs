@@ -60,6 +60,27 @@ fn an_action_that_hangs_is_ended_with_its_children() {
 }
 
 #[test]
+fn a_process_that_is_stuck_in_the_kernel_is_a_remainder_and_blocks_no_answer() {
+    struct Frozen<'a>(&'a Host);
+    impl Drop for Frozen<'_> {
+        fn drop(&mut self) {
+            self.0.run("fsfreeze --unfreeze /run/t/ice");
+        }
+    }
+    let mut host = Host::new();
+    let disk = host.disk();
+    let mut client = host.started(&tree([impatient(script(&host, "a"))]));
+    let frozen = Frozen(&host);
+    host.must(&format!(
+        "cd /run/t; mkdir ice; mount {disk} ice; fsfreeze --freeze ice; echo 'rm -f a; mkdir ice/x' >a.stop"
+    ));
+    assert_fails(client.stop("web"), "stuck in the kernel");
+    assert!(client.remains().contains("mkdir"));
+    drop(frozen);
+    client.until(|it| it.presence == Presence::Absent);
+}
+
+#[test]
 fn a_check_that_hangs_fails_and_delays_no_stop() {
     let host = Host::new();
     let (mut quick, patient) = (script(&host, "a"), script(&host, "b"));
@@ -94,9 +115,12 @@ fn an_ocf_agent_gets_its_environment_and_cannot_show_a_password() {
     let tree = tree([ocf("test", "db", &[("login", "correct horse")])]);
     assert_fails(host.watch(&tree).start("web", &tree), "db start ended with status 1: <login> is wrong");
     let environment = host.must("cat /run/t/monitor");
-    for line in
-        ["ROOT=/usr/lib/ocf", "RESKEY_login=correct horse", "RESOURCE_INSTANCE=ocf_db", "RESKEY_CRM_meta_timeout=50000"]
-    {
+    for line in [
+        "ROOT=/usr/lib/ocf",
+        "RESKEY_login=correct horse",
+        "RESOURCE_INSTANCE=web_ocf_db",
+        "RESKEY_CRM_meta_timeout=50000",
+    ] {
         assert!(environment.contains(&format!("OCF_{line}")), "{environment}");
     }
     assert!(environment.contains("meta_interval=10000") && !host.is("grep -r horse $D/log $D/agent"));
@@ -114,6 +138,16 @@ fn only_status_7_proves_the_stop_of_what_has_run() {
     assert_eq!(client.start("web", &tree), Answer::Done);
     host.must("rm /run/t/installed");
     assert_fails(client.stop("web"), "only status 7 means stopped");
+}
+
+#[test]
+fn an_ocf_resource_of_two_services_keeps_the_instance_that_has_started() {
+    let host = Host::new();
+    let tree = tree([ocf("heartbeat", "Dummy", &[])]);
+    let mut client = host.started(&tree);
+    assert_eq!((client.start("other", &tree), client.stop("web")), (Answer::Done, Answer::Done));
+    assert_eq!(host.must("ls /run/resource-agents"), "Dummy-web_ocf_Dummy.state");
+    assert_eq!((client.stop("other"), host.must("ls /run/resource-agents")), (Answer::Done, String::new()));
 }
 
 #[test]
