@@ -98,7 +98,7 @@ pub enum Message {
         /// The agent's [`VERSION`].
         version: u32,
     },
-    /// Only a client that has sent [`Order::Watch`] gets these.
+    /// Only a client that has sent [`Order::Watch`] or [`Order::Look`] gets these. A service without one is absent.
     Condition {
         /// The service.
         name: String,

@@ -62,6 +62,10 @@ impl Board {
         contents.clients.insert(number, client.clone());
     }
 
+    pub(crate) fn has_client(&self, number: u64) -> bool {
+        lock(&self.0).clients.contains_key(&number)
+    }
+
     pub(crate) fn unsubscribe(&self, number: u64) {
         lock(&self.0).clients.remove(&number);
     }

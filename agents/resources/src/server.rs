@@ -123,6 +123,10 @@ fn write_to(mut stream: UnixStream) -> io::Result<Client> {
 
 fn dispatch(agent: &Arc<Agent>, number: u64, client: &Client, call: Call) {
     let reply = Reply::new(agent, client, call.id);
+    // A client can learn one condition without replacing the watched trees.
+    if matches!(call.what, Order::Look { .. }) && !agent.board.has_client(number) {
+        agent.board.subscribe(number, client);
+    }
     let name = match call.what {
         Order::Watch { .. } | Order::Check { .. } if service::is_late(call.begin_by_ms) => {
             return reply.send(Answer::Late);

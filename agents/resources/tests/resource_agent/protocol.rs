@@ -36,6 +36,15 @@ fn an_order_outlasts_its_client_and_delays_only_its_own_service() {
 }
 
 #[test]
+fn a_look_shows_the_condition_to_a_client_that_does_not_watch() {
+    let host = Host::new();
+    host.started(&tree([script(&host, "a")]));
+    host.must("rm /run/t/a");
+    let mut client = host.connect();
+    assert_eq!((client.call(Order::Look { name: "web".into() }), client.running().failed.len()), (Answer::Done, 1));
+}
+
+#[test]
 fn sigterm_lets_an_order_finish() {
     let host = Host::new();
     let slow = waiting(&host);
