@@ -2,12 +2,12 @@
 //! host after the loss of any host.
 
 use crate::shared::config::findings::{open, print_findings, refuse_new_mistakes};
-use crate::shared::config::{corosync, exposure, fence_agents};
+use crate::shared::config::{corosync, exposure, fence_agents, lacks};
 use crate::shared::console::{Console, Failure, plain};
 use crate::shared::daemon::connect;
 use crate::shared::paths::cluster_conf;
 use crate::shared::simulation;
-use belay_config::{Diagnostic, Severity, decode, read_bytes};
+use belay_config::{Cluster, Diagnostic, Severity, decode, read_bytes};
 use belay_engine::rehearsal::{Rehearsal, Survival};
 use belay_engine::state::State;
 use belay_proto::control::MemberStatus;
@@ -182,12 +182,16 @@ fn read(socket: &Path, file: &Path, console: &mut Console) -> Result<u8, Failure
     for difference in &differences {
         console.print(&format!("warning: corosync.conf on this host was written by hand: {difference}\n"))?;
     }
-    let warnings = reading.of(Severity::Warning).count() + exposed.len() + differences.len();
+    let lacks = reading.cluster.as_deref().map(|cluster| lacks::of_services(cluster, socket)).unwrap_or_default();
+    for lack in &lacks {
+        console.print_plain(&format!("warning: {lack}\n"))?;
+    }
+    let warnings = reading.of(Severity::Warning).count() + exposed.len() + differences.len() + lacks.len();
     let findings = reading.diagnostics.iter().map(|finding| {
         let Diagnostic { severity, message, help, line, column, .. } = finding;
         json!({ "severity": severity.to_string(), "message": message, "help": help, "line": line, "column": column })
     });
-    let others = exposed.iter().chain(&differences);
+    let others = exposed.iter().chain(&differences).chain(&lacks);
     let others = others.map(|message| json!({ "severity": "warning", "message": message }));
     let value = json!({
         "file": name,
@@ -199,13 +203,14 @@ fn read(socket: &Path, file: &Path, console: &mut Console) -> Result<u8, Failure
             let errors = reading.of(Severity::Error).count();
             format!("{name} cannot be used: errors: {errors}, warnings: {warnings}\n")
         }
-        Some(cluster) => format!(
-            "{name} can be used: cluster {}, version {}, members: {}, VMs: {}, warnings: {warnings}\n",
-            cluster.name,
-            cluster.version,
-            cluster.nodes.len(),
-            cluster.services.len(),
-        ),
+        Some(cluster) => format!("{name} can be used: {}, warnings: {warnings}\n", contents(cluster)),
     })?;
     Ok(u8::from(reading.has_errors()))
+}
+
+fn contents(cluster: &Cluster) -> String {
+    let Cluster { name, version, nodes, services, .. } = cluster;
+    let trees = cluster.trees().count();
+    let more = if trees == 0 { String::new() } else { format!(", services: {trees}") };
+    format!("cluster {name}, version {version}, members: {}, VMs: {}{more}", nodes.len(), services.len() - trees)
 }

@@ -7,6 +7,7 @@ use crate::shared::client::Client;
 use crate::shared::config::versions::Versions;
 use crate::shared::paths::default_socket;
 use belay_config::Cluster;
+use belay_proto::ServiceName;
 use belay_proto::control::Status;
 use clap::{Arg, Command};
 use clap_complete::{ArgValueCompleter, CompletionCandidate};
@@ -38,12 +39,13 @@ fn with_names(command: Command, parent: &str) -> Command {
                 ("node" | "nodes" | "to" | "from" | "fail" | "join", _) => hosts,
                 ("service", _) => services,
                 ("what", _) => hosts_and_services,
-                ("name", "vm") if !of_new_thing => services,
+                ("name", "vm") if !of_new_thing => vms,
+                ("name", "service") if !of_new_thing => trees,
                 ("name", "node") if !of_new_thing => hosts,
                 ("name", "fence-device") if !of_new_thing => fence_devices,
                 ("name", "domain") if !of_new_thing => domains,
                 ("name", "rule") if !of_new_thing => rules,
-                ("items", "rule") => services,
+                ("items", "rule") => vms,
                 _ => return arg,
             };
             completed(arg, names)
@@ -71,11 +73,25 @@ fn hosts() -> Vec<String> {
 }
 
 /// The names with and without their kind: for bash, a colon ends a word. A blank would too, so they are in the plain form.
-fn services() -> Vec<String> {
-    let services = status().into_iter().flat_map(|status| status.services).map(|service| service.name.plain());
-    services
+fn named(such: fn(&ServiceName) -> bool) -> Vec<String> {
+    let names = status().into_iter().flat_map(|status| status.services).map(|service| service.name);
+    names
+        .filter(such)
+        .map(|name| name.plain())
         .flat_map(|name| [name.split_once(':').map_or_else(String::new, |(_, bare)| bare.to_owned()), name])
         .collect()
+}
+
+fn vms() -> Vec<String> {
+    named(|name| name.kind() == ServiceName::VM)
+}
+
+fn trees() -> Vec<String> {
+    named(ServiceName::is_tree)
+}
+
+fn services() -> Vec<String> {
+    named(|_| true)
 }
 
 fn hosts_and_services() -> Vec<String> {

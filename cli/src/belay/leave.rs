@@ -108,11 +108,12 @@ fn question(status: &Status, socket: &Path) -> Result<(Option<String>, String), 
     }
     if let Some(service) = status.services.first() {
         let name = word(service.name.name());
-        let text = format!(
-            "this is the last host, and the cluster still has VMs. Take them out first, and they run on: \
-             belay vm remove {name}"
-        );
-        return Err(Failure::of(text));
+        let rest = if service.name.is_tree() {
+            format!("services. Disable them first, and take them out: belay service remove {name}")
+        } else {
+            format!("VMs. Take them out first, and they run on: belay vm remove {name}")
+        };
+        return Err(Failure::of(format!("this is the last host, and the cluster still has {rest}")));
     }
     Ok((None, format!("{} is the last host of the cluster {}. End the cluster?", own.name, status.cluster)))
 }

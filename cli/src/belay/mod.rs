@@ -24,6 +24,7 @@ mod node;
 mod notify;
 mod renew;
 mod report;
+mod requests;
 mod rule;
 mod service;
 mod shutdown;
@@ -68,7 +69,7 @@ Exit status:
   else as clusvcadm: 252 no such service, 247 no quorum, 244 no such member,
        238 not permitted, 255 failure";
 
-/// Keeps virtual machines running on a cluster of hosts.
+/// Keeps virtual machines and services running on a cluster of hosts.
 #[derive(Debug, Parser)]
 #[command(name = "belay", version, after_help = EXAMPLES)]
 struct Options {
@@ -95,7 +96,7 @@ enum Command {
     Events(events::Events),
     Why(why::Why),
     #[command(flatten)]
-    Service(service::ServiceCommand),
+    Request(requests::RequestCommand),
     #[command(flatten)]
     Mode(maintenance::ModeCommand),
     Shutdown(shutdown::Shutdown),
@@ -111,6 +112,8 @@ enum Command {
     Config(config::ConfigCommand),
     #[command(subcommand)]
     Vm(vm::VmCommand),
+    #[command(subcommand)]
+    Service(service::ServiceCommand),
     #[command(subcommand)]
     Node(node::NodeCommand),
     #[command(subcommand)]
@@ -169,9 +172,13 @@ pub(crate) fn run(arguments: &[OsString], old: RunOld, console: &mut Console) ->
             return Err(Failure::new(2, text.trim_end()));
         }
     };
-    if matches!(options.command, Command::FenceDevice(_) | Command::Node(_))
-        && let Some(warning) = warning::visible_password(arguments.iter().filter_map(|argument| argument.to_str()))
-    {
+    let words = arguments.iter().filter_map(|argument| argument.to_str());
+    let warning = match options.command {
+        Command::FenceDevice(_) | Command::Node(_) => warning::visible_password(words),
+        Command::Service(_) => warning::visible_password_of_resource(words),
+        _ => None,
+    };
+    if let Some(warning) = warning {
         console.print_error(&warning);
     }
     spans::tell_unusual_spans(&matches, console);
@@ -196,7 +203,7 @@ fn carry_out(options: Options, matches: &ArgMatches, old: RunOld, console: &mut 
         Command::Top(_) => top::run(&socket, move |words: &_, console: &mut _| run(words, old, console), console),
         Command::Events(options) => events::run(&socket, &options, console),
         Command::Why(options) => why::run(&socket, &options, console),
-        Command::Service(command) => service::run(&socket, &command, console),
+        Command::Request(command) => requests::run(&socket, &command, console),
         Command::Mode(command) => maintenance::run(&socket, &command, console),
         Command::Shutdown(options) => shutdown::run(&socket, &options, console),
         Command::Arm(command) => disarm::run(&socket, &command, console),
@@ -207,6 +214,7 @@ fn carry_out(options: Options, matches: &ArgMatches, old: RunOld, console: &mut 
         Command::Doctor(options) => doctor::run(&socket, &options, console),
         Command::Config(command) => config::run(&socket, command, console),
         Command::Vm(command) => vm::run(&socket, command, console),
+        Command::Service(command) => service::run(&socket, command, console),
         Command::Node(command) => node::run(&socket, command, console),
         Command::FenceDevice(command) => fence_device::run(&socket, command, console),
         Command::Domain(command) => domain::run(&socket, command, console),
@@ -239,7 +247,7 @@ fn parse_request(words: &str, status: &Status) -> Result<Request, Failure> {
         Failure::new(2, format!("belay: --request '{words}': {first}"))
     })?;
     match options.command {
-        Command::Service(command) => command.request(status),
+        Command::Request(command) => command.request(status),
         Command::Mode(command) => command.request(status),
         Command::Arm(command) => Ok(command.request()),
         Command::Lock(command) => Ok(command.request()),

@@ -61,7 +61,9 @@ pub(super) fn screen(status: &Status, console: &Console) -> String {
         let _ = writeln!(out, "  {coming} services start or wait for their turn, {left}");
     }
     if summary {
-        let _ = writeln!(out, "  {healthy} services run without problems; list them with: belay vm list");
+        let has_trees = status.services.iter().any(|service| service.name.is_tree());
+        let more = if has_trees { ", belay service list" } else { "" };
+        let _ = writeln!(out, "  {healthy} services run without problems; list them with: belay vm list{more}");
     }
     out
 }

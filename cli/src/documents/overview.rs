@@ -14,7 +14,7 @@ configuration ([security](security.md)). The commands of the Cluster Suite have 
 ";
 
 /// The sections: a heading, the pages that explain its commands, and these commands. All others come last, under [`OTHERS`].
-const SECTIONS: [(&str, &str, &[&str]); 6] = [
+const SECTIONS: [(&str, &str, &[&str]); 7] = [
     (
         "Set up",
         "[Your first cluster](first-cluster.md), [Add, replace or remove a host](replace-host.md)",
@@ -26,11 +26,24 @@ const SECTIONS: [(&str, &str, &[&str]); 6] = [
         &["status", "top", "events", "why", "doctor", "check", "simulate", "notify", "metrics", "report"],
     ),
     (
-        "Start, stop and move VMs",
+        "Start, stop and move VMs and services",
         "[Protect VMs](protect.md)",
-        &["enable", "disable", "stop", "restart", "migrate", "relocate", "freeze", "unfreeze", "lock", "unlock"],
+        &[
+            "enable",
+            "disable",
+            "stop",
+            "restart",
+            "migrate",
+            "relocate",
+            "freeze",
+            "unfreeze",
+            "convalesce",
+            "lock",
+            "unlock",
+        ],
     ),
     ("Protect VMs", "[Protect VMs](protect.md), [Definitions of VMs](configuration.md#definitions-of-vms)", &["vm"]),
+    ("Protect services", "[Services](services.md)", &["service"]),
     (
         "Work on hosts",
         "[Planned work](reboots.md), [Fencing](fencing.md), [Power failures](power-failure.md)",

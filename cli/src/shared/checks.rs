@@ -1,5 +1,5 @@
-//! A round of checks, in which each host looks at itself and at its VMs. `belay vm check` and `belay doctor` show the
-//! results.
+//! A round of checks, in which each host looks at itself, its VMs and its services. `belay vm check`, `belay service check`
+//! and `belay doctor` show the results.
 
 use super::client::Client;
 use super::console::{Console, Failure};
@@ -75,10 +75,11 @@ pub(crate) fn results(socket: &Path) -> Result<ChecksReply, Failure> {
     call(socket, "Checks", &serde_json::json!({}))
 }
 
-/// The VMs without a second host: the place where they can run, why not elsewhere, and their names.
-pub(crate) fn unprotected(results: &ChecksReply, status: &Status) -> Vec<(String, String, Vec<String>)> {
+/// Those of a kind without a second host: the place where they can run, why not elsewhere, and their names.
+pub(crate) fn unprotected(results: &ChecksReply, status: &Status, kind: &str) -> Vec<(String, String, Vec<String>)> {
     let mut alike: BTreeMap<(Option<NodeId>, &str), Vec<String>> = BTreeMap::new();
-    for Unprotected { service, only, reason } in &results.unprotected {
+    for Unprotected { service, only, reason } in results.unprotected.iter().filter(|found| found.service.kind() == kind)
+    {
         alike.entry((*only, reason)).or_default().push(service.name().to_owned());
     }
     let place = |only: Option<NodeId>| {

@@ -8,6 +8,7 @@ pub mod console;
 pub(crate) mod daemon;
 pub(crate) mod examination;
 pub(crate) mod fence;
+pub(crate) mod fitness;
 pub(crate) mod forecast;
 pub(crate) mod kinds;
 pub(crate) mod markdown;

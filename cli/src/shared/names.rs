@@ -105,11 +105,12 @@ pub(crate) fn shown_as(status: &Status, text: &str) -> Option<ServiceName> {
 /// Finds a service by its full name, or by the bare one if only one kind has it. Both can be in the plain form.
 ///
 /// # Errors
-/// If there is none. The message says how to list the services.
+/// If there is none, or a VM and a service have this bare name. The message says what to type.
 pub(crate) fn find_service(status: &Status, text: &str) -> Result<ServiceName, String> {
     let exact = text.parse::<ServiceName>().map_err(|error| error.to_string())?;
     if service(status, &exact).is_some() {
-        return Ok(exact);
+        let vm = ServiceName::vm(text).ok().filter(|vm| !text.contains(':') && service(status, vm).is_some());
+        return vm.map_or(Ok(exact.clone()), |vm| Err(format!("{text} can be {vm} or {exact}: write the whole name")));
     }
     if let Some(shown) = shown_as(status, text).filter(|shown| *shown != exact) {
         return Ok(shown);

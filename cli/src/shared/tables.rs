@@ -111,7 +111,7 @@ pub(crate) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, c
     shown.sort_by_key(|service| urgency(service));
     let mut waiting: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for service in &shown {
-        if let Some(reason) = service.waiting.as_ref().filter(|_| !service.paused) {
+        if let Some(reason) = service.waiting.as_ref().filter(|_| !runs_with_trouble(service)) {
             waiting.entry(reason).or_default().push(service.name.as_str());
         }
     }
@@ -136,7 +136,7 @@ pub(crate) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, c
         let since = service.transition.map_or_else(|| "never".to_owned(), |at| rough(status.time.since(at)));
         let mut notes = service_notes(service, &names);
         match &service.waiting {
-            Some(reason) if service.paused => notes.push(reason.clone()),
+            Some(reason) if runs_with_trouble(service) => notes.push(reason.clone()),
             Some(_) if shares_reason(service) => notes.push("waits".to_owned()),
             Some(reason) => notes.push(format!("waits: {reason}")),
             None => {}
@@ -146,6 +146,11 @@ pub(crate) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, c
         let _ = writeln!(out, "{}", console.fold(row.trim_end(), widest_name + widest_member + 25));
     }
     out
+}
+
+/// Whether `waiting` says what is wrong with a service that runs, and not what it waits for.
+fn runs_with_trouble(service: &ServiceStatus) -> bool {
+    service.paused || service.partial
 }
 
 /// The state of a service in one word. A VM whose guest stands still does not count as started.

@@ -7,13 +7,26 @@ use belay_proto::control::Status;
 
 /// For commands that take settings of fence devices. All users of a host can read the arguments of its processes.
 pub(crate) fn visible_password<'a>(arguments: impl Iterator<Item = &'a str>) -> Option<String> {
-    let mut settings = arguments.flat_map(|argument| argument.split(',')).filter_map(|setting| setting.split_once('='));
-    let (name, _) =
-        settings.find(|(name, value)| !value.is_empty() && !name.starts_with('-') && belay_config::is_secret(name))?;
+    let name = secret_setting(arguments)?;
     Some(format!(
         "warning: other users of this host can read {name} on the command line. This asks for it instead: belay fence-device set \
          DEVICE {name}"
     ))
+}
+
+/// The same for the resources of `belay service add`.
+pub(crate) fn visible_password_of_resource<'a>(arguments: impl Iterator<Item = &'a str>) -> Option<String> {
+    let name = secret_setting(arguments)?;
+    Some(format!(
+        "warning: other users of this host can read {name} on the command line. Write it with: belay config edit"
+    ))
+}
+
+fn secret_setting<'a>(arguments: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let mut settings = arguments.flat_map(|argument| argument.split(',')).filter_map(|setting| setting.split_once('='));
+    let is_secret =
+        |(name, value): &(&str, &str)| !value.is_empty() && !name.starts_with('-') && belay_config::is_secret(name);
+    settings.find(is_secret).map(|(name, _)| name)
 }
 
 /// The age of a status that is not current.

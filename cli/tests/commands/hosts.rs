@@ -1,6 +1,8 @@
-//! Two real daemons on a local ring, each with its own `cluster.conf`. They have no hypervisor, so no VM starts.
+//! Two real daemons on a local ring, each with its own `cluster.conf`. They have no hypervisor, so no VM starts, unless a test
+//! asks for agents.
 
 use crate::support::{CommandOutput, said};
+use belay_proto::resources;
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io::Write;
@@ -35,6 +37,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub(crate) struct Hosts {
     folder: tempfile::TempDir,
     daemons: BTreeMap<u32, Child>,
+    /// The resource agents. With them, the hosts also have libvirt's hypervisor for tests.
+    agents: BTreeMap<u32, Child>,
 }
 
 impl Hosts {
@@ -45,7 +49,17 @@ impl Hosts {
 
     /// The same with another version 1.
     pub(crate) fn with(conf: &str) -> Self {
-        let mut hosts = Self { folder: tempfile::tempdir().unwrap(), daemons: BTreeMap::new() };
+        Self::new(conf, false)
+    }
+
+    /// Hosts that can run services.
+    pub(crate) fn with_agents(conf: &str) -> Self {
+        Self::new(conf, true)
+    }
+
+    fn new(conf: &str, has_agents: bool) -> Self {
+        let mut hosts =
+            Self { folder: tempfile::tempdir().unwrap(), daemons: BTreeMap::new(), agents: BTreeMap::new() };
         // The fence devices do not exist, so no agent may look for them in a real network.
         fs::create_dir(hosts.folder.path().join("agents")).unwrap();
         for agent in ["fence_ipmilan", "fence_apc"] {
@@ -57,6 +71,9 @@ impl Hosts {
             fs::create_dir(hosts.path(host, "")).unwrap();
             hosts.write(host, conf);
             fs::set_permissions(hosts.conf(host), Permissions::from_mode(0o640)).unwrap();
+            if has_agents {
+                hosts.start_agent(host);
+            }
             hosts.boot(host, &format!("boot{host}"));
         }
         let ready = |host| {
@@ -69,11 +86,15 @@ impl Hosts {
 
     /// Starts a host's daemon, with this boot id of the host.
     pub(crate) fn boot(&mut self, host: u32, boot: &str) {
-        let belayd = Path::new(env!("CARGO_BIN_EXE_belay")).with_file_name("belayd");
-        assert!(belayd.exists(), "{} is missing: cargo build --workspace --bins", belayd.display());
-        let mut daemon = Command::new(&belayd);
+        let mut daemon = Command::new(program("belayd"));
         daemon.args(["--node", &format!("node{host}"), "--boot-id", boot]);
-        daemon.args(["--ring", "local", "--ring-token", "30s", "--log", "stderr", "--agent", "/nowhere"]);
+        daemon.args(["--ring", "local", "--ring-token", "30s", "--log", "stderr"]);
+        if self.agents.contains_key(&host) {
+            daemon.args(["--hypervisor", "test:///default", "--agent"]).arg(program("belay-agent-libvirt"));
+        } else {
+            daemon.args(["--agent", "/nowhere"]);
+        }
+        daemon.arg("--resources").arg(self.path(host, "resources"));
         daemon.arg("--ring-dir").arg(self.folder.path().join("ring"));
         daemon.arg("--config").arg(self.conf(host)).arg("--state-dir").arg(self.path(host, "state"));
         daemon.arg("--socket").arg(self.path(host, "control.sock"));
@@ -81,6 +102,21 @@ impl Hosts {
         daemon.env("PATH", format!("{}:{path}", self.folder.path().join("agents").display()));
         let log = File::options().create(true).append(true).open(self.path(host, "log")).unwrap();
         self.daemons.insert(host, daemon.stderr(log).spawn().unwrap());
+    }
+
+    fn start_agent(&mut self, host: u32) {
+        let mut agent = Command::new(program("belay-agent-resources"));
+        agent.arg("--folder").arg(self.path(host, "resources"));
+        let log = File::options().create(true).append(true).open(self.path(host, "log")).unwrap();
+        self.agents.insert(host, agent.stderr(log).spawn().unwrap());
+        self.until("the resource agent", || self.path(host, "resources").join(resources::SOCKET).exists());
+    }
+
+    /// Kills a host's resource agent.
+    pub(crate) fn kill_agent(&mut self, host: u32) {
+        let mut agent = self.agents.remove(&host).unwrap();
+        agent.kill().unwrap();
+        agent.wait().unwrap();
     }
 
     /// Kills a host's daemon. For the other host this is the loss of the host.
@@ -154,9 +190,16 @@ impl Hosts {
     }
 }
 
+/// A program of another crate.
+fn program(name: &str) -> PathBuf {
+    let program = Path::new(env!("CARGO_BIN_EXE_belay")).with_file_name(name);
+    assert!(program.exists(), "{} is missing: cargo build --workspace --bins", program.display());
+    program
+}
+
 impl Drop for Hosts {
     fn drop(&mut self) {
-        for daemon in self.daemons.values_mut() {
+        for daemon in self.daemons.values_mut().chain(self.agents.values_mut()) {
             let _ = daemon.kill();
             let _ = daemon.wait();
         }

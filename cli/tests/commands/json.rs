@@ -11,6 +11,7 @@ const CONF: &str = r#"<cluster name="alpha" config_version="7">
   <fencedevices><fencedevice name="b1" agent="fence_ipmilan" passwd="s3cret"/></fencedevices>
   <rm><failoverdomains><failoverdomain name="west" ordered="1"><failoverdomainnode name="node1" priority="2"/></failoverdomain></failoverdomains>
     <placement><anti-affinity name="apart" vms="guest1 guest2"/></placement>
+    <service name="db"><systemd name="db"/></service>
     <vm name="guest1" path="/vms" domain="west"/><vm name="guest2" path="/vms"/></rm>
 </cluster>"#;
 
@@ -43,6 +44,9 @@ fn each_value_has_the_documented_fields() {
         ("node list", "Member"),
         ("check --protected", "Member"),
         ("vm list", "Service"),
+        ("service list", "ServiceWithResources"),
+        ("service check", "VmChecks"),
+        ("convalesce mail", "Verdict"),
         ("fence-device list", "FenceDevice"),
         ("domain list", "Domain"),
         ("rule list", "Rule"),
@@ -69,6 +73,12 @@ fn each_value_has_the_documented_fields() {
         assert_eq!(fields, documented(value), "{line}: {said}");
         if let Some(forecast) = first.get("forecast").and_then(Value::as_object) {
             assert_eq!(forecast.keys().cloned().collect::<BTreeSet<_>>(), documented("Forecast"));
+        }
+        if let Some(resources) = first.get("resources") {
+            assert_eq!(
+                resources[0].as_object().unwrap().keys().cloned().collect::<BTreeSet<_>>(),
+                documented("Resource")
+            );
         }
         assert!(!said.out.contains("s3cret"), "{line}: {said}");
     }

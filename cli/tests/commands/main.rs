@@ -23,6 +23,7 @@ mod old_commands;
 mod other_hosts;
 mod report;
 mod sanbox;
+mod services;
 mod setup;
 mod shutdown;
 mod simulate;

@@ -178,7 +178,7 @@ fn what_has_no_meaning_fails_and_names_what_to_type() {
         ("cman_tool expected -e 1", "use instead: belay node remove HOST"),
         ("fence_tool leave", "use instead: cman_tool leave"),
         ("group_tool dump gfs", "use instead: journalctl"),
-        ("ccs_tool addip 192.0.2.1", "use instead: belay vm add NAME; Belay manages no other services yet"),
+        ("ccs_tool addip 192.0.2.1", "use instead: belay service add NAME, or belay config edit"),
         ("rg_test noop", "rg_test does not exist in Belay; use instead: belay simulate"),
     ] {
         let said = run(folder.path(), line);

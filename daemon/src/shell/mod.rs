@@ -154,7 +154,7 @@ pub async fn run(settings: Settings) -> Result<()> {
     let hook = (settings.hypervisor == HOOKED)
         .then(|| HookFiles::new(settings.socket.parent().unwrap_or(Path::new("/")), &settings.state_dir));
     let driver = belay_driver::service::Settings::new(&settings.hypervisor, host.identity.boot.clone());
-    let service_settings = ServiceSettings { agent, driver, hook: hook.clone() };
+    let service_settings = ServiceSettings { agent, driver, hook: hook.clone(), resources: settings.resources.clone() };
     let vms = ServiceExecutor::spawn(service_settings, report.clone(), probe.clone());
     let trees =
         TreeExecutor::spawn(settings.resources.clone(), host.identity.boot.clone(), report.clone(), probe.clone());

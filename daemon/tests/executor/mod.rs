@@ -31,7 +31,7 @@ pub struct Host {
 impl Host {
     pub fn new(agent: AgentSettings, uri: &str, adjust: impl FnOnce(&mut ServiceSettings)) -> Self {
         let driver = belay_driver::service::Settings::new(uri, "boot-1".parse().unwrap());
-        let mut settings = ServiceSettings { agent, driver, hook: None };
+        let mut settings = ServiceSettings { agent, driver, hook: None, resources: "/nowhere".into() };
         adjust(&mut settings);
         let quorate = Arc::new(AtomicBool::new(true));
         let asked = Arc::clone(&quorate);

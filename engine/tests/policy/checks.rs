@@ -182,3 +182,23 @@ fn a_disk_in_two_definitions_is_an_alarm() {
     assert_eq!(cluster.alarm_texts(), ["a and b: they write to the same disk /a.img"]);
     assert_eq!(cluster.alarm_data(), ["vms-conflict [] [vm:a vm:b] belay vm check"]);
 }
+
+#[test]
+fn what_a_service_lacks_does_not_concern_a_vm_of_the_same_name() {
+    let mut cluster = Cluster::new();
+    let text = cluster.state.config_text().replace("config_version=\"1\"", "config_version=\"2\"");
+    let text = text.replace("</rm>", "<service name='a' autostart='0'><systemd name='nginx'/></service></rm>");
+    cluster.apply(ONE, What::Config { text });
+    let lacks = Found { services: vec!["a".to_owned()], ..found(Finding::new(FindingKind::Resource, "no nginx"), &[]) };
+    cluster.checked(ONE, Some(Vec::new()));
+    for node in [TWO, THREE] {
+        cluster.checked(node, Some(vec![lacks.clone()]));
+    }
+    let results = cluster.state.check_results();
+    let [report] = &results.findings[..] else { panic!("{results:?}") };
+    assert_eq!((report.vms.len(), &report.services, &report.hosts), (0, &lacks.services, &vec![TWO, THREE]));
+    assert_eq!(cluster.alarm_texts(), ["service:a can run on node1 only (node2, node3: no nginx)"]);
+    assert_eq!(cluster.alarm_data(), ["service-unprotected [node1] [service:a] belay service check"]);
+    let lacking = |name| cluster.state.why(&name).unwrap().hosts.iter().filter(|host| host.lacks.is_some()).count();
+    assert_eq!((lacking("service:a".parse().unwrap()), lacking(a())), (2, 0));
+}

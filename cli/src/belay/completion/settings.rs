@@ -8,8 +8,8 @@ use std::env;
 use std::ffi::OsStr;
 
 /// The commands whose subcommands take settings, with their elements.
-const ELEMENTS: [(&str, &str); 4] =
-    [("vm", "vm"), ("node", "clusternode"), ("domain", "failoverdomain"), ("rule", "affinity")];
+const ELEMENTS: [(&str, &str); 5] =
+    [("vm", "vm"), ("service", "service"), ("node", "clusternode"), ("domain", "failoverdomain"), ("rule", "affinity")];
 
 /// Attributes that are other arguments of these commands, or of no use in them.
 const OTHERS: [&str; 3] = ["name", "vms", "ref"];

@@ -11,7 +11,7 @@ pub(super) use options::ConfigCommand;
 use crate::shared::config::change::{self, Change, Outcome, apply};
 use crate::shared::config::difference::{Named, print_difference, print_text};
 use crate::shared::config::versions::Versions;
-use crate::shared::config::{findings, host_file};
+use crate::shared::config::{findings, host_file, restarts};
 use crate::shared::console::{Console, Failure};
 use std::path::Path;
 
@@ -48,5 +48,7 @@ fn diff(socket: &Path, version: Option<u64>, with: Option<u64>, console: &mut Co
         Some(with) => (format!("version {with}"), versions.text(with)?),
         None => host_file::cluster_conf(socket).map(|(file, text)| (file.display().to_string(), text))?,
     };
-    print_difference(Named(&format!("version {version}"), &old), Named(&name, &new), console)
+    let status = print_difference(Named(&format!("version {version}"), &old), Named(&name, &new), console)?;
+    console.print(&restarts::between(&old, &new))?;
+    Ok(status)
 }

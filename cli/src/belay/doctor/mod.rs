@@ -12,8 +12,9 @@ use std::path::Path;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 All hosts check themselves and each other: names, clocks, corosync's links, live
-migration, watchdogs, and all that their VMs need. Only --fix changes something.
-If belayd does not run, the command says what is wrong on this host.
+migration, watchdogs, and all that their VMs and services need. Only --fix
+changes something. If belayd does not run, the command says what is wrong on
+this host.
 
 Examples:
   belay doctor

@@ -27,8 +27,9 @@ Examples:
   belay simulate --set vm:db.memory=8192 --fail node1
   belay simulate --config cluster.conf.new --fail node3
 
---set takes SUBJECT.ATTRIBUTE=VALUE, where SUBJECT is vm:NAME, node:NAME,
-domain:NAME, placement or fence_daemon, and ATTRIBUTE one of cluster.conf's.
+--set takes SUBJECT.ATTRIBUTE=VALUE, where SUBJECT is vm:NAME, service:NAME,
+node:NAME, domain:NAME, placement or fence_daemon, and ATTRIBUTE one of
+cluster.conf's.
 
 Exit status: 0 all services have a host in the end, 3 some have none.")]
 pub(super) struct Simulate {

@@ -75,7 +75,7 @@ fn changed(state: &State, setting: &str) -> Result<String, Failure> {
             2,
             format!(
                 "belay: --set '{setting}' is not of the form SUBJECT.ATTRIBUTE=VALUE, where SUBJECT is vm:NAME, \
-                 node:NAME, domain:NAME, placement or fence_daemon"
+                 service:NAME, node:NAME, domain:NAME, placement or fence_daemon"
             ),
         )
     };
@@ -83,6 +83,7 @@ fn changed(state: &State, setting: &str) -> Result<String, Failure> {
     let (subject, attribute) = left.rsplit_once('.').ok_or_else(wrong)?;
     let subject = match subject.split_once(':') {
         Some(("vm", name)) => Subject::Vm(name.to_owned()),
+        Some(("service", name)) => Subject::Service(name.to_owned()),
         Some(("node", name)) => Subject::Node(name.to_owned()),
         Some(("domain", name)) => Subject::Domain(name.to_owned()),
         None if subject == "placement" => Subject::Placement,

@@ -1,7 +1,6 @@
 //! `belay vm`: the VMs in the configuration, and their definitions.
 
 mod add;
-mod check;
 mod definition;
 mod disk;
 mod objections;
@@ -17,11 +16,10 @@ use crate::shared::config::edits::{make, set};
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::ask;
 use crate::shared::names::find_service;
-use crate::shared::tables;
+use crate::shared::{fitness, tables};
 use belay_config::edit::{Edit, Subject};
 use belay_proto::ServiceName;
 use belay_proto::control::ServiceStatus;
-use belay_proto::text::word;
 use std::path::Path;
 
 pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> Result<u8, Failure> {
@@ -31,9 +29,8 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
         VmCommand::Add { name, settings, file, approval } => {
             let vm = named(name.strip_prefix("vm:").unwrap_or(&name))?;
             let outcome = add::run(socket, &vm, settings, file.as_deref(), approval, console)?;
-            if outcome == Outcome::InForce && check::tell_after_add(socket, &vm, console).is_err() {
-                // The VM is protected in any case.
-                console.print_error(&format!("See where it can run with: belay vm check {}", word(vm.name())));
+            if outcome == Outcome::InForce {
+                fitness::tell_after_add(socket, &vm, console);
             }
             Ok(outcome.status())
         }
@@ -63,7 +60,9 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
             disk::use_disk(socket, vm(&name, socket)?, (disk, &file, format), console)
         }
         VmCommand::Permit { name, yes_i_am_sure } => permit::run(socket, &vm(&name, socket)?, yes_i_am_sure, console),
-        VmCommand::Check(options) => check::run(socket, &options, console),
+        VmCommand::Check(options) => {
+            fitness::run(socket, ServiceName::VM, options.name.as_deref(), options.wait, console)
+        }
         VmCommand::History { name } => defined(&name)?.history(console),
     }
 }

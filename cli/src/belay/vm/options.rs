@@ -41,6 +41,7 @@ man cluster.conf lists the settings.")]
     #[command(after_help = "\
 Examples:
   belay vm set web2 memory=8G max_restarts=3
+  belay vm set web2 depend=service:nfs depend_mode=soft
   belay vm set web2 domain=            remove the setting")]
     Set {
         /// The VM

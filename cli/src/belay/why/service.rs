@@ -7,7 +7,7 @@ use crate::shared::names::members_by_id;
 use crate::shared::tables::service_word;
 use crate::shared::times::rough;
 use belay_proto::ServiceName;
-use belay_proto::control::{Status, WhyParameters, WhyReply};
+use belay_proto::control::{ServiceStatus, Status, WhyParameters, WhyReply};
 use belay_proto::text::word;
 use std::fmt::Write;
 use std::path::Path;
@@ -47,8 +47,12 @@ pub(crate) fn chain(reply: &WhyReply, status: &Status, console: &Console) -> Str
         let _ = writeln!(out, "A copy runs on {place}: it {}", copy.fate.words());
     }
     if let Some(waiting) = &service.waiting {
-        let verb = if service.paused { "stands still" } else { "waits" };
-        let _ = writeln!(out, "It {verb}: {waiting}");
+        let begin = match service {
+            ServiceStatus { paused: true, .. } => "It stands still",
+            ServiceStatus { partial: true, .. } => "Parts of it are stopped",
+            _ => "It waits",
+        };
+        let _ = writeln!(out, "{begin}: {waiting}");
     }
     out.push_str(&steps(&reply.chain, console));
     out.push_str(&places(reply, status));

@@ -21,7 +21,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-const VMS_ONLY: &str = "belay vm add NAME; Belay manages no other services yet";
+const ADD: &str = "belay service add NAME, or belay config edit";
 
 const COMMAND: OldCommand = OldCommand {
     name: "ccs_tool",
@@ -39,7 +39,7 @@ usage: ccs_tool <command> [options]
   delfence <name>                                Add or remove a fence device
   addfdomain <name> [-p] [-r] <host>...          Add a failover domain (-p ordered, -r restricted)
   delfdomain <name>                              Remove it
-  lsnode, lsfence, lsfdomains, lsservice         List hosts, fence devices, failover domains, VMs
+  lsnode, lsfence, lsfdomains, lsservice         List hosts, fence devices, failover domains, services
 
   -c <file>   The file to read and change [/etc/cluster/cluster.conf]
   -o <file>   Write to another file; - is the standard output
@@ -52,17 +52,17 @@ All except update and query change only the file, and raise its config_version. 
         ("create -nf", "ccs_tool addnode and ccs_tool addfence"),
         ("addnodeids -nm", "belay config edit"),
         ("addnode -a", "belay config edit, and add an <altname> to each <clusternode>"),
-        ("addservice", VMS_ONLY),
-        ("addscript", VMS_ONLY),
-        ("addip", VMS_ONLY),
-        ("addfs", VMS_ONLY),
-        ("delservice", "belay vm remove NAME"),
-        ("delscript", "belay vm remove NAME"),
-        ("delip", "belay vm remove NAME"),
-        ("delfs", "belay vm remove NAME"),
-        ("lsscript", "ccs_tool lsservice"),
-        ("lsip", "ccs_tool lsservice"),
-        ("lsfs", "ccs_tool lsservice"),
+        ("addservice", ADD),
+        ("addscript", ADD),
+        ("addip", ADD),
+        ("addfs", ADD),
+        ("delservice", "belay service remove NAME, or belay vm remove NAME"),
+        ("delscript", "belay config edit"),
+        ("delip", "belay config edit"),
+        ("delfs", "belay config edit"),
+        ("lsscript", "belay service list"),
+        ("lsip", "belay service list"),
+        ("lsfs", "belay service list"),
     ],
 };
 

@@ -3,7 +3,7 @@
 use super::difference::{Named, difference};
 use super::findings::{self, cluster_of};
 use super::versions::Versions;
-use super::{corosync, exposure, fence_agents, host_file};
+use super::{corosync, exposure, fence_agents, host_file, restarts};
 use crate::shared::client::status_at;
 use crate::shared::console::{Console, Failure, declines};
 use crate::shared::daemon::ask;
@@ -14,7 +14,7 @@ use belay_config::{Cluster, Severity};
 use belay_engine::node::too_large;
 use belay_proto::control::Status;
 use belay_proto::entry::ClusterRequest;
-use belay_proto::{Code, DefinitionText, ServiceName};
+use belay_proto::{Code, DefinitionText, Protocol, ServiceName};
 use clap::Args;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -189,12 +189,14 @@ pub(crate) fn make_checked(
     let (version, text) = raised(text, present)?;
     let texts = definitions.iter().map(|(vm, definition)| (vm.clone(), definition.text.clone())).collect();
     let request = ClusterRequest::Configure { text: text.clone(), replaces, definitions: texts }.into();
-    if let Some(reason) = too_large(&request, versions.kept()?.protocol) {
+    let protocol = versions.kept()?.protocol;
+    if let Some(reason) = too_large(&request, protocol) {
         return Err(Failure::of(format!("{reason}. Nothing was changed")));
     }
     corosync::refuse_change(&old, &text)?;
     let (before, after) = (format!("version {present}"), format!("version {version}"));
     console.print(&difference(Named(&before, &old), Named(&after, &text), console.colour))?;
+    console.print(&of_services(&old, &text, protocol))?;
     if status.quorate {
         let running = definitions.iter().filter(|(_, definition)| definition.runs_here).map(|(vm, _)| vm);
         console.print_plain(&simulation::configure(socket, &text, running, status.node)?)?;
@@ -214,6 +216,17 @@ pub(crate) fn make_checked(
     let status = status_at(socket).unwrap_or(status);
     console.print(&format!("version {version} is in force{}\n", places(&status)))?;
     Ok(Outcome::InForce)
+}
+
+/// What the change does to the resources of services.
+fn of_services(old: &str, new: &str, protocol: Protocol) -> String {
+    if protocol >= Protocol::SERVICES {
+        restarts::between(old, new)
+    } else if cluster_of(new).is_ok_and(|cluster| cluster.trees().next().is_some()) {
+        "\nThe cluster ignores each <service> until all of its hosts have this version of Belay.\n".to_owned()
+    } else {
+        String::new()
+    }
 }
 
 /// The text with a version above the one in force.

@@ -11,6 +11,8 @@ pub(crate) mod findings;
 pub(crate) mod history;
 pub(crate) mod host_file;
 pub(crate) mod hosts;
+pub(crate) mod lacks;
 pub(crate) mod lists;
 pub(crate) mod quorum;
+pub(crate) mod restarts;
 pub(crate) mod versions;

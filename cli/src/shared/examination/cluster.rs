@@ -1,6 +1,6 @@
 //! What the hosts found, and what only the whole cluster shows: fencing, the loss of a host, and alarms.
 
-use super::problem::{Examination, Problem, fine, subject};
+use super::problem::{Examination, Problem, fine, subject, subject_of_services};
 use super::this_host;
 use crate::shared::checks::{self, command, names, several};
 use crate::shared::config::quorum;
@@ -14,7 +14,7 @@ use belay_engine::state::State;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::check::FindingKind;
 use belay_proto::control::{CheckReport, ChecksReply, MemberState, MemberStatus, Status, Unprotected};
-use belay_proto::{NodeId, Span};
+use belay_proto::{NodeId, ServiceName, Span};
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -46,7 +46,8 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
     let without_libvirt = status.all_alarms().into_iter().filter(|alarm| alarm.is(AlarmKind::HypervisorSilent));
     let unchecked: Vec<String> = without_libvirt.flat_map(|alarm| alarm.hosts).collect();
     let is_complete = status.quorate && silent.is_none() && results.waiting_for.is_empty() && unchecked.is_empty();
-    let mut fine = if is_complete { fine(&found) } else { Vec::new() };
+    let has_services = state.config().is_some_and(|config| config.trees().next().is_some());
+    let mut fine = if is_complete { fine(&found, has_services) } else { Vec::new() };
     let has_keys = |member: &MemberStatus| state.corosync_file(member.id).is_some_and(|file| file.migration_keys);
     let without: Vec<String> =
         status.members.iter().filter(|host| !has_keys(host)).map(|host| host.name.clone()).collect();
@@ -60,10 +61,7 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
         problems.extend((!hosts.is_empty()).then(|| Problem { hosts, ..Problem::new(ENCRYPTION, text) }));
     }
     problems.extend(found);
-    for (place, reason, vms) in checks::unprotected(results, &status) {
-        let text = format!("can run on {place}: {reason}");
-        problems.push(Problem { vms, ..Problem::new("VMs without a second host", text) });
-    }
+    problems.extend(without_a_second_host(results, &status));
     if !results.waiting_for.is_empty() {
         let hosts = names(&results.waiting_for, &status);
         let text = format!(
@@ -78,6 +76,16 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
     let host = status.members.iter().find(|member| member.local).map(|member| member.name.clone());
     let quorum = state.config().map(|config| quorum::sentences(config));
     Ok(Examination { host: host.unwrap_or_default(), problems, fine, quorum })
+}
+
+fn without_a_second_host(results: &ChecksReply, status: &Status) -> Vec<Problem> {
+    let of = |kind, subject| {
+        let alike = checks::unprotected(results, status, kind).into_iter();
+        alike.map(move |(place, reason, names)| (Problem::new(subject, format!("can run on {place}: {reason}")), names))
+    };
+    let vms = of(ServiceName::VM, "VMs without a second host").map(|(problem, vms)| Problem { vms, ..problem });
+    let services = of(ServiceName::TREE, "services without a second host");
+    vms.chain(services.map(|(problem, services)| Problem { services, ..problem })).collect()
 }
 
 /// Absent hosts, and hosts that could not be fenced.
@@ -130,27 +138,39 @@ fn alarms(status: &Status) -> impl Iterator<Item = Problem> {
         AlarmKind::FailoverAtRisk,
         AlarmKind::VmUnprotected,
         AlarmKind::ManyVmsUnprotected,
+        AlarmKind::ServiceUnprotected,
     ];
     let others = status.all_alarms().into_iter().filter(move |alarm| !shown.iter().any(|kind| alarm.is(*kind)));
     others.map(|Alarm { name, text, hosts, services, .. }| Problem {
         alarm: (!name.is_empty()).then_some(name),
         hosts,
-        vms: services.iter().map(|service| service.name().to_owned()).collect(),
+        vms: of_kind(&services, ServiceName::VM),
+        services: of_kind(&services, ServiceName::TREE),
         ..Problem::new("alarms", text)
     })
+}
+
+fn of_kind(names: &[ServiceName], kind: &str) -> Vec<String> {
+    names.iter().filter(|name| name.kind() == kind).map(|name| name.name().to_owned()).collect()
 }
 
 fn of_report(report: &CheckReport, status: &Status) -> Problem {
     let finding = &report.finding;
     // A conflict is in the definitions, and not on a host.
     let hosts = report.hosts.iter().filter(|_| finding.kind != FindingKind::Conflict);
+    let (subject, concerned) = if report.services.is_empty() {
+        (subject(finding.kind), &report.vms)
+    } else {
+        (subject_of_services(finding.kind), &report.services)
+    };
     Problem {
-        subject: subject(finding.kind),
+        subject,
         alarm: None,
         hosts: hosts.map(|host| names(&[*host], status)).collect(),
         vms: report.vms.clone(),
+        services: report.services.clone(),
         text: finding.text.clone(),
-        fix: finding.fix.as_ref().map(|fix| command(fix, &report.vms)),
+        fix: finding.fix.as_ref().map(|fix| command(fix, concerned)),
         safe: finding.safe,
     }
 }

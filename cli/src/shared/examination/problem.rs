@@ -24,6 +24,10 @@ const SUBJECTS: [(FindingKind, &str); 12] = [
 ];
 /// Stands for all kinds that prevent the start of a VM.
 const NEED: FindingKind = FindingKind::Definition;
+/// The subject of what a host lacks for a service.
+const NEEDS_OF_SERVICES: &str = "needs of services";
+/// The subject of the other findings about a service.
+const RISKS_OF_SERVICES: &str = "risks for services";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Problem {
@@ -33,6 +37,8 @@ pub(crate) struct Problem {
     /// The hosts where it was found; none if it concerns the whole cluster.
     pub(crate) hosts: Vec<String>,
     pub(crate) vms: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) services: Vec<String>,
     pub(crate) text: String,
     /// The command that solves it, on each of the hosts.
     pub(crate) fix: Option<String>,
@@ -43,7 +49,16 @@ pub(crate) struct Problem {
 impl Problem {
     /// A problem of the whole cluster, or of the host that runs the command.
     pub(crate) fn new(subject: &'static str, text: impl Into<String>) -> Self {
-        Self { subject, alarm: None, hosts: Vec::new(), vms: Vec::new(), text: text.into(), fix: None, safe: false }
+        Self {
+            subject,
+            alarm: None,
+            hosts: Vec::new(),
+            vms: Vec::new(),
+            services: Vec::new(),
+            text: text.into(),
+            fix: None,
+            safe: false,
+        }
     }
 
     pub(super) fn fixed_by(self, command: impl Into<String>) -> Self {
@@ -60,22 +75,32 @@ pub(crate) fn subject(kind: FindingKind) -> &'static str {
     SUBJECTS.iter().find(|(known, _)| *known == kind).map_or("others", |(_, subject)| subject)
 }
 
+/// The subject of a finding about services.
+pub(crate) fn subject_of_services(kind: FindingKind) -> &'static str {
+    match kind {
+        FindingKind::NotChecked => subject(kind),
+        kind if kind.prevents_start() => NEEDS_OF_SERVICES,
+        _ => RISKS_OF_SERVICES,
+    }
+}
+
 /// The subjects of findings without any.
-pub(crate) fn fine(problems: &[Problem]) -> Vec<&'static str> {
+pub(crate) fn fine(problems: &[Problem], has_services: bool) -> Vec<&'static str> {
     let checked = SUBJECTS.iter().filter(|(kind, _)| *kind != FindingKind::NotChecked).map(|(_, subject)| *subject);
+    let checked = checked.chain([NEEDS_OF_SERVICES, RISKS_OF_SERVICES].into_iter().filter(|_| has_services));
     checked.filter(|subject| problems.iter().all(|problem| problem.subject != *subject)).collect()
 }
 
 /// The problems by subject.
 pub(crate) fn list(problems: &[Problem]) -> String {
     let (mut out, mut last) = (String::new(), "");
-    for Problem { subject, alarm, hosts, vms, text, fix, .. } in problems {
+    for Problem { subject, alarm, hosts, vms, services, text, fix, .. } in problems {
         if *subject != last {
             let gap = if last.is_empty() { "" } else { "\n" };
             let _ = writeln!(out, "{gap}{subject}");
             last = subject;
         }
-        let places = [hosts.join(", "), several(vms)];
+        let places = [hosts.join(", "), several(vms), several(services)];
         // The text of an alarm names them.
         let places: String = places
             .iter()
@@ -147,7 +172,8 @@ mod tests {
         let page = include_str!("../../../../docs/doctor.md");
         let rows = page.lines().filter_map(|line| line.strip_prefix("| ")?.split(" |").next());
         let explained: Vec<&str> = rows.flat_map(|subjects| subjects.split(", ")).collect();
-        let missing = SUBJECTS.iter().filter(|(_, subject)| !explained.contains(subject));
+        let subjects = SUBJECTS.iter().map(|(_, subject)| *subject).chain([NEEDS_OF_SERVICES, RISKS_OF_SERVICES]);
+        let missing = subjects.filter(|subject| !explained.contains(subject));
         assert_eq!(missing.count(), 0, "{explained:?}");
     }
 }

@@ -5,19 +5,23 @@ use super::definition::Definitions;
 use super::{DomainQuestion, ServiceSettings};
 use crate::executor::agent::{Agent, Agents, Notice};
 use crate::executor::clock::Clock;
+use crate::executor::tree;
 use crate::hook::HookFiles;
 use crate::host::HostChecks;
 use crate::ring::QuorumProbe;
 use belay_config::model::ServiceKind;
 use belay_driver::service::{Call, CallId, Question, Reply, ServiceAction, ServiceDriver, ServiceEvent};
 use belay_engine::work::Assignments;
-use belay_proto::agent::{CallKind, Fault, FaultKind};
+use belay_proto::agent::{Answer, CallKind, Fault, FaultKind};
+use belay_proto::check::{Finding, FindingKind};
 use belay_proto::entry::What;
+use belay_proto::tree::Tree;
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{self, JoinError, JoinSet};
-use tokio::time::sleep_until;
+use tokio::time::{Instant, sleep_until};
 
 /// The hypervisor that systemd starts. Only this one is that of a whole host.
 const SYSTEM: &str = "qemu:///system";
@@ -37,6 +41,7 @@ pub(super) struct Actor {
     hook: Option<HookFiles>,
     /// `None` with a private hypervisor: such hosts share a machine.
     host: Option<HostChecks>,
+    resources: PathBuf,
     /// The default hypervisor, where administrators ask for domains.
     hypervisor: String,
     domain_questions: mpsc::Receiver<DomainQuestion>,
@@ -57,6 +62,7 @@ impl Actor {
         Self {
             definitions: Definitions::new(settings.driver.definition_within),
             hook: settings.hook,
+            resources: settings.resources,
             host: settings
                 .driver
                 .hypervisor
@@ -126,8 +132,8 @@ impl Actor {
                 let id = call.id;
                 let (agent, quorate) = (self.agents.get(&call.uri), self.quorate.clone());
                 let (definitions, hook, host) = (self.definitions.clone(), self.hook.clone(), self.host.clone());
-                let task =
-                    self.tasks.spawn(async move { (id, ask(call, agent, quorate, definitions, hook, host).await) });
+                let asking = ask(call, agent, quorate, definitions, hook, host, self.resources.clone());
+                let task = self.tasks.spawn(async move { (id, asking.await) });
                 self.calls.insert(task.id(), id);
             }
             ServiceAction::Report(report) => {
@@ -164,6 +170,7 @@ async fn ask(
     definitions: Definitions,
     hook: Option<HookFiles>,
     host: Option<HostChecks>,
+    resources: PathBuf,
 ) -> Reply {
     // Checked here, because the task may start some time after the driver's decision.
     if call.needs_quorum && !quorate() {
@@ -185,13 +192,26 @@ async fn ask(
                 answer.unwrap_or_else(|error| Err(Fault { kind: FaultKind::Failed, message: error.to_string() })),
             )
         }
-        Question::Resources(_) => {
-            let message = "this belayd cannot ask the resource agent".to_owned();
-            Reply::Answer(Err(Fault { kind: FaultKind::Unreachable, message }))
-        }
+        Question::Resources(tree) => Reply::Answer(check_resources(&resources, tree, call.within).await),
         Question::Definition { name, kind } => {
             let ServiceKind::Vm(vm) = *kind else { return Reply::Definition(Err(format!("{name} is no VM"))) };
             Reply::Definition(definitions.read(&name, &vm).await.map_err(|error| error.to_string()))
         }
     }
+}
+
+/// No service starts without the resource agent, so one that cannot be reached is a finding. A slow one has only not checked.
+async fn check_resources(folder: &Path, tree: Tree, within: Duration) -> Result<Answer, Fault> {
+    let began = Instant::now();
+    let reason = match tree::check(folder, tree, within).await {
+        Ok(findings) => return Ok(Answer::Checked(findings)),
+        Err(reason) => reason,
+    };
+    let message = format!("the resource agent does not answer: {reason}");
+    if began.elapsed() >= within {
+        return Err(Fault { kind: FaultKind::Deadline, message });
+    }
+    let finding =
+        Finding::new(FindingKind::Resource, message).fixed_safely_by("systemctl start belay-resources.socket");
+    Ok(Answer::Checked(vec![finding]))
 }

@@ -23,6 +23,7 @@ use belay_engine::work::Assignments;
 use belay_proto::agent::{Answer, CallKind, DomainDefinition, Fault, FaultKind, Objections};
 use belay_proto::control::ValidateParameters;
 use belay_proto::entry::What;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -42,6 +43,8 @@ pub struct ServiceSettings {
     pub driver: Settings,
     /// What libvirt's hook reads. `None` if the hypervisor has no hooks.
     pub hook: Option<HookFiles>,
+    /// The folder of the resource agent, which says what this host lacks for a service.
+    pub resources: PathBuf,
 }
 
 /// Passes work to the executor.

@@ -95,6 +95,23 @@ fn every_definition_is_compared_and_those_that_may_run_here_are_checked() {
 }
 
 #[test]
+fn the_resources_of_a_service_are_checked_if_it_may_run_here_and_has_no_flaw() {
+    let services = "<service name='a'><systemd name='nginx'/></service>
+        <service name='far' domain='two'><systemd name='far'/></service>
+        <service name='flawed'><systemd name='flawed'/><ip address='nonsense'/></service></rm>";
+    let config = Arc::new(belay_config::read("cluster.conf", &CONF.replace("</rm>", services)).cluster.unwrap());
+    let (calls, report) = round(&mut Host::new(), CheckOrder { config, ..order(1, Vec::new()) });
+    assert_eq!(calls.iter().filter(|call| call.contains("systemd:")).collect::<Vec<_>>(), ["check systemd:nginx"]);
+    let Some(What::Checked { found: Some(found), .. }) = report else { panic!("{report:?}") };
+    let about = |name: &str| -> Vec<&str> {
+        let named =
+            found.iter().filter(|found| found.names(&name.parse().unwrap()) && found.finding.kind.prevents_start());
+        named.map(|found| found.finding.text.as_str()).collect()
+    };
+    assert_eq!((about("service:a"), about("vm:a")), (vec!["it has no nginx"], vec!["there is no bridge br0"]));
+}
+
+#[test]
 fn the_host_is_checked_against_those_that_are_online() {
     let order = order(1, Vec::new());
     let uris = |order: &CheckOrder| -> Vec<String> {

@@ -1,5 +1,5 @@
-//! `belay enable`, `disable`, `stop`, `restart`, `relocate`, `migrate`, `freeze` and `unfreeze`: a request for one service.
-//! The comments are also the `--help` texts.
+//! `belay enable`, `disable`, `stop`, `restart`, `relocate`, `migrate`, `freeze`, `unfreeze` and `convalesce`: a request for
+//! one VM or service. The comments are also the `--help` texts.
 
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{ask, named_member, named_service};
@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use std::path::Path;
 
 #[derive(Debug, Subcommand)]
-pub(super) enum ServiceCommand {
+pub(super) enum RequestCommand {
     /// Start a service and keep it running
     #[command(after_help = "\
 Examples:
@@ -46,12 +46,15 @@ clusvcadm -e starts it on the local member instead.")]
     /// Manage a frozen service again
     #[command(after_help = "Example:\n  belay unfreeze vm:web1")]
     Unfreeze(ServiceArgs),
+    /// Start the resources of a service that were left stopped after a failure
+    #[command(after_help = "Example:\n  belay convalesce service:web\n\nThe other resources of the service run on.")]
+    Convalesce(ServiceArgs),
 }
 
 /// The arguments of a request for a service.
 #[derive(Debug, Args)]
 pub(super) struct ServiceArgs {
-    /// The service (vm:web1, or web1 if only one kind has that name)
+    /// The service (vm:web1, service:db, or web1 if only one kind has that name)
     service: String,
     /// Wait at most this long for the result (90, 10m) [default: no limit]
     #[arg(long, value_name = "SPAN")]
@@ -81,17 +84,25 @@ pub(super) struct ServiceMustToArgs {
     to: String,
 }
 
-impl ServiceCommand {
+impl RequestCommand {
     fn arguments(&self) -> &ServiceArgs {
         match self {
             Self::Enable(ServiceToArgs { of, .. }) | Self::Relocate(ServiceToArgs { of, .. }) => of,
             Self::Migrate(ServiceMustToArgs { of, .. }) => of,
-            Self::Disable(of) | Self::Stop(of) | Self::Restart(of) | Self::Freeze(of) | Self::Unfreeze(of) => of,
+            Self::Disable(of)
+            | Self::Stop(of)
+            | Self::Restart(of)
+            | Self::Freeze(of)
+            | Self::Unfreeze(of)
+            | Self::Convalesce(of) => of,
         }
     }
 
     pub(super) fn request(&self, status: &Status) -> Result<Request, Failure> {
-        let service = named_service(status, &self.arguments().service)?;
+        let name = &self.arguments().service;
+        // Only a VM migrates, so a service of the same name is not meant.
+        let vm = matches!(self, Self::Migrate(_)).then(|| named_service(status, &format!("vm:{name}")));
+        let service = vm.and_then(Result::ok).map_or_else(|| named_service(status, name), Ok)?;
         let id = |name: &str| named_member(status, name).map(|member| member.id);
         let target = |to: &ServiceToArgs| to.to.as_deref().map(id).transpose();
         let request = match self {
@@ -104,12 +115,13 @@ impl ServiceCommand {
             Self::Restart(_) => ServiceRequest::Restart { service },
             Self::Freeze(_) => ServiceRequest::Freeze { service },
             Self::Unfreeze(_) => ServiceRequest::Unfreeze { service },
+            Self::Convalesce(_) => ServiceRequest::Convalesce { service },
         };
         Ok(request.into())
     }
 }
 
-pub(super) fn run(socket: &Path, command: &ServiceCommand, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn run(socket: &Path, command: &RequestCommand, console: &mut Console) -> Result<u8, Failure> {
     let (client, status) = ask(socket, console)?;
     let ServiceArgs { wait, reconnect, .. } = *command.arguments();
     let reconnect = reconnect.map_or(Timeouts::from_environment().reconnect, Into::into);

@@ -1,0 +1,162 @@
+//! `belay service`: the services in the configuration. The comments are also the `--help` texts.
+
+mod list;
+mod resources;
+
+use crate::shared::checks::WAIT;
+use crate::shared::config::change::{self, Approval, InForce, Outcome};
+use crate::shared::config::edits::{Setting, make, set, setting};
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::{connect, named_service};
+use crate::shared::{fitness, names};
+use belay_config::edit::{Edit, Subject};
+use belay_proto::control::ServiceStatus;
+use belay_proto::text::word;
+use belay_proto::{Protocol, ServiceName, ServiceState, Span};
+use clap::Subcommand;
+use resources::Resources;
+use std::path::Path;
+
+/// List, add, change, remove and check services: addresses, file systems and programs
+#[derive(Debug, Subcommand)]
+pub(super) enum ServiceCommand {
+    /// List the services with their states, hosts and resources, problems first
+    #[command(after_help = "Example:\n  belay service list")]
+    List,
+    /// Keep addresses, file systems and programs running together on one host
+    #[command(override_usage = "belay service add [OPTIONS] <NAME> <RESOURCES>... [SETTING=VALUE]...")]
+    #[command(after_help = "\
+Storage starts first, then NFS, addresses and scripts, then units and OCF agents
+in the order in which you name them. Each option may be repeated. Attributes of
+the resource follow its value, after commas. options= takes all that follows;
+elsewhere write a comma as \\, and put the whole value in quotes.
+
+Examples:
+  belay service add web --ip 10.0.0.5 --fs LABEL=web:/srv/www --systemd nginx
+  belay service add db --ip 10.0.0.6/24 --ocf pgsql,pgdata=/srv/db domain=west
+  belay service add vms --drbd r0 --fs /dev/drbd0:/vms,options=noatime,nodev
+  belay service add nfs --fs LABEL=nfs:/nfs --nfs-export /nfs:10.0.0.0/24
+
+man cluster.conf lists the settings and attributes.")]
+    Add {
+        /// The service's name
+        name: String,
+        /// Its settings, as attributes of <service>
+        #[arg(value_name = "SETTING=VALUE", value_parser = setting)]
+        settings: Vec<Setting>,
+        #[command(flatten)]
+        resources: Resources,
+        #[command(flatten)]
+        approval: Approval,
+    },
+    /// Change settings of a service
+    #[command(after_help = "\
+Examples:
+  belay service set web recovery=relocate domain=west
+  belay service set web domain=            remove the setting
+
+To change its resources: belay config edit")]
+    Set {
+        /// The service
+        name: String,
+        /// The new settings; without a value, a setting is removed
+        #[arg(value_name = "SETTING=VALUE", value_parser = setting, required = true)]
+        settings: Vec<Setting>,
+        #[command(flatten)]
+        approval: Approval,
+    },
+    /// Remove a service that does not run
+    #[command(after_help = "Example:\n  belay disable service:web && belay service remove web")]
+    Remove {
+        /// The service
+        name: String,
+        #[command(flatten)]
+        approval: Approval,
+    },
+    /// Check which hosts can run the services
+    #[command(after_help = "\
+Each host looks for the programs, agents, units, devices and networks that the
+resources need, and nothing starts. The cluster does the same every night and
+after each change of the configuration; belay status shows an alarm if a service
+has no second host.
+
+Examples:
+  belay service check
+  belay service check web
+
+Exit status: 0 every service has a second host; 3 some have none; 124 a host did
+not finish.")]
+    Check {
+        /// Show only this service
+        name: Option<String>,
+        /// Wait at most this long for the hosts
+        #[arg(long, value_name = "SPAN", default_value_t = WAIT)]
+        wait: Span,
+    },
+}
+
+pub(super) fn run(socket: &Path, command: ServiceCommand, console: &mut Console) -> Result<u8, Failure> {
+    match command {
+        ServiceCommand::List => list::run(socket, console),
+        ServiceCommand::Add { name, settings, resources, approval } => {
+            add(socket, &name, settings, resources, approval, console)
+        }
+        ServiceCommand::Set { name, settings, approval } => {
+            make(socket, &set(&Subject::Service(bare(&name, socket)?), settings), approval, console)
+        }
+        ServiceCommand::Remove { name, approval } => {
+            refuse_while_it_may_run(&name, socket)?;
+            make(socket, &[Edit::RemoveService(bare(&name, socket)?)], approval, console)
+        }
+        ServiceCommand::Check { name, wait } => fitness::run(socket, ServiceName::TREE, name.as_deref(), wait, console),
+    }
+}
+
+fn add(
+    socket: &Path,
+    name: &str,
+    settings: Vec<Setting>,
+    resources: Resources,
+    approval: Approval,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let name = name.strip_prefix("service:").unwrap_or(name);
+    let service =
+        ServiceName::of_kind(ServiceName::TREE, name).map_err(|error| Failure::new(2, format!("belay: {error}")))?;
+    let in_force = InForce::ask(socket)?;
+    if Versions::new(socket).kept()?.protocol < Protocol::SERVICES {
+        let text = "the cluster runs no services until all of its hosts have this version of Belay; see which \
+                    are older with: belay status";
+        return Err(Failure::of(text));
+    }
+    let change = in_force.edited(&[Edit::AddService(name.to_owned(), settings, resources.elements(name))])?;
+    let outcome = change::make(socket, change, approval, console)?;
+    if outcome == Outcome::InForce {
+        fitness::tell_after_add(socket, &service, console);
+    }
+    Ok(outcome.status())
+}
+
+/// The status of a service. Before an upgrade is complete, `cluster.conf` may have services without one.
+fn status_of(name: &str, socket: &Path) -> Result<Option<ServiceStatus>, Failure> {
+    let (_, mut status) = connect(socket)?;
+    status.services.retain(|service| service.name.is_tree());
+    Ok(named_service(&status, name).ok().and_then(|name| names::service(&status, &name).cloned()))
+}
+
+/// The name in `cluster.conf`, also of one in the plain form that the old commands show.
+fn bare(name: &str, socket: &Path) -> Result<String, Failure> {
+    let typed = name.strip_prefix("service:").unwrap_or(name);
+    Ok(status_of(name, socket)?.as_ref().map_or(typed, |service| service.name.name()).to_owned())
+}
+
+/// The cluster refuses it too. This says so before the question, and with the next step.
+fn refuse_while_it_may_run(name: &str, socket: &Path) -> Result<(), Failure> {
+    let may_run = |service: &ServiceStatus| service.owner.is_some() || service.state == ServiceState::Failed;
+    let Some(ServiceStatus { name, state, .. }) = status_of(name, socket)?.filter(may_run) else { return Ok(()) };
+    Err(Failure::of(format!(
+        "{name} is {state}, and nothing would stop its resources after the removal. First run: belay disable {}",
+        word(name.as_str())
+    )))
+}

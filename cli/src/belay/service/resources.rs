@@ -1,0 +1,202 @@
+//! The options of `belay service add` that name resources, and the elements of `cluster.conf` that they become.
+
+use crate::shared::config::edits::setting;
+use belay_config::edit::{Attributes, Element};
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, FromArgMatches};
+use std::collections::BTreeMap;
+
+/// An option for one kind of resource.
+struct Kind {
+    option: &'static str,
+    value: &'static str,
+    help: &'static str,
+    /// The element for the value before the first comma. None if the value has another form.
+    element: fn(&str) -> Option<Element>,
+}
+
+const KINDS: [Kind; 10] = [
+    Kind {
+        option: "drbd",
+        value: "RESOURCE",
+        help: "The primary role of a DRBD resource",
+        element: |resource| element("drbd", &[("resource", resource)]),
+    },
+    Kind {
+        option: "lvm",
+        value: "GROUP[/VOLUME]",
+        help: "A volume group of LVM, or one of its volumes",
+        element: |volume| match volume.split_once('/') {
+            Some((group, volume)) => element("lvm", &[("vg_name", group), ("lv_name", volume)]),
+            None => element("lvm", &[("vg_name", volume)]),
+        },
+    },
+    Kind {
+        option: "fs",
+        value: "DEVICE:MOUNTPOINT",
+        help: "A file system; DEVICE may be LABEL=…, UUID=…, or HOST:/EXPORT for NFS",
+        element: |value| mount("fs", value),
+    },
+    Kind {
+        option: "clusterfs",
+        value: "DEVICE:MOUNTPOINT",
+        help: "A file system that several hosts may mount, such as GFS2",
+        element: |value| mount("clusterfs", value),
+    },
+    Kind {
+        option: "nfs-server",
+        value: "FOLDER",
+        help: "The NFS server, which keeps the locks of its clients below this folder",
+        element: |folder| element("nfsserver", &[("path", folder)]),
+    },
+    Kind {
+        option: "nfs-export",
+        value: "FOLDER:CLIENTS",
+        help: "An NFS export for a host, a network, or *",
+        element: |value| {
+            let (folder, clients) = value.split_once(':')?;
+            element("nfsclient", &[("path", folder), ("target", clients)])
+        },
+    },
+    Kind {
+        option: "ip",
+        value: "ADDRESS[/PREFIX]",
+        help: "An IP address",
+        element: |address| element("ip", &[("address", address)]),
+    },
+    Kind {
+        option: "script",
+        value: "FILE",
+        help: "An init script",
+        element: |file| element("script", &[("file", file)]),
+    },
+    Kind {
+        option: "systemd",
+        value: "UNIT",
+        help: "A systemd unit",
+        element: |unit| element("systemd", &[("name", unit)]),
+    },
+    Kind {
+        option: "ocf",
+        value: "[PROVIDER:]AGENT",
+        help: "What an OCF agent runs; the agent's parameters follow in place of attributes",
+        element: |agent| match agent.strip_prefix("ocf:").unwrap_or(agent).split_once(':') {
+            Some((provider, agent)) => element("ocf", &[("provider", provider), ("agent", agent)]),
+            None => element("ocf", &[("agent", agent)]),
+        },
+    },
+];
+
+/// The elements that start before units and OCF agents, in the order of their starts.
+const FIRST: [&str; 9] = ["drbd", "lvm", "fs", "clusterfs", "netfs", "nfsserver", "nfsclient", "ip", "script"];
+
+/// None if a value is empty.
+fn element(name: &'static str, attributes: &[(&str, &str)]) -> Option<Element> {
+    let owned = |(name, value): &(&str, &str)| (!value.is_empty()).then(|| ((*name).to_owned(), (*value).to_owned()));
+    Some(Element { name, attributes: attributes.iter().map(owned).collect::<Option<_>>()?, children: Vec::new() })
+}
+
+/// Names in `/dev/disk/by-path` have colons too, but no slash after them.
+fn mount(name: &'static str, value: &str) -> Option<Element> {
+    let at_path = |text: &'_ str| text.rfind(":/").map(|at| (text[..at].to_owned(), text[at + 1..].to_owned()));
+    let (device, mountpoint) = at_path(value)?;
+    match at_path(&device) {
+        Some((host, export)) => element("netfs", &[("host", &host), ("export", &export), ("mountpoint", &mountpoint)]),
+        None => element(name, &[("device", &device), ("mountpoint", &mountpoint)]),
+    }
+}
+
+impl Kind {
+    fn read(&self, text: &str) -> Result<Element, String> {
+        let parts = parts(text);
+        let mut parts = parts.iter();
+        let element = parts.next().and_then(|value| (self.element)(value));
+        let mut element = element.ok_or_else(|| format!("write it as {}", self.value))?;
+        let settings: Attributes = parts.map(|part| setting(part)).collect::<Result<_, _>>()?;
+        for (name, value) in settings {
+            if element.name == "ocf" {
+                let attributes = vec![("name".to_owned(), name), ("value".to_owned(), value)];
+                element.children.push(Element { name: "parameter", attributes, children: Vec::new() });
+            } else if element.attributes.iter().any(|(own, _)| *own == name) {
+                return Err(format!("{name} is there twice"));
+            } else {
+                element.attributes.push((name, value));
+            }
+        }
+        Ok(element)
+    }
+}
+
+/// Splits at commas, except at `\,` and in the value of `options`.
+fn parts(text: &str) -> Vec<String> {
+    let mut parts: Vec<String> = Vec::new();
+    for piece in text.split(',') {
+        match parts.last_mut() {
+            Some(last) if last.ends_with('\\') || last.starts_with("options=") => {
+                *last = format!("{},{piece}", last.strip_suffix('\\').unwrap_or(last));
+            }
+            _ => parts.push(piece.to_owned()),
+        }
+    }
+    parts
+}
+
+/// The resources in the order of the command line, which a derived parser would lose between options.
+#[derive(Debug)]
+pub(crate) struct Resources(Vec<Element>);
+
+impl Args for Resources {
+    fn augment_args(command: Command) -> Command {
+        let option = |kind: &'static Kind| {
+            let option = Arg::new(kind.option).long(kind.option).value_name(kind.value).help(kind.help);
+            option.help_heading("Resources").action(ArgAction::Append).value_parser(|text: &str| kind.read(text))
+        };
+        let any = ArgGroup::new("resources").args(KINDS.map(|kind| kind.option)).multiple(true).required(true);
+        command.args(KINDS.iter().map(option)).group(any)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for Resources {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let of_kind = |kind: &Kind| Some(matches.indices_of(kind.option)?.zip(matches.get_many(kind.option)?.cloned()));
+        let by_position: BTreeMap<usize, Element> = KINDS.iter().filter_map(of_kind).flatten().collect();
+        Ok(Self(by_position.into_values().collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|new| *self = new)
+    }
+}
+
+impl Resources {
+    /// The children of a service. `<service>` starts its children by their types, and `<drbd>` and `<nfsserver>` after those
+    /// that need them. So these two contain what has to start later.
+    pub(super) fn elements(self, service: &str) -> Vec<Element> {
+        let mut elements = self.0;
+        elements.sort_by_key(|element| FIRST.iter().position(|name| *name == element.name).unwrap_or(FIRST.len()));
+        name_all(&mut elements, service);
+        let mut later = Vec::new();
+        for mut element in elements.into_iter().rev() {
+            if matches!(element.name, "drbd" | "nfsserver") {
+                element.children = std::mem::take(&mut later);
+            }
+            later.insert(0, element);
+        }
+        later
+    }
+}
+
+/// Gives each element that needs a name that of the service: `web`, then `web-2` for the next of its type.
+fn name_all(elements: &mut [Element], service: &str) {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    let needs_name =
+        |element: &&mut Element| element.name != "ip" && element.attributes.iter().all(|(key, _)| key != "name");
+    for element in elements.iter_mut().filter(needs_name) {
+        let count = counts.entry(element.name).and_modify(|count| *count += 1).or_insert(1);
+        let name = if *count == 1 { service.to_owned() } else { format!("{service}-{count}") };
+        element.attributes.insert(0, ("name".to_owned(), name));
+    }
+}

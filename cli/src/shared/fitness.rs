@@ -1,0 +1,124 @@
+//! `belay vm check` and `belay service check`: all hosts check what can run on them. The command waits for their results and
+//! prints each finding once for all that it concerns.
+
+use super::checks::{self, command, names, several};
+use super::console::{Console, Failure};
+use super::daemon::{ask, named_service};
+use super::request::TIMEOUT_STATUS;
+use belay_proto::check::FindingKind;
+use belay_proto::control::{CheckReport, ChecksReply, Status};
+use belay_proto::text::word;
+use belay_proto::{ServiceName, Span};
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// Something has no second host, or two definitions conflict.
+const PROBLEM_STATUS: u8 = 3;
+/// How long `belay vm add` and `belay service add` wait for the hosts.
+const FIRST_CHECK: Duration = Duration::from_secs(15);
+
+/// Checks all of a kind ([`ServiceName::kind`]), or one of them.
+pub(crate) fn run(
+    socket: &Path,
+    kind: &str,
+    name: Option<&str>,
+    wait: Span,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let (client, mut status) = ask(socket, console)?;
+    status.services.retain(|service| service.name.kind() == kind);
+    let one = name.map(|name| named_service(&status, name)).transpose()?;
+    let mut results = checks::round(client, socket, &status, wait, console)?;
+    keep_only(&mut results, kind, one.as_ref());
+    console.print_result(&results, |results, _| screen(results, &status, kind, one.as_ref()))?;
+    let conflicts = results.findings.iter().any(|report| report.finding.kind == FindingKind::Conflict);
+    if !results.waiting_for.is_empty() {
+        let text = format!(
+            "belay: {} did not finish within {wait}, so these are older results; see: belay status",
+            names(&results.waiting_for, &status),
+        );
+        return Err(Failure::new(TIMEOUT_STATUS, text));
+    }
+    Ok(if conflicts || !results.unprotected.is_empty() { PROBLEM_STATUS } else { 0 })
+}
+
+/// Tells where a VM or a service can run that was just added. Its hosts check that by themselves.
+pub(crate) fn tell_after_add(socket: &Path, added: &ServiceName, console: &mut Console) {
+    let check = format!("belay {} check {}", added.kind(), word(added.name()));
+    let mut tell = || {
+        let until = Instant::now() + FIRST_CHECK;
+        let (_, status) = ask(socket, console)?;
+        let mut results = checks::results_until(until, socket, &status, console)?;
+        if !results.waiting_for.is_empty() {
+            return console.print(&format!("The hosts still check where it can run. See that with: {check}\n"));
+        }
+        keep_only(&mut results, added.kind(), Some(added));
+        console.print(&screen(&results, &status, added.kind(), Some(added)))
+    };
+    if tell().is_err() {
+        // It is protected in any case.
+        console.print_error(&format!("See where it can run with: {check}"));
+    }
+}
+
+/// Findings about the hosts themselves stay, unless the user has asked for `one`.
+fn keep_only(results: &mut ChecksReply, kind: &str, one: Option<&ServiceName>) {
+    results.findings.retain(|report| match one {
+        Some(one) => concerned(report, kind).iter().any(|name| name == one.name()),
+        None => !concerned(report, kind).is_empty() || report.vms.is_empty() && report.services.is_empty(),
+    });
+    results.unprotected.retain(|found| found.service.kind() == kind && one.is_none_or(|one| found.service == *one));
+}
+
+fn concerned<'a>(report: &'a CheckReport, kind: &str) -> &'a [String] {
+    if kind == ServiceName::TREE { &report.services } else { &report.vms }
+}
+
+fn screen(results: &ChecksReply, status: &Status, kind: &str, one: Option<&ServiceName>) -> String {
+    let mut out = findings(results, status, kind);
+    for (place, reason, names) in checks::unprotected(results, status, kind) {
+        let _ = writeln!(out, "Unprotected, can run on {place}: {}\n  {reason}\n", several(&names));
+    }
+    if !results.waiting_for.is_empty() {
+        return out;
+    }
+    let all = status.services.iter().filter(|service| service.name.kind() == kind).count();
+    let plural = if kind == ServiceName::TREE { "services" } else { "VMs" };
+    if one.is_some() && !results.unprotected.is_empty() {
+        out.pop();
+    }
+    let _ = match (one, results.unprotected.len()) {
+        (Some(one), 0) => writeln!(out, "{one} can run on two hosts or more."),
+        (Some(_), _) => Ok(()),
+        (None, 0) => writeln!(out, "Each of the {all} {plural} can run on two hosts or more."),
+        (None, count) => writeln!(out, "{count} of {all} {plural} are unprotected."),
+    };
+    if results.findings.iter().any(|report| concerned(report, kind).is_empty()) {
+        out.push_str("The hosts themselves have problems too: belay doctor\n");
+    }
+    out
+}
+
+fn findings(results: &ChecksReply, status: &Status, kind: &str) -> String {
+    let mut out = String::new();
+    let mut by_names: BTreeMap<&[String], Vec<&CheckReport>> = BTreeMap::new();
+    for report in &results.findings {
+        by_names.entry(concerned(report, kind)).or_default().push(report);
+    }
+    for (concerned, reports) in by_names.into_iter().filter(|(concerned, _)| !concerned.is_empty()) {
+        let _ = writeln!(out, "{}", several(concerned));
+        for report in reports {
+            // A conflict is in the definitions, and not on a host.
+            let conflict = report.finding.kind == FindingKind::Conflict;
+            let hosts = if conflict { String::new() } else { format!("{}: ", names(&report.hosts, status)) };
+            let _ = writeln!(out, "  {hosts}{}", report.finding.text);
+            if let Some(fix) = &report.finding.fix {
+                let _ = writeln!(out, "    run there: {}", command(fix, concerned));
+            }
+        }
+        out.push('\n');
+    }
+    out
+}
