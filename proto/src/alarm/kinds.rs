@@ -109,7 +109,7 @@ Vm {
         "The alarm ends with the reason. `journalctl -u belay-resources` on a host has the output of each start there."
     ServiceFlawed "service-flawed" "A service has a mistake in cluster.conf" ["belay check"]
         "It does not start. Correct it with `belay config edit`, or disable it."
-    ServicePartial "service-partial" "Resources of a service are stopped" ["clusvcadm -c SERVICE"]
+    ServicePartial "service-partial" "Resources of a service are stopped" ["belay convalesce SERVICE"]
         "They failed too often, and [are not critical](services.md#resources-that-recover-on-their-own). Repair them, then start \
          them."
     VmUnprotected "vm-unprotected" "A VM can run on one host only, or on none" ["belay vm check"]
