@@ -25,7 +25,9 @@ pub use encoding::{NoPassword, NotText, decode, password};
 pub use limits::{XmlError, parse_xml};
 pub use model::{Cluster, Validated};
 pub use pasted::Pasted;
-pub use reader::{Attribute, FenceAgent, MAX_BYTES, TooLarge, attributes, read, read_bytes, read_for, relax_ng};
+pub use reader::{
+    Attribute, FenceAgent, MAX_BYTES, RESOURCE_TYPES, TooLarge, attributes, read, read_bytes, read_for, relax_ng,
+};
 pub use reading::Reading;
 pub use secret::{is_secret, mask, without_password};
 pub use suggest::nearest;

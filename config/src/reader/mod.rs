@@ -48,6 +48,7 @@ use belay_proto::Protocol;
 use findings::Findings;
 pub use relax_ng::relax_ng;
 use rules::Rules;
+pub use services::tables::TYPES as RESOURCE_TYPES;
 pub use tables::attributes;
 use values::Values;
 use xml::Xml;

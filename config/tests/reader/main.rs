@@ -37,6 +37,10 @@ mod rules;
 #[cfg(test)]
 mod samples;
 #[cfg(test)]
+mod service_flaws;
+#[cfg(test)]
+mod services;
+#[cfg(test)]
 mod sizes;
 #[cfg(test)]
 mod survivor;

@@ -8,11 +8,11 @@ use crate::reader::xml::{self, Xml};
 use std::collections::BTreeMap;
 
 /// The most bytes that all services have once their references and defaults are written out. A small file could otherwise refer
-/// to one large definition many times, and fill the memory.
-const MOST_BYTES: usize = 16 << 20;
+/// to one large definition many times, and fill the memory. The resource agent gets all services in one line of at most 16 MiB.
+const MOST_BYTES: usize = 8 << 20;
 
 /// What each service and each resource counts in addition, for its place in the model.
-const BYTES_OF_ONE: usize = 512;
+const BYTES_OF_ONE: usize = 1024;
 
 /// The definitions and defaults of a file.
 pub(super) struct Catalog<'a> {
@@ -101,7 +101,7 @@ impl<'a> Catalog<'a> {
     pub(super) fn resolve(&mut self, element: Xml<'a>, findings: &mut Findings<'_>) -> Option<Used<'a>> {
         let kind = element.tag_name().name();
         let mut used = Used { element, definition: element, defaults: self.defaults(kind), is_shared: false };
-        self.bytes += BYTES_OF_ONE + used.defaults.map_or(0, |defaults| defaults.range().len());
+        self.bytes += BYTES_OF_ONE + own_bytes(element) + used.defaults.map_or(0, |defaults| defaults.range().len());
         if let Some(reference) = Values::of(element, findings).text("ref") {
             let key = (kind, reference.value.trim());
             let Some(definition) = self.definitions.get(&key) else {
@@ -127,6 +127,12 @@ impl<'a> Catalog<'a> {
         }
         Some(used)
     }
+}
+
+/// The size of an element without the resources in it.
+fn own_bytes(element: Xml<'_>) -> usize {
+    let settings = element.children().filter(|child| is_setting(*child)).map(|setting| setting.range().len());
+    settings.chain(element.attributes().map(|attribute| attribute.range().len())).sum()
 }
 
 /// The services and resources in the lists of this name.

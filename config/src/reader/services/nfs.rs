@@ -9,6 +9,7 @@ use crate::reader::values::Values;
 use crate::reader::xml;
 use belay_proto::tree::{Claim, Resource, ResourceKind};
 use belay_proto::{ServiceName, hash};
+use std::path::Path;
 
 /// The folder with the state of the NFS server, below its `path`, as in rgmanager.
 const STATE: &str = ".clumanager/nfs";
@@ -129,7 +130,28 @@ pub(super) fn complete(name: &ServiceName, placed: &mut Placed<'_>, service: &mu
             .info(at, format!("the NFS clients of {name} cannot reclaim their locks after a move"))
             .help("write <nfsserver> instead of <nfsexport>: it moves the state of the locks with the disk");
     }
+    warn_of_local_state(placed, service);
     hint_at_order(placed, service);
+}
+
+/// A server that has its state on a disk of the host does not know the locks of its clients after a move.
+fn warn_of_local_state(placed: &Placed<'_>, service: &mut Values<'_, '_, '_>) {
+    fn parameter<'r>(resource: &'r Resource, agent: &str, name: &str) -> Option<&'r String> {
+        let ResourceKind::Ocf(ocf) = &resource.kind else { return None };
+        ocf.parameters.get(name).filter(|_| ocf.agent == agent)
+    }
+    let resources = &placed.tree.resources;
+    let Some(position) = resources.iter().position(|resource| runs(resource, "nfsserver")) else { return };
+    let Some(state) = parameter(&resources[position], "nfsserver", "nfs_shared_infodir") else { return };
+    let mut mounted = resources[..position].iter().filter_map(|resource| match &resource.kind {
+        ResourceKind::Mount(mount) => Some(&mount.mountpoint),
+        _ => parameter(resource, "Filesystem", "directory"),
+    });
+    if !mounted.any(|folder| Path::new(state).starts_with(folder)) {
+        service
+            .warning(xml::tag(placed.elements[position]), "the service mounts no disk for the state of its NFS server")
+            .help("unless all hosts share that folder, clients lose their locks in a move: put it inside the <fs>");
+    }
 }
 
 /// A client that reaches the address while its export is missing gets an error instead of waiting.

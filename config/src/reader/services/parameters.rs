@@ -60,6 +60,10 @@ pub(super) fn read(used: Used<'_>, kind: &mut ResourceKind, findings: &mut Findi
         }
         ocf.parameters.insert(name, value);
     }
+    if (ocf.provider.as_str(), ocf.agent.as_str()) == ("heartbeat", "Filesystem") {
+        // The agent's default can kill processes that do not use the file system.
+        ocf.parameters.entry("force_unmount".to_owned()).or_insert_with(|| "safe".to_owned());
+    }
     let at = xml::tag(used.element);
     if let Some((problem, help)) = problem(ocf) {
         findings.error(at, format!("the agent {} {problem}", ocf.agent)).help(help);

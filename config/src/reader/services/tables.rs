@@ -17,7 +17,7 @@ macro_rules! types {
 }
 
 /// The types of resources that Belay runs.
-pub(in crate::reader) const TYPES: &[&str] = types![];
+pub const TYPES: &[&str] = types![];
 
 /// The types that only rgmanager had.
 pub(in crate::reader) const UNSUPPORTED: &[&str] =
