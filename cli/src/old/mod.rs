@@ -14,6 +14,7 @@ mod fence_ack_manual;
 mod fence_node;
 mod fence_tool;
 mod group_tool;
+mod rg_test;
 mod shared;
 
 use crate::shared::console::{Console, Failure};
@@ -26,7 +27,6 @@ const REPLACED: &[(&str, &str)] = &[
     ("ccs_update_schema", "belay check FILE"),
     ("clubufflush", "blockdev --flushbufs DEVICE"),
     ("mkqdisk", "belay config edit, and add a <qdevice>"),
-    ("rg_test", "belay simulate --config FILE"),
 ];
 
 /// Runs the command with this name; none if the Cluster Suite had no such command.
@@ -45,6 +45,7 @@ pub fn run(name: &str, arguments: &[String], socket: &Path, console: &mut Consol
         "fence_node" => fence_node::run(arguments, socket, console),
         "fence_tool" => fence_tool::run(arguments, socket, console),
         "group_tool" => group_tool::run(arguments, socket, console),
+        "rg_test" => rg_test::run(arguments, socket, console),
         _ => Err(replaced(name)?),
     })
 }

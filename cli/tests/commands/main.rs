@@ -22,6 +22,7 @@ mod notify;
 mod old_commands;
 mod other_hosts;
 mod report;
+mod rg_test;
 mod sanbox;
 mod services;
 mod setup;

@@ -179,7 +179,7 @@ fn what_has_no_meaning_fails_and_names_what_to_type() {
         ("fence_tool leave", "use instead: cman_tool leave"),
         ("group_tool dump gfs", "use instead: journalctl"),
         ("ccs_tool addip 192.0.2.1", "use instead: belay service add NAME, or belay config edit"),
-        ("rg_test noop", "rg_test does not exist in Belay; use instead: belay simulate"),
+        ("ccs_sync", "ccs_sync does not exist in Belay; use instead: ccs_tool update"),
     ] {
         let said = run(folder.path(), line);
         assert!(said.status == 1 && said.err.contains(instead), "{line}: {said}");
