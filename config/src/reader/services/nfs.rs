@@ -98,9 +98,7 @@ fn folder(values: &mut Values<'_, '_, '_>, inherited: &Inherited) -> Option<Stri
             .help("put it inside the <fs> that has the files, or write path");
         return None;
     };
-    text::plain_path(path)
-        .map_err(|demand| drop(values.error(at, format!("the folder of <{kind}> must {demand}"))))
-        .ok()
+    text::plain_path(path).map_err(|demand| _ = values.error(at, format!("the folder of <{kind}> must {demand}"))).ok()
 }
 
 /// Whether a resource runs this OCF agent.

@@ -91,7 +91,7 @@ fn parameter(values: &mut Values<'_, '_, '_>) -> Option<(String, String)> {
         if is_plain { text::name(name) } else { Err("have only letters, digits and _") }
     })?;
     let (value, at) = (values.find("value").ok_or("exist"), values.place("value"));
-    let report = |demand| drop(values.error(at, format!("the value of parameter {} must {demand}", quoted(&name))));
+    let report = |demand| _ = values.error(at, format!("the value of parameter {} must {demand}", quoted(&name)));
     let value = value.and_then(|value| text::any(value.value)).map_err(report).ok()?;
     Some((name, value))
 }

@@ -124,7 +124,7 @@ fn postgres(config: Option<String>, values: &mut Values<'_, '_, '_>) -> Resource
     }
     let data = data.or_else(|| Some(config.as_deref()?.rsplit_once('/')?.0)).and_then(|folder| {
         let at = values.place("postmaster_options");
-        let report = |demand| drop(values.error(at, format!("the folder of the data of <postgres-8> must {demand}")));
+        let report = |demand| _ = values.error(at, format!("the folder of the data of <postgres-8> must {demand}"));
         plain_path(folder).map_err(report).ok()
     });
     let others = Some(others.join(" ")).filter(|others| !others.is_empty());

@@ -14,7 +14,7 @@ pub(super) type Form = fn(&str) -> Result<String, &'static str>;
 pub(super) fn optional(values: &mut Values<'_, '_, '_>, name: &str, form: Form) -> Option<String> {
     let value = values.text(name)?;
     let kind = values.kind();
-    let report = |demand| drop(values.error(value.at.clone(), format!("{name} of <{kind}> must {demand}")));
+    let report = |demand| _ = values.error(value.at.clone(), format!("{name} of <{kind}> must {demand}"));
     any(value.value.trim()).and_then(|text| form(&text)).map_err(report).ok()
 }
 
