@@ -47,6 +47,7 @@ DEMO_CRATES := belayd belay-cli belay-agent-libvirt fence-belay-demo belay-demo
 
 # `make sim SEEDS=0..1000 STEPS=3000 HOSTS=3`: simulated clusters, where each seed decides what goes wrong. With DEFINITIONS=1 they
 # keep the definitions, TPMs and snapshots of their VMs.
+# With SERVICES=1 they all have services with resources.
 # `make sim SEED=42 TRACE=1`: one of them, line by line. CUT= leaves parts of it out, as the shrinker says.
 SEEDS ?= 0..1000
 STEPS ?= 3000
@@ -178,7 +179,7 @@ ifdef SCENARIO
 	$(CARGO) run --locked --package belay-sim -- --trace $(addprefix --scenario ,$(SCENARIO))
 else
 	$(CARGO) run --quiet --locked --profile sim --package belay-sim -- --steps $(STEPS) $(if $(HOSTS),--hosts $(HOSTS)) \
-	    $(if $(filter-out 0 no,$(DEFINITIONS)),--definitions) \
+	    $(if $(filter-out 0 no,$(DEFINITIONS)),--definitions) $(if $(filter-out 0 no,$(SERVICES)),--services) \
 	    $(if $(SEED),--seed $(SEED),--seeds $(SEEDS)) $(if $(filter-out 0 no,$(TRACE)),--trace) $(if $(CUT),--cut '$(CUT)')
 endif
 

@@ -9,6 +9,7 @@ pub(crate) mod faults;
 mod files;
 pub(crate) mod lasting;
 mod requests;
+mod services;
 
 use self::faults::Fault;
 use crate::cut::Cut;
@@ -99,7 +100,8 @@ pub(crate) struct Mix {
 impl Mix {
     fn draw(seed: u64, rng: &mut Rng) -> Self {
         let mut kinds = Vec::new();
-        for kind in Fault::ALL.iter().filter(|kind| !SHUTDOWNS.contains(kind) && !APART.contains(kind)) {
+        let is_apart = |kind: &Fault| APART.contains(kind) || services::FAULTS.iter().any(|(it, _)| it == kind);
+        for kind in Fault::ALL.iter().filter(|kind| !SHUTDOWNS.contains(kind) && !is_apart(kind)) {
             if rng.chance(30) {
                 let weight = rng.range(1, 3);
                 (0..weight).for_each(|_| kinds.push(*kind));

@@ -10,3 +10,4 @@ pub(crate) mod facts;
 pub(crate) mod modes;
 pub(crate) mod placement;
 pub(crate) mod released;
+pub(crate) mod services;

@@ -1,12 +1,12 @@
 //! Simulates whole clusters in one thread. The daemons' real nodes and drivers run on a simulated ring, with simulated
-//! disks, hypervisors and fence devices. A seed decides every fault.
+//! disks, hypervisors, resource agents and fence devices. A seed decides every fault.
 //!
 //! ```text
 //!              ┌─────────────────── one queue of events, ordered by time ──────────────────┐
 //!  chaos, ───► │ power, freezing, splits │ ring: order, views, quorum │ disks │ hypervisors  │
 //!  admins      └──────────┬──────────────┴──────────┬─────────────────┴───┬───┴──────┬──────┘
 //!                         ▼                         ▼                     ▼          ▼
-//!                  one a daemon: belay_engine::node::Node, belay_driver::service::ServiceDriver, belay_driver::fence::FenceDriver
+//!                  one a daemon: belay_engine::node::Node, and the drivers for VMs, trees and fencing
 //!                         └────────────► truth: the promises of the design, after every step
 //! ```
 //!
@@ -21,6 +21,7 @@ mod requests;
 pub mod rng;
 pub mod scenario;
 pub mod seed;
+pub mod service_shape;
 pub mod shape;
 pub mod shrink;
 pub mod sim;

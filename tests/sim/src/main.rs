@@ -44,6 +44,9 @@ struct Arguments {
     /// By default this is so in some of the seeds.
     #[arg(long)]
     definitions: bool,
+    /// The cluster has services with addresses, file systems and programs. By default this is so in some of the seeds.
+    #[arg(long, conflicts_with = "scenario")]
+    services: bool,
     /// Hosts know no newer protocol. With that of an earlier build, seeds must do exactly what they did there.
     #[arg(long, value_name = "NUMBER", conflicts_with = "scenario")]
     protocol: Option<u16>,
@@ -161,6 +164,7 @@ fn run() -> Result<()> {
         trace: arguments.trace,
         wire: arguments.wire,
         definitions: arguments.definitions,
+        services: arguments.services.then_some(true),
         long_queues: arguments.long_queues,
         protocol: arguments.protocol.map_or(Software::this_build().newest, Protocol),
         cut: arguments.cut.clone(),
@@ -289,6 +293,7 @@ fn print_smallest(seed: u64, options: &Options) {
         println!("{failure}\n");
     }
     let hosts = smallest.options.hosts.map(|hosts| format!(" HOSTS={hosts}")).unwrap_or_default();
+    let hosts = hosts + if options.services == Some(true) { " SERVICES=1" } else { "" };
     let steps = smallest.options.steps;
     println!(
         "after {} runs; to run this one again:  make sim SEED={seed} STEPS={steps}{hosts} CUT='{}' TRACE=1",

@@ -22,6 +22,7 @@ impl Sim {
         if let Request::Cluster(ClusterRequest::AcknowledgeFence { node }) = request {
             if self.hosts.get(node).is_some_and(|h| h.powered) {
                 self.exempt_from_single_copy(*node);
+                self.resources_mut(*node).into_iter().for_each(|resources| resources.is_exempt = true);
             }
             self.facts.proven_off(*node);
         }
@@ -86,7 +87,7 @@ impl Sim {
         ends.push(("arm".to_owned(), ClusterRequest::Arm {}.into()));
         ends.push(("unlock".to_owned(), ClusterRequest::Unlock {}.into()));
         // A VM that died while it was frozen is then recovered. One that stays frozen stays as it is.
-        let services: Vec<ServiceName> = self.shape.vms.iter().filter_map(|vm| service_of(&vm.name).ok()).collect();
+        let services: Vec<ServiceName> = self.shape.all().filter_map(|vm| service_of(&vm.name).ok()).collect();
         for (number, service) in services.into_iter().enumerate() {
             if self.rng.chance(50) {
                 ends.push((format!("unfreeze{number}"), ServiceRequest::Unfreeze { service }.into()));

@@ -40,8 +40,8 @@ pub struct Options {
     /// Each host starts and migrates one VM at a time. In builds with the feature `mutants`, the engine also treats every
     /// queue as it does the long ones of large clusters.
     pub long_queues: bool,
-    /// Make every second service a process instead of a VM, in builds with the feature `mutants`.
-    pub processes: bool,
+    /// Whether the cluster has services with resources beside its VMs. Without it, the seed decides.
+    pub services: Option<bool>,
     /// The cluster keeps the definitions of its VMs, and administrators change them. Otherwise the seed decides.
     pub definitions: bool,
     /// Fence hosts by a switch that cuts them off from their storage. Otherwise the seed decides.
@@ -63,7 +63,7 @@ impl Default for Options {
             mutant: None,
             unguarded: false,
             long_queues: false,
-            processes: false,
+            services: None,
             definitions: false,
             switch: false,
             protocol: Software::this_build().newest,
@@ -140,19 +140,20 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     let mut rng = Rng::new(seed);
     let mut shape = Shape::draw(&mut rng, options.hosts);
     shape.vms.truncate(options.cut.vms.unwrap_or(usize::MAX).max(1));
-    if options.processes {
-        shape.vms.iter_mut().step_by(2).for_each(|vm| vm.name.insert_str(0, "process:"));
-    }
     if options.long_queues {
         let rules = shape.placement.trim().strip_prefix("<placement>").unwrap_or("</placement>");
         shape.placement = format!("    <placement max_starts=\"1\" max_migrations=\"1\">{rules}\n");
     }
-    shape.keeps_definitions = options.definitions || extras.contains(&Extra::Definitions) && !options.processes;
+    shape.keeps_definitions = options.definitions || extras.contains(&Extra::Definitions);
     shape.switch = options.switch || extras.contains(&Extra::Switch) && !shape.two_node;
     // A host that stays broken has a fence device. Its watchdog may be disarmed when it breaks.
     let breaks = LastingFaults::draw(seed, shape.hosts, &Cut::default()).is_some();
     if !options.cut.without.contains(WATCHDOGS) && !shape.switch {
         shape.draw_watchdogs(&mut Rng::new(seed.rotate_left(17) ^ 0x57a7_c4d0), !breaks);
+    }
+    let (mut chaos, odds) = Chaos::draw(seed, options.cut.clone());
+    if options.services.unwrap_or(extras.contains(&Extra::Services) && options.protocol >= Protocol::SERVICES) {
+        chaos.add_services(&mut shape);
     }
     let hosts = shape.hosts;
     let has_watchdogs = !shape.watchdogs.is_empty();
@@ -161,7 +162,6 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     sim.trace.live = options.trace;
     sim.trace.wire = options.wire;
     sim.trace.keep_all = options.keep_all;
-    let (mut chaos, odds) = Chaos::draw(seed, options.cut.clone());
     sim.odds = odds;
     sim.plan_upgrades(&mut Rng::new(!seed));
     // An upgrade needs all hosts.
@@ -266,6 +266,7 @@ impl Sim {
             self.switch_on_hosts_left_off();
             self.restart_hosts_without_storage();
             self.settle_definitions();
+            self.remove_remains();
             // Most of the work is to compare whole states, so that comes last.
             let keeps_moving = self.not_converged().or_else(|| self.serves_without_storage());
             let keeps_moving = keeps_moving.or_else(|| (calm == 2).then(|| self.differing_states()).flatten());
@@ -311,7 +312,7 @@ impl Sim {
             let known = !service_of(name).is_ok_and(|service| self.unknown.contains(&service));
             known && record.is_none_or(|record| record.moves == Moves::default() && !migrates(record))
         };
-        let resting = self.shape.vms.iter().filter(|vm| rests(&vm.name));
+        let resting = self.shape.all().filter(|vm| rests(&vm.name));
         resting.map(|vm| (vm.name.clone(), self.places(&vm.name))).collect()
     }
 
@@ -386,15 +387,19 @@ impl Sim {
         if let Some(what) = self.forgotten_standstill(state) {
             return Some(what);
         }
-        self.shape.vms.iter().find_map(|vm| {
-            let service = service_of(&vm.name).ok()?;
+        self.shape.all().find_map(|vm| {
+            let service =
+                service_of(&vm.name).ok().filter(|name| !name.is_tree() || state.protocol() >= Protocol::SERVICES)?;
             let Some(record) = state.service(&service) else { return Some(format!("{service} is not known")) };
             let about =
                 |text: &str| Some(format!("{service} {text}: {:?} waiting for {:?}", record.phase, record.waiting));
             let ours: BTreeSet<NodeId> = self
                 .hosts
                 .values()
-                .filter(|h| h.hypervisor.domains.get(&vm.name).is_some_and(|domain| domain.origin == Origin::Belay))
+                .filter(|h| {
+                    h.hypervisor.domains.get(&vm.name).is_some_and(|domain| domain.origin == Origin::Belay)
+                        || h.resources.has(&vm.name)
+                })
                 .map(|h| h.id)
                 .collect();
             if !record.queue.is_empty() || record.request.is_some() {
@@ -412,6 +417,9 @@ impl Sim {
                 .find(|host| !self.broken.contains_key(&NodeId(*host)) && !is_noticed_on(record, NodeId(*host)))
             {
                 return about(&format!("runs on node{host}, and Belay has not noticed it"));
+            }
+            if let Some(what) = self.resources_not_converged(state, &service) {
+                return about(&what);
             }
             match &record.phase {
                 _ if record.frozen => None,
@@ -437,6 +445,7 @@ impl Sim {
                 }
                 Phase::Failed { .. } => None,
                 Phase::Stopped { wanted: Wanted::Now } if must_wait(state, &service, |id| self.is_usable(*id)) => None,
+                Phase::Stopped { wanted: Wanted::Now } if self.is_in_the_way(state, &service) => None,
                 // No host can find out how a migration ended before libvirt answers.
                 Phase::Migrating { from, to, .. } if !self.is_usable(*from) || !self.is_usable(*to) => None,
                 // An administrator stopped the daemon that has to do it, and the request has its answer.

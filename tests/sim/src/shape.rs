@@ -1,12 +1,13 @@
-//! The hosts and VMs of a simulated cluster, and its `cluster.conf`.
+//! The hosts, VMs and services of a simulated cluster, and its `cluster.conf`.
 
 use crate::rng::Rng;
+use crate::service_shape::{ResourceShape, ServiceShape};
 use belay_proto::ids::IdError;
 use belay_proto::{NodeId, ServiceName};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// The service of a simulated domain: `vm:web` of `web`, and `process:web` of `process:web`.
+/// The full name for a name of the simulator: `vm:web` for `web`. A service with resources has its full name here too.
 ///
 /// # Errors
 /// If no service can have this name.
@@ -14,16 +15,16 @@ pub fn service_of(domain: &str) -> Result<ServiceName, IdError> {
     if domain.contains(':') { domain.parse() } else { ServiceName::vm(domain) }
 }
 
-/// The simulated domain of a service.
+/// The simulator's name for a service: that of its domain, if it is a VM.
 #[must_use]
 pub fn domain_of(service: &ServiceName) -> &str {
     if service.kind() == ServiceName::VM { service.name() } else { service.as_str() }
 }
 
-/// A VM of the cluster, or a service of another kind.
+/// A VM of the cluster, or the same settings of a service.
 #[derive(Clone, Debug)]
 pub struct VmShape {
-    /// The domain's name: `web` for a VM, `process:web` for a process.
+    /// `web` for a VM, `service:web` for a service.
     pub name: String,
     /// `recovery`.
     pub recovery: &'static str,
@@ -71,6 +72,17 @@ impl VmShape {
         }
         vm
     }
+
+    /// The attributes that VMs and services have, but the name, as XML.
+    fn policy(&self) -> String {
+        let Self { name, attributes, recovery, max_restarts, expire_s, .. } = self;
+        let domain = if self.restricted_to.is_empty() { String::new() } else { format!(" domain=\"only-{name}\"") };
+        format!(
+            "{domain}{attributes} autostart=\"{}\" recovery=\"{recovery}\" max_restarts=\"{max_restarts}\" \
+             restart_expire_time=\"{expire_s}\"",
+            u8::from(self.autostart)
+        )
+    }
 }
 
 /// The configuration of a simulated cluster.
@@ -92,6 +104,8 @@ pub struct Shape {
     pub fence_daemon: String,
     /// The VMs.
     pub vms: Vec<VmShape>,
+    /// The services with resources.
+    pub services: Vec<ServiceShape>,
     /// Further attributes of every host as XML.
     pub node_attributes: String,
     /// Further failover domains as XML.
@@ -122,6 +136,7 @@ impl Shape {
             watchdogs: Vec::new(),
             fence_daemon: String::new(),
             vms,
+            services: Vec::new(),
             node_attributes: String::new(),
             domains: String::new(),
             keeps_definitions: false,
@@ -158,12 +173,9 @@ impl Shape {
             rng.pick(&["", " watchdog=\"always\"", " watchdog=\"always\""]).unwrap_or_default().to_owned();
     }
 
-    /// The kinds of its services. Each has a driver on every host.
-    #[must_use]
-    pub fn kinds(&self) -> Vec<String> {
-        let others = self.vms.iter().filter_map(|vm| Some(vm.name.split_once(':')?.0.to_owned()));
-        let others: BTreeSet<String> = others.collect();
-        std::iter::once(ServiceName::VM.to_owned()).chain(others).collect()
+    /// The VMs, and then the services.
+    pub fn all(&self) -> impl Iterator<Item = &VmShape> {
+        self.vms.iter().chain(self.services.iter().map(|service| &service.policy))
     }
 
     /// The `cluster.conf` of this cluster.
@@ -201,7 +213,7 @@ impl Shape {
         }
         let _ = writeln!(text, "  </clusternodes>\n  <fencedevices>\n{devices}  </fencedevices>\n  <rm>");
         text.push_str("    <failoverdomains>\n");
-        for vm in self.vms.iter().filter(|vm| !vm.restricted_to.is_empty()) {
+        for vm in self.all().filter(|vm| !vm.restricted_to.is_empty()) {
             let _ = writeln!(text, "      <failoverdomain name=\"only-{}\" restricted=\"1\">", vm.name);
             for id in &vm.restricted_to {
                 let _ = writeln!(text, "        <failoverdomainnode name=\"node{id}\"/>");
@@ -211,23 +223,20 @@ impl Shape {
         text.push_str(&self.domains);
         text.push_str("    </failoverdomains>\n");
         text.push_str(&self.placement);
+        let path = if self.keeps_definitions { "" } else { " path=\"/vms\"" };
         for vm in &self.vms {
-            let domain =
-                if vm.restricted_to.is_empty() { String::new() } else { format!(" domain=\"only-{}\"", vm.name) };
-            let (kind, name) = vm.name.split_once(':').unwrap_or((ServiceName::VM, &vm.name));
-            let on_storage = kind == ServiceName::VM && !self.keeps_definitions;
-            let path = if on_storage { " path=\"/vms\"" } else { "" };
             let _ = writeln!(
                 text,
-                "    <{kind} name=\"{name}\"{path}{domain}{} autostart=\"{}\" recovery=\"{}\" max_restarts=\"{}\" \
-                 restart_expire_time=\"{}\"><action name=\"start\" timeout=\"20\"/><action name=\"stop\" timeout=\"5\"/>\
-                 <action name=\"migrate\" timeout=\"20\"/></{kind}>",
-                vm.attributes,
-                u8::from(vm.autostart),
-                vm.recovery,
-                vm.max_restarts,
-                vm.expire_s
+                "    <vm name=\"{}\"{path}{}><action name=\"start\" timeout=\"20\"/><action name=\"stop\" timeout=\"5\"/>\
+                 <action name=\"migrate\" timeout=\"20\"/></vm>",
+                vm.name,
+                vm.policy()
             );
+        }
+        for ServiceShape { policy, resources } in &self.services {
+            let name = policy.name.trim_start_matches("service:");
+            let resources: String = resources.iter().map(ResourceShape::xml).collect();
+            let _ = writeln!(text, "    <service name=\"{name}\"{}>{resources}</service>", policy.policy());
         }
         text.push_str("  </rm>\n</cluster>\n");
         text
@@ -241,7 +250,8 @@ mod tests {
     #[test]
     fn a_drawn_cluster_has_a_valid_configuration() {
         for seed in 0..300 {
-            let shape = Shape::draw(&mut Rng::new(seed), None);
+            let mut shape = Shape::draw(&mut Rng::new(seed), None);
+            shape.draw_services(&mut Rng::new(!seed));
             let reading = belay_config::read("cluster.conf", &shape.conf());
             assert!(reading.cluster.is_some(), "seed {seed}: {:?}", reading.diagnostics);
             let serious = |d: &&belay_config::Diagnostic| {
@@ -249,6 +259,7 @@ mod tests {
                 d.severity == belay_config::Severity::Error
             };
             assert_eq!(reading.diagnostics.iter().find(serious), None, "seed {seed}");
+            assert!(reading.cluster.unwrap().trees().all(|(_, tree)| tree.flaw.is_none()), "seed {seed}");
         }
     }
 }

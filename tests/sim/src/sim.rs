@@ -19,8 +19,11 @@ use crate::world::definitions::Definitions;
 use crate::world::disk::Disk;
 use crate::world::fence_executor::{FenceExecutor, FenceExecutorEvent};
 use crate::world::hypervisor::{Hypervisor, HypervisorEvent};
+use crate::world::resource_agent::ResourceAgentEvent;
+use crate::world::resources::Resources;
 use crate::world::ring::{Delivery, Group, Link};
 use crate::world::service_executor::{ServiceExecutor, ServiceExecutorEvent};
+use crate::world::tree_executor::{TreeExecutor, TreeExecutorEvent};
 use crate::world::virsh_migration::VirshMigration;
 use crate::world::watchdog::SimWatchdog;
 use belay_engine::node::{Event, Node};
@@ -55,6 +58,7 @@ pub(crate) enum DaemonEvent {
     Report,
     Config,
     ServiceExecutor(Box<ServiceExecutorEvent>),
+    TreeExecutor(Box<TreeExecutorEvent>),
     Fence(Box<FenceExecutorEvent>),
 }
 
@@ -66,6 +70,11 @@ pub(crate) enum HostEvent {
     /// The operating system ends.
     Halt,
     Hypervisor(HypervisorEvent),
+    /// For the process of the resource agent before which so many have ended.
+    ResourceAgent {
+        ends: u64,
+        what: ResourceAgentEvent,
+    },
 }
 
 #[derive(Debug)]
@@ -86,6 +95,7 @@ pub(crate) enum WorldEvent {
     Split(Vec<u32>, Vec<u32>),
     ConfigArrives(NodeId),
     StartByHand(NodeId, String),
+    RemoveByHand(NodeId, String),
     Guest(NodeId, String, GuestEvent),
     /// The next step of a migration with `virsh`.
     VirshMigrates(u64),
@@ -113,6 +123,7 @@ pub(crate) struct Daemon {
     pub(crate) reports: VecDeque<What>,
     pub(crate) last_report: u64,
     pub(crate) service_executor: ServiceExecutor,
+    pub(crate) tree_executor: TreeExecutor,
     pub(crate) fence_executor: FenceExecutor,
     pub(crate) frozen: Option<Vec<SimEvent>>,
     /// Recent proposals that the ring may deliver a second time.
@@ -132,6 +143,8 @@ pub(crate) struct Host {
     pub(crate) boots: u32,
     pub(crate) incarnations: u64,
     pub(crate) frozen: Option<Vec<SimEvent>>,
+    /// When the host or its daemon last went on after a freeze.
+    pub(crate) thawed: u64,
     pub(crate) corosync: bool,
     /// Corosync was told to stop, and waits for the daemon.
     pub(crate) corosync_stops: bool,
@@ -145,6 +158,9 @@ pub(crate) struct Host {
     pub(crate) conf: (u64, String),
     pub(crate) disk: Disk,
     pub(crate) hypervisor: Hypervisor,
+    pub(crate) resources: Resources,
+    /// The ids of the addresses and mounts that each boot brings.
+    pub(crate) at_boot: BTreeSet<String>,
     /// None if the host has no such device.
     pub(crate) watchdog: Option<SimWatchdog>,
     /// A fence device has closed the port to its storage. Its power does not change that.
@@ -174,8 +190,6 @@ pub struct Sim {
     pub(crate) now: u64,
     pub(crate) rng: Rng,
     pub(crate) shape: Shape,
-    /// The kinds of services that hosts have drivers for.
-    pub(crate) kinds: Vec<String>,
     /// How often calls and messages fail by chance.
     pub odds: Odds,
     queue: Queue<SimEvent>,
@@ -197,6 +211,8 @@ pub struct Sim {
     pub(crate) after_faults: bool,
     /// Administrators upgrade the hosts in this run.
     pub(crate) upgrades: bool,
+    /// The newest protocol of the older build.
+    pub(crate) older_protocol: belay_proto::Protocol,
     /// The newest protocol of the newer build.
     pub(crate) newest_protocol: belay_proto::Protocol,
     /// The hosts that stay broken after the faults.
@@ -220,6 +236,7 @@ impl Sim {
             boots: 0,
             incarnations: 0,
             frozen: None,
+            thawed: 0,
             corosync: false,
             corosync_stops: false,
             partition: 0,
@@ -231,6 +248,8 @@ impl Sim {
             conf: conf.clone(),
             disk: Disk::default(),
             hypervisor: Hypervisor::default(),
+            resources: Resources::default(),
+            at_boot: BTreeSet::new(),
             watchdog: shape.watchdogs.contains(&id).then(SimWatchdog::default),
             is_cut_off: false,
             daemon: None,
@@ -245,7 +264,6 @@ impl Sim {
             now: 0,
             rng: Rng::new(seed),
             hosts: Hosts((1..=shape.hosts).map(host).collect()),
-            kinds: shape.kinds(),
             shape,
             odds: Odds::default(),
             queue: Queue::new(),
@@ -263,6 +281,7 @@ impl Sim {
             chaos: None,
             after_faults: false,
             upgrades: false,
+            older_protocol: belay_proto::Protocol::RELEASED,
             newest_protocol: belay_proto::Software::this_build().newest,
             broken: BTreeMap::new(),
             unknown: BTreeSet::new(),
@@ -290,6 +309,9 @@ impl Sim {
 
     /// The events that a host or its daemon missed while it hung happen now, before its newer ones.
     pub(crate) fn catch_up(&mut self, thawed: NodeId, missed: Vec<SimEvent>) {
+        if let Some(h) = self.hosts.get_mut(&thawed) {
+            h.thawed = self.now;
+        }
         self.queue.insert_now(missed, |event| match event {
             SimEvent::Host { host, .. } | SimEvent::Daemon { host, .. } => *host == thawed,
             SimEvent::World(_) => false,
@@ -359,6 +381,7 @@ impl Sim {
                     }
                     HostEvent::Halt => self.halt(host),
                     HostEvent::Hypervisor(event) => self.hypervisor_event(host, event),
+                    HostEvent::ResourceAgent { ends, what } => self.resource_agent_event(host, ends, what),
                 }
             }
             SimEvent::Daemon { host, run_id, what } => {
@@ -407,6 +430,7 @@ impl Sim {
                 }
             }
             DaemonEvent::ServiceExecutor(event) => self.service_executor_event(host, *event),
+            DaemonEvent::TreeExecutor(event) => self.tree_executor_event(host, *event),
             DaemonEvent::Fence(event) => self.fence_event(host, *event),
         }
     }

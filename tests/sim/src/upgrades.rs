@@ -5,7 +5,7 @@
 use crate::rng::Rng;
 use crate::sim::{Sim, SimEvent, WorldEvent};
 use belay_proto::entry::Departure;
-use belay_proto::{NodeId, Protocol, Software};
+use belay_proto::{NodeId, Software};
 
 /// A build that administrators can install.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,14 +16,12 @@ pub enum Build {
     Newer,
 }
 
-impl Build {
-    /// `newest` is the newest protocol of the newer build.
-    pub(crate) fn software(self, newest: Protocol) -> Software {
-        Software { newest: if self == Self::Older { Protocol::RELEASED } else { newest }, ..Software::this_build() }
-    }
-}
-
 impl Sim {
+    pub(crate) fn software_of(&self, host: NodeId) -> Software {
+        let is_older = self.hosts.get(&host).is_some_and(|h| h.build == Build::Older);
+        Software { newest: if is_older { self.older_protocol } else { self.newest_protocol }, ..Software::this_build() }
+    }
+
     /// Hosts have this build when they are switched on for the first time.
     pub fn begin_with(&mut self, build: Build) {
         self.hosts.values_mut().for_each(|host| host.build = build);

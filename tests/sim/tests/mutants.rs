@@ -60,7 +60,15 @@ impl Place {
     fn plays(&self, mutant: Option<Mutant>, unguarded: bool) -> Option<String> {
         match self {
             Self::Seed(seed, hosts) => {
-                let options = Options { steps: STEPS, mutant, hosts: *hosts, unguarded, ..Options::default() };
+                // Scenarios show the mutants of services.
+                let options = Options {
+                    steps: STEPS,
+                    mutant,
+                    hosts: *hosts,
+                    unguarded,
+                    services: Some(false),
+                    ..Options::default()
+                };
                 let report = run_seed(*seed, &options);
                 report.failure.map(|failure| failure.to_string())
             }
@@ -223,7 +231,7 @@ fn a_guard_stops_each_wrong_decision_of_the_engine() {
 
 #[test]
 fn a_failed_run_is_shrunk_and_can_be_run_again() {
-    let options = Options { mutant: Some(Mutant::StartWithoutNewEpoch), ..Options::default() };
+    let options = Options { mutant: Some(Mutant::StartWithoutNewEpoch), services: Some(false), ..Options::default() };
     let seed = (0..100).find(|seed| Place::Seed(*seed, None).breaks(options.mutant).is_some()).unwrap();
     let options = Options { unguarded: true, ..options };
     let whole = run_seed(seed, &options);

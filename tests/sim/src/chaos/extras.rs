@@ -16,15 +16,18 @@ pub(crate) enum Extra {
     Votes,
     /// Writes to the stores hang.
     HangingDisks,
+    /// Services with resources run beside the VMs.
+    Services,
 }
 
 /// Each with its name and its share of the seeds, in percent.
-const EXTRAS: [(Extra, &str, u64); 5] = [
+const EXTRAS: [(Extra, &str, u64); 6] = [
     (Extra::Definitions, "definitions", 15),
     (Extra::Switch, "switch", 6),
     (Extra::LateHosts, "late_hosts", 15),
     (Extra::Votes, "votes", 30),
     (Extra::HangingDisks, "hanging_disks", 10),
+    (Extra::Services, "services", 25),
 ];
 
 impl Extra {

@@ -92,6 +92,18 @@ faults! {
     VotesChange,
     /// Writes to a host's store hang.
     DiskHangs,
+    /// The checks of a resource fail.
+    ResourceFails,
+    /// Nothing can stop a resource for up to two minutes.
+    ResourceWedged,
+    /// `kill -9` of the resource agent.
+    ResourceAgentDies,
+    /// The resource agent does not come back for up to two minutes.
+    ResourceAgentAway,
+    /// An administrator or a boot adds an address or a mount of a service.
+    AddedByHand,
+    /// An administrator changes a service in `cluster.conf`, or moves an address to another one.
+    ServiceChanges,
 }
 
 impl Sim {
@@ -261,7 +273,7 @@ impl Sim {
                 let by = i64::try_from(rng.range(0, 7_200_000)).unwrap_or(0) - 3_600_000;
                 self.jump_clock(host, by);
             }
-            _ => {}
+            _ => self.apply_service_fault(kind, host, (short, long), rng),
         }
     }
 

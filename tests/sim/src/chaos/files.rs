@@ -61,7 +61,7 @@ impl Sim {
         self.write_config(host, rng);
     }
 
-    fn write_config(&mut self, host: NodeId, rng: &mut Rng) {
+    pub(super) fn write_config(&mut self, host: NodeId, rng: &mut Rng) {
         (self.conf, self.conf_version) = (self.shape.conf(), self.shape.version);
         self.facts.limits_changed();
         self.trace.fault(self.now, &format!("configuration version {} is written on node{host}", self.shape.version));

@@ -44,7 +44,7 @@ impl Sim {
     /// Draws a request about a service.
     pub(crate) fn draw_service_request(&self, rng: &mut Rng) -> Option<Request> {
         let ids = self.ids();
-        let names: Vec<String> = self.shape.vms.iter().map(|vm| vm.name.clone()).collect();
+        let names: Vec<String> = self.shape.all().map(|vm| vm.name.clone()).collect();
         let service = service_of(&rng.pick(&names)?).ok()?;
         let some_host = rng.pick(&ids).filter(|_| rng.chance(60));
         let request = match rng.range(0, 12) {

@@ -13,7 +13,7 @@ use belay_engine::state::State;
 use belay_engine::state::membership::record::NodeRecord;
 use belay_engine::state::services::record::ServiceRecord;
 use belay_proto::agent::DomainState;
-use belay_proto::entry::{ClusterRequest, GoneReason, Request, Seen, What, WorkOutcome};
+use belay_proto::entry::{ClusterRequest, GoneReason, Request, Seen, ServiceRequest, What, WorkOutcome};
 use belay_proto::{Index, NodeId, OwnershipEpoch, ServiceName, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,6 +66,14 @@ impl Sim {
         }
         let before = daemon.before.replace(after.clone());
         self.check_clock(host, entry, after.time);
+        self.check_giving_up(host);
+        // A request or a configuration may begin a new count.
+        if matches!(
+            entry,
+            What::Request { request: Request::Service(ServiceRequest::Enable { .. }), .. } | What::Config { .. }
+        ) {
+            self.facts.restarts_of_trees.clear();
+        }
         let Some(before) = before.filter(|before| before.index.next() == after.index) else { return };
         for (service, brief) in &before.services {
             let Some(changed) = after.services.get(service) else { continue };
@@ -74,10 +82,14 @@ impl Sim {
             }
             let change = Change { host, service, before: brief, after: changed.clone(), entry };
             self.check_epoch(&change);
+            self.check_lock(&change);
+            if service.is_tree() {
+                self.check_phase_of_tree(host, service, &brief.phase, entry);
+                continue;
+            }
             self.check_death(&change);
             self.check_migration_end(&change);
             self.check_restarts_left(&change, after.time);
-            self.check_lock(&change);
             self.check_guest_shutdown(&change);
         }
     }

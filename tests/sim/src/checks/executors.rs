@@ -164,7 +164,9 @@ impl Sim {
         // Belay needs a moment to notice what was started by hand.
         let quorate_since = h.daemon.as_ref().and_then(|daemon| daemon.quorate_since).unwrap_or(self.now);
         let known = |domain: &SimDomain| !domain.by_hand || domain.since.max(quorate_since) + 2000 < self.now;
-        let runs = |name: &ServiceName| h.hypervisor.domains.get(domain_of(name)).is_some_and(known);
+        let runs = |name: &ServiceName| {
+            h.hypervisor.domains.get(domain_of(name)).is_some_and(known) || h.resources.has(name.as_str())
+        };
         let killed = ours.map(|(name, _)| name.clone()).find(runs);
         if let Some(name) = killed {
             self.report_violation("S14", format!("the shutdown of node{host} kills {name}"));

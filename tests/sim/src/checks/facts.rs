@@ -80,6 +80,8 @@ pub(crate) struct Facts {
     pub(crate) died: BTreeMap<String, NodeId>,
     /// The restarts in place of a service since it last moved or got a request (S6).
     pub(crate) restarts_in_place: BTreeMap<ServiceName, (NodeId, OwnershipEpoch, BTreeMap<OwnershipEpoch, Timestamp>)>,
+    /// The same for services with resources, whose restarts begin with a stop.
+    pub(crate) restarts_of_trees: BTreeMap<ServiceName, BTreeMap<OwnershipEpoch, Timestamp>>,
     /// A wall clock jumped, so the simulator cannot judge windows in the cluster's time.
     pub(crate) clock_jumped: bool,
     pub(crate) moved_by_hand: u64,
@@ -161,11 +163,11 @@ impl Sim {
         self.facts.violation.as_ref().map(|(invariant, what)| format!("{invariant}: {what}"))
     }
 
-    /// The hosts on which a domain really runs.
+    /// The hosts on which a domain, a service or a resource really runs.
     #[must_use]
     pub fn places(&self, name: &str) -> Vec<u32> {
-        let runs = |id: &&NodeId| self.hosts.get(id).is_some_and(|host| host.hypervisor.may_run(name));
-        self.hosts.keys().filter(runs).map(|id| id.0).collect()
+        let hosts = self.hosts.values().filter(|host| host.hypervisor.may_run(name) || host.resources.has(name));
+        hosts.map(|host| host.id.0).collect()
     }
 
     /// How often a domain was started. A migration does not count.

@@ -116,7 +116,7 @@ impl Sim {
     }
 
     fn allowed(&self, name: &ServiceName, node: NodeId) -> bool {
-        let vm = self.shape.vms.iter().find(|vm| vm.name == domain_of(name));
+        let vm = self.shape.all().find(|vm| vm.name == domain_of(name));
         vm.is_some_and(|vm| vm.restricted_to.is_empty() || vm.restricted_to.contains(&node.0))
     }
 }

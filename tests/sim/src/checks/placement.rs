@@ -175,7 +175,7 @@ fn overfull(state: &State, name: &ServiceName, node: NodeId) -> Option<String> {
 fn dependency_is_down(state: &State, name: &ServiceName) -> bool {
     let other = state.config().and_then(|config| config.policy(name)?.depend.clone());
     let record = other.and_then(|other| state.service(&other));
-    record.is_some_and(|record| !record.phase.serves())
+    record.is_some_and(|record| !record.phase.serves() && !record.tree.ignored)
 }
 
 /// Whether a waiting service has to wait: its dependency does not run, no healthy member may run it, or a member from the

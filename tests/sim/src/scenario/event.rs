@@ -1,6 +1,7 @@
 //! The events of a scenario: faults, and changes that administrators make without Belay.
 
 use super::ask::node;
+use super::services::{self, ResourceEvent};
 use super::setup::Setup;
 use super::words::{LineError, Words, line_error, milliseconds};
 use crate::scenario::rules::{Operation, Outcome, Rule};
@@ -120,6 +121,10 @@ pub enum Event {
         /// What.
         what: GuestEvent,
     },
+    /// An event of a resource, or of the resource agent.
+    Resource(ResourceEvent),
+    /// These hosts get the newest build.
+    Upgrade(Vec<NodeId>),
     /// From now on an operation has this outcome.
     Let(Rule),
     /// From now on every report of a member arrives a second time, up to 90 seconds later.
@@ -167,13 +172,13 @@ pub enum GuestEvent {
 const HELP: &str = "what can happen: power off|on HOST…|all, shut down HOST, reboot HOST [within SPAN], freeze|thaw HOST, freeze|thaw|kill|start|stop daemon on HOST, \
                     kill agent on HOST, restart corosync on HOST, silence|restore libvirt on HOST, hang|restore storage on HOST, split HOST… | HOST…, mend, reports come again, events are lost|arrive, kill vm VM, VM powers off|reboots|falls asleep|wakes up|panics [and reboots], \
                     virsh start|destroy VM on HOST, virsh migrate VM to HOST [slowly [without live]]|out of the cluster, kill virsh, virsh suspend|resume VM, disk of VM fails|works, let …, fill|hang|free disk on HOST, damage store on HOST, clock of HOST \
-                    jumps SPAN, configure; or begin the line with expect or ask";
+                    jumps SPAN, configure, upgrade HOST…|all, break RESOURCE, add|remove RESOURCE on HOST, kill|stop|start resource agent on HOST; or begin the line with expect or ask";
 
 const LET_HELP: &str = "write: let starts|stops|migrations [of VM] [on HOST] work|fail|hang|wrong_result, let migrations … work \
                         unnoticed|leave two|leave none, let … take 20s, let guests [of VM] ignore|obey shutdown, let fencing|switching on \
                         [of HOST] [by HOST] work|fail|hang";
 
-/// The hosts and VMs that a line can name.
+/// The hosts that a line can name, and the VMs, services and resources.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Names<'a> {
     pub(crate) cluster: &'a Cluster,
@@ -185,7 +190,7 @@ impl Names<'_> {
         node(self.cluster, words.need("a host", HELP)?)
     }
 
-    fn on_host(&self, words: &mut Words<'_>) -> Result<NodeId, LineError> {
+    pub(super) fn on_host(&self, words: &mut Words<'_>) -> Result<NodeId, LineError> {
         if !words.take("on") {
             return line_error("'on' and a host are missing", HELP);
         }
@@ -195,6 +200,14 @@ impl Names<'_> {
     }
 
     pub(crate) fn vm(&self, words: &mut Words<'_>) -> Result<String, LineError> {
+        match self.anything(words)? {
+            name if name.contains(':') => line_error(format!("'{name}' is no VM"), HELP),
+            vm => Ok(vm),
+        }
+    }
+
+    /// A VM, a service or a resource.
+    fn anything(&self, words: &mut Words<'_>) -> Result<String, LineError> {
         let name = words.need("a VM", HELP)?;
         match self.vm_named(name) {
             Some(vm) => Ok(vm),
@@ -226,6 +239,12 @@ impl Names<'_> {
 
 /// Reads an event. The lines below `configure` are not part of it.
 pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, LineError> {
+    if let Some(event) = services::read(words, names)? {
+        return Ok(Event::Resource(event));
+    }
+    if words.take("upgrade") {
+        return Ok(Event::Upgrade(names.hosts(words)?));
+    }
     if words.take("power off") {
         return Ok(Event::PowerOff(names.hosts(words)?));
     }
@@ -317,7 +336,7 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         Event::Guest { vm, what }
     } else if words.take("clock of") {
         clock(words, names)?
-    } else if let Some(vm) = words.peek().and_then(|word| names.vm_named(word)) {
+    } else if let Some(vm) = words.peek().and_then(|word| names.vm_named(word)).filter(|vm| !vm.contains(':')) {
         words.next();
         if words.take("powers off") {
             Event::PowersOff { vm }
@@ -407,7 +426,7 @@ fn rule(words: &mut Words<'_>, names: Names<'_>) -> Result<Rule, LineError> {
         if words.take("of") {
             match operation {
                 Operation::Fencing | Operation::SwitchingOn => rule.host = Some(names.host(words)?),
-                _ => rule.vm = Some(names.vm(words)?),
+                _ => rule.vm = Some(names.anything(words)?),
             }
         } else if !power && words.take("on") {
             rule.host = Some(names.host(words)?);
@@ -431,7 +450,9 @@ fn outcome(words: &mut Words<'_>, operation: Operation) -> Result<Outcome, LineE
         _ if migration && words.take("work unnoticed") => Outcome::ReportsFailure,
         _ if migration && words.take("leave two") => Outcome::LeavesTwo,
         _ if migration && words.take("leave none") => Outcome::LeavesNone,
-        _ if (migration || operation == Operation::Fencing) && words.take("lie") => Outcome::ReportsSuccess,
+        _ if matches!(operation, Operation::Migration | Operation::Fencing | Operation::Stop) && words.take("lie") => {
+            Outcome::ReportsSuccess
+        }
         _ if words.take("work") => Outcome::Works,
         _ if words.take("fail") => Outcome::Fails,
         _ if words.take("hang") => Outcome::Hangs,

@@ -7,8 +7,10 @@ use super::ask::Command;
 use super::event::{self, Event, Names};
 use super::expect::{self, Expectation};
 use super::setup::{Environment, Setup, describes};
-use super::words::{LineError, ScenarioError, Word, Words, line_error, milliseconds, split};
+use super::words::{LineError, ScenarioError, Word, Words, line_error, milliseconds, number, split};
+use crate::shape::domain_of;
 use belay_config::{Severity, Validated};
+use belay_proto::Protocol;
 
 /// A scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +21,8 @@ pub struct Scenario {
     pub setup: Setup,
     /// The hosts are off at the start.
     pub cold: bool,
+    /// The hosts begin with a build that knows no newer protocol.
+    pub protocol: Option<Protocol>,
     /// The missing capability, if the scenario describes a future one. It may fail until then.
     pub pending: Option<String>,
     /// Parts of the warnings that its configuration must cause.
@@ -90,6 +94,7 @@ impl Scenario {
             file: file.to_owned(),
             setup: Setup::default(),
             cold: false,
+            protocol: None,
             pending: None,
             warnings: Vec::new(),
             real: false,
@@ -127,6 +132,10 @@ impl Scenario {
         } else if words.take("also on real hosts") {
             self.real = true;
             words.end("'also on real hosts' stands alone")?;
+        } else if words.take("protocol") {
+            let protocol = number(words.need("its number", "write: protocol 10")?)?;
+            self.protocol = Some(Protocol(u16::try_from(protocol).unwrap_or(u16::MAX)));
+            words.end("write: protocol 10")?;
         } else if words.take("pending") {
             self.pending = Some(words.quoted("say what for, in quotes: pending \"failback\"")?);
         } else if words.take("warning") {
@@ -192,8 +201,8 @@ impl Reader {
 
     /// A removed VM can still be named, since a scenario may ask what became of it.
     fn learn(&mut self) {
-        for service in self.cluster.services.keys() {
-            let name = service.name().to_owned();
+        let resources = self.cluster.trees().flat_map(|(_, tree)| &tree.resources).map(|resource| resource.id.as_str());
+        for name in self.cluster.services.keys().map(domain_of).chain(resources).map(str::to_owned) {
             if !self.vms.contains(&name) {
                 self.vms.push(name);
             }
@@ -324,6 +333,8 @@ mod tests {
             ("kill vm a\nvm b", 4, "described before"),
             ("configure\n  + wm b", 4, "'wm' is nothing"),
             ("expect log died", 3, "quoted"),
+            ("break a", 3, "no resource"),
+            ("configure\n  + service s fs:x [ script:y", 4, "']' is missing"),
             ("split node1 node2", 3, "two sides"),
             ("let starts of a explode", 3, "how it goes"),
         ] {

@@ -2,6 +2,7 @@
 
 use super::ask::Answer;
 use super::expect::{Expect, Expectation};
+use crate::shape::{domain_of, service_of};
 use belay_proto::alarm::Alarm;
 use belay_proto::control::{MemberStatus, ServiceStatus, Status, Verdict};
 use belay_proto::history::{EventKind, HistoryEvent};
@@ -61,7 +62,7 @@ pub fn check(world: &dyn ClusterUnderTest, seen: &Expectation) -> Result<(), Str
         Expect::Frozen(vm, yes) => is(service(world, seen.by, vm)?.frozen, *yes, "frozen"),
         Expect::Restarts(vm, count) => equal(service(world, seen.by, vm)?.restarts, *count, "restarts are counted"),
         Expect::WasStarted(vm, count) => equal(world.starts_of(vm), *count, "starts were seen"),
-        Expect::Why(vm, texts) => match ServiceName::vm(vm) {
+        Expect::Why(vm, texts) => match service_of(vm) {
             Ok(name) => in_order(&world.chain(&name), texts),
             Err(error) => Err(error.to_string()),
         },
@@ -121,8 +122,8 @@ fn of_cluster_is(world: &dyn ClusterUnderTest, expect: &Expect, by: Option<NodeI
 }
 
 fn service(world: &dyn ClusterUnderTest, by: Option<NodeId>, vm: &str) -> Result<ServiceStatus, String> {
-    let ours = |service: &ServiceStatus| service.name.kind() == "vm" && service.name.name() == vm;
-    world.status(by)?.services.into_iter().find(ours).ok_or_else(|| format!("there is no service vm:{vm}"))
+    let ours = |service: &ServiceStatus| domain_of(&service.name) == vm;
+    world.status(by)?.services.into_iter().find(ours).ok_or_else(|| format!("there is no service {vm}"))
 }
 
 fn member(world: &dyn ClusterUnderTest, by: Option<NodeId>, host: NodeId) -> Result<MemberStatus, String> {

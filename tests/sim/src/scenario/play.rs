@@ -12,7 +12,7 @@ use crate::world::disk::Disk;
 use crate::world::virsh_migration::Pace;
 use belay_engine::state::State;
 use belay_proto::entry::Entry;
-use belay_proto::{NodeId, RequestId};
+use belay_proto::{NodeId, Protocol, RequestId};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -82,6 +82,7 @@ pub fn play(scenario: &Scenario, options: Options) -> Result<u64, Failure> {
 /// If its configuration is not valid.
 pub fn store_with_older_build(scenario: &Scenario) -> Result<(State, Vec<Entry>), String> {
     let mut player = Player::new(scenario, Options { seed: 1, trace: false })?;
+    (player.sim.older_protocol, player.sim.newest_protocol) = (Protocol::RELEASED, Protocol::RELEASED);
     player.sim.begin_with(Build::Older);
     let _ = player.play();
     let longest = player.sim.hosts.values().map(|host| &host.disk).max_by_key(|disk| disk.entries());
@@ -93,6 +94,10 @@ impl<'a> Player<'a> {
         let mut sim = Sim::new(shape(&scenario.setup, &scenario.warnings)?, options.seed);
         sim.trace.live = options.trace;
         sim.trace.keep_history();
+        if let Some(protocol) = scenario.protocol {
+            sim.older_protocol = protocol;
+            sim.begin_with(Build::Older);
+        }
         // A fenced host boots only when the scenario says so.
         sim.odds.stays_off = 100;
         Ok(Self {
@@ -297,6 +302,8 @@ impl<'a> Player<'a> {
             Event::HangDisk(host) => sim.stop_writes(*host, LONG, true),
             Event::FreeDisk(host) => sim.fill_disk(*host, 0),
             Event::ClockJumps { host, by_ms } => sim.jump_clock(*host, *by_ms),
+            Event::Resource(event) => super::services::apply(sim, event)?,
+            Event::Upgrade(hosts) => hosts.iter().for_each(|host| sim.install_build(*host, Build::Newer)),
             Event::Let(rule) => {
                 let text = format!("let {rule:?}");
                 sim.trace.fault(sim.now, &text);

@@ -7,9 +7,9 @@ use belay_proto::NodeId;
 /// The operation that a rule is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// A start of a VM.
+    /// A start of a VM or a resource.
     Start,
-    /// A stop of a VM.
+    /// A stop of a VM or a resource.
     Stop,
     /// A migration of a VM. The rule's host is the source.
     Migration,
@@ -49,7 +49,7 @@ pub enum Outcome {
 pub struct Rule {
     /// The operation.
     pub operation: Operation,
-    /// The VM, or every one.
+    /// The VM, the service or the resource; or every one.
     pub vm: Option<String>,
     /// The host, or every one.
     pub host: Option<NodeId>,
@@ -76,6 +76,12 @@ impl Rules {
     pub(crate) fn of_vm(&self, operation: Operation, host: NodeId, vm: &str) -> Option<Outcome> {
         let fits = |rule: &Rule| rule.host.is_none_or(|it| it == host) && rule.vm.as_deref().is_none_or(|it| it == vm);
         self.last(operation, fits)
+    }
+
+    /// A rule may name a resource, or its service.
+    pub(crate) fn of_resource(&self, operation: Operation, host: NodeId, service: &str, id: &str) -> Option<Outcome> {
+        let is_meant = |name: &str| name == id || name.strip_prefix("service:") == Some(service);
+        self.last(operation, |rule| rule.host.is_none_or(|it| it == host) && rule.vm.as_deref().is_none_or(is_meant))
     }
 
     /// Whether the scenario is about checks. In all others they take for ever, so that they change nothing.

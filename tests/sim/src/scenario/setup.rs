@@ -4,6 +4,7 @@
 //! `cluster.conf` can. A line may also be XML.
 
 use super::words::{LineError, Words, line_error};
+use crate::service_shape::{ResourceShape, is_resource};
 use std::fmt::Write;
 
 /// The lines that describe the cluster.
@@ -22,6 +23,8 @@ struct Element {
     attributes: Vec<(String, String)>,
     /// Words without `=`: members of a domain, VMs of an affinity.
     words: Vec<String>,
+    /// The resources of a service as XML.
+    resources: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +37,7 @@ enum Kind {
     Affinity,
     AntiAffinity,
     Vm,
+    Service,
     Rm,
 }
 
@@ -62,7 +66,7 @@ impl Default for Environment {
 }
 
 const HELP: &str = "a cluster is described by lines that begin with: hosts, host, two_node, cman, fence_daemon, domain, \
-                    placement, affinity, anti-affinity, vm, rm, or with < for XML inside of <rm>";
+                    placement, affinity, anti-affinity, vm, service, rm, or with < for XML inside of <rm>";
 
 impl Kind {
     fn of(word: &str) -> Option<Self> {
@@ -75,13 +79,14 @@ impl Kind {
             "affinity" => Self::Affinity,
             "anti-affinity" => Self::AntiAffinity,
             "vm" => Self::Vm,
+            "service" => Self::Service,
             "rm" => Self::Rm,
             _ => return None,
         })
     }
 
     fn named(self) -> bool {
-        matches!(self, Self::Host | Self::Domain | Self::Affinity | Self::AntiAffinity | Self::Vm)
+        matches!(self, Self::Host | Self::Domain | Self::Affinity | Self::AntiAffinity | Self::Vm | Self::Service)
     }
 }
 
@@ -104,7 +109,7 @@ impl Setup {
             }
             "two_node" => {
                 let attributes = vec![("two_node".into(), "1".into()), ("expected_votes".into(), "1".into())];
-                self.put(Element { kind: Kind::Cman, name: String::new(), attributes, words: Vec::new() });
+                self.put(Element { attributes, ..Element::new(Kind::Cman, String::new()) });
                 return words.end("two_node stands alone");
             }
             _ => {}
@@ -117,8 +122,12 @@ impl Setup {
         } else {
             String::new()
         };
-        let mut item = Element { kind, name, attributes: Vec::new(), words: Vec::new() };
-        while let Some(word) = words.next() {
+        let mut item = Element::new(kind, name);
+        loop {
+            if kind == Kind::Service && words.peek().is_some_and(is_resource) {
+                item.resources = super::services::resources(words)?.iter().map(ResourceShape::xml).collect();
+            }
+            let Some(word) = words.next() else { break };
             match word.text.split_once('=') {
                 Some((key, value)) if !word.quoted && !key.is_empty() => {
                     item.attributes.push((key.into(), value.into()))
@@ -215,6 +224,10 @@ impl Setup {
         for vm in self.of(Kind::Vm) {
             vm.render_vm(&mut text, environment);
         }
+        for service in self.of(Kind::Service) {
+            let Element { name, resources, .. } = service;
+            let _ = writeln!(text, "    <service name=\"{name}\"{}>{resources}</service>", service.plain());
+        }
         let _ = writeln!(text, "{}  </rm>\n</cluster>", self.xml);
         text
     }
@@ -258,8 +271,12 @@ impl Setup {
 }
 
 impl Element {
+    fn new(kind: Kind, name: String) -> Self {
+        Self { kind, name, attributes: Vec::new(), words: Vec::new(), resources: String::new() }
+    }
+
     fn host(id: u32) -> Self {
-        Self { kind: Kind::Host, name: format!("node{id}"), attributes: Vec::new(), words: Vec::new() }
+        Self::new(Kind::Host, format!("node{id}"))
     }
 
     fn number(&self) -> Option<u32> {

@@ -4,7 +4,8 @@ use super::look::ClusterUnderTest;
 use super::play::Player;
 use super::setup::{Environment, Setup};
 use crate::checks::facts::RequestRecord;
-use crate::shape::{Shape, VmShape};
+use crate::service_shape::ServiceShape;
+use crate::shape::{Shape, VmShape, domain_of};
 use crate::sim::{Host, HostEvent, Sim, SimEvent, WorldEvent};
 use belay_config::model::Recovery;
 use belay_config::{Cluster, Diagnostic, Severity};
@@ -32,7 +33,13 @@ pub(super) fn shape(setup: &Setup, warnings: &[String]) -> Result<Shape, String>
     shape.two_node = cluster.two_node;
     shape.unfenceable = cluster.nodes.values().filter(|node| node.methods.is_empty()).map(|node| node.id.0).collect();
     shape.watchdogs = setup.watchdogs();
-    shape.vms = cluster.services.iter().map(|(name, service)| vm_shape(&cluster, name, &service.policy)).collect();
+    for (name, service) in &cluster.services {
+        let policy = vm_shape(&cluster, name, &service.policy);
+        match service.kind.tree() {
+            Some(_) => shape.services.push(ServiceShape { policy, resources: Vec::new() }),
+            None => shape.vms.push(policy),
+        }
+    }
     shape.votes = cluster.nodes.values().map(|node| (node.id, node.votes)).collect();
     shape.quorum = cluster.quorum();
     shape.conf_text = Some(conf);
@@ -53,7 +60,7 @@ fn vm_shape(cluster: &Cluster, name: &ServiceName, vm: &belay_config::model::Pol
         expire_s: vm.restart_expire_time.0 / 1000,
         restricted_to: members.map(Iterator::collect).unwrap_or_default(),
         autostart: vm.autostart,
-        ..VmShape::new(name.name())
+        ..VmShape::new(domain_of(name))
     }
 }
 

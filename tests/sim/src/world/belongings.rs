@@ -138,7 +138,7 @@ impl Sim {
         }
         self.belongings.next_change_ms = self.now + rng.range(200, 10_000);
         let running = self.hosts.values().flat_map(|h| h.hypervisor.domains.keys().map(|name| (h.id, name.clone())));
-        let running: Vec<(NodeId, String)> = running.filter(|(_, name)| !name.contains(':')).collect();
+        let running: Vec<(NodeId, String)> = running.collect();
         let Some((host, name)) = rng.pick(&running) else { return };
         let busy =
             self.hosts.get(&host).is_some_and(|h| h.frozen.is_some() || h.hypervisor.ongoing.contains_key(&name));

@@ -6,6 +6,7 @@ use crate::sim::{Daemon, DaemonEvent, EPOCH_MS, HostEvent, Sim};
 use crate::world::disk::Write;
 use crate::world::fence_executor::FenceExecutor;
 use crate::world::service_executor::ServiceExecutor;
+use crate::world::tree_executor::TreeExecutor;
 use belay_engine::node::{Action, Event, Identity, Node, Now};
 use belay_proto::entry::What;
 use belay_proto::ring::RingMessage;
@@ -210,6 +211,7 @@ impl Sim {
     /// Queues a report of an executor. A crash of the daemon loses the queue.
     pub(crate) fn report(&mut self, host: NodeId, what: What) {
         self.trace.note(self.now, host, || format!("reports {what:?}"));
+        self.check_nothing_is_left(host, &what);
         self.note_report(host, &what);
         let delay = self.rng.range(0, 10);
         let now = self.now;
@@ -223,14 +225,14 @@ impl Sim {
     pub(crate) fn start_daemon(&mut self, host: NodeId) {
         let now = self.now_of(host);
         self.last_run_id += 1;
-        let run_id = self.last_run_id;
+        let (run_id, software) = (self.last_run_id, self.software_of(host));
         let Some(h) = self.hosts.get_mut(&host).filter(|h| h.daemon.is_none() && !h.restart_disabled && !h.gave_up)
         else {
             return;
         };
         // As the daemon does: the store itself notes that its state is old, until it has a new entry.
         h.disk.lost |= std::mem::take(&mut h.disk.incomplete);
-        if h.disk.protocol() > h.build.software(self.newest_protocol).newest {
+        if h.disk.protocol() > software.newest {
             h.disk.damage();
         }
         let (version, conf) = h.conf.clone();
@@ -240,13 +242,9 @@ impl Sim {
             Ok(boot) => boot,
             Err(error) => return self.report_violation("the simulator", error.to_string()),
         };
-        let service_executor = ServiceExecutor::new(&self.kinds, &boot, self.now);
-        let identity = Identity {
-            node: host,
-            boot,
-            incarnation: Incarnation(h.incarnations),
-            software: h.build.software(self.newest_protocol),
-        };
+        let service_executor = ServiceExecutor::new(&boot, self.now);
+        let tree_executor = TreeExecutor::new(boot.clone(), self.now);
+        let identity = Identity { node: host, boot, incarnation: Incarnation(h.incarnations), software };
         self.trace.note(self.now, host, || format!("daemon starts with entry {}", state.index()));
         let node = Node::new(identity, state, now).having_promised(h.disk.promised);
         h.daemon = Some(Daemon {
@@ -263,6 +261,7 @@ impl Sim {
             reports: VecDeque::new(),
             last_report: 0,
             service_executor,
+            tree_executor,
             fence_executor: FenceExecutor::default(),
             frozen: None,
             before: None,

@@ -3,6 +3,7 @@
 use crate::chaos::lasting::Broken;
 use crate::sim::{HostEvent, Sim, SimEvent, WorldEvent};
 use crate::upgrades::Build;
+use crate::world::resources::Resources;
 use belay_engine::node::Event;
 use belay_proto::NodeId;
 use belay_proto::entry::{ClusterRequest, Departure, GoneReason};
@@ -20,7 +21,11 @@ impl Sim {
             }
             WorldEvent::PowerOn(host) => self.power_on(host),
             // Faults that were planned before the faults ended do not happen any more.
-            WorldEvent::PowerOff(..) | WorldEvent::Split(..) | WorldEvent::Submit(..) | WorldEvent::StartByHand(..)
+            WorldEvent::PowerOff(..)
+            | WorldEvent::Split(..)
+            | WorldEvent::Submit(..)
+            | WorldEvent::StartByHand(..)
+            | WorldEvent::RemoveByHand(..)
                 if self.after_faults => {}
             WorldEvent::StorageAnswers(host) => self.hang_storage(host, false),
             WorldEvent::PowerOff(host, why) => {
@@ -39,6 +44,7 @@ impl Sim {
             WorldEvent::Split(one, other) => self.partition(&[&one, &other]),
             WorldEvent::ConfigArrives(host) => self.config_arrives(host),
             WorldEvent::StartByHand(host, name) => self.start_by_hand_if_absent(host, &name),
+            WorldEvent::RemoveByHand(host, id) => self.remove_by_hand(host, &id),
             WorldEvent::Guest(host, name, what) => self.guest_event(host, &name, what),
             WorldEvent::VirshMigrates(number) => self.virsh_goes_on(number),
             WorldEvent::VirshDies => self.kill_virsh(),
@@ -57,6 +63,7 @@ impl Sim {
         h.powered = true;
         (h.shuts_down, h.off_in_order, h.corosync_stops) = (None, false, false);
         h.boots += 1;
+        h.resources = Resources::after_boot(&h.at_boot, self.now.saturating_sub(1));
         h.corosync = true;
         h.group = None;
         h.verdict = None;
@@ -73,6 +80,7 @@ impl Sim {
         (h.powered, h.corosync, h.frozen, h.dies_after_actions) = (false, false, None, None);
         h.gave_up = false;
         h.hypervisor = crate::world::hypervisor::Hypervisor::default();
+        h.resources = Resources::default();
         self.trace.fault(self.now, &format!("node{host} {why}"));
         self.lose_daemon(host);
         self.watchdog_ends(host);
@@ -109,7 +117,7 @@ impl Sim {
             self.lose_daemon(host);
             if let Some(h) = self.hosts.get_mut(&host) {
                 // A frozen VM is left there. When it is unfrozen, the others need proof that the host is off.
-                h.off_in_order = in_order && h.hypervisor.domains.is_empty();
+                h.off_in_order = in_order && h.hypervisor.domains.is_empty() && h.resources.agent.records.is_empty();
             }
             let delay = self.rng.range(300, 3000);
             return self.host_after(host, delay, HostEvent::Halt);
@@ -223,6 +231,7 @@ impl Sim {
         for host in self.ids() {
             let now = self.now;
             self.hang_storage(host, false);
+            self.heal_resources(host);
             let Some(h) = self.hosts.get_mut(&host) else { continue };
             // An administrator starts it again.
             if std::mem::take(&mut h.gave_up) {

@@ -4,7 +4,6 @@
 
 use crate::chaos::lasting::Broken;
 use crate::scenario::rules::{Operation, Outcome};
-use crate::shape::service_of;
 use crate::sim::{DaemonEvent, HostEvent, Sim};
 use crate::tables::Watched;
 use crate::world::service_executor::{GUEST, ServiceExecutorEvent, done, unknown};
@@ -96,16 +95,15 @@ impl Hypervisor {
         self.present().contains_key(name)
     }
 
-    /// What the agent lists for the driver of a kind. Without libvirt it sees only processes, so the list is incomplete.
-    pub(crate) fn list(&self, kind: &str, connected: bool) -> Listing {
+    /// What the agent lists. Without libvirt it sees only processes, so the list is incomplete.
+    pub(crate) fn list(&self, connected: bool) -> Listing {
         let size = connected.then_some(GUEST);
-        let of_kind = |(domain, (pid, state)): (&String, (Option<u32>, DomainState))| {
-            let service = service_of(domain).ok().filter(|service| service.kind() == kind)?;
+        let listed = |(name, (pid, state)): (&String, (Option<u32>, DomainState))| {
             let state = if connected || state == DomainState::Incoming { state } else { DomainState::Alive };
-            Some(Domain { name: service.name().to_owned(), uuid: String::new(), state, paused: None, pid, size })
+            Domain { name: name.clone(), uuid: String::new(), state, paused: None, pid, size }
         };
         let seen = self.present().into_iter().filter(|(_, (pid, _))| connected || pid.is_some());
-        Listing { domains: seen.filter_map(of_kind).collect(), complete: connected }
+        Listing { domains: seen.map(listed).collect(), complete: connected }
     }
 }
 

@@ -1,11 +1,11 @@
-//! Stands in for `daemon/src/executor/service` and the libvirt agent: carries out the drivers' calls on the simulated
-//! hypervisor and returns the answers. Each kind of services has a driver, and all use the same agent.
+//! Stands in for `daemon/src/executor/service` and the libvirt agent: carries out the driver's calls on the simulated
+//! hypervisor and returns the answers.
 //!
 //! The agent is a process of its own. When it dies, its open calls fail as unknown, libvirt finishes them all the same,
 //! and a new agent comes up. It dies with its daemon.
 
 use crate::scenario::rules::{Operation, Outcome};
-use crate::shape::{domain_of, service_of};
+use crate::shape::domain_of;
 use crate::sim::{DaemonEvent, Sim, SimEvent, WorldEvent};
 use crate::world::hypervisor::Caller;
 use belay_driver::Moment;
@@ -51,8 +51,7 @@ pub(crate) enum ServiceExecutorEvent {
 
 #[derive(Debug)]
 pub(crate) struct ServiceExecutor {
-    /// The driver of each kind, in the order of [`Sim::kinds`].
-    drivers: Vec<ServiceDriver>,
+    driver: ServiceDriver,
     wakes_at: Option<u64>,
     agent: Agent,
     /// Open calls, and whether the agent has to answer them.
@@ -68,13 +67,9 @@ struct Agent {
 }
 
 impl ServiceExecutor {
-    pub(crate) fn new(kinds: &[String], boot: &BootId, now: u64) -> Self {
-        let driver = |kind: &String| {
-            let settings = Settings { kind: kind.clone(), ..Settings::new(HYPERVISOR, boot.clone()) };
-            ServiceDriver::new(settings, Moment(now))
-        };
+    pub(crate) fn new(boot: &BootId, now: u64) -> Self {
         Self {
-            drivers: kinds.iter().map(driver).collect(),
+            driver: ServiceDriver::new(Settings::new(HYPERVISOR, boot.clone()), Moment(now)),
             wakes_at: None,
             agent: Agent::default(),
             in_flight: BTreeMap::new(),
@@ -108,6 +103,7 @@ impl Sim {
     }
 
     pub(crate) fn assign(&mut self, host: NodeId, assignments: Assignments) {
+        self.assign_trees(host, &assignments);
         self.drive(host, ServiceEvent::Assigned(assignments));
     }
 
@@ -131,25 +127,12 @@ impl Sim {
         }
     }
 
-    /// Passes an event to the drivers that it concerns.
+    /// Passes an event to the driver and carries out its actions.
     fn drive(&mut self, host: NodeId, event: ServiceEvent) {
-        if self.kinds.len() == 1 {
-            return self.drive_kind(host, 0, event);
-        }
-        for place in 0..self.kinds.len() {
-            if let Some(event) = event_for(&self.kinds, place, event.clone()) {
-                self.drive_kind(host, place, event);
-            }
-        }
-    }
-
-    /// Passes an event to the driver of a kind and carries out its actions.
-    fn drive_kind(&mut self, host: NodeId, place: usize, event: ServiceEvent) {
-        let (now, kinds) = (self.now, self.kinds.len());
+        let now = self.now;
         let Some(daemon) = self.daemon_mut(host) else { return };
         let run_id = daemon.run_id;
-        let Some(driver) = daemon.service_executor.drivers.get_mut(place) else { return };
-        let actions = driver.step(Moment(now), event);
+        let actions = daemon.service_executor.driver.step(Moment(now), event);
         for action in actions {
             if self.daemon(host).is_none_or(|daemon| daemon.run_id != run_id) {
                 return;
@@ -159,11 +142,7 @@ impl Sim {
                     let delay = self.rng.range(10, 200);
                     self.after(delay, SimEvent::World(WorldEvent::AgentUp(host, run_id)));
                 }
-                ServiceAction::Call(call) => {
-                    // The calls of all drivers need different ids.
-                    let id = CallId(call.id.0 * kinds as u64 + place as u64);
-                    self.calls(host, Call { id, ..call });
-                }
+                ServiceAction::Call(call) => self.calls(host, call),
                 ServiceAction::Report(what) => self.report(host, what),
                 ServiceAction::Warn { service, text } => {
                     self.trace.note(self.now, host, || format!("{service}: {text}"))
@@ -171,7 +150,7 @@ impl Sim {
             }
         }
         let Some(service_executor) = self.service_executor_mut(host) else { return };
-        let Some(at) = service_executor.drivers.iter().map(|driver| driver.wake_at().0.max(now)).min() else { return };
+        let at = service_executor.driver.wake_at().0.max(now);
         if service_executor.wakes_at.is_none_or(|earlier| at < earlier) {
             service_executor.wakes_at = Some(at);
             self.service_executor_after(host, at - now, ServiceExecutorEvent::Woken { at });
@@ -307,10 +286,9 @@ impl Sim {
         let Some(daemon) = &h.daemon else { return };
         let agent = &daemon.service_executor.agent;
         let caller = Caller { run_id: daemon.run_id, agent: agent.run_id, call };
-        let Some(kind) = self.kinds.get(place_of(&self.kinds, call)) else { return };
-        let mut listing = h.hypervisor.list(kind, agent.connected);
+        let mut listing = h.hypervisor.list(agent.connected);
         if listing.complete {
-            h.hypervisor.show_pauses(kind, &mut listing);
+            h.hypervisor.show_pauses(&mut listing);
         } else {
             // Without libvirt the agent may miss a process.
             let missed: Vec<bool> = listing.domains.iter().map(|_| self.rng.chance(30)).collect();
@@ -382,50 +360,6 @@ impl Sim {
         let delay = self.rng.range(1, 50);
         self.service_executor_after(host, delay, ServiceExecutorEvent::Connects { agent });
     }
-}
-
-/// The driver that made a call.
-fn place_of(kinds: &[String], call: CallId) -> usize {
-    usize::try_from(call.0).unwrap_or(0) % kinds.len()
-}
-
-/// An event as the driver of a kind gets it; none if it is about a call or a domain of another kind.
-fn event_for(kinds: &[String], place: usize, mut event: ServiceEvent) -> Option<ServiceEvent> {
-    match &mut event {
-        ServiceEvent::Answered { call, .. } if place_of(kinds, *call) != place => return None,
-        ServiceEvent::Answered { call, .. } => call.0 /= kinds.len() as u64,
-        // Only VMs have sizes.
-        ServiceEvent::Notice { what: NoticeKind::Event(AgentEvent::Host(_)), .. } if place > 0 => return None,
-        ServiceEvent::Notice { what: NoticeKind::Event(AgentEvent::StorageHangs { domains }), .. } => {
-            let of_kind = |(domain, at): (String, String)| {
-                let service = service_of(&domain).ok().filter(|s| kinds.get(place).is_some_and(|k| k == s.kind()))?;
-                Some((service.name().to_owned(), at))
-            };
-            *domains = std::mem::take(domains).into_iter().filter_map(of_kind).collect();
-        }
-        ServiceEvent::Notice {
-            what:
-                NoticeKind::Event(
-                    AgentEvent::Started { name, .. }
-                    | AgentEvent::Gone { name, .. }
-                    | AgentEvent::Received { name, .. }
-                    | AgentEvent::Paused { name, .. }
-                    | AgentEvent::Resumed { name }
-                    | AgentEvent::Panicked { name }
-                    | AgentEvent::Rebooted { name }
-                    | AgentEvent::ShuttingDown { name }
-                    | AgentEvent::Carried { name, .. }
-                    | AgentEvent::IoError { name, .. },
-                ),
-            ..
-        } => {
-            let service =
-                service_of(name).ok().filter(|service| kinds.get(place).is_some_and(|k| k == service.kind()))?;
-            service.name().clone_into(name);
-        }
-        ServiceEvent::Assigned(_) | ServiceEvent::Notice { .. } | ServiceEvent::Woken => {}
-    }
-    Some(event)
 }
 
 fn failed(what: &CallKind, fault: Fault) -> Reply {

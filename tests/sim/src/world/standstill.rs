@@ -10,7 +10,7 @@ use belay_driver::service::{Listing, Reply};
 use belay_engine::life::Phase;
 use belay_engine::state::State;
 use belay_proto::agent::{AgentEvent, Answer, DomainState, FaultKind};
-use belay_proto::{NodeId, Protocol, ServiceName};
+use belay_proto::{NodeId, Protocol};
 
 /// Why a guest stands still.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,8 +50,8 @@ impl Hypervisor {
     }
 
     /// Adds to a list of VMs which guests stand still.
-    pub(crate) fn show_pauses(&self, kind: &str, listing: &mut Listing) {
-        for domain in listing.domains.iter_mut().filter(|_| kind == ServiceName::VM) {
+    pub(crate) fn show_pauses(&self, listing: &mut Listing) {
+        for domain in &mut listing.domains {
             if let Some((state, paused)) = self.standstill(&domain.name).map(Why::shown) {
                 (domain.state, domain.paused) = (state, paused.map(str::to_owned));
             }

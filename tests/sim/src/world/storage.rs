@@ -26,6 +26,7 @@ impl Sim {
         self.excuse_early_unfencing(host);
         if let Some(h) = self.hosts.get_mut(&host) {
             h.is_cut_off = true;
+            h.resources.cut_off();
         }
         self.facts.proven_off(host);
     }
@@ -49,7 +50,10 @@ impl Sim {
             copies.for_each(|copy| copy.origin = Origin::Other);
         }
         let left = h.hypervisor.domains.iter().find(|(_, domain)| domain.origin == Origin::Exempt);
-        let left = left.map(|(name, _)| name.clone());
+        let is_relied_on = self.facts.fenced_boots.contains(&h.boot_id());
+        let mut mounts = h.resources.started.iter().filter(|(_, started)| started.is_cut_off && is_relied_on);
+        let left = left.map(|(name, _)| name).or(mounts.next().map(|((_, id), _)| id)).cloned();
+        h.resources.started.values_mut().for_each(|started| started.is_cut_off = false);
         self.trace.fault(self.now, &format!("node{host} has access to its storage"));
         if let Some(name) = left {
             self.report_violation("S1", format!("node{host} can write again, and {name} has been running there"));
