@@ -10,7 +10,7 @@ use belay_proto::entry::What;
 use belay_proto::resources::{Answer, Message, Order};
 use belay_proto::tree::Tree;
 use belay_proto::{BootId, ServiceName};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// When the driver repeats a call that was not made, mostly for lack of quorum.
@@ -25,6 +25,10 @@ pub struct TreeDriver {
     /// The trees that the agent was told of last.
     watched: BTreeMap<String, Tree>,
     link: Link,
+    /// The services with orders that are older than `watched`. Such an order may yet add an address that another service has now.
+    behind: BTreeSet<String>,
+    /// Whether the agent has yet to say which services those are.
+    learns: bool,
     services: BTreeMap<ServiceName, Service>,
     /// The question for an inventory that was answered last.
     answered: Option<u64>,
@@ -35,8 +39,8 @@ impl TreeDriver {
     /// Creates a driver. It needs no agent until the configuration has a tree.
     #[must_use]
     pub fn new(boot: BootId) -> Self {
-        let (assignments, tasks, watched, link, services, out) = Default::default();
-        Self { boot, assignments, tasks, watched, link, services, answered: None, out }
+        let (assignments, tasks, watched, link, behind, services, out) = Default::default();
+        Self { boot, assignments, tasks, watched, link, behind, learns: false, services, answered: None, out }
     }
 
     /// Handles an event. Returns the actions in order.
@@ -61,6 +65,7 @@ impl TreeDriver {
             }
             TreeEvent::Woken => {}
         }
+        self.catch_up();
         self.review(now);
         self.inventory();
         std::mem::take(&mut self.out.actions)
@@ -104,6 +109,32 @@ impl TreeDriver {
     }
 
     fn watch(&mut self) {
+        let asking = self.services.iter().filter(|(_, service)| service.call.is_some());
+        self.behind.extend(asking.map(|(name, _)| name.name().to_owned()));
+        self.learns = true;
+        self.survey();
+    }
+
+    /// When the last older order has ended, the agent looks at the addresses and mounts again.
+    fn catch_up(&mut self) {
+        if !matches!(self.link, Link::Up { watch: None, .. }) {
+            return;
+        }
+        if std::mem::take(&mut self.learns) {
+            self.behind.extend(self.link.busy().cloned());
+        }
+        if self.behind.is_empty() {
+            return;
+        }
+        let asking = self.services.iter().filter(|(_, service)| service.call.is_some()).map(|(name, _)| name.name());
+        let under_way: BTreeSet<&str> = asking.chain(self.link.busy().map(String::as_str)).collect();
+        self.behind.retain(|name| under_way.contains(name.as_str()));
+        if self.behind.is_empty() {
+            self.survey();
+        }
+    }
+
+    fn survey(&mut self) {
         if let Link::Up { watch, .. } = &mut self.link {
             *watch = Some(self.out.call(Order::Watch { trees: self.watched.clone() }));
         }
@@ -155,7 +186,7 @@ impl TreeDriver {
             if task.is_none() && service.call.is_none() {
                 service.review_copy(facts, out);
             }
-            service.review_unmanaged(facts, out);
+            service.review_unmanaged(facts, !self.behind.is_empty(), out);
             match task {
                 _ if service.call.is_some() || service.not_before.is_some() => {}
                 Some(task) => service.work(facts, task, out),

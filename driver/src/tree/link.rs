@@ -35,6 +35,8 @@ pub(super) enum Sight<'a> {
     /// The agent has been away since then.
     Blind {
         has_record: bool,
+        /// Whether other services have records. They may have had any address or device in an earlier configuration.
+        has_others: bool,
         since: Moment,
         reason: &'a str,
     },
@@ -51,7 +53,8 @@ impl Link {
         match self {
             Self::Up { conditions, watch: None } => Some(Sight::Clear(conditions.get(name).unwrap_or(&NOTHING))),
             Self::Down { since, reason, records: Some(records) } => {
-                Some(Sight::Blind { has_record: records.contains(name), since: *since, reason })
+                let (has_record, has_others) = (records.contains(name), records.iter().any(|other| other != name));
+                Some(Sight::Blind { has_record, has_others, since: *since, reason })
             }
             _ => None,
         }
@@ -61,6 +64,12 @@ impl Link {
     pub(super) fn presence(&self, name: &str) -> Option<&Presence> {
         let Self::Up { conditions, .. } = self else { return None };
         Some(&conditions.get(name).unwrap_or(&NOTHING).presence)
+    }
+
+    /// The services whose resources the agent starts or stops now.
+    pub(super) fn busy(&self) -> impl Iterator<Item = &String> {
+        let conditions = if let Self::Up { conditions, .. } = self { Some(conditions) } else { None };
+        conditions.into_iter().flatten().filter(|(_, it)| it.presence == Presence::Busy).map(|(name, _)| name)
     }
 
     /// All services that may run here.

@@ -20,6 +20,8 @@ pub(super) struct Service {
     pub(super) not_before: Option<Moment>,
     /// The work whose outcome was reported. The engine hides work until an entry is committed, and lists it again afterwards.
     pub(super) done: Vec<Job>,
+    /// A start that waits for other hosts, and since when.
+    pub(super) held: Option<(Job, Moment)>,
     /// How often the agent has ended during the present work.
     pub(super) interruptions: u32,
     /// The reports that the state does not show yet.

@@ -32,9 +32,16 @@ impl Service {
     }
 
     /// Reports addresses and devices of the service that are here outside of it. Without the agent, the last report stays.
-    pub(super) fn review_unmanaged(&mut self, facts: Facts<'_>, out: &mut Output) {
+    /// While the agent `is_behind` the configuration, what it does not have now may still come.
+    pub(super) fn review_unmanaged(&mut self, facts: Facts<'_>, is_behind: bool, out: &mut Output) {
         let found = match facts.sight {
+            Sight::Clear(condition) if condition.unmanaged.is_none() && is_behind => return,
             Sight::Clear(condition) => condition.unmanaged.clone().map(shorten),
+            Sight::Blind { has_others: true, reason, .. }
+                if facts.state.unchecked && facts.state.unmanaged.is_none() =>
+            {
+                Some(shorten(no_agent(reason)))
+            }
             Sight::Blind { .. } => facts.state.unmanaged.clone(),
         };
         let is_shown = found == facts.state.unmanaged && !facts.state.unchecked;
@@ -84,13 +91,13 @@ impl Service {
         if running.outdated && may_change && self.changed_to != Some(version) {
             self.call(Purpose::Change { version }, Order::Change { name: facts.name() }, out);
         } else if !running.failed.is_empty() {
-            self.recover(facts, &running.failed, out);
+            self.recover(facts, running, out);
         }
     }
 
-    fn recover(&mut self, facts: Facts<'_>, failed: &[Failure], out: &mut Output) {
+    fn recover(&mut self, facts: Facts<'_>, running: &Running, out: &mut Output) {
         self.not_before = self.recoveries.pause(facts.now);
-        let decided = failed.iter().map(|it| (self.recoveries.decide(facts.now, facts.tree, &it.resource), it));
+        let decided = running.failed.iter().map(|it| (self.recoveries.decide(facts.now, facts.tree, &it.resource), it));
         // A parent comes before its children, and its recovery includes them.
         let first = decided.min_by_key(|(recovery, _)| *recovery != Recovery::Whole);
         let Some((recovery, Failure { resource, reason })) = first.filter(|_| self.not_before.is_none()) else {
@@ -99,6 +106,8 @@ impl Service {
         let (name, failure) = (facts.name(), format!("{resource}: {reason}"));
         match recovery {
             Recovery::Whole => self.fail(facts.assigned, failure, out),
+            // It would start resources of an earlier configuration, which another service may have now.
+            Recovery::Restart(_) if running.outdated => {}
             Recovery::Restart(id) => {
                 let order = Order::Restart { name, resource: id.to_owned() };
                 self.call(Purpose::Restart { resource: id.to_owned(), failure }, order, out);

@@ -7,7 +7,7 @@ use crate::service::shorten;
 use belay_engine::mutant::{self, Mutant};
 use belay_engine::work::{Work, WorkKind};
 use belay_proto::entry::{What, WorkOutcome};
-use belay_proto::resources::{Answer, Order, Presence};
+use belay_proto::resources::{Answer, Condition, Order, Presence};
 use belay_proto::tree::Tree;
 use belay_proto::{OwnershipEpoch, ServiceName};
 use std::time::Duration;
@@ -16,8 +16,13 @@ use std::time::Duration;
 const WITHOUT_AGENT_FOR: Duration = Duration::from_secs(60);
 /// An order that ends the agent so often has failed.
 const INTERRUPTIONS_MAX: u32 = 3;
+/// How long a start waits for all hosts to say that they have nothing of the service, and how often it looks.
+const HELD_FOR: Duration = Duration::from_secs(10);
+const HELD_AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// The pause between attempts to stop a copy.
 const STRAY_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+const IN_THE_WAY: &str = "another host may have its address or its device";
 
 /// Identifies a piece of work. The driver reports one outcome for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +86,25 @@ impl Service {
             Sight::Clear(_) if self.interruptions >= INTERRUPTIONS_MAX => {
                 "the resource agent has ended each time; see: journalctl -u belay-resources".to_owned()
             }
+            Sight::Clear(Condition { presence: Presence::Running(running), .. })
+                if job.kind == Kind::Convalesce && running.outdated =>
+            {
+                "its resources do not follow the configuration yet; try again when they do".to_owned()
+            }
+            // Since the decision, the service may have gained an address that another host still has.
+            Sight::Clear(Condition { presence: Presence::Absent | Presence::Remains(_), .. })
+                if job.kind == Kind::Start && !(facts.settled && facts.state.is_clear) =>
+            {
+                let since = self.held.filter(|(held, _)| held == job).map_or(facts.now, |(_, since)| since);
+                self.held = Some((*job, since));
+                if facts.now.since(since) < HELD_FOR {
+                    return self.not_before = Some(facts.now + HELD_AGAIN_AFTER);
+                }
+                if may_run {
+                    return self.call(Purpose::Work(*job), Order::Stop { name }, out);
+                }
+                IN_THE_WAY.to_owned()
+            }
             Sight::Clear(_) => {
                 let order = match job.kind {
                     Kind::Start => Order::Start { name, tree: tree.clone() },
@@ -106,6 +130,7 @@ impl Service {
             (Answer::Failed(reason), _) => Err(reason),
             (_, Presence::Remains(reason)) => Err(reason.clone()),
             (Answer::Done, Presence::Running(_)) if !matches!(work.1.kind, Kind::Stop | Kind::StopStray) => Ok(()),
+            (_, Presence::Absent) if self.held.is_some_and(|(held, _)| held == work.1) => Err(IN_THE_WAY.to_owned()),
             _ => Err("the resource agent has left it in another condition than it should".to_owned()),
         };
         self.conclude(now, work, result, *presence != Presence::Absent && !is_believed, out);

@@ -1,7 +1,7 @@
 //! Gives up a host that cannot stop the resources of a service, if the service is wanted elsewhere.
 //!
 //! ```text
-//!   failed ──► the host's other services leave ─┬─ the host is empty ───────────────────────────► it gives up, and is fenced
+//!   failed ──► the host's other services leave ─┬─ the host is empty, after five seconds ───────► it gives up, and is fenced
 //!                                               └─ after a minute ─┬─ only dependants are left ──► the same
 //!                                                                  ├─ a resource has self_fence ─► the same
 //!                                                                  └─ otherwise ────────────────► the service stays failed
@@ -26,6 +26,8 @@ pub(super) const PLAN: Plan = Plan { run, due };
 
 /// How long the other services of the host have to leave.
 const LEAVE_WITHIN: Span = Span::seconds(60);
+/// An empty host waits this long. Its clients get their answers, and its agent sees a resource that has ended late.
+const AT_LEAST: Span = Span::seconds(5);
 /// For this long after a host gave up because of a service, no other one does.
 const ONCE_WITHIN: Span = Span::seconds(3600);
 
@@ -36,9 +38,14 @@ fn run(draft: &mut Draft<'_>) {
         return draft.decide(Decision::Host(host, HostOrder::Evacuate(None)), cause);
     }
     let overview = draft.overview();
-    let is_stuck = |record: &ServiceRecord| matches!(record.phase, Phase::Failed { .. });
-    let left: Vec<_> = overview.services.on(host).filter(|(name, _)| **name != service).collect();
-    if until > draft.time() && !left.iter().all(|(_, record)| is_stuck(record)) {
+    let is_stuck = |record: &ServiceRecord| matches!(record.phase, Phase::Failed { at, .. } if at == host);
+    // Belay does not move a VM that runs although it is disabled or frozen, and fencing would kill it all the same.
+    let is_there =
+        |(name, record): &(&ServiceName, &ServiceRecord)| !name.is_tree() && record.extra_copies.contains_key(&host);
+    let copies = overview.services.with(Concern::Copies).filter(is_there);
+    let left: Vec<_> = overview.services.on(host).chain(copies).filter(|(name, _)| **name != service).collect();
+    let is_empty = left.iter().all(|(_, record)| is_stuck(record));
+    if draft.time() < if is_empty { earliest(until) } else { until } {
         return;
     }
     let depends = |name: &ServiceName| overview.context.chain_from(name, |_| true).any(|other| *other == service);
@@ -58,7 +65,12 @@ fn due(state: &State) -> Option<Timestamp> {
     let until = evacuation(state.overview()).map(|(_, evacuation)| evacuation.until);
     let failed = state.overview().services.with(Concern::NotStopped);
     let again = failed.filter_map(|(_, record)| Some(record.tree.cost_a_host? + ONCE_WITHIN));
-    until.into_iter().chain(again.filter(|at| *at > state.time())).min()
+    until.into_iter().chain(again.chain(until.map(earliest)).filter(|at| *at > state.time())).min()
+}
+
+/// When an empty host gives up.
+fn earliest(until: Timestamp) -> Timestamp {
+    Timestamp(until.0.saturating_sub(LEAVE_WITHIN.0)) + AT_LEAST
 }
 
 fn evacuation(Overview { membership, .. }: Overview<'_>) -> Option<(NodeId, Evacuation)> {

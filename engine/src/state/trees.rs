@@ -40,12 +40,22 @@ pub(super) fn review_claims(state: &mut State, old: Option<&Cluster>) {
     let may_have_any = |node: &NodeRecord| {
         node.in_view() || matches!(node.standing, Standing::Lost { .. } | Standing::Left { stopped: false })
     };
-    let hosts: Vec<NodeId> = state.membership.iter().filter(|(_, node)| may_have_any(node)).map(|(id, _)| id).collect();
+    let is_asked = |(id, node): &(NodeId, &NodeRecord)| {
+        may_have_any(node) || matches!(node.standing, Standing::Left { .. }) && has_resources(state, *id)
+    };
+    let hosts: Vec<NodeId> = state.membership.iter().filter(is_asked).map(|(id, _)| id).collect();
+    let is_cut_off =
+        |(_, node): &(NodeId, &NodeRecord)| node.keeps_addresses && matches!(node.standing, Standing::Down(_));
+    let cut_off: Vec<_> =
+        state.membership.iter().filter(is_cut_off).map(|(id, _)| (id, cut_off_words(state, id))).collect();
     for (name, tree) in config.trees() {
         let had: BTreeSet<Claim> = old.and_then(|old| tree_of(old, name)).into_iter().flat_map(Tree::claims).collect();
         let has: BTreeSet<Claim> = tree.claims().collect();
         state.services.change(name, |ServiceRecord { tree, .. }| {
             tree.unchecked.extend(hosts.iter().filter(|_| !has.is_subset(&had)));
+            if has.difference(&had).any(|claim| matches!(claim, Claim::Address(_))) {
+                tree.unmanaged.extend(cut_off.iter().cloned());
+            }
             tree.unchecked.retain(|host| config.nodes.contains_key(host) && !has.is_empty());
             tree.unmanaged.retain(|host, _| config.nodes.contains_key(host) && !has.is_empty());
         });
@@ -77,36 +87,53 @@ pub(crate) fn leaves_addresses(context: &Context, host: NodeId, method: &str) ->
         .is_some_and(|(config, node)| node.methods.iter().any(|it| it.name == method && config.only_cuts_off(node, it)))
 }
 
-/// The services whose addresses a host may still have after this fence method.
-pub(super) fn addresses_left_by(state: &State, host: NodeId, method: &str) -> Vec<ServiceName> {
-    if !leaves_addresses(&state.context, host, method) || mutant::is(Mutant::CutOffHostHasNoAddress) {
-        return Vec::new();
-    }
-    let is_there = |record: &ServiceRecord| {
-        record.phase.may_run_on(host)
-            || record.suspects.contains(&host)
-            || record.extra_copies.contains_key(&host)
-            || record.tree.unmanaged.contains_key(&host)
-    };
-    let trees = state.context.cluster().into_iter().flat_map(Cluster::trees).filter(|(_, tree)| tree.has_address());
-    trees.filter(|(name, _)| state.services.get(name).is_some_and(is_there)).map(|(name, _)| name.clone()).collect()
+/// Whether a host may have something of a service.
+fn is_on(record: &ServiceRecord, host: NodeId) -> bool {
+    record.phase.may_run_on(host)
+        || record.suspects.contains(&host)
+        || record.extra_copies.contains_key(&host)
+        || record.tree.unmanaged.contains_key(&host)
 }
 
-/// These services wait until the host is back or an administrator confirms that it is off.
-pub(super) fn keep_addresses(state: &mut State, host: NodeId, services: &[ServiceName]) {
-    let text = format!(
+/// Whether a host may have resources. They may be those of an earlier configuration.
+fn has_resources(state: &State, host: NodeId) -> bool {
+    let mut trees = state.context.cluster().into_iter().flat_map(Cluster::trees);
+    trees.any(|(name, _)| state.services.get(name).is_some_and(|record| is_on(record, host)))
+}
+
+/// The services whose addresses a host may still have after this fence method. `None` if it has no address at all.
+pub(super) fn addresses_left_by(state: &State, host: NodeId, method: &str) -> Option<Vec<ServiceName>> {
+    let had_any = state.membership.get(host)?.keeps_addresses || has_resources(state, host);
+    if !had_any || !leaves_addresses(&state.context, host, method) || mutant::is(Mutant::CutOffHostHasNoAddress) {
+        return None;
+    }
+    // An address may have come from another service, which the host has not heard of.
+    let is_there = |record: &ServiceRecord| is_on(record, host) || record.tree.doubts(host);
+    let trees = state.context.cluster()?.trees().filter(|(_, tree)| tree.has_address());
+    Some(trees.map(|(name, _)| name).filter(|name| state.services.get(name).is_some_and(is_there)).cloned().collect())
+}
+
+/// These services wait until the host is back or an administrator confirms that it is off. So do those that gain an address.
+pub(super) fn keep_addresses(state: &mut State, host: NodeId, services: Option<Vec<ServiceName>>) {
+    state.membership.note_addresses(host, services.is_some());
+    for name in services.iter().flatten() {
+        let text = cut_off_words(state, host);
+        state.services.change(name, |record| record.tree.unmanaged.insert(host, text));
+    }
+}
+
+fn cut_off_words(state: &State, host: NodeId) -> String {
+    format!(
         "it was only cut off from its storage, and may still have the address; restart it, or switch it off and run: belay \
          ack-fence {}",
         state.context.node_name(host)
-    );
-    for name in services {
-        state.services.change(name, |record| record.tree.unmanaged.insert(host, text.clone()));
-    }
+    )
 }
 
 /// An administrator confirms that a host is off, which counted as down already. Returns whether a service waited for that.
 pub(super) fn confirm_off(state: &mut State, host: NodeId, by: &str) -> bool {
     let waiting = state.services.names_where(|record| record.tree.doubts(host));
+    state.membership.note_addresses(host, false);
     for name in &waiting {
         state.services.change(name, |record| record.tree.forget(host));
     }

@@ -36,14 +36,14 @@ impl State {
             FenceOutcome::Confirmed { method, .. } | FenceOutcome::FoundOff { method } => {
                 trees::addresses_left_by(self, node, method)
             }
-            _ => Vec::new(),
+            _ => None,
         };
         let context = &mut self.context;
         match outcome {
             FenceOutcome::FoundOff { .. } | FenceOutcome::WatchdogFired => {
                 if let Some(proof) = self.fencing.confirmed(context, from, node, number, outcome) {
                     self.mark_down(node, &proof);
-                    trees::keep_addresses(self, node, &addresses);
+                    trees::keep_addresses(self, node, addresses);
                     if *outcome == FenceOutcome::WatchdogFired {
                         self.membership.note_fenced(&self.context, node);
                     }
@@ -53,7 +53,7 @@ impl State {
                 if let Some(proof) = self.fencing.confirmed(context, from, node, number, outcome) {
                     super::wrong_devices::note_method_works(&mut self.fencing, node, method);
                     self.mark_down(node, &proof);
-                    trees::keep_addresses(self, node, &addresses);
+                    trees::keep_addresses(self, node, addresses);
                     self.membership.note_fenced(&self.context, node);
                     let devices = (method.as_str(), switch_on.as_slice());
                     self.fencing.order_switch_on(&mut self.context, node, from, devices, proof.event());

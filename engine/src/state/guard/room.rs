@@ -195,5 +195,5 @@ fn size(policy: Option<&Policy>, record: &ServiceRecord) -> (u64, u64) {
 }
 
 fn is_missing(services: &Services, other: &ServiceName) -> bool {
-    services.get(other).is_some_and(|record| !record.phase.serves())
+    services.get(other).is_some_and(|record| !record.phase.serves() && !record.tree.ignored)
 }

@@ -39,6 +39,7 @@ impl Membership {
         record.incarnation = Some(member.incarnation);
         record.software = Some(member.software.clone());
         record.standing = Standing::Online;
+        record.keeps_addresses &= same_boot;
         record.announced = None;
         record.watchdog.ask(context, false);
         record.since = context.time;

@@ -158,7 +158,7 @@ impl Membership {
         let record = self.nodes.entry(node).or_insert_with(|| NodeRecord::new(context.time));
         record.standing = Standing::Down(proof.clone());
         record.announced = None;
-        record.ended = true;
+        (record.ended, record.keeps_addresses) = (true, false);
         (record.ended_at, record.was_seen) = (Some(context.time), false);
         record.since = context.time;
         record.ready = false;
@@ -269,6 +269,13 @@ impl Membership {
     pub(super) fn evacuate(&mut self, node: NodeId, evacuation: Option<Evacuation>) {
         if let Some(record) = self.nodes.get_mut(&node) {
             record.evacuation = evacuation;
+        }
+    }
+
+    /// Whether a host that counts as down may have addresses all the same.
+    pub(super) fn note_addresses(&mut self, node: NodeId, keeps: bool) {
+        if let Some(record) = self.nodes.get_mut(&node) {
+            record.keeps_addresses = keeps;
         }
     }
 

@@ -52,6 +52,9 @@ pub struct NodeRecord {
     /// Set while its services leave it, because it could not stop one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evacuation: Option<Evacuation>,
+    /// It had resources when it was only cut off from its storage, and may have any address until it boots.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_addresses: bool,
     /// The build of that daemon.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub software: Option<Software>,
@@ -242,7 +245,7 @@ belay_proto::since! {
             hanging_storage, software, ready, reported, unverified, diverged, unresponsive, store_trouble, unheard,
             running, left_behind, mode, mode_reason, mode_event, drain, facts, delays, check, devices, fenced, refused,
             last_event, available;
-        SERVICES: evacuation;
+        SERVICES: evacuation, keeps_addresses;
     }
     struct Evacuation { SERVICES: service, until; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }
