@@ -67,6 +67,7 @@ PARTS ?=
 BENCH_FORMER ?=
 
 # `make bench-peers VMS='1 6'`: a cluster of each size with Belay and with Pacemaker. ADD=1 keeps the earlier measurements.
+# PARTS=vms or PARTS=services measures one part, and keeps the other one on the page.
 VMS ?=
 ADD ?=
 
@@ -80,7 +81,7 @@ MINIMISE ?=
 # The page for Cockpit. The packages that build it come from the npm registry.
 CONSOLE := console/dist/belay.js
 
-.PHONY: book pages console help demo test fresh fresh-12 fresh-13 distributions machines lint shellcheck bench bench-hosts bench-peers sim fuzz build install deb rpm clean
+.PHONY: book pages console help demo test fresh fresh-12 fresh-13 distributions machines slow-tests lint shellcheck bench bench-hosts bench-peers sim fuzz build install deb rpm clean
 
 help:
 	@echo 'make demo           three hosts on this machine, real VMs, and a failover to watch (Ctrl-C ends it)'
@@ -89,11 +90,13 @@ help:
 	@echo 'make fresh          the demo on minimal systems of Debian 12 and 13, with nothing installed before'
 	@echo 'make distributions  the packages on Debian 13, with virtqemud, and with rpm (CI does not run it)'
 	@echo 'make machines       emulated machines with watchdogs, AppArmor, GFS2 and SCSI reservations (slow; CI does not run it)'
+	@echo 'make slow-tests     the scenes of the lab that mostly wait (CI does not run it)'
 	@echo 'make lint           formatting, clippy, licences'
 	@echo 'make bench          the growth with the number of VMs, the engine, and the way from a death to a replacement'
 	@echo 'make bench PARTS=growth BENCH_VMS=1000    one part, with one number of VMs'
 	@echo 'make bench-hosts    32 hosts with real corosync: a cold start, a reload, the loss of four, an upgrade'
 	@echo 'make bench-peers    Belay and Pacemaker on the same hosts, about an hour; writes docs/benchmarks.md'
+	@echo 'make bench-peers PARTS=services    only a service with nginx and PostgreSQL'
 	@echo 'make sim            simulated clusters with everything going wrong (SEEDS=0..1000 STEPS=3000 HOSTS=3)'
 	@echo 'make sim SEED=42    one of them; with TRACE=1 line by line'
 	@echo 'make sim SCENARIO=FILE    one scenario of tests/data/scenarios, with all that happens in it'
@@ -138,6 +141,11 @@ distributions:
 	tests/fresh/modular
 	$(CARGO) test --locked --package belay-lab --test new_user -- --ignored --test-threads=1
 
+slow-tests:
+	@packaging/install-prerequisites test
+	$(CARGO) build --locked --workspace --exclude belay-sim --exclude belay-lab --example schema --bins
+	$(CARGO) test --locked --package belay-lab --test services -- --ignored --nocapture
+
 # The namespaces keep all packets inside, and end everything with the test.
 machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused apparmor gfs2 reservations
 machines:
@@ -172,7 +180,7 @@ bench-hosts:
 bench-peers:
 	@packaging/install-prerequisites peers
 	@$(MAKE) --no-print-directory build
-	$(CARGO) run --quiet --locked --package belay-peers -- $(if $(filter-out 0 no,$(ADD)),--add) $(VMS)
+	$(CARGO) run --quiet --locked --package belay-peers -- $(addprefix --part ,$(PARTS)) $(if $(filter-out 0 no,$(ADD)),--add) $(VMS)
 
 sim:
 ifdef SCENARIO

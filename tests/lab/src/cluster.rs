@@ -37,6 +37,19 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::boot`].
     pub fn boot_with(build: &'static str, hosts: &[(&str, FenceAction)], vms: &[Guest]) -> Result<Self> {
+        Self::boot_after(build, hosts, vms, |_| Ok(()))
+    }
+
+    /// The same, but `prepare` changes the disks before the hosts boot.
+    ///
+    /// # Errors
+    /// As [`Cluster::boot`], and when `prepare` fails.
+    pub fn boot_after(
+        build: &'static str,
+        hosts: &[(&str, FenceAction)],
+        vms: &[Guest],
+        prepare: impl FnOnce(&Lab) -> Result<()>,
+    ) -> Result<Self> {
         let names: Vec<&str> = hosts.iter().map(|&(name, _)| name).collect();
         let lab = Lab::create_hosts(&names)?;
         for (number, vm) in vms.iter().enumerate() {
@@ -47,6 +60,7 @@ impl Cluster {
             let text = text.clone();
             lab.with_disk(name, move |root| set_up(root, build, &text))?;
         }
+        prepare(&lab)?;
         let watch = Watch::start(&lab)?;
         let cluster = Self { lab, watch, vms: vms.iter().map(|vm| vm.name.to_owned()).collect() };
         // From now on a failure needs the journals.

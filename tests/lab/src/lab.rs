@@ -28,6 +28,7 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("ip", "iproute2"),
     ("iptables", "iptables"),
     ("bindfs", "bindfs"),
+    ("nginx", "nginx"),
 ];
 
 /// How many lines of each daemon's journal a failed test shows.

@@ -47,6 +47,15 @@ struct Running {
     storage: Storage,
 }
 
+/// Where this machine's kernel has the parts of a host.
+pub(crate) struct Hardware {
+    pub(crate) name: String,
+    /// Process 1.
+    pub(crate) leader: i32,
+    /// The path of its block device.
+    pub(crate) device: Option<String>,
+}
+
 impl Machines {
     /// Switches a host on, if it is off, and does not wait until it has booted.
     ///
@@ -72,6 +81,8 @@ impl Machines {
     /// When it does not die.
     pub fn power_off(&mut self, name: &str) -> Result<()> {
         let Some(mut running) = self.running.remove(name) else { return Ok(()) };
+        // When the last process has ended, the kernel unmounts the host's file systems. It must not write back their caches.
+        let _ = running.storage.hang(true);
         // Killing process 1 of the outer namespace makes the kernel kill all processes of that namespace and of those
         // inside.
         let _ = kill(Pid::from_raw(running.around), Signal::SIGKILL);
@@ -162,6 +173,16 @@ impl Machines {
             }
             _ => None,
         }
+    }
+
+    /// The hosts that have power.
+    pub(crate) fn hardware(&self) -> Vec<Hardware> {
+        let of = |(name, running): (&String, &Running)| Hardware {
+            name: name.clone(),
+            leader: running.leader,
+            device: running.storage.device().map(str::to_owned),
+        };
+        self.running.iter().map(of).collect()
     }
 
     /// The host of each process id namespace.

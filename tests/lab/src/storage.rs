@@ -3,6 +3,7 @@
 //! `bindfs` stands between a host and the lab's folder, one process for each host. libvirt migrates a writable disk only on
 //! a file system that it knows to be shared. It knows GlusterFS by the type `fuse.glusterfs`, so `bindfs` takes this type.
 
+use crate::device::{self, Device};
 use crate::power::bound_to_this_thread;
 use crate::thread::BASE;
 use anyhow::{Context, Result, ensure};
@@ -11,6 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
@@ -22,6 +24,7 @@ pub const SERVER: &str = "/mnt/san";
 pub struct Storage {
     process: Child,
     folder: String,
+    device: Option<Device>,
 }
 
 impl Storage {
@@ -41,11 +44,19 @@ impl Storage {
             .stdout(Stdio::null())
             .spawn()
             .context("cannot start bindfs")?;
-        let mut storage = Self { process, folder };
+        let mut storage = Self { process, folder, device: None };
         let mounted = || fs::metadata(&storage.folder).ok().filter(|found| found.dev() != outside);
         crate::until("bindfs mounts the storage", Duration::from_secs(30), mounted)?;
         ensure!(storage.process.try_wait()?.is_none(), "bindfs has ended");
+        let file = Path::new(&storage.folder).join(device::FILE);
+        storage.device = file.exists().then(|| Device::attach(host, &file)).transpose()?;
         Ok(storage)
+    }
+
+    /// The path of the host's block device on this machine, if the lab has one.
+    #[must_use]
+    pub fn device(&self) -> Option<&str> {
+        self.device.as_ref().map(|device| device.path.as_str())
     }
 
     /// Makes each read and each write of the host wait, or lets them go on.
