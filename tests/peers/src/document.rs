@@ -1,7 +1,7 @@
 //! Writes `docs/benchmarks.md`.
 
-use crate::machine;
 use crate::measurements::{Manager, Measurements, What};
+use crate::{Part, machine};
 use anyhow::Result;
 use belay_lab::{command, lab};
 use std::fmt::Write as _;
@@ -9,7 +9,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-enum Unit {
+pub(crate) enum Unit {
     Seconds,
     Percent,
     /// Percent, divided by the number of VMs.
@@ -33,17 +33,33 @@ const ROWS: &[(What, &str, Unit)] = &[
 const PACKAGES: &[&str] =
     &["pacemaker", "resource-agents", "corosync", "fence-agents", "libvirt-daemon-system", "qemu-system-x86"];
 
-/// Writes the page from all measurements.
+/// The heading with which the second part of the page begins.
+const SERVICES: &str = "\n## A service\n";
+
+/// Writes the part about VMs from all measurements.
 pub(crate) fn write(measurements: &Measurements) -> Result<()> {
     let text = include_str!("benchmarks.md.in")
         .replace("@TABLE@", &table(measurements))
         .replace("@MACHINE@", &machine::description()?)
         .replace("@BUSY@", &busy(measurements))
-        .replace("@VERSIONS@", &versions()?);
+        .replace("@VERSIONS@", &versions(PACKAGES)?);
+    replace(Part::Vms, &text)
+}
+
+/// Writes one part of the page, and keeps the other one.
+pub(crate) fn replace(part: Part, text: &str) -> Result<()> {
     let path = lab::repository().join("docs/benchmarks.md");
-    fs::write(&path, text)?;
+    fs::write(&path, with_part(&fs::read_to_string(&path)?, part, text))?;
     eprintln!("written: {}", path.display());
     Ok(())
+}
+
+fn with_part(page: &str, part: Part, text: &str) -> String {
+    let (vms, services) = page.split_at(page.find(SERVICES).unwrap_or(page.len()));
+    match part {
+        Part::Vms => format!("{text}{services}"),
+        Part::Services => format!("{vms}{SERVICES}\n{text}"),
+    }
 }
 
 fn table(measurements: &Measurements) -> String {
@@ -65,7 +81,7 @@ fn table(measurements: &Measurements) -> String {
 }
 
 /// The lowest and the highest value.
-fn range(sorted: &[f64], unit: &Unit) -> String {
+pub(crate) fn range(sorted: &[f64], unit: &Unit) -> String {
     if sorted.is_empty() {
         return "not measured".to_owned();
     }
@@ -86,7 +102,7 @@ fn range(sorted: &[f64], unit: &Unit) -> String {
 }
 
 /// Compares the medians. Less is better in all rows.
-fn comparison(ours: &[f64], theirs: &[f64]) -> String {
+pub(crate) fn comparison(ours: &[f64], theirs: &[f64]) -> String {
     if ours.is_empty() || theirs.is_empty() {
         return "–".to_owned();
     }
@@ -113,9 +129,9 @@ fn busy(measurements: &Measurements) -> String {
     range(&all, &Unit::Percent)
 }
 
-fn versions() -> Result<String> {
+pub(crate) fn versions(packages: &[&str]) -> Result<String> {
     let mut query = Command::new("dpkg-query");
-    query.args(["--show", "--showformat=, ${source:Package} ${Version}"]).args(PACKAGES);
+    query.args(["--show", "--showformat=, ${source:Package} ${Version}"]).args(packages);
     let packages = command::must(&mut query, Duration::from_secs(10))?;
     Ok(format!("Belay {}{packages}", env!("CARGO_PKG_VERSION")))
 }
@@ -123,6 +139,12 @@ fn versions() -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_part_of_the_page_is_written_and_the_other_one_stays() {
+        let page = with_part(&with_part("VMs\n", Part::Services, "old\n"), Part::Services, "new\n");
+        assert_eq!(with_part(&page, Part::Vms, "more VMs\n"), "more VMs\n\n## A service\n\nnew\n");
+    }
 
     #[test]
     fn the_table_says_where_belay_is_worse() {

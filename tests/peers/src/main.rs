@@ -1,4 +1,4 @@
-//! `make bench-peers` measures Belay and Pacemaker in turn, on the same hosts with the same VMs, and writes
+//! `make bench-peers` measures Belay and Pacemaker in turn, on the same hosts with the same VMs or the same service, and writes
 //! `docs/benchmarks.md`.
 
 mod belay;
@@ -7,6 +7,7 @@ mod machine;
 mod measurements;
 mod pacemaker;
 mod scenes;
+mod services;
 mod site;
 
 use anyhow::Result;
@@ -23,21 +24,49 @@ struct Options {
     /// Add to the measurements of earlier runs instead of replacing them.
     #[arg(long)]
     add: bool,
-    /// Measure nothing, and write the page from the measurements of earlier runs.
+    /// Measure nothing, and write the part `vms` from the measurements of earlier runs.
     #[arg(long)]
     rewrite: bool,
     /// Measure only this one of the two.
     #[arg(long)]
     only: Option<Manager>,
+    /// Measure only this part, and keep the other one on the page.
+    #[arg(long)]
+    part: Vec<Part>,
+    /// Try the part `services` with the debug build. It prints its section instead of writing the page.
+    #[arg(long)]
+    debug: bool,
+}
+
+/// A part of the page.
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    Vms,
+    Services,
 }
 
 fn main() -> Result<()> {
     let options = Options::parse();
+    let is_wanted = |part| options.part.is_empty() || options.part.contains(&part);
+    if options.debug {
+        println!("{}", services::measure("debug", options.only)?);
+        return Ok(());
+    }
+    if is_wanted(Part::Vms) {
+        measure_vms(&options)?;
+    }
+    if is_wanted(Part::Services) && !options.rewrite {
+        document::replace(Part::Services, &services::measure("release", options.only)?)?;
+    }
+    Ok(())
+}
+
+fn measure_vms(options: &Options) -> Result<()> {
     let mut measurements = Measurements::open(options.add || options.rewrite)?;
     if options.rewrite {
         return document::write(&measurements);
     }
-    for vms in options.vms {
+    for &vms in &options.vms {
         for manager in [Manager::Belay, Manager::Pacemaker] {
             if options.only.is_some_and(|only| only != manager) {
                 continue;

@@ -17,7 +17,14 @@ const FILE: &str = "etc/pacemaker/configuration.xml";
 
 /// The configuration section of the cluster information base.
 pub(crate) fn configuration(vms: &[String], fencing: Fencing) -> String {
-    let (mut nodes, mut resources, mut constraints) = (String::new(), String::new(), String::new());
+    let home =
+        |vm: &String| format!("<rsc_location id=\"{vm}-home\" rsc=\"{vm}\" node=\"{}\" score=\"100\"/>\n", HOSTS[0]);
+    with_resources(vms.iter().map(|vm| virtual_domain(vm)).collect(), vms.iter().map(home).collect(), fencing)
+}
+
+/// The same with any resources and constraints.
+pub(crate) fn with_resources(mut resources: String, mut constraints: String, fencing: Fencing) -> String {
+    let mut nodes = String::new();
     for (number, host) in HOSTS.iter().enumerate() {
         let _ = writeln!(nodes, "<node id=\"{}\" uname=\"{host}\"/>", number + 1);
         if fencing == Fencing::Watchdog {
@@ -28,11 +35,6 @@ pub(crate) fn configuration(vms: &[String], fencing: Fencing) -> String {
             constraints,
             "<rsc_location id=\"fence-{host}-elsewhere\" rsc=\"fence-{host}\" node=\"{host}\" score=\"-INFINITY\"/>"
         );
-    }
-    for vm in vms {
-        let _ = writeln!(resources, "{}", virtual_domain(vm));
-        let _ =
-            writeln!(constraints, "<rsc_location id=\"{vm}-home\" rsc=\"{vm}\" node=\"{}\" score=\"100\"/>", HOSTS[0]);
     }
     let wait = if fencing == Fencing::Watchdog { "10s" } else { "0" };
     let options = attributes(
@@ -87,7 +89,7 @@ fn fence_device(host: &str, port: u16) -> String {
     )
 }
 
-fn attributes(owner: &str, pairs: &[(&str, &str)]) -> String {
+pub(crate) fn attributes(owner: &str, pairs: &[(&str, &str)]) -> String {
     let pair =
         |(name, value): &(&str, &str)| format!("<nvpair id=\"{owner}-{name}\" name=\"{name}\" value=\"{value}\"/>");
     pairs.iter().map(pair).collect()
