@@ -3,7 +3,7 @@
 use crate::host::mounts::{self, unescape};
 use crate::host::program::{PATH, Runner};
 use crate::host::systemd;
-use crate::parts::{address, ocf, script, unit};
+use crate::parts::{address, nfs_server, ocf, script, unit};
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::tree::{Claim, Mount, Resource, ResourceKind, Tree};
 use std::path::Path;
@@ -62,6 +62,9 @@ fn lacks(resource: &Resource, earlier: &[Resource], runner: &Runner) -> Vec<Find
                 vec![missing(text).fixed_by(install("resource-agents", "resource-agents"))]
             }
             Err(text) => vec![missing(text)],
+            Ok(_) if wanted.agent == nfs_server::AGENT => {
+                program_of_agent(&wanted.agent).into_iter().chain(starters(nfs_server::UNIT, runner)).collect()
+            }
             Ok(_) => program_of_agent(&wanted.agent).into_iter().collect(),
         },
         ResourceKind::Drbd { resource } => {
@@ -158,15 +161,14 @@ fn of_nfs_server(tree: &Tree, runner: &Runner) -> Option<Finding> {
     let export =
         tree.resources.iter().find(|it| matches!(&it.kind, ResourceKind::Ocf(ocf) if ocf.agent == "exportfs"))?;
     let is_server = |resource: &Resource| match &resource.kind {
-        ResourceKind::Ocf(ocf) => ocf.agent == "nfsserver",
+        ResourceKind::Ocf(ocf) => ocf.agent == nfs_server::AGENT,
         ResourceKind::Units { names } => names.iter().any(|name| name.contains("nfs")),
         ResourceKind::Script { file } => file.contains("nfs"),
         _ => false,
     };
-    let runs = std::fs::read_to_string("/proc/fs/nfsd/threads").is_ok_and(|threads| threads.trim() != "0");
     let is_enabled =
-        || systemd::Unit::read("nfs-server.service", runner).is_ok_and(|it| it.get("UnitFileState") == "enabled");
-    (!runs && !tree.resources.iter().any(is_server) && !is_enabled()).then(|| {
+        || systemd::Unit::read(nfs_server::UNIT, runner).is_ok_and(|it| it.get("UnitFileState") == "enabled");
+    (!nfs_server::runs() && !tree.resources.iter().any(is_server) && !is_enabled()).then(|| {
         missing(format!("{} needs an NFS server, and none runs", export.id))
             .fixed_by("systemctl enable --now nfs-server")
     })

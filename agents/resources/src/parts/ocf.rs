@@ -1,6 +1,6 @@
 //! What an OCF agent runs (OCF 1.1). For some agents, Belay also looks at the host itself.
 
-use super::{Actions, Past, address};
+use super::{Actions, Past, address, nfs_server};
 use crate::host::events::Topic;
 use crate::host::mounts::{self, Table};
 use crate::host::program::{Ended, Program, Role, Runner};
@@ -90,6 +90,11 @@ impl Ocf {
         runner.run(Program { role, ..program })
     }
 
+    /// Stops what would be in the way of a well-known agent.
+    fn make_way(&self, runner: &Runner) -> Outcome {
+        if self.wanted.agent == nfs_server::AGENT { nfs_server::stop_units(runner) } else { Ok(()) }
+    }
+
     /// Fails if the host still has what a well-known agent makes.
     fn left_nothing(&self, runner: &Runner, past: Past) -> Outcome {
         match (self.claim(), self.wanted.agent.as_str()) {
@@ -131,6 +136,9 @@ impl Actions for Ocf {
     }
 
     fn may_start(&self, runner: &Runner) -> Outcome {
+        if self.wanted.agent == nfs_server::AGENT {
+            return nfs_server::may_start();
+        }
         let found = match self.claim() {
             Some(Claim::Device(_)) => self.mountpoint().and_then(|point| {
                 Some(format!("{} is mounted on {}", Table::read().ok()?.top(point)?.source, point.display()))
@@ -142,11 +150,13 @@ impl Actions for Ocf {
     }
 
     fn start(&self, runner: &Runner) -> Outcome {
+        self.make_way(runner)?;
         self.run("start", Role::Start, None, runner)?.success().map(drop)
     }
 
     fn stop(&self, runner: &Runner, _past: Past) -> Outcome {
-        self.run("stop", Role::Stop, None, runner)?.success().map(drop)
+        let way = self.make_way(runner);
+        self.run("stop", Role::Stop, None, runner)?.success().map(drop).or_else(|error| way.and(Err(error)))
     }
 
     fn is_gone(&self, runner: &Runner, past: Past) -> Outcome {

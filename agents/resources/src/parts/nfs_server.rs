@@ -1,0 +1,38 @@
+//! What the OCF agent `nfsserver` leaves undone.
+//!
+//! It mounts a folder of the service's disk on `/var/lib/nfs`. There `nfsdcld` keeps the list of the clients that may reclaim
+//! their locks. On Debian the agent uses the init script, which never stops `nfsdcld`. After a stop, that daemon would keep the
+//! disk busy. Before a start, it would keep the list on this host's own disk.
+
+use crate::Outcome;
+use crate::host::program::Runner;
+use crate::host::systemd::{self, Unit};
+
+/// The name of the agent.
+pub(crate) const AGENT: &str = "nfsserver";
+pub(crate) const UNIT: &str = "nfs-server.service";
+const CLIENT_LIST: &str = "nfsdcld.service";
+
+/// Whether the kernel's NFS server runs.
+pub(crate) fn runs() -> bool {
+    std::fs::read_to_string("/proc/fs/nfsd/threads").is_ok_and(|threads| threads.trim() != "0")
+}
+
+/// The agent would accept a running server, which has neither the service's list of clients nor its scope.
+pub(super) fn may_start() -> Outcome {
+    if runs() {
+        return Err(format!(
+            "this host runs an NFS server already, from which clients could not reclaim their locks; unless another service \
+             has started it, run: systemctl disable --now {UNIT}"
+        ));
+    }
+    Ok(())
+}
+
+/// Stops the server and its list of clients. systemd stops the server first.
+pub(super) fn stop_units(runner: &Runner) -> Outcome {
+    if !systemd::is_there() || matches!(Unit::read(CLIENT_LIST, runner)?.get("ActiveState"), "inactive" | "failed") {
+        return Ok(());
+    }
+    runner.output(&["systemctl", "stop", UNIT, CLIENT_LIST]).map(drop)
+}
