@@ -2,7 +2,7 @@
 //!
 //! It never sends [`Order::Watch`], which would replace the services that `belayd` has given to the agent.
 
-use super::{Operation, failed};
+use super::operation::{Operation, failed};
 use crate::shared::client::{ClientError, REPLY_TIMEOUT, describe, status_at};
 use crate::shared::console::{Console, Failure};
 use crate::shared::paths::path_from;

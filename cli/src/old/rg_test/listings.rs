@@ -1,6 +1,6 @@
 //! What `rg_test` prints. It never prints options and the values of parameters, which may be passwords.
 
-use super::Operation;
+use super::operation::Operation;
 use belay_config::Validated;
 use belay_proto::ServiceName;
 use belay_proto::tree::{Resource, ResourceKind, Subtree, Tree};

@@ -2,6 +2,7 @@
 
 mod agent;
 mod listings;
+mod operation;
 
 use crate::old::shared::command::OldCommand;
 use crate::shared::config::findings::open;
@@ -10,6 +11,7 @@ use belay_config::model::ServiceKind;
 use belay_config::{Severity, Validated, read_bytes};
 use belay_proto::ServiceName;
 use belay_proto::tree::Tree;
+use operation::{FAILED, Operation, failed};
 use std::path::Path;
 
 const COMMAND: OldCommand = OldCommand {
@@ -28,17 +30,6 @@ Exit status: 0 success, 1 wrong usage or failed status check, 255 other failure.
     mistake: 1,
     replaced: &[],
 };
-
-/// The exit status of a failed operation: rgmanager's -1.
-const FAILED: u8 = 255;
-
-/// What to do with a service.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Operation {
-    Start,
-    Stop,
-    Status,
-}
 
 pub(crate) fn run(arguments: &[String], socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let Some(arguments) = COMMAND.read(arguments, console)? else { return Ok(0) };
@@ -81,10 +72,6 @@ pub(crate) fn run(arguments: &[String], socket: &Path, console: &mut Console) ->
     };
     console.print_plain(&text)?;
     Ok(0)
-}
-
-fn failed(text: impl std::fmt::Display) -> Failure {
-    Failure::new(FAILED, format!("rg_test: {text}"))
 }
 
 /// Reads a file, and prints its errors and the mistakes in its services.
