@@ -4,24 +4,10 @@
 //! bug report, but a finding shows the line that it is about. So the text for findings has asterisks in place of each
 //! secret value, byte for byte, which keeps all positions.
 
+pub use belay_proto::text::is_secret;
 use roxmltree::{Attribute, Node};
 use std::fmt;
 use std::ops::Range;
-
-/// Parts of the names of secret attributes. `community` is SNMP's password, `_kg` IPMI's key, and anyone who knows the
-/// address of a webhook can use it. The list may hide a harmless value, but must not miss a password.
-const SECRET_PARTS: [&str; 8] = ["pass", "secret", "community", "token", "credential", "key", "_kg", "webhook"];
-
-/// Ends of the names of attributes whose values are paths, to a file with a secret or to a script that prints one.
-const PATHS: [&str; 4] = ["_script", "_file", "_path", "keyfile"];
-
-/// Whether the attribute's value must never be shown.
-#[must_use]
-pub fn is_secret(attribute: &str) -> bool {
-    // Fence agents accept both spellings.
-    let name = attribute.to_ascii_lowercase().replace('-', "_");
-    !PATHS.iter().any(|end| name.ends_with(end)) && SECRET_PARTS.iter().any(|part| name.contains(part))
-}
 
 /// Whether the attribute of this element must never be shown. Fence agents have secret tokens. That of `totem` is a time.
 pub(crate) fn is_secret_of(element: &str, attribute: &str) -> bool {

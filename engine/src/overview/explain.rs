@@ -17,10 +17,21 @@ impl<'a> Overview<'a> {
         let known = self.services.get(name).zip(self.context.policy(name)).zip(self.placement_input());
         let Some(((record, policy), mut input)) = known else { return Vec::new() };
         record.remove_from(&mut input, name, Some(policy));
-        let words = |host: Weighed| host.obstacle.map(|what| self.in_words(name, host.node, what)).unwrap_or_default();
+        let everywhere = self.keeps_tree_from_all_hosts(name, record);
+        let words = |host: Weighed| {
+            host.obstacle.map(|what| self.in_words(name, host.node, what)).or(everywhere.clone()).unwrap_or_default()
+        };
         let weighed = self.weigh(name, record, policy, &input).into_iter();
         let lacks = |host: &Weighed| self.lacks(name, host.node).map(|finding| finding.text.clone());
         weighed.map(|host| HostVerdict { node: host.node, obstacle: words(host), lacks: lacks(&host) }).collect()
+    }
+
+    fn keeps_tree_from_all_hosts(self, name: &ServiceName, record: &ServiceRecord) -> Option<String> {
+        let place = |host: &NodeId| self.context.node_name(*host);
+        let flaw = self.context.tree(name)?.flaw.as_ref().map(|_| "it has a mistake in cluster.conf".to_owned());
+        let stuck = record.suspects.iter().find(|host| record.phase.is_stuck_on(**host));
+        flaw.or_else(|| Some(format!("resources of it are left on {}", place(stuck?))))
+            .or_else(|| Some(format!("{} is in its way", place(record.tree.unmanaged.keys().next()?))))
     }
 
     /// What other services on a host keep this one from it, for a request that names the host. A host that has not

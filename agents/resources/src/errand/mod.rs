@@ -1,6 +1,7 @@
 //! The agent's program as a child process. It leaves the agent's session and settings behind, and then becomes another program, or
 //! does an errand that may hang in the kernel.
 
+mod paths;
 mod users;
 
 use crate::host::group::Group;
@@ -18,8 +19,15 @@ use std::process::{Command, ExitCode};
 pub(crate) const FLAG: &str = "--child";
 /// The names of errands begin with it.
 pub(crate) const MARK: char = '@';
-/// Makes a mountpoint if it is missing, and prints its path without links.
+/// Makes a mountpoint if it is missing, and prints its path without links. A second line follows if it is a folder that another user
+/// can replace.
 pub(crate) const MOUNTPOINT: &str = "@the search for the mountpoint";
+/// Fails if another user can have redirected a path with a link.
+pub(crate) const SOURCE: &str = "@the search for the source";
+/// Prints the processes in other mount namespaces that still have a device mounted, and sends them the signal if one is given.
+pub(crate) const HOLDERS: &str = "@the search for namespaces";
+/// The variable with the folder in which a program must begin.
+pub(crate) const INSIDE: &str = "BELAY_INSIDE";
 /// Prints the number of a block device, and nothing for other paths.
 pub(crate) const DEVICE: &str = "@the search for the device";
 /// Prints `held` if a mount or a driver has a block device.
@@ -48,10 +56,20 @@ fn run(arguments: &[OsString]) -> io::Result<()> {
     SigSet::empty().thread_set_mask()?;
     let _ = fs::write("/proc/self/oom_score_adj", "0");
     kernel::limit_open_files(1024);
+    if let Some(folder) = std::env::var_os(INSIDE) {
+        paths::enter(Path::new(&folder))?;
+    }
     let words: Vec<&str> = rest.iter().filter_map(|word| word.to_str()).collect();
     let print = |text: &dyn std::fmt::Display| writeln!(io::stdout(), "{text}");
     match (program.to_str().unwrap_or_default(), &words[..]) {
-        (MOUNTPOINT, [path]) => print(&mountpoint(Path::new(path))?.display()),
+        (MOUNTPOINT, [path]) => {
+            let paths::Resolved { path, is_exposed } = paths::resolve(Path::new(path), true)?;
+            print(&format_args!("{}{}", path.display(), if is_exposed && path.is_dir() { "\nexposed" } else { "" }))
+        }
+        (SOURCE, [path]) => paths::resolve(Path::new(path), false).map(drop),
+        (HOLDERS, [device, signal]) => {
+            print(&users::holders(device.parse().map_err(io::Error::other)?, signal.parse().ok()))
+        }
         (DEVICE, [path]) => mounts::block_device(path).map_or(Ok(()), |number| print(&number)),
         (HELD, [path]) => match File::options().read(true).custom_flags(libc::O_EXCL).open(path) {
             Err(error) if error.raw_os_error() == Some(libc::EBUSY) => print(&"held"),
@@ -62,13 +80,6 @@ fn run(arguments: &[OsString]) -> io::Result<()> {
         (USERS, [point, signal]) => print(&users::find(Path::new(point), signal.parse::<Signal>().ok())?),
         (name, _) => Err(io::Error::other(format!("cannot run {name}: {}", Command::new(program).args(rest).exec()))),
     }
-}
-
-fn mountpoint(path: &Path) -> io::Result<std::path::PathBuf> {
-    if !path.exists() {
-        fs::create_dir_all(path)?;
-    }
-    path.canonicalize()
 }
 
 fn read(folder: &Path, device: Option<&str>) -> io::Result<()> {

@@ -8,6 +8,7 @@ use crate::host::processes::{self, Process};
 use nix::sys::signal::Signal;
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// The beginnings of the names of programs that VMs or the cluster need.
@@ -30,10 +31,26 @@ pub(super) fn find(point: &Path, signal: Option<Signal>) -> io::Result<String> {
     Ok(processes::describe(&users))
 }
 
+/// Names the processes whose mount namespaces keep a device that is not mounted here any more.
+pub(super) fn holders(device: u64, signal: Option<Signal>) -> String {
+    let has_it =
+        |process: &str| Table::of_process(process).is_ok_and(|table| table.0.iter().any(|it| it.is_of(device)));
+    // Otherwise each process of the host would count.
+    let mut holders = if has_it("self") || has_it("1") { Vec::new() } else { processes::all() };
+    holders.retain(|process| has_it(&process.pid.to_string()));
+    if let Some(signal) = signal {
+        holders.iter().filter(|process| !is_spared(process)).for_each(|process| process.signal(signal));
+    }
+    processes::describe(&holders)
+}
+
+/// Each user can give a process or a file any name, so the program must be root's.
 fn is_spared(process: &Process) -> bool {
-    let program = fs::read_link(format!("/proc/{}/exe", process.pid)).unwrap_or_default();
+    let link = format!("/proc/{}/exe", process.pid);
+    let program = fs::read_link(&link).unwrap_or_default();
     let program = program.file_name().unwrap_or_default().to_string_lossy();
-    SPARED.iter().any(|name| process.name.starts_with(name) || program.starts_with(name))
+    // If the storage of the program fails, it may still be a VM.
+    SPARED.iter().any(|name| program.starts_with(name)) && fs::metadata(link).map_or(true, |file| file.uid() == 0)
 }
 
 fn uses(process: &Process, mount: &Entry, own_table: &Table) -> bool {

@@ -55,7 +55,7 @@ impl Group {
         let is_reused = leader.as_ref().is_some_and(|leader| leader.began != began);
         match words.next().filter(|scope| !scope.is_empty()) {
             Some(scope) => {
-                let mut members = processes::in_cgroup(&format!("/{scope}"));
+                let mut members = processes::in_cgroup(&format!("/system.slice/{scope}"));
                 // The first process is outside until systemd has made the scope.
                 members.extend(leader.filter(|leader| !is_reused && members.iter().all(|it| it.pid != leader.pid)));
                 members

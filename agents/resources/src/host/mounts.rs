@@ -44,11 +44,15 @@ impl Entry {
         let (mount, file_system) = line.split_once(" - ")?;
         let mut fields = mount.split(' ').skip(2);
         let (major, minor) = fields.next()?.split_once(':')?;
+        let mut words = file_system.split(' ');
+        let (kind, source, options) = (words.next()?, words.next()?, words.next().unwrap_or_default());
+        // Each user can mount with FUSE, and call the source `/dev/sdb1`.
+        let is_forgeable = kind.split('.').next() == Some("fuse") && !options.split(',').any(|it| it == "user_id=0");
         Some(Self {
             device: nix::sys::stat::makedev(major.parse().ok()?, minor.parse().ok()?),
             root: unescape(fields.next()?),
             point: unescape(fields.next()?).into(),
-            source: unescape(file_system.split(' ').nth(1)?),
+            source: if is_forgeable { "a user's FUSE file system".to_owned() } else { unescape(source) },
         })
     }
 
@@ -110,5 +114,20 @@ pub(crate) fn known_device(source: &str, runner: &Runner) -> Option<u64> {
         Some(link) if Path::new("/run/udev/control").exists() => block_device(&link),
         None if source.starts_with("/dev/") => block_device(source),
         _ => runner.nothing_stuck().and_then(|()| find_device(source, runner)).ok()?.map(|(_, number)| number),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_root_names_the_source_of_a_fuse_mount() {
+        let source = |user: u32| {
+            Entry::parse(&format!("9 1 0:50 / /mnt rw - fuse.bindfs /dev/sdb1 rw,user_id={user},group_id=0"))
+                .unwrap()
+                .source
+        };
+        assert_eq!([source(0), source(1000)], ["/dev/sdb1", "a user's FUSE file system"]);
     }
 }

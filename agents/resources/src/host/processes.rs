@@ -2,10 +2,12 @@
 
 use super::{kernel, wait};
 use crate::Outcome;
+use belay_proto::text::clean;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs;
 use std::os::fd::AsFd;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// A process that has not ended so long after SIGKILL is stuck in the kernel.
@@ -51,19 +53,25 @@ pub(crate) fn all() -> Vec<Process> {
     pids().filter_map(Process::read).collect()
 }
 
-/// The processes in a control group, and in those below it. `end` is the end of its line in `/proc/PID/cgroup`.
-pub(crate) fn in_cgroup(end: &str) -> Vec<Process> {
-    let (here, below) = (format!("{end}\n"), format!("{end}/"));
-    let is_inside = |pid: &i32| {
-        fs::read_to_string(format!("/proc/{pid}/cgroup"))
-            .is_ok_and(|text| text.contains(&here) || text.contains(&below))
-    };
+fn cgroups(pid: i32) -> Vec<PathBuf> {
+    let text = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+    text.lines().filter_map(|line| Some(line.splitn(3, ':').nth(2)?.into())).collect()
+}
+
+/// The processes in a control group of systemd, and in those below it. The whole path counts, because users name the groups below
+/// their own. In a container, systemd's groups may begin below the root.
+pub(crate) fn in_cgroup(path: &str) -> Vec<Process> {
+    let of_systemd = cgroups(1).into_iter().filter(|own| own.ends_with("init.scope"));
+    let wanted = of_systemd.map(|own| own.with_file_name(path.trim_start_matches('/')));
+    let wanted: Vec<PathBuf> = wanted.chain([path.into()]).collect();
+    let is_inside = |pid: &i32| cgroups(*pid).iter().any(|its| wanted.iter().any(|path| its.starts_with(path)));
     pids().filter(is_inside).filter_map(Process::read).collect()
 }
 
 /// Names a few processes for a message.
 pub(crate) fn describe(processes: &[Process]) -> String {
-    let named: Vec<_> = processes.iter().take(3).map(|it| format!("{} (process {})", it.name, it.pid)).collect();
+    let named: Vec<_> =
+        processes.iter().take(3).map(|it| format!("{} (process {})", clean(&it.name), it.pid)).collect();
     named.join(", ") + if processes.len() > 3 { " and others" } else { "" }
 }
 

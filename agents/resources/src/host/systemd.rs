@@ -57,7 +57,9 @@ pub(crate) fn in_scope(scope: &str, title: &str, lasts: bool) -> Vec<String> {
     // During a shutdown, systemd refuses new units with the default dependencies. A stop must work then.
     let property = if lasts { "--property=Before=belayd.service" } else { "--property=DefaultDependencies=no" };
     let (unit, description) = (format!("--unit={scope}"), format!("--description=Belay: {title}"));
-    ["systemd-run", "--scope", "--quiet", "--collect", &unit, &description, property, "--"].map(String::from).into()
+    ["systemd-run", "--scope", "--slice=system.slice", "--quiet", "--collect", &unit, &description, property, "--"]
+        .map(String::from)
+        .into()
 }
 
 /// Makes systemd stop a unit only after `belayd` at shutdown. A transient unit stands between them until then, which needs no

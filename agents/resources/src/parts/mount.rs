@@ -6,6 +6,7 @@ use crate::host::mounts::{self, Entry, Table};
 use crate::host::program::{Program, Role, Runner};
 use crate::host::systemd;
 use crate::{Outcome, errand};
+use belay_proto::text::{is_secret, word};
 use belay_proto::tree::{self, Check, Claim};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -23,6 +24,9 @@ pub(crate) struct Mount {
     point: String,
     /// The path and the number of its block device.
     device: Option<(String, u64)>,
+    /// Whether another user than root can replace the mountpoint.
+    #[serde(default)]
+    is_exposed: bool,
 }
 
 impl Mount {
@@ -36,12 +40,24 @@ impl Mount {
             }
             device = mounts::find_device(source, runner)?;
         }
-        let point = runner.output(&[errand::MOUNTPOINT, &wanted.mountpoint])?.trim_end_matches('\n').to_owned();
-        Ok(Self { wanted: wanted.clone(), point, device })
+        let found = runner.output(&[errand::MOUNTPOINT, &wanted.mountpoint])?;
+        let (point, is_exposed) = (found.lines().next().unwrap_or_default().to_owned(), found.lines().count() > 1);
+        let mount = Self { wanted: wanted.clone(), point, device, is_exposed };
+        if mount.is_bind() {
+            runner.output(&[errand::SOURCE, source])?;
+        }
+        Ok(mount)
     }
 
     fn options(&self) -> impl Iterator<Item = &str> {
-        self.wanted.options.iter().flat_map(|options| options.split(','))
+        // Two commas stand for one in a value.
+        let mut rest = self.wanted.options.as_deref();
+        std::iter::from_fn(move || {
+            let text = rest?;
+            let end = text.replace(",,", "__").find(',');
+            rest = end.map(|end| &text[end + 1..]);
+            Some(&text[..end.unwrap_or(text.len())])
+        })
     }
 
     fn is_bind(&self) -> bool {
@@ -80,17 +96,21 @@ impl Mount {
     fn mount_program(&self) -> Program {
         let source = self.device.as_ref().map_or(&self.wanted.source, |(path, _)| path);
         let fstype = self.wanted.fstype.as_deref();
-        let mut program = Program::new(&["mount", "--source", source, "--target", &self.point]);
+        let target = if self.is_exposed { "." } else { &self.point };
+        let mut program = Program::new(&["mount", "--source", source, "--target", target]);
+        if self.is_exposed {
+            program.words.push("--no-canonicalize".to_owned());
+            program.environment.push((errand::INSIDE.to_owned(), self.point.clone()));
+        }
         program.words.extend(fstype.iter().flat_map(|fstype| ["-t".to_owned(), (*fstype).to_owned()]));
         let mut options = Vec::new();
         for option in self.options() {
-            let secret =
-                option.split_once('=').filter(|(name, value)| super::ocf::is_secret(name) && !value.is_empty());
+            let secret = option.split_once('=').filter(|(name, value)| is_secret(name) && !value.is_empty());
             program.secrets.extend(secret.map(|(name, value)| (value.to_owned(), format!("<{name}>"))));
             match secret {
                 // All users can read arguments.
                 Some(("password" | "pass", value)) if matches!(fstype, Some("cifs" | "smb3")) => {
-                    program.environment.push(("PASSWD".to_owned(), value.to_owned()));
+                    program.environment.push(("PASSWD".to_owned(), value.replace(",,", ",")));
                 }
                 _ => options.push(option),
             }
@@ -138,15 +158,17 @@ impl Mount {
         let is_alone = !self.wanted.shared && !past.claim_stays;
         let Some((path, number)) = self.device.as_ref().filter(|_| is_alone) else { return Ok(()) };
         if let Some(entry) = Table::read()?.0.iter().find(|entry| entry.is_of(*number)) {
-            return Err(format!("{path} is also mounted on {0}; run: umount {0}", entry.point.display()));
+            return Err(format!(
+                "{path} is also mounted on {0}; run: umount {0}",
+                word(&entry.point.to_string_lossy())
+            ));
         }
         // After a mount that failed, the holder is its cause and no remainder.
         if past.started && runner.output(&[errand::HELD, path])?.trim() == "held" {
-            return Err(format!(
-                "{path} is still in use, probably in another mount namespace; find its processes with: grep -l ' {} ' \
-                 /proc/*/mountinfo",
-                self.point
-            ));
+            return Err(match runner.output(&[errand::HOLDERS, &number.to_string(), ""]).unwrap_or_default().trim() {
+                "" => format!("{path} is still in use, by a driver or in a mount namespace without a process"),
+                holders => format!("{path} is still mounted in another mount namespace, of {holders}"),
+            });
         }
         Ok(())
     }
@@ -161,9 +183,11 @@ impl Actions for Mount {
     fn may_start(&self, _runner: &Runner) -> Outcome {
         let (table, point) = (Table::read()?, &self.point);
         match table.top(Path::new(point)) {
-            Some(entry) if !(self.wanted.shared && self.is_same(entry, &table)) => {
-                Err(format!("{} is mounted on {point}, and Belay did not mount it; run: umount {point}", entry.source))
-            }
+            Some(entry) if !(self.wanted.shared && self.is_same(entry, &table)) => Err(format!(
+                "{} is mounted on {point}, and Belay did not mount it; run: umount {}",
+                entry.source,
+                word(point)
+            )),
             _ => Ok(()),
         }
     }
@@ -184,7 +208,12 @@ impl Actions for Mount {
         self.unmount(runner)?;
         // The namespace of a process that is ending may hold it for a moment.
         let patience = runner.renewed(USERS_END_WITHIN.min(runner.left()));
-        while self.is_released(runner, past).is_err() && patience.pause(Duration::from_millis(100)) {}
+        while self.is_released(runner, past).is_err() && patience.pause(Duration::from_millis(100)) {
+            if let Some((_, number)) = self.device.as_ref().filter(|_| self.wanted.force_unmount) {
+                let signal = if patience.left() > patience.limit / 2 { "SIGTERM" } else { "SIGKILL" };
+                let _ = runner.output(&[errand::HOLDERS, &number.to_string(), signal]);
+            }
+        }
         Ok(())
     }
 
@@ -193,7 +222,7 @@ impl Actions for Mount {
             return Ok(());
         }
         if self.own(&Table::read()?).is_some() {
-            return Err(format!("{} is still mounted on {1}; run: umount {1}", self.wanted.source, self.point));
+            return Err(format!("{} is still mounted on {1}; run: umount {1}", self.wanted.source, word(&self.point)));
         }
         self.is_released(runner, past)
     }

@@ -6,6 +6,7 @@ use crate::host::mounts::{self, Table};
 use crate::host::program::{Ended, Program, Role, Runner};
 use crate::unmanaged::View;
 use crate::{Outcome, errand};
+use belay_proto::text::{is_secret, word};
 use belay_proto::tree::{self, Check, Claim, ResourceKind};
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -27,11 +28,6 @@ pub(crate) struct Ocf {
     /// The id of the resource, without the number of a second use.
     name: String,
     instance: String,
-}
-
-/// Whether the name of a parameter suggests a secret.
-pub(super) fn is_secret(name: &str) -> bool {
-    ["pass", "pwd", "secret", "token", "key", "credential"].iter().any(|word| name.to_lowercase().contains(word))
 }
 
 impl Ocf {
@@ -86,6 +82,11 @@ impl Ocf {
         let hidden =
             parameters.iter().filter(|(name, value)| !value.is_empty() && (is_secret(name) || !is_harmless(value)));
         program.secrets = hidden.map(|(name, value)| (value.clone(), format!("<{name}>"))).collect();
+        // A value such as `user=a password=b` may be printed in parts.
+        let parts =
+            parameters.values().flat_map(|value| value.split([' ', ',', ';', '&'])).filter_map(|it| it.split_once('='));
+        let parts = parts.filter(|(name, value)| is_secret(name) && !value.is_empty());
+        program.secrets.extend(parts.map(|(name, value)| (value.to_owned(), format!("<{name}>"))));
         program.secrets.sort_by_key(|(value, _)| std::cmp::Reverse(value.len()));
         runner.run(Program { role, ..program })
     }
@@ -113,7 +114,7 @@ impl Ocf {
     fn is_unmounted(&self, runner: &Runner, past: Past) -> Outcome {
         let folder = self.parameter("directory");
         if Table::read()?.top(Path::new(folder)).is_some() {
-            return Err(format!("{folder} is still mounted; run: umount {folder}"));
+            return Err(format!("{folder} is still mounted; run: umount {}", word(folder)));
         }
         let Some(claim) = self.claim().filter(|_| !past.claim_stays) else { return Ok(()) };
         if let Some(found) = View::default().find(&claim, &[], runner)? {

@@ -45,7 +45,7 @@ fn processes_of(unit: &systemd::Unit) -> Vec<Process> {
     match unit.get("ControlGroup") {
         "" | "/" => Vec::new(),
         // The whole path, because a container may have a unit of the same name.
-        path => processes::in_cgroup(&format!(":{path}")),
+        path => processes::in_cgroup(path),
     }
 }
 

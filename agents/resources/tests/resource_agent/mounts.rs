@@ -148,3 +148,31 @@ fn the_agent_filesystem_mounts_and_unmounts() {
     assert!(host.is("mountpoint -q /run/t/data") && client.condition().unmanaged.is_none());
     assert_eq!((client.stop("web"), host.is("mountpoint -q /run/t/data")), (Answer::Done, false));
 }
+
+#[test]
+fn force_unmount_ends_a_process_that_keeps_the_mount_in_its_own_namespace_or_only_has_the_name_of_qemu() {
+    let mut host = Host::new();
+    let disk = host.disk();
+    let mut client = host.started(&tree([fs(&disk, |it| it.force_unmount = true)]));
+    host.must(
+        "exec >/dev/null 2>&1; cp /bin/sleep /run/t/qemu-x; chown 1000 /run/t/qemu-x
+        unshare --mount --propagation private sleep 1001 & /run/t/qemu-x 1002 3>'/run/t/my data/file' & sleep 1003 &",
+    );
+    eventually("all run", || ["sleep 1001", ".*qemu-x 1002", "sleep 1003"].iter().all(|it| host.runs(it)));
+    eventually("the stop succeeds", || client.stop("web") == Answer::Done);
+    assert!(!host.runs("sleep 1001") && !host.runs(".*qemu-x 1002") && host.runs("sleep 1003"));
+}
+
+#[test]
+fn a_mount_follows_only_the_links_of_root() {
+    let mut host = Host::new();
+    let disk = host.disk();
+    host.must("cd /run/t; mkdir etc home; chown 1000 home; ln -s /run/t/etc home/uploads; ln -s home/data data");
+    let on = |point: &str| tree([fs(&disk, |it| it.mountpoint = point.to_owned())]);
+    let mut client = host.watch(&on("/run/t/data"));
+    assert_fails(client.start("web", &on("/run/t/home/uploads")), "is a link that another user");
+    assert!(!host.is("mountpoint -q /run/t/etc"));
+    assert_eq!(client.start("web", &on("/run/t/data")), Answer::Done);
+    assert!(host.is("mountpoint -q /run/t/home/data"));
+    assert_eq!((client.stop("web"), host.is("mountpoint -q /run/t/home/data")), (Answer::Done, false));
+}
