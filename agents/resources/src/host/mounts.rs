@@ -15,6 +15,7 @@ pub(crate) struct Entry {
     pub(crate) root: String,
     pub(crate) point: PathBuf,
     pub(crate) source: String,
+    is_btrfs: bool,
 }
 
 impl Table {
@@ -50,6 +51,7 @@ impl Entry {
         let is_forgeable = kind.split('.').next() == Some("fuse") && !options.split(',').any(|it| it == "user_id=0");
         Some(Self {
             device: nix::sys::stat::makedev(major.parse().ok()?, minor.parse().ok()?),
+            is_btrfs: kind == "btrfs",
             root: unescape(fields.next()?),
             point: unescape(fields.next()?).into(),
             source: if is_forgeable { "a user's FUSE file system".to_owned() } else { unescape(source) },
@@ -58,8 +60,21 @@ impl Entry {
 
     /// Whether it is a mount of this block device. Mounts of btrfs and FUSE have device numbers of their own.
     pub(crate) fn is_of(&self, device: u64) -> bool {
-        self.device == device || (self.source.starts_with("/dev/") && block_device(&self.source) == Some(device))
+        let named = || self.source.starts_with("/dev/").then(|| block_device(&self.source)).flatten();
+        self.device == device
+            || named().is_some_and(|named| named == device || self.is_btrfs && share_btrfs(named, device))
     }
+}
+
+/// Whether two devices belong to one btrfs. The table names only one of its devices, which need not be the one that was mounted.
+fn share_btrfs(one: u64, other: u64) -> bool {
+    use nix::sys::stat::{major, minor};
+    let list = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    list("/sys/fs/btrfs".into()).any(|file_system| {
+        let numbers: Vec<String> =
+            list(file_system.join("devices")).filter_map(|it| fs::read_to_string(it.join("dev")).ok()).collect();
+        [one, other].iter().all(|it| numbers.contains(&format!("{}:{}\n", major(*it), minor(*it))))
+    })
 }
 
 /// Reads a field of mountinfo, fstab or etab.

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,Result,Job,NRestarts,ControlGroup,SourcePath,\
-    UnitFileState,WantedBy,TriggeredBy,After";
+    UnitFileState,WantedBy,TriggeredBy,ConsistsOf,After";
 
 pub(crate) fn is_there() -> bool {
     sd_notify::booted().unwrap_or(false)

@@ -24,6 +24,13 @@ impl Unit {
     pub(crate) fn find(name: &str, runner: &Runner) -> Outcome<Self> {
         let unit = systemd::Unit::read(name, runner)?;
         let is_late = |other| matches!(other, "belayd.service" | "multi-user.target" | "graphical.target");
+        // Debian's `postgresql.service` runs nothing itself. It stays active when the server dies, and ends before the server does.
+        let template = unit.get("Id").replace(".service", "@");
+        if let Some(instance) =
+            unit.get("ConsistsOf").split(' ').find(|other| other.starts_with(&template) && !other.is_empty())
+        {
+            return Err(format!("the unit {name} only stands for others; name the real one, such as {instance}"));
+        }
         match unit.get("LoadState") {
             "loaded" => {
                 Ok(Self { name: unit.get("Id").to_owned(), follows_belayd: unit.get("After").split(' ').any(is_late) })
@@ -72,6 +79,13 @@ impl Actions for Unit {
         // During a shutdown the stop would wait for the end of belayd, which waits for the stop.
         let mode =
             if systemd::is_shutting_down(runner) { "--job-mode=ignore-dependencies" } else { "--job-mode=replace" };
+        // Its socket would start it again for the next client.
+        let unit = systemd::Unit::read(&self.name, runner)?;
+        let sockets: Vec<&str> =
+            unit.get("TriggeredBy").split(' ').filter(|other| other.ends_with(".socket")).collect();
+        if !sockets.is_empty() {
+            let _ = runner.run(Program::new(&[&["systemctl", "stop", mode, "--"], &sockets[..]].concat()));
+        }
         let stopped = self.systemctl(&["stop", mode], runner);
         let runner = runner.renewed(SETTLES_WITHIN + LEFTOVERS_END_WITHIN);
         loop {

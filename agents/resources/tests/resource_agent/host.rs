@@ -113,7 +113,12 @@ impl Host {
 
     /// A block device with ext4.
     pub(crate) fn disk(&mut self) -> String {
-        let device = self.must("f=$(mktemp -p /run/t); truncate -s 8M $f; mkfs.ext4 -q $f; losetup --find --show $f");
+        self.device("truncate -s 8M $f; mkfs.ext4 -q $f")
+    }
+
+    /// A block device with what these commands have written to the file `$f`.
+    pub(crate) fn device(&mut self, commands: &str) -> String {
+        let device = self.must(&format!("f=$(mktemp -p /run/t); {commands}; losetup --find --show $f"));
         self.loop_devices.push(device.clone());
         device
     }

@@ -176,3 +176,15 @@ fn a_mount_follows_only_the_links_of_root() {
     assert!(host.is("mountpoint -q /run/t/home/data"));
     assert_eq!((client.stop("web"), host.is("mountpoint -q /run/t/home/data")), (Answer::Done, false));
 }
+
+#[test]
+fn a_btrfs_is_known_by_each_of_its_devices() {
+    let mut host = Host::new();
+    let disks = [(); 2].map(|()| host.device("truncate -s 128M $f"));
+    host.must(&format!("mkfs.btrfs -q {0} {1} && btrfs device scan {0} {1}", disks[0], disks[1]));
+    for disk in &disks {
+        let mut client = host.started(&tree([fs(disk, |_| {})]));
+        assert!(host.is(IS_MOUNTED));
+        assert_eq!((client.stop("web"), host.is(IS_MOUNTED)), (Answer::Done, false));
+    }
+}

@@ -17,7 +17,8 @@ pub(super) fn domain<'a>(cib: Cib<'a>, of: &Managed<'a>, hosts: &[&str]) -> Opti
         if never { -INFINITY } else { scores.iter().sum() }
     };
     let mut scores: Vec<(i64, &str)> = hosts.iter().map(|host| (score_on(host), *host)).collect();
-    scores.retain(|(score, _)| *score > -INFINITY);
+    // Pacemaker runs nothing on a host whose sum is negative.
+    scores.retain(|(score, _)| *score >= 0);
     scores.sort_by_key(|(score, _)| -score);
     let [best, worst] = [scores.first(), scores.last()].map(|host| host.map_or(0, |(score, _)| *score));
     let difference = best - worst;

@@ -12,15 +12,18 @@ use std::collections::BTreeMap;
 const MOST_PARAMETERS: usize = 100;
 
 /// Agents of the provider `heartbeat` that call Pacemaker's tools, or that it must promote.
-const NEED_PACEMAKER: [&str; 21] = [
+const NEED_PACEMAKER: [&str; 24] = [
     "ClusterMon",
     "NodeUtilization",
     "Stateful",
     "SysInfo",
     "azure-events",
     "azure-events-az",
+    "conntrackd",
     "ethmonitor",
     "galera",
+    "lxd-info",
+    "machine-info",
     "mariadb",
     "mpathpersist",
     "openstack-cinder-volume",
