@@ -54,6 +54,13 @@ impl<'a> Overview<'a> {
         self.services.count(Concern::DependantsFirst) > 0 && self.context.chain_from(name, |_| true).any(waits)
     }
 
+    /// The trees of resources that run, and that other services depend on.
+    pub(crate) fn needed_trees(self) -> impl Iterator<Item = (&'a ServiceName, &'a ServiceRecord)> {
+        let names = self.context.cluster().into_iter().flat_map(|config| config.trees()).map(|(name, _)| name);
+        let needed = names.filter(move |name| !self.context.rules().dependants_of(name).is_empty());
+        needed.filter_map(move |name| Some((name, self.services.get(name).filter(|record| record.phase.serves())?)))
+    }
+
     /// The services that may run, and that depend on this one directly or through others.
     pub(crate) fn running_dependants(self, name: &ServiceName) -> Vec<&'a ServiceName> {
         let rules = self.context.rules();

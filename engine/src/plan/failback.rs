@@ -15,6 +15,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 pub(super) const PLAN: Plan = Plan { run, due: never };
+pub(super) const OF_TREES: Plan = Plan { run: run_for_trees, due: never };
 
 /// A running service that has a better host.
 struct Move {
@@ -28,8 +29,19 @@ fn run(draft: &mut Draft<'_>) {
     if draft.changes().is_some_and(|changes| !may_follow_from(draft.overview(), changes)) {
         return;
     }
+    move_back(draft, |_| true);
+}
+
+fn run_for_trees(draft: &mut Draft<'_>) {
+    if draft.overview().needed_trees().any(|(_, record)| !record.failback_targets.is_empty()) {
+        move_back(draft, ServiceName::is_tree);
+    }
+}
+
+fn move_back(draft: &mut Draft<'_>, is_meant: fn(&ServiceName) -> bool) {
     let mut turns = Turns::of_migrations(draft.overview());
-    let moves = wanted(draft.overview(), &turns);
+    let mut moves = wanted(draft.overview(), &turns);
+    moves.retain(|it| is_meant(&it.service));
     if moves.is_empty() {
         return;
     }

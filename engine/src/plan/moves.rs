@@ -9,7 +9,7 @@
 //! After all have failed, the VM is reported as blocking, and tried again later. A service that cannot migrate is
 //! stopped and started on the target. It needs no turn.
 
-use super::{Plan, scope};
+use super::{Plan, never, scope};
 use crate::life::{AfterStop, Phase};
 use crate::mutant::{self, Mutant};
 use crate::overview::{Overview, Turns};
@@ -24,6 +24,7 @@ use belay_proto::{Code, NodeId, NodeMode, ServiceName, Span, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const PLAN: Plan = Plan { run, due };
+pub(super) const OF_TREES: Plan = Plan { run: run_for_trees, due: never };
 
 /// Why a service should move, in the order in which migrations begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,6 +80,13 @@ fn run(draft: &mut Draft<'_>) {
         }
     }
     review(draft, &all_concerned(draft.overview()));
+}
+
+fn run_for_trees(draft: &mut Draft<'_>) {
+    let names: BTreeSet<ServiceName> = draft.overview().needed_trees().map(|(name, _)| name.clone()).collect();
+    if !names.is_empty() {
+        review(draft, &names);
+    }
 }
 
 /// The services that may have to move, or waited for that.

@@ -1,7 +1,7 @@
 //! Begins queued requests, starts and migrations. An attempt that fails at once may let the next queued request begin, so
 //! these plans repeat. Each round takes at least one request off a queue, so this ends.
 
-use super::{Plan, asked_moves, drains, groups, homes, moves, starts};
+use super::{Plan, asked_moves, drains, failback, groups, homes, moves, starts};
 use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
@@ -10,7 +10,8 @@ use belay_proto::{ServiceName, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
-const STARTS: &[Plan] = &[starts::PLAN];
+/// A tree of resources that has to move is stopped first, so that its dependants do not start just before that.
+const STARTS: &[Plan] = &[moves::OF_TREES, failback::OF_TREES, starts::PLAN];
 const MOVES: &[Plan] = &[asked_moves::PLAN, homes::PLAN, groups::PLAN, moves::PLAN, drains::PLAN];
 
 fn run(draft: &mut Draft<'_>) {
