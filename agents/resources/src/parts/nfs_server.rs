@@ -5,13 +5,16 @@
 //! disk busy. Before a start, it would keep the list on this host's own disk.
 
 use crate::Outcome;
+use crate::host::mounts::Table;
 use crate::host::program::Runner;
 use crate::host::systemd::{self, Unit};
+use std::path::Path;
 
 /// The name of the agent.
 pub(crate) const AGENT: &str = "nfsserver";
 pub(crate) const UNIT: &str = "nfs-server.service";
 const CLIENT_LIST: &str = "nfsdcld.service";
+const STATE: &str = "/var/lib/nfs";
 
 /// Whether the kernel's NFS server runs.
 pub(crate) fn runs() -> bool {
@@ -25,6 +28,17 @@ pub(super) fn may_start() -> Outcome {
             "this host runs an NFS server already, from which clients could not reclaim their locks; unless another service \
              has started it, run: systemctl disable --now {UNIT}"
         ));
+    }
+    Ok(())
+}
+
+/// The agent's `monitor` does not look at the mount, which it makes only if the state moves with the service.
+pub(super) fn is_gone(state_moves: bool) -> Outcome {
+    if runs() {
+        return Err(format!("the NFS server still runs; run: systemctl stop {UNIT}"));
+    }
+    if state_moves && Table::read()?.top(Path::new(STATE)).is_some() {
+        return Err(format!("{STATE} is still mounted; end the programs that use it, and run: umount {STATE}"));
     }
     Ok(())
 }

@@ -54,11 +54,10 @@ impl Ocf {
         self.wanted.parameters.get(name).map_or("", String::as_str)
     }
 
-    fn run(&self, action: &str, role: Role, check: Option<Check>, runner: &Runner) -> Outcome<Ended> {
+    fn run(&self, action: &str, role: Role, depth: u32, interval_ms: u64, runner: &Runner) -> Outcome<Ended> {
         let tree::Ocf { provider, agent, parameters } = &self.wanted;
         fs::create_dir_all(STATE).map_err(|error| format!("cannot make {STATE}: {error}"))?;
-        let interval = check.map(|check| check.interval.0).filter(|interval| *interval > 0).unwrap_or(INTERVAL_MS);
-        let depth = check.map_or(0, |check| check.depth).to_string();
+        let depth = depth.to_string();
         let fixed = [
             ("OCF_ROOT", ROOT),
             ("OCF_RA_VERSION_MAJOR", "1"),
@@ -69,7 +68,7 @@ impl Ocf {
             ("OCF_CHECK_LEVEL", &depth),
             ("OCF_RESKEY_OCF_CHECK_LEVEL", &depth),
             ("OCF_RESKEY_CRM_meta_timeout", &runner.limit.as_millis().to_string()),
-            ("OCF_RESKEY_CRM_meta_interval", &if action == "monitor" { interval } else { 0 }.to_string()),
+            ("OCF_RESKEY_CRM_meta_interval", &interval_ms.to_string()),
             ("HA_LOGFILE", "/dev/stderr"),
         ];
         let mut program = Program::new(&[&self.path(), action]).titled(format!("{agent} {action}"));
@@ -96,9 +95,9 @@ impl Ocf {
         if self.wanted.agent == nfs_server::AGENT { nfs_server::stop_units(runner) } else { Ok(()) }
     }
 
-    /// Fails if the host still has what a well-known agent makes.
-    fn left_nothing(&self, runner: &Runner, past: Past) -> Outcome {
-        match (self.claim(), self.wanted.agent.as_str()) {
+    /// Fails if the host still has what a well-known agent makes. Returns whether the agent is one of those.
+    fn left_nothing(&self, runner: &Runner, past: Past) -> Outcome<bool> {
+        let looked = match (self.claim(), self.wanted.agent.as_str()) {
             (Some(Claim::Address(address)), _) => address::is_absent(address),
             (_, "Filesystem") => self.is_unmounted(runner, past),
             (_, "LVM-activate") => volumes_are_inactive(self.parameter("vgname"), self.parameter("lvname")),
@@ -107,8 +106,10 @@ impl Ocf {
                 let table = fs::read_to_string("/var/lib/nfs/etab").unwrap_or_default();
                 is_not_exported(&table, self.parameter("directory"), self.parameter("clientspec"))
             }
-            _ => Ok(()),
-        }
+            (_, nfs_server::AGENT) => nfs_server::is_gone(!self.parameter("nfs_shared_infodir").is_empty()),
+            _ => return Ok(false),
+        };
+        looked.map(|()| true)
     }
 
     fn is_unmounted(&self, runner: &Runner, past: Past) -> Outcome {
@@ -152,17 +153,18 @@ impl Actions for Ocf {
 
     fn start(&self, runner: &Runner) -> Outcome {
         self.make_way(runner)?;
-        self.run("start", Role::Start, None, runner)?.success().map(drop)
+        self.run("start", Role::Start, 0, 0, runner)?.success().map(drop)
     }
 
     fn stop(&self, runner: &Runner, _past: Past) -> Outcome {
         let way = self.make_way(runner);
-        self.run("stop", Role::Stop, None, runner)?.success().map(drop).or_else(|error| way.and(Err(error)))
+        self.run("stop", Role::Stop, 0, 0, runner)?.success().map(drop).or_else(|error| way.and(Err(error)))
     }
 
     fn is_gone(&self, runner: &Runner, past: Past) -> Outcome {
-        self.left_nothing(runner, past)?;
-        let monitor = self.run("monitor", Role::Brief, None, runner)?;
+        // Outside of a probe, LVM-activate calls an inactive volume an error. Others do so if they could never have started.
+        let is_probe = self.left_nothing(runner, past)? || !past.started;
+        let monitor = self.run("monitor", Role::Brief, 0, if is_probe { 0 } else { INTERVAL_MS }, runner)?;
         match monitor.code {
             Some(NOT_RUNNING) => Ok(()),
             // The agent refuses its parameters or misses a program, as it did at the start. That must not fence a host.
@@ -176,7 +178,8 @@ impl Actions for Ocf {
 
     fn check(&self, runner: &Runner, check: Check) -> Outcome {
         self.glance(runner)?;
-        let monitor = self.run("monitor", Role::Brief, Some(check), runner)?;
+        let interval_ms = if check.interval.is_zero() { INTERVAL_MS } else { check.interval.0 };
+        let monitor = self.run("monitor", Role::Brief, check.depth, interval_ms, runner)?;
         match monitor.code {
             Some(0 | DEGRADED) => Ok(()),
             Some(NOT_RUNNING) => Err(format!("{} monitor says that it does not run", self.wanted.agent)),

@@ -123,7 +123,8 @@ fn an_ocf_agent_gets_its_environment_and_cannot_show_a_password() {
     ] {
         assert!(environment.contains(&format!("OCF_{line}")), "{environment}");
     }
-    assert!(environment.contains("meta_interval=10000") && !host.is("grep -r horse $D/log $D/agent"));
+    // It has never started, so `monitor` is a probe.
+    assert!(environment.contains("meta_interval=0") && !host.is("grep -r horse $D/log $D/agent"));
 }
 
 #[test]
@@ -138,6 +139,17 @@ fn only_status_7_proves_the_stop_of_what_has_run() {
     assert_eq!(client.start("web", &tree), Answer::Done);
     host.must("rm /run/t/installed");
     assert_fails(client.stop("web"), "only status 7 means stopped");
+}
+
+#[test]
+fn a_probe_proves_a_stop_only_if_belay_can_look_itself() {
+    let host = Host::new();
+    let like_lvm = "[ $1 = monitor ] || exit 0; [ $OCF_RESKEY_CRM_meta_interval = 0 ] && exit 7; exit 1";
+    for (agent, is_stopped) in [("LVM-activate", true), ("db", false)] {
+        host.write_agent(agent, like_lvm);
+        let mut client = host.started(&tree([ocf("test", agent, &[("vgname", "absent")])]));
+        assert_eq!(client.stop("web") == Answer::Done, is_stopped, "{agent}");
+    }
 }
 
 #[test]
