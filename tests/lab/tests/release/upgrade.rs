@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::scenes::Scene;
+use belay_lab::shop::{ADDRESS, Thing};
 use belay_lab::{Guest, released, until};
 use belay_proto::Software;
 use nix::sys::signal::{Signal, kill};
@@ -19,6 +20,7 @@ const SCENES: &[Scene] = &[
     ("the second host is upgraded", second_host),
     ("the first host returns to the release, and is upgraded again", way_back),
     ("the last host is upgraded", last_host),
+    ("each host can run a service, without a reboot", service),
     ("VMs that the release started keep their TPMs and UEFI variables", belongings),
 ];
 
@@ -96,6 +98,20 @@ fn last_host(cluster: &Cluster) -> Result<()> {
     all_works(cluster)?;
     // Only the power cut has ended it.
     ensure!(cluster.lab.boots(COUNTER)? == 2, "{COUNTER} was started again");
+    Ok(())
+}
+
+/// The upgrade must have started the socket of the resource agent, also on the host that had lost its unit for a while.
+fn service(cluster: &Cluster) -> Result<()> {
+    let first = cluster.host("h1")?;
+    let service = format!(r#"<service name="front" autostart="0"><ip address="{ADDRESS}"/></service>"#);
+    cluster.configure(first, &format!("s#</rm>#{service}&#"))?;
+    for host in cluster.lab.hosts() {
+        must(first, &format!("clusvcadm -e front -m {}", host.name))?;
+        let holders = cluster.lab.holders(Thing::Address(ADDRESS))?;
+        ensure!(holders == [host.name.clone()], "{holders:?} have the address instead of {}", host.name);
+        must(first, "clusvcadm -d front")?;
+    }
     Ok(())
 }
 
