@@ -6,10 +6,14 @@ use super::sequences::rolls;
 use super::written::Dice;
 use belay_engine::state::State;
 use belay_proto::entry::{Entry, What};
-use belay_proto::{Protocol, Since};
+use belay_proto::{Protocol, ServiceName, Since};
 
 /// The entry as a member sends it beside released ones, if it does.
 fn beside_the_release(entry: Entry) -> Option<Entry> {
+    // Without services in force, no driver lists them.
+    if matches!(&entry.what, What::Inventory { kind, .. } if kind == ServiceName::TREE) {
+        return None;
+    }
     let mut what = entry.what.for_members_with(Protocol::RELEASED);
     if let What::View(view) = &mut what {
         view.members.iter_mut().for_each(|member| member.software.newest = Protocol::RELEASED);
@@ -24,9 +28,7 @@ fn the_last_release_draws_the_same_conclusions_from_random_entries() {
         let rolls = rolls(seed, 8000);
         let mut dice = Dice::new(&rolls);
         let mut generator = EntryGenerator::new(&mut dice);
-        let mut first = generator.first_entries();
-        // As in a real cluster, where the first entry puts a protocol into force.
-        first.sort_by_key(|entry| !matches!(entry.what, What::View(_)));
+        let first = generator.first_entries();
         let (mut first, mut state, mut entries) = (first.into_iter(), State::new(), Vec::new());
         for _ in 0..150 {
             let Some(entry) = beside_the_release(first.next().unwrap_or_else(|| generator.next(&state))) else {

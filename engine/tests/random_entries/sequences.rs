@@ -1,7 +1,8 @@
 //! Sequences of entries, and three members that apply them: two from the start, and one that takes a snapshot on the
 //! way.
 
-use super::entries::{EntryGenerator, KINDS, kind};
+use super::entries::EntryGenerator;
+use super::entries::kinds::{KINDS, kind};
 use super::written::Dice;
 use belay_engine::state::State;
 use belay_proto::entry::Entry;
@@ -148,7 +149,8 @@ fn the_random_entries_contain_every_kind_and_reach_every_phase() {
     let mut said: BTreeMap<&str, usize> = BTreeMap::new();
     let mut states = BTreeSet::new();
     for seed in 0..200 {
-        if seed >= 44 && KINDS.iter().all(|kind| said.get(kind).is_some_and(|times| *times >= 5)) {
+        let has_recovered = states.contains(&ServiceState::Recoverable);
+        if seed >= 44 && has_recovered && KINDS.iter().all(|kind| said.get(kind).is_some_and(|times| *times >= 5)) {
             break;
         }
         let (kinds, reached) = run(&rolls(seed, 8000), 150);
@@ -159,8 +161,8 @@ fn the_random_entries_contain_every_kind_and_reach_every_phase() {
     assert!(seldom.is_empty(), "rarely generated: {seldom:?} of {said:?}");
     let all: BTreeSet<ServiceState> = ServiceState::ALL.into();
     let never: Vec<_> = all.difference(&states).collect();
-    // Recovery takes one step: a VM is stopped or starting again.
-    assert_eq!(never, [&ServiceState::Recoverable, &ServiceState::Recovering]);
+    // After its stop, recovery takes one step: a service is stopped or starting again.
+    assert_eq!(never, [&ServiceState::Recovering]);
 }
 
 /// The first finding of the file is a warning, and not the reason why the file is refused.

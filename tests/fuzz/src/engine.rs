@@ -1,6 +1,6 @@
 //! The replicated state: a snapshot from another member or from the store, and any entries after it.
 
-#[path = "../../../engine/tests/random_entries/entries.rs"]
+#[path = "../../../engine/tests/random_entries/entries/mod.rs"]
 #[allow(dead_code)]
 mod entries;
 #[path = "../../../config/tests/reader/written.rs"]

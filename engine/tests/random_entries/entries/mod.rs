@@ -3,28 +3,29 @@
 //! Most random entries change nothing, because they do not fit the state. So half of them answer the work that the
 //! state wants done, as a driver would, with successes and failures. Only such sequences reach all phases.
 
+mod hosts;
+pub(crate) mod kinds;
+mod trees;
+
 use super::written::{Dice, NONSENSE, file};
 use belay_engine::state::State;
 use belay_engine::work::WorkKind;
 use belay_proto::DefinitionText;
 use belay_proto::belongings::{Carried, Part};
-use belay_proto::check::{Finding, FindingKind, Found};
 use belay_proto::disks::{DiskFacts, KnownDisk};
-use belay_proto::entry::{
-    Departure, DeviceProblem, Entry, FenceOutcome, GoneReason, Member, Seen, SignOfLife, View, What, WorkOutcome,
-};
+use belay_proto::entry::{Entry, FenceOutcome, GoneReason, Member, Seen, SignOfLife, View, What, WorkOutcome};
 use belay_proto::renewal::{Progress, RenewalStep};
 use belay_proto::ring::{RingId, RoundId};
 use belay_proto::{
-    BootId, ClusterRequest, CorosyncFile, Delays, HostFacts, Incarnation, Index, NodeId, NodeMode, OwnershipEpoch,
-    Protocol, Request, RequestId, ServiceName, ServiceRequest, ServiceState, Size, Span, Term, Timestamp,
+    BootId, ClusterRequest, Incarnation, Index, NodeId, NodeMode, OwnershipEpoch, Protocol, Request, RequestId,
+    ServiceName, ServiceRequest, ServiceState, Span, Term, Timestamp,
 };
-use std::collections::BTreeMap;
+use trees::file_with_trees;
 
 /// The members of the simplest configuration, an unknown one, and numbers at the limits.
 const NODES: [u32; 10] = [1, 2, 3, 1, 2, 3, 4, 5, 9, 0];
 
-const SERVICES: [&str; 14] = [
+const SERVICES: [&str; 17] = [
     "vm:a",
     "vm:b",
     "vm:c",
@@ -38,6 +39,9 @@ const SERVICES: [&str; 14] = [
     "vm:h",
     "vm:nobody",
     "service:a",
+    "service:a",
+    "service:b",
+    "vm:i",
     "x:ä€😀",
 ];
 
@@ -66,9 +70,9 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         Self { dice, clock: 1_000_000, version: 1, round: 0 }
     }
 
-    /// The first entries: a configuration, and a view of three members with their inventories.
+    /// The first entries: a view of three members, a configuration, and their inventories.
     pub(crate) fn first_entries(&mut self) -> Vec<Entry> {
-        let written = file(self.dice, 1);
+        let written = file_with_trees(self.dice, 1);
         let usable = belay_config::read("cluster.conf", &written).cluster.is_some();
         // Without a valid configuration there would be nothing to decide.
         let config = What::Config { text: if usable { written } else { file(&mut Dice::new(&[]), 1) } };
@@ -83,15 +87,16 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             hosts,
             ..View::default()
         });
-        let inventory = |node| (node, What::Inventory { kind: "vm".into(), boot: boot("boot"), running: Vec::new() });
-        let said = [(1, config), (1, view)].into_iter().chain((1..=3).map(inventory));
+        let inventory = |kind: &str| What::Inventory { kind: kind.into(), boot: boot("boot"), running: Vec::new() };
+        let inventories = (1..=3).flat_map(|node| ["vm", "service"].map(|kind| (node, inventory(kind))));
+        let said = [(1, view), (1, config)].into_iter().chain(inventories);
         let time = Timestamp(self.clock);
         said.map(|(from, what)| Entry::new(NodeId(from), time, what)).collect()
     }
 
     /// The next entry.
     pub(crate) fn next(&mut self, state: &State) -> Entry {
-        let (from, what) = match self.dice.below(24) {
+        let (from, what) = match self.dice.below(29) {
             0 if self.dice.once_in(2) => (self.node(), self.votes_stored(state)),
             0 if self.dice.once_in(3) => {
                 (self.node(), What::WallClock { ahead: [i64::MIN, -9000, 0, i64::MAX][self.dice.below(4)] })
@@ -112,7 +117,8 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             21 if self.dice.once_in(3) => (self.node(), self.devices_checked()),
             21 => (self.node(), self.facts()),
             22 => (self.node(), self.fence_outcome()),
-            _ => (self.node(), self.leave_or_silence(state)),
+            23 => (self.node(), self.leave_or_silence(state)),
+            _ => self.about_a_tree(state),
         };
         let mut entry = Entry::new(from, self.time(), what);
         if self.dice.once_in(8) {
@@ -196,7 +202,10 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
     fn report(&mut self, work: &WorkKind) -> What {
         let bad = self.dice.once_in(4);
         let (vm, outcome) = match work {
-            WorkKind::Convalesce(vm) => (vm, WorkOutcome::Convalesced { trouble: None }),
+            WorkKind::Convalesce(vm) => (vm, WorkOutcome::Convalesced { trouble: bad.then(|| self.text()) }),
+            WorkKind::Start(vm) if bad && vm.name.is_tree() && self.dice.once_in(2) => {
+                (vm, WorkOutcome::StopFailed { reason: self.text() })
+            }
             WorkKind::Start(vm) if bad => (vm, WorkOutcome::StartFailed { reason: self.text() }),
             WorkKind::Start(vm) => (vm, WorkOutcome::Started),
             WorkKind::Stop(vm) if bad => (vm, WorkOutcome::StopFailed { reason: self.text() }),
@@ -237,14 +246,16 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         let present = state.view().and_then(|view| view.members.iter().find(|member| member.node == node));
         let boot = if self.dice.once_in(8) { boot("other") } else { present.map_or(boot("boot"), |m| m.boot.clone()) };
         let statuses = state.service_statuses();
+        let kind = if self.dice.once_in(3) { ServiceName::TREE } else { ServiceName::VM };
         let here = statuses.iter().filter(|status| status.owner == Some(node) && status.state == ServiceState::Started);
+        let here = here.filter(|status| status.name.kind() == kind);
         let mut running: Vec<String> = here.map(|status| status.name.name().to_owned()).collect();
         running.retain(|_| !self.dice.once_in(6));
         while self.dice.once_in(4) {
             let stranger = self.domain();
             running.push(stranger);
         }
-        (node, What::Inventory { kind: "vm".into(), boot, running })
+        (node, What::Inventory { kind: kind.into(), boot, running })
     }
 
     /// Members join and leave, usually in an orderly way.
@@ -289,7 +300,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
     fn config(&mut self) -> What {
         self.version += 1;
         let version = if self.dice.once_in(6) { 0 } else { self.version };
-        let text = if self.dice.once_in(10) { self.text() } else { file(self.dice, version) };
+        let text = if self.dice.once_in(10) { self.text() } else { file_with_trees(self.dice, version) };
         What::Config { text }
     }
 
@@ -353,7 +364,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
     fn outcome(&mut self, state: &State) -> What {
         let service = self.service();
         let epoch = self.epoch(state, &service);
-        let outcome = match self.dice.below(8) {
+        let outcome = match self.dice.below(9) {
             0 => WorkOutcome::Started,
             1 => WorkOutcome::StartFailed { reason: self.text() },
             2 if self.dice.once_in(3) => WorkOutcome::NothingToStop,
@@ -362,6 +373,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             4 => WorkOutcome::MigrateEnded { ok: self.dice.once_in(2), reason: self.text() },
             5 => WorkOutcome::Looked { running: self.dice.once_in(2) },
             6 => WorkOutcome::Received { ran: self.dice.once_in(2) },
+            7 => WorkOutcome::Convalesced { trouble: self.dice.once_in(2).then(|| self.text()) },
             _ => WorkOutcome::StrayStopped,
         };
         What::Outcome { service, epoch, outcome }
@@ -428,261 +440,8 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         let carried = if self.dice.once_in(5) { None } else { Some(Carried { files, storage }) };
         What::Carried { vm, epoch, part, carried }
     }
-
-    fn facts(&mut self) -> What {
-        if self.dice.once_in(4) {
-            let span = |sides| [Span::millis(120), Span::ZERO, Span(u64::MAX)][sides];
-            return What::Delays(Delays { pause: span(self.dice.below(3)), token: span(self.dice.below(3)) });
-        }
-        let host = HostFacts {
-            memory_mib: [16_384, 1024, 0, u64::MAX][self.dice.below(4)],
-            cpus: [8, 1, 0, u32::MAX][self.dice.below(4)],
-        };
-        let mut domains = BTreeMap::new();
-        for _ in 0..self.dice.below(4) {
-            let memory_mib = [512, 8192, 0, u64::MAX][self.dice.below(4)];
-            domains.insert(self.domain(), Size { memory_mib, vcpus: [1, 16, 0, u32::MAX][self.dice.below(4)] });
-        }
-        What::Facts { kind: "vm".into(), host, domains }
-    }
-
-    fn devices_checked(&mut self) -> What {
-        if self.dice.once_in(3) {
-            let domains = (0..self.dice.below(3)).map(|_| (self.domain(), "/vms".to_owned())).collect();
-            return What::StorageHangs { kind: "vm".into(), domains };
-        }
-        let problem = |_| {
-            let (node, says_off, reason) = (self.node(), self.dice.once_in(2), self.text());
-            DeviceProblem { node, device: "bmc1".to_owned(), says_off, reason }
-        };
-        What::DevicesChecked { problems: (0..2).map(problem).collect() }
-    }
-
-    fn checked(&mut self) -> What {
-        let kinds = [FindingKind::Network, FindingKind::Conflict, FindingKind::OtherManager];
-        let found = (0..self.dice.below(4)).map(|_| {
-            let finding = Finding::new(kinds[self.dice.below(kinds.len())], self.text());
-            Found::new(finding, (0..self.dice.below(4)).map(|_| self.domain()).collect())
-        });
-        let found = found.collect();
-        let round = [1, 2, 3, 0, u64::MAX][self.dice.below(5)];
-        What::Checked { round, found: if self.dice.once_in(4) { None } else { Some(found) } }
-    }
-
-    /// A hypervisor that does not answer, a disk that is full, or a `corosync.conf`.
-    fn trouble(&mut self) -> What {
-        if self.dice.once_in(2) {
-            return self.corosync();
-        }
-        if self.dice.once_in(2) {
-            let trouble = if self.dice.once_in(2) { Some(self.text()) } else { None };
-            return What::Store { trouble };
-        }
-        let running = (0..self.dice.below(4)).map(|_| self.domain()).collect();
-        What::Unresponsive { kind: "vm".into(), boot: boot("boot"), running, reason: self.text() }
-    }
-
-    /// A `corosync.conf`, or the end of an attempt to use it.
-    fn corosync(&mut self) -> What {
-        let text = self.dice.below(2) as u64;
-        let trouble = if self.dice.once_in(3) { Some(self.text()) } else { None };
-        if self.dice.once_in(2) {
-            return What::CorosyncRead { text, trouble };
-        }
-        let by_hand = if self.dice.once_in(3) { Some(vec![self.text()]) } else { None };
-        let key = [Some(1), None, Some(2)][self.dice.below(3)];
-        What::CorosyncFile(CorosyncFile {
-            text,
-            key,
-            encrypted: self.dice.once_in(2),
-            by_hand,
-            trouble,
-            migration_keys: false,
-        })
-    }
-
-    fn fence_outcome(&mut self) -> What {
-        let outcome = match self.dice.below(6) {
-            5 => FenceOutcome::WatchdogFired,
-            0 => FenceOutcome::Confirmed { method: self.text(), switch_on: vec![0, u32::MAX] },
-            1 => FenceOutcome::Failed { reason: self.text() },
-            2 => FenceOutcome::SwitchedOn,
-            3 => FenceOutcome::FoundOff { method: self.text() },
-            _ => FenceOutcome::StaysOff { reason: self.text() },
-        };
-        What::FenceOutcome { victim: self.node(), attempt: [1, 2, 3, 0, u32::MAX][self.dice.below(5)], outcome }
-    }
-
-    fn leave_or_silence(&mut self, state: &State) -> What {
-        if self.dice.once_in(2) {
-            if self.dice.once_in(4) {
-                return What::RingRuns;
-            }
-            return What::Leave {
-                how: [Departure::Keep, Departure::Stop, Departure::ShutDown, Departure::RingStops][self.dice.below(4)],
-            };
-        }
-        if self.dice.once_in(3) {
-            return self.watchdog(state);
-        }
-        let node = self.node();
-        let present = state.view().and_then(|view| view.members.iter().find(|member| member.node == node));
-        let known = present.map(|member| member.incarnation).filter(|_| !self.dice.once_in(4));
-        What::Silent { node, incarnation: known.unwrap_or_else(|| self.incarnation()) }
-    }
-}
-
-impl EntryGenerator<'_, '_> {
-    fn watchdog(&mut self, state: &State) -> What {
-        if self.dice.once_in(4) {
-            return What::WasReset { reason: self.text() };
-        }
-        let asked = state.node(self.node()).map(|node| node.watchdog.asked).unwrap_or_default();
-        let timeout = [Span::seconds(5), Span::ZERO, Span(u64::MAX)].get(self.dice.below(4)).copied();
-        timeout.map_or(What::WatchdogOutdated { asked }, |timeout| What::Watchdog { asked, timeout })
-    }
 }
 
 fn boot(name: &str) -> BootId {
     name.parse().unwrap()
-}
-
-/// All values that [`kind`] returns.
-pub(crate) const KINDS: [&str; 74] = [
-    "acknowledge fencing",
-    "arm",
-    "carried",
-    "check the VMs",
-    "checked",
-    "choose a disk of",
-    "config",
-    "convalesce",
-    "corosync file",
-    "corosync read",
-    "define",
-    "delays",
-    "devices checked",
-    "disable",
-    "disks",
-    "disarm",
-    "enable",
-    "facts",
-    "fence",
-    "fence confirmed",
-    "fence failed",
-    "found definition",
-    "found off",
-    "freeze",
-    "gone",
-    "inventory",
-    "io error",
-    "leave",
-    "lock",
-    "looked",
-    "migrate",
-    "migrate ended",
-    "nothing to stop",
-    "panicked",
-    "paused",
-    "put back",
-    "put into maintenance",
-    "put into service",
-    "put into standby",
-    "rebooted",
-    "received",
-    "relocate",
-    "restart",
-    "resumed",
-    "revert the definition of",
-    "running",
-    "sign of life",
-    "silent",
-    "start failed",
-    "started",
-    "stays off",
-    "stop",
-    "stop failed",
-    "stopped",
-    "storage hangs",
-    "store",
-    "stray stopped",
-    "switched on",
-    "tick",
-    "unfence",
-    "unfreeze",
-    "unknown",
-    "unlock",
-    "unresponsive",
-    "view",
-    "votes stored",
-    "wall clock",
-    "shut down",
-    "cancel",
-    "wait for the end of",
-    "was reset",
-    "watchdog",
-    "watchdog fired",
-    "write corosync.conf",
-];
-
-/// The kind of an entry. A new kind does not compile until it is added here, and then to the generator above.
-pub(crate) fn kind(what: &What) -> &'static str {
-    match what {
-        What::View(_) => "view",
-        What::Config { .. } => "config",
-        What::Request { request, .. } => request.verb(),
-        What::Outcome { outcome, .. } => match outcome {
-            WorkOutcome::Started => "started",
-            WorkOutcome::StartFailed { .. } => "start failed",
-            WorkOutcome::Stopped | WorkOutcome::Killed => "stopped",
-            WorkOutcome::NothingToStop => "nothing to stop",
-            WorkOutcome::StopFailed { .. } => "stop failed",
-            WorkOutcome::MigrateEnded { .. } => "migrate ended",
-            WorkOutcome::Looked { .. } => "looked",
-            WorkOutcome::Received { .. } => "received",
-            WorkOutcome::StrayStopped => "stray stopped",
-            WorkOutcome::Convalesced { .. } => "convalesced",
-        },
-        What::Observation { seen, .. } => match seen {
-            Seen::Gone { .. } => "gone",
-            Seen::Running => "running",
-            Seen::Paused { .. } => "paused",
-            Seen::Resumed => "resumed",
-            Seen::Rebooted => "rebooted",
-            Seen::Panicked { .. } => "panicked",
-            Seen::IoError { .. } => "io error",
-            Seen::Unknown { .. } => "unknown",
-            Seen::ResourceFailed { .. } | Seen::ResourcesTouched { .. } | Seen::ResourcesStopped { .. } => "resources",
-            Seen::Unmanaged { .. } => "unmanaged",
-        },
-        What::Inventory { .. } => "inventory",
-        What::Facts { .. } => "facts",
-        What::Delays(_) => "delays",
-        What::FoundDefinition { .. } => "found definition",
-        What::Disks { .. } => "disks",
-        What::Carried { .. } => "carried",
-        What::PutBack { .. } => "put back",
-        What::Store { .. } => "store",
-        What::CorosyncFile(_) => "corosync file",
-        What::CorosyncRead { .. } => "corosync read",
-        What::Unresponsive { .. } => "unresponsive",
-        What::Checked { .. } => "checked",
-        What::DevicesChecked { .. } => "devices checked",
-        What::StorageHangs { .. } => "storage hangs",
-        What::FenceOutcome { outcome: FenceOutcome::Confirmed { .. }, .. } => "fence confirmed",
-        What::FenceOutcome { outcome: FenceOutcome::Failed { .. }, .. } => "fence failed",
-        What::FenceOutcome { outcome: FenceOutcome::FoundOff { .. }, .. } => "found off",
-        What::FenceOutcome { outcome: FenceOutcome::SwitchedOn, .. } => "switched on",
-        What::FenceOutcome { outcome: FenceOutcome::StaysOff { .. }, .. } => "stays off",
-        What::FenceOutcome { outcome: FenceOutcome::WatchdogFired, .. } => "watchdog fired",
-        What::SignOfLife { .. } => "sign of life",
-        What::Watchdog { .. } | What::WatchdogOutdated { .. } => "watchdog",
-        What::WasReset { .. } => "was reset",
-        What::Leave { .. } => "leave",
-        What::RingRuns => "ring runs",
-        What::Silent { .. } => "silent",
-        What::VotesStored { .. } => "votes stored",
-        What::WallClock { .. } => "wall clock",
-        What::Tick => "tick",
-    }
 }

@@ -1,0 +1,121 @@
+//! Random entries about hosts: their sizes, checks and troubles, their fencing, and how they leave.
+
+use super::{EntryGenerator, boot};
+use belay_engine::state::State;
+use belay_proto::check::{Finding, FindingKind, Found};
+use belay_proto::entry::{Departure, DeviceProblem, FenceOutcome, What};
+use belay_proto::{CorosyncFile, Delays, HostFacts, Size, Span};
+use std::collections::BTreeMap;
+
+impl EntryGenerator<'_, '_> {
+    pub(super) fn facts(&mut self) -> What {
+        if self.dice.once_in(4) {
+            let span = |sides| [Span::millis(120), Span::ZERO, Span(u64::MAX)][sides];
+            return What::Delays(Delays { pause: span(self.dice.below(3)), token: span(self.dice.below(3)) });
+        }
+        let host = HostFacts {
+            memory_mib: [16_384, 1024, 0, u64::MAX][self.dice.below(4)],
+            cpus: [8, 1, 0, u32::MAX][self.dice.below(4)],
+        };
+        let mut domains = BTreeMap::new();
+        for _ in 0..self.dice.below(4) {
+            let memory_mib = [512, 8192, 0, u64::MAX][self.dice.below(4)];
+            domains.insert(self.domain(), Size { memory_mib, vcpus: [1, 16, 0, u32::MAX][self.dice.below(4)] });
+        }
+        What::Facts { kind: "vm".into(), host, domains }
+    }
+
+    pub(super) fn devices_checked(&mut self) -> What {
+        if self.dice.once_in(3) {
+            let domains = (0..self.dice.below(3)).map(|_| (self.domain(), "/vms".to_owned())).collect();
+            return What::StorageHangs { kind: "vm".into(), domains };
+        }
+        let problem = |_| {
+            let (node, says_off, reason) = (self.node(), self.dice.once_in(2), self.text());
+            DeviceProblem { node, device: "bmc1".to_owned(), says_off, reason }
+        };
+        What::DevicesChecked { problems: (0..2).map(problem).collect() }
+    }
+
+    pub(super) fn checked(&mut self) -> What {
+        let kinds = [FindingKind::Network, FindingKind::Conflict, FindingKind::OtherManager];
+        let found = (0..self.dice.below(4)).map(|_| {
+            let finding = Finding::new(kinds[self.dice.below(kinds.len())], self.text());
+            Found::new(finding, (0..self.dice.below(4)).map(|_| self.domain()).collect())
+        });
+        let found = found.collect();
+        let round = [1, 2, 3, 0, u64::MAX][self.dice.below(5)];
+        What::Checked { round, found: if self.dice.once_in(4) { None } else { Some(found) } }
+    }
+
+    /// A hypervisor that does not answer, a disk that is full, or a `corosync.conf`.
+    pub(super) fn trouble(&mut self) -> What {
+        if self.dice.once_in(2) {
+            return self.corosync();
+        }
+        if self.dice.once_in(2) {
+            let trouble = if self.dice.once_in(2) { Some(self.text()) } else { None };
+            return What::Store { trouble };
+        }
+        let running = (0..self.dice.below(4)).map(|_| self.domain()).collect();
+        What::Unresponsive { kind: "vm".into(), boot: boot("boot"), running, reason: self.text() }
+    }
+
+    /// A `corosync.conf`, or the end of an attempt to use it.
+    fn corosync(&mut self) -> What {
+        let text = self.dice.below(2) as u64;
+        let trouble = if self.dice.once_in(3) { Some(self.text()) } else { None };
+        if self.dice.once_in(2) {
+            return What::CorosyncRead { text, trouble };
+        }
+        let by_hand = if self.dice.once_in(3) { Some(vec![self.text()]) } else { None };
+        let key = [Some(1), None, Some(2)][self.dice.below(3)];
+        What::CorosyncFile(CorosyncFile {
+            text,
+            key,
+            encrypted: self.dice.once_in(2),
+            by_hand,
+            trouble,
+            migration_keys: false,
+        })
+    }
+
+    pub(super) fn fence_outcome(&mut self) -> What {
+        let outcome = match self.dice.below(6) {
+            5 => FenceOutcome::WatchdogFired,
+            0 => FenceOutcome::Confirmed { method: self.text(), switch_on: vec![0, u32::MAX] },
+            1 => FenceOutcome::Failed { reason: self.text() },
+            2 => FenceOutcome::SwitchedOn,
+            3 => FenceOutcome::FoundOff { method: self.text() },
+            _ => FenceOutcome::StaysOff { reason: self.text() },
+        };
+        What::FenceOutcome { victim: self.node(), attempt: [1, 2, 3, 0, u32::MAX][self.dice.below(5)], outcome }
+    }
+
+    pub(super) fn leave_or_silence(&mut self, state: &State) -> What {
+        if self.dice.once_in(2) {
+            if self.dice.once_in(4) {
+                return What::RingRuns;
+            }
+            return What::Leave {
+                how: [Departure::Keep, Departure::Stop, Departure::ShutDown, Departure::RingStops][self.dice.below(4)],
+            };
+        }
+        if self.dice.once_in(3) {
+            return self.watchdog(state);
+        }
+        let node = self.node();
+        let present = state.view().and_then(|view| view.members.iter().find(|member| member.node == node));
+        let known = present.map(|member| member.incarnation).filter(|_| !self.dice.once_in(4));
+        What::Silent { node, incarnation: known.unwrap_or_else(|| self.incarnation()) }
+    }
+
+    fn watchdog(&mut self, state: &State) -> What {
+        if self.dice.once_in(4) {
+            return What::WasReset { reason: self.text() };
+        }
+        let asked = state.node(self.node()).map(|node| node.watchdog.asked).unwrap_or_default();
+        let timeout = [Span::seconds(5), Span::ZERO, Span(u64::MAX)].get(self.dice.below(4)).copied();
+        timeout.map_or(What::WatchdogOutdated { asked }, |timeout| What::Watchdog { asked, timeout })
+    }
+}

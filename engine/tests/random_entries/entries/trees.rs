@@ -1,0 +1,74 @@
+//! Configurations with services that are trees of resources, and what hosts say about those.
+
+use super::super::written::{Dice, file};
+use super::EntryGenerator;
+use belay_engine::state::State;
+use belay_proto::entry::{GoneReason, Seen, What};
+use belay_proto::{NodeId, ServiceName};
+
+/// Two services may get the same address, and the last one is no resource. Both give a service a flaw.
+const RESOURCES: [&str; 7] = [
+    "<ip address=\"10.1.0.1\"/>",
+    "<ip address=\"10.1.0.2\" __independent_subtree=\"2\"/>",
+    "<fs name=\"f\" device=\"/dev/f\" mountpoint=\"/f\" self_fence=\"1\"/>",
+    "<script name=\"s\" file=\"/opt/s\"/>",
+    "<script name=\"s\" file=\"/opt/s\" __independent_subtree=\"2\"/>",
+    "",
+    "<ip address=\"none\"/>",
+];
+
+const POLICIES: [&str; 6] =
+    ["", "", "recovery=\"relocate\"", "recovery=\"disable\"", "max_restarts=\"1\"", "exclusive=\"1\""];
+
+/// A file of this version. Two of three have services, and a VM that depends on one.
+pub(super) fn file_with_trees(dice: &mut Dice<'_>, version: u64) -> String {
+    let text = file(dice, version);
+    if dice.once_in(3) {
+        return text;
+    }
+    let mut service = |name: &str, more: &str| {
+        format!("<service name=\"{name}\" {} {more}>{}</service>", dice.pick(&POLICIES), dice.pick(&RESOURCES))
+    };
+    let services = service("a", "") + &service("b", "depend=\"service:a\"");
+    text.replace("</rm>", &format!("{services}<vm name=\"i\" path=\"/vms\" depend=\"service:a\"/></rm>"))
+}
+
+/// With services, a member takes none before it has sent an inventory of each kind.
+fn missing_inventory(state: &State) -> Option<(NodeId, What)> {
+    state.config()?.trees().next()?;
+    state.view()?.members.iter().find_map(|member| {
+        let reported = &state.node(member.node).filter(|record| record.in_view())?.reported;
+        let kind = [ServiceName::TREE, ServiceName::VM].into_iter().find(|kind| !reported.contains(*kind))?;
+        let here = state.services().filter(|(name, it)| name.kind() == kind && it.phase.owner() == Some(member.node));
+        let running = here.map(|(name, _)| name.name().to_owned()).collect();
+        Some((member.node, What::Inventory { kind: kind.to_owned(), boot: member.boot.clone(), running }))
+    })
+}
+
+impl EntryGenerator<'_, '_> {
+    /// A host answers a question about addresses and devices, or says something about a service's resources.
+    pub(super) fn about_a_tree(&mut self, state: &State) -> (NodeId, What) {
+        if let Some(inventory) = missing_inventory(state) {
+            return inventory;
+        }
+        let version = state.config().filter(|_| !self.dice.once_in(8)).map_or(0, |config| config.version);
+        let asked = state.services().find_map(|(name, record)| Some((name.clone(), *record.tree.unchecked.first()?)));
+        if let Some((service, from)) = asked.filter(|_| !self.dice.once_in(8)) {
+            let (epoch, seen) = (self.epoch(state, &service), Seen::Unmanaged { version, found: None });
+            return (from, What::Observation { service, epoch, seen });
+        }
+        let running = state.services().find(|(name, record)| name.is_tree() && record.phase.hosts()[0].is_some());
+        let any: ServiceName = self.dice.pick(&["service:a", "service:b", "vm:a"]).parse().unwrap();
+        let service = running.filter(|_| !self.dice.once_in(4)).map_or(any, |(name, _)| name.clone());
+        let there = state.service(&service).and_then(|record| record.phase.hosts()[0]);
+        let from = there.filter(|_| !self.dice.once_in(8)).unwrap_or_else(|| self.node());
+        let seen = match self.dice.below(7) {
+            0 | 1 => Seen::ResourceFailed { reason: self.text() },
+            2 => Seen::ResourcesTouched { what: self.text(), failed: self.dice.once_in(2) },
+            3 | 4 => Seen::ResourcesStopped { ids: (0..self.dice.below(3)).map(|_| self.text()).collect() },
+            5 => Seen::Unmanaged { version, found: self.dice.once_in(2).then(|| self.text()) },
+            _ => Seen::Gone { why: GoneReason::Died },
+        };
+        (from, What::Observation { epoch: self.epoch(state, &service), service, seen })
+    }
+}
