@@ -160,6 +160,7 @@ impl Storm {
                 }
                 (of, WorkOutcome::Started)
             }
+            WorkKind::Convalesce(of) => (of, WorkOutcome::Convalesced { trouble: None }),
             WorkKind::Stop(of) | WorkKind::StopStray(of) => {
                 host.runs.remove(&of.name);
                 (of, WorkOutcome::Stopped)
