@@ -89,7 +89,7 @@ help:
 	@echo 'make test           installs what is missing and runs every test'
 	@echo 'make fresh          the demo on minimal systems of Debian 12 and 13, with nothing installed before'
 	@echo 'make distributions  the packages on Debian 13, with virtqemud, and with rpm (CI does not run it)'
-	@echo 'make machines       emulated machines with watchdogs, AppArmor, GFS2 and SCSI reservations (slow; CI does not run it)'
+	@echo 'make machines       emulated machines with watchdogs, AppArmor, GFS2, SCSI reservations, NFS, LVM and DRBD (slow; CI does not run it)'
 	@echo 'make slow-tests     the scenes of the lab that mostly wait (CI does not run it)'
 	@echo 'make lint           formatting, clippy, licences'
 	@echo 'make bench          the growth with the number of VMs, the engine, and the way from a death to a replacement'
@@ -147,7 +147,7 @@ slow-tests:
 	$(CARGO) test --locked --package belay-lab --test services -- --ignored --nocapture
 
 # The namespaces keep all packets inside, and end everything with the test.
-machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused apparmor gfs2 reservations
+machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused apparmor gfs2 reservations storage:lvm storage:drbd
 machines:
 	@packaging/install-prerequisites test
 	@$(if $(filter debug,$(PROFILE)),$(CARGO) build --locked --workspace --bins,$(MAKE) --no-print-directory build)
