@@ -29,8 +29,8 @@ pub(crate) fn read(bytes: &[u8]) {
     assert_eq!(after.version, version);
     assert_eq!((after.nodes.len(), after.services.len()), (cluster.nodes.len(), cluster.services.len()));
     for service in cluster.services.keys() {
-        let vm = Subject::Vm(service.name().to_owned());
-        let changed = set_attribute(text, vm, "autostart", "0").expect("a VM that was read is found");
+        let subject = if service.is_tree() { Subject::Service } else { Subject::Vm }(service.name().to_owned());
+        let changed = set_attribute(text, subject, "autostart", "0").expect("a service that was read is found");
         let after = read_file(changed.as_bytes()).expect("any VM may be left to be started by hand");
         assert!(!after.services[service].policy.autostart, "{service} in {changed}");
     }
@@ -73,6 +73,7 @@ pub(crate) fn edit(bytes: &[u8]) {
     let (kind, name) = subject.split_once(' ').unwrap_or((subject, ""));
     let subject = match kind {
         "vm" => Subject::Vm(name.to_owned()),
+        "service" => Subject::Service(name.to_owned()),
         "node" => Subject::Node(name.to_owned()),
         "domain" => Subject::Domain(name.to_owned()),
         "placement" => Subject::Placement,

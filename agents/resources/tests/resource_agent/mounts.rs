@@ -167,14 +167,14 @@ fn force_unmount_ends_a_process_that_keeps_the_mount_in_its_own_namespace_or_onl
 fn a_mount_follows_only_the_links_of_root() {
     let mut host = Host::new();
     let disk = host.disk();
-    host.must("cd /run/t; mkdir etc home; chown 1000 home; ln -s /run/t/etc home/uploads; ln -s home/data data");
+    host.must("cd /run/t; mkdir etc user; chown 1000 user; ln -s /run/t/etc user/uploads; ln -s user/data data");
     let on = |point: &str| tree([fs(&disk, |it| it.mountpoint = point.to_owned())]);
     let mut client = host.watch(&on("/run/t/data"));
-    assert_fails(client.start("web", &on("/run/t/home/uploads")), "is a link that another user");
+    assert_fails(client.start("web", &on("/run/t/user/uploads")), "is a link that another user");
     assert!(!host.is("mountpoint -q /run/t/etc"));
     assert_eq!(client.start("web", &on("/run/t/data")), Answer::Done);
-    assert!(host.is("mountpoint -q /run/t/home/data"));
-    assert_eq!((client.stop("web"), host.is("mountpoint -q /run/t/home/data")), (Answer::Done, false));
+    assert!(host.is("mountpoint -q /run/t/user/data"));
+    assert_eq!((client.stop("web"), host.is("mountpoint -q /run/t/user/data")), (Answer::Done, false));
 }
 
 #[test]
