@@ -103,7 +103,8 @@ impl<'a> Overview<'a> {
             let vcpu_limit = cpus.and_then(|cpus| config.placement.most_vcpus(cpus));
             let load = loads.of_host(id);
             let (unavailable, in_trouble) = (unavailable(node), node.store_trouble.is_some());
-            (id, Host { unavailable, load, in_trouble, memory_mib, cpus, memory_limit, vcpu_limit })
+            let takes_trees = unavailable.is_some() && node.takes_trees();
+            (id, Host { unavailable, takes_trees, load, in_trouble, memory_mib, cpus, memory_limit, vcpu_limit })
         };
         Some(Input::new(config.clone(), self.context.rules().clone(), self.membership.iter().map(host).collect()))
     }
@@ -129,7 +130,7 @@ impl<'a> Overview<'a> {
         };
         let flaw = self.context.tree(name).and_then(|tree| tree.flaw.clone());
         let wait = flaw.map(|flaw| Wait::new(Code::Invalid, Hindrance::Flaw).with(flaw));
-        let wait = wait.or_else(|| self.must_wait(record)).or_else(|| self.dependency_missing(policy));
+        let wait = wait.or_else(|| self.must_wait(name, record)).or_else(|| self.dependency_missing(policy));
         if let Some(wait) = wait.or_else(|| self.await_hypervisors(policy, record)) {
             return (Place::Wait(wait), Vec::new());
         }
@@ -175,7 +176,9 @@ impl<'a> Overview<'a> {
     /// Whether its failover domain prefers a host to the one that a service has.
     pub(crate) fn is_better(self, name: &ServiceName, at: NodeId, to: NodeId) -> bool {
         let Some(policy) = self.context.policy(name).filter(|policy| policy.domain.is_some()) else { return false };
-        self.context.allows(policy, to) && self.preference(policy, to, Some(at)) > self.preference(policy, at, Some(at))
+        let available = |id: NodeId| self.membership.takes(id, name);
+        let of = |node| self.context.cluster().map(|config| preference(config, policy, node, Some(at), available));
+        self.context.allows(policy, to) && of(to) > of(at)
     }
 }
 

@@ -21,7 +21,7 @@ const JOINING_HOST_TIMEOUT: Span = Span::seconds(5);
 
 impl Overview<'_> {
     /// What must be known before a service may start on any host.
-    pub(super) fn must_wait(self, record: &ServiceRecord) -> Option<Wait> {
+    pub(super) fn must_wait(self, name: &ServiceName, record: &ServiceRecord) -> Option<Wait> {
         let (long, short) = (|on| Some(Wait::new(Code::Fencing, on)), |on| Some(Wait::new(Code::Again, on)));
         if record.is_unknown() {
             return Some(Wait::new(Code::Failure, Hindrance::StateLost));
@@ -29,6 +29,9 @@ impl Overview<'_> {
         for (id, node) in self.membership.iter() {
             if self.is_other_half(id, node) {
                 return long(Hindrance::OtherHalf(id));
+            }
+            if name.is_tree() && node.in_view() && node.has_listed_trees() {
+                continue;
             }
             if unseen_until(node).is_some_and(|until| until > self.context.time && record.last_owner.is_none()) {
                 return long(if node.unheard { Hindrance::Unheard(id) } else { Hindrance::NeverJoined(id) });
@@ -58,7 +61,7 @@ impl Overview<'_> {
         // With one suspect, the service may start on that host, whose libvirt refuses a second copy. With two suspects
         // it may start on neither.
         let alone = record.suspects.len() == 1;
-        long(Hindrance::Suspect(*record.suspects.iter().find(|id| !alone || !self.membership.takes_services(**id))?))
+        long(Hindrance::Suspect(*record.suspects.iter().find(|id| !alone || !self.membership.takes(**id, name))?))
     }
 
     /// A host that has an address or a device of a service outside of it, or has not said whether it does.
@@ -77,7 +80,7 @@ impl Overview<'_> {
         if self.context.locked {
             return Some(Wait::new(Code::Depend, Hindrance::Locked));
         }
-        self.must_wait(record).or_else(|| self.dependency_missing(self.context.policy(name)?))
+        self.must_wait(name, record).or_else(|| self.dependency_missing(self.context.policy(name)?))
     }
 
     /// Why one of the hosts that were asked for the service may not answer for a long time.
@@ -120,7 +123,8 @@ impl Overview<'_> {
         let Some(policy) = self.context.policy(name) else { return false };
         let node = self.membership.get(owner);
         // Whether a start has worked could not be found out on a host whose hypervisor does not answer.
-        let answers = |node: &NodeRecord| node.standing == Standing::Online && node.unresponsive.is_none();
+        let answers =
+            |node: &NodeRecord| node.standing == Standing::Online && (node.unresponsive.is_none() || name.is_tree());
         node.is_some_and(|node| answers(node) && node.storage.is_open() && node.mode == NodeMode::Active)
             && !self.context.goes_down()
             && self.context.allows(policy, owner)

@@ -6,7 +6,7 @@
 //! smaller share of its memory and CPUs in use; fewer services; the lower id.
 
 use super::domain::{Preference, permits};
-use super::input::{Input, Wanted};
+use super::input::{Host, Input, Wanted};
 use crate::mutant::{self, Mutant};
 use belay_proto::{Code, NodeId, NodeMode};
 use std::cmp::Reverse;
@@ -128,7 +128,8 @@ impl Input {
     /// The first obstacle on a host.
     #[must_use]
     pub fn obstacle(&self, wanted: &Wanted<'_>, node: NodeId) -> Option<Obstacle> {
-        let unavailable = self.hosts.get(&node).map_or(Some(Obstacle::Offline), |host| host.unavailable);
+        let of_host = |host: &Host| host.unavailable.filter(|_| !(host.takes_trees && wanted.name.is_tree()));
+        let unavailable = self.hosts.get(&node).map_or(Some(Obstacle::Offline), of_host);
         unavailable
             .or_else(|| (!self.allows(wanted.policy, node)).then_some(Obstacle::Domain))
             .or_else(|| {
@@ -177,7 +178,7 @@ pub fn best(weighed: &[Weighed]) -> Option<NodeId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::placement::{Host, Rules};
+    use crate::placement::Rules;
     use belay_config::model::Policy;
     use belay_proto::{ServiceName, Size};
     use std::sync::Arc;

@@ -31,6 +31,8 @@ pub struct Input {
 pub struct Host {
     /// Why the host takes no services, if that is so.
     pub unavailable: Option<Obstacle>,
+    /// Whether it takes trees of resources all the same.
+    pub takes_trees: bool,
     /// What it runs.
     pub load: HostLoad,
     /// Whether something is wrong there, so that another host is better.

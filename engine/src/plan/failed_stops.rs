@@ -110,7 +110,7 @@ fn stuck_on(state: &State, name: &ServiceName) -> Option<NodeId> {
         return None;
     }
     let can_run = |other: &NodeId| {
-        membership.takes_services(*other) && context.allows(policy, *other) && overview.lacks(name, *other).is_none()
+        membership.takes(*other, name) && context.allows(policy, *other) && overview.lacks(name, *other).is_none()
     };
     give_up::survivors(state, at)?.iter().any(can_run).then_some(at)
 }

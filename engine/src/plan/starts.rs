@@ -136,7 +136,8 @@ pub(super) fn order(
     Some(match place {
         Place::On(on) => match first_to_ask(overview, record, on) {
             Some(host) => ServiceOrder::AskFirst { host },
-            None if turns.free([on]) => {
+            // The starts that have the turns may hang until this one serves their disks.
+            None if turns.free([on]) || name.is_tree() => {
                 turns.take([on]);
                 ServiceOrder::Start { on }
             }

@@ -87,6 +87,11 @@ impl Membership {
         self.nodes.get(&node).is_some_and(NodeRecord::takes_services)
     }
 
+    /// Whether this service may be placed on the host.
+    pub(crate) fn takes(&self, node: NodeId, name: &ServiceName) -> bool {
+        self.nodes.get(&node).is_some_and(|record| record.takes(name))
+    }
+
     /// The members that are not about to leave, ascending.
     pub(crate) fn online(&self) -> Vec<NodeId> {
         self.iter().filter(|(_, record)| record.standing == Standing::Online).map(|(id, _)| id).collect()

@@ -225,13 +225,31 @@ impl NodeRecord {
         left.then_some("belayd does not look after VMs there").or(self.unresponsive.as_deref())
     }
 
-    /// Whether services may be placed on it.
+    /// Whether services of all kinds may be placed on it.
     #[must_use]
     pub fn takes_services(&self) -> bool {
+        self.ready && self.unresponsive.is_none() && self.is_open()
+    }
+
+    /// Whether trees of resources may. They do not need its hypervisor, which may hang until one of them serves its disks again.
+    #[must_use]
+    pub fn takes_trees(&self) -> bool {
+        self.has_listed_trees() && self.is_open()
+    }
+
+    /// Whether this service may.
+    pub(crate) fn takes(&self, name: &ServiceName) -> bool {
+        if name.is_tree() { self.takes_trees() } else { self.takes_services() }
+    }
+
+    /// Whether it has said which trees it has, since its daemon came into the view.
+    pub(crate) fn has_listed_trees(&self) -> bool {
+        self.reported.contains(ServiceName::TREE)
+    }
+
+    fn is_open(&self) -> bool {
         let active = self.mode == NodeMode::Active || mutant::is(Mutant::MaintenanceIsForgotten);
         self.standing == Standing::Online
-            && self.ready
-            && self.unresponsive.is_none()
             && active
             && self.storage.is_open()
             && self.hanging_storage.gives_up().is_none()

@@ -77,7 +77,7 @@ impl ManagedService<'_> {
     /// Whether a member can take the service now, apart from other services.
     fn may_take_it(&self, node: NodeId) -> bool {
         let policy = self.context.policy(self.name);
-        self.membership.takes_services(node) && policy.is_some_and(|policy| self.context.allows(policy, node))
+        self.membership.takes(node, self.name) && policy.is_some_and(|policy| self.context.allows(policy, node))
     }
 
     /// Refuses a member whose services leave no room for this one. An exclusive service is not refused: it may

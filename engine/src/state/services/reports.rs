@@ -114,7 +114,8 @@ impl ManagedService<'_> {
 
     /// Starts the service again on the host that just stopped it, without waiting for other hosts.
     fn restart_in_place(&mut self, owner: NodeId) {
-        let ready = self.membership.get(owner).is_some_and(|node| node.ready);
+        let ready =
+            self.membership.get(owner).is_some_and(|node| node.ready || self.name.is_tree() && node.has_listed_trees());
         if ready && self.overview().may_start_in_place(self.name, self.record, owner) {
             self.start_on(owner, Cause::Before);
         }
