@@ -5,9 +5,10 @@
 
 use crate::time::Span;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
+use std::path::Path;
 
 /// All resources of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +29,7 @@ pub struct Resource {
     pub id: String,
     /// The position of the resource that contains it; none directly below the service.
     pub parent: Option<usize>,
-    /// What it is. A change of this restarts the resource and its children, and a change of any other field does not.
+    /// What it is. Only a change of this [restarts resources](Tree::changes_to).
     pub kind: ResourceKind,
     /// The time limit of its start.
     pub start_timeout: Span,
@@ -175,6 +176,27 @@ impl Tree {
         std::iter::successors(Some(position), parent).filter_map(|at| self.resources.get(at))
     }
 
+    /// The ids of the resources that stop, restart or start when a running service gets the tree `new`: those that differ, those
+    /// inside them, and those that may use storage that stops.
+    #[must_use]
+    pub fn changes_to(&self, new: &Self) -> BTreeSet<String> {
+        let ids = self.resources.iter().chain(&new.resources).map(|resource| &resource.id);
+        let mut changes: BTreeSet<String> = ids.filter(|id| self.kinds_up(id) != new.kinds_up(id)).cloned().collect();
+        let mut stopping: Vec<&ResourceKind> = Vec::new();
+        for (at, resource) in self.resources.iter().enumerate() {
+            let is_inside = self.path_up(at).any(|outer| changes.contains(&outer.id));
+            if is_inside || stopping.iter().any(|storage| resource.kind.may_use(storage)) {
+                changes.insert(resource.id.clone());
+                stopping.extend(Some(&resource.kind).filter(|kind| kind.is_storage()));
+            }
+        }
+        changes
+    }
+
+    fn kinds_up<'a>(&'a self, id: &str) -> Vec<(&'a String, &'a ResourceKind)> {
+        self.position(id).into_iter().flat_map(|at| self.path_up(at)).map(|it| (&it.id, &it.kind)).collect()
+    }
+
     /// Whether it has an address, which a host keeps when it loses its storage.
     #[must_use]
     pub fn has_address(&self) -> bool {
@@ -188,6 +210,26 @@ impl Tree {
 }
 
 impl ResourceKind {
+    /// Whether it is a file system, or a volume below one.
+    #[must_use]
+    pub fn is_storage(&self) -> bool {
+        match self {
+            Self::Mount(_) | Self::Drbd { .. } => true,
+            Self::Ocf(ocf) => matches!(ocf.agent.as_str(), "Filesystem" | "LVM" | "LVM-activate"),
+            _ => false,
+        }
+    }
+
+    /// Whether it may need storage that has started before it.
+    fn may_use(&self, storage: &Self) -> bool {
+        match (self, storage) {
+            (Self::Mount(upper), Self::Mount(lower)) => {
+                [&upper.mountpoint, &upper.source].iter().any(|path| Path::new(path).starts_with(&lower.mountpoint))
+            }
+            _ => !matches!(self.claim(), Some(Claim::Address(_))),
+        }
+    }
+
     /// What it must have alone.
     #[must_use]
     pub fn claim(&self) -> Option<Claim> {
@@ -236,5 +278,64 @@ impl fmt::Debug for Ocf {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { provider, agent, .. } = self;
         f.debug_struct("Ocf").field("provider", provider).field("agent", agent).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mount(point: &str, options: &str) -> ResourceKind {
+        let (source, mountpoint, options) = (format!("LABEL={point}"), point.to_owned(), Some(options.to_owned()));
+        let (shared, stays, force_unmount, force_fsck) = Default::default();
+        ResourceKind::Mount(Mount {
+            source,
+            mountpoint,
+            fstype: None,
+            options,
+            shared,
+            stays,
+            force_unmount,
+            force_fsck,
+        })
+    }
+
+    fn tree(options: &str, prefix: u8, script: &str) -> Tree {
+        let address =
+            Address { address: [192, 0, 2, 5].into(), prefix: Some(prefix), interface: None, monitor_link: true };
+        let kinds = [
+            ("data", mount("/srv", options)),
+            ("below", mount("/srv/logs", "rw")),
+            ("beside", mount("/srv2", "rw")),
+            ("ip", ResourceKind::Address(address)),
+            ("db", ResourceKind::Script { file: script.to_owned() }),
+            ("web", ResourceKind::Script { file: "/web".to_owned() }),
+        ];
+        let resource = |(id, kind): (&str, _)| {
+            let (parent, start_timeout, stop_timeout, checks, tolerance, subtree, restarts, self_fence) =
+                Default::default();
+            Resource {
+                id: id.to_owned(),
+                kind,
+                parent,
+                start_timeout,
+                stop_timeout,
+                checks,
+                tolerance,
+                subtree,
+                restarts,
+                self_fence,
+            }
+        };
+        Tree { resources: kinds.map(resource).into(), ..Tree::default() }
+    }
+
+    #[test]
+    fn a_change_restarts_only_what_differs_and_what_may_use_a_file_system_that_does() {
+        let changes = |new| Vec::from_iter(tree("rw", 24, "/db").changes_to(&new)).join(" ");
+        assert_eq!(changes(tree("rw", 24, "/db")), "");
+        assert_eq!(changes(tree("rw", 25, "/db")), "ip");
+        assert_eq!(changes(tree("rw", 24, "/db2")), "db");
+        assert_eq!(changes(tree("noatime", 24, "/db")), "below data db web");
     }
 }

@@ -30,6 +30,15 @@ pub(crate) fn findings(folder: &Path, tree: &Tree) -> Vec<Finding> {
     found
 }
 
+/// The first thing that keeps one of some resources from starting here.
+pub(crate) fn lacking(folder: &Path, tree: &Tree, is_meant: impl Fn(&Resource) -> bool) -> Option<String> {
+    let mut meant = tree.resources.iter().enumerate().filter(|(_, resource)| is_meant(resource));
+    meant.find_map(|(position, resource)| {
+        let found = lacks(resource, &tree.resources[..position], &Runner::new(folder, "check", WITHIN));
+        Some(format!("{}: {}", resource.id, found.into_iter().find(|it| it.kind.prevents_start())?.text))
+    })
+}
+
 fn missing(text: String) -> Finding {
     Finding::new(FindingKind::Resource, text)
 }
@@ -58,7 +67,9 @@ fn lacks(resource: &Resource, earlier: &[Resource], runner: &Runner) -> Vec<Find
         },
         ResourceKind::Units { names } => names.iter().flat_map(|name| of_unit(name, runner)).collect(),
         ResourceKind::Ocf(wanted) => match ocf::Ocf::find("", &resource.id, wanted) {
-            Err(text) if wanted.provider == "heartbeat" => {
+            Err(text)
+                if wanted.provider == "heartbeat" && !Path::new(ocf::ROOT).join("resource.d/heartbeat").exists() =>
+            {
                 vec![missing(text).fixed_by(install("resource-agents", "resource-agents"))]
             }
             Err(text) => vec![missing(text)],

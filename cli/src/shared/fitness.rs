@@ -92,6 +92,9 @@ fn screen(results: &ChecksReply, status: &Status, kind: &str, one: Option<&Servi
     let _ = match (one, results.unprotected.len()) {
         (Some(one), 0) => writeln!(out, "{one} can run on two hosts or more."),
         (Some(_), _) => Ok(()),
+        (None, 0) if all == 0 && kind == ServiceName::TREE => {
+            writeln!(out, "There is no service; see: belay service add --help")
+        }
         (None, 0) => writeln!(out, "Each of the {all} {plural} can run on two hosts or more."),
         (None, count) => writeln!(out, "{count} of {all} {plural} are unprotected."),
     };

@@ -107,7 +107,9 @@ impl Service {
         match recovery {
             Recovery::Whole => self.fail(facts.assigned, failure, out),
             // It would start resources of an earlier configuration, which another service may have now.
-            Recovery::Restart(_) if running.outdated => {}
+            Recovery::Restart(_) if running.outdated && self.changed_to != Some(facts.version) => {}
+            // The agent has refused the change, so waiting does not help.
+            Recovery::Restart(_) if running.outdated => self.fail(facts.assigned, failure, out),
             Recovery::Restart(id) => {
                 let order = Order::Restart { name, resource: id.to_owned() };
                 self.call(Purpose::Restart { resource: id.to_owned(), failure }, order, out);
@@ -143,10 +145,11 @@ impl Service {
             }
             (Purpose::Change { version }, trouble) => {
                 self.changed_to = Some(version);
-                // After a failure, the whole service recovers and says why.
-                trouble
-                    .is_none()
-                    .then(|| (format!("its resources follow version {version} of the configuration"), false))?
+                let new = format!("version {version} of the configuration");
+                match trouble {
+                    None => (format!("its resources follow {new}"), false),
+                    Some(why) => (format!("it was not changed to {new}: {why}"), true),
+                }
             }
             (Purpose::Restart { resource, failure }, trouble) => {
                 self.recoveries.restarted(now, tree, &resource);

@@ -55,6 +55,8 @@ pub(crate) enum Event<'a> {
     NothingToStop,
     /// Its owner could not stop it.
     StopFailed { reason: &'a str },
+    /// The same for a tree of resources, which may go on without an administrator.
+    ResourcesLeft { reason: &'a str },
     /// It died. `in_place` says whether its owner may start it again at once.
     Died { decision: Decision, policy: &'a Policy, in_place: bool },
     /// Its guest powered itself off, and its policy accepts that.
@@ -160,13 +162,16 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
         (Stopping { owner, then }, Event::NothingToStop) => {
             Next::quietly(Seeking { owner: *owner, left: GoneReason::Missing, then: Some(*then) })
         }
-        (Stopping { owner, then: AfterStop::Disable { even_if_failed: true } }, Event::StopFailed { reason }) => {
+        (
+            Stopping { owner, then: AfterStop::Disable { even_if_failed: true } },
+            Event::StopFailed { reason } | Event::ResourcesLeft { reason },
+        ) => {
             let text = format!("disabled, but a copy may be left on {}: {reason}", name(*owner));
             Next::enters(Disabled, Severity::Critical, text)
         }
-        (Stopping { owner, then }, Event::StopFailed { reason }) => {
-            let place = name(*owner);
-            let text = format!("could not be stopped on {place}; check it there, then disable it: {reason}");
+        (Stopping { owner, then }, Event::StopFailed { reason } | Event::ResourcesLeft { reason }) => {
+            let advice = if let Event::StopFailed { .. } = event { "; check it there, then disable it" } else { "" };
+            let text = format!("could not be stopped on {}{advice}: {reason}", name(*owner));
             Next::enters(Failed { at: *owner, why: Failure::NotStopped { then: *then } }, Severity::Critical, text)
         }
 

@@ -4,6 +4,7 @@ use crate::life::Phase;
 use crate::overview::Overview;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::resources::unmanaged_words;
+use crate::state::services::trouble::Trouble;
 use belay_proto::ServiceName;
 use belay_proto::alarm::{Alarm, AlarmKind};
 
@@ -20,6 +21,11 @@ pub(super) fn alarms(Overview { context, services, .. }: Overview<'_>) -> Vec<Al
         }
         if let Some(flaw) = tree.flaw.as_ref().filter(|_| !is_disabled) {
             alarms.push(AlarmKind::ServiceFlawed.alarm(format!("{name} cannot start: {flaw}")).of([name]));
+        }
+        if let Some((Trouble::Unknown(reason), owner)) = record.trouble.as_ref().zip(record.phase.owner()) {
+            let host = context.node_name(owner);
+            let text = format!("{name} is not supervised on {host}: {reason}");
+            alarms.push(AlarmKind::ResourceAgentSilent.alarm(text).on([host]).of([name]));
         }
         if let Some((words, owner)) = partial_words(name, record).zip(record.phase.owner()) {
             let text = format!("{name} {words}");

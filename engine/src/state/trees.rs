@@ -51,7 +51,12 @@ pub(super) fn review_claims(state: &mut State, old: Option<&Cluster>) {
     for (name, tree) in config.trees() {
         let had: BTreeSet<Claim> = old.and_then(|old| tree_of(old, name)).into_iter().flat_map(Tree::claims).collect();
         let has: BTreeSet<Claim> = tree.claims().collect();
-        state.services.change(name, |ServiceRecord { tree, .. }| {
+        let is_changed = old.and_then(|old| tree_of(old, name)) != Some(tree);
+        state.services.change(name, |ServiceRecord { tree, search, .. }| {
+            // The change may be the repair.
+            if is_changed {
+                search.begin_again();
+            }
             tree.unchecked.extend(hosts.iter().filter(|_| !has.is_subset(&had)));
             if has.difference(&had).any(|claim| matches!(claim, Claim::Address(_))) {
                 tree.unmanaged.extend(cut_off.iter().cloned());

@@ -49,7 +49,7 @@ const NAMES: &str = "
     guest-paused guest-sleeps host-cannot-read-state host-cut-off host-has-first-release host-is-older host-left-out
     host-lost-state host-missing host-not-fenced host-not-unfenced host-stays-off host-unprotected hypervisor-silent
     lock-manager-failed lock-manager-problem many-vms-unprotected migration-broken no-fence-method no-quorum
-    removed-host-runs renewal-failed resource-unmanaged ring-silent second-host-awaited service-down service-flawed
+    removed-host-runs renewal-failed resource-agent-silent resource-unmanaged ring-silent second-host-awaited service-down service-flawed
     service-has-copy service-not-stopped service-partial service-state-lost service-unprotected services-locked
     snapshots-refused state-lost stopped-vm-runs storage-hangs store-not-writable store-too-new too-few-daemons
     vm-breaks-rule vm-down vm-files-on-one-host vm-frozen-by-belay vm-left-cluster vm-not-stopped vm-runs-twice

@@ -5,7 +5,7 @@ use crate::host::events::Topic;
 use crate::host::mounts::{self, Entry, Table};
 use crate::host::program::{Program, Role, Runner};
 use crate::host::systemd;
-use crate::{Outcome, errand};
+use crate::{Outcome, errand, log};
 use belay_proto::text::{is_secret, word};
 use belay_proto::tree::{self, Check, Claim};
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// udev may still be making the link to a device that the resource before has activated.
 const DEVICE_APPEARS_WITHIN: Duration = Duration::from_secs(2);
+/// The pause after the first `umount` that fails.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
 /// How long `force_unmount` waits after SIGTERM, at most.
 const USERS_END_WITHIN: Duration = Duration::from_secs(5);
 
@@ -130,7 +132,7 @@ impl Mount {
     /// Tries until the time is over. It is never lazy: that would hide a file system that is still written to.
     fn unmount(&self, runner: &Runner) -> Outcome {
         let grace = USERS_END_WITHIN.min(runner.limit / 3);
-        let mut pause = Duration::from_millis(20);
+        let mut pause = FIRST_PAUSE;
         loop {
             let table = Table::read()?;
             let Some(own) = self.own(&table) else { return Ok(()) };
@@ -146,6 +148,9 @@ impl Mount {
                 true => "SIGKILL",
             };
             let users = runner.output(&[errand::USERS, &self.point, signal]).unwrap_or_default();
+            if pause == FIRST_PAUSE && !users.trim().is_empty() {
+                log::warn(format_args!("{} is used by {}; the stop waits for that", self.point, users.trim()));
+            }
             if !runner.pause(pause) {
                 return Err(if users.trim().is_empty() { error } else { format!("it is used by {}", users.trim()) });
             }

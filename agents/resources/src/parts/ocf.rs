@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-const ROOT: &str = "/usr/lib/ocf";
+pub(crate) const ROOT: &str = "/usr/lib/ocf";
 /// Agents keep their state here. It must last until the boot.
 const STATE: &str = "/run/resource-agents";
 const NOT_RUNNING: i32 = 7;
@@ -41,7 +41,7 @@ impl Ocf {
         let is_program =
             fs::metadata(found.path()).is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
         if !(is_name(&wanted.provider) && is_name(&wanted.agent) && is_program) {
-            return Err(format!("the OCF agent {} is missing; install it on this host", found.path()));
+            return Err(format!("the OCF agent {} is missing; correct its name, or install it", found.path()));
         }
         Ok(found)
     }

@@ -4,10 +4,10 @@ use super::record::{self, Record, Stage};
 use super::{Monitor, Service};
 use crate::host::program::Runner;
 use crate::unmanaged::{self, View};
-use crate::{Outcome, log};
+use crate::{Outcome, check, log};
 use belay_files::Waker;
 use belay_proto::resources::Order;
-use belay_proto::tree::{Resource, Tree};
+use belay_proto::tree::Tree;
 use std::collections::BTreeSet;
 
 impl Service {
@@ -118,13 +118,11 @@ impl Service {
         };
         is_sound(&new)?;
         let old = self.record.tree.clone();
-        let is_alike = |(a, b): (&Resource, &Resource)| a.id == b.id && a.kind == b.kind;
-        let stays = |id: &String| {
-            old.position(id).zip(new.position(id)).is_some_and(|(before, after)| {
-                old.path_up(before).count() == new.path_up(after).count()
-                    && old.path_up(before).zip(new.path_up(after)).all(is_alike)
-            })
-        };
+        let changes = old.changes_to(&new);
+        let stays = |id: &String| !changes.contains(id);
+        // A typo must not take a working service down.
+        let lacking = check::lacking(&self.agent.folder, &new, |resource| !stays(&resource.id));
+        lacking.map_or(Ok(()), Err)?;
         let differing = |tree: &Tree| -> BTreeSet<usize> {
             tree.resources.iter().enumerate().filter(|(_, resource)| !stays(&resource.id)).map(|(at, _)| at).collect()
         };

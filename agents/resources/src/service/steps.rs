@@ -120,17 +120,12 @@ impl Service {
     fn carries(&self, lower: usize, upper: usize) -> bool {
         let tree = &self.record.tree;
         let (Some(below), Some(above)) = (tree.resources.get(lower), tree.resources.get(upper)) else { return false };
-        let is_storage = |kind: &ResourceKind| match kind {
-            ResourceKind::Mount(_) | ResourceKind::Drbd { .. } => true,
-            ResourceKind::Ocf(ocf) => matches!(ocf.agent.as_str(), "Filesystem" | "LVM" | "LVM-activate"),
-            _ => false,
-        };
         match &below.kind {
             kind if matches!(kind.claim(), Some(Claim::Address(_))) => false,
-            kind if is_storage(kind) && tree.path_up(upper).any(|it| it.id == below.id) => true,
+            kind if kind.is_storage() && tree.path_up(upper).any(|it| it.id == below.id) => true,
             // The kernel refuses to unmount what is in use, but a program may log out of iSCSI under a mount.
             ResourceKind::Mount(_) => false,
-            _ => lower < upper && is_storage(&above.kind),
+            _ => lower < upper && above.kind.is_storage(),
         }
     }
 

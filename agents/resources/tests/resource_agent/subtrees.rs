@@ -1,5 +1,5 @@
 use crate::host::{Host, assert_fails};
-use crate::trees::{actions, below, script, tree};
+use crate::trees::{actions, below, resource, script, tree};
 use belay_proto::resources::{Answer, Order, Running};
 use belay_proto::time::Span;
 use belay_proto::tree::Tree;
@@ -92,6 +92,11 @@ fn a_change_restarts_only_what_differs() {
         assert_eq!(client.call(Order::Change { name: "web".into() }), Answer::Done);
         assert_eq!((client.running(), actions(&host)), (&Running::default(), expected.to_owned()));
     }
+
+    let typo = resource("script:f", belay_proto::tree::ResourceKind::Script { file: "/run/t/ngnix".to_owned() });
+    client.watch(&[("web", &tree([typo]))]);
+    assert_fails(client.call(Order::Change { name: "web".into() }), "/run/t/ngnix is missing");
+    assert!(client.running().outdated && actions(&host).is_empty());
 
     host.must("echo exit 1 >/run/t/e.start");
     client.watch(&[("web", &tree([script(&host, "a"), script(&host, "e")]))]);

@@ -33,7 +33,7 @@ const KINDS: [Kind; 10] = [
     Kind {
         option: "fs",
         value: "DEVICE:MOUNTPOINT",
-        help: "A file system; DEVICE may be LABEL=…, UUID=…, or HOST:/EXPORT for NFS",
+        help: "A file system; DEVICE may be LABEL=…, UUID=…, or HOST:/EXPORT for NFS. A stop ends the processes that use a local one, unless you add ,force_unmount=0",
         element: |value| mount("fs", value),
     },
     Kind {
@@ -121,6 +121,10 @@ impl Kind {
             } else {
                 element.attributes.push((name, value));
             }
+        }
+        // Otherwise a shell in the file system makes a stop fail, which can cost the host.
+        if element.name == "fs" && element.attributes.iter().all(|(name, _)| name != "force_unmount") {
+            element.attributes.push(("force_unmount".to_owned(), "1".to_owned()));
         }
         Ok(element)
     }

@@ -4,6 +4,7 @@ use super::operation::Operation;
 use belay_config::Validated;
 use belay_proto::ServiceName;
 use belay_proto::tree::{Resource, ResourceKind, Subtree, Tree};
+use std::collections::BTreeSet;
 
 /// Each type of resource with its attributes.
 pub(super) fn rules() -> String {
@@ -63,30 +64,26 @@ pub(super) fn steps(operation: Operation, name: &ServiceName, tree: &Tree) -> St
     }
 }
 
-/// The stops and then the starts of a change. A resource restarts if it, or one that contains it, is another one.
+/// The stops and then the starts of a change.
 pub(super) fn delta(old: &Validated, new: &Validated) -> String {
     let (mut down, mut up) = (String::new(), String::new());
     for (name, tree) in old.trees() {
         down += &match new.services.get(name).and_then(|service| service.kind.tree()) {
-            Some(other) => stops(tree, |position| differs(tree, position, other)),
+            Some(other) => stops(tree, is_in(tree, tree.changes_to(other))),
             None => steps(Operation::Stop, name, tree),
         };
     }
     for (name, tree) in new.trees().filter(|(_, tree)| tree.flaw.is_none()) {
         up += &match old.services.get(name).and_then(|service| service.kind.tree()) {
-            Some(other) => starts(tree, |position| differs(tree, position, other)),
+            Some(other) => starts(tree, is_in(tree, other.changes_to(tree))),
             None => steps(Operation::Start, name, tree),
         };
     }
     down + &up
 }
 
-fn differs(tree: &Tree, position: usize, other: &Tree) -> bool {
-    fn path(tree: &Tree, position: usize) -> impl Iterator<Item = (&String, &ResourceKind)> {
-        tree.path_up(position).map(|resource| (&resource.id, &resource.kind))
-    }
-    let there = tree.resources.get(position).and_then(|resource| other.position(&resource.id));
-    there.is_none_or(|there| path(tree, position).ne(path(other, there)))
+fn is_in<'a>(tree: &'a Tree, ids: BTreeSet<String>) -> impl Fn(usize) -> bool + 'a {
+    move |position| tree.resources.get(position).is_some_and(|resource| ids.contains(&resource.id))
 }
 
 fn starts(tree: &Tree, is_meant: impl Fn(usize) -> bool) -> String {

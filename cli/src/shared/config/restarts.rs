@@ -2,7 +2,7 @@
 
 use super::findings::cluster_of;
 use crate::shared::console::plain;
-use belay_proto::tree::{Resource, Tree};
+use belay_proto::tree::Tree;
 
 /// A section for the services that both texts have. Empty if no resource changes, or if a text has errors.
 pub(crate) fn between(old: &str, new: &str) -> String {
@@ -18,18 +18,14 @@ pub(crate) fn between(old: &str, new: &str) -> String {
 }
 
 fn changes(old: &Tree, new: &Tree) -> String {
-    let (restarts, starts) = differing(new, old).partition(|id| old.position(id).is_some());
-    let stops: Vec<&str> = differing(old, new).filter(|id| new.position(id).is_none()).collect();
+    let changes = old.changes_to(new);
+    let (restarts, starts) = ids(new).filter(|id| changes.contains(*id)).partition(|id| old.position(id).is_some());
+    let stops: Vec<&str> = ids(old).filter(|id| new.position(id).is_none()).collect();
     let parts = [("stops", stops), ("restarts", restarts), ("starts", starts)];
     let parts = parts.iter().filter(|(_, ids)| !ids.is_empty());
     parts.map(|(verb, ids)| format!("{verb} {}", ids.join(", "))).collect::<Vec<_>>().join("; ")
 }
 
-/// The resources of `tree` that `other` does not have in the same way, or not inside the same resources.
-fn differing<'a>(tree: &'a Tree, other: &'a Tree) -> impl Iterator<Item = &'a str> {
-    let what = |resource: &'a Resource| (&resource.id, &resource.kind);
-    tree.resources.iter().enumerate().filter_map(move |(at, resource)| {
-        let is_same = |there| other.path_up(there).map(what).eq(tree.path_up(at).map(what));
-        (!other.position(&resource.id).is_some_and(is_same)).then_some(resource.id.as_str())
-    })
+fn ids(tree: &Tree) -> impl Iterator<Item = &str> {
+    tree.resources.iter().map(|resource| resource.id.as_str())
 }

@@ -23,6 +23,11 @@ impl Fencing {
         if matches!(sign, SignOfLife::Links { .. }) && self.is_asked_for(node) && context.follows(Protocol::WIRING) {
             return;
         }
+        // A host that has given up is not lost by mistake.
+        let gave_up = membership.get(node).is_some_and(|record| record.hanging_storage.gives_up().is_some());
+        if matches!(sign, SignOfLife::Links { .. }) && gave_up && context.protocol >= Protocol::SERVICES {
+            return;
+        }
         let Some(victim) = self.victims.get_mut(&node).filter(|victim| attempt >= victim.first_attempt) else { return };
         let (name, by) = (context.node_name(node), context.node_name(from));
         let (severity, text) = match sign {

@@ -41,6 +41,8 @@ impl State {
     }
 
     fn set_homes(&mut self, node: NodeId, mode: NodeMode) {
+        let on_host = self.services.on(node).map(|(name, _)| name);
+        let trees: Vec<_> = on_host.filter(|name| name.is_tree()).cloned().collect();
         self.services.change_each(|record| {
             let here = record.phase.owner() == Some(node);
             match mode {
@@ -55,5 +57,9 @@ impl State {
                 record.moves = Moves { asked: record.moves.asked, ..Moves::default() };
             }
         });
+        // The return of a tree of resources would be a second outage.
+        for name in &trees {
+            self.services.change(name, |record| record.home = None);
+        }
     }
 }

@@ -9,6 +9,7 @@ use crate::mutant::{self, Mutant};
 use crate::state::fencing::proof::FencedProof;
 use crate::state::journal::Cause;
 use belay_proto::NodeId;
+use belay_proto::history::{EventKind, Severity};
 
 impl ManagedService<'_> {
     /// A host is proven to run nothing.
@@ -27,7 +28,13 @@ impl ManagedService<'_> {
                 if self.record.phase.may_run_on(host) =>
             {
                 let event = Event::HostDown { host, proof: proof.verb(), disarmed: false };
-                self.stopped(&event, Cause::Event(proof.event()));
+                // The failed stop of a tree is why its host was fenced, so it stays in the story.
+                let is_cause = self.record.phase.is_stuck_on(host) && self.name.is_tree();
+                if is_cause {
+                    let text = format!("had resources left on {}, which {}", self.place(host), proof.verb());
+                    self.note(EventKind::Service, Severity::Notice, text, Cause::Before);
+                }
+                self.stopped(&event, if is_cause { Cause::Before } else { Cause::Event(proof.event()) });
             }
             // The host booted again, and the migration may have reached it since. It must answer.
             Phase::Migrating { to, .. } if to == host && proof.is_new_boot() => {}

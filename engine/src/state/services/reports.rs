@@ -141,7 +141,8 @@ impl ManagedService<'_> {
         if mutant::is(Mutant::FailedStopIsStopped) {
             return self.stopped(&Event::Stopped, Cause::Before);
         }
-        self.happens(&Event::StopFailed { reason }, Cause::Before);
+        let event = if self.name.is_tree() { Event::ResourcesLeft { reason } } else { Event::StopFailed { reason } };
+        self.happens(&event, Cause::Before);
         self.record.suspects.insert(owner);
         match then {
             AfterStop::Disable { even_if_failed: true } => {

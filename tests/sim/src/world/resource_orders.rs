@@ -131,10 +131,8 @@ impl Draft<'_> {
     fn change(&mut self, new: Tree) -> Ended {
         new.flaw.clone().map_or(Ok(()), Err)?;
         let (old, new) = (self.record.tree.clone(), Arc::new(new));
-        let path = |tree: &Tree, id: &str| -> Option<Vec<_>> {
-            Some(tree.path_up(tree.position(id)?).map(|it| (it.id.clone(), it.kind.clone())).collect())
-        };
-        let stays = |id: &String| path(&old, id) == path(&new, id);
+        let changes = old.changes_to(&new);
+        let stays = |id: &String| !changes.contains(id);
         let differing =
             |tree: &Tree| -> Ids { tree.resources.iter().map(|it| it.id.clone()).filter(|id| !stays(id)).collect() };
         self.enter(Stage::Busy);
