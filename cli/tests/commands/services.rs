@@ -115,10 +115,15 @@ fn the_checks_name_what_is_missing_and_where() {
         r#"<service name="web" autostart="0"><script name="web" file="{}"/></service>"#,
         file.display()
     ));
-    expect(&hosts, "belay service check", 3, "Unprotected, can run on no host: web\n  node1, node2: the script");
-    expect(&hosts, "belay check", 0, "warning: service:web on node1, node2: the script");
+    expect(
+        &hosts,
+        "belay service check",
+        3,
+        "Unprotected, can run on no host: web\n  node1, node2: script:web: the script",
+    );
+    expect(&hosts, "belay check", 0, "warning: service:web on node1, node2: script:web: the script");
     expect(&hosts, "belay check", 0, "VMs: 0, services: 1,");
-    expect(&hosts, "belay doctor", 3, "needs of services\n  node1, node2: web: the script");
+    expect(&hosts, "belay doctor", 3, "needs of services\n  node1, node2: web: script:web: the script");
     expect(&hosts, "belay status", 0, "[service-unprotected] service:web can run on no host");
     expect(&hosts, "belay vm check", 0, "Each of the 0 VMs");
     expect(&hosts, "belay vm check web", 252, "does not exist");
