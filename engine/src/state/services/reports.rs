@@ -9,6 +9,7 @@ use super::trouble::Trouble;
 use crate::life::{AfterStop, Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
+use crate::state::membership::record::Standing;
 use belay_proto::entry::{GoneReason, Seen, WorkOutcome};
 use belay_proto::history::{EventKind, Severity};
 use belay_proto::{Code, NodeId, OwnershipEpoch, Protocol};
@@ -172,6 +173,8 @@ impl ManagedService<'_> {
     pub(in crate::state) fn apply_observation(&mut self, from: NodeId, epoch: OwnershipEpoch, seen: &Seen) {
         let is_tree = self.name.is_tree();
         match seen {
+            // A host that is only cut off from its storage still reports. It could not be told to stop anything.
+            _ if is_tree && matches!(self.membership.standing(from), Some(Standing::Down(_))) => {}
             Seen::Running => self.found_on(from),
             // A copy that its host reports gone is gone, in whichever epoch the host saw it.
             Seen::Gone { .. } if self.record.extra_copies.contains_key(&from) => self.extra_copy_gone(from),
