@@ -8,12 +8,12 @@
 use super::Overview;
 use crate::life::Phase;
 use crate::mutant::{self, Mutant};
-use crate::state::membership::record::NodeRecord;
+use crate::state::membership::record::{NodeRecord, Standing};
 use crate::state::services::Concern;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::{Hindrance, Wait};
 use belay_config::model::{DependMode, Policy};
-use belay_proto::{Code, Protocol, ServiceName};
+use belay_proto::{Code, NodeId, Protocol, ServiceName};
 
 impl<'a> Overview<'a> {
     /// What a service must wait for because of its dependency.
@@ -21,6 +21,9 @@ impl<'a> Overview<'a> {
         let other = policy.depend.as_ref().filter(|_| !mutant::is(Mutant::DependencyIgnored))?;
         // An unknown service counts as started, as in the original. The configuration's reader reports it.
         let phase = &self.services.get(other).filter(|record| !record.tree.ignored)?.phase;
+        if let Some(host) = self.lost_host_of_tree(other, phase) {
+            return Some(Wait::new(Code::Fencing, Hindrance::DependencyLost { service: other.clone(), host }));
+        }
         let hindrance = match phase {
             _ if self.is_about_to_stop(other) => Hindrance::DependencyStops(other.clone()),
             // The dependency is about to be stopped, and the service would be stopped with it.
@@ -46,6 +49,12 @@ impl<'a> Overview<'a> {
             && (phase.owner().is_some_and(answers) || !self.context.follows(Protocol::BELONGINGS));
         let code = if is_soon { Code::Again } else { Code::Depend };
         Some(Wait::new(code, hindrance))
+    }
+
+    /// A tree counts as started on a lost host until that host is back or proven down. After a power failure it does not run there.
+    fn lost_host_of_tree(self, name: &ServiceName, phase: &Phase) -> Option<NodeId> {
+        let is_lost = |host: &NodeId| matches!(self.membership.standing(*host), Some(Standing::Lost { .. }));
+        phase.owner().filter(|host| name.is_tree() && phase.serves() && is_lost(host))
     }
 
     /// Whether a request waits to stop this service, or one that it depends on.

@@ -55,6 +55,13 @@ pub enum Hindrance {
     DependencyStops(ServiceName),
     /// The service that it depends on is about to leave its host.
     DependencyLeaves(ServiceName),
+    /// The service that it depends on was started on a host that is lost.
+    DependencyLost {
+        /// That service.
+        service: ServiceName,
+        /// Its host.
+        host: NodeId,
+    },
     /// The hypervisors of these hosts have not answered yet.
     Hypervisors(Vec<NodeId>),
     /// Hosts have no access to their storage yet.
@@ -150,6 +157,9 @@ impl Wait {
             Hindrance::DependencyLeaves(service) => {
                 format!("it depends on {service}, which is to leave a host that shuts down")
             }
+            Hindrance::DependencyLost { service, host } => {
+                format!("it depends on {service}, whose host {} is lost", name(host))
+            }
             Hindrance::Hypervisors(ids) => {
                 format!("the hypervisor of {} has not answered yet", context.node_names(ids))
             }
@@ -235,6 +245,6 @@ belay_proto::since! {
             Dependency { service, state }, DependencyStops(service), DependencyLeaves(service), Hypervisors(hosts),
             Storage, NoMember(domain), Memory(needs), Cpus(needs), NoRoom, TakesOver { service, host };
         SCALE: Turn(host);
-        SERVICES: Flaw, Unmanaged(host), Unchecked(host);
+        SERVICES: Flaw, Unmanaged(host), Unchecked(host), DependencyLost { service, host };
     }
 }

@@ -171,11 +171,15 @@ fn overfull(state: &State, name: &ServiceName, node: NodeId) -> Option<String> {
     }
 }
 
-/// Whether a dependency of the service does not run.
+/// Whether a dependency of the service does not run, or is a tree on a lost host.
 fn dependency_is_down(state: &State, name: &ServiceName) -> bool {
     let other = state.config().and_then(|config| config.policy(name)?.depend.clone());
-    let record = other.and_then(|other| state.service(&other));
-    record.is_some_and(|record| !record.phase.serves() && !record.tree.ignored)
+    let Some((other, record)) = other.as_ref().and_then(|other| Some((other, state.service(other)?))) else {
+        return false;
+    };
+    let host = record.phase.owner().and_then(|host| state.node(host));
+    let is_lost = other.is_tree() && host.is_some_and(|host| matches!(host.standing, Standing::Lost { .. }));
+    (!record.phase.serves() || is_lost) && !record.tree.ignored
 }
 
 /// Whether a waiting service has to wait: its dependency does not run, no healthy member may run it, or a member from the
