@@ -32,6 +32,10 @@ Exit status: 0 success, 1 wrong usage or failed status check, 255 other failure.
 };
 
 pub(crate) fn run(arguments: &[String], socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+    // The original has no options, and answers `-h` as any wrong usage.
+    if arguments.iter().any(|argument| argument == "-h") {
+        return Err(COMMAND.misused());
+    }
     let Some(arguments) = COMMAND.read(arguments, console)? else { return Ok(0) };
     let mut words = arguments.operands();
     if words.len() > 1 && Path::new(words[0]).is_absolute() {
