@@ -55,12 +55,13 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
             {why.hosts.map(({ node, obstacle, lacks }) => {
               const host = cluster.host(node)?.name ?? `node ${node}`;
               const here = node === service.owner;
+              const runs = service.state === "started" || service.state === "migrating";
               return (
                 <Row key={node}>
                   <Cell label="Host">{host}</Cell>
                   <Cell label="Can it run there?">
                     {here ? (
-                      <Label tone="success">it runs here</Label>
+                      <Label tone={runs ? "success" : "info"}>{runs ? "it runs here" : `it is ${service.state} here`}</Label>
                     ) : (
                       <Label tone={obstacle ? "warning" : lacks ? "info" : "success"}>{obstacle || lacks || "yes"}</Label>
                     )}

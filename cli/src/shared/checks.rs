@@ -38,7 +38,7 @@ pub(crate) fn round(
         Submitted::Verdict(verdict) if verdict.code == Code::Success => {}
         // Fails with the reason.
         Submitted::Verdict(verdict) => {
-            report(request.verb(), &verdict, false, status, console)?;
+            report(request.verb(), &verdict, None, status, console)?;
         }
         Submitted::TimedOut(_) => {
             return Err(Failure::new(TIMEOUT_STATUS, format!("belay: the cluster did not answer within {wait}")));

@@ -79,7 +79,7 @@ pub(crate) fn fence_now(
             let text = format!("belay: fence {name}: Failure ({reason}); see why with: belay why {name}");
             Err(Failure::new(verdict.code.exit_status(), text))
         }
-        Submitted::Verdict(verdict) => report(&format!("fence {}", member.name), &verdict, false, status, console),
+        Submitted::Verdict(verdict) => report(&format!("fence {}", member.name), &verdict, None, status, console),
         Submitted::TimedOut(_) => {
             Err(Failure::new(TIMEOUT_STATUS, "belay: the cluster did not answer; see: belay status"))
         }

@@ -69,7 +69,7 @@ pub(crate) fn run(socket: &Path, request_for: NodeMode, host: &Host, console: &m
             );
             Err(Failure::new(Code::Warning.exit_status(), text))
         }
-        Submitted::Verdict(verdict) => report(&format!("{} {name}", request.verb()), &verdict, false, &status, console),
+        Submitted::Verdict(verdict) => report(&format!("{} {name}", request.verb()), &verdict, None, &status, console),
         Submitted::TimedOut(_) if host.no_wait => {
             console.print(&format!("{name} is in {word}; see what is still there with: belay status\n"))?;
             Ok(0)

@@ -7,6 +7,7 @@ use super::names::{member_name, service};
 use super::submit::{Submitted, Timeouts, submit, submit_and_watch};
 use belay_proto::control::{Status, Verdict};
 use belay_proto::entry::{ClusterRequest, Request};
+use belay_proto::text::word;
 use belay_proto::{Code, ServiceName, Span};
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -40,11 +41,10 @@ pub(crate) fn carry_out(
         other => other.service().map(ToString::to_string).unwrap_or_default(),
     };
     let what = format!("{} {subject}", request.verb());
-    let places = request.service().is_some();
     let service = request.service().cloned();
     let mut watcher = progress(socket, |status| service_progress(status, service.as_ref()?));
     match submit_and_watch(client, socket, request, timeouts, &mut watcher, console).map_err(refused)? {
-        Submitted::Verdict(verdict) => report(&what, &verdict, places, status, console),
+        Submitted::Verdict(verdict) => report(&what, &verdict, service.as_ref(), status, console),
         Submitted::TimedOut(id) => {
             let waited = timeouts.wait.map(|wait| Span::from(wait).to_string()).unwrap_or_default();
             Err(Failure::new(
@@ -71,7 +71,7 @@ pub(crate) fn granted(
     let timeouts = Timeouts { wait, ..Timeouts::from_environment() };
     match submit(client, socket, request, timeouts, console).map_err(refused)? {
         Submitted::Verdict(verdict) if verdict.code == Code::Success => Ok(verdict),
-        Submitted::Verdict(verdict) => report(what, &verdict, false, &status, console).map(|_| verdict),
+        Submitted::Verdict(verdict) => report(what, &verdict, None, &status, console).map(|_| verdict),
         Submitted::TimedOut(_) => Err(Failure::new(TIMEOUT_STATUS, late.unwrap_or_default())),
     }
 }
@@ -104,19 +104,21 @@ fn service_progress(status: &Status, name: &ServiceName) -> Option<String> {
     Some(format!("{name} is {}{place}{waiting}", service.state))
 }
 
-/// Prints a verdict. With `places`, it also prints where the service runs.
+/// Prints a verdict, and where the service of the request runs.
 pub(crate) fn report(
     what: &str,
     verdict: &Verdict,
-    places: bool,
+    service: Option<&ServiceName>,
     status: &Status,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let because = if verdict.reason.is_empty() { String::new() } else { format!(" ({})", verdict.reason) };
     match verdict.code {
         Code::Success | Code::Running => {
-            let place =
-                verdict.owner.filter(|_| places).map(|owner| format!("; it runs on {}", member_name(status, owner)));
+            let place = verdict
+                .owner
+                .filter(|_| service.is_some())
+                .map(|owner| format!("; it runs on {}", member_name(status, owner)));
             let result = if verdict.code == Code::Running { "already running" } else { "done" };
             let text = format!("{what}: {result}{}{because}\n", place.unwrap_or_default());
             console.print_result(verdict, |_, _| text)?;
@@ -124,7 +126,8 @@ pub(crate) fn report(
         }
         code => {
             console.print_result(verdict, |_, _| String::new())?;
-            let next = next_step(code);
+            let name = service.map_or("SERVICE".into(), |name| word(name.as_str()));
+            let next = next_step(code).replace("SERVICE", &name);
             let text =
                 format!("belay: {what}: {}{because}{}{next}", code.text(), if next.is_empty() { "" } else { "; " });
             Err(Failure::new(code.exit_status(), text))

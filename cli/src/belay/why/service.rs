@@ -6,9 +6,9 @@ use crate::shared::daemon::call;
 use crate::shared::names::members_by_id;
 use crate::shared::tables::service_word;
 use crate::shared::times::rough;
-use belay_proto::ServiceName;
 use belay_proto::control::{ServiceStatus, Status, WhyParameters, WhyReply};
 use belay_proto::text::word;
+use belay_proto::{ServiceName, ServiceState};
 use std::fmt::Write;
 use std::path::Path;
 
@@ -67,7 +67,10 @@ fn places(reply: &WhyReply, status: &Status) -> String {
     let mut out = String::new();
     for (index, host) in reply.hosts.iter().enumerate() {
         let verdict = match host.obstacle.as_str() {
-            _ if reply.service.owner == Some(host.node) => "it runs here".to_owned(),
+            _ if reply.service.owner == Some(host.node) => match reply.service.state {
+                ServiceState::Started | ServiceState::Migrating => "it runs here".to_owned(),
+                state => format!("it is {state} here"),
+            },
             "" => match &host.lacks {
                 Some(lacks) => format!("only if there is no other: {lacks}"),
                 None => "it could run here".to_owned(),
