@@ -26,7 +26,8 @@ pub use limits::{XmlError, parse_xml};
 pub use model::{Cluster, Validated};
 pub use pasted::Pasted;
 pub use reader::{
-    Attribute, FenceAgent, MAX_BYTES, RESOURCE_TYPES, TooLarge, attributes, read, read_bytes, read_for, relax_ng,
+    Attribute, FenceAgent, MAX_BYTES, RESOURCE_TYPES, TooLarge, attributes, parameters_of_metadata, read, read_bytes,
+    read_for, relax_ng,
 };
 pub use reading::Reading;
 pub use secret::{is_secret, mask, without_password};

@@ -170,6 +170,11 @@ impl Tree {
         self.resources.iter().position(|resource| resource.id == id)
     }
 
+    /// The resources that OCF agents run.
+    pub fn ocf_agents(&self) -> impl Iterator<Item = &Ocf> {
+        self.resources.iter().filter_map(|it| if let ResourceKind::Ocf(ocf) = &it.kind { Some(ocf) } else { None })
+    }
+
     /// A resource, and then those that contain it.
     pub fn path_up(&self, position: usize) -> impl Iterator<Item = &Resource> {
         let parent = |at: &usize| self.resources.get(*at)?.parent.filter(|parent| parent < at);
@@ -243,6 +248,21 @@ impl ResourceKind {
 }
 
 impl Ocf {
+    /// The folder with the agents and their libraries.
+    pub const ROOT: &str = "/usr/lib/ocf";
+
+    /// The agent's program.
+    #[must_use]
+    pub fn path(&self) -> String {
+        format!("{}/resource.d/{}/{}", Self::ROOT, self.provider, self.agent)
+    }
+
+    /// Whether that path stays in the folder of the agents.
+    #[must_use]
+    pub fn has_plain_names(&self) -> bool {
+        [&self.provider, &self.agent].iter().all(|name| !name.contains('/') && !name.starts_with('.'))
+    }
+
     fn claim(&self) -> Option<Claim> {
         let parameter = |name: &str| self.parameters.get(name);
         let address = |name: &str| parameter(name)?.split('/').next()?.parse().ok().map(Claim::Address);

@@ -5,7 +5,7 @@ use crate::host::program::{PATH, Runner};
 use crate::host::systemd;
 use crate::parts::{address, nfs_server, ocf, script, unit};
 use belay_proto::check::{Finding, FindingKind};
-use belay_proto::tree::{Claim, Mount, Resource, ResourceKind, Tree};
+use belay_proto::tree::{Claim, Mount, Ocf, Resource, ResourceKind, Tree};
 use std::path::Path;
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ fn lacks(resource: &Resource, earlier: &[Resource], runner: &Runner) -> Vec<Find
         ResourceKind::Units { names } => names.iter().flat_map(|name| of_unit(name, runner)).collect(),
         ResourceKind::Ocf(wanted) => match ocf::Ocf::find("", &resource.id, wanted) {
             Err(text)
-                if wanted.provider == "heartbeat" && !Path::new(ocf::ROOT).join("resource.d/heartbeat").exists() =>
+                if wanted.provider == "heartbeat" && !Path::new(Ocf::ROOT).join("resource.d/heartbeat").exists() =>
             {
                 vec![missing(text).fixed_by(install("resource-agents", "resource-agents"))]
             }

@@ -2,7 +2,7 @@
 //! host after the loss of any host.
 
 use crate::shared::config::findings::{open, print_findings, refuse_new_mistakes};
-use crate::shared::config::{corosync, exposure, fence_agents, lacks};
+use crate::shared::config::{corosync, exposure, fence_agents, lacks, ocf_agents};
 use crate::shared::console::{Console, Failure, plain};
 use crate::shared::daemon::connect;
 use crate::shared::paths::cluster_conf;
@@ -163,8 +163,9 @@ fn read(socket: &Path, file: &Path, console: &mut Console) -> Result<u8, Failure
     let (opened, bytes) = open(file)?;
     let mut reading = read_bytes(&name, &bytes);
     if let (Some(cluster), Ok(text)) = (&reading.cluster, decode(&bytes)) {
-        let agents = fence_agents::ask(cluster);
+        let (agents, ocf_agents) = (fence_agents::ask(cluster), ocf_agents::ask(cluster));
         reading.compare_with_agents(&text, &agents);
+        reading.compare_with_ocf_agents(&text, &ocf_agents);
         reading.check_fencing(&text, None);
     }
     refuse_new_mistakes(&mut reading, socket);

@@ -167,6 +167,17 @@ fn options_become_resources_that_start_in_a_useful_order() {
 }
 
 #[test]
+fn a_parameter_that_the_installed_agent_does_not_list_is_named_before_the_change() {
+    let hosts = hosts("");
+    let add = |parameters| hosts.run(1, &format!("belay service add db --ocf pgsql,{parameters} --dry-run"));
+    let said = add("pgdta=/srv/db,trace_ra=1").to_string();
+    assert!(said.contains("pgsql does not list the parameter 'pgdta'") && said.contains("mean 'pgdata'?"), "{said}");
+    assert_eq!(said.matches("does not list").count(), 1, "{said}");
+    let said = add("pgdata=/srv/db");
+    assert!(said.status == 0 && !said.to_string().contains("does not list"), "{said}");
+}
+
+#[test]
 fn a_cluster_with_an_older_protocol_gets_no_service() {
     let world = TestCluster::new(Script::new(alpha()));
     fs::create_dir(world.folder.path().join("configurations")).unwrap();

@@ -22,11 +22,18 @@ impl FenceAgent {
     /// Reads the output of an agent's action `metadata`. `None` if it names no parameters.
     #[must_use]
     pub fn of_metadata(text: &str) -> Option<Self> {
-        let document = crate::parse_xml(text).ok()?;
-        let parameters = document.descendants().filter(|node| xml::is(*node, "parameter"));
-        let names: BTreeSet<String> = parameters.filter_map(|node| node.attribute("name")).map(str::to_owned).collect();
-        (!names.is_empty()).then_some(Self::Knows(names))
+        parameters_of_metadata(text).map(Self::Knows)
     }
+}
+
+/// The names of the parameters in the metadata of a fence agent or an OCF agent. `None` if it names none.
+#[must_use]
+pub fn parameters_of_metadata(text: &str) -> Option<BTreeSet<String>> {
+    // OCF agents begin with a document type, which the parser refuses.
+    let document = crate::parse_xml(&text[text.find("<resource-agent").unwrap_or(0)..]).ok()?;
+    let parameters = document.descendants().filter(|node| xml::is(*node, "parameter"));
+    let names: BTreeSet<String> = parameters.filter_map(|node| node.attribute("name")).map(str::to_owned).collect();
+    (!names.is_empty()).then_some(names)
 }
 
 /// The attributes of `fencedevice` and `device` that are not for the agent, or that every agent accepts.

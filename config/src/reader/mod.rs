@@ -19,6 +19,7 @@ mod members;
 mod names;
 mod network;
 mod notifications;
+mod ocf_agents;
 #[cfg(test)]
 mod pages;
 mod placement;
@@ -41,7 +42,7 @@ use crate::encoding::decode;
 use crate::model::{Cluster, Validated};
 use crate::reading::Reading;
 use crate::source::Source;
-pub use agents::FenceAgent;
+pub use agents::{FenceAgent, parameters_of_metadata};
 pub use attribute::Attribute;
 use attribute::Model;
 use belay_proto::Protocol;

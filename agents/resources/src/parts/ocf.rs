@@ -14,7 +14,6 @@ use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-pub(crate) const ROOT: &str = "/usr/lib/ocf";
 /// Agents keep their state here. It must last until the boot.
 const STATE: &str = "/run/resource-agents";
 const NOT_RUNNING: i32 = 7;
@@ -37,17 +36,12 @@ impl Ocf {
             format!("{service}_{id}").replace(|it: char| !it.is_ascii_alphanumeric() && !"-._".contains(it), "_");
         let name = id.rsplit_once('#').map_or(id, |(name, _)| name).to_owned();
         let found = Self { wanted: wanted.clone(), name, instance };
-        let is_name = |name: &String| !name.contains('/') && !name.starts_with('.');
         let is_program =
-            fs::metadata(found.path()).is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
-        if !(is_name(&wanted.provider) && is_name(&wanted.agent) && is_program) {
-            return Err(format!("the OCF agent {} is missing; correct its name, or install it", found.path()));
+            fs::metadata(wanted.path()).is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
+        if !(wanted.has_plain_names() && is_program) {
+            return Err(format!("the OCF agent {} is missing; correct its name, or install it", wanted.path()));
         }
         Ok(found)
-    }
-
-    fn path(&self) -> String {
-        format!("{ROOT}/resource.d/{}/{}", self.wanted.provider, self.wanted.agent)
     }
 
     fn parameter(&self, name: &str) -> &str {
@@ -59,7 +53,7 @@ impl Ocf {
         fs::create_dir_all(STATE).map_err(|error| format!("cannot make {STATE}: {error}"))?;
         let depth = depth.to_string();
         let fixed = [
-            ("OCF_ROOT", ROOT),
+            ("OCF_ROOT", tree::Ocf::ROOT),
             ("OCF_RA_VERSION_MAJOR", "1"),
             ("OCF_RA_VERSION_MINOR", "1"),
             ("OCF_RESOURCE_INSTANCE", &self.instance),
@@ -71,7 +65,7 @@ impl Ocf {
             ("OCF_RESKEY_CRM_meta_interval", &interval_ms.to_string()),
             ("HA_LOGFILE", "/dev/stderr"),
         ];
-        let mut program = Program::new(&[&self.path(), action]).titled(format!("{agent} {action}"));
+        let mut program = Program::new(&[&self.wanted.path(), action]).titled(format!("{agent} {action}"));
         program
             .environment
             .extend(parameters.iter().map(|(name, value)| (format!("OCF_RESKEY_{name}"), value.clone())));
@@ -134,7 +128,7 @@ impl Actions for Ocf {
     fn identity(&self) -> String {
         let parameters: String =
             self.wanted.parameters.iter().map(|(name, value)| format!("\0{name}={value}")).collect();
-        format!("ocf {} {}{parameters}", self.path(), self.name)
+        format!("ocf {} {}{parameters}", self.wanted.path(), self.name)
     }
 
     fn may_start(&self, runner: &Runner) -> Outcome {

@@ -3,7 +3,7 @@
 use super::difference::{Named, difference};
 use super::findings::{self, cluster_of};
 use super::versions::Versions;
-use super::{corosync, exposure, fence_agents, host_file, restarts};
+use super::{corosync, exposure, fence_agents, host_file, ocf_agents, restarts};
 use crate::shared::client::status_at;
 use crate::shared::console::{Console, Failure, declines};
 use crate::shared::daemon::ask;
@@ -115,13 +115,16 @@ pub(crate) fn check(
 ) -> Result<Option<u64>, Failure> {
     let mut reading = belay_config::read(name, text);
     let agents = reading.cluster.as_ref().map(|cluster| fence_agents::ask(cluster)).unwrap_or_default();
+    let ocf_agents = reading.cluster.as_ref().map(|cluster| ocf_agents::ask(cluster)).unwrap_or_default();
     reading.compare_with_agents(text, &agents);
+    reading.compare_with_ocf_agents(text, &ocf_agents);
     let old = before.and_then(|text| belay_config::read(name, text).cluster);
     reading.check_fencing(text, old.as_deref());
     findings::refuse_new_mistakes(&mut reading, socket);
     let known = before.map(|text| {
         let mut reading = belay_config::read(name, text);
         reading.compare_with_agents(text, &agents);
+        reading.compare_with_ocf_agents(text, &ocf_agents);
         reading.check_fencing(text, old.as_deref());
         reading.diagnostics
     });

@@ -12,9 +12,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// The time limit for all agents together. They answer without their device.
-const ANSWER: Duration = Duration::from_secs(10);
+pub(super) const ANSWER: Duration = Duration::from_secs(10);
 /// The longest metadata that is read.
-const BYTES_MAX: u64 = 1024 * 1024;
+pub(super) const BYTES_MAX: u64 = 1024 * 1024;
 /// Where agents are, also for users whose `PATH` lacks these folders.
 const FOLDERS: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 

@@ -1,0 +1,39 @@
+//! Compares the `<parameter>` elements of resources with what their OCF agents know.
+//!
+//! An agent ignores a parameter that it does not know. With a mistyped `pgdata`, it would run another database.
+
+use super::findings::{Findings, quoted};
+use super::xml::{self, Xml};
+use crate::reading::Reading;
+use belay_proto::tree::Ocf;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The library of the agents reads these, so the metadata of an agent does not list them.
+const COMMON: [&str; 3] = ["trace_ra", "trace_file", "trace_dir"];
+
+impl Reading {
+    /// Adds a warning for each parameter that its agent does not know. `text` is the text that was read, and `agents` has the
+    /// names of the parameters by [`Ocf::path`]. Other agents are not checked.
+    pub fn compare_with_ocf_agents(&mut self, text: &str, agents: &BTreeMap<String, BTreeSet<String>>) {
+        let (Ok(document), Some(cluster)) = (crate::parse_xml(text), &self.cluster) else { return };
+        let mut findings = Findings::new(&self.source);
+        let elements = document.descendants().filter(|node| xml::is(*node, "parameter"));
+        let elements: BTreeMap<_, Xml<'_>> =
+            elements.filter_map(|node| Some(((node.attribute("name")?, node.attribute("value")?), node))).collect();
+        for ocf @ Ocf { provider, agent, parameters } in cluster.trees().flat_map(|(_, tree)| tree.ocf_agents()) {
+            let Some(known) = agents.get(&ocf.path()) else { continue };
+            for (name, value) in parameters {
+                let is_known = known.contains(name) || COMMON.contains(&name.as_str());
+                let Some(element) = elements.get(&(name, value)).filter(|_| !is_known) else { continue };
+                let help = match findings.near(name, known.iter().map(String::as_str)) {
+                    Some(near) => format!("did you mean {}?", quoted(near)),
+                    None => format!("see its parameters with: man ocf_{provider}_{agent}"),
+                };
+                let problem = format!("the agent {agent} does not list the parameter {}", quoted(name));
+                findings.once(xml::tag(*element), problem).help(help);
+            }
+        }
+        self.diagnostics.extend(findings.finish(text));
+        self.diagnostics.sort_by_key(|finding| finding.span.start);
+    }
+}
