@@ -48,6 +48,7 @@ const COMMANDS: Record<string, (name: string) => Action> = {
   "fence NAME": (name) => ({ title: `Cut the power of ${name}`, words: ["fence", name, "--yes"], typed: name, danger: true }),
   "maintenance NAME": request("maintenance", "Move the VMs off"),
   "restart NAME": request("restart", "Restart"),
+  "service check": () => ({ title: "See why", words: ["service", "check"], reads: true }),
   "shutdown --cancel": () => ({ title: "Cancel the shutdown", words: ["shutdown", "--cancel"] }),
   "unfreeze NAME": request("unfreeze", "Unfreeze"),
   unlock: () => ({ title: "Unlock the services", words: ["unlock"], simulated: "unlock" }),
