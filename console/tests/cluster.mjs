@@ -140,6 +140,26 @@ await press(second, "node3 fails");
 await second.getByText("All VMs would run.").waitFor();
 await inspect(second, "what-if");
 
+console.log("── a service shows its resources, moves, and stops");
+await lab("run", "node1", "belay service add front --ip 10.77.0.100 autostart=0 --yes && clusvcadm -e front -m node1");
+const addresses = (host) => lab("run", host, "ip -brief address");
+/** Presses a button of the service's page, confirms the request, and waits for its answer. */
+async function request(button, title, answer) {
+  await press(second, button);
+  await second.getByRole("dialog").getByRole("button", { name: title, exact: true }).click();
+  await second.getByText(answer).waitFor();
+  await press(second, "Close");
+}
+await go(second, "Cluster");
+await second.getByRole("table", { name: "Services" }).getByRole("button", { name: "front", exact: true }).click();
+await heading(second, "service:front is started on node1");
+await second.getByText("ip:10.77.0.100").first().waitFor();
+await request("Relocate it there", "Relocate service:front to node3", "done; it runs on node3");
+assert.match(await addresses("node3"), /10\.77\.0\.100/);
+await request("Stop service:front", "Stop service:front", "disable service:front: done");
+for (const host of ["node1", "node3"]) assert.doesNotMatch(await addresses(host), /10\.77\.0\.100/);
+await lab("run", "node1", "belay service remove front --yes");
+
 console.log("── the host loses its power");
 await go(second, "Failovers");
 await lab("cut", "node3");
