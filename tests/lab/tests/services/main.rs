@@ -12,6 +12,7 @@ mod parts;
 mod stage;
 mod starts;
 mod stops;
+mod units;
 
 use belay_lab::shop::Program;
 use stage::{Scene, Stage};
@@ -22,6 +23,7 @@ const SCENES: &[Scene] = &[
     ("belayd and the agent are killed, and the packages are installed again", daemons::killed_and_installed),
     ("PostgreSQL is killed", |stage| parts::killed(stage, Program::Postgres)),
     ("resources are added and changed, and subtrees recover on their own", parts::subtrees),
+    ("a unit stops with its socket, and a wrapper is refused", units::sockets_and_wrappers),
     ("the service is frozen, and stopped", commands::freeze_and_stop),
     ("a start fails", starts::fails),
     ("the device is mounted by hand", starts::mounted_by_hand),
