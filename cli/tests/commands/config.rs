@@ -126,6 +126,7 @@ fn an_edited_text_is_kept_until_it_is_in_force() {
 
     let right = edit("s/web1/web3/", "y\n");
     assert!(right.out.ends_with("version 2 is in force on node1, node2\n"), "{right}");
+    hosts.until("the version to be kept", || hosts.kept(1, "2").exists());
     assert_eq!(left(), 3, "version 2 is new, and its copy is removed");
 }
 
