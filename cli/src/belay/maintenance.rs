@@ -19,6 +19,9 @@ command lists these VMs. The host stays in maintenance across restarts of the
 host and of the whole cluster. With --off, the VMs migrate back, except those
 that an administrator has moved since.
 
+A service cannot migrate: it stops, and starts on another host. Only its
+failover domain brings it back.
+
 Examples:
   belay maintenance node2 --reason 'new memory'
   belay maintenance node2 --wait 30m && ssh node2 reboot
@@ -30,7 +33,7 @@ leaving after --wait.")]
     /// Migrate all VMs away from a host, and leave them there
     #[command(after_help = "\
 Like maintenance, but the VMs do not return. Use it for a spare host, or before
-you remove a host.
+you remove a host. A service stops, and starts on another host.
 
 Examples:
   belay standby node4

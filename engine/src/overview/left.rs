@@ -15,11 +15,20 @@ pub(crate) struct Left {
     moving: Vec<String>,
     waiting: Vec<String>,
     blocked: Vec<String>,
+    /// How many of all these are no VMs.
+    trees: usize,
 }
 
 impl Left {
     pub(crate) fn count(&self) -> usize {
         self.moving.len() + self.waiting.len() + self.blocked.len()
+    }
+
+    /// Such as "2 VMs and 1 service".
+    pub(crate) fn counted(&self) -> String {
+        let kinds = [(self.count() - self.trees, "VM"), (self.trees, "service")];
+        let words = |(count, noun)| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+        kinds.into_iter().filter(|(count, _)| *count > 0).map(words).collect::<Vec<_>>().join(" and ")
     }
 
     /// Whether no service is on its way, or will be.
@@ -63,6 +72,7 @@ impl Overview<'_> {
     fn add_left(self, node: NodeId, name: &ServiceName, record: &ServiceRecord, left: &mut Left) {
         let place = |node: NodeId| self.context.node_name(node);
         let counts_as_started = record.phase.counts_as_started();
+        left.trees += usize::from(name.is_tree());
         match (&record.phase, &record.moves.waits) {
             (Phase::Migrating { from, to, .. }, _) if *from == node => {
                 left.moving.push(format!("{name} is moving to {}", place(*to)));
@@ -85,8 +95,7 @@ impl Overview<'_> {
         let left = self.left_on(node);
         let here = match left.count() {
             0 => "no VM is left here".to_owned(),
-            1 => format!("1 VM still here: {}", left.words()),
-            count => format!("{count} VMs still here: {}", left.words()),
+            _ => format!("{} still here: {}", left.counted(), left.words()),
         };
         Some(format!("{}{because}: {here}", record.mode.word()))
     }
@@ -101,8 +110,8 @@ impl Overview<'_> {
         match left.count() {
             0 => format!("{verb}, no VM is left there"),
             count => {
-                let vms = if count == 1 { "1 VM is".to_owned() } else { format!("{count} VMs are") };
-                format!("{verb}, which may take {limit}; {vms} left there: {}", left.words())
+                let are = if count == 1 { "is" } else { "are" };
+                format!("{verb}, which may take {limit}; {} {are} left there: {}", left.counted(), left.words())
             }
         }
     }

@@ -69,8 +69,8 @@ impl Membership {
                 if drain.blocked.replace(text.clone()).as_ref() != Some(&text) {
                     context.note(node_event(EventKind::Blocked, Severity::Warning, node, text), cause);
                 }
-                let stay = if count == 1 { "1 VM stays".to_owned() } else { format!("{count} VMs stay") };
-                (Code::Warning, format!("{stay} there: {words}"))
+                let stay = if count == 1 { "stays" } else { "stay" };
+                (Code::Warning, format!("{} {stay} there: {words}", left.counted()))
             }
         };
         Some((drain.request.take()?, code, reason))
