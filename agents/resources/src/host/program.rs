@@ -132,6 +132,14 @@ impl<'a> Runner<'a> {
         self.left() > pause + Duration::from_millis(300) && wait(&cancel, Some(Instant::now() + pause)).is_none()
     }
 
+    /// The time limit may cut the last of several attempts off. Then only the one before it has named the cause.
+    pub(crate) fn with_cause(&self, error: String, before: Option<String>) -> String {
+        match before.filter(|before| self.left().is_zero() && *before != error) {
+            Some(before) => format!("{before}; at the last attempt, {error}"),
+            None => error,
+        }
+    }
+
     /// What the last start has left running.
     pub(crate) fn kept(&self) -> Group {
         Group(self.notes.join(format!("{}{KEPT}", self.owner)))
@@ -233,4 +241,18 @@ fn read_end(mut file: File) -> io::Result<String> {
     let mut bytes = Vec::new();
     file.take(OUTPUT_MAX).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_attempt_that_the_limit_cuts_off_does_not_hide_the_cause() {
+        let told = |limit| {
+            Runner::new(Path::new("/"), "", limit).with_cause("it did not end".into(), Some("it is busy".into()))
+        };
+        assert_eq!(told(Duration::ZERO), "it is busy; at the last attempt, it did not end");
+        assert_eq!(told(LIMIT_MAX), "it did not end");
+    }
 }

@@ -40,12 +40,14 @@ impl Drbd {
 
     /// The peer may count as primary for some seconds after its end, and udev may have the device open.
     fn insist(&self, action: &str, runner: &Runner) -> Outcome {
-        loop {
-            match self.drbdadm(action, runner) {
-                Err(_) if runner.pause(Duration::from_millis(250)) => {}
-                result => return result.map_err(|error| format!("{error}; see: drbdadm status {}", self.resource)),
+        let mut before = None;
+        while let Err(error) = self.drbdadm(action, runner) {
+            if !runner.pause(Duration::from_millis(250)) {
+                return Err(format!("{}; see: drbdadm status {}", runner.with_cause(error, before), self.resource));
             }
+            before = Some(error);
         }
+        Ok(())
     }
 }
 

@@ -132,14 +132,15 @@ impl Mount {
     /// Tries until the time is over. It is never lazy: that would hide a file system that is still written to.
     fn unmount(&self, runner: &Runner) -> Outcome {
         let grace = USERS_END_WITHIN.min(runner.limit / 3);
-        let mut pause = FIRST_PAUSE;
+        let (mut pause, mut before) = (FIRST_PAUSE, None);
         loop {
             let table = Table::read()?;
             let Some(own) = self.own(&table) else { return Ok(()) };
             if let Some(top) = table.top(&own.point).filter(|top| top.device != own.device) {
                 return Err(format!("{} is mounted over it", top.source));
             }
-            let Err(error) = runner.run(Program::new(&["umount", "--no-canonicalize", &self.point]))?.success() else {
+            let ended = runner.run(Program::new(&["umount", "--no-canonicalize", &self.point]));
+            let Err(error) = ended.map_err(|error| runner.with_cause(error, before.take()))?.success() else {
                 continue;
             };
             let signal = match self.wanted.force_unmount {
@@ -151,9 +152,11 @@ impl Mount {
             if pause == FIRST_PAUSE && !users.trim().is_empty() {
                 log::warn(format_args!("{} is used by {}; the stop waits for that", self.point, users.trim()));
             }
+            let error = if users.trim().is_empty() { error } else { format!("it is used by {}", users.trim()) };
             if !runner.pause(pause) {
-                return Err(if users.trim().is_empty() { error } else { format!("it is used by {}", users.trim()) });
+                return Err(runner.with_cause(error, before));
             }
+            before = Some(error);
             pause = (pause * 2).min(Duration::from_millis(500));
         }
     }
