@@ -19,6 +19,7 @@ pub mod hash;
 pub mod history;
 pub mod hook;
 pub mod ids;
+pub mod kinds;
 pub mod name;
 pub mod protocol;
 pub mod renewal;

@@ -1,9 +1,9 @@
 //! The words for the progress of many starts, and the alarms that remain beside it. `console/src/forecast.ts` has the same.
 
-use super::kinds::Kinds;
 use belay_proto::ServiceName;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{Forecast, Status};
+use belay_proto::kinds::Kinds;
 
 /// `VMs start: 412 of 1,000 run, about 3 minutes left`. The numbers count services too.
 pub(crate) fn line(status: &Status, forecast: &Forecast) -> String {

@@ -10,7 +10,6 @@ pub(crate) mod examination;
 pub(crate) mod fence;
 pub(crate) mod fitness;
 pub(crate) mod forecast;
-pub(crate) mod kinds;
 pub(crate) mod markdown;
 pub(crate) mod mode;
 pub(crate) mod names;

@@ -4,6 +4,7 @@ use super::Overview;
 use crate::life::Phase;
 use crate::state::membership::record::NodeRecord;
 use crate::state::services::record::{MoveWait, ServiceRecord};
+use belay_proto::kinds::Kinds;
 use belay_proto::{NodeId, NodeMode, ServiceName};
 
 /// How many names a sentence lists before it only counts.
@@ -15,20 +16,12 @@ pub(crate) struct Left {
     moving: Vec<String>,
     waiting: Vec<String>,
     blocked: Vec<String>,
-    /// How many of all these are no VMs.
-    trees: usize,
+    pub(crate) kinds: Kinds,
 }
 
 impl Left {
     pub(crate) fn count(&self) -> usize {
-        self.moving.len() + self.waiting.len() + self.blocked.len()
-    }
-
-    /// Such as "2 VMs and 1 service".
-    pub(crate) fn counted(&self) -> String {
-        let kinds = [(self.count() - self.trees, "VM"), (self.trees, "service")];
-        let words = |(count, noun)| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
-        kinds.into_iter().filter(|(count, _)| *count > 0).map(words).collect::<Vec<_>>().join(" and ")
+        self.kinds.total()
     }
 
     /// Whether no service is on its way, or will be.
@@ -72,7 +65,7 @@ impl Overview<'_> {
     fn add_left(self, node: NodeId, name: &ServiceName, record: &ServiceRecord, left: &mut Left) {
         let place = |node: NodeId| self.context.node_name(node);
         let counts_as_started = record.phase.counts_as_started();
-        left.trees += usize::from(name.is_tree());
+        left.kinds.add(name);
         match (&record.phase, &record.moves.waits) {
             (Phase::Migrating { from, to, .. }, _) if *from == node => {
                 left.moving.push(format!("{name} is moving to {}", place(*to)));
@@ -95,7 +88,7 @@ impl Overview<'_> {
         let left = self.left_on(node);
         let here = match left.count() {
             0 => "no VM is left here".to_owned(),
-            _ => format!("{} still here: {}", left.counted(), left.words()),
+            _ => format!("{} still here: {}", left.kinds.counted(), left.words()),
         };
         Some(format!("{}{because}: {here}", record.mode.word()))
     }
@@ -111,7 +104,7 @@ impl Overview<'_> {
             0 => format!("{verb}, no VM is left there"),
             count => {
                 let are = if count == 1 { "is" } else { "are" };
-                format!("{verb}, which may take {limit}; {} {are} left there: {}", left.counted(), left.words())
+                format!("{verb}, which may take {limit}; {} {are} left there: {}", left.kinds.counted(), left.words())
             }
         }
     }

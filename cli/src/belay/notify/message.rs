@@ -2,12 +2,12 @@
 
 use super::failover::{Failover, Trouble};
 use crate::shared::checks::several;
-use crate::shared::kinds::Kinds;
 use crate::shared::names::{self, members_by_id};
 use crate::shared::tables::service_word;
 use crate::shared::times::clock;
 use belay_proto::alarm::Alarm;
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus, Status};
+use belay_proto::kinds::Kinds;
 use belay_proto::text::word;
 use belay_proto::{NodeId, ServiceName, ServiceState, Timestamp};
 use jiff::tz::TimeZone;

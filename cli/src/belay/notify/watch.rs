@@ -6,10 +6,10 @@
 
 use super::failover::Failover;
 use super::message::{Message, about_failover, runs};
-use crate::shared::kinds::Kinds;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{MemberStatus, Status};
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
+use belay_proto::kinds::Kinds;
 use belay_proto::{NodeId, ServiceName, Span, Timestamp, hash};
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};

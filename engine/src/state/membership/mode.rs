@@ -70,7 +70,7 @@ impl Membership {
                     context.note(node_event(EventKind::Blocked, Severity::Warning, node, text), cause);
                 }
                 let stay = if count == 1 { "stays" } else { "stay" };
-                (Code::Warning, format!("{} {stay} there: {words}", left.counted()))
+                (Code::Warning, format!("{} {stay} there: {words}", left.kinds.counted()))
             }
         };
         Some((drain.request.take()?, code, reason))

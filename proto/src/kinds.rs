@@ -1,34 +1,43 @@
 //! VMs and services. The status has both in one list, and texts name only the kinds that they are about.
 
-use belay_proto::ServiceName;
-use belay_proto::control::Status;
+use crate::ServiceName;
+use crate::control::Status;
 
 /// How many there are of each kind. Without any, the words are those for VMs.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Kinds {
+pub struct Kinds {
     vms: usize,
     trees: usize,
 }
 
 impl Kinds {
-    pub(crate) fn of<'a>(names: impl IntoIterator<Item = &'a ServiceName>) -> Self {
+    /// Counts these.
+    pub fn of<'a>(names: impl IntoIterator<Item = &'a ServiceName>) -> Self {
         let mut kinds = Self::default();
-        for name in names {
-            *if name.is_tree() { &mut kinds.trees } else { &mut kinds.vms } += 1;
-        }
+        names.into_iter().for_each(|name| kinds.add(name));
         kinds
     }
 
-    pub(crate) fn in_cluster(status: &Status) -> Self {
+    /// Counts one more.
+    pub fn add(&mut self, name: &ServiceName) {
+        *if name.is_tree() { &mut self.trees } else { &mut self.vms } += 1;
+    }
+
+    /// Counts all that the cluster has.
+    #[must_use]
+    pub fn in_cluster(status: &Status) -> Self {
         Self::of(status.services.iter().map(|service| &service.name))
     }
 
-    pub(crate) fn total(self) -> usize {
+    /// Both kinds together.
+    #[must_use]
+    pub fn total(self) -> usize {
         self.vms + self.trees
     }
 
     /// `VMs`, `services`, or `VMs and services`. For exactly one, `VM` or `service`.
-    pub(crate) fn word(self) -> &'static str {
+    #[must_use]
+    pub fn word(self) -> &'static str {
         match (self.vms, self.trees) {
             (1, 0) => "VM",
             (0, 1) => "service",
@@ -37,7 +46,8 @@ impl Kinds {
     }
 
     /// `VMs`, `services`, or `VMs and services`.
-    pub(crate) fn plural(self) -> &'static str {
+    #[must_use]
+    pub fn plural(self) -> &'static str {
         match (self.vms, self.trees) {
             (_, 0) => "VMs",
             (0, _) => "services",
@@ -46,12 +56,14 @@ impl Kinds {
     }
 
     /// The same at the beginning of a sentence.
-    pub(crate) fn capital(self) -> &'static str {
+    #[must_use]
+    pub fn capital(self) -> &'static str {
         if self.vms == 0 && self.trees > 0 { "Services" } else { self.plural() }
     }
 
     /// `3 VMs and 1 service`.
-    pub(crate) fn counted(self) -> String {
+    #[must_use]
+    pub fn counted(self) -> String {
         let part = |kinds: Self| format!("{} {}", kinds.total(), kinds.word());
         if self.vms == 0 || self.trees == 0 {
             return part(self);
