@@ -1,22 +1,15 @@
 //! Asks the fence agents of a configuration for their parameters.
 
+use super::metadata;
 use belay_config::{Cluster, FenceAgent};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::mpsc;
-use std::thread;
-use std::time::{Duration, Instant};
 
-/// The time limit for all agents together. They answer without their device.
-pub(super) const ANSWER: Duration = Duration::from_secs(10);
-/// The longest metadata that is read.
-pub(super) const BYTES_MAX: u64 = 1024 * 1024;
 /// Where agents are, also for users whose `PATH` lacks these folders.
-const FOLDERS: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
+pub(super) const FOLDERS: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The agents that the configuration names. Those that do not answer are left out.
 ///
@@ -24,22 +17,16 @@ const FOLDERS: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 pub(crate) fn ask(cluster: &Cluster) -> BTreeMap<String, FenceAgent> {
     let names = cluster.fence_devices.values().map(|device| device.agent.clone());
     let names: BTreeSet<String> = names.filter(|name| name.starts_with("fence_") && !name.contains('/')).collect();
-    let (sender, answers) = mpsc::channel();
-    let mut agents = BTreeMap::new();
+    let (mut agents, mut installed) = (BTreeMap::new(), Vec::new());
     for name in names {
         match find(&name) {
             None => drop(agents.insert(name, FenceAgent::Missing)),
-            Some(program) => {
-                let sender = sender.clone();
-                thread::spawn(move || sender.send((name, metadata(&program))));
-            }
+            Some(program) => installed.push((name, Command::new(program))),
         }
     }
-    drop(sender);
-    let until = Instant::now() + ANSWER;
-    while let Ok((name, agent)) = answers.recv_timeout(until.saturating_duration_since(Instant::now())) {
-        agents.extend(agent.map(|agent| (name, agent)));
-    }
+    // As the daemon does, with the parameters on standard input.
+    let answers = metadata::of_all(installed, "action=metadata\n");
+    agents.extend(answers.into_iter().filter_map(|(name, text)| Some((name, FenceAgent::of_metadata(&text)?))));
     agents
 }
 
@@ -73,17 +60,4 @@ pub(crate) fn status(agent: &str, arguments: &[(String, String)]) -> Result<(), 
             Err(last.unwrap_or("it gives no reason").trim().to_owned())
         }
     }
-}
-
-/// Runs an agent as the daemon does, with its parameters on standard input.
-fn metadata(program: &Path) -> Option<FenceAgent> {
-    let mut command = Command::new(program);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut child = command.env("LC_ALL", OsString::from("C")).spawn().ok()?;
-    // An agent that ends without reading closes the pipe.
-    let _ = child.stdin.take()?.write_all(b"action=metadata\n");
-    let mut text = String::new();
-    let read = child.stdout.take()?.take(BYTES_MAX).read_to_string(&mut text);
-    let _ = child.wait();
-    read.ok().and_then(|_| FenceAgent::of_metadata(&text))
 }

@@ -13,6 +13,7 @@ pub(crate) mod host_file;
 pub(crate) mod hosts;
 pub(crate) mod lacks;
 pub(crate) mod lists;
+mod metadata;
 pub(crate) mod ocf_agents;
 pub(crate) mod quorum;
 pub(crate) mod restarts;
