@@ -9,7 +9,7 @@ use belay_proto::tree::Ocf;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The library of the agents reads these, so the metadata of an agent does not list them.
-const COMMON: [&str; 3] = ["trace_ra", "trace_file", "trace_dir"];
+const COMMON: [&str; 2] = ["trace_ra", "trace_dir"];
 
 impl Reading {
     /// Adds a warning for each parameter that its agent does not know. `text` is the text that was read, and `agents` has the
