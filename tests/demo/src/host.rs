@@ -33,7 +33,7 @@ pub fn run(run: &Run, host: &Host, programs: &Path, boot_time: Duration) -> Resu
     let _ = nix::unistd::setsid();
     let reaper = Reaper::start()?;
     remove_runtime_files(host)?;
-    end_with_power(host);
+    end_with_power(host, &reaper);
     std::thread::sleep(boot_time);
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/uuid").context("cannot make up a boot id")?;
     loop {
@@ -95,13 +95,12 @@ fn remove_runtime_files(host: &Host) -> Result<()> {
     Ok(())
 }
 
-fn end_with_power(host: &Host) {
-    let host = host.clone();
+fn end_with_power(host: &Host, reaper: &Reaper) {
+    let (host, reaper) = (host.clone(), reaper.clone());
     std::thread::spawn(move || {
         let mut byte = [0_u8; 64];
         while matches!(std::io::stdin().read(&mut byte), Ok(1..)) {}
         // The power is off, so nothing can receive an error about a process that does not end.
-        let _ = process::kill_below(&host.dir, CUT_LIMIT);
-        std::process::exit(0);
+        reaper.exit_after(|| drop(process::kill_below(&host.dir, CUT_LIMIT)));
     });
 }

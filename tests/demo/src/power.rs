@@ -80,9 +80,10 @@ impl PowerSupply {
     /// When a process does not end.
     pub fn shut_down(&self) -> Result<usize> {
         let mut outlets = self.outlets();
+        let killed = process::kill_below(&self.run.dir, CUT_LIMIT);
         // Without this list the thread starts no host any more.
         outlets.clear();
-        Ok(process::kill_below(&self.run.dir, CUT_LIMIT)?)
+        Ok(killed?)
     }
 
     /// How often the host has booted.

@@ -102,6 +102,13 @@ impl Reaper {
         Ok(child)
     }
 
+    /// Ends this process after `last_work`. Meanwhile no other thread starts a child, which would outlive the process.
+    pub fn exit_after(&self, last_work: impl FnOnce()) -> ! {
+        let _no_start = self.shared.children();
+        last_work();
+        std::process::exit(0)
+    }
+
     /// Runs a command for at most `limit`, and returns what it wrote to both outputs.
     ///
     /// # Errors
