@@ -136,7 +136,7 @@ impl Domains {
         let mut inner = lock(&self.inner);
         for pid in pids {
             inner.processes.remove(pid);
-            let events = inner.registry.process_died(*pid, now);
+            let events = inner.registry.process_died(*pid, |name| self.emulators.end_is_noted(name), now);
             self.tell(&mut inner, events);
         }
         let waiting = inner.registry.next_report().is_some();

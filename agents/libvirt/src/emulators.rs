@@ -74,6 +74,14 @@ impl Emulators {
         files.filter(wanted).filter_map(|path| self.read(&path)).collect()
     }
 
+    /// Whether libvirt has noted that this domain shuts down, or has already removed its note about it.
+    pub(crate) fn end_is_noted(&self, name: &str) -> bool {
+        self.run_dir.as_deref().is_some_and(|dir| match fs::read_to_string(dir.join(format!("{name}.xml"))) {
+            Ok(status) => domain_status(&status).is_some_and(|tag| tag.contains("state='shutdown'")),
+            Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+        })
+    }
+
     fn read(&self, file: &Path) -> Option<Emulator> {
         if self.embedded && file.file_name().is_some_and(|name| name == DRIVERS_LOCK) {
             return None;
@@ -133,6 +141,20 @@ mod tests {
             assert_eq!(emulators.named("web1").map(|found| found.starts), Some(starts));
         }
         qemu.wait().map(drop)
+    }
+
+    #[test]
+    fn libvirt_has_noted_the_end_of_a_domain_that_shuts_down_or_has_no_status_any_more() -> std::io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let run = dir.path().join("run/qemu");
+        fs::create_dir_all(&run)?;
+        let emulators = Emulators::of(&format!("qemu:///embed?root={}", dir.path().display()));
+        assert!(emulators.end_is_noted("web1"));
+        for (state, noted) in [("'running' reason='booted'", false), ("'shutdown' reason='unknown'", true)] {
+            fs::write(run.join("web1.xml"), format!("<!-- -->\n<domstatus state={state} pid='7'>"))?;
+            assert_eq!(emulators.end_is_noted("web1"), noted);
+        }
+        Ok(())
     }
 
     #[test]

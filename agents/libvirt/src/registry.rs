@@ -21,16 +21,17 @@ use belay_proto::entry::GoneReason;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long the report of a death waits for the reason. libvirt reports a shutdown by the guest before the process
-/// ends, but on another thread, so without this wait it could look like a crash. The report also waits until libvirt's
-/// event loop has delivered all earlier events, but not longer than [`REASON_WAIT_MAX`].
+/// How long the report of a death waits for the reason. libvirt's events arrive on another thread, so the report also
+/// waits until its event loop has delivered all earlier ones, but not longer than [`REASON_WAIT_MAX`].
 pub(crate) const REASON_WAIT: Duration = Duration::from_millis(2);
 
 /// The longest wait for libvirt's event loop, which may be slow on a busy machine, or hang.
 const REASON_WAIT_MAX: Duration = Duration::from_millis(200);
 
-/// How long the report about a guest that stood still waits for libvirt's own word about its end. Only libvirt knows whether a
-/// migration was completed, and whether the guest has run here. On a busy machine that takes seconds.
+/// How long the report waits for libvirt's own word about an end. On a busy machine that takes seconds. Two ends need it:
+///
+/// * A guest stood still. Only libvirt knows whether a migration was completed, and whether the guest has run here.
+/// * A guest powered itself off. libvirt notes that in a file, ends the process, and only then sends its event.
 const STOPPED_WAIT: Duration = Duration::from_secs(10);
 
 /// How long the end of a domain is remembered. An older list must not make the domain look alive again.
@@ -48,6 +49,8 @@ pub(crate) struct Running {
     paused: bool,
     leaving: Option<Leaving>,
     died: Option<Instant>,
+    /// libvirt knew of the end when the process died, so its event is on the way.
+    end_is_noted: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,7 +123,17 @@ impl Registry {
         let (name, since) = (seen.name.to_owned(), now);
         let (arriving, paused) = (seen.state == DomainState::Incoming, seen.is_paused());
         let unclear = seen.state == DomainState::Alive;
-        let running = Running { name, pid: seen.pid, arriving, unclear, since, paused, leaving: None, died: None };
+        let running = Running {
+            name,
+            pid: seen.pid,
+            arriving,
+            unclear,
+            since,
+            paused,
+            leaving: None,
+            died: None,
+            end_is_noted: false,
+        };
         self.running.insert(seen.uuid.to_owned(), running);
         if !arriving {
             events.push(AgentEvent::Started { name: seen.name.to_owned(), pid: seen.pid });
@@ -145,8 +158,13 @@ impl Registry {
     }
 
     /// Notes the end of a process. Reports the end of its domain at once if the reason is known, and otherwise in
-    /// [`Registry::report_deaths`].
-    pub(crate) fn process_died(&mut self, pid: u32, now: Instant) -> Vec<AgentEvent> {
+    /// [`Registry::report_deaths`]. `end_is_noted` says whether libvirt knows of the end of the domain with that name.
+    pub(crate) fn process_died(
+        &mut self,
+        pid: u32,
+        end_is_noted: impl FnOnce(&str) -> bool,
+        now: Instant,
+    ) -> Vec<AgentEvent> {
         let Some((uuid, running)) = self.running.iter_mut().find(|(_, r)| r.pid == Some(pid)) else {
             return Vec::new();
         };
@@ -157,6 +175,7 @@ impl Registry {
             }
             Some(Leaving::Migrated) | None => {
                 running.died.get_or_insert(now);
+                running.end_is_noted = end_is_noted(&running.name);
                 Vec::new()
             }
         }
@@ -170,7 +189,7 @@ impl Registry {
     /// When to report a death even without a reason.
     fn report_at(&self, running: &Running, died: Instant) -> Instant {
         died + match () {
-            () if running.may_have_moved() => STOPPED_WAIT,
+            () if running.may_have_moved() || running.end_is_noted => STOPPED_WAIT,
             () if self.heard(died) => REASON_WAIT,
             () => REASON_WAIT_MAX,
         }
@@ -328,7 +347,7 @@ mod tests {
         }
 
         fn dies(&mut self, pid: u32) -> Vec<AgentEvent> {
-            self.registry.process_died(pid, self.now)
+            self.registry.process_died(pid, |_| false, self.now)
         }
 
         fn later(&mut self) -> Vec<AgentEvent> {
@@ -369,6 +388,23 @@ mod tests {
         assert_eq!(after.dies(1), []);
         assert_eq!(after.libvirt(announcement, false), [shutting_down, end]);
         assert_eq!(after.later(), []);
+    }
+
+    #[test]
+    fn the_report_of_an_end_that_libvirt_has_noted_waits_for_its_event() {
+        let dies = || {
+            let mut scenario = Scenario::new();
+            assert_eq!(scenario.registry.process_died(1, |name| name == "web1", scenario.now), []);
+            scenario.now += REASON_WAIT_MAX;
+            assert_eq!(scenario.later(), [], "libvirt has not sent its event yet");
+            scenario
+        };
+        let end = dies().libvirt(Change::ShuttingDown { by_guest: true }, false);
+        assert_eq!(end[1..], gone(GoneReason::GuestShutdown, Some(1), Witness::Pidfd));
+
+        let mut silent = dies();
+        silent.now += STOPPED_WAIT;
+        assert_eq!(silent.later(), gone(GoneReason::Died, Some(1), Witness::Pidfd));
     }
 
     #[test]

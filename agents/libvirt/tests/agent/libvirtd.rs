@@ -8,10 +8,12 @@ use belay_proto::agent::{AgentEvent, Answer, CallKind, DomainState, FaultKind, W
 use belay_proto::belongings::Belongings;
 use belay_proto::entry::GoneReason;
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -103,9 +105,38 @@ impl Host {
         }
     }
 
+    /// Another address of this libvirtd. Nothing passes while somebody holds the lock for writing.
+    fn relay(&self) -> (String, Arc<RwLock<()>>) {
+        let (path, socket, gate) = (self.dir.join("relay"), self.socket(), Arc::new(RwLock::new(())));
+        let (listener, shared) = (UnixListener::bind(&path).expect("a socket"), Arc::clone(&gate));
+        let pass = move |from: &UnixStream, to: &UnixStream| {
+            let [mut from, mut to] = [from, to].map(|end| end.try_clone().expect("a descriptor"));
+            let gate = Arc::clone(&shared);
+            thread::spawn(move || {
+                let mut bytes = [0; 4096];
+                while let Ok(count @ 1..) = from.read(&mut bytes) {
+                    let _open = gate.read();
+                    let _ = to.write_all(&bytes[..count]);
+                }
+            });
+        };
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let daemon = UnixStream::connect(&socket).expect("libvirtd listens");
+                pass(&client, &daemon);
+                pass(&daemon, &client);
+            }
+        });
+        (format!("qemu+unix:///system?socket={}", path.display()), gate)
+    }
+
     pub(crate) fn agent(&self) -> Agent {
+        self.agent_at(&self.uri())
+    }
+
+    fn agent_at(&self, uri: &str) -> Agent {
         let mut command = self.inside(env!("CARGO_BIN_EXE_belay-agent-libvirt"));
-        command.args(["--uri", &self.uri()]);
+        command.args(["--uri", uri]);
         let mut agent = Agent::spawn(command);
         agent.expect("connection", |event| matches!(event, AgentEvent::Connected).then_some(()));
         agent
@@ -177,6 +208,28 @@ fn guests_survive_the_end_of_libvirtd_and_the_agent_connects_again() {
     for name in ["web1", "web2"] {
         assert_eq!(agent.call(stop(name, 0, true)), Ok(Answer::Stopped { destroyed: true }));
     }
+}
+
+#[test]
+fn a_guest_that_powers_itself_off_has_not_died_if_libvirts_event_comes_after_the_end_of_its_process() {
+    let hypervisor = Embedded::new();
+    let host = Host::new(&hypervisor, "belay-a");
+    let (uri, gate) = host.relay();
+    let mut agent = host.agent_at(&uri);
+    let pid = agent.start_domain("web1", &hypervisor.definition("web1", Guest::PowersOff));
+
+    let closed = gate.write();
+    let until = Instant::now() + PATIENCE;
+    while fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|arguments| !arguments.is_empty()) {
+        assert!(Instant::now() < until, "the guest does not power itself off");
+        thread::sleep(Duration::from_millis(20));
+    }
+    // The agent has time for a wrong report.
+    thread::sleep(Duration::from_millis(300));
+    drop(closed);
+
+    let end = agent.expect("end", gone);
+    assert!(matches!(end, AgentEvent::Gone { why: GoneReason::GuestShutdown, .. }), "{end:?}");
 }
 
 #[test]
