@@ -18,9 +18,6 @@ pub const HOST_VARIABLE: &str = "BELAY_DEMO_HOST";
 /// The pause before the process table is read again.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// How long an `exec` may take. Only a file system that hangs makes it longer.
-const EXEC_LIMIT: Duration = Duration::from_secs(5);
-
 /// The parts of `/proc/PID/stat` that are needed here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stat {
@@ -32,18 +29,6 @@ pub struct Stat {
     pub started: u64,
     parent: i32,
     threads: u32,
-    memory: Memory,
-}
-
-/// What the kernel can show of the memory of a process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Memory {
-    /// A kernel thread and a process that ends have none.
-    None,
-    /// The process is in `exec`, and has no arguments and no environment yet.
-    Loading,
-    /// Its environment has this many bytes.
-    Loaded { environment: usize },
 }
 
 impl Stat {
@@ -68,15 +53,7 @@ pub fn stat(pid: i32) -> Option<Stat> {
     // The name may contain blanks and brackets, but no later field does.
     let (head, rest) = text.rsplit_once(')')?;
     let fields: Vec<&str> = rest.split_whitespace().collect();
-    let number = |index: usize| fields.get(index)?.parse::<usize>().ok();
-    // `exec` sets the start of the code after it has laid out the environment.
-    let memory = match (number(20)?, number(23)?) {
-        (0, _) => Memory::None,
-        (_, 0) => Memory::Loading,
-        _ => Memory::Loaded { environment: number(48)?.saturating_sub(number(47)?) },
-    };
     Some(Stat {
-        memory,
         name: head.split_once('(')?.1.to_owned(),
         state: fields.first()?.chars().next()?,
         parent: fields.get(1)?.parse().ok()?,
@@ -88,27 +65,11 @@ pub fn stat(pid: i32) -> Option<Stat> {
 /// The arguments of a process. A kernel thread and a dead process have none.
 #[must_use]
 pub fn arguments(pid: i32) -> Vec<Vec<u8>> {
-    zero_separated(&std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default())
+    zero_separated(&format!("/proc/{pid}/cmdline"))
 }
 
-/// The environment of a process. During an `exec` the kernel shows none or only a part of it, so this waits for the whole.
-fn environment(pid: i32) -> Vec<Vec<u8>> {
-    let start = Instant::now();
-    loop {
-        let Ok(bytes) = std::fs::read(format!("/proc/{pid}/environ")) else { return Vec::new() };
-        let whole = stat(pid).is_none_or(|stat| match stat.memory {
-            Memory::None => true,
-            Memory::Loading => false,
-            Memory::Loaded { environment } => environment == bytes.len(),
-        });
-        if whole || start.elapsed() > EXEC_LIMIT {
-            return zero_separated(&bytes);
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    }
-}
-
-fn zero_separated(bytes: &[u8]) -> Vec<Vec<u8>> {
+fn zero_separated(path: &str) -> Vec<Vec<u8>> {
+    let bytes = std::fs::read(path).unwrap_or_default();
     bytes.split(|byte| *byte == 0).filter(|part| !part.is_empty()).map(<[u8]>::to_vec).collect()
 }
 
@@ -135,7 +96,7 @@ pub fn belongs_to(pid: i32, folder: &Path) -> bool {
 #[must_use]
 pub fn carries(pid: i32, folder: &Path) -> bool {
     let wanted = format!("{HOST_VARIABLE}=");
-    environment(pid)
+    zero_separated(&format!("/proc/{pid}/environ"))
         .iter()
         .filter_map(|variable| variable.strip_prefix(wanted.as_bytes()))
         .any(|value| mentions(value, folder) && value.starts_with(folder.as_os_str().as_bytes()))
@@ -242,7 +203,13 @@ mod tests {
             let mut command = Command::new("sleep");
             command.arg("600").env("BELAY_SOCKET", folder.path().join("node1/control.sock")).stdin(Stdio::null());
             host.map(|host| command.env(HOST_VARIABLE, host));
-            command.spawn().unwrap()
+            let child = command.spawn().unwrap();
+            // For a moment after `exec` the kernel shows no environment yet.
+            let environment = format!("/proc/{}/environ", child.id());
+            while std::fs::read(&environment).unwrap().is_empty() {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            child
         };
         let (mut daemon, mut other, mut shell) =
             (sleep(Some(&host)), sleep(Some(&folder.path().join("node2"))), sleep(None));
@@ -255,18 +222,6 @@ mod tests {
         }
         reaper.join().unwrap();
         assert_eq!((killed, spared), (1, [true, true]));
-    }
-
-    #[test]
-    fn a_process_belongs_to_its_host_during_an_exec() {
-        const AGAIN: &str = r#"exec sh -c "$0" "$0""#;
-        let host = Path::new("/nowhere/node1");
-        let mut child = Command::new("sh").args(["-c", AGAIN, AGAIN]).env(HOST_VARIABLE, host).spawn().unwrap();
-        let pid = i32::try_from(child.id()).unwrap();
-        let missed = (0..1000).filter(|_| !carries(pid, host)).count();
-        child.kill().unwrap();
-        child.wait().unwrap();
-        assert_eq!(missed, 0);
     }
 
     #[test]

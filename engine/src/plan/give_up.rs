@@ -55,12 +55,11 @@ pub(super) fn survivors(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
     let Overview { context, membership, .. } = state.overview();
     let record =
         membership.get(id).filter(|record| record.standing == Standing::Online && context.disarmed.is_none())?;
-    let rest: Vec<NodeId> = membership.online().into_iter().filter(|other| *other != id).collect();
     let methods = &context.host(id)?.methods;
     let has_method = methods.iter().any(|method| !state.fencing().is_wrong(id, method));
     let can_be_proven_down = record.watchdog.timeout.is_some()
         || has_method && state.fencing().unusable(state.overview(), id, methods).is_none();
-    (state.are_majority(&rest) && can_be_proven_down).then_some(rest)
+    state.majority_without(id).filter(|_| can_be_proven_down)
 }
 
 /// Whether a member has found in the present round of checks that it can run a service.
