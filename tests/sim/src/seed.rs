@@ -428,7 +428,12 @@ impl Sim {
                 }
                 Phase::Started { owner } => {
                     let legal = vm.restricted_to.is_empty() || vm.restricted_to.contains(&owner.0);
-                    if self.places(&vm.name) != [owner.0] {
+                    // Nothing ends the copy on a host that is cut off from its storage and stays broken. It cannot write.
+                    let is_out = |id: NodeId| {
+                        self.broken.contains_key(&id) && self.hosts.get(&id).is_some_and(|host| host.is_cut_off)
+                    };
+                    let places = self.places(&vm.name).into_iter().map(NodeId);
+                    if !places.filter(|id| id == owner || !is_out(*id)).eq([*owner]) {
                         return about(&format!("runs on {:?}", self.places(&vm.name)));
                     }
                     // A VM may stay outside of its domain if an administrator moved it there, or if the domain changed

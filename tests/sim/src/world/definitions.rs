@@ -8,6 +8,7 @@ use crate::shape::service_of;
 use crate::sim::Sim;
 use crate::world::service_executor::done;
 use belay_config::definition::VmDefinition;
+use belay_engine::life::Phase;
 use belay_engine::state::State;
 use belay_proto::agent::{AgentEvent, Answer, CallKind, DomainDefinition};
 use belay_proto::entry::ClusterRequest;
@@ -193,7 +194,9 @@ impl Sim {
         let (own, record) = (state.definition(service)?, state.service(service)?);
         let here = |owner: &NodeId| self.places(name) == [owner.0] && !self.broken.contains_key(owner);
         let owner = record.phase.owner().filter(here)?;
-        let running = self.definitions.running.get(&(owner, name.to_owned())).filter(|_| record.phase.serves())?;
+        // A host does not compare while the VM migrates, which lasts as long as the other host is broken.
+        let compares = record.phase == Phase::Started { owner };
+        let running = self.definitions.running.get(&(owner, name.to_owned())).filter(|_| compares)?;
         let known = [own.text.as_ref(), record.started_with.as_ref(), own.found.get(&owner).map(|found| &found.text)];
         let same = |text: &&DefinitionText| number(text) == number(running);
         (!known.iter().flatten().any(same))
