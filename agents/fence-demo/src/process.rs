@@ -18,6 +18,9 @@ pub const HOST_VARIABLE: &str = "BELAY_DEMO_HOST";
 /// The pause before the process table is read again.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(5);
 
+/// How long an `exec` may take on a busy machine.
+const EXEC_LIMIT: Duration = Duration::from_secs(5);
+
 /// The parts of `/proc/PID/stat` that are needed here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stat {
@@ -65,11 +68,7 @@ pub fn stat(pid: i32) -> Option<Stat> {
 /// The arguments of a process. A kernel thread and a dead process have none.
 #[must_use]
 pub fn arguments(pid: i32) -> Vec<Vec<u8>> {
-    zero_separated(&format!("/proc/{pid}/cmdline"))
-}
-
-fn zero_separated(path: &str) -> Vec<Vec<u8>> {
-    let bytes = std::fs::read(path).unwrap_or_default();
+    let bytes = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     bytes.split(|byte| *byte == 0).filter(|part| !part.is_empty()).map(<[u8]>::to_vec).collect()
 }
 
@@ -95,11 +94,8 @@ pub fn belongs_to(pid: i32, folder: &Path) -> bool {
 /// agent, but not for VMs.
 #[must_use]
 pub fn carries(pid: i32, folder: &Path) -> bool {
-    let wanted = format!("{HOST_VARIABLE}=");
-    zero_separated(&format!("/proc/{pid}/environ"))
-        .iter()
-        .filter_map(|variable| variable.strip_prefix(wanted.as_bytes()))
-        .any(|value| mentions(value, folder) && value.starts_with(folder.as_os_str().as_bytes()))
+    belay_files::variable_of(pid, HOST_VARIABLE, Instant::now() + EXEC_LIMIT)
+        .is_some_and(|value| Path::new(&value).starts_with(folder))
 }
 
 /// Whether these are a QEMU's arguments.
@@ -203,13 +199,7 @@ mod tests {
             let mut command = Command::new("sleep");
             command.arg("600").env("BELAY_SOCKET", folder.path().join("node1/control.sock")).stdin(Stdio::null());
             host.map(|host| command.env(HOST_VARIABLE, host));
-            let child = command.spawn().unwrap();
-            // For a moment after `exec` the kernel shows no environment yet.
-            let environment = format!("/proc/{}/environ", child.id());
-            while std::fs::read(&environment).unwrap().is_empty() {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-            child
+            command.spawn().unwrap()
         };
         let (mut daemon, mut other, mut shell) =
             (sleep(Some(&host)), sleep(Some(&folder.path().join("node2"))), sleep(None));

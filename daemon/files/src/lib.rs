@@ -6,6 +6,7 @@
 //! root. This crate opens only regular files, never waits, and reports which other users can change a file.
 
 mod address;
+mod environment;
 pub mod migration_keys;
 mod packets;
 pub mod program;
@@ -25,6 +26,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
 pub use address::{addresses, addresses_in_time, is_own, reachable, reachable_in_time};
+pub use environment::variable_of;
 pub use packets::large_packets_lost;
 pub use replace::{keep, move_away, replace_text};
 pub use threads::side_by_side;

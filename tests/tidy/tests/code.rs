@@ -128,7 +128,7 @@ fn crates_depend_only_on_the_crates_below_them() {
         ("belayd", &["belay-proto", "belay-config", "belay-files", "belay-engine", "belay-driver"]),
         ("belay-agent-libvirt", &["belay-proto", "belay-config", "belay-files"]),
         ("belay-agent-resources", &["belay-proto", "belay-files"]),
-        ("fence-belay-demo", &["belay-proto"]),
+        ("fence-belay-demo", &["belay-files"]),
         ("belay-cli", &["belay-proto", "belay-config", "belay-files", "belay-engine"]),
     ]);
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());

@@ -8,18 +8,23 @@
 
 #![allow(unsafe_code)] // `pre_exec` has no safe wrapper.
 
+use belay_files::variable_of;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpid, getppid};
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::OsStrExt;
 use std::sync::mpsc;
+use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 /// The environment variable with the mark.
 const MARK: &str = "BELAY_FENCES_FOR";
+
+/// How long the search for marked processes waits and repeats itself. Fencing waits meanwhile, and any user can prolong it.
+const SEARCH_LIMIT: Duration = Duration::from_secs(1);
 
 struct StartOrder {
     command: Command,
@@ -78,17 +83,19 @@ impl Starter {
 }
 
 fn kill_marked(mark: &OsStr) {
-    let wanted = [MARK.as_bytes(), b"=", mark.as_bytes()].concat();
-    let pids = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let mut killed = 0_u32;
-    let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     // This daemon has the mark itself if an agent started it.
-    for pid in pids.filter(|pid| Pid::from_raw(*pid) != getpid()) {
-        let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-        if environment.split(|byte| *byte == 0).any(|variable| variable == wanted)
-            && kill(Pid::from_raw(pid), Signal::SIGKILL).is_ok()
-        {
-            killed += 1;
+    let mut seen = BTreeSet::from([getpid().as_raw()]);
+    let (mut killed, until) = (0, Instant::now() + SEARCH_LIMIT);
+    let has_mark = |pid| variable_of(pid, MARK, until).is_some_and(|value| value == mark);
+    // A process can start another one before it is killed. So all are dead when a look finds no new one.
+    loop {
+        let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+        let marked = pids.filter(|pid| seen.insert(*pid) && has_mark(*pid));
+        let new = marked.filter(|pid| kill(Pid::from_raw(*pid), Signal::SIGKILL).is_ok()).count();
+        killed += new;
+        if new == 0 || Instant::now() > until {
+            break;
         }
     }
     if killed > 0 {
