@@ -127,7 +127,8 @@ impl Report {
 }
 
 fn within(value: u64, limit: u64, show: fn(u64) -> String) -> String {
-    let word = if value <= limit { "" } else { "  MISSED" };
+    let missed = if cfg!(debug_assertions) { "  MISSED by this debug build" } else { "  MISSED" };
+    let word = if value <= limit { "" } else { missed };
     format!("<= {}{word}", show(limit))
 }
 
