@@ -347,14 +347,11 @@ impl Node {
         }
     }
 
-    /// The cluster has decided that this host gives up its VMs. If the others have come to need its vote since then, it waits.
+    /// The cluster has decided that this host gives up its VMs.
     fn give_up_if_told(&mut self) {
-        let node = self.identity.node;
-        let record = self.state.node(node).filter(|_| self.quorate);
+        let record = self.state.node(self.identity.node).filter(|_| self.quorate);
         let decided = record.and_then(|record| record.hanging_storage.gives_up());
-        if decided.is_some_and(|decided| decided <= self.commit.committed)
-            && self.state.majority_without(node).is_some()
-        {
+        if decided.is_some_and(|decided| decided <= self.commit.committed) {
             self.actions.push(Action::GiveUp);
         }
     }

@@ -9,11 +9,14 @@ use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, HostOrder};
 use crate::state::membership::record::{NodeRecord, Standing};
-use belay_proto::{NodeId, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, Protocol, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
 fn run(draft: &mut Draft<'_>) {
+    if let Some(id) = needed_again(draft) {
+        return draft.decide(Decision::Host(id, HostOrder::Stay), Cause::Root);
+    }
     if earliest(draft).is_none_or(|at| at > draft.time()) || draft.victims().next().is_some() {
         return;
     }
@@ -21,6 +24,13 @@ fn run(draft: &mut Draft<'_>) {
     if let Some((id, order)) = found {
         draft.decide(Decision::Host(id, order), Cause::Root);
     }
+}
+
+/// A host that is to give up, although the others have come to need its vote before it did.
+fn needed_again(state: &State) -> Option<NodeId> {
+    let Overview { context, membership, .. } = state.overview();
+    let (id, _) = membership.iter().find(|(_, it)| it.in_view() && it.hanging_storage.gives_up().is_some())?;
+    (context.protocol >= Protocol::SERVICES && majority_without(state, id).is_none()).then_some(id)
 }
 
 /// Later, only another entry makes a difference.
@@ -59,7 +69,13 @@ pub(super) fn survivors(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
     let has_method = methods.iter().any(|method| !state.fencing().is_wrong(id, method));
     let can_be_proven_down = record.watchdog.timeout.is_some()
         || has_method && state.fencing().unusable(state.overview(), id, methods).is_none();
-    state.majority_without(id).filter(|_| can_be_proven_down)
+    majority_without(state, id).filter(|_| can_be_proven_down)
+}
+
+/// The other members, if they are a majority.
+fn majority_without(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
+    let rest: Vec<NodeId> = state.overview().membership.online().into_iter().filter(|other| *other != id).collect();
+    state.are_majority(&rest).then_some(rest)
 }
 
 /// Whether a member has found in the present round of checks that it can run a service.

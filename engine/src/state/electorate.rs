@@ -112,12 +112,6 @@ impl State {
         self.electorates().iter().all(|electorate| electorate.decides(hosts))
     }
 
-    /// The other members, if they are a majority.
-    pub(crate) fn majority_without(&self, host: NodeId) -> Option<Vec<NodeId>> {
-        let rest: Vec<NodeId> = self.membership.online().into_iter().filter(|other| *other != host).collect();
-        self.are_majority(&rest).then_some(rest)
-    }
-
     /// Whether the present members are also a majority of all hosts, joined or not.
     pub(super) fn all_votes_suffice(&self) -> bool {
         let members: Vec<NodeId> = self.online().collect();

@@ -5,6 +5,7 @@ use crate::state::State;
 use crate::state::fencing::proof::FencedProof;
 use crate::state::journal::node_event;
 use crate::state::membership::record::Evacuation;
+use crate::state::services::Concern;
 use belay_proto::history::{EventId, EventKind, Severity};
 use belay_proto::{Code, NodeId, ServiceName, Span};
 
@@ -14,6 +15,8 @@ pub(crate) enum HostOrder {
     GiveUp { place: String, service: ServiceName, other: NodeId },
     /// The same, because it could not stop this service.
     GiveUpForStop(ServiceName),
+    /// It does not give up after all, because the others need its vote.
+    Stay,
     /// Its services leave it before that, or need not any more.
     Evacuate(Option<Evacuation>),
     /// Nothing proves any more that it is down.
@@ -86,6 +89,15 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
             context.note(node_event(EventKind::Member, Severity::Error, node, text), cause);
             membership.give_up(context, node);
             services.change(&service, |record| record.tree.cost_a_host = Some(context.time));
+        }
+        HostOrder::Stay => {
+            let text = format!("{} does not give up: the other hosts would have no quorum", context.node_name(node));
+            context.note(node_event(EventKind::Member, Severity::Notice, node, text), cause);
+            membership.stay(node);
+            let stuck = services.with(Concern::NotStopped).filter(|(_, record)| record.phase.is_stuck_on(node));
+            for service in stuck.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+                services.change(&service, |record| record.tree.cost_a_host = None);
+            }
         }
         HostOrder::Evacuate(evacuation) => {
             if let Some(Evacuation { service, until }) = &evacuation {

@@ -270,6 +270,13 @@ impl Membership {
         }
     }
 
+    /// A host does not give up after all.
+    pub(super) fn stay(&mut self, node: NodeId) {
+        if let Some(record) = self.nodes.get_mut(&node) {
+            record.hanging_storage.gives_up = None;
+        }
+    }
+
     /// The services of a host begin or end to leave it.
     pub(super) fn evacuate(&mut self, node: NodeId, evacuation: Option<Evacuation>) {
         if let Some(record) = self.nodes.get_mut(&node) {
