@@ -182,20 +182,30 @@ impl Tree {
     }
 
     /// The ids of the resources that stop, restart or start when a running service gets the tree `new`: those that differ, those
-    /// inside them, and those that may use storage that stops.
+    /// inside them, and those that may use storage that stops or starts. A new mount may hide the files of a program.
     #[must_use]
     pub fn changes_to(&self, new: &Self) -> BTreeSet<String> {
         let ids = self.resources.iter().chain(&new.resources).map(|resource| &resource.id);
         let mut changes: BTreeSet<String> = ids.filter(|id| self.kinds_up(id) != new.kinds_up(id)).cloned().collect();
-        let mut stopping: Vec<&ResourceKind> = Vec::new();
-        for (at, resource) in self.resources.iter().enumerate() {
-            let is_inside = self.path_up(at).any(|outer| changes.contains(&outer.id));
-            if is_inside || stopping.iter().any(|storage| resource.kind.may_use(storage)) {
-                changes.insert(resource.id.clone());
-                stopping.extend(Some(&resource.kind).filter(|kind| kind.is_storage()));
+        loop {
+            let before = changes.len();
+            self.add_affected(&mut changes);
+            new.add_affected(&mut changes);
+            if changes.len() == before {
+                return changes;
             }
         }
-        changes
+    }
+
+    fn add_affected(&self, changes: &mut BTreeSet<String>) {
+        let mut changing: Vec<&ResourceKind> = Vec::new();
+        for (at, resource) in self.resources.iter().enumerate() {
+            let is_inside = self.path_up(at).any(|outer| changes.contains(&outer.id));
+            if is_inside || changing.iter().any(|storage| resource.kind.may_use(storage)) {
+                changes.insert(resource.id.clone());
+                changing.extend(Some(&resource.kind).filter(|kind| kind.is_storage()));
+            }
+        }
     }
 
     fn kinds_up<'a>(&'a self, id: &str) -> Vec<(&'a String, &'a ResourceKind)> {
@@ -357,5 +367,12 @@ mod tests {
         assert_eq!(changes(tree("rw", 25, "/db")), "ip");
         assert_eq!(changes(tree("rw", 24, "/db2")), "db");
         assert_eq!(changes(tree("noatime", 24, "/db")), "below data db web");
+    }
+
+    #[test]
+    fn a_new_file_system_restarts_what_it_may_hide() {
+        let (mut old, new) = (tree("rw", 24, "/db"), tree("rw", 24, "/db"));
+        old.resources.retain(|resource| resource.id != "data");
+        assert_eq!(Vec::from_iter(old.changes_to(&new)).join(" "), "below data db web");
     }
 }
