@@ -19,15 +19,18 @@ use std::process::{Command, ExitCode};
 pub(crate) const FLAG: &str = "--child";
 /// The names of errands begin with it.
 pub(crate) const MARK: char = '@';
-/// Makes a mountpoint if it is missing, and prints its path without links. A second line follows if it is a folder that another user
-/// can replace.
+/// Makes a mountpoint if it is missing, and prints its path without links. A second line follows if another user can replace
+/// it.
 pub(crate) const MOUNTPOINT: &str = "@the search for the mountpoint";
-/// Fails if another user can have redirected a path with a link.
+/// Prints the source of a bind mount in the same way.
 pub(crate) const SOURCE: &str = "@the search for the source";
 /// Prints the processes in other mount namespaces that still have a device mounted, and sends them the signal if one is given.
 pub(crate) const HOLDERS: &str = "@the search for namespaces";
 /// The variable with the folder in which a program must begin.
 pub(crate) const INSIDE: &str = "BELAY_INSIDE";
+/// The variable with a path that a program must find as [`PINNED_PATH`].
+pub(crate) const PINNED: &str = "BELAY_PINNED";
+pub(crate) const PINNED_PATH: &str = "/proc/self/fd/0";
 /// Prints the number of a block device, and nothing for other paths.
 pub(crate) const DEVICE: &str = "@the search for the device";
 /// Prints `held` if a mount or a driver has a block device.
@@ -59,14 +62,20 @@ fn run(arguments: &[OsString]) -> io::Result<()> {
     if let Some(folder) = std::env::var_os(INSIDE) {
         paths::enter(Path::new(&folder))?;
     }
+    if let Some(path) = std::env::var_os(PINNED) {
+        paths::pin(Path::new(&path))?;
+    }
     let words: Vec<&str> = rest.iter().filter_map(|word| word.to_str()).collect();
     let print = |text: &dyn std::fmt::Display| writeln!(io::stdout(), "{text}");
     match (program.to_str().unwrap_or_default(), &words[..]) {
-        (MOUNTPOINT, [path]) => {
-            let paths::Resolved { path, is_exposed } = paths::resolve(Path::new(path), true)?;
-            print(&format_args!("{}{}", path.display(), if is_exposed && path.is_dir() { "\nexposed" } else { "" }))
+        (errand @ (MOUNTPOINT | SOURCE), [path]) => {
+            let paths::Resolved { path, is_exposed } = paths::resolve(Path::new(path), errand == MOUNTPOINT)?;
+            if errand == MOUNTPOINT && is_exposed && !path.is_dir() {
+                let text = format!("{} is no folder, and another user than root can replace it", path.display());
+                return Err(io::Error::other(format!("{text}; mount a folder, or choose another place")));
+            }
+            print(&format_args!("{}{}", path.display(), if is_exposed { "\nexposed" } else { "" }))
         }
-        (SOURCE, [path]) => paths::resolve(Path::new(path), false).map(drop),
         (HOLDERS, [device, signal]) => {
             print(&users::holders(device.parse().map_err(io::Error::other)?, signal.parse().ok()))
         }

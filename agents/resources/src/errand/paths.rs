@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// As in the kernel.
@@ -23,6 +23,9 @@ pub(super) fn resolve(path: &Path, create: bool) -> io::Result<Resolved> {
         rest = rest.components().skip(1).collect();
         if first == Path::new("..") {
             done.path.pop();
+            continue;
+        }
+        if first == Path::new(".") {
             continue;
         }
         let (folder, next) = (fs::metadata(&done.path)?, done.path.join(&first));
@@ -52,4 +55,13 @@ pub(super) fn enter(folder: &Path) -> io::Result<()> {
         return Ok(());
     }
     Err(io::Error::other(format!("a link has replaced {}", folder.display())))
+}
+
+/// Makes a path the standard input, unless a link has replaced a part of it. [`super::PINNED_PATH`] then reaches it and no other.
+pub(super) fn pin(path: &Path) -> io::Result<()> {
+    nix::unistd::dup2_stdin(fs::File::options().read(true).custom_flags(libc::O_PATH).open(path)?)?;
+    if fs::read_link(super::PINNED_PATH)? == path {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("a link has replaced {}", path.display())))
 }

@@ -29,6 +29,9 @@ pub(crate) struct Mount {
     /// Whether another user than root can replace the mountpoint.
     #[serde(default)]
     is_exposed: bool,
+    /// The source of a bind mount without links, if another user than root can replace it.
+    #[serde(default)]
+    exposed_source: Option<String>,
 }
 
 impl Mount {
@@ -42,11 +45,23 @@ impl Mount {
             }
             device = mounts::find_device(source, runner)?;
         }
-        let found = runner.output(&[errand::MOUNTPOINT, &wanted.mountpoint])?;
-        let (point, is_exposed) = (found.lines().next().unwrap_or_default().to_owned(), found.lines().count() > 1);
-        let mount = Self { wanted: wanted.clone(), point, device, is_exposed };
+        let resolve = |errand, path| -> Outcome<_> {
+            let found = runner.output(&[errand, path])?;
+            Ok((found.lines().next().unwrap_or_default().to_owned(), found.lines().count() > 1))
+        };
+        let (point, is_exposed) = resolve(errand::MOUNTPOINT, &wanted.mountpoint)?;
+        let mut mount = Self { wanted: wanted.clone(), point, device, is_exposed, exposed_source: None };
         if mount.is_bind() {
-            runner.output(&[errand::SOURCE, source])?;
+            // `mount` sets options with a second call, for which `.` is still the folder below the mount.
+            if is_exposed && mount.options().any(|option| !matches!(option, "bind" | "rbind" | "rw" | "defaults")) {
+                return Err(format!(
+                    "a bind mount with options needs a mountpoint that only root can replace; give the folders above {} \
+                     to root, or choose another place",
+                    mount.point
+                ));
+            }
+            let (source, is_exposed) = resolve(errand::SOURCE, source)?;
+            mount.exposed_source = is_exposed.then_some(source);
         }
         Ok(mount)
     }
@@ -97,12 +112,14 @@ impl Mount {
 
     fn mount_program(&self) -> Program {
         let source = self.device.as_ref().map_or(&self.wanted.source, |(path, _)| path);
+        let source = if self.exposed_source.is_some() { errand::PINNED_PATH } else { source };
         let fstype = self.wanted.fstype.as_deref();
         let target = if self.is_exposed { "." } else { &self.point };
         let mut program = Program::new(&["mount", "--source", source, "--target", target]);
-        if self.is_exposed {
+        program.environment.extend(self.is_exposed.then(|| (errand::INSIDE.to_owned(), self.point.clone())));
+        program.environment.extend(self.exposed_source.clone().map(|source| (errand::PINNED.to_owned(), source)));
+        if self.is_exposed || self.exposed_source.is_some() {
             program.words.push("--no-canonicalize".to_owned());
-            program.environment.push((errand::INSIDE.to_owned(), self.point.clone()));
         }
         program.words.extend(fstype.iter().flat_map(|fstype| ["-t".to_owned(), (*fstype).to_owned()]));
         let mut options = Vec::new();

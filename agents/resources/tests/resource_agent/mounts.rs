@@ -90,7 +90,7 @@ fn a_file_system_stays_under_a_program_that_does_not_stop() {
 fn a_mount_in_another_namespace_is_a_remainder() {
     let mut host = Host::new();
     let disk = host.disk();
-    let mut client = host.started(&tree([impatient(fs(&disk, |_| {}))]));
+    let mut client = host.started(&tree([fs(&disk, |_| {})]));
     host.must("unshare --mount sleep 1001 >/dev/null 2>&1 & echo $! >/run/t/holder");
     eventually("the namespace exists", || host.runs("sleep 1001"));
     assert_fails(client.stop("web"), "another mount namespace");
@@ -175,6 +175,28 @@ fn a_mount_follows_only_the_links_of_root() {
     assert_eq!(client.start("web", &on("/run/t/data")), Answer::Done);
     assert!(host.is("mountpoint -q /run/t/user/data"));
     assert_eq!((client.stop("web"), host.is("mountpoint -q /run/t/user/data")), (Answer::Done, false));
+}
+
+#[test]
+fn another_user_cannot_redirect_a_bind_mount_after_its_paths_were_checked() {
+    let host = Host::new();
+    // This `mount` lets the user replace the source at the last moment.
+    host.must(
+        "cd /run/t; mkdir -p etc user/source user/point; touch etc/shadow user/source/own user/file; chown 1000 user
+        ln -s ./user/point link; cp $(command -v mount) mount
+        printf '#!/bin/sh\\ncd /run/t/user; mv source gone; ln -s ../etc source; cd - >/dev/null; exec /run/t/mount \"$@\"' >late
+        chmod +x late; mount --bind late $(command -v mount)",
+    );
+    let bind = |source: &str, point: &str, options: &str| {
+        tree([fs(source, |it| (it.mountpoint, it.options) = (point.to_owned(), Some(options.to_owned())))])
+    };
+    let good = bind("/run/t/user/source", "/run/t/link", "bind");
+    let mut client = host.watch(&good);
+    assert_fails(client.start("web", &bind("/run/t/etc/shadow", "/run/t/user/file", "bind")), "is no folder");
+    assert_fails(client.start("web", &bind("/run/t/etc", "/run/t/link", "bind,ro")), "above /run/t/user/point to root");
+    assert_eq!(client.start("web", &good), Answer::Done);
+    assert!(host.is("test -L /run/t/user/source && test -e /run/t/user/point/own"));
+    assert_eq!((client.stop("web"), host.is("mountpoint -q /run/t/user/point")), (Answer::Done, false));
 }
 
 #[test]
