@@ -11,7 +11,7 @@
 use belay_files::variable_of;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, getpid, getppid};
+use nix::unistd::{Pid, getpid, getppid, getuid};
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::sync::mpsc;
@@ -23,8 +23,8 @@ use tokio::sync::oneshot;
 /// The environment variable with the mark.
 const MARK: &str = "BELAY_FENCES_FOR";
 
-/// How long the search for marked processes waits and repeats itself. Fencing waits meanwhile, and any user can prolong it.
-const SEARCH_LIMIT: Duration = Duration::from_secs(1);
+/// How long the search for marked processes may take. Fencing waits meanwhile.
+const SEARCH_LIMIT: Duration = Duration::from_secs(5);
 
 struct StartOrder {
     command: Command,
@@ -86,19 +86,68 @@ fn kill_marked(mark: &OsStr) {
     // This daemon has the mark itself if an agent started it.
     let mut seen = BTreeSet::from([getpid().as_raw()]);
     let (mut killed, until) = (0, Instant::now() + SEARCH_LIMIT);
-    let has_mark = |pid| variable_of(pid, MARK, until).is_some_and(|value| value == mark);
-    // A process can start another one before it is killed. So all are dead when a look finds no new one.
-    loop {
+    // A process can start another one before it is killed or ends. So all are dead when a look finds no new one.
+    while Instant::now() < until {
         let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-        let marked = pids.filter(|pid| seen.insert(*pid) && has_mark(*pid));
-        let new = marked.filter(|pid| kill(Pid::from_raw(*pid), Signal::SIGKILL).is_ok()).count();
-        killed += new;
-        if new == 0 || Instant::now() > until {
+        let new: Vec<i32> = pids.filter(|pid| seen.insert(*pid) && is_of_this_user(*pid)).collect();
+        if new.is_empty() {
             break;
         }
+        let marked = marked_among(new, mark.to_owned(), until);
+        let marked = std::iter::from_fn(|| marked.recv_timeout(until.saturating_duration_since(Instant::now())).ok());
+        killed += marked.filter(|pid| kill(Pid::from_raw(*pid), Signal::SIGKILL).is_ok()).count();
     }
     if killed > 0 {
         tracing::warn!("killed {killed} processes of fence agents that an earlier belayd had started");
+    }
+}
+
+/// Other users can give their processes any environment, also one that cannot be read in time.
+fn is_of_this_user(pid: i32) -> bool {
+    let status = std::fs::read(format!("/proc/{pid}/status")).unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
+    let real = status.lines().find_map(|line| line.strip_prefix("Uid:")?.split_whitespace().next()?.parse().ok());
+    real == Some(getuid().as_raw())
+}
+
+/// Looks in another thread, because reading an environment can hang with the storage of its process.
+fn marked_among(pids: Vec<i32>, mark: OsString, until: Instant) -> mpsc::Receiver<i32> {
+    let (found, marked) = mpsc::channel();
+    let has_mark = move |pid: &i32| variable_of(*pid, MARK, until).is_some_and(|value| value == mark);
+    let search = move || pids.into_iter().filter(has_mark).try_for_each(|pid| found.send(pid));
+    if let Err(error) = std::thread::Builder::new().name("fence-leftovers".into()).spawn(search) {
+        tracing::warn!("cannot look for processes of fence agents that an earlier belayd has left: {error}");
+    }
+    marked
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Read;
+    use std::os::unix::process::ExitStatusExt;
+    use std::process::{Child, Command, Stdio};
+
+    /// Starts a shell, and waits until it runs.
+    fn marked(mark: &str, script: &str) -> Child {
+        let mut command = Command::new("sh");
+        command.args(["-c", &format!("echo; {script}"), script]).env(MARK, mark);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        child
+    }
+
+    #[test]
+    fn a_leftover_is_killed_also_during_an_exec_and_the_agent_of_another_daemon_is_not() {
+        let mark = format!("test-{}", getpid());
+        let mut other = marked(&format!("{mark}-other"), "cat");
+        for _ in 0..10 {
+            let mut leftover = marked(&mark, r#"exec sh -c "$0" "$0""#);
+            kill_marked(mark.as_ref());
+            kill(Pid::from_raw(leftover.id().cast_signed()), Signal::SIGTERM).unwrap();
+            assert_eq!(leftover.wait().unwrap().signal(), Some(Signal::SIGKILL as i32));
+        }
+        assert!(other.wait().unwrap().success());
     }
 }
