@@ -18,8 +18,8 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long to wait for the reason of a domain's end. The registry waits a shorter time.
-const REASON_WITHIN: Duration = Duration::from_secs(1);
+/// How long to wait for the registry to learn of a domain's end.
+const NOTICED_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Domains {
@@ -264,10 +264,12 @@ impl Domains {
     }
 
     /// Why a domain ended that ran at `since`. Waits for the reason, which may arrive after the end. `None` if none
-    /// arrives.
-    pub(crate) fn end_since(&self, uuid: &str, since: Instant) -> Option<GoneReason> {
+    /// arrives in time.
+    pub(crate) fn end_since(&self, uuid: &str, since: Instant, at_most: Duration) -> Option<GoneReason> {
         let unknown = |inner: &mut Inner| inner.registry.end_since(uuid, since).is_none();
-        let waited = self.changed.wait_timeout_while(lock(&self.inner), REASON_WITHIN, unknown);
+        let waited = self.changed.wait_timeout_while(lock(&self.inner), NOTICED_WITHIN, unknown);
+        let (inner, left) = (waited.unwrap_or_else(PoisonError::into_inner).0, at_most.saturating_sub(NOTICED_WITHIN));
+        let waited = self.changed.wait_timeout_while(inner, left, |inner| inner.registry.waits_for_reason(uuid));
         waited.unwrap_or_else(PoisonError::into_inner).0.registry.end_since(uuid, since)
     }
 

@@ -151,6 +151,11 @@ impl Registry {
         self.gone.get(uuid).filter(|(gone, _)| *gone >= since && !self.running.contains_key(uuid)).map(|(_, why)| *why)
     }
 
+    /// Whether the domain's process is dead, and its end is not reported yet.
+    pub(crate) fn waits_for_reason(&self, uuid: &str) -> bool {
+        self.running.get(uuid).is_some_and(|running| running.died.is_some())
+    }
+
     /// Notes that a list from `asked` does not contain this domain, which has no process on this machine.
     pub(crate) fn missing(&mut self, uuid: &str, asked: Instant, now: Instant) -> Vec<AgentEvent> {
         let judged = self.running.get(uuid).is_some_and(|r| r.since < asked);
@@ -397,6 +402,7 @@ mod tests {
             assert_eq!(scenario.registry.process_died(1, |name| name == "web1", scenario.now), []);
             scenario.now += REASON_WAIT_MAX;
             assert_eq!(scenario.later(), [], "libvirt has not sent its event yet");
+            assert!(scenario.registry.waits_for_reason(UUID));
             scenario
         };
         let end = dies().libvirt(Change::ShuttingDown { by_guest: true }, false);

@@ -142,7 +142,7 @@ impl Stop<'_> {
 
     /// The answer for a domain whose process has ended.
     fn ended(&self, destroyed: bool) -> Answer {
-        match self.session.handler.domains.end_since(&self.active.uuid, self.began) {
+        match self.session.handler.domains.end_since(&self.active.uuid, self.began, self.session.open_call.left()) {
             Some(GoneReason::Died | GoneReason::GuestShutdown | GoneReason::Saved) => Answer::Stopped { destroyed },
             Some(GoneReason::Migrated | GoneReason::Interrupted | GoneReason::Halted | GoneReason::Missing) | None => {
                 Answer::NothingToStop
