@@ -199,7 +199,12 @@ mod tests {
             let mut command = Command::new("sleep");
             command.arg("600").env("BELAY_SOCKET", folder.path().join("node1/control.sock")).stdin(Stdio::null());
             host.map(|host| command.env(HOST_VARIABLE, host));
-            command.spawn().unwrap()
+            let child = command.spawn().unwrap();
+            // For a moment, a child still has the environment of its parent.
+            while std::fs::read(format!("/proc/{}/comm", child.id())).unwrap() != b"sleep\n" {
+                std::thread::yield_now();
+            }
+            child
         };
         let (mut daemon, mut other, mut shell) =
             (sleep(Some(&host)), sleep(Some(&folder.path().join("node2"))), sleep(None));

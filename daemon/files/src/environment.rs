@@ -49,6 +49,10 @@ mod tests {
         let mut child = Command::new("sh").args(["-c", AGAIN, AGAIN]).env("BELAY_MARK", "a=b").spawn().unwrap();
         let pid = i32::try_from(child.id()).unwrap();
         let read = |name| variable_of(pid, name, Instant::now() + Duration::from_secs(60));
+        // For a moment after `spawn`, a child still has the memory of its parent.
+        while read("BELAY_MARK").is_none() && child.try_wait().unwrap().is_none() {
+            std::thread::yield_now();
+        }
         let missed = (0..1000).filter(|_| read("BELAY_MARK").is_none_or(|value| value != "a=b")).count();
         let shorter_name = read("BELAY_MAR");
         child.kill().unwrap();

@@ -95,8 +95,9 @@ fn a_host_restarts_its_daemon_reaps_orphans_and_boots_when_it_is_switched_on() {
     assert_eq!(supply.boots(2), 1, "the host itself went on");
 
     // This is what a fence agent does: it sets the switch and then kills the processes.
+    assert!(process::below(&host.dir).len() >= 2);
     fs::write(host.power(), "off\n").unwrap();
-    assert!(process::kill_below(&host.dir, Duration::from_secs(10)).unwrap() >= 2);
+    process::kill_below(&host.dir, Duration::from_secs(10)).unwrap();
     std::thread::sleep(Duration::from_millis(300));
     assert_eq!(process::below(&host.dir), [0; 0], "nothing of a host without power runs");
     fs::write(host.power(), "on\n").unwrap();

@@ -98,7 +98,7 @@ impl Host {
         fs::write(self.path("draft"), format!("#!/bin/sh\n{text}\n")).unwrap();
         fs::set_permissions(self.path("draft"), fs::Permissions::from_mode(0o755)).unwrap();
         // A child of another test may have the draft open, and the kernel would not run it then.
-        self.must(&format!("cp $D/draft $D/{name}"));
+        self.must(&format!("cp $D/draft $D/new; mv $D/new $D/{name}"));
         self.path(name)
     }
 

@@ -17,10 +17,12 @@ fn the_end_of_a_daemon_is_noticed_also_by_the_next_agent() {
     host.end_agent("KILL");
     host.start_agent();
     let mut client = host.watch(&tree);
-    host.must("echo 'r=0; kill -0 $(cat pid) || r=1; touch checked; exit $r' >/run/t/a.status");
+    host.must("echo 'grep -qsa . /proc/$(cat pid)/cmdline || exit 1' >/run/t/a.status");
     client.call(look());
     assert!(client.running().failed.is_empty() && host.runs("sleep 1001"));
-    host.must("sleep 1.5; kill $(cat /run/t/pid)");
+    let is_watched = r#"grep -qsx "Pid:.$(cat /run/t/pid)" /proc/$(cat /run/t/agent)/fdinfo/*"#;
+    eventually("the agent watches the process", || host.is(is_watched));
+    host.must("kill $(cat /run/t/pid)");
     client.until_failed(&["script:a"]);
     assert_eq!(actions(&host), "start a");
 }
@@ -51,7 +53,7 @@ fn an_action_that_hangs_is_ended_with_its_children() {
     host.must("cd /run/t; echo 'setsid sleep 1001 & sleep 1002' | tee a.start >b.stop");
     let slow = tree([Resource { start_timeout: Span::seconds(1), ..script(&host, "a") }]);
     let mut client = host.watch(&slow);
-    assert_fails(client.start("web", &slow), "start did not end within 1s");
+    assert_fails(client.start("web", &slow), "did not end within 1s");
     assert_eq!((client.presence(), host.runs("sleep 100[12]")), (&Presence::Absent, false));
 
     assert_eq!(client.start("web", &tree([impatient(script(&host, "b"))])), Answer::Done);
@@ -90,7 +92,9 @@ fn a_check_that_hangs_fails_and_delays_no_stop() {
     tree.resources[1].checks[0].timeout = Span::seconds(3600);
     let mut client = host.started(&tree);
     client.until_failed(&["script:a"]);
-    assert_eq!((client.stop("web"), host.runs("sleep 100[12]")), (Answer::Done, false));
+    // The short limit also holds for the check that confirms the stop.
+    eventually("the stop succeeds", || client.stop("web") == Answer::Done);
+    assert!(!host.runs("sleep 100[12]"));
 }
 
 #[test]

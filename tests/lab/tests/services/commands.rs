@@ -11,8 +11,8 @@ pub(crate) fn show_and_move(stage: &Stage) -> Result<()> {
     must(from, &format!("clusvcadm -r shop -m {}", to.name))?;
     ensure!(stage.owner()?.name == to.name, "the service has not moved");
     must(from, "! pgrep --list-full 'nginx|postgres'")?;
-    let why = must(stage.next(to), &format!("belay why {SHOP}"))?;
-    ensure!(why.contains(&format!("started on {}", to.name)), "{why}");
+    let why = || must(stage.next(to), &format!("belay why {SHOP}")).ok();
+    wait("the third host knows of it", || why().filter(|why| why.contains(&format!("started on {}", to.name))))?;
 
     let (_, before) = stage.pids()?;
     must(from, &format!("clusvcadm -R {SHOP}"))?;
@@ -55,6 +55,11 @@ fn sampler_sees_two_hosts(stage: &Stage) -> Result<()> {
     };
     on_two("add")?;
     wait("the sampler sees the address twice", || stage.holders.check().err())?;
+    let names_both =
+        |text: &String| stage.hosts()[..2].iter().all(|it| text.contains(&format!("{} is in its way", it.name)));
+    for host in stage.hosts() {
+        wait("both hosts report it", || must(host, "belay status --json").ok().filter(names_both))?;
+    }
     on_two("del")?;
     // A sample may have begun before.
     let samples = wait("the sampler sees it nowhere", || stage.holders.check().ok())?;

@@ -101,7 +101,11 @@ fn with_a_stop_that_hangs(stage: &Stage, scene: impl FnOnce() -> Result<()>) -> 
     let limit = r#" __enforce_timeouts="1"><action name="stop" timeout="2"/>"#;
     let (gate, short_gate) = (GATE, GATE.replace("/>", &format!("{limit}</script>")));
     let (fs, short_fs) = (r#"fstype="ext4"/>"#, format!(r#"fstype="ext4"{limit}</fs>"#));
+    let events = format!("belay events --service {SHOP} --last 1000");
+    let changes = || anyhow::Ok(must(host, &events)?.matches("its resources follow").count());
+    let earlier = changes()?;
     stage.configure(&[(gate, &short_gate), (fs, &short_fs)])?;
+    wait("the agent has the new limits", || changes().ok().filter(|now| *now > earlier))?;
     if stage.cluster.host_of(BYSTANDER)?.name != host.name {
         must(host, &format!("belay migrate vm:{BYSTANDER} --to {}", host.name))?;
     }
