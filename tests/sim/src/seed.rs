@@ -265,6 +265,7 @@ impl Sim {
             self.acknowledge_hosts_without_devices();
             self.switch_on_hosts_left_off();
             self.restart_hosts_without_storage();
+            self.restart_daemons_without_quorum();
             self.settle_definitions();
             self.remove_remains();
             // Most of the work is to compare whole states, so that comes last.
