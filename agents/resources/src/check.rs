@@ -3,7 +3,7 @@
 use crate::host::mounts::{self, unescape};
 use crate::host::program::{PATH, Runner};
 use crate::host::systemd;
-use crate::parts::{address, nfs_server, ocf, script, unit};
+use crate::parts::{address, mount, nfs_server, ocf, script, unit};
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::tree::{Claim, Mount, Ocf, Resource, ResourceKind, Tree};
 use std::path::Path;
@@ -56,7 +56,7 @@ fn lacks(resource: &Resource, earlier: &[Resource], runner: &Runner) -> Vec<Find
             let placed = address::Address::place(wanted).err().map(missing);
             placed.into_iter().chain(program("ip", "iproute2", "iproute")).collect()
         }
-        ResourceKind::Mount(mount) => of_mount(mount, earlier, runner),
+        ResourceKind::Mount(mount) => of_mount(mount, earlier, is_on_own_mount, runner),
         ResourceKind::Script { file } if is_on_own_mount(file) => Vec::new(),
         ResourceKind::Script { file } => match script::unit_of(file, runner) {
             Ok(Some(name)) => of_unit(&name, runner),
@@ -90,7 +90,12 @@ fn lacks(resource: &Resource, earlier: &[Resource], runner: &Runner) -> Vec<Find
     }
 }
 
-fn of_mount(mount: &Mount, earlier: &[Resource], runner: &Runner) -> Vec<Finding> {
+fn of_mount(
+    mount: &Mount,
+    earlier: &[Resource],
+    is_on_own_mount: impl Fn(&str) -> bool,
+    runner: &Runner,
+) -> Vec<Finding> {
     let source = &mount.source;
     // DRBD, LVM and others make their devices only when they start.
     let may_come = earlier
@@ -104,7 +109,10 @@ fn of_mount(mount: &Mount, earlier: &[Resource], runner: &Runner) -> Vec<Finding
         _ => None,
     };
     let device = is_missing.then(|| missing(format!("the device {source} does not exist; connect it to this host")));
-    device.into_iter().chain(helper).collect()
+    // What lies on a file system of the service is only there while it runs.
+    let with_source = !may_come && !is_on_own_mount(source);
+    let paths = (!is_on_own_mount(&mount.mountpoint)).then(|| mount::Mount::check_paths(mount, with_source, runner));
+    device.into_iter().chain(helper).chain(paths.and_then(Result::err).map(missing)).collect()
 }
 
 fn of_unit(name: &str, runner: &Runner) -> Vec<Finding> {

@@ -7,6 +7,7 @@ mod users;
 use crate::host::group::Group;
 use crate::host::{kernel, mounts};
 use nix::sys::signal::{SigSet, Signal};
+use paths::{Missing, Resolved};
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -22,6 +23,8 @@ pub(crate) const MARK: char = '@';
 /// Makes a mountpoint if it is missing, and prints its path without links. A second line follows if another user can replace
 /// it.
 pub(crate) const MOUNTPOINT: &str = "@the search for the mountpoint";
+/// The same, but it makes nothing.
+pub(crate) const FUTURE_MOUNTPOINT: &str = "@the look at the mountpoint";
 /// Prints the source of a bind mount in the same way.
 pub(crate) const SOURCE: &str = "@the search for the source";
 /// Prints the processes in other mount namespaces that still have a device mounted, and sends them the signal if one is given.
@@ -42,11 +45,13 @@ pub(crate) const WRITE: &str = "@the write test";
 /// Prints the processes that use a mount, and sends them the signal if one is given.
 pub(crate) const USERS: &str = "@the search for processes";
 
+/// The exit status after an error, as in the shell. Neither LSB nor OCF reads it as "stopped".
+pub(crate) const FAILED: u8 = 126;
+
 pub(crate) fn main(arguments: &[OsString]) -> ExitCode {
     let Err(error) = run(arguments) else { return ExitCode::SUCCESS };
     let _ = writeln!(io::stderr(), "{error}");
-    // As in the shell. Neither LSB nor OCF reads this as "stopped".
-    ExitCode::from(126)
+    ExitCode::from(FAILED)
 }
 
 fn run(arguments: &[OsString]) -> io::Result<()> {
@@ -68,14 +73,9 @@ fn run(arguments: &[OsString]) -> io::Result<()> {
     let words: Vec<&str> = rest.iter().filter_map(|word| word.to_str()).collect();
     let print = |text: &dyn std::fmt::Display| writeln!(io::stdout(), "{text}");
     match (program.to_str().unwrap_or_default(), &words[..]) {
-        (errand @ (MOUNTPOINT | SOURCE), [path]) => {
-            let paths::Resolved { path, is_exposed } = paths::resolve(Path::new(path), errand == MOUNTPOINT)?;
-            if errand == MOUNTPOINT && is_exposed && !path.is_dir() {
-                let text = format!("{} is no folder, and another user than root can replace it", path.display());
-                return Err(io::Error::other(format!("{text}; mount a folder, or choose another place")));
-            }
-            print(&format_args!("{}{}", path.display(), if is_exposed { "\nexposed" } else { "" }))
-        }
+        (MOUNTPOINT, [path]) => print(&mountpoint(path, Missing::Create)?),
+        (FUTURE_MOUNTPOINT, [path]) => print(&mountpoint(path, Missing::Accept)?),
+        (SOURCE, [path]) => print(&paths::resolve(Path::new(path), Missing::Refuse)?),
         (HOLDERS, [device, signal]) => {
             print(&users::holders(device.parse().map_err(io::Error::other)?, signal.parse().ok()))
         }
@@ -89,6 +89,15 @@ fn run(arguments: &[OsString]) -> io::Result<()> {
         (USERS, [point, signal]) => print(&users::find(Path::new(point), signal.parse::<Signal>().ok())?),
         (name, _) => Err(io::Error::other(format!("cannot run {name}: {}", Command::new(program).args(rest).exec()))),
     }
+}
+
+fn mountpoint(path: &str, missing: Missing) -> io::Result<Resolved> {
+    let found = paths::resolve(Path::new(path), missing)?;
+    if found.is_exposed && found.path.exists() && !found.path.is_dir() {
+        let text = format!("{} is no folder, and another user than root can replace it", found.path.display());
+        return Err(io::Error::other(format!("{text}; mount a folder, or choose another place")));
+    }
+    Ok(found)
 }
 
 fn read(folder: &Path, device: Option<&str>) -> io::Result<()> {

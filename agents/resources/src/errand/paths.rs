@@ -1,5 +1,6 @@
 //! Paths that root mounts on. The user of a service may own folders on the way, and could lead a mount into `/etc` with a link.
 
+use std::fmt;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -15,8 +16,22 @@ pub(super) struct Resolved {
     pub(super) is_exposed: bool,
 }
 
-/// Follows only links that root alone can have made. With `create`, it makes the folders that are missing.
-pub(super) fn resolve(path: &Path, create: bool) -> io::Result<Resolved> {
+impl fmt::Display for Resolved {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.path.display(), if self.is_exposed { "\nexposed" } else { "" })
+    }
+}
+
+/// What becomes of a part of a path that does not exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Missing {
+    Create,
+    Accept,
+    Refuse,
+}
+
+/// Follows only links that root alone can have made.
+pub(super) fn resolve(path: &Path, missing: Missing) -> io::Result<Resolved> {
     let (mut done, mut rest) = (Resolved { path: "/".into(), is_exposed: false }, path.to_owned());
     let mut links = 0;
     while let Some(first) = rest.components().next().map(|first| PathBuf::from(first.as_os_str())) {
@@ -29,13 +44,20 @@ pub(super) fn resolve(path: &Path, create: bool) -> io::Result<Resolved> {
             continue;
         }
         let (folder, next) = (fs::metadata(&done.path)?, done.path.join(&first));
-        if create && fs::symlink_metadata(&next).is_err() {
-            fs::create_dir(&next)?;
-        }
-        let found = fs::symlink_metadata(&next)?;
-        // In a folder such as /tmp, only its owner can replace an entry.
-        let is_shared = folder.mode() & 0o022 != 0 && (folder.mode() & 0o1000 == 0 || found.uid() != 0);
-        done.is_exposed |= folder.uid() != 0 || is_shared;
+        let found = match fs::symlink_metadata(&next) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => match missing {
+                Missing::Create => fs::create_dir(&next).and_then(|()| fs::symlink_metadata(&next))?,
+                Missing::Accept => {
+                    let is_exposed = done.is_exposed || others_can_replace(&folder, 0);
+                    return Ok(Resolved { path: next.components().chain(rest.components()).collect(), is_exposed });
+                }
+                Missing::Refuse => {
+                    return Err(io::Error::other(format!("{} does not exist; create it", next.display())));
+                }
+            },
+            found => found?,
+        };
+        done.is_exposed |= others_can_replace(&folder, found.uid());
         if !found.is_symlink() {
             done.path = next;
         } else if done.is_exposed || links == LINKS_MAX {
@@ -46,6 +68,11 @@ pub(super) fn resolve(path: &Path, create: bool) -> io::Result<Resolved> {
         }
     }
     Ok(done)
+}
+
+/// Whether another user than root can replace an entry of this owner. In a folder such as /tmp, only its owner can.
+fn others_can_replace(folder: &fs::Metadata, owner: u32) -> bool {
+    folder.uid() != 0 || folder.mode() & 0o022 != 0 && (folder.mode() & 0o1000 == 0 || owner != 0)
 }
 
 /// Enters a folder, unless a link has replaced a part of its path. A mount on `.` then reaches this folder and no other.

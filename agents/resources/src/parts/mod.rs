@@ -4,7 +4,7 @@
 
 pub(crate) mod address;
 mod drbd;
-mod mount;
+pub(crate) mod mount;
 pub(crate) mod nfs_server;
 pub(crate) mod ocf;
 pub(crate) mod script;

@@ -45,25 +45,40 @@ impl Mount {
             }
             device = mounts::find_device(source, runner)?;
         }
-        let resolve = |errand, path| -> Outcome<_> {
-            let found = runner.output(&[errand, path])?;
-            Ok((found.lines().next().unwrap_or_default().to_owned(), found.lines().count() > 1))
-        };
-        let (point, is_exposed) = resolve(errand::MOUNTPOINT, &wanted.mountpoint)?;
-        let mut mount = Self { wanted: wanted.clone(), point, device, is_exposed, exposed_source: None };
-        if mount.is_bind() {
-            // `mount` sets options with a second call, for which `.` is still the folder below the mount.
-            if is_exposed && mount.options().any(|option| !matches!(option, "bind" | "rbind" | "rw" | "defaults")) {
-                return Err(format!(
-                    "a bind mount with options needs a mountpoint that only root can replace; give the folders above {} \
-                     to root, or choose another place",
-                    mount.point
-                ));
-            }
-            let (source, is_exposed) = resolve(errand::SOURCE, source)?;
-            mount.exposed_source = is_exposed.then_some(source);
+        let mut mount = Self::on(errand::MOUNTPOINT, wanted, runner)?;
+        (mount.device, mount.exposed_source) = (device, mount.find_exposed_source(runner)?);
+        Ok(mount)
+    }
+
+    /// Fails if a start would refuse the mountpoint, or `with_source` the source of a bind mount. It changes nothing.
+    pub(crate) fn check_paths(wanted: &tree::Mount, with_source: bool, runner: &Runner) -> Outcome {
+        // What is mounted there may hang, and a change may be its repair.
+        if Table::read()?.top(Path::new(&wanted.mountpoint)).is_some() {
+            return Ok(());
+        }
+        let mount = Self::on(errand::FUTURE_MOUNTPOINT, wanted, runner)?;
+        if with_source { mount.find_exposed_source(runner).map(drop) } else { Ok(()) }
+    }
+
+    /// The mount on the mountpoint that this errand finds, without its source.
+    fn on(errand: &str, wanted: &tree::Mount, runner: &Runner) -> Outcome<Self> {
+        let (point, is_exposed) = resolve(errand, &wanted.mountpoint, runner)?;
+        let mount = Self { wanted: wanted.clone(), point, device: None, is_exposed, exposed_source: None };
+        // `mount` sets the options of a bind mount with a second call, for which `.` is still the folder below the mount.
+        let is_plain = |option| matches!(option, "bind" | "rbind" | "rw" | "defaults");
+        if is_exposed && mount.is_bind() && !mount.options().all(is_plain) {
+            return Err(format!(
+                "a bind mount with options needs a mountpoint that only root can replace; give the folders above {} to \
+                 root, or choose another place",
+                mount.point
+            ));
         }
         Ok(mount)
+    }
+
+    fn find_exposed_source(&self, runner: &Runner) -> Outcome<Option<String>> {
+        let found = self.is_bind().then(|| resolve(errand::SOURCE, &self.wanted.source, runner)).transpose()?;
+        Ok(found.and_then(|(source, is_exposed)| is_exposed.then_some(source)))
     }
 
     fn options(&self) -> impl Iterator<Item = &str> {
@@ -197,6 +212,16 @@ impl Mount {
         }
         Ok(())
     }
+}
+
+/// The path without links that an errand prints, and whether another user than root can replace it.
+fn resolve(errand: &str, path: &str, runner: &Runner) -> Outcome<(String, bool)> {
+    let ended = runner.run(Program::new(&[errand, path]))?;
+    if ended.code == Some(errand::FAILED.into()) {
+        return Err(format!("cannot use {path}: {}", ended.output.trim()));
+    }
+    let found = ended.success()?;
+    Ok((found.lines().next().unwrap_or_default().to_owned(), found.lines().count() > 1))
 }
 
 impl Actions for Mount {

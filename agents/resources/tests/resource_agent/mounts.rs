@@ -200,6 +200,31 @@ fn another_user_cannot_redirect_a_bind_mount_after_its_paths_were_checked() {
 }
 
 #[test]
+fn a_check_and_a_change_know_which_paths_a_start_would_refuse() {
+    let host = Host::new();
+    host.must("cd /run/t; mkdir source user; chown 1000 user");
+    let with = |source: &str, point: &str, options: &str| {
+        let bind = fs(source, |it| (it.mountpoint, it.options) = (point.to_owned(), Some(options.to_owned())));
+        tree([bind, script(&host, "a")])
+    };
+    let mut client = host.started(&tree([script(&host, "a")]));
+    actions(&host);
+    for (tree, cause) in [
+        (with("/run/t/sorce", "/run/t/new/point", "bind"), "/run/t/sorce does not exist"),
+        (with("/run/t/source", "/run/t/user/point", "bind,ro"), "only root can replace"),
+    ] {
+        let Answer::Checked(findings) = client.call(Order::Check { tree: tree.clone() }) else { panic!() };
+        assert!(findings.iter().any(|it| it.text.contains(cause)), "{findings:?}");
+        client.watch(&[("web", &tree)]);
+        assert_fails(client.call(Order::Change { name: "web".into() }), cause);
+    }
+    assert!(actions(&host).is_empty() && !host.is("test -e /run/t/new -o -e /run/t/user/point"));
+    client.watch(&[("web", &with("/run/t/source", "/run/t/new/point", "bind,ro"))]);
+    assert_eq!(client.call(Order::Change { name: "web".into() }), Answer::Done);
+    assert!(host.is("mountpoint -q /run/t/new/point && ! touch /run/t/new/point/file"));
+}
+
+#[test]
 fn a_btrfs_is_known_by_each_of_its_devices() {
     let mut host = Host::new();
     let disks = [(); 2].map(|()| host.device("truncate -s 128M $f"));
