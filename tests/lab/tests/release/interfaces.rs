@@ -41,9 +41,20 @@ fn every_varlink_type_method_and_field_of_the_release_exists() {
     let new = declarations(&repository().join(file)).unwrap();
     assert!(old["method Status"].contains(&"members:[]Member".to_owned()), "{old:?}");
     for (name, parts) in &old {
-        let mut now = new.get(name).into_iter().flatten();
+        // A type may have got a name. Its fields count where it is used.
+        let spelled_out = |part: &String| {
+            let named = part.split_once(':').map(|(field, kind)| (field, format!("type {kind}")));
+            match named
+                .filter(|(_, kind)| !old.contains_key(kind))
+                .and_then(|(field, kind)| Some((field, new.get(&kind)?)))
+            {
+                Some((field, inner)) => [&[format!("{field}:")], &inner[1..]].concat(),
+                None => vec![part.clone()],
+            }
+        };
+        let mut now = new.get(name).into_iter().flatten().flat_map(spelled_out);
         for part in parts {
-            assert!(now.any(|kept| kept == part), "{name} has lost `{part}`");
+            assert!(now.any(|kept| kept == *part), "{name} has lost `{part}`");
         }
     }
 }
