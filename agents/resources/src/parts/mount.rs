@@ -53,20 +53,23 @@ impl Mount {
     /// Fails if a start would refuse the mountpoint, or `with_source` the source of a bind mount. It changes nothing.
     pub(crate) fn check_paths(wanted: &tree::Mount, with_source: bool, runner: &Runner) -> Outcome {
         // What is mounted there may hang, and a change may be its repair.
-        if Table::read()?.top(Path::new(&wanted.mountpoint)).is_some() {
-            return Ok(());
-        }
-        let mount = Self::on(errand::FUTURE_MOUNTPOINT, wanted, runner)?;
+        let mount = match Table::read()?.top(Path::new(&wanted.mountpoint)) {
+            Some(_) => Self::at(wanted, (wanted.mountpoint.clone(), false)),
+            None => Self::on(errand::FUTURE_MOUNTPOINT, wanted, runner)?,
+        };
         if with_source { mount.find_exposed_source(runner).map(drop) } else { Ok(()) }
+    }
+
+    fn at(wanted: &tree::Mount, (point, is_exposed): (String, bool)) -> Self {
+        Self { wanted: wanted.clone(), point, device: None, is_exposed, exposed_source: None }
     }
 
     /// The mount on the mountpoint that this errand finds, without its source.
     fn on(errand: &str, wanted: &tree::Mount, runner: &Runner) -> Outcome<Self> {
-        let (point, is_exposed) = resolve(errand, &wanted.mountpoint, runner)?;
-        let mount = Self { wanted: wanted.clone(), point, device: None, is_exposed, exposed_source: None };
+        let mount = Self::at(wanted, resolve(errand, &wanted.mountpoint, runner)?);
         // `mount` sets the options of a bind mount with a second call, for which `.` is still the folder below the mount.
         let is_plain = |option| matches!(option, "bind" | "rbind" | "rw" | "defaults");
-        if is_exposed && mount.is_bind() && !mount.options().all(is_plain) {
+        if mount.is_exposed && mount.is_bind() && !mount.options().all(is_plain) {
             return Err(format!(
                 "a bind mount with options needs a mountpoint that only root can replace; give the folders above {} to \
                  root, or choose another place",

@@ -222,6 +222,11 @@ fn a_check_and_a_change_know_which_paths_a_start_would_refuse() {
     client.watch(&[("web", &with("/run/t/source", "/run/t/new/point", "bind,ro"))]);
     assert_eq!(client.call(Order::Change { name: "web".into() }), Answer::Done);
     assert!(host.is("mountpoint -q /run/t/new/point && ! touch /run/t/new/point/file"));
+
+    actions(&host);
+    client.watch(&[("web", &with("/run/t/sorce", "/run/t/new/point", "bind,ro"))]);
+    assert_fails(client.call(Order::Change { name: "web".into() }), "/run/t/sorce does not exist");
+    assert!(actions(&host).is_empty() && host.is("mountpoint -q /run/t/new/point"), "the service runs on");
 }
 
 #[test]
