@@ -94,8 +94,8 @@ fn a_host_restarts_its_daemon_reaps_orphans_and_boots_when_it_is_switched_on() {
     until("the daemon to be started again", || number_in(&host.dir.join("daemon")).is_some_and(|pid| pid != first));
     assert_eq!(supply.boots(2), 1, "the host itself went on");
 
-    // This is what a fence agent does: it sets the switch and then kills the processes.
     assert!(process::below(&host.dir).len() >= 2);
+    // This is what a fence agent does: it sets the switch and then kills the processes.
     fs::write(host.power(), "off\n").unwrap();
     process::kill_below(&host.dir, Duration::from_secs(10)).unwrap();
     std::thread::sleep(Duration::from_millis(300));

@@ -105,7 +105,7 @@ impl Host {
         }
     }
 
-    /// Another address of this libvirtd. Nothing passes while somebody holds the lock for writing.
+    /// Another address of this libvirtd. It passes no bytes while the test holds the lock for writing.
     fn relay(&self) -> (String, Arc<RwLock<()>>) {
         let (path, socket, gate) = (self.dir.join("relay"), self.socket(), Arc::new(RwLock::new(())));
         let (listener, shared) = (UnixListener::bind(&path).expect("a socket"), Arc::clone(&gate));

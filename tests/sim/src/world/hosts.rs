@@ -249,6 +249,18 @@ impl Sim {
         }
     }
 
+    /// A host may give up just as another one dies. The rest lack the quorum to fence it, so an administrator starts its daemon.
+    pub(crate) fn restart_daemons_without_quorum(&mut self) {
+        if self.hosts.values().any(|h| h.daemon.as_ref().is_some_and(|daemon| daemon.node.quorate())) {
+            return;
+        }
+        for host in self.ids() {
+            if self.hosts.get_mut(&host).is_some_and(|h| std::mem::take(&mut h.gave_up)) {
+                self.start_daemon_soon(host);
+            }
+        }
+    }
+
     /// Administrators switch on each host that is off, except the hosts that the cluster is about to switch on itself
     /// (L3).
     pub(crate) fn switch_on_hosts_left_off(&mut self) {

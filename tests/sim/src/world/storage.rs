@@ -83,18 +83,6 @@ impl Sim {
         Some(format!("node{host} takes services, and is cut off from its storage"))
     }
 
-    /// A host may give up just as another one dies, so that nobody has the quorum to fence it. An administrator starts its daemon.
-    pub(crate) fn restart_daemons_without_quorum(&mut self) {
-        if self.hosts.values().any(|h| h.daemon.as_ref().is_some_and(|daemon| daemon.node.quorate())) {
-            return;
-        }
-        for host in self.ids() {
-            if self.hosts.get_mut(&host).is_some_and(|h| std::mem::take(&mut h.gave_up)) {
-                self.start_daemon_soon(host);
-            }
-        }
-    }
-
     /// Administrators restart the hosts that an alarm names, and those that they had fenced and that still run.
     pub(crate) fn restart_hosts_without_storage(&mut self) {
         if !self.shape.switch {
