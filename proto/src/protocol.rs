@@ -33,11 +33,13 @@ impl Protocol {
     pub const SCALE: Self = Self(10);
     /// Services with addresses, file systems and programs run beside VMs.
     pub const SERVICES: Self = Self(11);
+    /// All that is new in the release 0.3. Each release opens one protocol at most.
+    pub const V0_3: Self = Self(12);
     /// The newest one of the last release.
     pub const RELEASED: Self = Self::FIRST;
     /// Only builds for tests know it.
     #[cfg(feature = "next-protocol")]
-    pub const NEXT: Self = Self(12);
+    pub const NEXT: Self = Self(13);
 }
 
 impl fmt::Display for Protocol {
@@ -65,7 +67,7 @@ impl Software {
         #[cfg(feature = "next-protocol")]
         let (version, newest) = (version + "+next", Protocol::NEXT);
         #[cfg(not(feature = "next-protocol"))]
-        let newest = Protocol::SERVICES;
+        let newest = Protocol::V0_3;
         Self { version, oldest: Protocol::FIRST, newest }
     }
 
