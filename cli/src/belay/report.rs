@@ -8,15 +8,15 @@ use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use crate::shared::names::host_name;
 use crate::shared::paths::{SOCKET_VARIABLE, cluster_conf};
-use crate::shared::submit::new_id;
 use crate::shared::times::to_the_minute;
 use belay_config::edit::escaped;
 use belay_config::{definition_without_secrets, is_secret, mask, secrets, without_secrets};
+use belay_files::Scratch;
 use belay_proto::Span;
 use clap::Args;
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{self, OpenOptions};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::{io, thread};
@@ -79,12 +79,10 @@ pub(super) fn run(socket: &Path, options: &ReportOptions, console: &mut Console)
     let failed = |error: io::Error| Failure::of_file("write", &archive, &error);
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&archive).map_err(failed)?;
     let (files, problems) = collect(socket, options.since);
-    let folder = std::env::temp_dir().join(format!("belay-{}", new_id()?));
-    let written = write(&folder, &name, &files).and_then(|()| {
+    let written = write(&name, &files).and_then(|folder| {
         let mut tar = Command::new("tar");
-        tar.args(["--create", "--gzip", "--directory"]).arg(&folder).arg(&name).stdout(file).status()
+        tar.args(["--create", "--gzip", "--directory"]).arg(folder.path()).arg(&name).stdout(file).status()
     });
-    let _ = fs::remove_dir_all(&folder);
     if !written.as_ref().is_ok_and(ExitStatus::success) {
         // It would keep the next attempt from using this name.
         let _ = fs::remove_file(&archive);
@@ -202,8 +200,10 @@ fn output(command: &str, socket: &Path, since: Span) -> io::Result<(String, bool
 }
 
 /// Writes the files below a private folder.
-fn write(folder: &Path, name: &str, files: &[(String, String)]) -> io::Result<()> {
-    DirBuilder::new().mode(0o700).create(folder)?;
-    fs::create_dir(folder.join(name))?;
-    files.iter().try_for_each(|(file, text)| fs::write(folder.join(name).join(file), text))
+fn write(name: &str, files: &[(String, String)]) -> io::Result<Scratch> {
+    let scratch = Scratch::folder_in(&std::env::temp_dir())?;
+    let folder = scratch.path().join(name);
+    fs::create_dir(&folder)?;
+    files.iter().try_for_each(|(file, text)| fs::write(folder.join(file), text))?;
+    Ok(scratch)
 }

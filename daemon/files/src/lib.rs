@@ -11,6 +11,7 @@ pub mod migration_keys;
 mod packets;
 pub mod program;
 mod replace;
+mod scratch;
 mod threads;
 mod waker;
 mod watchdog;
@@ -29,6 +30,7 @@ pub use address::{addresses, addresses_in_time, is_own, reachable, reachable_in_
 pub use environment::variable_of;
 pub use packets::large_packets_lost;
 pub use replace::{keep, move_away, replace_text};
+pub use scratch::Scratch;
 pub use threads::side_by_side;
 pub use waker::Waker;
 pub use watchdog::UnfitWatchdog;

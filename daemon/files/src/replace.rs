@@ -1,8 +1,9 @@
 //! Replaces a file in one step, and keeps the old one.
 
-use std::fs::{self, File, Metadata, OpenOptions, Permissions};
+use crate::scratch::{Scratch, folder_of};
+use std::fs::{self, Metadata, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 /// Gives a file a second name, so that another one can take its place. Returns that name: `NAME.old1`, or the next free one.
@@ -39,27 +40,43 @@ fn with_old_name(path: &Path, take: impl Fn(&Path) -> io::Result<()>) -> io::Res
 /// # Errors
 /// When the file cannot be written. Then the old one stays.
 pub fn replace_text(path: &Path, text: &str, like: Option<&Metadata>) -> io::Result<()> {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(".new");
-    let new = path.with_file_name(name);
-    match fs::remove_file(&new) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
+    let new = Scratch::file_in(folder_of(path))?;
     if let Some(like) = like {
-        chown(&new, Some(like.uid()), Some(like.gid()))?;
-        file.set_permissions(Permissions::from_mode(like.mode() & 0o7777))?;
+        fchown(new.file(), Some(like.uid()), Some(like.gid()))?;
+        new.file().set_permissions(Permissions::from_mode(like.mode() & 0o7777))?;
     }
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&new, path)?;
-    File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
+    new.file().write_all(text.as_bytes())?;
+    new.replace(path)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn names(folder: &Path) -> Vec<String> {
+        let entries = fs::read_dir(folder).unwrap();
+        let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        names.sort();
+        names
+    }
+
+    #[test]
+    fn the_draft_of_an_administrator_stays_and_what_a_crash_has_left_goes() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["cluster.conf.new", ".belay-storage", ".belay-scratch-0123456789abcdef"] {
+            fs::write(folder.path().join(name), "draft").unwrap();
+        }
+        replace_text(&folder.path().join("cluster.conf"), "text", None).unwrap();
+        assert_eq!(names(folder.path()), [".belay-storage", "cluster.conf", "cluster.conf.new"]);
+    }
+
+    #[test]
+    fn a_failure_leaves_no_file() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir(folder.path().join("taken")).unwrap();
+        replace_text(&folder.path().join("taken"), "text", None).unwrap_err();
+        assert_eq!(names(folder.path()), ["taken"]);
+    }
 
     #[test]
     fn a_folder_that_is_moved_away_replaces_no_earlier_one() {

@@ -9,7 +9,7 @@ use crate::settings::RingKind;
 use belay_config::{Validated, corosync};
 use belay_engine::node::Event;
 use belay_engine::state::corosync::CorosyncWork;
-use belay_files::{addresses, is_own, keep, migration_keys, replace_text};
+use belay_files::{Scratch, addresses, is_own, keep, migration_keys, replace_text};
 use belay_proto::entry::What;
 use belay_proto::{CorosyncFile, NodeId, Protocol, hash};
 use std::fs;
@@ -178,13 +178,14 @@ fn check(text: &str, own_address: Option<&str>, folder: &Path) -> Result<(), Str
     if let Some(address) = own_address {
         belay_files::reachable(address)?;
     }
-    let file = folder.join("corosync.conf");
+    let file = Scratch::file_in(folder).map_err(|error| error.to_string())?;
     // The journal must not say that corosync exits.
     let quiet = text.replace("to_syslog: yes", "to_syslog: no").replace("to_stderr: no", "to_stderr: yes");
-    fs::write(&file, quiet).map_err(|error| error.to_string())?;
-    let result = run(&["corosync", "-t", "-c", &file.to_string_lossy()]);
-    let _ = fs::remove_file(&file);
-    result.map_err(|error| format!("corosync would not start with it: {error}"))
+    fs::write(file.path(), quiet).map_err(|error| error.to_string())?;
+    let path = file.path().to_string_lossy();
+    // With the random name, each attempt would have another error.
+    run(&["corosync", "-t", "-c", &path])
+        .map_err(|error| format!("corosync would not start with it: {}", error.replace(&*path, "corosync.conf")))
 }
 
 /// Runs a program of corosync. The error is the first one that it prints.

@@ -8,12 +8,13 @@ use super::places::{create_folder, state_of_tpm};
 use super::{Belongings, lock};
 use crate::same_storage;
 use belay_config::definition::VmDefinition;
+use belay_files::Scratch;
 use belay_proto::belongings::{self, Carried, PackedFiles, Part};
 use belay_proto::text::word;
 use std::ffi::OsString;
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -132,17 +133,12 @@ fn remove(path: &Path) -> io::Result<()> {
 fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
     create_folder(folder, 0o711)?;
-    let new = with_end(path, ".new");
-    remove(&new)?;
-    // The emulator's user may write to this folder. This does not follow a link of that user.
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-    file.write_all(content)?;
+    let new = Scratch::file_in(folder)?;
+    new.file().write_all(content)?;
     // libvirt does not, if its configuration says `dynamic_ownership = 0`.
     let owner = folder.metadata()?;
-    fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
-    file.sync_all()?;
-    fs::rename(&new, path)?;
-    File::open(folder)?.sync_all()
+    fchown(new.file(), Some(owner.uid()), Some(owner.gid()))?;
+    new.replace(path)
 }
 
 fn with_end(path: &Path, end: &str) -> PathBuf {
@@ -223,7 +219,9 @@ mod tests {
         let host = Host::new();
         host.write(&tpm(), "old keys");
         host.write(&format!("swtpm/{UUID}/tpm2/.lock"), "");
+        host.write("qemu/nvram/web1_VARS.fd.new", "draft");
         assert_eq!(host.restore(&from_node1()), Ok(()));
+        assert_eq!(host.read("qemu/nvram/web1_VARS.fd.new").as_deref(), Some("draft"));
         assert_eq!(host.read(&tpm()).as_deref(), Some("keys"));
         assert_eq!(host.read(&format!("swtpm/{UUID}.replaced/tpm2/tpm2-00.permall")).as_deref(), Some("old keys"));
         assert_eq!(host.read("qemu/nvram/web1_VARS.fd").as_deref(), Some("boot order"));

@@ -3,13 +3,13 @@
 //! Later versions must read it: each new field needs a default.
 
 use crate::parts::Part;
+use belay_files::Scratch;
 use belay_proto::resources::RECORDS;
 use belay_proto::tree::Tree;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -67,10 +67,9 @@ impl Record {
     /// Replaces the file in one step. It need not reach a disk, since it ends with the boot.
     pub(super) fn write(&self, folder: &Path, name: &str) -> io::Result<()> {
         // `belayd` takes each file among the records for a service.
-        let draft = folder.join(format!("draft-{}", nix::unistd::gettid()));
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
-        file.write_all(&serde_json::to_vec(self)?)?;
-        fs::rename(draft, path(folder, name))
+        let draft = Scratch::file_in(folder)?;
+        draft.file().write_all(&serde_json::to_vec(self)?)?;
+        fs::rename(draft.path(), path(folder, name))
     }
 
     /// The position of a resource, and those of all that it contains.

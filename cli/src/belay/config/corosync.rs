@@ -14,7 +14,7 @@ use crate::shared::names::host_name;
 use crate::shared::paths::{cluster_conf, corosync_conf};
 use crate::shared::request::granted;
 use belay_config::{Cluster, corosync};
-use belay_files::{addresses, reachable, replace_text};
+use belay_files::{Scratch, addresses, reachable, replace_text};
 use belay_proto::control::Status;
 use belay_proto::entry::ClusterRequest;
 use std::io::{self, Write};
@@ -124,13 +124,12 @@ fn show(old: &str, new: &str, console: &mut Console) -> Result<(), Failure> {
 /// Creates the key, unless there is one.
 fn create_key(path: &Path) -> io::Result<bool> {
     // A full disk must not leave a part of it, which would count as the key from then on.
-    let private = std::fs::Permissions::from_mode(0o400);
-    let mut file =
-        tempfile::Builder::new().permissions(private).tempfile_in(path.parent().unwrap_or(Path::new("/")))?;
-    file.write_all(&new_key()?)?;
-    file.as_file().sync_all()?;
-    match file.persist_noclobber(path).map_err(|failed| failed.error) {
-        Ok(_) => Ok(true),
+    let new = Scratch::file_in(path.parent().unwrap_or(Path::new("/")))?;
+    new.file().write_all(&new_key()?)?;
+    new.file().set_permissions(std::fs::Permissions::from_mode(0o400))?;
+    new.file().sync_all()?;
+    match std::fs::hard_link(new.path(), path) {
+        Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
         Err(error) => Err(error),
     }

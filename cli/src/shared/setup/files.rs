@@ -1,6 +1,7 @@
 //! Writes the files of a member. Other users can never read a secret, and no file of an administrator is lost.
 
 use crate::shared::console::Failure;
+use belay_files::Scratch;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use nix::unistd::Gid;
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -18,13 +19,11 @@ pub(super) fn write_for(group: Option<Gid>, path: &Path, content: &[u8], mode: u
     let written = || -> io::Result<()> {
         let folder = path.parent().unwrap_or(Path::new("/"));
         create(folder)?;
-        let mut file = tempfile::Builder::new().prefix(".belay-").tempfile_in(folder)?;
-        file.write_all(content)?;
-        fchown(file.as_file(), None, group.map(Gid::as_raw))?;
-        file.as_file().set_permissions(Permissions::from_mode(mode))?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        sync_folder_of(path)
+        let new = Scratch::file_in(folder)?;
+        new.file().write_all(content)?;
+        fchown(new.file(), None, group.map(Gid::as_raw))?;
+        new.file().set_permissions(Permissions::from_mode(mode))?;
+        new.replace(path)
     };
     written().map_err(|error| Failure::of_file("write", path, &error))
 }

@@ -2,20 +2,20 @@
 
 use crate::shared::client::describe;
 use crate::shared::console::Failure;
-use std::fs::{self, OpenOptions, Permissions};
+use belay_files::Scratch;
+use std::fs::{self, OpenOptions};
 use std::io::Write;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// A folder for openssl's files, keys included. It ends with this value. If the command is killed, it stays, and only this
-/// user can look into it.
-pub(super) struct Workshop(tempfile::TempDir);
+/// A folder for openssl's files, keys included. It ends with this value. If the command is killed, it stays until the
+/// next one, and only this user can look into it.
+pub(super) struct Workshop(Scratch);
 
 impl Workshop {
     pub(super) fn open(name: &str, alternatives: &str) -> Result<Self, Failure> {
-        let private = Permissions::from_mode(0o700);
-        let folder = tempfile::Builder::new().prefix("belay-").permissions(private).tempdir();
+        let folder = Scratch::folder_in(&std::env::temp_dir());
         let work = Self(folder.map_err(|error| failed(&describe(&error)))?);
         let alternatives = if alternatives.is_empty() { "DNS:none" } else { alternatives };
         let settings = include_str!("../openssl.cnf").replace("@NAME@", name).replace("@ALTERNATIVES@", alternatives);
@@ -39,7 +39,7 @@ impl Workshop {
 
     pub(super) fn openssl(&self, arguments: &str) -> Result<(), Failure> {
         let mut command = Command::new("openssl");
-        command.args(arguments.split(' ')).args(["-config", "settings"]).current_dir(&self.0);
+        command.args(arguments.split(' ')).args(["-config", "settings"]).current_dir(self.0.path());
         said(&mut command).map(|_| ()).map_err(|reason| failed(&reason))
     }
 }

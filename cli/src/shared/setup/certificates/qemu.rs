@@ -8,6 +8,7 @@ use super::libvirt::{OWN_FOLDER, PKI};
 use super::trust::{self, Trust};
 use crate::shared::console::Failure;
 use crate::shared::setup::files::{create, rename, write, write_for};
+use belay_files::Scratch;
 use belay_files::migration_keys::{FOLDER, KEYS, MARK, qemu_group};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -56,12 +57,11 @@ impl QemuCertificates {
         let failed = |error| Failure::of_file("write", &self.folder, &error);
         let above = self.folder.parent().unwrap_or(Path::new("/"));
         create(above).map_err(failed)?;
-        let private = Permissions::from_mode(0o700);
-        let new = tempfile::Builder::new().prefix(".belay-").permissions(private).tempdir_in(above).map_err(failed)?;
+        let new = Scratch::folder_in(above).map_err(failed)?;
         write(&new.path().join(MARK), EXPLANATION.as_bytes(), 0o644)?;
         write(&new.path().join(TRUSTED), authority.certificate.as_bytes(), 0o644)?;
         fill(new.path(), authority, holder)?;
-        fs::set_permissions(&new, Permissions::from_mode(0o755)).map_err(failed)?;
+        fs::set_permissions(new.path(), Permissions::from_mode(0o755)).map_err(failed)?;
         rename(new.path(), &self.folder)
     }
 
