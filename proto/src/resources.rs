@@ -163,6 +163,9 @@ pub struct Running {
     pub stopped: BTreeSet<String>,
     /// Whether it runs with another tree than the watched one.
     pub outdated: bool,
+    /// Why the agent cannot launch the check of a resource, as when `/run` is full. That resource has not failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unchecked: Option<String>,
 }
 
 /// A resource that fails.

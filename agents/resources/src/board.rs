@@ -27,6 +27,8 @@ struct Entry {
     record: Option<Record>,
     /// What the monitors have found, by resource.
     failed: BTreeMap<String, String>,
+    /// Why the monitors cannot launch their checks, by resource.
+    unchecked: BTreeMap<String, String>,
     unmanaged: Option<String>,
     /// The survey that `unmanaged` comes from.
     surveyed: u64,
@@ -88,6 +90,15 @@ impl Board {
             match failure {
                 Some(reason) => entry.failed.insert(resource.to_owned(), reason),
                 None => entry.failed.remove(resource),
+            };
+        });
+    }
+
+    pub(crate) fn set_unchecked(&self, name: &str, resource: &str, reason: Option<String>) {
+        lock(&self.0).change(name, |entry| {
+            match reason {
+                Some(reason) => entry.unchecked.insert(resource.to_owned(), reason),
+                None => entry.unchecked.remove(resource),
             };
         });
     }
@@ -169,6 +180,7 @@ impl Entry {
                     failed: record.tree.resources.iter().filter_map(|resource| failure(&resource.id)).collect(),
                     stopped: record.stopped.clone(),
                     outdated: self.watched.as_ref().is_some_and(|watched| *watched != record.tree),
+                    unchecked: self.unchecked.values().next().cloned(),
                 })
             }
         }

@@ -86,6 +86,7 @@ fn serve(folder: &Path) -> io::Result<std::convert::Infallible> {
     let _lock = take_folder(&folder)?;
     let listener = listen(&folder.join(SOCKET))?;
     host::group::end_interrupted(&folder);
+    host::group::empty_old_output(&folder);
     let agent = Arc::new(Agent {
         folder,
         board: Board::default(),

@@ -1,7 +1,7 @@
 //! Keeps the agent's view of the configuration current, routes its answers, and reviews each service after each event.
 
 use super::link::Link;
-use super::service::{Facts, Output, Purpose, Service};
+use super::service::{Facts, Output, Purpose, Service, Topic};
 use super::work::Task;
 use super::{TreeAction, TreeEvent};
 use crate::Moment;
@@ -203,6 +203,12 @@ impl TreeDriver {
         if let Some(running) = self.link.inventory() {
             self.answered = wanted;
             self.out.report(What::Inventory { kind: ServiceName::TREE.to_owned(), boot: self.boot.clone(), running });
+            // An inventory ends the alarm about checks that cannot be launched.
+            for (name, service) in &self.services {
+                if let Some((epoch, seen)) = service.told.get(&Topic::Unchecked).cloned() {
+                    self.out.report(What::Observation { service: name.clone(), epoch, seen });
+                }
+            }
         }
     }
 }

@@ -50,6 +50,7 @@ pub(super) enum Purpose {
 pub(super) enum Topic {
     Presence,
     Agent,
+    Unchecked,
     Stopped,
     Unmanaged,
 }

@@ -63,7 +63,11 @@ impl Service {
             Sight::Clear(condition) => &condition.presence,
         };
         if self.told.remove(&Topic::Agent).is_some() {
+            self.told.remove(&Topic::Unchecked);
             out.observe(assigned, Seen::Resumed);
+        }
+        if let Presence::Running(running) = presence {
+            self.review_checks(assigned, running, out);
         }
         if self.told.get(&Topic::Presence) == Some(&(assigned.epoch, GONE)) {
             self.tell(Topic::Presence, assigned, Seen::Running, out);
@@ -79,6 +83,15 @@ impl Service {
             _ if self.was_frozen => self.call(Purpose::Look, Order::Look { name: facts.name() }, out),
             Presence::Remains(reason) => self.fail(assigned, reason.clone(), out),
             Presence::Running(running) => self.review_running(facts, running, out),
+        }
+    }
+
+    /// A check that the agent cannot launch is an alarm, and no reason for a recovery: the stop could not be launched either.
+    fn review_checks(&mut self, assigned: &Assigned, running: &Running, out: &mut Output) {
+        if let Some(reason) = &running.unchecked {
+            self.tell(Topic::Unchecked, assigned, Seen::Unknown { reason: shorten(reason.clone()) }, out);
+        } else if self.told.remove(&Topic::Unchecked).is_some() {
+            out.observe(assigned, Seen::Resumed);
         }
     }
 

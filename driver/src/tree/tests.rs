@@ -226,3 +226,15 @@ fn without_the_agent_a_host_goes_by_the_records_and_never_calls_them_stopped() {
     assert!(host.assign(3, ServiceState::Stopping, Some(WorkKind::Stop)).is_empty());
     begin_with(&host.away(50, &["web"]), &["3 StopFailed"]);
 }
+
+#[test]
+fn checks_that_cannot_be_launched_are_an_alarm_that_outlasts_an_inventory() {
+    let mut host = Host::started();
+    let full = Running { unchecked: Some("/run is full".to_owned()), ..Running::default() };
+    let unknown = r#"Unknown { reason: "/run is full" }"#;
+    assert_eq!(host.sees(Presence::Running(full)), [unknown]);
+    assert!(host.step(TreeEvent::Woken).is_empty());
+    host.assignments.inventory_wanted = Some(2);
+    assert_eq!(host.change(|_| {}), [unknown, r#"inventory ["web"]"#, unknown]);
+    assert_eq!(host.sees(running()), ["Resumed"]);
+}

@@ -150,10 +150,12 @@ Host {
          [an outlet that two hosts have](fencing.md#two-hosts-one-outlet)."
     HypervisorSilent "hypervisor-silent" "The hypervisor of a host does not answer" ["HOST: systemctl restart libvirtd"]
         "libvirt hangs there, so the host gets no VMs. A restart of `libvirtd` (on RHEL `virtqemud`) touches no VM."
-    ResourceAgentSilent "resource-agent-silent" "The resource agent of a host does not answer"
+    ResourceAgentSilent "resource-agent-silent" "The resource agent of a host does not answer, or cannot check"
         ["HOST: systemctl restart belay-resources.socket"]
         "The services there run on, but Belay notices no failure of them. A stop fails after a minute, and \
-         [may cost the host](services.md#a-stop-that-fails). `journalctl -u belay-resources` there says why the agent has ended."
+         [may cost the host](services.md#a-stop-that-fails). `journalctl -u belay-resources` there says why the agent has ended.\n\n\
+         If the alarm says that the agent cannot write to `/run`, make room there: `du -x /run | sort -n`. The agent can stop no \
+         program until then, and goes on by itself afterwards."
     StoreNotWritable "store-not-writable" "A host cannot write its store" []
         "`/var/lib/belay` is [full or read-only](damaged-store.md#a-full-disk) there."
     StorageHangs "storage-hangs" "Storage hangs on a host" ["belay fence HOST"]

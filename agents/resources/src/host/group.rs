@@ -2,12 +2,13 @@
 //!
 //! Each group has a note in the agent's folder, so that the next agent finds it too. The name of a note is `OWNER.ROLE`, where
 //! the owner is a hash of the part's identity. The role is `kept` for what a start has left running, begins with `stuck` for
-//! what SIGKILL did not end, and is a number while the action runs. The action's output is in a file beside the note.
+//! what SIGKILL did not end, and is a number while the action runs.
 
 use super::processes::{self, Process};
 use crate::{Outcome, log};
-use std::fs;
+use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use std::time::Duration;
 pub(crate) const NOTES: &str = "processes";
 pub(crate) const KEPT: &str = "kept";
 pub(crate) const STUCK: &str = "stuck";
+/// Belay 0.2 had the output of an action in a file beside the note, with this at the end of its name.
 const OUTPUT: &str = "-output";
 
 /// The path of a note.
@@ -31,10 +33,17 @@ impl Group {
     /// The first process of the group calls this, before it starts any other.
     pub(crate) fn found(&self, scope: &str) -> io::Result<()> {
         let own = Process::read(nix::unistd::setsid()?.as_raw()).ok_or_else(|| io::Error::other("/proc is missing"))?;
-        fs::write(&self.0, format!("{} {} {scope}", own.pid, own.began))
+        fs::write(&self.0, format!("{} {} {scope}", own.pid, own.began)).map_err(|error| {
+            io::Error::other(format!("cannot write to {}: {error}", self.0.parent().unwrap_or(&self.0).display()))
+        })
     }
 
-    pub(crate) fn output(&self) -> PathBuf {
+    /// Whether the first process has written the note. Without it, it runs no program.
+    pub(crate) fn is_founded(&self) -> bool {
+        self.0.metadata().is_ok_and(|note| note.len() > 0)
+    }
+
+    fn output(&self) -> PathBuf {
         let mut path = self.0.clone().into_os_string();
         path.push(OUTPUT);
         path.into()
@@ -78,9 +87,7 @@ impl Group {
     }
 
     pub(crate) fn give_role(&self, role: &str) {
-        let renamed = Self(self.0.with_extension(role));
-        let _ = fs::rename(&self.0, &renamed.0);
-        let _ = fs::rename(self.output(), renamed.output());
+        let _ = fs::rename(&self.0, self.0.with_extension(role));
     }
 }
 
@@ -105,4 +112,17 @@ pub(crate) fn end_interrupted(folder: &Path) {
     for error in belay_files::side_by_side(&groups, |group| group.end(Duration::ZERO).err()) {
         log::warn(format_args!("an action of the last agent is left: {error}"));
     }
+}
+
+/// Empties the files to which the daemons print that Belay 0.2 has started, until these have stopped.
+pub(crate) fn empty_old_output(folder: &Path) {
+    let paths = fs::read_dir(folder.join(NOTES)).into_iter().flatten().flatten().map(|entry| entry.path());
+    let paths = paths.filter(|path| path.to_string_lossy().ends_with(OUTPUT));
+    let mut files: Vec<File> = paths.filter_map(|path| File::options().write(true).open(path).ok()).collect();
+    std::thread::spawn(move || {
+        while !files.is_empty() {
+            files.retain(|file| file.set_len(0).and_then(|()| file.metadata()).is_ok_and(|file| file.nlink() > 0));
+            std::thread::sleep(Duration::from_secs(1));
+        }
+    });
 }

@@ -1,23 +1,21 @@
 //! Runs programs with a time limit. Each begins as a copy of the agent (see `errand`), so that even its `exec` cannot block a thread.
 
 use super::group::{Group, KEPT, NOTES, STUCK};
+use super::output::Output;
 use super::processes::Process;
 use super::{kernel, systemd, wait};
 use crate::{Outcome, errand};
 use belay_files::Waker;
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// How much of the end of the output is read, in bytes.
-const OUTPUT_MAX: u64 = 64 << 10;
 /// Longer time limits would overflow the clock.
 const LIMIT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -29,6 +27,7 @@ pub(crate) struct Runner<'a> {
     pub(crate) limit: Duration,
     deadline: Instant,
     cancel: Option<&'a Waker>,
+    not_launched: Arc<AtomicBool>,
 }
 
 /// A program to run.
@@ -98,7 +97,8 @@ impl<'a> Runner<'a> {
         let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
         let owner = format!("{:016x}.", identity.bytes().fold(0xcbf2_9ce4_8422_2325, mix));
         let limit = limit.min(LIMIT_MAX);
-        Self { notes: folder.join(NOTES), owner, limit, deadline: Instant::now() + limit, cancel: None }
+        let (notes, deadline) = (folder.join(NOTES), Instant::now() + limit);
+        Self { notes, owner, limit, deadline, cancel: None, not_launched: Arc::default() }
     }
 
     /// Its programs are killed when the waker is readable.
@@ -119,6 +119,7 @@ impl<'a> Runner<'a> {
             limit,
             deadline: Instant::now() + limit,
             cancel: None,
+            not_launched: Arc::default(),
         }
     }
 
@@ -156,6 +157,11 @@ impl<'a> Runner<'a> {
         Group::all(&self.notes, &format!("{}{STUCK}", self.owner)).iter().try_for_each(|it| it.end(Duration::ZERO))
     }
 
+    /// Whether the last program could not even be launched. Its error then says nothing about the resource.
+    pub(crate) fn could_not_launch(&self) -> bool {
+        self.not_launched.load(Ordering::Relaxed)
+    }
+
     /// Runs a brief program that must succeed.
     pub(crate) fn output(&self, words: &[&str]) -> Outcome<String> {
         self.run(Program::new(words))?.success()
@@ -172,11 +178,15 @@ impl<'a> Runner<'a> {
         let number = format!("{}-{}", *AGENT, ACTIONS.fetch_add(1, Ordering::Relaxed));
         let group = Group(self.notes.join(format!("{}{number}", self.owner)));
         let title = &program.title;
-        let (mut child, output) = spawn(&program, &group, &number).map_err(|error| {
+        self.not_launched.store(false, Ordering::Relaxed);
+        let not_launched = |cause: &str| {
             group.forget();
-            format!("cannot run {title}: {error}")
-        })?;
-        let is_cancelled = self.wait_for(&mut child);
+            self.not_launched.store(true, Ordering::Relaxed);
+            format!("cannot run {title}: {cause}")
+        };
+        let (mut child, mut output) =
+            spawn(&program, &group, &number).map_err(|error| not_launched(&error.to_string()))?;
+        let is_cancelled = self.wait_for(&mut child, &mut output);
         let Ok(Some(status)) = child.try_wait() else {
             // First the group: only the living parent leads to children in other sessions.
             let _ = group.end(Duration::ZERO);
@@ -188,7 +198,12 @@ impl<'a> Runner<'a> {
                 if is_cancelled { "was cancelled".to_owned() } else { format!("did not end within {:?}", self.limit) };
             return Err(format!("{title} {end}{stuck}"));
         };
-        let mut output = read_end(output).unwrap_or_default();
+        let scope =
+            (program.role == Role::Start && systemd::is_there()).then(|| format!("belay-output-{number}.scope"));
+        let mut output = output.finish(scope.as_deref());
+        if status.code() == Some(errand::FAILED.into()) && !group.is_founded() {
+            return Err(not_launched(output.trim()));
+        }
         for (secret, replacement) in &program.secrets {
             output = output.replace(secret, replacement);
         }
@@ -201,24 +216,24 @@ impl<'a> Runner<'a> {
     }
 
     /// Returns whether the wait was cancelled.
-    fn wait_for(&self, child: &mut Child) -> bool {
+    fn wait_for(&self, child: &mut Child, output: &mut Output) -> bool {
         let ended = kernel::pidfd(child.id() as i32).ok();
-        let descriptors: Vec<_> = self.cancel.iter().map(AsFd::as_fd).chain(ended.iter().map(AsFd::as_fd)).collect();
         while matches!(child.try_wait(), Ok(None)) && !self.left().is_zero() {
+            let descriptors = self.cancel.iter().map(AsFd::as_fd).chain(ended.iter().map(AsFd::as_fd));
+            let descriptors: Vec<_> = descriptors.chain(output.descriptor()).collect();
             // Old kernels have no pidfd.
             let until = if ended.is_some() { self.deadline } else { Instant::now() + Duration::from_millis(10) };
             if wait(&descriptors, Some(until)) == Some(0) && self.cancel.is_some() {
                 return true;
             }
+            output.read();
         }
         false
     }
 }
 
-fn spawn(program: &Program, group: &Group, number: &str) -> io::Result<(Child, File)> {
-    // No pipe: a daemon that keeps it would get SIGPIPE when the agent ends.
-    let output = File::options().create(true).append(true).open(group.output())?;
-    let reader = File::open(group.output())?;
+fn spawn(program: &Program, group: &Group, number: &str) -> io::Result<(Child, Output)> {
+    let (output, writer) = Output::new()?;
     let has_scope = program.role != Role::Brief && systemd::is_there();
     let scope = if has_scope { format!("belay-resource-{number}.scope") } else { String::new() };
     let mut command = Command::new("/proc/self/exe");
@@ -232,15 +247,8 @@ fn spawn(program: &Program, group: &Group, number: &str) -> io::Result<(Child, F
         command.args(systemd::in_scope(&scope, &program.title, program.role == Role::Start));
     }
     command.args(&program.words).env_clear().env("PATH", PATH).envs(program.environment.iter().cloned());
-    command.current_dir("/").stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-    Ok((command.spawn()?, reader))
-}
-
-fn read_end(mut file: File) -> io::Result<String> {
-    file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(OUTPUT_MAX)))?;
-    let mut bytes = Vec::new();
-    file.take(OUTPUT_MAX).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    command.current_dir("/").stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
+    Ok((command.spawn()?, output))
 }
 
 #[cfg(test)]

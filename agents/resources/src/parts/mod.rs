@@ -135,7 +135,11 @@ impl Part {
         if !left.is_empty() {
             return Err(format!("{} still runs", processes::describe(&left)));
         }
-        self.is_gone(runner, past)?;
+        match self.is_gone(runner, past) {
+            // What keeps the look from running has kept the start from it too. That must not fence a host.
+            Err(_) if !past.started && self.owns_processes() && runner.could_not_launch() => {}
+            gone => gone?,
+        }
         runner.kept().forget();
         Ok(())
     }

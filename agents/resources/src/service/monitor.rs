@@ -9,7 +9,6 @@ use crate::{Agent, Outcome, log};
 use belay_files::Waker;
 use belay_proto::time::Span;
 use belay_proto::tree::{Check, Resource};
-use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, mpsc};
@@ -18,8 +17,6 @@ use std::time::{Duration, Instant};
 
 /// The time between checks of a failed resource.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// How often the output of the started programs is thrown away, at least.
-const TIDY_EVERY: Duration = Duration::from_secs(60);
 /// The most processes of a part whose end is noticed at once.
 const PROCESSES_MAX: usize = 16;
 
@@ -46,6 +43,8 @@ struct Watcher {
     /// When checks have failed, as far as they count for the tolerance.
     failures: Vec<Instant>,
     health: Health,
+    /// Why the last check could not be launched.
+    unchecked: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -88,6 +87,7 @@ impl Monitor {
             schedule,
             failures: Vec::new(),
             health: Health::Good,
+            unchecked: None,
         };
         let (requests, received) = mpsc::channel();
         let thread = std::thread::Builder::new().spawn(move || watcher.run(&received))?;
@@ -120,10 +120,10 @@ impl Watcher {
         let mut processes: Vec<OwnedFd> = Vec::new();
         loop {
             let times = self.schedule.iter().chain(&self.extra).map(|(_, due)| *due);
-            let deadline = times.fold(Instant::now() + TIDY_EVERY, Instant::min);
+            let deadline = times.min();
             let descriptors =
                 [self.cancel.as_fd(), self.wake.as_fd()].into_iter().chain(processes.iter().map(AsFd::as_fd));
-            let woken = wait(&descriptors.collect::<Vec<_>>(), Some(deadline));
+            let woken = wait(&descriptors.collect::<Vec<_>>(), deadline);
             if woken == Some(0) {
                 break;
             }
@@ -147,9 +147,9 @@ impl Watcher {
             if processes.is_empty() && due.is_some() && self.extra.is_none() && !self.schedule.is_empty() {
                 processes = self.main_processes();
             }
-            self.discard_output();
         }
         self.agent.board.set_health(&self.service, &self.resource.id, None);
+        self.agent.board.set_unchecked(&self.service, &self.resource.id, None);
     }
 
     /// The deepest check that is due. It stands for the others that are due.
@@ -169,18 +169,46 @@ impl Watcher {
     }
 
     fn examine(&mut self, check: Check, only_glance: bool) {
+        let mut is_unknown = false;
         let outcome = self.parts.iter().try_for_each(|part| {
             let runner = self.runner(part, check);
             // Each further check of storage that hangs would leave another process.
-            if only_glance {
+            let outcome = if only_glance {
                 part.glance(&runner)
             } else {
                 runner.nothing_stuck().and_then(|()| part.check(&runner, check))
-            }
+            };
+            is_unknown = runner.could_not_launch();
+            outcome
         });
-        if wait(&[self.cancel.as_fd()], Some(Instant::now())).is_none() {
-            self.judge(check, outcome);
+        if wait(&[self.cancel.as_fd()], Some(Instant::now())).is_some() {
+            return;
         }
+        match outcome {
+            Err(reason) if is_unknown => {
+                self.extra = Some((check, Instant::now() + AGAIN_AFTER));
+                self.note_unchecked(Some(reason));
+            }
+            outcome => {
+                self.judge(check, outcome);
+                if !only_glance {
+                    self.note_unchecked(None);
+                }
+            }
+        }
+    }
+
+    fn note_unchecked(&mut self, reason: Option<String>) {
+        if reason == self.unchecked {
+            return;
+        }
+        let (service, id) = (&self.service, &self.resource.id);
+        match &reason {
+            Some(reason) => log::warn(format_args!("service:{service}: cannot check {id}: {reason}")),
+            None => log::info(format_args!("service:{service}: {id} is checked again")),
+        }
+        self.agent.board.set_unchecked(service, id, reason.clone());
+        self.unchecked = reason;
     }
 
     fn judge(&mut self, check: Check, outcome: Outcome) {
@@ -221,13 +249,5 @@ impl Watcher {
             owners.flat_map(|part| self.runner(part, lightest_check(&self.resource)).kept().members()).collect();
         let main = all.iter().filter(|process| all.iter().all(|other| other.pid != process.parent));
         main.take(PROCESSES_MAX).filter_map(|process| kernel::pidfd(process.pid).ok()).collect()
-    }
-
-    /// A daemon may go on writing to the output of its start, which is in memory.
-    fn discard_output(&self) {
-        for part in &self.parts {
-            let output = self.runner(part, lightest_check(&self.resource)).kept().output();
-            let _ = File::options().write(true).truncate(true).open(output);
-        }
     }
 }

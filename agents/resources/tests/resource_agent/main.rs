@@ -5,6 +5,7 @@
 mod addresses;
 mod host;
 mod mounts;
+mod output;
 mod programs;
 mod protocol;
 mod subtrees;

@@ -76,6 +76,7 @@ impl Resources {
                 failed: record.tree.resources.iter().filter_map(|resource| failure(&resource.id)).collect(),
                 stopped: record.stopped.clone(),
                 outdated: self.agent.watched(name).is_some_and(|watched| *watched != *record.tree),
+                unchecked: None,
             }),
         }
     }
