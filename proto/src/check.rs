@@ -2,6 +2,7 @@
 //! `belay doctor` show it before one of these has to start there.
 
 use crate::ServiceName;
+use crate::repair::Repair;
 use serde::{Deserialize, Serialize};
 
 /// The longest sentence of a finding, in characters. Each member keeps all findings in its copy of the state.
@@ -17,10 +18,10 @@ pub struct Finding {
     pub kind: FindingKind,
     /// A sentence for a person. It does not name the VM or the host.
     pub text: String,
-    /// The command that solves it, to be run on the host.
+    /// The command that solves it, to be run on the host. Each name in it is [quoted](crate::text::word).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fix: Option<String>,
-    /// Whether `belay doctor --fix` may run the command: it ends nothing, deletes nothing, and opens no port.
+    /// Whether the command is that of a [`Repair`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub safe: bool,
 }
@@ -103,10 +104,10 @@ impl Finding {
         Self { fix: Some(command.into()), ..self }
     }
 
-    /// With a command that `belay doctor --fix` may run.
+    /// With a repair that `belay doctor --fix` may carry out.
     #[must_use]
-    pub fn fixed_safely_by(self, command: impl Into<String>) -> Self {
-        Self { fix: Some(command.into()), safe: true, ..self }
+    pub fn fixed_safely_by(self, repair: &Repair) -> Self {
+        Self { fix: Some(repair.command()), safe: true, ..self }
     }
 }
 

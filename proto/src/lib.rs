@@ -23,6 +23,7 @@ pub mod kinds;
 pub mod name;
 pub mod protocol;
 pub mod renewal;
+pub mod repair;
 pub mod request;
 pub mod resources;
 pub mod ring;

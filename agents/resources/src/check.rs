@@ -138,13 +138,13 @@ fn starters(name: &str, runner: &Runner) -> Vec<Finding> {
     if is_enabled(&unit) {
         found.push(other(
             format!("{name} is enabled, so systemd starts it at boot"),
-            format!("systemctl disable {name}"),
+            format!("systemctl disable {}", systemd::argument(name)),
         ));
     }
     for trigger in unit.get("TriggeredBy").split_whitespace() {
         if systemd::Unit::read(trigger, runner).is_ok_and(|trigger| is_enabled(&trigger)) {
             let text = format!("{trigger} is enabled, so systemd may start {name}");
-            found.push(other(text, format!("systemctl disable --now {trigger}")));
+            found.push(other(text, format!("systemctl disable --now {}", systemd::argument(trigger))));
         }
     }
     found

@@ -10,6 +10,7 @@ use super::submit::{Submitted, Timeouts, submit};
 use belay_proto::check::NAME;
 use belay_proto::control::{ChecksReply, Status, Unprotected};
 use belay_proto::entry::ClusterRequest;
+use belay_proto::repair::quoted;
 use belay_proto::text::word;
 use belay_proto::{Code, NodeId, Span};
 use std::collections::BTreeMap;
@@ -90,8 +91,9 @@ pub(crate) fn unprotected(results: &ChecksReply, status: &Status, kind: &str) ->
 
 /// The command of a finding, for these VMs.
 pub(crate) fn command(fix: &str, vms: &[String]) -> String {
+    let fix = quoted(fix);
     match vms {
-        _ if !fix.contains(NAME) => fix.to_owned(),
+        _ if !fix.contains(NAME) => fix,
         [only] => fix.replace(NAME, &word(only)),
         several => {
             let all: Vec<String> = several.iter().map(|vm| word(vm)).collect();

@@ -8,13 +8,19 @@ use belay_proto::NodeId;
 use belay_proto::alarm::AlarmKind;
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::control::{CheckReport, ChecksReply};
+use belay_proto::repair::Repair;
 use std::collections::BTreeSet;
+use std::process::Command;
 
 fn world(findings: Vec<(Finding, &[u32])>) -> TestCluster {
+    world_with(&[], findings)
+}
+
+fn world_with(vms: &[String], findings: Vec<(Finding, &[u32])>) -> TestCluster {
     let report = |(finding, hosts): (Finding, &[u32])| CheckReport {
         services: Vec::new(),
         finding,
-        vms: Vec::new(),
+        vms: vms.to_vec(),
         hosts: hosts.iter().copied().map(NodeId).collect(),
     };
     let checks = ChecksReply { findings: findings.into_iter().map(report).collect(), ..ChecksReply::default() };
@@ -27,11 +33,7 @@ fn problems_are_listed_by_subject_with_the_commands_that_solve_them() {
     let migration = "VMs cannot migrate to node3: Connection refused";
     let world = world(vec![
         (Finding::new(FindingKind::Migration, migration), &[1, 2]),
-        (
-            Finding::new(FindingKind::Clock, "its clock is not synchronised")
-                .fixed_safely_by("timedatectl set-ntp true"),
-            &[2],
-        ),
+        (Finding::new(FindingKind::Clock, "its clock is not synchronised").fixed_safely_by(&Repair::Clock), &[2]),
     ]);
     insta::assert_snapshot!("doctor", run(world.socket(), 100, "belay doctor").to_string());
     let output = run(world.socket(), 100, "belay doctor --json");
@@ -65,19 +67,72 @@ fn a_host_whose_libvirt_does_not_answer_counts_as_not_checked() {
     assert_eq!(alarm.unwrap()["hosts"], serde_json::json!(["node2"]));
 }
 
+/// A finding with this text as its safe command, as any member may send it.
+fn safe(command: &str) -> Finding {
+    Finding { safe: true, ..Finding::new(FindingKind::Network, "it is off").fixed_by(command) }
+}
+
+/// Runs `belay doctor --fix` with programs that only note their arguments. Returns its output, and their calls.
+fn fix(world: &TestCluster) -> (String, Vec<String>) {
+    let folder = tempfile::tempdir().unwrap();
+    let program = r#"#!/bin/sh
+        case $1 in show|is-*) exit 1;; esac
+        (IFS='|'; printf '%s\n' "${0##*/}|$*") >>calls
+        case $* in *libvirtd|*broken) exit 1;; esac"#;
+    // A child of another test could have a file open that this process writes, and the kernel would not run it then.
+    let install = r#"for name in virsh timedatectl systemctl touch; do printf %s "$0" >$name; chmod +x $name; done"#;
+    assert!(Command::new("sh").args(["-c", install, program]).current_dir(&folder).status().unwrap().success());
+    let mut belay = binary(folder.path(), "belay");
+    belay.args(["doctor", "--fix"]).current_dir(&folder).env("BELAY_SOCKET", world.socket());
+    let found = said(&belay.env("PATH", format!("{}:/usr/bin:/bin", folder.path().display())).output().unwrap());
+    assert_eq!(found.status, 3, "the prepared findings stay: {found}");
+    let calls = std::fs::read_to_string(folder.path().join("calls")).unwrap_or_default();
+    (found.out, calls.lines().map(str::to_owned).collect())
+}
+
 #[test]
 fn only_safe_commands_for_this_host_are_run() {
-    let folder = tempfile::tempdir().unwrap();
-    let make = |name: &str| format!("touch {}", folder.path().join(name).display());
-    let clock = |text: &str| Finding::new(FindingKind::Clock, text);
-    let world = world(vec![
-        (clock("here").fixed_safely_by(make("here")), &[1, 2]),
-        (clock("there").fixed_safely_by(make("there")), &[2]),
-        (clock("unsafe").fixed_by(make("unsafe")), &[1]),
-    ]);
-    assert_eq!(run(world.socket(), 100, "belay doctor --fix").status, 3, "the prepared findings stay");
-    let made: Vec<_> = folder.path().read_dir().unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    assert_eq!(made, ["here"]);
+    let (_, calls) = fix(&world(vec![
+        (safe("timedatectl set-ntp true"), &[1, 2]),
+        (safe("systemctl start belay-resources.socket"), &[2]),
+        (Finding { safe: false, ..safe("virsh net-start --network=a && virsh net-autostart --network=a") }, &[1]),
+        (safe("touch unknown"), &[1]),
+    ]));
+    assert_eq!(calls, ["timedatectl|set-ntp|true"]);
+}
+
+#[test]
+fn a_repair_ends_at_a_failure_unless_it_has_another_way() {
+    let (_, calls) = fix(&world(vec![
+        (safe("systemctl reload libvirtd || systemctl reload virtqemud"), &[1]),
+        (safe("virsh net-start --network=broken && virsh net-autostart --network=broken"), &[1]),
+    ]));
+    assert_eq!(calls, ["systemctl|reload|libvirtd", "systemctl|reload|virtqemud", "virsh|net-start|--network=broken"]);
+}
+
+#[test]
+fn the_name_of_a_network_is_one_word_also_in_the_finding_of_the_last_release() {
+    for (name, quoted) in
+        [("lan;touch ran;true", "'lan;touch ran;true'"), ("VM Network", "'VM Network'"), ("--help", "--help")]
+    {
+        let printed = format!("virsh net-start --network={quoted} && virsh net-autostart --network={quoted}");
+        let old = format!("virsh net-start {name} && virsh net-autostart {name}");
+        for command in [&old, &printed] {
+            let (out, calls) = fix(&world(vec![(safe(command), &[1])]));
+            assert_eq!(calls, ["start", "autostart"].map(|verb| format!("virsh|net-{verb}|--network={name}")));
+            assert!(out.contains(&format!("run there: {printed}\n")), "{out}");
+            assert_eq!(out.contains("upgrade Belay there"), *command == old && name != quoted, "{out}");
+        }
+    }
+}
+
+#[test]
+fn autostart_is_turned_off_for_each_vm_whatever_its_name() {
+    let vms = ["--help", "broken", "it's $(touch ran)"].map(str::to_owned);
+    for command in ["virsh autostart --disable {name}", "virsh autostart --disable --domain={name}"] {
+        let (_, calls) = fix(&world_with(&vms, vec![(safe(command), &[1])]));
+        assert_eq!(calls, vms.clone().map(|vm| format!("virsh|autostart|--disable|--domain={vm}")));
+    }
 }
 
 #[test]

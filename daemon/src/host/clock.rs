@@ -2,6 +2,7 @@
 
 use super::Host;
 use belay_proto::check::{Finding, FindingKind};
+use belay_proto::repair::Repair;
 
 pub(super) fn findings(host: &Host) -> Vec<Finding> {
     Vec::from_iter(host.output(&["timedatectl", "show"]).and_then(|properties| of(&properties)))
@@ -16,7 +17,7 @@ fn of(properties: &str) -> Option<Finding> {
     Some(if says("CanNTP", "no") {
         finding("its clock is not synchronised, and it has no program for that: install chrony")
     } else if says("NTP", "no") {
-        finding("its clock is not synchronised").fixed_safely_by("timedatectl set-ntp true")
+        finding("its clock is not synchronised").fixed_safely_by(&Repair::Clock)
     } else {
         finding("its clock is not synchronised: no time server answers, or none did since the last boot")
     })

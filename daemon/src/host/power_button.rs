@@ -3,10 +3,9 @@
 
 use super::Host;
 use belay_proto::check::{Finding, FindingKind};
+use belay_proto::repair::Repair;
 
 const LOGIND: [&str; 3] = ["org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager"];
-const FIX: &str = "mkdir -p /etc/systemd/logind.conf.d && printf '[Login]\\nHandlePowerKey=ignore\\n' > \
-                   /etc/systemd/logind.conf.d/power-button.conf && systemctl kill --signal=HUP systemd-logind";
 
 pub(super) fn findings(host: &Host) -> Vec<Finding> {
     let [service, object, interface] = LOGIND;
@@ -17,7 +16,7 @@ pub(super) fn findings(host: &Host) -> Vec<Finding> {
 fn of(property: &str) -> Option<Finding> {
     let suspends = ["suspend", "hibernate", "hybrid-sleep", "sleep"].iter().any(|action| property.contains(action));
     let text = "its power button suspends it, and the other hosts would then fence it";
-    suspends.then(|| Finding::new(FindingKind::PowerButton, text).fixed_safely_by(FIX))
+    suspends.then(|| Finding::new(FindingKind::PowerButton, text).fixed_safely_by(&Repair::PowerButton))
 }
 
 #[cfg(test)]

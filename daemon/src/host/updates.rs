@@ -3,16 +3,15 @@
 
 use super::Host;
 use belay_proto::check::{Finding, FindingKind};
+use belay_proto::repair::Repair;
 use std::fs;
 use std::path::Path;
 
 const FOLDER: &str = "/etc/needrestart";
-/// `make install` writes the same file.
-const FIX: &str = r"echo '$nrconf{override_rc}{qr(^corosync)} = 0;' > /etc/needrestart/conf.d/belay.conf";
 
 pub(super) fn findings(_: &Host) -> Vec<Finding> {
     let text = "needrestart restarts corosync after updates, perhaps on all hosts at the same time";
-    let finding = || Finding::new(FindingKind::Updates, text).fixed_safely_by(FIX);
+    let finding = || Finding::new(FindingKind::Updates, text).fixed_safely_by(&Repair::Needrestart);
     Vec::from_iter(restarts_corosync(Path::new(FOLDER)).then(finding))
 }
 
@@ -35,7 +34,7 @@ mod tests {
         fs::write(folder.path().join("needrestart.conf"), "# corosync\n").expect("a file");
         assert!(restarts_corosync(folder.path()));
         fs::create_dir(folder.path().join("conf.d")).expect("a folder");
-        let command = FIX.replace(FOLDER, &folder.path().display().to_string());
+        let command = Repair::Needrestart.command().replace(FOLDER, &folder.path().display().to_string());
         assert!(std::process::Command::new("sh").args(["-c", &command]).status().is_ok_and(|status| status.success()));
         assert!(!restarts_corosync(folder.path()), "the printed command helps");
     }

@@ -190,7 +190,7 @@ fn a_definition_in_libvirt_itself_is_reported_with_the_command_that_helps() {
         let found = check_from(&mut agent, "web1", &xml, kept_by_libvirt);
         assert!(found.iter().all(|finding| finding.kind == FindingKind::OtherManager), "{found:?}");
         let fixes: Vec<&str> = found.iter().filter_map(|finding| finding.fix.as_deref()).collect();
-        assert_eq!(fixes, ["virsh autostart --disable {name}"]);
+        assert_eq!(fixes, ["virsh autostart --disable --domain={name}"]);
         let move_it = found.iter().any(|finding| finding.text.contains("move the definition to another folder"));
         assert_eq!(move_it, kept_by_libvirt, "virsh undefine would delete the file from which Belay reads it");
     }

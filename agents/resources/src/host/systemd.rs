@@ -4,6 +4,7 @@
 
 use super::program::Runner;
 use crate::{Outcome, log};
+use belay_proto::text::word;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -13,6 +14,11 @@ const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,Result,Jo
 
 pub(crate) fn is_there() -> bool {
     sd_notify::booted().unwrap_or(false)
+}
+
+/// The name of a unit as the last argument of a command that an administrator copies.
+pub(crate) fn argument(unit: &str) -> String {
+    format!("{}{}", if unit.starts_with('-') { "-- " } else { "" }, word(unit))
 }
 
 /// The properties of a unit.
@@ -100,4 +106,15 @@ pub(crate) fn mount_unit(point: &str) -> String {
         _ => format!("\\x{byte:02x}"),
     };
     point.trim_matches('/').bytes().enumerate().map(escape).collect::<String>() + ".mount"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shell_and_systemctl_change_no_name_of_a_unit() {
+        let found = ["nginx.service", r"a\x2db.service", "-.mount"].map(argument);
+        assert_eq!(found, ["nginx.service", r"'a\x2db.service'", "-- -.mount"]);
+    }
 }

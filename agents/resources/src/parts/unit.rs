@@ -36,7 +36,7 @@ impl Unit {
                 Ok(Self { name: unit.get("Id").to_owned(), follows_belayd: unit.get("After").split(' ').any(is_late) })
             }
             "not-found" => Err(format!("the unit {name} does not exist; install it on this host")),
-            "masked" => Err(format!("the unit {name} is masked; run: systemctl unmask {name}")),
+            "masked" => Err(format!("the unit {name} is masked; run: systemctl unmask {}", systemd::argument(name))),
             _ => Err(format!("systemd cannot load the unit {name}; see: systemctl status {name}")),
         }
     }

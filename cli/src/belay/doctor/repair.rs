@@ -1,28 +1,63 @@
-//! `--fix`: runs the commands that are safe, for the findings of this host.
+//! `--fix`: carries out the safe repairs for the findings of this host, without a shell.
 
+use crate::shared::checks::command;
+use crate::shared::client::describe;
 use crate::shared::console::{Console, Failure};
 use crate::shared::examination::problem::{self, Examination};
+use belay_proto::repair::{Repair, Step};
+use belay_proto::text::clean;
 use std::collections::BTreeSet;
-use std::process::Command;
 
-/// Returns whether a command was run.
+/// The time limit of one program, in seconds.
+const PROGRAM_SECONDS: u32 = 120;
+
+/// Returns whether there was a repair.
 pub(super) fn run(found: &Examination, console: &mut Console) -> Result<bool, Failure> {
-    let here = found.problems.iter().filter(|problem| problem.safe && problem.hosts.contains(&found.host));
-    let commands: BTreeSet<&String> = here.filter_map(|problem| problem.fix.as_ref()).collect();
-    if commands.is_empty() {
+    let mut repairs: BTreeSet<(&Repair, &str)> = BTreeSet::new();
+    for problem in found.problems.iter().filter(|problem| problem.hosts.contains(&found.host)) {
+        match &problem.repair {
+            Some(repair @ Repair::Autostart) => repairs.extend(problem.vms.iter().map(|vm| (repair, vm.as_str()))),
+            repair => repairs.extend(repair.as_ref().map(|repair| (repair, ""))),
+        }
+    }
+    if repairs.is_empty() {
         return Ok(false);
     }
     console.print_plain(&problem::list(&found.problems))?;
     console.print_now("\n")?;
-    for command in commands {
-        console.print_plain(&format!("running: {command}\n"))?;
+    for (repair, vm) in repairs {
+        console.print_plain(&format!("running: {}\n", command(&repair.command(), &[vm.to_owned()])))?;
         console.print_now("")?;
-        match Command::new("sh").args(["-c", command]).status() {
-            Ok(status) if status.success() => {}
-            Ok(status) => console.print_error(&format!("belay: this command failed ({status})")),
-            Err(error) => console.print_error(&format!("belay: cannot run sh: {error}")),
+        if let Err(error) = repair.steps(vm).iter().try_for_each(take) {
+            console.print_error(&format!("belay: this command failed: {}", clean(&error)));
         }
     }
     console.print_now("\nChecking again\n\n")?;
     Ok(true)
+}
+
+fn take(step: &Step) -> Result<(), String> {
+    match step {
+        Step::Write { path, text } => {
+            std::fs::write(path, text).map_err(|error| format!("{path}: {}", describe(&error)))
+        }
+        Step::Run(programs) => {
+            let mut errors = Vec::new();
+            for words in programs {
+                let Err(error) = run_program(words) else { return Ok(()) };
+                errors.push(error);
+            }
+            Err(errors.join("; "))
+        }
+    }
+}
+
+fn run_program(words: &[String]) -> Result<(), String> {
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let output = belay_files::program::run(PROGRAM_SECONDS, &words).map_err(|error| describe(&error))?;
+    match output.status.code() {
+        Some(0) => Ok(()),
+        Some(124) | None => Err(format!("it did not end within {PROGRAM_SECONDS} s")),
+        Some(code) => Err(format!("{} (status {code})", String::from_utf8_lossy(&output.stderr).trim())),
+    }
 }

@@ -14,6 +14,8 @@ use belay_engine::state::State;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::check::FindingKind;
 use belay_proto::control::{CheckReport, ChecksReply, MemberState, MemberStatus, Status, Unprotected};
+use belay_proto::repair::{Repair, quoted};
+use belay_proto::text::word;
 use belay_proto::{NodeId, ServiceName, Span};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -163,14 +165,20 @@ fn of_report(report: &CheckReport, status: &Status) -> Problem {
     } else {
         (subject_of_services(finding.kind), &report.services)
     };
+    let safe = finding.fix.as_deref().filter(|_| finding.safe);
+    let repair = safe.and_then(|fix| Repair::with_command(&quoted(fix)));
+    // Belay 0.2 has not quoted the name, and passes the command to a shell.
+    let is_exposed = matches!(&repair, Some(repair @ Repair::Network(name)) if word(name) != *name && safe != Some(&repair.command()));
+    let warning = if is_exposed { "; upgrade Belay there before you run belay doctor --fix" } else { "" };
     Problem {
         subject,
         alarm: None,
         hosts: hosts.map(|host| names(&[*host], status)).collect(),
         vms: report.vms.clone(),
         services: report.services.clone(),
-        text: finding.text.clone(),
+        text: format!("{}{warning}", finding.text),
         fix: finding.fix.as_ref().map(|fix| command(fix, concerned)),
-        safe: finding.safe,
+        safe: repair.is_some() && !is_exposed,
+        repair,
     }
 }

@@ -3,6 +3,7 @@
 use crate::shared::checks::several;
 use crate::shared::names::host_name;
 use belay_proto::check::FindingKind;
+use belay_proto::repair::Repair;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -42,8 +43,11 @@ pub(crate) struct Problem {
     pub(crate) text: String,
     /// The command that solves it, on each of the hosts.
     pub(crate) fix: Option<String>,
-    /// Whether `--fix` may run it.
+    /// Whether `--fix` solves it.
     pub(crate) safe: bool,
+    /// How it does that.
+    #[serde(skip)]
+    pub(crate) repair: Option<Repair>,
 }
 
 impl Problem {
@@ -58,6 +62,7 @@ impl Problem {
             text: text.into(),
             fix: None,
             safe: false,
+            repair: None,
         }
     }
 

@@ -15,6 +15,7 @@ use belay_engine::work::Assignments;
 use belay_proto::agent::{Answer, CallKind, Fault, FaultKind};
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::entry::What;
+use belay_proto::repair::Repair;
 use belay_proto::tree::Tree;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -211,7 +212,6 @@ async fn check_resources(folder: &Path, tree: Tree, within: Duration) -> Result<
     if began.elapsed() >= within {
         return Err(Fault { kind: FaultKind::Deadline, message });
     }
-    let finding =
-        Finding::new(FindingKind::Resource, message).fixed_safely_by("systemctl start belay-resources.socket");
+    let finding = Finding::new(FindingKind::Resource, message).fixed_safely_by(&Repair::ResourceAgent);
     Ok(Answer::Checked(vec![finding]))
 }

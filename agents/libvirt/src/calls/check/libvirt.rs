@@ -4,6 +4,7 @@ use super::{Candidate, emulator};
 use crate::calls::{is, unless_missing};
 use belay_config::definition::{Needs, Secret, VmDefinition};
 use belay_proto::check::{Finding, FindingKind, NAME};
+use belay_proto::repair::{Repair, start_pool};
 use virt::connect::Connect;
 use virt::error::{Error, ErrorNumber};
 
@@ -52,13 +53,12 @@ fn registered(connect: &Connect, candidate: &Candidate<'_>, definition: &VmDefin
     }
     if definition.uuid.is_some() && definition.uuid != domain.uuid_string().ok() {
         let text = "libvirt has a domain with the same name and another UUID here";
-        let undefine = format!("virsh undefine --keep-nvram {NAME}");
+        let undefine = format!("virsh undefine --keep-nvram --domain={NAME}");
         found.push(Finding::new(FindingKind::Definition, text).fixed_by(undefine));
     }
     if domain.autostart()? {
         let text = "libvirt starts it when this host boots, also if it runs elsewhere";
-        let command = format!("virsh autostart --disable {NAME}");
-        found.push(Finding::new(FindingKind::OtherManager, text).fixed_safely_by(command));
+        found.push(Finding::new(FindingKind::OtherManager, text).fixed_safely_by(&Repair::Autostart));
     }
     if candidate.kept_by_libvirt {
         let text = "its definition is in libvirt's own folder, so virsh start could start a second copy: move the definition \
@@ -76,8 +76,8 @@ fn check_network(connect: &Connect, name: &str) -> Result<Option<Finding>, Error
     let finding = |text| Finding::new(FindingKind::Network, text);
     let Some(network) = network else { return Ok(Some(finding(format!("libvirt has no network {name}")))) };
     if !network.is_active()? {
-        let start = format!("virsh net-start {name} && virsh net-autostart {name}");
-        return Ok(Some(finding(format!("libvirt's network {name} is not active")).fixed_safely_by(start)));
+        let start = Repair::Network(name.to_owned());
+        return Ok(Some(finding(format!("libvirt's network {name} is not active")).fixed_safely_by(&start)));
     }
     Ok(None)
 }
@@ -92,7 +92,7 @@ fn check_volume(connect: &Connect, name: &str) -> Result<Option<Finding>, Error>
     let finding = |text| Finding::new(FindingKind::Storage, text);
     let Some(pool) = pool else { return Ok(Some(finding(format!("libvirt has no storage pool {pool_name}")))) };
     if !pool.is_active()? {
-        let start = format!("virsh pool-start {pool_name} && virsh pool-autostart {pool_name}");
+        let start = start_pool(pool_name);
         return Ok(Some(finding(format!("libvirt's storage pool {pool_name} is not active")).fixed_by(start)));
     }
     let volume = unless_missing(pool.lookup_storage_vol_by_name(volume), ErrorNumber::NoStorageVolume)?;

@@ -7,14 +7,11 @@ use super::program;
 use crate::calls::check::selinux::{self, Enforced};
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::hook::{BLIND, TEST, WORKS};
+use belay_proto::repair::Repair;
 use std::path::Path;
 
 /// The link to the hook. libvirt's error names it if libvirt cannot run the hook.
 const HOOK: &str = "/etc/libvirt/hooks/qemu.d/belay";
-const INSTALL: &str =
-    "mkdir -p /etc/libvirt/hooks/qemu.d && ln -sfn /usr/sbin/belay-libvirt-hook /etc/libvirt/hooks/qemu.d/belay";
-/// libvirt looks for its first hook only when it starts or reloads.
-const LOAD: &str = "systemctl reload libvirtd || systemctl reload virtqemud";
 const DISK: &str = "/run/belay/no-such-disk";
 
 pub(super) fn findings() -> Vec<Finding> {
@@ -50,10 +47,10 @@ fn of(said: &str, is_installed: bool) -> Option<Finding> {
         None
     } else if is_installed {
         let text = "libvirt has not loaded Belay's hook, so virsh start could start a second copy of a VM";
-        Some(finding(text.to_owned()).fixed_safely_by(LOAD))
+        Some(finding(text.to_owned()).fixed_safely_by(&Repair::LoadHook))
     } else {
         let text = format!("{HOOK} is missing, so virsh start could start a second copy of a VM");
-        Some(finding(text).fixed_safely_by(format!("{INSTALL} && {{ {LOAD}; }}")))
+        Some(finding(text).fixed_safely_by(&Repair::InstallHook))
     }
 }
 
@@ -69,8 +66,8 @@ mod tests {
         assert_eq!(fix(WORKS, true), None);
         assert_eq!(fix("no emulator", true), None);
         assert_eq!(fix(BLIND, true).as_deref(), Some(""));
-        assert_eq!(fix(&no_disk, true).as_deref(), Some(LOAD));
-        assert!(fix(&no_disk, false).is_some_and(|fix| fix.starts_with(INSTALL)));
+        assert_eq!(fix(&no_disk, true), Some(Repair::LoadHook.command()));
+        assert_eq!(fix(&no_disk, false), Some(Repair::InstallHook.command()));
         let denied = format!("cannot execute binary {HOOK}: Permission denied");
         assert!(fix(&denied, true).is_some_and(|fix| fix.starts_with("rm ")));
     }

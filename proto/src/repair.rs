@@ -1,0 +1,204 @@
+//! All that `belay doctor --fix` can do.
+//!
+//! A [finding](crate::check::Finding) has the repair as a command for a shell, which administrators copy. Belay never passes that
+//! to a shell: it finds the repair in this list, and carries out its steps. So the commands must stay the same in later versions.
+
+use crate::check::NAME;
+use crate::text::word;
+
+/// A repair that ends nothing, deletes nothing and opens no port.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Repair {
+    /// Synchronises the clock.
+    Clock,
+    /// Starts the socket of the resource agent.
+    ResourceAgent,
+    /// Lets libvirt load Belay's hook. libvirt looks for its first hook only when it starts or reloads.
+    LoadHook,
+    /// Links the hook first.
+    InstallHook,
+    /// Lets logind ignore the power button.
+    PowerButton,
+    /// Keeps `needrestart` from restarting corosync. `make install` writes the same file.
+    Needrestart,
+    /// Turns the autostart of a VM off.
+    Autostart,
+    /// Starts this network of libvirt, now and at each boot.
+    Network(String),
+}
+
+/// A part of a repair. The first one that fails ends the repair.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Runs these programs, each with its arguments, until one succeeds.
+    Run(Vec<Vec<String>>),
+    /// Writes a file.
+    Write {
+        /// Its path.
+        path: &'static str,
+        /// Its contents.
+        text: &'static str,
+    },
+}
+
+const LOAD_HOOK: &str = "systemctl reload libvirtd || systemctl reload virtqemud";
+const HOOKS: &str = "mkdir -p /etc/libvirt/hooks/qemu.d";
+const LINK_HOOK: &str = "ln -sfn /usr/sbin/belay-libvirt-hook /etc/libvirt/hooks/qemu.d/belay";
+const LOGIND: &str = "mkdir -p /etc/systemd/logind.conf.d";
+const LOGIND_FILE: &str = "/etc/systemd/logind.conf.d/power-button.conf";
+const LOGIND_TEXT: &str = "[Login]\nHandlePowerKey=ignore\n";
+const RELOAD_LOGIND: &str = "systemctl kill --signal=HUP systemd-logind";
+const NEEDRESTART_FILE: &str = "/etc/needrestart/conf.d/belay.conf";
+const NEEDRESTART_TEXT: &str = "$nrconf{override_rc}{qr(^corosync)} = 0;\n";
+
+impl Repair {
+    /// The command for a shell. [`NAME`] stands for the VM.
+    #[must_use]
+    pub fn command(&self) -> String {
+        match self {
+            Self::Clock => "timedatectl set-ntp true".to_owned(),
+            Self::ResourceAgent => "systemctl start belay-resources.socket".to_owned(),
+            Self::LoadHook => LOAD_HOOK.to_owned(),
+            Self::InstallHook => format!("{HOOKS} && {LINK_HOOK} && {{ {LOAD_HOOK}; }}"),
+            Self::PowerButton => {
+                format!("{LOGIND} && printf '{}' > {LOGIND_FILE} && {RELOAD_LOGIND}", LOGIND_TEXT.escape_default())
+            }
+            Self::Needrestart => format!("echo '{}' > {NEEDRESTART_FILE}", NEEDRESTART_TEXT.trim_end()),
+            Self::Autostart => format!("virsh autostart --disable --domain={NAME}"),
+            Self::Network(name) => start(NETWORK, name),
+        }
+    }
+
+    /// The repair with exactly this command.
+    #[must_use]
+    pub fn with_command(command: &str) -> Option<Self> {
+        use Repair::{Autostart, Clock, InstallHook, LoadHook, Needrestart, Network, PowerButton, ResourceAgent};
+        let network = named_twice(command, "virsh net-start --network=", " && virsh net-autostart --network=");
+        let network = network.map(|quoted| Network(unquoted(quoted)));
+        let others = [Clock, ResourceAgent, LoadHook, InstallHook, PowerButton, Needrestart, Autostart];
+        others.into_iter().chain(network).find(|repair| repair.command() == command)
+    }
+
+    /// What the command does. Only [`Self::Autostart`] needs the VM.
+    #[must_use]
+    pub fn steps(&self, vm: &str) -> Vec<Step> {
+        // Only constants are split into words.
+        let words = |constant: &str| Vec::from_iter(constant.split(' ').map(str::to_owned));
+        let run = |constant: &str| Step::Run(constant.split(" || ").map(words).collect());
+        let with = |constant: &str, last: String| Step::Run(vec![[words(constant), vec![last]].concat()]);
+        match self {
+            Self::Clock | Self::ResourceAgent | Self::LoadHook => vec![run(&self.command())],
+            Self::InstallHook => vec![run(HOOKS), run(LINK_HOOK), run(LOAD_HOOK)],
+            Self::PowerButton => {
+                vec![run(LOGIND), Step::Write { path: LOGIND_FILE, text: LOGIND_TEXT }, run(RELOAD_LOGIND)]
+            }
+            Self::Needrestart => vec![Step::Write { path: NEEDRESTART_FILE, text: NEEDRESTART_TEXT }],
+            Self::Autostart => vec![with("virsh autostart --disable", format!("--domain={vm}"))],
+            Self::Network(name) => {
+                ["virsh net-start", "virsh net-autostart"].map(|verb| with(verb, format!("--network={name}"))).into()
+            }
+        }
+    }
+}
+
+/// How virsh's commands for a kind of object begin, and their option for its name. Alone, a name could look like an option.
+type Kind = (&'static str, &'static str);
+const NETWORK: Kind = ("net", "--network");
+const POOL: Kind = ("pool", "--pool");
+
+fn start((kind, option): Kind, name: &str) -> String {
+    // Commands replace `NAME` also between quotes, where the VM's quotes would end them.
+    let name = word(name).replace(NAME, NOT_NAME);
+    format!("virsh {kind}-start {option}={name} && virsh {kind}-autostart {option}={name}")
+}
+
+/// Between quotes, a shell reads this as [`NAME`].
+const NOT_NAME: &str = "{''name}";
+
+fn unquoted(quoted: &str) -> String {
+    let inner = quoted.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
+    inner.unwrap_or(quoted).replace(NOT_NAME, NAME).replace(r"'\''", "'")
+}
+
+/// The name that follows both parts of a command. It may contain these parts itself, so only its length tells where it ends.
+fn named_twice<'a>(command: &'a str, first: &str, second: &str) -> Option<&'a str> {
+    let rest = command.strip_prefix(first)?;
+    let (name, rest) = rest.split_at_checked(rest.len().checked_sub(second.len())? / 2)?;
+    (rest.strip_prefix(second)? == name).then_some(name)
+}
+
+/// The command that starts a storage pool of libvirt. It may mount something, so it is no [`Repair`].
+#[must_use]
+pub fn start_pool(name: &str) -> String {
+    start(POOL, name)
+}
+
+/// The command of a finding as this version writes it. Belay 0.2 did not quote the names of networks and pools.
+#[must_use]
+pub fn quoted(command: &str) -> String {
+    let of_kind = |kind @ (short, option): Kind| {
+        let name = named_twice(command, &format!("virsh {short}-start "), &format!(" && virsh {short}-autostart "))?;
+        let own = name.strip_prefix(&format!("{option}=")).map(|quoted| start(kind, &unquoted(quoted)));
+        Some(own.filter(|own| own == command).unwrap_or_else(|| start(kind, name)))
+    };
+    if command == format!("virsh autostart --disable {NAME}") {
+        return Repair::Autostart.command();
+    }
+    of_kind(NETWORK).or_else(|| of_kind(POOL)).unwrap_or_else(|| command.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::process::Command;
+
+    const NAMES: [&str; 9] = [
+        "lan",
+        "VM Network",
+        "--help",
+        "a;false",
+        "it's $(false)",
+        "{name}",
+        "{''name}",
+        "ü && virsh net-autostart ü",
+        "'",
+    ];
+
+    /// The calls that a shell makes for a command, with a bar between their words.
+    fn calls(command: &str) -> String {
+        let script = format!("virsh() {{ (IFS='|'; printf '%s\\n' \"virsh|$*\"); }}; {command}");
+        String::from_utf8(Command::new("sh").args(["-c", &script]).output().unwrap().stdout).unwrap()
+    }
+
+    #[test]
+    fn a_shell_and_the_steps_make_the_same_calls_for_any_name() {
+        for name in NAMES {
+            let repair = Repair::Network(name.to_owned());
+            let command = repair.command();
+            let call = |verb| ["virsh", verb, &format!("--network={name}")].map(str::to_owned).to_vec();
+            let wanted = ["net-start", "net-autostart"].map(call);
+            assert_eq!(calls(&command.replace(NAME, "'a vm'")), wanted.clone().map(|it| it.join("|") + "\n").concat());
+            assert_eq!(repair.steps(""), wanted.map(|words| Step::Run(vec![words])));
+            assert_eq!((Repair::with_command(&command), quoted(&command)), (Some(repair), command));
+        }
+    }
+
+    #[test]
+    fn the_commands_of_the_last_release_are_understood() {
+        for name in NAMES.into_iter().chain(["--network=a;false"]) {
+            let old = |kind| quoted(&format!("virsh {kind}-start {name} && virsh {kind}-autostart {name}"));
+            assert_eq!(Repair::with_command(&old("net")), Some(Repair::Network(name.to_owned())));
+            assert_eq!(
+                calls(&old("pool")),
+                format!("virsh|pool-start|--pool={name}\nvirsh|pool-autostart|--pool={name}\n")
+            );
+        }
+        let hook = "mkdir -p /etc/libvirt/hooks/qemu.d && ln -sfn /usr/sbin/belay-libvirt-hook /etc/libvirt/hooks/qemu.d/belay \
+                    && { systemctl reload libvirtd || systemctl reload virtqemud; }";
+        let button = "mkdir -p /etc/systemd/logind.conf.d && printf '[Login]\\nHandlePowerKey=ignore\\n' > \
+                      /etc/systemd/logind.conf.d/power-button.conf && systemctl kill --signal=HUP systemd-logind";
+        let updates = r"echo '$nrconf{override_rc}{qr(^corosync)} = 0;' > /etc/needrestart/conf.d/belay.conf";
+        let found = [hook, button, updates].map(Repair::with_command);
+        assert_eq!(found, [Repair::InstallHook, Repair::PowerButton, Repair::Needrestart].map(Some));
+    }
+}
