@@ -17,7 +17,7 @@ const WIDTH: usize = 90;
 #[must_use]
 pub fn all_commands() -> String {
     let mut page = "# All options of all commands\n\n`--help` prints the same.\n".to_owned();
-    let mut belay = belay::command_line().term_width(WIDTH);
+    let mut belay = belay::with_help(WIDTH);
     belay.build();
     add(&mut page, &mut belay);
     page

@@ -26,6 +26,7 @@ mod renew;
 mod report;
 mod requests;
 mod rule;
+pub(crate) mod sections;
 mod service;
 mod shutdown;
 mod simulate;
@@ -83,7 +84,7 @@ struct Options {
     command: Command,
 }
 
-/// All commands, in the order of `--help`.
+/// All commands. `sections.rs` sorts them for `--help`.
 #[derive(Debug, Subcommand)]
 enum Command {
     Init(init::Init),
@@ -151,9 +152,9 @@ type RunOld = fn(&str, &[String], &Path, &mut Console) -> Option<Result<u8, Fail
 
 /// Runs `belay`. The first argument is the command's name.
 pub(crate) fn run(arguments: &[OsString], old: RunOld, console: &mut Console) -> Result<u8, Failure> {
-    let command = Options::command().term_width(console.width.min(HELP_WIDTH_MAX));
-    let parsed =
-        command.try_get_matches_from(arguments).and_then(|matches| Ok((Options::from_arg_matches(&matches)?, matches)));
+    let parsed = command_line()
+        .try_get_matches_from(arguments)
+        .and_then(|matches| Ok((Options::from_arg_matches(&matches)?, matches)));
     let (options, matches) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {
@@ -162,6 +163,9 @@ pub(crate) fn run(arguments: &[OsString], old: RunOld, console: &mut Console) ->
             {
                 return help::run(&command_line(), &topic, console);
             }
+            // Only now, because the layout of the help would slow each command down.
+            let belay = with_help(console.width.min(HELP_WIDTH_MAX));
+            let error = belay.try_get_matches_from(arguments).err().unwrap_or(error);
             let text = error.render();
             let help = !error.use_stderr();
             let text = if console.colour && help { text.ansi().to_string() } else { text.to_string() };
@@ -262,6 +266,11 @@ fn parse_request(words: &str, status: &Status) -> Result<Request, Failure> {
 /// All commands with their options and help texts.
 pub(crate) fn command_line() -> clap::Command {
     Options::command()
+}
+
+/// The same, to print the help in this many columns.
+pub(crate) fn with_help(width: usize) -> clap::Command {
+    sections::with_sections(command_line(), width)
 }
 
 /// Answers a shell that asks for completions, and then ends the process.

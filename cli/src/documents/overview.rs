@@ -2,6 +2,7 @@
 
 use super::is_shown;
 use crate::belay;
+use crate::belay::sections::{OTHERS, SECTIONS};
 use clap::{Arg, Command};
 use std::fmt::Write;
 
@@ -12,51 +13,6 @@ const INTRODUCTION: &str = "\
 the result [for scripts](json.md). All users can look, the group `belay` can also act on VMs and hosts, and root can also change the
 configuration ([security](security.md)). The commands of the Cluster Suite have [their own page](old-commands.md).
 ";
-
-/// The sections: a heading, the pages that explain its commands, and these commands. All others come last, under [`OTHERS`].
-const SECTIONS: [(&str, &str, &[&str]); 7] = [
-    (
-        "Set up",
-        "[Your first cluster](first-cluster.md), [Add, replace or remove a host](replace-host.md)",
-        &["init", "invite", "join", "leave", "renew", "import"],
-    ),
-    (
-        "Look",
-        "[Status words](status.md), [Check hosts and VMs](doctor.md), [Monitoring](monitoring.md)",
-        &["status", "top", "events", "why", "doctor", "check", "simulate", "notify", "metrics", "report"],
-    ),
-    (
-        "Start, stop and move VMs and services",
-        "[Protect VMs](protect.md)",
-        &[
-            "enable",
-            "disable",
-            "stop",
-            "restart",
-            "migrate",
-            "relocate",
-            "freeze",
-            "unfreeze",
-            "convalesce",
-            "lock",
-            "unlock",
-        ],
-    ),
-    ("Protect VMs", "[Protect VMs](protect.md), [Definitions of VMs](configuration.md#definitions-of-vms)", &["vm"]),
-    ("Protect services", "[Services](services.md)", &["service"]),
-    (
-        "Work on hosts",
-        "[Planned work](reboots.md), [Fencing](fencing.md), [Power failures](power-failure.md)",
-        &["maintenance", "standby", "disarm", "arm", "shutdown", "fence", "ack-fence"],
-    ),
-    (
-        "Configure",
-        "[Change the configuration](configuration.md), [Timing](timing.md)",
-        &["config", "node", "fence-device", "domain", "rule", "timing"],
-    ),
-];
-
-const OTHERS: &str = "Other commands";
 
 /// An argument as the row shows it. None for an option that may be left out.
 fn argument(argument: &Arg) -> Option<String> {

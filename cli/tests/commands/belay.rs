@@ -366,6 +366,18 @@ fn help_has_examples_and_invalid_command_lines_exit_with_2() {
 }
 
 #[test]
+fn each_way_to_the_help_has_the_sections_of_the_manual() {
+    let page = include_str!("../../../docs/commands.md");
+    let headings: Vec<&str> = page.lines().filter_map(|line| line.strip_prefix("## ")).collect();
+    for (width, line) in [(100, "belay --help"), (80, "belay -h"), (30, "belay help")] {
+        let help = run(std::path::Path::new("/nowhere"), width, line).to_string();
+        let found = help.lines().filter_map(|line| line.strip_suffix(':'));
+        assert_eq!(found.take_while(|heading| *heading != "Options").collect::<Vec<_>>(), headings, "{help}");
+        assert!(help.contains("\nLook:\n  status") && help.contains("\nOther commands:\n  clustat"), "{help}");
+    }
+}
+
+#[test]
 fn without_a_daemon_there_is_one_sentence_and_what_to_do() {
     let folder = tempfile::tempdir().unwrap();
     let said = run(&folder.path().join("control.sock"), 80, "belay status").to_string();

@@ -1,0 +1,76 @@
+//! The sections in which `belay --help` and `docs/commands.md` list the commands.
+
+use clap::Command;
+use std::fmt::Write;
+
+/// The sections: a heading, the pages that explain its commands, and these commands. All others come last, under [`OTHERS`].
+pub(crate) const SECTIONS: [(&str, &str, &[&str]); 7] = [
+    (
+        "Set up",
+        "[Your first cluster](first-cluster.md), [Add, replace or remove a host](replace-host.md)",
+        &["init", "invite", "join", "leave", "renew", "import"],
+    ),
+    (
+        "Look",
+        "[Status words](status.md), [Check hosts and VMs](doctor.md), [Monitoring](monitoring.md)",
+        &["status", "top", "events", "why", "doctor", "check", "simulate", "notify", "metrics", "report"],
+    ),
+    (
+        "Start, stop and move VMs and services",
+        "[Protect VMs](protect.md)",
+        &[
+            "enable",
+            "disable",
+            "stop",
+            "restart",
+            "migrate",
+            "relocate",
+            "freeze",
+            "unfreeze",
+            "convalesce",
+            "lock",
+            "unlock",
+        ],
+    ),
+    ("Protect VMs", "[Protect VMs](protect.md), [Definitions of VMs](configuration.md#definitions-of-vms)", &["vm"]),
+    ("Protect services", "[Services](services.md)", &["service"]),
+    (
+        "Work on hosts",
+        "[Planned work](reboots.md), [Fencing](fencing.md), [Power failures](power-failure.md)",
+        &["maintenance", "standby", "disarm", "arm", "shutdown", "fence", "ack-fence"],
+    ),
+    (
+        "Configure",
+        "[Change the configuration](configuration.md), [Timing](timing.md)",
+        &["config", "node", "fence-device", "domain", "rule", "timing"],
+    ),
+];
+
+pub(crate) const OTHERS: &str = "Other commands";
+
+/// Gives the help these sections, in this many columns. clap itself has one heading for all commands.
+pub(super) fn with_sections(belay: Command, width: usize) -> Command {
+    let sorted = || SECTIONS.iter().flat_map(|(_, _, names)| *names);
+    let placed = |command: Command| {
+        let place = sorted().position(|name| *name == command.get_name());
+        command.display_order(place.unwrap_or(sorted().count()))
+    };
+    let belay = belay.mut_subcommands(placed).term_width(width);
+    // clap lays the rows out, so that they look like those of the options.
+    let list = belay.clone().help_template("{subcommands}").render_help();
+    let sizes = SECTIONS.iter().map(|(heading, _, names)| (*heading, names.len())).chain([(OTHERS, 1)]);
+    let mut headings = sizes.flat_map(|(heading, size)| (0..size).map(move |row| (row == 0).then_some(heading)));
+    let style = belay.get_styles().get_header();
+    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for line in list.ansi().to_string().lines().filter(|line| !line.trim().is_empty()) {
+        // The further lines of a row are indented more.
+        if !line.starts_with("   ")
+            && let Some(heading) = headings.next().flatten()
+        {
+            let _ = writeln!(template, "\n{style}{heading}:{style:#}");
+        }
+        let _ = writeln!(template, "{line}");
+    }
+    let _ = write!(template, "\n{style}Options:{style:#}\n{{options}}{{after-help}}");
+    belay.help_template(template)
+}
