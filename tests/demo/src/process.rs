@@ -36,8 +36,18 @@ pub fn silence(folder: &Path) -> Result<Vec<i32>> {
 /// Resident memory of a process in KiB.
 #[must_use]
 pub fn resident_kib(pid: i32) -> Option<u64> {
+    status_kib(pid, "VmRSS:")
+}
+
+/// The part of it that is no program or library. Processes share those, and the code of a debug build is much larger.
+#[must_use]
+pub fn data_kib(pid: i32) -> Option<u64> {
+    status_kib(pid, "RssAnon:")
+}
+
+fn status_kib(pid: i32, field: &str) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    let line = text.lines().find_map(|line| line.strip_prefix(field))?;
     line.split_whitespace().next()?.parse().ok()
 }
 

@@ -37,6 +37,8 @@ pub struct Report {
     pub longest_sample_gap_ms: u64,
     /// The resident memory of belayd and its agent in KiB, by host.
     pub resident_kib: BTreeMap<String, u64>,
+    /// The part of it that is no program or library.
+    pub data_kib: BTreeMap<String, u64>,
     /// The CPU time of belayd and its agent while the cluster is idle, in percent of one core, by host.
     pub idle_cpu_percent: BTreeMap<String, f64>,
     /// What was target.
@@ -70,7 +72,7 @@ pub struct Budget {
     pub vm_death_to_running_ms: u64,
     /// For [`Report::host_death_to_running_ms`].
     pub host_death_to_running_ms: u64,
-    /// For [`Report::resident_kib`].
+    /// For [`Report::resident_kib`] of a release build. `make bench` checks it.
     pub resident_kib: u64,
     /// For [`Report::max_copies_seen`]. Unlike the others, this one must never be exceeded.
     pub max_copies_seen: usize,
@@ -91,7 +93,7 @@ impl Report {
     /// The table that the demo prints at its end.
     #[must_use]
     pub fn table(&self) -> String {
-        let resident = self.resident_kib.values().max().copied().unwrap_or(0);
+        let data = self.data_kib.values().max().copied().unwrap_or(0);
         let idle = self.idle_cpu_percent.values().copied().fold(0.0, f64::max);
         let phases = self.host_death_phases_ms;
         let moved = self.host_death_vms;
@@ -99,22 +101,18 @@ impl Report {
             [
                 "a VM's process is killed -> it runs again".into(),
                 ms(self.vm_death_to_running_ms),
-                within(self.vm_death_to_running_ms, self.budget.vm_death_to_running_ms, ms),
+                within(self.vm_death_to_running_ms, self.budget.vm_death_to_running_ms),
             ],
             [
                 format!("a host hangs -> its {moved} VMs run elsewhere"),
                 ms(self.host_death_to_running_ms),
-                within(self.host_death_to_running_ms, self.budget.host_death_to_running_ms, ms),
+                within(self.host_death_to_running_ms, self.budget.host_death_to_running_ms),
             ],
             ["    the other hosts notice it".into(), ms(phases.detect), String::new()],
             ["    its power is cut".into(), ms(phases.fence), String::new()],
             ["    the last of its VMs runs".into(), ms(phases.start), String::new()],
             ["the most copies of one VM at any moment".into(), self.max_copies_seen.to_string(), "must be 1".into()],
-            [
-                "belayd and its agent, memory on one host".into(),
-                mib(resident),
-                within(resident, self.budget.resident_kib, mib),
-            ],
+            ["belayd and its agent, memory without their code".into(), mib(data), "make bench has the total".into()],
             ["belayd and its agent, CPU while nothing happens".into(), format!("{idle:.1} %"), "next to none".into()],
         ];
         let mut text = format!("{:<50} {:>9}   {}\n", "", "measured", "target");
@@ -126,10 +124,10 @@ impl Report {
     }
 }
 
-fn within(value: u64, limit: u64, show: fn(u64) -> String) -> String {
+fn within(value: u64, limit: u64) -> String {
     let missed = if cfg!(debug_assertions) { "  MISSED by this debug build" } else { "  MISSED" };
     let word = if value <= limit { "" } else { missed };
-    format!("<= {}{word}", show(limit))
+    format!("<= {}{word}", ms(limit))
 }
 
 fn ms(value: u64) -> String {
@@ -144,4 +142,16 @@ fn mib(kib: u64) -> String {
 #[must_use]
 pub fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_code_of_a_debug_build_misses_no_target() {
+        let on_a_host = |mib: u64| [("node1".to_owned(), mib * 1024)].into();
+        let table = Report { resident_kib: on_a_host(70), data_kib: on_a_host(9), ..Report::default() }.table();
+        assert!(!table.contains("MISSED") && table.contains(" 9 MiB"), "{table}");
+    }
 }

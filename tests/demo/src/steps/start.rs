@@ -93,11 +93,12 @@ fn idle(demo: &mut Demo) -> Result<()> {
         let resident = pids.iter().filter_map(|pid| process::resident_kib(*pid)).sum();
         demo.report.idle_cpu_percent.insert(name.clone(), (took * 100.0).round() / 100.0);
         demo.report.resident_kib.insert(name.clone(), resident);
+        demo.report.data_kib.insert(name.clone(), pids.iter().filter_map(|pid| process::data_kib(*pid)).sum());
     }
-    let resident = demo.report.resident_kib.values().max().copied().unwrap_or(0) / 1024;
+    let data = demo.report.data_kib.values().max().copied().unwrap_or(0).div_ceil(1024);
     let cpu = demo.report.idle_cpu_percent.values().copied().fold(0.0, f64::max);
     demo.screen.event(&format!(
-        "while the cluster is idle, belayd and its agent take {resident} MiB and {cpu:.1} % of a core per host"
+        "while the cluster is idle, belayd and its agent take {data} MiB for data and {cpu:.1} % of a core per host"
     ));
     Ok(())
 }
