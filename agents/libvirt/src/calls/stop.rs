@@ -1,7 +1,8 @@
 //! `stop`: asks the guest to shut down, waits, and then destroys the domain. It is done when the process has ended, not
 //! when libvirt says so. A domain that migrated meanwhile was not stopped: it runs on another host.
 //!
-//! A guest that stands still cannot shut down, so it is woken or resumed first: what it has not saved would be lost.
+//! A guest that stands still cannot shut down, so it is woken or resumed first: what it has not saved would be lost. libvirt
+//! passes no request to a guest that migrates, so its migration is cancelled first. A save, a snapshot or a backup goes on.
 //!
 //! A thread of its own asks the guest, because libvirt waits for ever for a hung emulator. Destroying the domain needs
 //! no answer from the emulator and must not wait.
@@ -9,6 +10,7 @@
 use super::standstill::Need;
 use super::{Active, CallHandler, Session, failed};
 use crate::dispatcher::OpenCall;
+use crate::native;
 use crate::pidfd::Process;
 use belay_proto::agent::{Answer, Fault};
 use belay_proto::entry::GoneReason;
@@ -112,11 +114,17 @@ impl Stop<'_> {
         let (open_call, active) = (Arc::clone(self.session.open_call), Arc::clone(&self.active));
         let name = self.name.to_owned();
         crate::spawn("shutdown", move || {
-            let ask = || match need {
-                Need::Nothing => active.domain.shutdown(),
-                Need::Resume => active.domain.resume().and_then(|()| active.domain.shutdown()),
-                Need::WakeUp => active.domain.pm_wakeup(0),
-                Need::Time | Need::Restart => Ok(()),
+            let ask = || {
+                // The next call waits in libvirt until the migration has ended.
+                if native::is_outgoing(&active.domain) {
+                    native::abort_job(&active.domain)?;
+                }
+                match need {
+                    Need::Nothing => active.domain.shutdown(),
+                    Need::Resume => active.domain.resume().and_then(|()| active.domain.shutdown()),
+                    Need::WakeUp => active.domain.pm_wakeup(0),
+                    Need::Time | Need::Restart => Ok(()),
+                }
             };
             // An error is harmless: either the guest has ended, or the domain is destroyed later.
             if let Ok(Err(error)) = open_call.in_libvirt("asking the guest to shut down", ask) {

@@ -15,7 +15,7 @@ mod states;
 
 pub(crate) use events::{Change, Notice, Stopped, Subscription, flush};
 pub(crate) use moments::{checkpoints, forget_checkpoint, redefine_checkpoint};
-pub(crate) use states::{Row, abort_job, active_domains, is_incoming, job_none, look};
+pub(crate) use states::{Row, abort_job, active_domains, is_incoming, is_outgoing, job_none, look};
 
 use std::thread;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The states of domains, and two libvirt calls that crate `virt` lacks: listing all active domains, and aborting a job.
+//! The states of domains, and the libvirt calls that crate `virt` lacks: listing all active domains, and those about jobs.
 
 use belay_proto::Size;
 use belay_proto::agent::DomainState;
@@ -223,6 +223,22 @@ pub(super) unsafe fn text(pointer: *const c_char) -> Option<String> {
     }
     // SAFETY: the caller guarantees a NUL-terminated string, which is copied before this function returns.
     Some(unsafe { CStr::from_ptr(pointer) }.to_string_lossy().into_owned())
+}
+
+/// Whether the running job of a domain is a migration to another host. `Domain::job_stats` builds a vector from a null pointer
+/// if there is no job.
+pub(crate) fn is_outgoing(domain: &Domain) -> bool {
+    let (mut kind, mut params, mut count, mut operation) = (0, ptr::null_mut(), 0, 0);
+    // SAFETY: the domain holds a reference for the length of the call. libvirt stores `count` parameters in `params`, which are
+    // ours and are freed once. Both functions that read them accept a null pointer with a count of 0.
+    unsafe {
+        if virt_sys::virDomainGetJobStats(domain.as_ptr(), &raw mut kind, &raw mut params, &raw mut count, 0) < 0 {
+            return false;
+        }
+        virt_sys::virTypedParamsGetInt(params, count, virt_sys::VIR_DOMAIN_JOB_OPERATION.as_ptr(), &raw mut operation);
+        virt_sys::virTypedParamsFree(params, count);
+    }
+    u32::try_from(operation) == Ok(virt_sys::VIR_DOMAIN_JOB_OPERATION_MIGRATION_OUT)
 }
 
 /// Aborts the running job of a domain, such as a migration.

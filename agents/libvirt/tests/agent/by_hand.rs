@@ -156,6 +156,23 @@ fn a_guest_that_stands_still_since_its_migration_goes_on_only_if_it_ran_nowhere_
 }
 
 #[test]
+fn a_stop_cancels_a_migration_because_the_guest_gets_no_request_during_it() {
+    let mut hosts = Hosts::new();
+    for options in [&["--live"][..], &[]] {
+        let (pid, mut virsh) = hosts.migrate(options);
+        wait_until("end of virsh", || {
+            // This guest ignores the request.
+            assert!(hosts.source.call(stop("web1", 1000, false)).is_err(), "it has migrated with {options:?}");
+            virsh.try_wait().expect("it was started").is_some()
+        });
+        assert!(!virsh.wait().expect("it has ended").success(), "{options:?}");
+        assert!(!hosts.target.expect("end of the migration", received), "{options:?}");
+        assert_eq!(wait_for(&mut hosts.source, DomainState::Running), pid, "it goes on");
+        assert_eq!(hosts.source.call(stop("web1", 0, true)), Ok(Answer::Stopped { destroyed: true }));
+    }
+}
+
+#[test]
 fn a_start_replaces_a_domain_whose_migration_does_not_end() {
     let mut hosts = Hosts::new();
     let (_, mut virsh) = hosts.migrate(&["--live"]);
