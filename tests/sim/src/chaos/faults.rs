@@ -82,7 +82,7 @@ faults! {
     ConfirmedOff,
     /// An administrator changes `cluster.conf`.
     ConfigChanges,
-    /// An administrator reboots a host, or shuts it down for a while.
+    /// An administrator reboots a host, or shuts it down for a while. One of its guests may be too busy to migrate.
     ShutsDown,
     /// A host that shuts down loses its power before its VMs have left it.
     PowerCutInShutdown,
@@ -204,7 +204,12 @@ impl Sim {
             Fault::ConfigChanges => self.change_config(host, rng),
             Fault::ShutsDown | Fault::PowerCutInShutdown if !self.can_be_asked(host) => {}
             Fault::ShutsDown if rng.chance(15) => self.ask_with_new_id(host, &ClusterRequest::ShutDown {}.into()),
-            Fault::ShutsDown => self.shut_down(host, Some(long)),
+            Fault::ShutsDown => {
+                if let Some(name) = self.some_guest(host, rng).filter(|_| rng.chance(30)) {
+                    self.guest_gets_busy(host, name);
+                }
+                self.shut_down(host, Some(long));
+            }
             Fault::PowerCutInShutdown => {
                 self.shut_down(host, Some(long));
                 self.after(short, SimEvent::World(WorldEvent::PowerOff(host, "loses power while it shuts down")));

@@ -175,8 +175,8 @@ const HELP: &str = "what can happen: power off|on HOST…|all, shut down HOST, r
                     jumps SPAN, configure, upgrade HOST…|all, break RESOURCE, add|remove RESOURCE on HOST, kill|stop|start resource agent on HOST; or begin the line with expect or ask";
 
 const LET_HELP: &str = "write: let starts|stops|migrations [of VM] [on HOST] work|fail|hang|wrong_result, let migrations … work \
-                        unnoticed|leave two|leave none, let … take 20s, let guests [of VM] ignore|obey shutdown, let fencing|switching on \
-                        [of HOST] [by HOST] work|fail|hang";
+                        unnoticed|leave two|leave none|never converge, let … take 20s, let cancellations [of VM] work|fail|hang|come \
+                        too late, let guests [of VM] ignore|obey shutdown, let fencing|switching on [of HOST] [by HOST] work|fail|hang";
 
 /// The hosts that a line can name, and the VMs, services and resources.
 #[derive(Clone, Copy, Debug)]
@@ -411,6 +411,7 @@ fn rule(words: &mut Words<'_>, names: Names<'_>) -> Result<Rule, LineError> {
         "starts" => Operation::Start,
         "stops" => Operation::Stop,
         "migrations" => Operation::Migration,
+        "cancellations" => Operation::Cancellation,
         "fencing" => Operation::Fencing,
         "switching" => Operation::SwitchingOn,
         "guests" => Operation::Shutdown,
@@ -448,6 +449,8 @@ fn outcome(words: &mut Words<'_>, operation: Operation) -> Result<Outcome, LineE
         Operation::Shutdown if words.take("obey shutdown") => Outcome::Works,
         Operation::Shutdown => return line_error("guests ignore or obey", LET_HELP),
         _ if migration && words.take("work unnoticed") => Outcome::ReportsFailure,
+        _ if migration && words.take("never converge") => Outcome::NeverConverges,
+        Operation::Cancellation if words.take("come too late") => Outcome::ReportsSuccess,
         _ if migration && words.take("leave two") => Outcome::LeavesTwo,
         _ if migration && words.take("leave none") => Outcome::LeavesNone,
         _ if matches!(operation, Operation::Migration | Operation::Fencing | Operation::Stop) && words.take("lie") => {

@@ -13,6 +13,8 @@ pub enum Operation {
     Stop,
     /// A migration of a VM. The rule's host is the source.
     Migration,
+    /// The cancellation of a migration. The rule's host is the source.
+    Cancellation,
     /// Fencing. The rule's host is the victim.
     Fencing,
     /// Switching a fenced host on.
@@ -40,6 +42,8 @@ pub enum Outcome {
     LeavesTwo,
     /// A migration in which the VM dies.
     LeavesNone,
+    /// A migration of a guest that changes its memory faster than the network transfers it.
+    NeverConverges,
     /// It succeeds after this many milliseconds.
     Takes(u64),
 }

@@ -241,6 +241,7 @@ impl Sim {
             h.disk.full_until = h.disk.full_until.min(now);
             h.hypervisor.silent_until = h.hypervisor.silent_until.min(now);
             h.hypervisor.wedged.clear();
+            h.hypervisor.busy.clear();
             h.dies_after_actions = None;
             if let Some(run_id) = self.daemon(host).map(|daemon| daemon.run_id) {
                 self.thaw_daemon(host, run_id);

@@ -3,7 +3,7 @@
 //! A call goes on when its caller dies, as in libvirtd.
 
 use crate::chaos::lasting::Broken;
-use crate::scenario::rules::{Operation, Outcome};
+use crate::scenario::rules::{Operation, Outcome, Rule};
 use crate::sim::{DaemonEvent, HostEvent, Sim};
 use crate::tables::Watched;
 use crate::world::service_executor::{GUEST, ServiceExecutorEvent, done, unknown};
@@ -13,7 +13,10 @@ use belay_proto::NodeId;
 use belay_proto::agent::{AgentEvent, Answer, Domain, DomainState, FaultKind, Witness};
 use belay_proto::belongings::Carried;
 use belay_proto::entry::GoneReason;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How long a migration that does not converge takes for one more round through the guest's memory.
+pub(crate) const ROUND_MS: u64 = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
@@ -54,6 +57,8 @@ pub(crate) struct Hypervisor {
     pub(crate) storage_hangs: bool,
     /// Domains that nothing can stop, and until when.
     pub(crate) wedged: BTreeMap<String, u64>,
+    /// Guests that change their memory faster than the network transfers it.
+    pub(crate) busy: BTreeSet<String>,
     /// Guests that stand still.
     pub(crate) still: BTreeMap<String, Still>,
     /// When domains ended that were started by hand.
@@ -254,10 +259,13 @@ impl Sim {
             Some(Outcome::Takes(ms)) => ms,
             _ => self.rng.range(50, 1500) + self.extra_time(),
         };
+        // libvirt passes no request to a guest that migrates, so the agent cancels that first, again and again.
+        let stays_in_migration = grace > 0 && self.cancel_migration(host, name).is_err();
         let ignores_shutdown = match self.rules.of_vm(Operation::Shutdown, host, name) {
             Some(outcome) => outcome == Outcome::Fails,
             None => self.rng.chance(self.odds.shutdown_ignored),
-        } || guest > grace;
+        } || guest > grace
+            || stays_in_migration;
         if ignores_shutdown && !destroy {
             return self.failed(host, grace, &caller, FaultKind::Failed, "the guest did not shut down");
         }
@@ -312,19 +320,43 @@ impl Sim {
         if self.silent(host, &caller) {
             return;
         }
-        self.cancel_migration(host, name);
-        self.reply(host, 5, &caller, done(Answer::Cancelled));
+        match self.cancel_migration(host, name) {
+            Ok(()) => self.reply(host, 5, &caller, done(Answer::Cancelled)),
+            Err(Outcome::Hangs) => {}
+            Err(_) => self.failed(host, 500, &caller, FaultKind::Failed, "the monitor does not answer"),
+        }
     }
 
-    fn cancel_migration(&mut self, host: NodeId, name: &str) {
-        if self.cancel_virsh(host, name) {
-            return;
+    fn cancel_migration(&mut self, host: NodeId, name: &str) -> Result<(), Outcome> {
+        let ongoing = self.ongoing(host, name).filter(|call| matches!(call, OngoingCall::Migrating(_)));
+        match self.rules.of_vm(Operation::Cancellation, host, name).filter(|_| ongoing.is_some()) {
+            Some(outcome @ (Outcome::Fails | Outcome::Hangs)) => return Err(outcome),
+            // QEMU has sent the last page. libvirt reports success, and completes the migration.
+            Some(Outcome::ReportsSuccess) => {
+                let (operation, vm, outcome) = (Operation::Migration, Some(name.to_owned()), Outcome::Works);
+                self.rules.add(Rule { operation, vm, host: Some(host), by: None, outcome });
+            }
+            _ if self.cancel_virsh(host, name) || ongoing.is_none() => {}
+            _ => self.set_ongoing(host, name, None),
         }
-        if let Some(h) = self.hosts.get_mut(&host)
-            && matches!(h.hypervisor.ongoing.get(name), Some(OngoingCall::Migrating(_)))
-        {
-            h.hypervisor.ongoing.remove(name);
+        Ok(())
+    }
+
+    /// From now on no migration of this guest converges on this host.
+    pub(crate) fn guest_gets_busy(&mut self, host: NodeId, name: String) {
+        self.trace.fault(self.now, &format!("{name} on node{host} is too busy to migrate"));
+        if let Some(h) = self.hosts.get_mut(&host) {
+            h.hypervisor.busy.insert(name);
         }
+    }
+
+    /// Whether a migration goes on with another round, because its guest has changed its memory again.
+    pub(crate) fn needs_another_round(&self, host: NodeId, name: &str, op: u64, to: NodeId) -> bool {
+        let (Some(source), Some(target)) = (self.hosts.get(&host), self.hosts.get(&to)) else { return false };
+        let is_busy = source.hypervisor.busy.contains(name)
+            || self.rules.of_vm(Operation::Migration, host, name) == Some(Outcome::NeverConverges);
+        let connected = target.powered && target.partition == source.partition;
+        is_busy && connected && self.ongoing(host, name) == Some(OngoingCall::Migrating(op))
     }
 
     pub(crate) fn hypervisor_event(&mut self, host: NodeId, event: HypervisorEvent) {
@@ -350,6 +382,9 @@ impl Sim {
                 }
                 let result = if ended_here && ran { Answer::Stopped { destroyed } } else { Answer::NothingToStop };
                 self.answers(host, answer, Ok(result));
+            }
+            HypervisorEvent::Migrated { ref name, op, to, .. } if self.needs_another_round(host, name, op, to) => {
+                self.host_after(host, ROUND_MS, HostEvent::Hypervisor(event));
             }
             HypervisorEvent::Migrated { name, pid, op, to, answer } => {
                 let result = self.migrated(host, &name, pid, op, to).map(|()| Answer::Migrated);
@@ -383,7 +418,9 @@ impl Sim {
             return Err("the target does not take it");
         }
         let wrong_result = match self.rules.of_vm(Operation::Migration, host, name) {
-            Some(Outcome::Fails | Outcome::Hangs) => return Err("the target does not take it"),
+            Some(Outcome::Fails | Outcome::Hangs | Outcome::NeverConverges) => {
+                return Err("the target does not take it");
+            }
             Some(Outcome::ReportsSuccess) => 0,
             Some(Outcome::ReportsFailure) => 1,
             Some(Outcome::LeavesTwo) => 2,

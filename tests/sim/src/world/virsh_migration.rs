@@ -12,7 +12,7 @@
 
 use crate::rng::Rng;
 use crate::sim::{Sim, SimEvent, WorldEvent};
-use crate::world::hypervisor::{Caller, OngoingCall, Origin};
+use crate::world::hypervisor::{Caller, OngoingCall, Origin, ROUND_MS};
 use crate::world::service_executor::done;
 use belay_proto::NodeId;
 use belay_proto::agent::{AgentEvent, Answer, DomainState, Witness};
@@ -99,6 +99,9 @@ impl Sim {
         let cancelled = self.ongoing(from, &name) != Some(OngoingCall::Migrating(number));
         match stage {
             Stage::Transfers if apart || cancelled => self.virsh_fails(place),
+            Stage::Transfers if pace.live && self.needs_another_round(from, &name, number, to) => {
+                self.after(ROUND_MS, SimEvent::World(WorldEvent::VirshMigrates(number)));
+            }
             Stage::Transfers => {
                 self.stands_still(from, &name);
                 self.virsh_migrations[place].stage = Stage::Switches;
@@ -269,11 +272,11 @@ impl Sim {
         }
     }
 
-    fn ongoing(&self, host: NodeId, name: &str) -> Option<OngoingCall> {
+    pub(crate) fn ongoing(&self, host: NodeId, name: &str) -> Option<OngoingCall> {
         self.hosts.get(&host)?.hypervisor.ongoing.get(name).copied()
     }
 
-    fn set_ongoing(&mut self, host: NodeId, name: &str, call: Option<OngoingCall>) {
+    pub(crate) fn set_ongoing(&mut self, host: NodeId, name: &str, call: Option<OngoingCall>) {
         let Some(h) = self.hosts.get_mut(&host).filter(|h| h.powered) else { return };
         match call {
             Some(call) => drop(h.hypervisor.ongoing.insert(name.to_owned(), call)),
