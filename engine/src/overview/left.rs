@@ -67,6 +67,9 @@ impl Overview<'_> {
         let counts_as_started = record.phase.counts_as_started();
         left.kinds.add(name);
         match (&record.phase, &record.moves.waits) {
+            (Phase::Migrating { from, .. }, _) if *from == node && record.moves.given_up => {
+                left.moving.push(format!("the migration of {name} is being cancelled"));
+            }
             (Phase::Migrating { from, to, .. }, _) if *from == node => {
                 left.moving.push(format!("{name} is moving to {}", place(*to)));
             }

@@ -2,7 +2,8 @@
 //!
 //! A host that shuts down leaves like a host in maintenance: its services are migrated. One that cannot migrate, or has
 //! not done so in time, is stopped and starts elsewhere. `on_shutdown` can say otherwise. Then the host counts as empty,
-//! so it is neither fenced nor switched on, and its services return when it is back.
+//! so it is neither fenced nor switched on, and its services return when it is back. `cancel_moves.rs` ends the migrations that
+//! take too long.
 
 use super::{Plan, never};
 use crate::life::{AfterStop, MigrationStage, Phase};
@@ -54,7 +55,7 @@ pub(super) fn next_moment(overview: Overview<'_>) -> Option<Timestamp> {
 fn last_moments(Overview { membership, services, .. }: Overview<'_>) -> impl Iterator<Item = Timestamp> {
     membership.iter().filter(|(_, node)| node.shuts_down()).flat_map(|(id, node)| {
         let spans = services.index().running.keys((id, Span::ZERO)..=(id, Span(u64::MAX)));
-        spans.map(|((_, span), _)| node.since + span)
+        spans.map(|((_, span), _)| node.leaves_since() + span)
     })
 }
 
@@ -99,6 +100,6 @@ fn after_stop(
 }
 
 /// When a service that has not migrated must be stopped, so that its host can shut down in time.
-fn last_moment_to_migrate(overview: Overview<'_>, name: &ServiceName, node: &NodeRecord) -> Timestamp {
-    node.since + overview.context.time_before_stop(name)
+pub(super) fn last_moment_to_migrate(overview: Overview<'_>, name: &ServiceName, node: &NodeRecord) -> Timestamp {
+    node.leaves_since() + overview.context.time_before_stop(name)
 }

@@ -5,6 +5,7 @@
 
 mod asked_moves;
 mod better_hosts;
+mod cancel_moves;
 pub(crate) mod checks;
 mod copies;
 mod dependants;
@@ -60,6 +61,7 @@ const PLANS: &[Plan] = &[
     give_up::PLAN,
     failed_stops::PLAN,
     stuck::PLAN,
+    cancel_moves::PLAN,
     leaving::PLAN,
     reboots::PLAN,
     fence_requests::PLAN,

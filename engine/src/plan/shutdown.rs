@@ -64,7 +64,7 @@ fn due(state: &State) -> Option<Timestamp> {
 
 /// The next moment that can be the [`last_moment`] of a running service. It looks at no service, and may be too early.
 pub(super) fn next_moment(Overview { context, membership, services }: Overview<'_>) -> Option<Timestamp> {
-    let hosts = membership.iter().filter(|(_, node)| node.shuts_down()).map(|(_, node)| node.since);
+    let hosts = membership.iter().filter(|(_, node)| node.shuts_down()).map(|(_, node)| node.leaves_since());
     let began = hosts.chain(context.shutdown.as_ref().map(|shutdown| shutdown.since));
     let moments = began.flat_map(|began| services.index().running.keys(..).map(move |((_, span), _)| began + span));
     moments.filter(|at| *at > context.time).min()
@@ -77,7 +77,7 @@ fn last_moment(Overview { context, membership, services }: Overview<'_>, name: &
     host(name).filter(|node| node.in_view())?;
     // A service on a host that stays would be stopped after its hard dependency, which is too late for it.
     let hosts = context.chain_from(name, |mode| mode == DependMode::Hard).filter_map(host);
-    let began = hosts.filter(|node| node.shuts_down()).map(|node| node.since).chain(asked).min()?;
+    let began = hosts.filter(|node| node.shuts_down()).map(NodeRecord::leaves_since).chain(asked).min()?;
     Some(began + context.time_before_stop(name))
 }
 

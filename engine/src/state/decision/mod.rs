@@ -14,7 +14,7 @@ use crate::plan::scope::{self, Scope};
 use belay_proto::{NodeId, ServiceName};
 pub(crate) use cluster::ClusterOrder;
 pub(crate) use host::{DrainState, FenceEnd, HostOrder};
-pub(crate) use service::{ServiceOrder, StopReason};
+pub(crate) use service::{CancelReason, ServiceOrder, StopReason};
 
 /// What a plan has decided.
 #[derive(Debug)]

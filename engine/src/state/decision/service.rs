@@ -42,6 +42,8 @@ pub(crate) enum ServiceOrder {
 
     /// Its host migrates it. If it `returns`, that host becomes its home.
     Move { from: NodeId, to: NodeId, returns: bool },
+    /// Its host cancels its migration.
+    CancelMove(CancelReason),
     /// Its migration waits, or is not wanted any more.
     MoveWaits(Option<MoveWait>),
     /// The migrations to all hosts have failed.
@@ -98,6 +100,18 @@ pub(crate) enum StopReason {
     MakesRoom { host: NodeId, service: ServiceName },
 }
 
+#[derive(Debug)]
+pub(crate) enum CancelReason {
+    /// The whole cluster goes down.
+    GoesDown,
+    /// The target shuts down. Another host may take the service.
+    TargetLeaves(NodeId),
+    /// The source shuts down, and the guest needs the rest of the time for its own shutdown.
+    Late(NodeId),
+    /// The source shuts down, and other services need the turn.
+    HoldsUp(NodeId),
+}
+
 pub(super) fn apply(service: &mut ManagedService<'_>, order: ServiceOrder, cause: Cause) {
     let record = &mut *service.record;
     match order {
@@ -133,6 +147,7 @@ pub(super) fn apply(service: &mut ManagedService<'_>, order: ServiceOrder, cause
             record.home = record.home.or(returns.then_some(from));
             service.begin_move(from, to, cause);
         }
+        ServiceOrder::CancelMove(why) => cancel_move(service, why, cause),
         ServiceOrder::MoveWaits(waits) => record.moves.waits = waits,
         ServiceOrder::MoveLater => {
             let moves = &mut record.moves;
@@ -265,6 +280,17 @@ fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, caus
     };
     service.note(EventKind::Service, severity, text, cause);
     service.begin_stop(then);
+}
+
+fn cancel_move(service: &mut ManagedService<'_>, why: CancelReason, cause: Cause) {
+    service.record.moves.given_up = matches!(why, CancelReason::Late(_) | CancelReason::HoldsUp(_));
+    let text = match why {
+        CancelReason::GoesDown => GOES_DOWN.to_owned(),
+        CancelReason::TargetLeaves(host) => format!("{} shuts down", service.place(host)),
+        CancelReason::Late(host) => format!("{} shuts down, and the time for migrations is over", service.place(host)),
+        CancelReason::HoldsUp(host) => format!("{} shuts down, and other VMs wait for a turn", service.place(host)),
+    };
+    service.cancel_move(&text, cause);
 }
 
 fn is_better(service: &ManagedService<'_>, host: NodeId) -> String {

@@ -36,6 +36,7 @@ impl Membership {
             record.ended_at = Some(context.time);
         }
         record.storage.host_arrives(same_boot, std::mem::take(&mut record.ended));
+        record.shutdown_began.take_if(|_| !same_boot || record.incarnation != Some(member.incarnation));
         record.incarnation = Some(member.incarnation);
         record.software = Some(member.software.clone());
         record.standing = Standing::Online;

@@ -239,6 +239,9 @@ impl Membership {
         if let Some((record, said)) = self.nodes.get_mut(&from).zip(said) {
             (record.ready, record.reported, record.unverified) = said;
             record.announced = how.keeps_services().then_some(context.time);
+            if how == Departure::ShutDown && context.follows(Protocol::V0_3) {
+                record.shutdown_began.get_or_insert(context.time);
+            }
         }
     }
 

@@ -27,6 +27,9 @@ pub struct NodeRecord {
     /// absence gets the daemon's grace period, also if corosync is restarted meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub announced: Option<Timestamp>,
+    /// When this run of its daemon first announced that the host shuts down. systemd's time runs on while the host is cut off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shutdown_began: Option<Timestamp>,
     /// The boot id of the host when it was last in a view.
     pub boot: Option<BootId>,
     /// That boot is proven to have ended, and the host has not been in a view since.
@@ -198,6 +201,11 @@ impl NodeRecord {
         matches!(self.standing, Standing::Online | Standing::Leaving { .. })
     }
 
+    /// From when `shutdown_timeout` counts for a host that shuts down.
+    pub(crate) fn leaves_since(&self) -> Timestamp {
+        self.shutdown_began.unwrap_or(self.since)
+    }
+
     /// How it leaves, if it is about to.
     pub(crate) fn departure(&self) -> Option<Departure> {
         if let Standing::Leaving { how } = self.standing { Some(how) } else { None }
@@ -264,6 +272,7 @@ belay_proto::since! {
             running, left_behind, mode, mode_reason, mode_event, drain, facts, delays, check, devices, fenced, refused,
             last_event, available;
         SERVICES: evacuation, keeps_addresses;
+        V0_3: shutdown_began;
     }
     struct Evacuation { SERVICES: service, until; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }

@@ -5,7 +5,7 @@
 //! target was asked. If it has left the source by then, it runs at the target.
 
 use super::managed::ManagedService;
-use super::record::{ExtraCopy, LostEnd, Moves};
+use super::record::{ExtraCopy, LostEnd, MoveWait, Moves};
 use crate::life::{Event, MigrationStage, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
@@ -19,8 +19,20 @@ impl ManagedService<'_> {
     pub(in crate::state) fn begin_move(&mut self, from: NodeId, to: NodeId, cause: Cause) {
         self.record.moves.asked = None;
         self.record.moves.waits = None;
+        self.record.moves.given_up = false;
         self.membership.note_drain_progress(self.context, from);
         self.happens(&Event::ToMigrate { to }, cause);
+    }
+
+    /// The source cancels a migration before it looks at the service. The migration may complete all the same, so only the
+    /// answers of both ends say where the service runs.
+    pub(in crate::state) fn cancel_move(&mut self, why: &str, cause: Cause) {
+        let Phase::Migrating { to, .. } = self.record.phase else { return };
+        let text = format!("the migration to {} is cancelled: {why}", self.place(to));
+        self.note(EventKind::Service, Severity::Warning, text, cause);
+        self.record.search.last_failure = Some(format!("the migration was cancelled: {why}"));
+        self.ask_both_ends();
+        self.skip_ends_that_are_down();
     }
 
     /// The migration call returned.
@@ -35,7 +47,12 @@ impl ManagedService<'_> {
             return self.close_migration(from, to, !ok, ok);
         }
         self.ask_both_ends();
-        // A host that is proven down cannot answer, and runs nothing.
+        self.skip_ends_that_are_down();
+    }
+
+    /// A host that is proven down cannot answer, and runs nothing.
+    fn skip_ends_that_are_down(&mut self) {
+        let Phase::Migrating { from, to, .. } = self.record.phase else { return };
         for end in [from, to] {
             if let Some(Standing::Down(proof)) = self.membership.standing(end).cloned() {
                 self.migration_end_lost(end, &proof);
@@ -99,6 +116,7 @@ impl ManagedService<'_> {
     fn not_moved(&mut self, from: NodeId, to: NodeId, why: &str) {
         // Others of its group may have gone.
         self.record.misplaced = true;
+        let given_up = std::mem::take(&mut self.record.moves.given_up);
         if self.record.request.is_some() {
             // The administrator gets the answer and decides what to do next, so Belay does not retry.
             self.record.moves = Moves::default();
@@ -106,6 +124,9 @@ impl ManagedService<'_> {
             self.record.moves.failed.insert(to);
             self.record.moves.failure = Some(format!("{}: {why}", self.place(to)));
             self.membership.note_drain_progress(self.context, from);
+        }
+        if given_up {
+            self.record.moves.waits = Some(MoveWait::Blocked(format!("could not be migrated ({why})")));
         }
     }
 }

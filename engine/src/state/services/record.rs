@@ -72,6 +72,9 @@ pub struct Moves {
     pub retry_at: Option<Timestamp>,
     /// Why a migration that should happen has not begun.
     pub waits: Option<MoveWait>,
+    /// Belay cancels the present migration, and its host has no time for another one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub given_up: bool,
 }
 
 /// Why a migration has not begun.
@@ -316,7 +319,7 @@ impl ServiceRecord {
 belay_proto::since! {
     enum ExtraCopy { FIRST: AskingOwner, BeingStopped, Tolerated; }
     struct Search { FIRST: tried, prefer, avoid, rounds, retry_at, last_failure; ELECTORATE: failed_on, meets_at; }
-    struct Moves { FIRST: asked, follows, failed, failure, rounds, retry_at, waits; }
+    struct Moves { FIRST: asked, follows, failed, failure, rounds, retry_at, waits; V0_3: given_up; }
     enum MoveWait { FIRST: Turn(reason), Blocked(reason); }
     struct LostEnd { FIRST: node, proof; }
     struct ServiceRecord {
