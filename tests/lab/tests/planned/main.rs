@@ -58,6 +58,7 @@ fn run_all_steps(cluster: &Cluster) -> Result<()> {
         ("libvirt starts a VM of another host at boot", hook::autostart),
         ("libvirt's hook is missing", hook::doctor_finds_it_missing),
         ("the packages are upgraded, removed and installed again on one host", packages::upgrade_and_remove),
+        ("a host reboots with a guest that is too busy to migrate", shutdowns::reboot_with_busy_guest),
         ("a VM gets a dependency, for when the room loses power", shutdowns::add_dependency),
         ("belayd is upgraded, one host after the other", restarts::upgrade),
         ("all libvirt agents are killed", restarts::agents),

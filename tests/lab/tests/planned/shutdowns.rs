@@ -3,17 +3,38 @@
 use crate::{PATIENCE, settled};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
+use belay_lab::guest::SHARED;
 use belay_lab::{Host, until};
 use std::time::{Duration, Instant};
 
 /// logind announces this reboot, and waits until the VMs have left.
 pub(crate) fn reboot(cluster: &Cluster) -> Result<()> {
-    with_vms_that_leave_and_return(cluster, "batch1", |host| {
-        let boot = boot_id(host)?;
-        host.must("systemctl reboot")?;
-        until("the host boots again", PATIENCE, || boot_id(host).ok().filter(|now| *now != boot))?;
-        has_logged(host, "the host shuts down: leaving the cluster")
-    })
+    with_vms_that_leave_and_return(cluster, "batch1", reboots)
+}
+
+/// The migration does not converge. Belay cancels it after half of `shutdown_timeout`, and shuts the guest down.
+pub(crate) fn reboot_with_busy_guest(cluster: &Cluster) -> Result<()> {
+    // On a slow machine the time is too short for any migration, and `deaf1` would be killed.
+    let deaf = &cluster.host_of("deaf1")?.name;
+    let is_apart = |vm: &&str| cluster.host_of(vm).is_ok_and(|host| host.name != *deaf);
+    let vm = ["web1", "web2"].into_iter().find(is_apart).context("all guests run beside deaf1")?;
+    let (host, before) = (cluster.host_of(vm)?, cluster.lab.shutdowns(vm)?);
+    cluster.configure(host, r#"s/<rm>/&<placement shutdown_timeout="16"\/>/"#)?;
+    // A guest that still boots would lose the key.
+    let written = || host.counter(&format!("{SHARED}/{vm}.qcow2")).ok();
+    let first = written();
+    until("the guest runs", PATIENCE, || written().filter(|now| Some(*now) != first))?;
+    host.must(&format!("virsh send-key {vm} KEY_B && virsh migrate-setspeed {vm} 1"))?;
+    with_vms_that_leave_and_return(cluster, vm, reboots)?;
+    ensure!(cluster.lab.shutdowns(vm)? == before + 1, "{vm} was not shut down");
+    cluster.configure(host, r#"s/<placement shutdown_timeout="16"\/>//"#)
+}
+
+fn reboots(host: &Host) -> Result<()> {
+    let boot = boot_id(host)?;
+    host.must("systemctl reboot")?;
+    until("the host boots again", PATIENCE, || boot_id(host).ok().filter(|now| *now != boot))?;
+    has_logged(host, "the host shuts down: leaving the cluster")
 }
 
 /// systemd shuts down without logind, as after Ctrl-Alt-Del. It stops belayd first, which lets the VMs leave.
