@@ -1,41 +1,58 @@
 //! Real daemons on the stores of releases, on newer stores, and without any store that they can read.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use belay_engine::state::State;
 use belay_faults::{Cluster, Configuration, until};
 use belay_proto::NodeId;
 use belay_proto::control::MemberState;
+use belay_proto::entry::What;
 use belay_proto::service::ServiceState;
+use nix::sched::{CloneFlags, unshare};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// The names, states and flags in the output of `belay status`.
-fn services(status: &str) -> Vec<String> {
-    let lines = status.lines().filter(|line| line.starts_with("  vm:"));
-    let facts =
-        |line: &str| format!("{:?} {}", line.split_whitespace().take(2).collect::<Vec<_>>(), line.contains("frozen"));
-    let mut services: Vec<String> = lines.map(facts).collect();
+/// The lines of the services in the output of `belay status`, without their ages.
+fn services(status: &str) -> Vec<Vec<&str>> {
+    let lines = status.lines().filter(|line| line.starts_with("  vm:") || line.starts_with("  service:"));
+    let words = lines.map(|line| line.split_whitespace().enumerate().filter(|(at, _)| *at != 3).map(|(_, word)| word));
+    let mut services: Vec<Vec<&str>> = words.map(Iterator::collect).collect();
     services.sort();
     services
 }
 
+fn stored(commit: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/stores").join(commit)
+}
+
+fn copy_folder(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if from.is_dir() { copy_folder(&from, &to)? } else { fs::copy(from, to).map(drop)? }
+    }
+    Ok(())
+}
+
 /// One daemon alone shows the stored state. Then all three go on from it; their VMs ended with their former boots.
 fn opens_whole(commit: &str, version: u64, events: usize, [disabled, frozen]: [&str; 2]) -> Result<Cluster> {
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/stores").join(commit);
     let cluster = Cluster::build(&Configuration::of(&[]))?;
     for host in cluster.run.hosts() {
-        let files = stored.join(format!("node{}", host.id));
-        fs::create_dir_all(host.store())?;
-        fs::copy(files.join("belay.db"), host.store().join("belay.db"))?;
-        fs::copy(files.join("cluster.conf"), host.config())?;
+        copy_folder(&stored(commit).join(format!("node{}", host.id)), &host.store())?;
+        fs::rename(host.store().join("cluster.conf"), host.config())?;
         fs::write(host.stopped(), "")?;
+        // The resource agent of this machine must get no orders for the stored services.
+        let options = fs::read_to_string(host.options())?;
+        fs::write(host.options(), format!("{options}--resources={}\n", host.dir.join("resources").display()))?;
     }
     cluster.supply.switch_on()?;
     cluster.start_daemon(1)?;
     let alone = until("the daemon to answer", || Ok(cluster.status(1).ok()))?;
     let (then, now) =
-        (fs::read_to_string(stored.join("status-then.txt"))?, cluster.command(1, &["belay", "status"])?.text);
-    ensure!(services(&then).len() == 5 && services(&now) == services(&then), "{now}");
-    ensure!(alone.disarmed.is_some_and(|disarmed| disarmed.reason == "new switch"), "{now}");
+        (fs::read_to_string(stored(commit).join("status-then.txt"))?, cluster.command(1, &["belay", "status"])?.text);
+    ensure!(services(&then).len() >= 5 && services(&now) == services(&then), "{now}");
+    let disarmed = alone.disarmed.map(|disarmed| disarmed.reason);
+    ensure!(disarmed.as_deref() == then.contains("DISARMED").then_some("new switch"), "{now}");
     let history = cluster.history(1)?;
     ensure!(history.len() == events, "{history:#?}");
 
@@ -76,6 +93,79 @@ fn the_stores_of_the_second_release_open_whole() -> Result<()> {
     let definition = cluster.succeeds(2, &["belay", "vm", "show", "web1"])?;
     ensure!(definition.contains("5108986f-72a3-4b89-b9da-ca3c3aab70a4"), "{definition}");
     cluster.finish();
+    Ok(())
+}
+
+/// A power cut left these stores, so most of their contents are only in SQLite's write-ahead logs.
+#[test]
+fn the_stores_of_the_release_0_2_open_whole_after_a_power_cut() -> Result<()> {
+    // Their fence devices have addresses, and the daemons check them. A thread without a network keeps that from real machines.
+    let test = std::thread::spawn(|| {
+        unshare(CloneFlags::CLONE_NEWNET)?;
+        let (cluster, stored) = (opens_whole("2dcd898", 10, 57, ["tpm1", "web2"])?, stored("2dcd898"));
+        let then = fs::read_to_string(stored.join("status-then.txt"))?;
+        for host in 1..=3 {
+            let now = cluster.command(host, &["belay", "status"])?.text;
+            let lasting = |line: &&str| line.contains("[services-locked]") || line.starts_with("Cluster alpha");
+            for line in then.lines().filter(lasting).filter_map(|line| line.split(", 3 of 6").next()) {
+                ensure!(now.contains(line), "`{line}` is missing: {now}");
+            }
+            let disabled = |status| services(status).into_iter().filter(|words| words[1] == "disabled");
+            ensure!(disabled(&now).eq(disabled(&then)), "{now}");
+            keeps_versions(&cluster, host, &stored.join(format!("node{host}")))?;
+        }
+        cluster.finish();
+        Ok(())
+    });
+    test.join().unwrap()
+}
+
+/// The host shows each stored configuration and definition, and the newest ones are in force.
+fn keeps_versions(cluster: &Cluster, host: u32, stored: &Path) -> Result<()> {
+    let shows = |words: &[&str], folder: &str, newest: u32| {
+        let versions = (1..=newest).map(|version| (version, Some(version.to_string()))).chain([(newest, None)]);
+        for (version, argument) in versions {
+            let words: Vec<&str> =
+                words.iter().copied().chain(argument.as_deref()).chain(["--with-passwords"]).collect();
+            let text = fs::read_to_string(stored.join(format!("{folder}/{version}")))?;
+            let shown = cluster.succeeds(host, &words)?;
+            ensure!(shown.trim() == text.trim(), "{words:?} on node{host}: {shown}");
+        }
+        Ok(())
+    };
+    shows(&["belay", "config", "show"], "configurations", 10)?;
+    [("tpm1", 1), ("web1", 1), ("web2", 1), ("web3", 2)]
+        .into_iter()
+        .try_for_each(|(vm, newest)| shows(&["belay", "vm", "show", vm], &format!("definitions/{vm}"), newest))
+}
+
+/// Without daemons: they show these to no client, and node1 would report that its new libvirt has no snapshot.
+#[test]
+fn the_stores_of_the_release_0_2_have_the_tpm_the_snapshot_and_its_disk() -> Result<()> {
+    let open = |host: &str| {
+        let copy = tempfile::tempdir()?;
+        copy_folder(&stored("2dcd898").join(host), copy.path())?;
+        anyhow::Ok(belayd::store::Store::open(copy.path())?.1)
+    };
+    let all_entries = open("node1")?.entries;
+    for host in ["node1", "node2", "node3"] {
+        let loaded = open(host)?;
+        let mut state = loaded.snapshot.map_or_else(|| Ok(State::new()), |snapshot| State::restore(&snapshot.json))?;
+        for record in &loaded.entries {
+            state.apply(&record.entry);
+        }
+        let state = state.snapshot();
+        for (name, part) in [("vm:tpm1", "tpm"), ("vm:web3", "snapshots")] {
+            let files = all_entries.iter().find_map(|record| match &record.entry.what {
+                What::Carried { vm, carried, .. } if vm.as_str() == name => carried.as_ref()?.files.as_ref().ok(),
+                _ => None,
+            });
+            let files = files.with_context(|| format!("no entry has the {part} of {name}"))?.text();
+            let kept = format!(r#""{name}":{{"{part}":{{"files":{{"Ok":"{files}""#);
+            ensure!(state.contains(&kept), "{host} lacks the {part} of {name}");
+        }
+        ensure!(state.contains(r#""now":"file /var/lib/libvirt/images/web3.s1""#), "{host} has the old disk of web3");
+    }
     Ok(())
 }
 
