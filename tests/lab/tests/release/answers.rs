@@ -5,9 +5,21 @@ use belay_lab::command::Output;
 use serde_json::Value;
 use std::fmt;
 
-/// Fields whose numbers depend on the clock, on the machine, or on the count of entries in the log.
-const VARYING: &[&str] =
-    &["age_ms", "committed", "epoch", "fenced", "index", "part", "since", "term", "time", "transition", "until"];
+/// Fields whose numbers depend on the clock, on the machine, on the version, or on the count of entries in the log.
+const VARYING: &[&str] = &[
+    "age_ms",
+    "committed",
+    "epoch",
+    "fenced",
+    "index",
+    "part",
+    "protocol",
+    "since",
+    "term",
+    "time",
+    "transition",
+    "until",
+];
 
 /// Fields with sentences for people, which each version may reword, and the snapshot, which only Belay reads.
 const PROSE: &[&str] = &["detail", "fix", "obstacle", "reason", "snapshot", "text", "unprotected", "waiting"];
@@ -102,7 +114,7 @@ fn steady(kind: Kind, field: &str, value: Value) -> Value {
     match value {
         Value::Number(_) if all || VARYING.contains(&field) => "NUMBER".into(),
         Value::String(_) if all || PROSE.contains(&field) => "TEXT".into(),
-        Value::Array(_) if all || field == "alarms" => "LIST".into(),
+        Value::Array(_) if all || ["alarms", "alarm_details"].contains(&field) => "LIST".into(),
         Value::Array(values) => values.into_iter().map(|value| steady(kind, field, value)).collect(),
         Value::Object(fields) => {
             fields.into_iter().map(|(field, value)| (field.clone(), steady(kind, &field, value))).collect()

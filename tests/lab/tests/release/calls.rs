@@ -1,5 +1,6 @@
 //! The calls of `tests/release/calls.txt` get the answers that the last release gave. With `RECORD=1` in the environment, the test
-//! first asks a cluster of the release, and writes its answers to that file.
+//! first asks a cluster of the release, and writes its answers to that file. They may only extend the answers of earlier
+//! releases.
 
 use crate::answers::{Answer, Kind};
 use crate::{HOSTS, NEW, PATIENCE, must, steps};
@@ -23,7 +24,8 @@ struct Call {
     head: String,
     kind: Kind,
     command: String,
-    answer: Answer,
+    /// None until it is recorded.
+    answer: Option<Answer>,
 }
 
 #[test]
@@ -36,9 +38,12 @@ fn calls_get_the_answers_of_the_release_also_with_its_client() {
     cluster.lab.share(&released::file("belay").unwrap()).unwrap();
     let exchange = format!("mkdir {NEW_CLIENT} && mv /usr/bin/belay {NEW_CLIENT} && install {SHARED}/belay /usr/bin");
     must(&cluster.lab.hosts()[0], &exchange).unwrap();
-    compare(&cluster, &calls).context("with the client of the release").unwrap();
+    // The calls of Varlink use no client, and no later call needs their effects.
+    compare(&cluster, calls.iter().filter(|call| !call.command.contains("varlink ")))
+        .context("with the client of the release")
+        .unwrap();
     drop(cluster);
-    compare(&boot(NEW).unwrap(), &calls).unwrap();
+    compare(&boot(NEW).unwrap(), calls.iter()).unwrap();
 }
 
 fn boot(build: &'static str) -> Result<Cluster> {
@@ -62,14 +67,18 @@ fn read() -> Result<Vec<Call>> {
     for (number, line) in (1..).zip(fs::read_to_string(repository().join(FILE))?.lines()) {
         let place = || format!("{FILE}:{number}");
         if let Some(part) = line.strip_prefix("  ") {
-            calls.last_mut().with_context(place)?.answer.read_line(part).with_context(place)?;
+            let call = calls.last_mut().with_context(place)?;
+            match part {
+                "?" => call.answer = None,
+                _ => call.answer.as_mut().with_context(place)?.read_line(part).with_context(place)?,
+            }
             continue;
         }
         writeln!(head, "{line}")?;
         if !line.is_empty() && !line.starts_with('#') {
             let (kind, command) = line.split_once("$ ").with_context(place)?;
             let (head, kind) = (std::mem::take(&mut head), Kind::named(kind).with_context(place)?);
-            calls.push(Call { head, kind, command: command.to_owned(), answer: Answer::default() });
+            calls.push(Call { head, kind, command: command.to_owned(), answer: Some(Answer::default()) });
         }
     }
     ensure!(!calls.is_empty(), "{FILE} has no calls");
@@ -86,30 +95,40 @@ fn ask(cluster: &Cluster, call: &Call) -> Result<Answer> {
     let run = |path: &str| host.run_within(&format!("set -o pipefail; PATH={path}; {}", call.command), PATIENCE);
     let mut output = run("$PATH")?;
     // Commands that simulate, or show the effects of a change, run the engine on the daemon's state. An older engine refuses that
-    // state and changes nothing. Later calls need the change.
-    if !output.ok() && output.stderr.contains("which this build does not know") {
+    // state and changes nothing. Later calls need the change. `belay service list` only leaves the resources out.
+    if output.stderr.contains("which this build does not know") {
         output = run(&format!("{NEW_CLIENT}:$PATH"))?;
     }
     eprintln!("{:5.1} s  {}  {}", output.took.as_secs_f64(), call.command, output.stderr.trim_end());
     Ok(Answer::of(call.kind, &output))
 }
 
+/// Describes how an answer breaks the recorded one.
+fn difference(call: &Call, answer: &Answer) -> Option<String> {
+    let recorded = call.answer.as_ref().filter(|recorded| !answer.is_equivalent(call.kind, recorded))?;
+    Some(format!("\n$ {}\nrecorded:\n{recorded}now:\n{answer}", call.command))
+}
+
 fn record(cluster: &Cluster, calls: &mut [Call]) -> Result<()> {
-    let mut text = String::new();
+    let (mut text, mut differences) = (String::new(), String::new());
     for call in calls {
-        call.answer = ask(cluster, call)?;
-        write!(text, "{}{}", call.head, call.answer)?;
+        let answer = ask(cluster, call)?;
+        differences.extend(difference(call, &answer));
+        write!(text, "{}{answer}", call.head)?;
+        call.answer = Some(answer);
     }
+    ensure!(
+        differences.is_empty(),
+        "the release breaks answers of earlier ones, so {FILE} is unchanged:\n{differences}"
+    );
     Ok(fs::write(repository().join(FILE), text)?)
 }
 
-fn compare(cluster: &Cluster, calls: &[Call]) -> Result<()> {
+fn compare<'a>(cluster: &Cluster, calls: impl Iterator<Item = &'a Call>) -> Result<()> {
     let mut differences = String::new();
     for call in calls {
-        let answer = ask(cluster, call)?;
-        if !answer.is_equivalent(call.kind, &call.answer) {
-            write!(differences, "\n$ {}\nthe release:\n{}now:\n{answer}", call.command, call.answer)?;
-        }
+        ensure!(call.answer.is_some(), "`{}` has no answer yet: {FILE} says how to record it", call.command);
+        differences.extend(difference(call, &ask(cluster, call)?));
     }
     ensure!(differences.is_empty(), "answers differ from {FILE}:\n{differences}");
     cluster.check_guests()

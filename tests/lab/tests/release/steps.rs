@@ -4,6 +4,7 @@ use crate::{PATIENCE, calls, must};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::{Cluster, make_packages};
 use belay_lab::guest::SHARED;
+use belay_lab::shop::{ADDRESS, Thing};
 use belay_lab::{Host, until};
 use belay_proto::Protocol;
 use serde_json::Value;
@@ -15,16 +16,21 @@ pub(crate) const KEPT: &str = "kept1";
 pub(crate) const FROZEN: &str = "frozen1";
 pub(crate) const DISABLED: &str = "off1";
 pub(crate) const LINUX: [&str; 2] = ["linux1", "linux2"];
+/// Has an address. It runs on each host while that host gets its packages.
+pub(crate) const SERVICE: &str = "front";
 
 pub(crate) fn settled(cluster: &Cluster) -> Result<()> {
     cluster.settled(&cluster.lab.hosts().iter().collect::<Vec<_>>(), PATIENCE).map(drop)
 }
 
-/// Installs the packages of a build. That must replace the daemon, keep its store with the history, and touch no VM.
+/// Installs the packages of a build. That must replace the daemon, keep its store with the history, and touch no VM and no
+/// service.
 pub(crate) fn install(cluster: &Cluster, host: &Host, build: &str) -> Result<()> {
     for package in std::fs::read_dir(make_packages(build)?)? {
         cluster.lab.share(&package?.path())?;
     }
+    move_service(cluster, host, &host.name)?;
+    let started = service(host)?;
     let processes = || [COUNTER, KEPT, FROZEN, LINUX[0], LINUX[1]].map(|vm| Some(cluster.watch.running(vm)?.pid));
     let program = || must(host, &format!("cksum </proc/{}/exe", Cluster::daemon(host)?.context("no belayd")?));
     let (before, old_program, old_events, fenced) = (processes(), program()?, events(host)?, cluster.fenced());
@@ -32,12 +38,35 @@ pub(crate) fn install(cluster: &Cluster, host: &Host, build: &str) -> Result<()>
     settled(cluster)?;
     ensure!(program()? != old_program, "the old belayd still runs");
     ensure!(processes() == before, "a VM was moved or started again");
+    ensure!(holder(cluster)? == host.name && service(host)? == started, "the service was moved or started again");
     ensure!(cluster.fenced() == fenced, "a host was fenced");
     let files = must(host, "ls /var/lib/belay")?;
     ensure!(!files.contains("unreadable"), "{} has set its store aside: {files}", host.name);
     let now = events(host)?;
     let lost: Vec<&Value> = old_events.iter().filter(|event| !now.contains(event)).collect();
     ensure!(!old_events.is_empty() && lost.is_empty(), "{} has lost events: {lost:?}", host.name);
+    Ok(())
+}
+
+/// The parts of the service's status that a stop or a start changes.
+fn service(host: &Host) -> Result<[Value; 4]> {
+    let services: Value = serde_json::from_str(&must(host, "belay service list --json")?)?;
+    ensure!(services[0]["state"] == "started", "on {}: {services}", host.name);
+    Ok(["owner", "epoch", "restarts", "partial"].map(|field| services[0][field].clone()))
+}
+
+/// The one host that has the address of the service.
+pub(crate) fn holder(cluster: &Cluster) -> Result<String> {
+    let mut holders = cluster.lab.holders(Thing::Address(ADDRESS))?;
+    ensure!(holders.len() == 1, "{holders:?} have the address");
+    Ok(holders.remove(0))
+}
+
+pub(crate) fn move_service(cluster: &Cluster, through: &Host, to: &str) -> Result<()> {
+    if holder(cluster)? != to {
+        must(through, &format!("clusvcadm -r {SERVICE} -m {to}"))?;
+    }
+    ensure!(holder(cluster)? == to, "{to} does not have the address");
     Ok(())
 }
 
@@ -50,7 +79,8 @@ fn events(host: &Host) -> Result<Vec<Value>> {
     must(host, "belay events --last 5000 --json")?.lines().map(read).collect()
 }
 
-/// Each host takes requests, and starts, stops, sends and receives a VM. The other VMs stay as the release left them.
+/// Each host takes requests, and starts, stops, sends and receives a VM, and runs the service. The other VMs stay as the release
+/// left them.
 pub(crate) fn all_works(cluster: &Cluster) -> Result<()> {
     settled(cluster)?;
     let (hosts, fenced) = (cluster.lab.hosts(), cluster.fenced());
@@ -63,6 +93,7 @@ pub(crate) fn all_works(cluster: &Cluster) -> Result<()> {
         let to = next(KEPT)?;
         must(host, &format!("clusvcadm -r vm:{KEPT} -m {to}"))?;
         runs_on(cluster, KEPT, to)?;
+        move_service(cluster, host, &host.name)?;
         shows_flags(host)?;
     }
     writes(cluster, &[COUNTER, KEPT, FROZEN, LINUX[0], LINUX[1]])?;

@@ -1,33 +1,34 @@
 //! Three hosts are upgraded from the last release by packages, one after the other. Each scene builds on the one before it.
 
-use crate::steps::{COUNTER, DISABLED, FROZEN, KEPT, LINUX, all_works, install, migrate, protocol, settled, writes};
+use crate::steps::{COUNTER, DISABLED, FROZEN, KEPT, LINUX, SERVICE};
+use crate::steps::{all_works, holder, install, migrate, move_service, protocol, settled, writes};
 use crate::{HOSTS, NEW, PATIENCE, must};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::scenes::Scene;
-use belay_lab::shop::{ADDRESS, Thing};
+use belay_lab::shop::{ADDRESS, Holders, Thing};
 use belay_lab::{Guest, released, until};
 use belay_proto::Software;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use std::time::Duration;
 
 const SCENES: &[Scene] = &[
-    ("the release starts the VMs", release_starts_vms),
+    ("the release starts the VMs and a service", release_starts_vms),
     ("the first host is upgraded", first_host),
-    ("a host loses power, and an old and a new host recover its VM", power_cut),
+    ("a host loses power, and an old and a new host recover its VM and its service", power_cut),
     ("the second host is upgraded", second_host),
     ("the first host returns to the release, and is upgraded again", way_back),
     ("the last host is upgraded", last_host),
-    ("each host can run a service, without a reboot", service),
     ("VMs that the release started keep their TPMs and UEFI variables", belongings),
 ];
 
 #[test]
 fn a_cluster_of_the_release_is_upgraded_host_by_host_while_its_vms_run() {
     let cluster = Cluster::boot_with(released::BUILD, &HOSTS, &[Guest::new(COUNTER)]).unwrap();
+    let holders = Holders::start(&cluster.lab, vec![Thing::Address(ADDRESS)]).unwrap();
     cluster.play(SCENES).unwrap();
+    holders.check().unwrap();
 }
 
 fn release_starts_vms(cluster: &Cluster) -> Result<()> {
@@ -42,6 +43,8 @@ fn release_starts_vms(cluster: &Cluster) -> Result<()> {
         // With autostart, a disabled VM would start if the cluster lost its state.
         must(host, &format!("belay enable vm:{vm} --to h1 && belay vm set {vm} autostart= --yes"))?;
     }
+    must(host, &format!("belay service add {SERVICE} --ip {ADDRESS} autostart=0 --yes"))?;
+    must(host, &format!("belay enable service:{SERVICE} --to h1"))?;
     writes(cluster, &[DISABLED])?;
     must(host, &format!("belay disable vm:{DISABLED} && belay freeze vm:{FROZEN}"))?;
     writes(cluster, &LINUX)
@@ -59,17 +62,14 @@ fn power_cut(cluster: &Cluster) -> Result<()> {
     if cluster.host_of(COUNTER)?.name != lost.name {
         migrate(cluster, new, COUNTER, &lost.name)?;
     }
+    move_service(cluster, new, &lost.name)?;
     ensure!(cluster.fenced() == 0, "a host was fenced");
     lost.power_cut()?;
     cluster.settled(&[new, old], PATIENCE)?;
     writes(cluster, &[COUNTER, KEPT])?;
+    until("the service is recovered", PATIENCE, || holder(cluster).ok().filter(|host| *host != lost.name))?;
     lost.power_on()?;
     lost.wait_booted(PATIENCE)?;
-    // The daemon of the release does not join if it has connected while corosync installed the ring.
-    until("corosync has a quorum", PATIENCE, || lost.must("corosync-quorumtool | grep 'Quorate: *Yes'").ok())?;
-    if cluster.settled(&[new, old, lost], Duration::from_secs(30)).is_err() {
-        must(lost, "systemctl restart belayd")?;
-    }
     all_works(cluster)
 }
 
@@ -81,7 +81,7 @@ fn second_host(cluster: &Cluster) -> Result<()> {
 fn way_back(cluster: &Cluster) -> Result<()> {
     let host = cluster.host("h1")?;
     install(cluster, host, released::BUILD)?;
-    must(host, "test ! -L /etc/libvirt/hooks/qemu.d/belay")?;
+    must(host, "test -x /etc/libvirt/hooks/qemu.d/belay")?;
     all_works(cluster)?;
     install(cluster, host, NEW)
 }
@@ -98,20 +98,6 @@ fn last_host(cluster: &Cluster) -> Result<()> {
     all_works(cluster)?;
     // Only the power cut has ended it.
     ensure!(cluster.lab.boots(COUNTER)? == 2, "{COUNTER} was started again");
-    Ok(())
-}
-
-/// The upgrade must have started the socket of the resource agent, also on the host that had lost its unit for a while.
-fn service(cluster: &Cluster) -> Result<()> {
-    let first = cluster.host("h1")?;
-    let service = format!(r#"<service name="front" autostart="0"><ip address="{ADDRESS}"/></service>"#);
-    cluster.configure(first, &format!("s#</rm>#{service}&#"))?;
-    for host in cluster.lab.hosts() {
-        must(first, &format!("clusvcadm -e front -m {}", host.name))?;
-        let holders = cluster.lab.holders(Thing::Address(ADDRESS))?;
-        ensure!(holders == [host.name.clone()], "{holders:?} have the address instead of {}", host.name);
-        must(first, "clusvcadm -d front")?;
-    }
     Ok(())
 }
 
