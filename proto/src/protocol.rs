@@ -35,8 +35,10 @@ impl Protocol {
     pub const SERVICES: Self = Self(11);
     /// All that is new in the release 0.3. Each release opens one protocol at most.
     pub const V0_3: Self = Self(12);
+    /// The newest one of each release: 0.1.0 and 0.2.0. A cluster can be upgraded from each of them.
+    pub const RELEASES: [Self; 2] = [Self::FIRST, Self::SERVICES];
     /// The newest one of the last release.
-    pub const RELEASED: Self = Self::FIRST;
+    pub const RELEASED: Self = Self::RELEASES[Self::RELEASES.len() - 1];
     /// Only builds for tests know it.
     #[cfg(feature = "next-protocol")]
     pub const NEXT: Self = Self(13);

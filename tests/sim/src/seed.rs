@@ -103,7 +103,7 @@ pub struct Report {
     pub decisions: u64,
     /// The invariant that broke, if one did.
     pub failure: Option<Failure>,
-    /// The run ended early, at a known fault of the released protocol.
+    /// The run ended early, at a known fault of the release 0.1.0.
     pub excused: bool,
     /// The newest lines of the trace, or all of them with `keep_all`.
     pub trace: String,
@@ -169,7 +169,7 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     let odds = sim.odds.present().into_iter().map(|(name, _)| name).chain(lasting.is_some().then_some(lasting::NAME));
     let odds = odds.chain(has_watchdogs.then_some(WATCHDOGS)).chain(names).collect();
     // The first protocol can lose entries when votes change. And the hosts that do not stay broken need a quorum.
-    if extras.contains(&Extra::Votes) && !sim.shape.two_node && !sim.upgrades && !breaks {
+    if extras.contains(&Extra::Votes) && !sim.shape.two_node && !sim.begins_without(Protocol::ELECTORATE) && !breaks {
         chaos.add(Fault::VotesChange);
     }
     if extras.contains(&Extra::HangingDisks) {

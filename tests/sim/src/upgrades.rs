@@ -1,16 +1,16 @@
 //! Upgrades of Belay, host by host, while VMs run.
 //!
-//! In such a run, hosts begin with a build that knows only the protocols of the last release.
+//! In such a run, hosts begin with a build that knows only the protocols of a release.
 
 use crate::rng::Rng;
 use crate::sim::{Sim, SimEvent, WorldEvent};
 use belay_proto::entry::Departure;
-use belay_proto::{NodeId, Software};
+use belay_proto::{NodeId, Protocol, Software};
 
 /// A build that administrators can install.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Build {
-    /// It knows only the protocols of the last release.
+    /// It knows no protocol after the one that [`Sim::begin_with`] names.
     Older,
     /// It knows all protocols.
     Newer,
@@ -22,9 +22,10 @@ impl Sim {
         Software { newest: if is_older { self.older_protocol } else { self.newest_protocol }, ..Software::this_build() }
     }
 
-    /// Hosts have this build when they are switched on for the first time.
-    pub fn begin_with(&mut self, build: Build) {
-        self.hosts.values_mut().for_each(|host| host.build = build);
+    /// When hosts are switched on for the first time, they have an older build whose newest protocol is this one.
+    pub fn begin_with(&mut self, protocol: Protocol) {
+        self.older_protocol = protocol.min(self.newest_protocol);
+        self.hosts.values_mut().for_each(|host| host.build = Build::Older);
     }
 
     /// Installs a build on a host, whose daemon restarts with it.
@@ -39,12 +40,12 @@ impl Sim {
         self.leave(host, Departure::Keep);
     }
 
-    /// In one of three runs, administrators upgrade all hosts, each at another time. Some install the older build again.
+    /// In one of three runs, administrators upgrade all hosts from one of the releases, each at another time. Some
+    /// install the older build again.
     pub(crate) fn plan_upgrades(&mut self, rng: &mut Rng) {
         if !rng.chance(33) {
             return;
         }
-        self.begin_with(Build::Older);
         for host in self.ids() {
             let at = rng.range(1000, 300_000);
             self.after(at, SimEvent::World(WorldEvent::Install(host, Build::Newer)));
@@ -53,7 +54,13 @@ impl Sim {
                 self.after(again, SimEvent::World(WorldEvent::Install(host, Build::Older)));
             }
         }
+        self.begin_with(rng.pick(&Protocol::RELEASES).unwrap_or(Protocol::RELEASED));
         self.upgrades = true;
+    }
+
+    /// Whether the hosts of this run begin with a build that lacks this protocol.
+    pub(crate) fn begins_without(&self, protocol: Protocol) -> bool {
+        self.upgrades && self.older_protocol < protocol
     }
 
     /// When everything works again, administrators finish the upgrade, one host after the other.

@@ -6,6 +6,7 @@
 #[path = "../../release/engine.rs"]
 mod released_engine;
 
+use belay_proto::Protocol;
 use belay_sim::scenario::{Options, Scenario, play, store_with_older_build};
 use libtest_mimic::{Arguments, Failed, Trial};
 use released_engine::ReleasedEngine;
@@ -56,12 +57,13 @@ fn run(file: &str, path: &Path) -> Result<(), Failed> {
     }
 }
 
-fn compare_with_the_release(paths: &[PathBuf]) -> Result<(), Failed> {
+/// The last release has the rules of the earlier ones too, and its own tests have compared them with the release before it.
+fn compare_with_the_release(paths: &[PathBuf], protocol: Protocol) -> Result<(), Failed> {
     let mut release = ReleasedEngine::start()?;
     let (mut differences, mut compared) = (Vec::new(), 0);
     for path in paths {
         let file = path.display().to_string();
-        let (state, entries) = store_with_older_build(&Scenario::read(&file, &fs::read_to_string(path)?)?)?;
+        let (state, entries) = store_with_older_build(&Scenario::read(&file, &fs::read_to_string(path)?)?, protocol)?;
         compared += entries.len();
         differences.extend(release.agrees(state, &entries).err().map(|error| format!("{file}: {error}")));
     }
@@ -82,10 +84,11 @@ fn main() -> ExitCode {
         let title = name.trim_end_matches(".scenario").to_owned();
         Trial::test(title, move || run(&file, &path))
     };
-    let mut trials: Vec<Trial> = found.iter().cloned().map(trial).collect();
-    trials.insert(
-        0,
-        Trial::test("the last release draws the same conclusions", move || compare_with_the_release(&found)),
-    );
+    let comparison = |protocol| {
+        let (title, found) =
+            (format!("the last release draws the same conclusions in protocol {protocol}"), found.clone());
+        Trial::test(title, move || compare_with_the_release(&found, protocol))
+    };
+    let trials = Protocol::RELEASES.into_iter().map(comparison).chain(found.iter().cloned().map(trial)).collect();
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
 }

@@ -1,9 +1,12 @@
-//! The compiler demands that each part of a type is in its `since!` list. This test demands that no part joins or leaves a
-//! protocol that is released.
+//! The compiler demands that each part of a type is in its `since!` list. These tests demand that no part joins or leaves a
+//! protocol that is released, and that each release opens one protocol at most.
+
+#![allow(clippy::unwrap_used)] // The tests' own functions stop a test that cannot go on.
 
 use belay_tidy::{files, refuse, root};
 use std::collections::{BTreeMap, BTreeSet};
 
+const CONSTANTS: &str = "proto/src/protocol.rs";
 const RELEASED: &str = "tests/data/protocols.txt";
 
 /// Names and punctuation.
@@ -43,6 +46,24 @@ fn lines(list: &str) -> Vec<String> {
     parts.into_iter().map(|(name, parts)| format!("{name}: {}", Vec::from_iter(parts).join(" "))).collect()
 }
 
+/// The names of the protocols up to that of the last release, and of the later ones. `NEXT` exists only for tests.
+fn released_and_open() -> (Vec<String>, Vec<String>) {
+    let code = std::fs::read_to_string(root().join(CONSTANTS)).unwrap();
+    let constants = || code.lines().filter_map(|line| line.trim().strip_prefix("pub const "));
+    let numbered = constants().filter_map(|line| line.strip_suffix(");")?.split_once(": Self = Self("));
+    let mut numbers: BTreeMap<&str, u16> = numbered.map(|(name, number)| (name, number.parse().unwrap())).collect();
+    numbers.remove("NEXT");
+    let last = constants().find_map(|line| line.strip_prefix("RELEASES")?.strip_suffix("];")?.rsplit("::").next());
+    let last = numbers[last.unwrap()];
+    numbers.keys().map(|name| (*name).to_owned()).partition(|name| numbers[name.as_str()] <= last)
+}
+
+#[test]
+fn one_protocol_at_most_is_not_released() {
+    let (_, open) = released_and_open();
+    assert!(open.len() <= 1, "all changes until the next release share one protocol, but {CONSTANTS} has {open:?}");
+}
+
 #[test]
 fn released_protocols_keep_their_parts() {
     let mut all = BTreeSet::new();
@@ -50,15 +71,16 @@ fn released_protocols_keep_their_parts() {
         let lists = file.text.split("::since! {\n    ").skip(1);
         all.extend(lists.filter_map(|rest| rest.split("\n}").next()).flat_map(lines));
     }
+    let (protocols, _) = released_and_open();
+    all.retain(|line| protocols.iter().any(|name| line.split(' ').next() == Some(name)));
     let present = format!("{}/protocols.txt", env!("CARGO_TARGET_TMPDIR"));
     std::fs::write(&present, Vec::from_iter(all.clone()).join("\n") + "\n").unwrap();
 
     let released: BTreeSet<String> =
         std::fs::read_to_string(root().join(RELEASED)).unwrap().lines().map(str::to_owned).collect();
     assert!(!released.is_empty());
-    all.retain(|line| released.iter().any(|old| old.split(' ').next() == line.split(' ').next()));
     let (was, is) = (released.difference(&all), all.difference(&released));
     let broken: Vec<String> =
         was.map(|line| format!("released: {line}")).chain(is.map(|line| format!("now: {line}"))).collect();
-    refuse(&format!("a new part needs a protocol that is not in {RELEASED}; {present} has all parts"), &broken);
+    refuse(&format!("a new part needs the protocol that is not released; {present} differs from {RELEASED}"), &broken);
 }

@@ -18,8 +18,8 @@ impl Sim {
         let place = usize::try_from(rng.range(0, last as u64)).unwrap_or(0);
         match rng.range(0, 3) {
             0 if self.shape.vms.len() < 8 => {
-                // Older builds cannot read a blank in a name.
-                let blank = if self.upgrades { "" } else { " " };
+                // The release 0.1.0 cannot read a blank in a name.
+                let blank = if self.begins_without(belay_proto::Protocol::BELONGINGS) { "" } else { " " };
                 let name = format!("new{blank}{}", self.shape.version);
                 self.shape.vms.push(VmShape::draw(rng, &name, self.shape.hosts));
             }

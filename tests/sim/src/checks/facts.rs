@@ -66,11 +66,11 @@ pub(crate) struct Facts {
     pub(crate) fenced_at: BTreeMap<NodeId, u64>,
     /// The last committed entry of each term (S5).
     pub(crate) last_committed: BTreeMap<Term, Index>,
-    /// The terms of the released protocol in which hosts had not joined yet.
+    /// The terms under the rules of 0.1.0 in which hosts had not joined yet.
     pub(crate) terms_of_too_few: BTreeSet<Term>,
     /// The boots of hosts that the cluster has proven down.
     pub(crate) fenced_boots: BTreeSet<String>,
-    /// The hosts that the released protocol has let open their storage before a fence agent closed it.
+    /// The hosts that the rules of 0.1.0 have let open their storage before a fence agent closed it.
     pub(crate) unfenced_too_early: BTreeSet<NodeId>,
     /// The members of the newest view, and how far the cluster's clock is ahead of simulated time.
     pub(crate) last_members: BTreeSet<(NodeId, Incarnation)>,
@@ -245,7 +245,8 @@ impl Sim {
     /// The state has nothing that members with an older build could not read (S16).
     fn check_protocol_of_state(&mut self, host: NodeId) {
         let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
-        if state.protocol() <= Protocol::RELEASED && state.since() > Protocol::RELEASED {
+        let oldest_reader = Protocol::RELEASES.into_iter().find(|release| state.protocol() <= *release);
+        if oldest_reader.is_some_and(|release| state.since() > release) {
             self.report_violation("S16", format!("the state of node{host} needs protocol {}", state.since()));
         }
     }

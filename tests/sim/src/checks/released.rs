@@ -1,5 +1,5 @@
-//! The faults of the released protocol. While it is in force, the engine has to decide as the release does, so the checks
-//! excuse exactly these.
+//! The faults of the release 0.1.0. Until [`Protocol::ELECTORATE`] is in force, the engine has to decide as that release does, so
+//! the checks excuse exactly these. They excuse nothing in the protocols of later releases.
 
 use crate::sim::Sim;
 use belay_engine::node::PersistRecord;
@@ -10,7 +10,7 @@ use belay_proto::history::HistoryEvent;
 use belay_proto::{Code, NodeId, Protocol, Span};
 
 /// In place of an invariant: the run ends, because no check holds after the loss of entries.
-pub(crate) const ENTRIES_LOST: &str = "a known fault of the release";
+pub(crate) const ENTRIES_LOST: &str = "a known fault of the release 0.1.0";
 
 impl Sim {
     fn state_with_old_rules(&self, host: NodeId) -> Option<&State> {

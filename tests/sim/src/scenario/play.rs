@@ -75,15 +75,15 @@ pub fn play(scenario: &Scenario, options: Options) -> Result<u64, Failure> {
     Ok(player.sim.trace.decisions())
 }
 
-/// Runs a scenario with the protocol of the last release, and returns the longest store: a state, and the entries after it. A scenario
-/// that needs a newer protocol ends at the first line that fails.
+/// Runs a scenario with hosts that know no protocol after `newest`, and returns the longest store: a state, and the entries after it. A
+/// scenario that needs a newer protocol ends at the first line that fails.
 ///
 /// # Errors
 /// If its configuration is not valid.
-pub fn store_with_older_build(scenario: &Scenario) -> Result<(State, Vec<Entry>), String> {
+pub fn store_with_older_build(scenario: &Scenario, newest: Protocol) -> Result<(State, Vec<Entry>), String> {
     let mut player = Player::new(scenario, Options { seed: 1, trace: false })?;
-    (player.sim.older_protocol, player.sim.newest_protocol) = (Protocol::RELEASED, Protocol::RELEASED);
-    player.sim.begin_with(Build::Older);
+    player.sim.newest_protocol = newest;
+    player.sim.begin_with(scenario.protocol.unwrap_or(newest));
     let _ = player.play();
     let longest = player.sim.hosts.values().map(|host| &host.disk).max_by_key(|disk| disk.entries());
     Ok(longest.map(Disk::content).unwrap_or_default())
@@ -95,8 +95,7 @@ impl<'a> Player<'a> {
         sim.trace.live = options.trace;
         sim.trace.keep_history();
         if let Some(protocol) = scenario.protocol {
-            sim.older_protocol = protocol;
-            sim.begin_with(Build::Older);
+            sim.begin_with(protocol);
         }
         // A fenced host boots only when the scenario says so.
         sim.odds.stays_off = 100;
