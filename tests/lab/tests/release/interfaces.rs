@@ -90,7 +90,9 @@ fn read_help(program: &Path, words: &str, help: &str, all: &mut BTreeSet<String>
         let flags = line.split([' ', ',']).filter(|word| !word.is_empty()).take_while(|word| word.starts_with('-'));
         all.extend(flags.map(|flag| format!("{words} {flag}")));
     }
-    let commands = text.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    // `belay --help` lists its commands in several sections.
+    let (first, end) = if words == "belay" { ("Usage:", "Options:") } else { ("Commands:", "") };
+    let commands = text.lines().skip_while(|line| !line.starts_with(first)).skip(1).take_while(|line| *line != end);
     for below in commands.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()) {
         all.insert(format!("{words} {below}").trim_end().to_owned());
         if name == "belay" && !["", "help"].contains(&below) {
