@@ -8,12 +8,13 @@
 //! A migration may have left a copy here whose guest stands still. The daemon calls `start` only when the guest runs nowhere, so
 //! that copy makes room, or goes on if its guest has run nowhere else.
 
-use super::{Active, CallHandler, Session, definition, disks, failed};
+use super::{Active, CallHandler, Session, definition, disks, failed, unless_missing};
 use crate::dispatcher::OpenCall;
 use crate::native;
 use belay_config::definition::{DefinitionError, VmDefinition};
 use belay_proto::agent::{Answer, DomainState, Fault, FaultKind};
 use belay_proto::belongings::Belongings;
+use belay_proto::text::word;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -43,6 +44,7 @@ pub(super) fn start(handler: &CallHandler, open_call: &Arc<OpenCall>, vm: &Vm<'_
         open_call.check()?;
         let Some(active) = session.active(name)? else {
             refuse_unknown_process(handler, name)?;
+            refuse_renamed(&session, &definition)?;
             disks::check(&handler.paths, &definition, vm.belongings)?;
             let patient = begun.elapsed() < RELEASE_WITHIN;
             if let Some(belongings) = &handler.domains.belongings {
@@ -106,6 +108,19 @@ fn refuse_unknown_process(handler: &CallHandler, name: &str) -> Result<(), Fault
         ))),
         None => Ok(()),
     }
+}
+
+/// libvirt has only one domain with each UUID. This comes before the TPM's files are put in place, which that domain uses too.
+fn refuse_renamed(session: &Session<'_>, definition: &VmDefinition) -> Result<(), Fault> {
+    let Some(uuid) = &definition.uuid else { return Ok(()) };
+    let found = session.ask("looking the UUID up", |connect| {
+        unless_missing(connect.lookup_domain_by_uuid_string(uuid).and_then(|it| it.name()), ErrorNumber::NoDomain)
+    })?;
+    let Some(other) = found.filter(|other| *other != definition.name) else { return Ok(()) };
+    let (other, name) = (word(&other), word(&definition.name));
+    Err(failed(format!(
+        "libvirt has its UUID under the name {other} here; to undo a rename, type when it is shut off: virsh domrename {other} {name}"
+    )))
 }
 
 /// Returns `None` if libvirt still keeps the dead domain, so that the caller must try again.

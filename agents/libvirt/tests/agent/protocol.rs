@@ -92,6 +92,19 @@ fn a_definition_of_no_domain_or_of_another_one_is_refused() {
 }
 
 #[test]
+fn a_start_beside_a_renamed_domain_says_how_to_undo_the_rename() {
+    let mut agent = Agent::connected(URI, &[]);
+    let with_uuid = |name, uuid| xml(name).replace("<memory>", &format!("<uuid>{uuid}</uuid><memory>")).into();
+    let renamed = with_uuid("my shop", "be1a0000-0000-4000-8000-00000000000a");
+    assert_eq!(agent.call(CallKind::Define { name: "my shop".into(), xml: renamed }), Ok(Answer::Defined));
+    let xml = with_uuid("web1", "BE1A000000004000800000000000000A");
+    let start = CallKind::Start { name: "web1".into(), xml, belongings: Belongings::default() };
+    let fault = agent.call(start).expect_err("libvirt has one domain with each UUID");
+    assert_eq!(fault.kind, FaultKind::Failed);
+    assert!(fault.message.ends_with("virsh domrename 'my shop' web1"), "{fault}");
+}
+
+#[test]
 fn a_running_domain_with_the_same_name_and_another_uuid_is_an_error() {
     let mut agent = Agent::connected(URI, &[]);
     let other = xml("test").replace("<memory>", "<uuid>be1a0000-0000-4000-8000-000000000001</uuid><memory>");
