@@ -22,6 +22,7 @@ use crate::table::table;
 use crate::time::{Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,6 +141,17 @@ pub enum What {
         /// The running domains whose disks do not answer, each with the mount point or the device.
         domains: BTreeMap<DomainName, String>,
     },
+    /// The domains that run on the proposer and have the name of no VM. This replaces the last report, and comes before each
+    /// inventory or outcome that follows from the same list.
+    Unprotected {
+        /// The domains.
+        domains: DomainsByUuid,
+    },
+    /// The proposer has found the UUIDs of VMs in their files, or in their running domains.
+    Uuids {
+        /// The UUIDs, as libvirt prints them.
+        vms: BTreeMap<ServiceName, String>,
+    },
     /// libvirt on the proposer has another definition of a VM than the cluster, or has no longer.
     FoundDefinition {
         /// The VM.
@@ -257,6 +269,9 @@ pub enum What {
 
 /// The name of a domain: what runs for a service, as its hypervisor or agent calls it. For a VM it is the libvirt domain.
 pub type DomainName = String;
+
+/// The names of domains by their UUIDs, as libvirt prints them.
+pub type DomainsByUuid = Arc<BTreeMap<String, DomainName>>;
 
 /// Entries about VMs do not name their kind.
 fn vm() -> String {

@@ -4,10 +4,11 @@
 //! | file | contents |
 //! |---|---|
 //! | `/run/belay/vms/NAME` | `start` if libvirt may start this protected VM here without Belay. The second line says why not |
+//! | `/run/belay/vms/uuid=UUID` | A protected VM has this UUID. The second line says why a domain with another name must not start |
 //! | `/run/belay/alive` | Until when `belayd` answers, and whether it has quorum |
 //! | `/run/belay/permits/NAME` | Until when libvirt may start the VM in any case. With the word [`ALONE`], only while `belayd` has no quorum here |
 //! | `/run/belay/arrivals/NAME` | The hook's own note: until when it expects the start of a migrating VM |
-//! | `/var/lib/belay/vms/NAME` | Empty. The VM is protected, and counts until `belayd` has joined after a boot |
+//! | `/var/lib/belay/vms/NAME`, `uuid=UUID` | Empty. The VM is protected, and counts until `belayd` has joined after a boot |
 //!
 //! Times are in seconds since the host booted, as in `/proc/uptime`. So the clock does not matter.
 
@@ -37,6 +38,12 @@ pub const BLIND: &str = "Belay's hook cannot use its files.";
 #[must_use]
 pub fn file(folder: &Path, vm: &str) -> Option<PathBuf> {
     (!vm.contains('/') && !["", ".", ".."].contains(&vm)).then(|| folder.join(vm))
+}
+
+/// The name under which [`VMS`] has the UUID of a protected VM.
+#[must_use]
+pub fn by_uuid(uuid: &str) -> String {
+    format!("uuid={uuid}")
 }
 
 /// The time after this span. `uptime` is the text of `/proc/uptime`.

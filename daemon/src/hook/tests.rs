@@ -1,7 +1,7 @@
 //! The real hook, with the files that this module writes.
 
 use super::*;
-use belay_proto::hook::{ALONE, BLIND, TEST, WORKS};
+use belay_proto::hook::{ALONE, BLIND, TEST, WORKS, by_uuid};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use tempfile::TempDir;
@@ -18,6 +18,8 @@ const OPERATIONS: [(&str, &str); 9] = [
     ("reconnect", "begin"),
     ("attach", "begin"),
 ];
+const UUID: &str = "be1a0000-0000-4000-8000-000000000001";
+const OTHER_UUID: &str = "be1a0000-0000-4000-8000-000000000002";
 const LONG: Duration = Duration::from_secs(60);
 
 struct Host {
@@ -55,8 +57,18 @@ impl Host {
     /// Asks the hook as libvirt does. The error is what libvirt shows. Without a `PATH` the hook can start no program, so
     /// it can wait for none.
     fn ask(&self, vm: &str, operation: &str) -> Result<(), String> {
+        self.ask_about(vm, OTHER_UUID, operation)
+    }
+
+    fn ask_about(&self, vm: &str, uuid: &str, operation: &str) -> Result<(), String> {
+        let definition = self.folder.path().join("definition");
+        // Programs keep what they like in the metadata.
+        let metadata = format!("  <metadata>\n    <uuid>{UUID}</uuid>\n  </metadata>");
+        let text = format!("<domain type='kvm'>\n  <name>{vm}</name>\n  <uuid>{uuid}</uuid>\n{metadata}\n</domain>\n");
+        fs::write(&definition, text).unwrap();
         let (_, stage) = OPERATIONS.iter().find(|(name, _)| *name == operation).unwrap();
         let mut hook = Command::new(self.folder.path().join("hook"));
+        hook.stdin(File::open(definition).unwrap());
         let output = hook.args([vm, operation, stage, "-"]).env_clear().env("PATH", "/nowhere").output().unwrap();
         assert_eq!(output.stdout, b"", "libvirt would take this for a definition");
         let said = String::from_utf8(output.stderr).unwrap();
@@ -106,6 +118,24 @@ fn a_vm_that_belay_does_not_protect_any_more_starts_at_once() {
     let host = Host::protecting(false);
     host.files.protect_only(&BTreeSet::from([TEST.to_owned()]));
     assert_eq!(host.refused("web1"), [""; 0], "the disk with the names may be slow");
+}
+
+#[test]
+fn a_protected_vm_starts_and_arrives_only_under_its_own_name() {
+    let host = Host::protecting(true);
+    host.files.allow(&by_uuid(UUID), false, "It is web1.").unwrap();
+    host.files.keep(&BTreeSet::from([by_uuid(UUID)])).unwrap();
+    let refused = || -> Vec<_> {
+        OPERATIONS.iter().map(|(name, _)| *name).filter(|name| host.ask_about("shop1", UUID, name).is_err()).collect()
+    };
+    assert_eq!(refused(), ["prepare", "migrate", "restore"]);
+    assert_eq!(host.ask_about("shop1", UUID, "prepare").unwrap_err(), "\nIt is web1.");
+    assert_eq!(host.ask_about("web1", UUID, "prepare"), Ok(()));
+    assert_eq!(host.refused("shop1"), [""; 0], "it has a UUID of its own");
+    // The next boot, before belayd has joined.
+    fs::remove_dir_all(host.folder.path().join("run")).unwrap();
+    assert_eq!(refused(), ["prepare", "migrate", "restore"]);
+    assert!(host.ask_about("shop1", UUID, "prepare").unwrap_err().contains("protects under another name"));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::hook::{HookError, HookFiles};
 use belay_engine::work::{Assigned, ServiceList};
-use belay_proto::hook::TEST;
+use belay_proto::hook::{TEST, by_uuid};
 use belay_proto::text::{clean, word};
 use belay_proto::{NodeId, ServiceName, ServiceState};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,11 +57,17 @@ impl Places {
             if has_hook(&vm) && said != Some((vm.state, vm.place)) {
                 self.allow(vm.service.name().to_owned(), vm.place == Some(here), why(vm, here, &name_of));
             }
+            let known = told.get(&vm.service).filter(has_hook).and_then(|vm| vm.uuid.as_ref());
+            if let Some(uuid) = vm.uuid.as_ref().filter(|uuid| has_hook(&vm) && known != Some(uuid)) {
+                self.allow(by_uuid(uuid), false, why_not_renamed(&vm.service));
+                has_others = true;
+            }
         }
         if has_others {
             // This file makes the others count, so it comes last.
             self.allow(TEST.to_owned(), false, "It does not exist.".to_owned());
-            let names: BTreeSet<String> = vms().map(|vm| vm.service.name().to_owned()).collect();
+            let uuids = vms().filter_map(|vm| vm.uuid.as_deref()).map(by_uuid);
+            let names: BTreeSet<String> = vms().map(|vm| vm.service.name().to_owned()).chain(uuids).collect();
             let files: BTreeSet<String> = names.iter().cloned().chain([TEST.to_owned()]).collect();
             self.unwritten.retain(|vm, _| files.contains(vm));
             self.files.protect_only(&files);
@@ -128,6 +134,15 @@ fn why(vm: &Assigned, here: NodeId, name_of: impl Fn(NodeId) -> String) -> Strin
         }
         (None, _) => format!("{name} is {state}. To see where it is: belay why {command}"),
     }
+}
+
+/// Why libvirt may not start a domain with the UUID of this VM and another name, and what to type instead.
+fn why_not_renamed(vm: &ServiceName) -> String {
+    let (name, typed) = (clean(vm.as_str()), word(vm.name()));
+    format!(
+        "This domain has the UUID of {name}, so it is that VM and must have its name. To undo a rename: virsh domrename NEW_NAME \
+         {typed}. To finish it: belay vm remove {typed}, then belay vm add NEW_NAME. A clone needs a UUID of its own."
+    )
 }
 
 #[cfg(test)]
@@ -215,6 +230,23 @@ mod tests {
         assert_eq!(host.names("run"), [TEST, "db1", "web1"], "a daemon that has not joined knows nothing better");
         Places::new(host.files()).forget();
         assert_eq!((host.names("run"), host.names("kept")), (vec![], vec![]));
+    }
+
+    #[test]
+    fn the_file_of_a_uuid_follows_its_vm() {
+        let host = Host { folder: tempfile::tempdir().unwrap() };
+        let mut places = Places::new(host.files());
+        let web1 = |uuid: Option<&str>| Assigned {
+            uuid: uuid.map(str::to_owned),
+            ..vm("web1", ServiceState::Started, Some(1))
+        };
+        for uuid in [None, Some("1"), Some("2")] {
+            tell(&mut places, vec![web1(uuid)]);
+        }
+        end(places);
+        assert_eq!(host.names("run"), [TEST, "uuid=2", "web1"]);
+        assert_eq!(host.names("kept"), ["uuid=2", "web1"]);
+        assert!(host.says("uuid=2").starts_with("refuse\nThis domain has the UUID of vm:web1"));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Keeps one job per service running, and routes events to the jobs and to the monitor.
 
 use super::belongings::BelongingsReports;
-use super::checks::Checks;
+use super::checks::{Checks, Step};
 use super::definitions::{Definitions, Next};
 use super::job::{
     CallOwner, EndedJob, Input, Job, JobContext, Kind, PendingCalls, Task, WakeCause, WorkId, WorkStatus,
@@ -175,7 +175,7 @@ impl ServiceDriver {
         self.monitor.notice(now, uri, what);
     }
 
-    fn answered(&mut self, now: Moment, call: CallId, reply: Reply) {
+    fn answered(&mut self, now: Moment, call: CallId, mut reply: Reply) {
         match self.calls.end(call) {
             Some(CallOwner::DomainMonitor { uri, issued }) => self.monitor.listed(now, &uri, issued, reply.listing()),
             Some(CallOwner::Resume { uri, domain }) => self.monitor.attempted(now, &uri, &domain, reply.answer()),
@@ -188,6 +188,16 @@ impl ServiceDriver {
                     Reply::Definition(Ok(text)) => {
                         self.monitor.defined(service.name(), text);
                         self.definitions.read_from_file(service.clone(), text);
+                        // The cluster has ordered this start without the file, so it may not have known the UUID.
+                        if let Some(domain) = self.monitor.note_uuid_in_file(&service, text) {
+                            self.monitor.report_uuids();
+                            reply = Reply::Definition(Err(format!("it runs on another host under the name {domain}")));
+                        }
+                    }
+                    Reply::List(Ok(list)) => {
+                        if let Some(job) = self.jobs.get(&service) {
+                            self.monitor.note_uuids(job.uri(), None, list);
+                        }
                     }
                     Reply::Answer(Ok(_)) => {
                         if let Some(job) = self.jobs.get(&service) {
@@ -199,7 +209,15 @@ impl ServiceDriver {
                 self.with_job(now, &service, |job, context| job.answered(context, call, reply));
             }
             Some(CallOwner::Check { round, step }) => {
-                self.out.extend(self.checks.answered(now, round, step, reply).map(ServiceAction::Report));
+                if let (Step::Read(vm), Reply::Definition(Ok(text))) = (&step, &reply) {
+                    self.monitor.note_uuid_in_file(vm, text);
+                }
+                if let Some(checked) = self.checks.answered(now, round, step, reply) {
+                    // A client that waits for the round must see the VMs that run under another name.
+                    self.monitor.report_uuids();
+                    let uuids = std::iter::from_fn(|| self.monitor.next_report());
+                    self.out.extend(uuids.chain([checked]).map(ServiceAction::Report));
+                }
             }
             None => {}
         }

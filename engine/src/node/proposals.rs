@@ -152,7 +152,9 @@ impl Node {
 
     pub(super) fn report(&mut self, now: Now, what: What) {
         let what = what.for_members_with(self.state.protocol().max(Protocol::FIRST));
-        if matches!(what, What::SignOfLife { .. }) && what.since() > self.state.protocol() {
+        if matches!(what, What::SignOfLife { .. } | What::Unprotected { .. } | What::Uuids { .. })
+            && what.since() > self.state.protocol()
+        {
             return;
         }
         // Without quorum, observations are dropped, because an inventory replaces them later. These are kept: results

@@ -47,6 +47,9 @@ impl Overview<'_> {
         if let Some(wait) = self.in_the_way(record) {
             return Some(wait);
         }
+        if let Some(wait) = self.runs_renamed(record) {
+            return Some(wait);
+        }
         if let Some(id) = record.extra_copies.keys().next() {
             // A copy on a present member is gone in moments. Without the member or its hypervisor it may take long.
             return if self.membership.can_look(*id) {
@@ -62,6 +65,12 @@ impl Overview<'_> {
         // it may start on neither.
         let alone = record.suspects.len() == 1;
         long(Hindrance::Suspect(*record.suspects.iter().find(|id| !alone || !self.membership.takes(**id, name))?))
+    }
+
+    /// A host on which a VM runs under another name.
+    pub(crate) fn runs_renamed(self, record: &ServiceRecord) -> Option<Wait> {
+        let (host, domain) = self.renamed(record).next()?;
+        Some(Wait::new(Code::Depend, Hindrance::Renamed { host, domain: domain.to_owned() }))
     }
 
     /// A host that has an address or a device of a service outside of it, or has not said whether it does.
@@ -133,6 +142,7 @@ impl Overview<'_> {
             && (record.extra_copies.is_empty() || mutant::is(Mutant::InPlaceBesideCopies))
             && record.suspects.iter().all(|id| *id == owner)
             && record.tree.is_clear()
+            && self.runs_renamed(record).is_none()
             && self.was_there_before_any_split(record)
     }
 

@@ -7,7 +7,7 @@ use crate::state::context::Context;
 use crate::state::membership::LONG_MISSING;
 use crate::state::services::Concern;
 use crate::state::services::record::{ExtraCopy, MoveWait, ServiceRecord};
-use crate::state::{State, hanging_storage};
+use crate::state::{State, hanging_storage, renamed};
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::{NodeId, ServiceName, Span};
 
@@ -27,6 +27,7 @@ impl State {
                 alarms.push(copy_alarm(context, name, record, *node, *copy));
             }
         }
+        alarms.extend(renamed::alarms(overview));
         alarms.extend(super::trees::alarms(overview));
         alarms.extend(self.fencing().alarms(overview));
         alarms.extend(self.fencing().device_alarms(overview));

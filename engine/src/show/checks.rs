@@ -75,6 +75,9 @@ fn unprotected(overview: Overview<'_>, name: &ServiceName, silent: &BTreeMap<Nod
         let reason = format!("it has a mistake in cluster.conf: {flaw}");
         return Some(Unprotected { service: name.clone(), only: None, reason });
     }
+    if let Some(wait) = overview.services.get(name).and_then(|record| overview.runs_renamed(record)) {
+        return Some(Unprotected { service: name.clone(), only: None, reason: wait.words(overview.context) });
+    }
     let (unfit, allowed) = (overview.unfit_hosts(name), allowed_hosts(overview, policy));
     let mut usable = allowed.iter().filter(|id| !unfit.contains(id) && !silent.contains_key(id));
     let only = usable.next().copied();

@@ -5,7 +5,7 @@ use super::fencing::proof::FencedProof;
 use super::journal::{Cause, event, node_event};
 use super::membership::record::{NodeRecord, Standing};
 use super::services::record::ServiceRecord;
-use super::{State, trees};
+use super::{State, renamed, trees};
 use crate::life::{Phase, Wanted};
 use crate::overview::Overview;
 use belay_config::Validated;
@@ -92,6 +92,9 @@ impl State {
             }
         }
         if let Some(why) = self.breaks_fencing(&config) {
+            return Err(why);
+        }
+        if let Some(why) = renamed::refusal(self.overview(), &config, definitions) {
             return Err(why);
         }
         for (vm, text) in definitions {

@@ -117,7 +117,7 @@ impl Definitions {
     }
 
     /// The text in force.
-    fn text(&self, name: &ServiceName) -> Option<&DefinitionText> {
+    pub(super) fn text(&self, name: &ServiceName) -> Option<&DefinitionText> {
         self.records.get(name)?.text.as_ref()
     }
 
@@ -311,6 +311,9 @@ impl State {
                 service.started_with = former;
             }
         });
+        if self.context.follows(Protocol::V0_3) {
+            super::renamed::note_definition(&mut self.services, vm, text);
+        }
         self.services.tell(vm);
         let note = format!("version {version} of its definition is in force, from {by}");
         self.change(vm, |service| service.note(EventKind::Config, Severity::Notice, note, Cause::Before));

@@ -17,6 +17,7 @@
 //! | [`belongings`] | the TPMs, UEFI variables, snapshots and checkpoints of VMs |
 //! | [`checks`] | which VMs seem to lack something on which host |
 //! | [`hanging_storage`] | the hosts on which storage hangs, and which of them give up |
+//! | [`renamed`] | which VMs run under another name |
 //! | [`requests`] | what administrators asked for, and the answers |
 //!
 //! What must never happen here: Belay starts a service that may still run on a lost host. Only
@@ -41,6 +42,7 @@ pub(crate) mod loss;
 pub mod membership;
 mod needless_tick;
 mod protocol;
+pub(crate) mod renamed;
 mod renewal;
 pub(crate) mod requests;
 pub mod services;
@@ -159,6 +161,8 @@ impl State {
             }
             What::Facts { kind, host, domains } => self.apply_facts(entry.from, kind, *host, domains),
             What::StorageHangs { kind, domains } => self.apply_storage_hangs(entry.from, kind, domains),
+            What::Unprotected { domains } => self.membership.note_unprotected(entry.from, domains),
+            What::Uuids { vms } => renamed::note_uuids(&mut self.services, &self.definitions, entry.from, vms),
             What::Delays(delays) => self.membership.note_delays(entry.from, self.context.time, *delays),
             What::FoundDefinition { vm, version, text } => {
                 self.apply_found_definition(entry.from, vm, *version, text.as_ref());

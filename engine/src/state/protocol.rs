@@ -36,6 +36,13 @@ impl State {
         if former < Protocol::SERVICES && known >= Protocol::SERVICES {
             super::trees::after_upgrade(self);
         }
+        if former != Protocol::default() && former < Protocol::V0_3 && known >= Protocol::V0_3 {
+            for (vm, text) in self.definitions.texts() {
+                super::renamed::note_definition(&mut self.services, &vm, &text);
+            }
+            // Until now the hosts could not report UUIDs.
+            self.membership.inquire(self.term);
+        }
     }
 }
 

@@ -105,6 +105,7 @@ impl State {
         let said = self.membership.get(node).is_some_and(|record| record.ready);
         // Only proof that the host is down could end a copy that was left alone, and an empty host needs no proof.
         let has_copy = self.ends_extra_copy(node)
+            || self.overview().has_renamed(node)
             || self.context.follows(Protocol::TRUST)
                 && self.services.with(Concern::Copies).any(|(_, record)| record.extra_copies.contains_key(&node));
         let empty = said && self.services.on(node).all(|(_, record)| has_left(&record.phase)) && !has_copy;

@@ -42,6 +42,7 @@ impl State {
         let trees = Trees::of(self, committed);
         changed |= trees != assignments.trees;
         assignments.trees = trees;
+        changed |= assign_unprotected(self, me, assignments);
         changed |= order_check(self, me, &mut assignments.check);
         changed |= self.fencing().order_devices(self.overview(), me, &mut assignments.devices);
         let known = (assignments.facts_known, assignments.inventory_wanted, assignments.definitions_settled);
@@ -126,6 +127,17 @@ fn assign_work(state: &State, me: NodeId, committed: Index, assignments: &mut As
     changed
 }
 
+/// Equal reports are mostly the same value, so they are not compared item by item.
+fn assign_unprotected(state: &State, me: NodeId, assignments: &mut Assignments) -> bool {
+    let membership = state.overview().membership;
+    let others = membership.iter().filter(|(id, node)| *id != me && !node.unprotected.is_empty());
+    let elsewhere: Vec<_> = others.map(|(_, node)| node.unprotected.clone()).collect();
+    let own = membership.get(me).map(|node| node.unprotected.clone()).unwrap_or_default();
+    let changed = own != assignments.unprotected || elsewhere != assignments.unprotected_elsewhere;
+    (assignments.unprotected, assignments.unprotected_elsewhere) = (own, elsewhere);
+    changed
+}
+
 /// Looks only at the services that changed since the last call, if those are known.
 fn assign_services(state: &State, me: NodeId, since: Option<u64>, list: &mut ServiceList) -> bool {
     let Overview { context, services, .. } = state.overview();
@@ -171,6 +183,7 @@ fn assigned(
         frozen: record.frozen,
         paused: record.standstill().is_some(),
         agent_uri: service.and_then(|service| service.kind.agent_uri()).cloned(),
+        uuid: record.uuid.clone(),
         definition: state.definitions().assigned(me, name, record, service),
         belongings: state.belongings().assigned(state.overview(), me, name, record, service),
         tree: name.is_tree().then(|| AssignedTree::of(me, record)),

@@ -14,7 +14,7 @@ use belay_config::model::{Device, FenceDevice, Method, Service};
 use belay_proto::belongings::{Belongings, Carried, Part};
 use belay_proto::check::Found;
 use belay_proto::disks::KnownDisks;
-use belay_proto::entry::DeviceProblem;
+use belay_proto::entry::{DeviceProblem, DomainsByUuid};
 use belay_proto::{DefinitionText, Index, NodeId, OwnershipEpoch, ServiceName, ServiceState, Span};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -153,6 +153,8 @@ pub struct Assigned {
     /// The URI of the hypervisor that runs it; `None` for the daemon's default. A daemon that has just started learns
     /// from here which agents it must ask for its inventory.
     pub agent_uri: Option<String>,
+    /// The UUID of a VM, if the cluster knows it.
+    pub uuid: Option<String>,
     /// Set for a VM whose definition the cluster keeps.
     pub definition: Option<AssignedDefinition>,
     /// Set for a VM that this host runs, or ran last.
@@ -174,6 +176,7 @@ impl Assigned {
             frozen: false,
             paused: false,
             agent_uri: None,
+            uuid: None,
             definition: None,
             belongings: None,
             tree: None,
@@ -228,6 +231,10 @@ pub struct Assignments {
     pub facts_known: bool,
     /// Whether a majority has all definitions on disk. Before that, no host may drop one from libvirt.
     pub definitions_settled: bool,
+    /// The domains on this host that have the name of no VM, as the cluster knows them.
+    pub unprotected: DomainsByUuid,
+    /// The same of the other hosts that have any.
+    pub unprotected_elsewhere: Vec<DomainsByUuid>,
     /// Which VMs this host has to check; `None` if it has reported the present round.
     pub check: Option<Arc<CheckOrder>>,
     /// Which fence devices this host has to check; `None` while a host has to be fenced.

@@ -104,6 +104,52 @@ fn a_definition_that_cannot_work_is_refused_with_the_reason() {
     assert_eq!(verdict.code, Code::NoService);
 }
 
+const UUID: &str = "be1a0000-0000-4000-8000-00000000000a";
+
+fn with_the_uuid(name: &str) -> DefinitionText {
+    format!("<domain><name>{name}</name><uuid>{}</uuid></domain>", UUID.replace('-', "").to_uppercase()).into()
+}
+
+fn runs_as_shop(cluster: &mut Cluster, on: NodeId) {
+    cluster.apply(on, What::Unprotected { domains: BTreeMap::from([(UUID.to_owned(), "shop".to_owned())]).into() });
+}
+
+/// Replaces a part of the configuration.
+fn configure(cluster: &mut Cluster, (old, new): (&str, &str), definition: Option<DefinitionText>) -> Verdict {
+    let text = cluster.state.config_text().replace("config_version=\"2\"", "config_version=\"3\"").replace(old, new);
+    let definitions = definition.map(|text| (ServiceName::vm("shop").unwrap(), text)).into_iter().collect();
+    asks(cluster, ClusterRequest::Configure { text, replaces: 2, definitions })
+}
+
+#[test]
+fn a_vm_that_runs_under_another_name_can_start_on_no_host() {
+    let mut cluster = cluster();
+    define(&mut cluster, with_the_uuid("a"), 1);
+    cluster.apply(TWO, What::Uuids { vms: BTreeMap::from([(a(), "another".to_owned())]) });
+    runs_as_shop(&mut cluster, ONE);
+    assert_eq!(cluster.alarm_data(), ["vm-renamed [node1] [vm:a] belay why vm:a"]);
+    let unprotected = cluster.state.check_results().unprotected;
+    assert_eq!((unprotected[0].only, unprotected[0].reason.as_str()), (None, "it runs on node1 under the name shop"));
+    let id = cluster.ask(ServiceRequest::Enable { service: a(), target: Some(TWO), by_domain: false });
+    cluster.ends(ONE, WorkOutcome::Looked { running: false });
+    assert_eq!(cluster.answer(&id).unwrap().code, Code::Depend);
+    assert_eq!(starts_with(&cluster.state, TWO), None);
+}
+
+#[test]
+fn a_vm_gets_a_new_name_only_when_it_loses_the_old_one() {
+    let mut cluster = cluster();
+    define(&mut cluster, with_the_uuid("a"), 1);
+    let added = configure(&mut cluster, ("</rm>", "<vm name=\"shop\"/></rm>"), Some(with_the_uuid("shop")));
+    assert!(added.reason.ends_with("belay vm remove a"), "{}", added.reason);
+    runs_as_shop(&mut cluster, ONE);
+    let in_file = configure(&mut cluster, ("</rm>", "<vm name=\"shop\" path=\"/vms\"/></rm>"), None);
+    assert!(in_file.reason.ends_with("belay vm remove a"), "{}", in_file.reason);
+    let renamed = configure(&mut cluster, ("<vm name=\"a\"", "<vm name=\"shop\""), Some(with_the_uuid("shop")));
+    assert_eq!(renamed.code, Code::Success, "{}", renamed.reason);
+    assert_eq!(cluster.alarm_data(), [""; 0]);
+}
+
 #[test]
 fn a_change_in_libvirt_is_an_alarm_until_it_is_adopted_or_reverted() {
     let mut cluster = cluster().started_on(ONE);

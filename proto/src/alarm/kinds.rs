@@ -59,6 +59,10 @@ Urgent {
         "An administrator or a UPS has run [`belay shutdown`](power-failure.md). The hosts go off when the last VM has ended."
     VmRunsTwice "vm-runs-twice" "A VM runs twice" ["belay why SERVICE"]
         "Belay ends the wrong copy. If the alarm stays, stop that copy with `virsh destroy` on its host."
+    VmRenamed "vm-renamed" "A VM runs under another name" ["belay why SERVICE"]
+        "A domain has the UUID of a protected VM, so it is that VM. Belay does not manage this domain, and starts the VM nowhere \
+         while it runs. [Finish or undo the rename](protect.md#rename-a-vm). If the VM also runs under its own name, stop one of \
+         them now. A clone needs a UUID of its own."
     FrozenVmHasCopy "frozen-vm-has-copy" "A copy of a frozen VM runs on the wrong host" ["belay unfreeze SERVICE"]
         "Belay touches no frozen VM. Stop the copy on that host, or unfreeze the VM."
     FailedVmHasCopy "failed-vm-has-copy" "A copy of a failed VM runs" ["HOST: virsh destroy --domain VM"]

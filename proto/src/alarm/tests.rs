@@ -52,8 +52,8 @@ const NAMES: &str = "
     removed-host-runs renewal-failed resource-agent-silent resource-unmanaged ring-silent second-host-awaited service-down service-flawed
     service-has-copy service-not-stopped service-partial service-state-lost service-unprotected services-locked
     snapshots-refused state-lost stopped-vm-runs storage-hangs store-not-writable store-too-new too-few-daemons
-    vm-breaks-rule vm-down vm-files-on-one-host vm-frozen-by-belay vm-left-cluster vm-not-stopped vm-runs-twice
-    vm-unprotected vms-conflict";
+    vm-breaks-rule vm-down vm-files-on-one-host vm-frozen-by-belay vm-left-cluster vm-not-stopped vm-renamed
+    vm-runs-twice vm-unprotected vms-conflict";
 
 #[test]
 fn no_name_changes_and_none_is_there_twice() {

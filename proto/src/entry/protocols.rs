@@ -19,6 +19,7 @@ crate::since! {
         BELONGINGS: Disks { vm, disks }, Carried { vm, epoch, part, carried }, PutBack { vm, epoch, trouble };
         ELECTORATE: VotesStored { changed };
         POWER: WatchdogOutdated { asked }, WallClock { ahead };
+        V0_3: Unprotected { domains }, Uuids { vms };
         NEXT: #[cfg(feature = "next-protocol")] Greeting;
     }
     enum Departure { FIRST: Keep, Stop, ShutDown, RingStops; }

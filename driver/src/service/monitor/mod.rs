@@ -22,6 +22,7 @@ mod sizes;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod uuids;
 
 use super::job::EndedJob;
 use super::{Listing, NoticeKind, Settings};
@@ -38,6 +39,7 @@ use sizes::SizeReports;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use storage::StorageReports;
+use uuids::UuidReports;
 
 /// The most events held back per service. Only the first few matter.
 const HELD_EVENTS_MAX: usize = 1000;
@@ -57,6 +59,7 @@ pub(super) struct DomainMonitor {
     inventory_due: Option<u64>,
     sizes: SizeReports,
     storage: StorageReports,
+    uuids: UuidReports,
     next_check: Moment,
     reports: VecDeque<What>,
 }
@@ -77,6 +80,7 @@ impl DomainMonitor {
             inventory_due: None,
             sizes: SizeReports::default(),
             storage: StorageReports::default(),
+            uuids: UuidReports::default(),
             reports: VecDeque::new(),
         }
     }
@@ -120,6 +124,11 @@ impl DomainMonitor {
                 hypervisor.list_now(now);
             }
         }
+        if assignments.inventory_wanted != wanted_before || assignments.unprotected != before.unprotected {
+            // A report may be lost, or an old one may have arrived again.
+            self.uuids.told = assignments.unprotected.clone();
+            self.report_unprotected();
+        }
         changed.into_iter().for_each(|assigned| self.review(now, assigned));
         self.inventory();
         self.report_sizes();
@@ -157,6 +166,7 @@ impl DomainMonitor {
     fn hold_or_apply(&mut self, now: Moment, uri: &str, event: AgentEvent) {
         let Some(domain) = domain_of(&event).map(str::to_owned) else { return };
         self.note_received(now, uri, &domain, &event);
+        self.list_for_uuids(now, uri, &domain, &event);
         let assigned = self.assigned(uri, &domain);
         assigned.iter().for_each(|assigned| self.review_later(&assigned.service));
         if let Some(assigned) = assigned
@@ -286,12 +296,13 @@ impl DomainMonitor {
         self.clock += 1;
         let Some(hypervisor) = self.hypervisors.get_mut(uri) else { return };
         match list {
-            Ok(list) if list.complete => {
-                let list = present(&list).map(|domain| (domain.name.as_str(), domain)).collect();
+            Ok(listing) if listing.complete => {
+                let list = present(&listing).map(|domain| (domain.name.as_str(), domain)).collect();
                 let outage = hypervisor.apply_list(issued, &list, now);
                 if outage.is_some() && self.assignments.inventory_wanted.is_some() {
                     self.inventory_due.get_or_insert(issued);
                 }
+                self.note_uuids(uri, Some(issued), &listing);
                 self.compare_with_list(now, uri, issued, &list);
                 self.inventory();
                 self.report_sizes();
@@ -301,6 +312,7 @@ impl DomainMonitor {
                 // So the end of such a process is certain when the kernel reports it.
                 present(&partial).for_each(|domain| hypervisor.runs(issued, domain));
                 self.to_review = None;
+                self.note_uuids(uri, None, &partial);
                 self.announce_outage(now, uri, &partial);
             }
             Err(fault) => {

@@ -59,6 +59,7 @@ impl Host {
                 ServiceAction::Report(What::Observation { service, seen, .. }) => {
                     self.reports.push(format!("{} {seen:?}", service.name()));
                 }
+                ServiceAction::Report(What::Unprotected { domains }) => self.reports.push(format!("{domains:?}")),
                 ServiceAction::Report(_) | ServiceAction::EnsureAgent(_) | ServiceAction::Warn { .. } => {}
             }
         }

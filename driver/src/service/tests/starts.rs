@@ -196,3 +196,15 @@ fn running_vms_are_not_marked_while_a_busy_libvirt_still_starts_others() {
     host.wait(seconds(11));
     assert!(marked(&mut host), "after this time without any answer it counts as dead");
 }
+
+/// Otherwise another host would start the VM at once, which may run here under that name.
+#[test]
+fn the_other_domains_of_a_list_are_reported_before_the_outcome_of_a_look() {
+    let mut host = Host::new();
+    host.assignments.inventory_wanted = Some(1);
+    host.list(vec![WorkKind::Look(service_work("web1", 1))]);
+    let mut list = seen(&["shop1"]).listing().unwrap();
+    list.domains[0].uuid = "u1".to_owned();
+    host.expect("list", Reply::List(Ok(list)));
+    assert_eq!(host.reported(), [r#"{"u1": "shop1"}"#, "web1 1 Looked { running: false }"]);
+}

@@ -94,6 +94,7 @@ impl State {
             || self.fencing.is_awaited_by_lock_manager(host)
             || self.services.on(host).any(waits)
             || self.services.with(Concern::InDoubt).any(waits)
+            || self.overview().waits_for_renamed(host)
     }
 
     /// An absent host is proven down.
@@ -105,6 +106,7 @@ impl State {
 
     /// Takes all services from a host that is proven to run nothing.
     pub(in crate::state) fn release(&mut self, node: NodeId, proof: &FencedProof) {
+        self.membership.forget_unprotected(node);
         let concerned = |record: &ServiceRecord| {
             record.phase.may_run_on(node)
                 || record.extra_copies.contains_key(&node)

@@ -19,7 +19,7 @@ use super::hanging_storage::HangingStorage;
 use super::journal::node_event;
 use crate::mutant::{self, Mutant};
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::entry::{Departure, Member, View};
+use belay_proto::entry::{Departure, DomainsByUuid, Member, View};
 use belay_proto::history::{EventId, EventKind, Severity};
 use belay_proto::ring::Outlived;
 use belay_proto::{
@@ -263,6 +263,20 @@ impl Membership {
     pub(super) fn note_hanging_storage(&mut self, node: NodeId, hanging: HangingStorage) {
         if let Some(record) = self.nodes.get_mut(&node) {
             record.hanging_storage = hanging;
+        }
+    }
+
+    /// A member says which domains it runs that Belay does not protect.
+    pub(super) fn note_unprotected(&mut self, node: NodeId, domains: &DomainsByUuid) {
+        if let Some(record) = self.nodes.get_mut(&node).filter(|record| record.in_view()) {
+            record.unprotected = domains.clone();
+        }
+    }
+
+    /// The domains of a host have ended with its boot.
+    pub(super) fn forget_unprotected(&mut self, node: NodeId) {
+        if let Some(record) = self.nodes.get_mut(&node) {
+            record.unprotected = DomainsByUuid::default();
         }
     }
 

@@ -10,11 +10,11 @@ use crate::state::fencing::watchdog::Watchdog;
 use crate::state::guard::tripped::Tripped;
 use crate::state::hanging_storage::HangingStorage;
 use belay_proto::control::MemberState;
-use belay_proto::entry::Departure;
+use belay_proto::entry::{Departure, DomainsByUuid};
 use belay_proto::history::EventId;
 use belay_proto::{BootId, HostFacts, Incarnation, NodeMode, RequestId, ServiceName, Software, Timestamp};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What the state knows of one host.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -87,6 +87,9 @@ pub struct NodeRecord {
     /// manage them.
     #[serde(default)]
     pub left_behind: BTreeSet<ServiceName>,
+    /// Its running domains that have the name of no VM. They count until it reports others, or is proven down.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unprotected: DomainsByUuid,
     /// Active, maintenance or standby.
     #[serde(default)]
     pub mode: NodeMode,
@@ -272,7 +275,7 @@ belay_proto::since! {
             running, left_behind, mode, mode_reason, mode_event, drain, facts, delays, check, devices, fenced, refused,
             last_event, available;
         SERVICES: evacuation, keeps_addresses;
-        V0_3: shutdown_began;
+        V0_3: shutdown_began, unprotected;
     }
     struct Evacuation { SERVICES: service, until; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }

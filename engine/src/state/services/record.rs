@@ -173,6 +173,9 @@ pub struct ServiceRecord {
     /// The size of its domain, as a host last reported it.
     #[serde(default)]
     pub size: Option<Size>,
+    /// The UUID of a VM, as libvirt prints it. A domain with this UUID is this VM, whatever its name is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uuid: Option<String>,
     /// The definition of the running domain, if the cluster has a newer one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_with: Option<DefinitionText>,
@@ -329,5 +332,6 @@ belay_proto::since! {
         BELONGINGS: ran_on, by_hand_on, moments_on, saved_on, resumes;
         ELECTORATE: state_lost;
         SERVICES: tree;
+        V0_3: uuid;
     }
 }

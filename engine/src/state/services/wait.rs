@@ -6,6 +6,7 @@ use crate::state::loss::UNKNOWN;
 use crate::state::requests::Refusal;
 use crate::state::shutdown::GOES_DOWN;
 use crate::state::switches::LOCKED;
+use belay_proto::text::clean;
 use belay_proto::{Code, NodeId, Protocol, ServiceName, ServiceState, Since, Span};
 use serde::{Deserialize, Serialize};
 
@@ -89,6 +90,13 @@ pub enum Hindrance {
     Unmanaged(NodeId),
     /// This host has not said whether it does.
     Unchecked(NodeId),
+    /// It runs on this host under another name.
+    Renamed {
+        /// The host.
+        host: NodeId,
+        /// That name.
+        domain: String,
+    },
 }
 
 impl Hindrance {
@@ -178,6 +186,9 @@ impl Wait {
             Hindrance::Flaw => "it has a mistake in cluster.conf".to_owned(),
             Hindrance::Unmanaged(id) => format!("{} is in its way", name(id)),
             Hindrance::Unchecked(id) => format!("{} has not said whether it has its address or its device", name(id)),
+            Hindrance::Renamed { host, domain } => {
+                format!("it runs on {} under the name {}", name(host), clean(domain))
+            }
         };
         match &self.details {
             Some(details) => format!("{first}: {details}"),
@@ -246,5 +257,6 @@ belay_proto::since! {
             Storage, NoMember(domain), Memory(needs), Cpus(needs), NoRoom, TakesOver { service, host };
         SCALE: Turn(host);
         SERVICES: Flaw, Unmanaged(host), Unchecked(host), DependencyLost { service, host };
+        V0_3: Renamed { host, domain };
     }
 }

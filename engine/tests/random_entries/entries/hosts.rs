@@ -4,7 +4,7 @@ use super::{EntryGenerator, boot};
 use belay_engine::state::State;
 use belay_proto::check::{Finding, FindingKind, Found};
 use belay_proto::entry::{Departure, DeviceProblem, FenceOutcome, What};
-use belay_proto::{CorosyncFile, Delays, HostFacts, Size, Span};
+use belay_proto::{CorosyncFile, Delays, HostFacts, ServiceName, Size, Span};
 use std::collections::BTreeMap;
 
 impl EntryGenerator<'_, '_> {
@@ -25,7 +25,19 @@ impl EntryGenerator<'_, '_> {
         What::Facts { kind: "vm".into(), host, domains }
     }
 
+    fn uuids(&mut self) -> What {
+        let uuid = ["u1", "u2", ""][self.dice.below(3)].to_owned();
+        if self.dice.once_in(2) {
+            return What::Uuids { vms: ServiceName::vm(&self.domain()).map(|vm| (vm, uuid)).into_iter().collect() };
+        }
+        let domains: BTreeMap<_, _> = (0..self.dice.below(2)).map(|_| (uuid.clone(), self.domain())).collect();
+        What::Unprotected { domains: domains.into() }
+    }
+
     pub(super) fn devices_checked(&mut self) -> What {
+        if self.dice.once_in(3) {
+            return self.uuids();
+        }
         if self.dice.once_in(3) {
             let domains = (0..self.dice.below(3)).map(|_| (self.domain(), "/vms".to_owned())).collect();
             return What::StorageHangs { kind: "vm".into(), domains };

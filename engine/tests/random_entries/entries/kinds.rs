@@ -3,7 +3,7 @@
 use belay_proto::entry::{FenceOutcome, Seen, What, WorkOutcome};
 
 /// All values that [`kind`] returns.
-pub(crate) const KINDS: [&str; 79] = [
+pub(crate) const KINDS: [&str; 81] = [
     "acknowledge fencing",
     "arm",
     "carried",
@@ -72,7 +72,9 @@ pub(crate) const KINDS: [&str; 79] = [
     "unknown",
     "unlock",
     "unmanaged",
+    "unprotected",
     "unresponsive",
+    "uuids",
     "view",
     "votes stored",
     "wall clock",
@@ -130,6 +132,8 @@ pub(crate) fn kind(what: &What) -> &'static str {
         What::Unresponsive { .. } => "unresponsive",
         What::Checked { .. } => "checked",
         What::DevicesChecked { .. } => "devices checked",
+        What::Unprotected { .. } => "unprotected",
+        What::Uuids { .. } => "uuids",
         What::StorageHangs { .. } => "storage hangs",
         What::FenceOutcome { outcome: FenceOutcome::Confirmed { .. }, .. } => "fence confirmed",
         What::FenceOutcome { outcome: FenceOutcome::Failed { .. }, .. } => "fence failed",

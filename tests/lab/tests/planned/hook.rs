@@ -43,6 +43,38 @@ pub(crate) fn starts_by_hand(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// A domain with the UUID of a protected VM is that VM.
+pub(crate) fn renamed(cluster: &Cluster) -> Result<()> {
+    let [first, second, ..] = cluster.lab.hosts() else { anyhow::bail!("this needs two hosts") };
+    let (old, new) = ("before1", "after1");
+    cluster.lab.add_guest(Guest::new(old), 41)?;
+    first.must(&format!("virsh define /srv/vm/{old}.xml && belay vm add {old} autostart=0 --yes"))?;
+    first.must(&format!("virsh domrename {old} {new}"))?;
+    let because = format!("has the UUID of vm:{old}");
+    refused(first, &format!("virsh start {new}"), &because)?;
+    second.must(&format!("sed 's/<name>{old}</<name>{new}</' /srv/vm/{old}.xml >/root/{new}.xml"))?;
+    refused(second, &format!("virsh create /root/{new}.xml"), &because)?;
+    refused(first, &format!("belay vm add {new} --yes"), &format!("belay vm remove {old}"))?;
+
+    // As before the hook was there.
+    first.must(&format!("mv {LINK} /root/ && virsh start {new}; mv /root/belay {LINK}"))?;
+    let alarm = format!("vm:{old} runs on {} under the name {new}", first.name);
+    until("the alarm", PATIENCE, || second.run("belay status").ok().filter(|said| said.stdout.contains(&alarm)))?;
+    refused(second, &format!("belay enable vm:{old} --to {}", second.name), &format!("under the name {new}"))?;
+    let checked = second.run_within(&format!("belay vm check {old} --wait 100s"), PATIENCE)?;
+    ensure!(checked.stdout.contains("can run on no host"), "{checked:?}");
+
+    // The administrator finishes the rename, as the alarm says.
+    first.must(&format!("belay vm remove {old} --yes && belay vm add {new} --yes"))?;
+    until("Belay manages it", PATIENCE, || {
+        let status = second.run(&format!("clustat -s vm:{new}")).ok()?.stdout;
+        (status.contains(&first.name) && status.contains("started")).then_some(())
+    })?;
+    let elsewhere = second.must("virsh list --name")?;
+    ensure!(!elsewhere.contains(old) && !elsewhere.contains(new), "it runs twice: {elsewhere}");
+    first.must(&format!("belay vm remove {new} --yes && virsh destroy {new} && virsh undefine {new}")).map(drop)
+}
+
 /// libvirt on a host that does not have the VM starts it at boot.
 pub(crate) fn autostart(cluster: &Cluster) -> Result<()> {
     let other = cluster.host_of("batch1")?;

@@ -55,6 +55,7 @@ fn run_all_steps(cluster: &Cluster) -> Result<()> {
         ("a host lacks the bridge of a VM", checks::missing_bridge),
         ("VMs cannot migrate from one host to another", checks::broken_migration),
         ("VMs are started by hand", hook::starts_by_hand),
+        ("a VM is renamed", hook::renamed),
         ("libvirt starts a VM of another host at boot", hook::autostart),
         ("libvirt's hook is missing", hook::doctor_finds_it_missing),
         ("the packages are upgraded, removed and installed again on one host", packages::upgrade_and_remove),

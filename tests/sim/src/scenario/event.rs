@@ -84,6 +84,15 @@ pub enum Event {
         /// Where.
         host: NodeId,
     },
+    /// `virsh start` of a domain that has the UUID of a VM, and another name.
+    VirshStartRenamed {
+        /// Which VM.
+        vm: String,
+        /// The name of the domain.
+        domain: String,
+        /// Where.
+        host: NodeId,
+    },
     /// `virsh destroy`.
     VirshDestroy {
         /// Which VM.
@@ -171,7 +180,7 @@ pub enum GuestEvent {
 
 const HELP: &str = "what can happen: power off|on HOST…|all, shut down HOST, reboot HOST [within SPAN], freeze|thaw HOST, freeze|thaw|kill|start|stop daemon on HOST, \
                     kill agent on HOST, restart corosync on HOST, silence|restore libvirt on HOST, hang|restore storage on HOST, split HOST… | HOST…, mend, reports come again, events are lost|arrive, kill vm VM, VM powers off|reboots|falls asleep|wakes up|panics [and reboots], \
-                    virsh start|destroy VM on HOST, virsh migrate VM to HOST [slowly [without live]]|out of the cluster, kill virsh, virsh suspend|resume VM, disk of VM fails|works, let …, fill|hang|free disk on HOST, damage store on HOST, clock of HOST \
+                    virsh start|destroy VM [as NAME] on HOST, virsh migrate VM to HOST [slowly [without live]]|out of the cluster, kill virsh, virsh suspend|resume VM, disk of VM fails|works, let …, fill|hang|free disk on HOST, damage store on HOST, clock of HOST \
                     jumps SPAN, configure, upgrade HOST…|all, break RESOURCE, add|remove RESOURCE on HOST, kill|stop|start resource agent on HOST; or begin the line with expect or ask";
 
 const LET_HELP: &str = "write: let starts|stops|migrations [of VM] [on HOST] work|fail|hang|wrong_result, let migrations … work \
@@ -379,6 +388,13 @@ fn virsh(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, LineError> {
     let verb = words.need("what virsh does", HELP)?;
     let vm = names.vm(words)?;
     match verb {
+        "start" | "destroy" if words.take("as") => {
+            let (domain, host) = (words.need("the name of the domain", HELP)?.to_owned(), names.on_host(words)?);
+            Ok(match verb {
+                "start" => Event::VirshStartRenamed { vm, domain, host },
+                _ => Event::VirshDestroy { vm: domain, host },
+            })
+        }
         "start" => Ok(Event::VirshStart { vm, host: names.on_host(words)? }),
         "destroy" => Ok(Event::VirshDestroy { vm, host: names.on_host(words)? }),
         "suspend" => Ok(Event::Guest { vm, what: GuestEvent::Suspended }),

@@ -329,6 +329,7 @@ impl<'a> Player<'a> {
                 self.sim.guest_powers_off(host, vm);
             }
             Event::VirshStart { vm, host } => self.sim.virsh_start(*host, vm),
+            Event::VirshStartRenamed { vm, domain, host } => self.sim.virsh_start_renamed(*host, vm, domain),
             Event::VirshDestroy { vm, host } => {
                 self.runs_there(vm, *host)?;
                 self.sim.kill_guest(*host, vm);

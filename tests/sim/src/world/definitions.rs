@@ -23,6 +23,8 @@ pub(crate) struct Definitions {
     defined: ByDomain,
     /// Those of the running domains, or of domains that ran.
     running: ByDomain,
+    /// By the name of the domain. Only VMs that were renamed have one.
+    pub(crate) uuids: BTreeMap<String, String>,
     last: u64,
     next_change_ms: u64,
 }
@@ -46,6 +48,15 @@ impl Sim {
             self.definitions.defined.insert((host, name.to_owned()), text.clone());
             self.send_agent_event(host, AgentEvent::Redefined { name: name.to_owned() });
         }
+    }
+
+    /// An administrator starts a VM under another name, on a host without the hook.
+    pub(crate) fn virsh_start_renamed(&mut self, host: NodeId, vm: &str, domain: &str) {
+        let uuids = &mut self.definitions.uuids;
+        let next = format!("be1a0000-0000-4000-8000-{:012x}", uuids.len());
+        let uuid = uuids.entry(vm.to_owned()).or_insert(next).clone();
+        uuids.insert(domain.to_owned(), uuid);
+        self.virsh_start(host, domain);
     }
 
     /// A domain moves with its definition.

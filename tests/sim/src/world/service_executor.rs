@@ -208,7 +208,9 @@ impl Sim {
             Question::Definition { ref name, .. } => {
                 let delay = self.rng.range(0, 5);
                 let memory = GUEST.memory_mib;
-                let text = format!("<domain><name>{name}</name><memory unit='MiB'>{memory}</memory></domain>");
+                let uuid = self.definitions.uuids.get(name).map(|uuid| format!("<uuid>{uuid}</uuid>"));
+                let uuid = uuid.unwrap_or_default();
+                let text = format!("<domain><name>{name}</name>{uuid}<memory unit='MiB'>{memory}</memory></domain>");
                 return self.reply(host, delay, &caller, Reply::Definition(Ok(text)));
             }
         };
@@ -287,6 +289,9 @@ impl Sim {
         let agent = &daemon.service_executor.agent;
         let caller = Caller { run_id: daemon.run_id, agent: agent.run_id, call };
         let mut listing = h.hypervisor.list(agent.connected);
+        for domain in &mut listing.domains {
+            domain.uuid = self.definitions.uuids.get(&domain.name).cloned().unwrap_or_default();
+        }
         if listing.complete {
             h.hypervisor.show_pauses(&mut listing);
         } else {

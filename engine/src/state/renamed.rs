@@ -1,0 +1,123 @@
+//! VMs that run under another name (design S1).
+//!
+//! `virsh domrename`, `virsh migrate --dname` and an edited copy of a definition keep the UUID and the disks. So a domain with the
+//! UUID of a protected VM is that VM. Each host reports the UUIDs of the domains that Belay does not protect, and a VM starts
+//! nowhere while one of them is its own.
+//!
+//! Belay neither adopts nor destroys such a domain. Only the administrator knows which name is right, and whether the domain is a
+//! clone with disks of its own. Two protected VMs with one UUID are a conflict, which the checks find.
+
+use super::definitions::Definitions;
+use super::services::record::ServiceRecord;
+use super::services::{Concern, Services};
+use crate::life::Phase;
+use crate::overview::Overview;
+use belay_config::Cluster;
+use belay_config::definition::VmDefinition;
+use belay_proto::alarm::{Alarm, AlarmKind};
+use belay_proto::text::{clean, word};
+use belay_proto::{DefinitionText, NodeId, ServiceName};
+use std::collections::BTreeMap;
+
+/// A host has found UUIDs. Each host may have another file, so only the owner can change a UUID that is known.
+pub(super) fn note_uuids(
+    services: &mut Services,
+    definitions: &Definitions,
+    from: NodeId,
+    vms: &BTreeMap<ServiceName, String>,
+) {
+    for (vm, uuid) in vms.iter().filter(|(vm, _)| !vm.is_tree()) {
+        let may_change = definitions.text(vm).is_none();
+        let counts = |record: &ServiceRecord| record.uuid.is_none() || may_change && record.phase.owner() == Some(from);
+        if services.get(vm).is_some_and(counts) {
+            set_uuid(services, vm, uuid.clone());
+        }
+    }
+}
+
+/// Takes the UUID of a VM from its definition.
+pub(super) fn note_definition(services: &mut Services, vm: &ServiceName, text: &DefinitionText) {
+    if let Some(uuid) = uuid_in(text) {
+        set_uuid(services, vm, uuid);
+    }
+}
+
+fn set_uuid(services: &mut Services, vm: &ServiceName, uuid: String) {
+    services.change(vm, |record| record.uuid = Some(uuid));
+    services.tell(vm);
+}
+
+impl<'a> Overview<'a> {
+    /// The hosts on which a VM runs under another name, with that name.
+    pub(crate) fn renamed(self, record: &'a ServiceRecord) -> impl Iterator<Item = (NodeId, &'a str)> {
+        let found = record.uuid.iter().flat_map(move |uuid| {
+            self.membership.iter().filter_map(move |(id, node)| Some((id, node.unprotected.get(uuid)?.as_str())))
+        });
+        // A report can be older than the configuration.
+        found.filter(move |(_, domain)| !ServiceName::vm(domain).is_ok_and(|vm| self.context.policy(&vm).is_some()))
+    }
+
+    /// Whether a VM runs on this host under another name.
+    pub(crate) fn has_renamed(self, host: NodeId) -> bool {
+        self.any_is_renamed_on(host, self.services.iter())
+    }
+
+    /// Whether such a VM is to be started.
+    pub(crate) fn waits_for_renamed(self, host: NodeId) -> bool {
+        self.any_is_renamed_on(host, self.services.with(Concern::NeedsHost))
+    }
+
+    fn any_is_renamed_on(
+        self,
+        host: NodeId,
+        mut vms: impl Iterator<Item = (&'a ServiceName, &'a ServiceRecord)>,
+    ) -> bool {
+        self.membership.get(host).is_some_and(|node| !node.unprotected.is_empty())
+            && vms.any(|(_, record)| self.renamed(record).any(|(id, _)| id == host))
+    }
+}
+
+fn uuid_in(text: &DefinitionText) -> Option<String> {
+    VmDefinition::read(text).ok()?.uuid
+}
+
+/// Why a configuration cannot come into force: it would protect one VM under two names, and Belay would start both.
+pub(super) fn refusal(
+    overview: Overview<'_>,
+    config: &Cluster,
+    definitions: &BTreeMap<ServiceName, DefinitionText>,
+) -> Option<String> {
+    let added: BTreeMap<String, &ServiceName> =
+        definitions.iter().filter_map(|(vm, text)| Some((uuid_in(text)?, vm))).collect();
+    overview.services.iter().filter(|(vm, _)| config.services.contains_key(*vm)).find_map(|(vm, record)| {
+        let defined = added.get(record.uuid.as_ref()?).filter(|new| **new != vm).map(|new| (*new).clone());
+        let mut running = overview.renamed(record).filter_map(|(_, domain)| ServiceName::vm(domain).ok());
+        let new = defined.or_else(|| running.find(|new| config.services.contains_key(new)))?;
+        Some(format!(
+            "{new} has the UUID of {vm}, so it is the same VM. A clone needs a UUID of its own. To rename the VM, first type: \
+             belay vm remove {}",
+            word(vm.name())
+        ))
+    })
+}
+
+/// VMs that run under another name.
+pub(crate) fn alarms(overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
+    overview.services.iter().flat_map(move |(vm, record)| {
+        overview.renamed(record).map(move |(id, domain)| {
+            let (host, domain) = (overview.context.node_name(id), clean(domain));
+            let (old, new) = (word(vm.name()), word(&domain));
+            let rest = match record.phase {
+                Phase::Started { owner } => format!(
+                    ", besides its copy on {}. Two copies destroy its disks: stop one of them now",
+                    overview.context.node_name(owner)
+                ),
+                _ => format!(
+                    ", so Belay does not start it. To finish the rename, type on {host}: belay vm remove {old}, then belay vm add \
+                     {new}. To undo it, shut {new} down, then type there: virsh domrename {new} {old}"
+                ),
+            };
+            AlarmKind::VmRenamed.alarm(format!("{vm} runs on {host} under the name {domain}{rest}")).on([host]).of([vm])
+        })
+    })
+}
