@@ -43,6 +43,9 @@ OLD_NAMES := clustat clusvcadm ccs_tool ccs_config_validate ccs_config_dump cman
     group_tool clulog clufindhostname ccs_sync ccs_test ccs_update_schema clubufflush mkqdisk rg_test
 # Its services, which are other names of belayd.service: `service cman start`.
 OLD_SERVICES := cman rgmanager
+# With other packages than those of `make test`, cargo would compile most dependencies again.
+WORKSPACE := --workspace --exclude belay-sim
+LAB := $(CARGO) test --locked $(WORKSPACE) --test lab --
 DEMO_CRATES := belayd belay-cli belay-agent-libvirt fence-belay-demo belay-demo
 
 # `make sim SEEDS=0..1000 STEPS=3000 HOSTS=3`: simulated clusters, where each seed decides what goes wrong. With DEFINITIONS=1 they
@@ -81,16 +84,20 @@ MINIMISE ?=
 # The page for Cockpit. The packages that build it come from the npm registry.
 CONSOLE := console/dist/belay.js
 
-.PHONY: book pages console help demo test fresh fresh-12 fresh-13 distributions machines slow-tests lint shellcheck bench bench-hosts bench-peers sim fuzz build install deb rpm clean
+.PHONY: book pages console help demo check test fresh fresh-12 fresh-13 distributions machines slow-tests record-release lint shellcheck bench bench-hosts bench-peers sim fuzz build install deb rpm clean
 
 help:
 	@echo 'make demo           three hosts on this machine, real VMs, and a failover to watch (Ctrl-C ends it)'
 	@echo 'make demo ONCE=1    the same without waiting at the end; target/demo/report.json has the numbers'
+	@echo 'make check          lints, scenarios, some seeds and all tests that start no daemon; for each commit, without root'
 	@echo 'make test           installs what is missing and runs every test'
+	@echo 'make test ONLY=lab/fencing    the tests of one part (engine, daemon, lab, sim, …) with this text in their names'
+	@echo 'make test FAILED=1  the tests that have failed, and have not passed since'
 	@echo 'make fresh          the demo on minimal systems of Debian 12 and 13, with nothing installed before'
 	@echo 'make distributions  the packages on Debian 13, with virtqemud, and with rpm (CI does not run it)'
 	@echo 'make machines       emulated machines with watchdogs, AppArmor, GFS2, SCSI reservations, NFS, LVM and DRBD (slow; CI does not run it)'
 	@echo 'make slow-tests     the scenes of the lab that mostly wait (CI does not run it)'
+	@echo 'make record-release writes the answers of the last release to tests/release/calls.txt'
 	@echo 'make lint           formatting, clippy, licences'
 	@echo 'make bench          the growth with the number of VMs, the engine, and the way from a death to a replacement'
 	@echo 'make bench PARTS=growth BENCH_VMS=1000    one part, with one number of VMs'
@@ -117,8 +124,12 @@ demo:
 	@$(if $(wildcard /usr/lib/cockpit/cockpit-ws /usr/libexec/cockpit-ws),$(MAKE) --no-print-directory console)
 	@$(BUILT)/debug/belay-demo --out $(BUILT)/demo $(if $(filter-out 0 no,$(ONCE)),--once)
 
+check:
+	@tests/run --check
+
+# The shell gets ONLY from the environment, because the names of scenes have blanks and quotes.
 test:
-	@tests/run
+	@tests/run $(if $(ONLY),--only "$$ONLY") $(if $(filter-out 0 no,$(FAILED)),--failed)
 
 # Both at once: each waits for the network and for dpkg half of the time.
 fresh:
@@ -134,17 +145,23 @@ fresh-13:
 
 distributions:
 	@packaging/install-prerequisites test && packaging/install-prerequisites package
-	$(CARGO) build --locked --workspace --exclude belay-sim --exclude belay-lab --example schema --bins
+	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
 	@$(MAKE) --no-print-directory deb rpm PROFILE=debug
 	tests/fresh/rpm
 	tests/fresh/host trixie
 	tests/fresh/modular
-	$(CARGO) test --locked --package belay-lab --test new_user -- --ignored --test-threads=1
+	$(LAB) --ignored distributions/
 
 slow-tests:
 	@packaging/install-prerequisites test
-	$(CARGO) build --locked --workspace --exclude belay-sim --exclude belay-lab --example schema --bins
-	$(CARGO) test --locked --package belay-lab --test services -- --ignored --nocapture
+	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
+	$(LAB) --ignored slow_services/
+
+record-release:
+	@packaging/install-prerequisites test
+	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
+	tests/release/build packages
+	$(LAB) --ignored record/
 
 # The namespaces keep all packets inside, and end everything with the test.
 machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused apparmor gfs2 reservations storage:lvm storage:drbd
@@ -159,12 +176,12 @@ lint:
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --locked --workspace --all-targets -- --deny warnings
 	$(CARGO) clippy --locked --package belay-fuzz --features libfuzzer --all-targets -- --deny warnings
-	$(CARGO) deny --locked check licenses bans sources
+	tests/licences
 	@$(MAKE) --no-print-directory shellcheck
 
 # All scripts, by their first lines.
 shellcheck:
-	shellcheck --external-sources $$(git grep -lE '^#!/bin/(ba)?sh' -- packaging tests .ci ':!*.rs' ':!*.md')
+	shellcheck --external-sources $$(git grep -lE '^#!/bin/(ba)?sh' -- packaging tests console/tests .ci ':!*.rs' ':!*.md')
 
 bench:
 	@packaging/install-prerequisites demo
@@ -197,7 +214,7 @@ fuzz:
 
 # The tests that compare these pages with the code write them instead.
 pages:
-	BELAY_REWRITE_PAGES=1 $(CARGO) test --quiet --locked --workspace --exclude belay-sim --exclude belay-lab --lib generated_page
+	BELAY_REWRITE_PAGES=1 $(CARGO) test --quiet --locked $(WORKSPACE) --lib generated_page
 
 # The pages of docs/ for administrators, and one with the help texts of all commands.
 book: PAGES := $(BUILT)/book-pages

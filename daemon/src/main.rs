@@ -23,7 +23,7 @@ fn undo_conversion(settings: &Settings) -> ExitCode {
     }
 }
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let settings = Settings::parse();
     if settings.undo_conversion {
         return undo_conversion(&settings);

@@ -14,8 +14,8 @@ use belay_proto::control::{MemberStatus, Phase, ServiceStatus, Status};
 use belay_proto::history::HistoryEvent;
 use belay_proto::service::ServiceState;
 use belayd::ring::local::start_sequencer;
+use nix::fcntl::{Flock, FlockArg};
 use std::fs;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// How long a member may be silent before the others treat it as lost. Other tests run at the same time, so this is
@@ -50,9 +50,9 @@ impl Cluster {
         let run = Run::at(folder.path())?;
         let (programs, reaper) = (built_programs()?, Reaper::start()?);
         {
-            // The first host fills libvirt's cache for all.
-            static CACHE: Mutex<()> = Mutex::new(());
-            let _one_at_a_time = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+            // The first test fills libvirt's cache for all, also for those in other processes.
+            let lock = fs::File::create(programs.join("belay-faults-libvirt-cache.lock"))?;
+            let _one_at_a_time = Flock::lock(lock, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
             shared_files::build(&run, &programs, &programs.join("belay-faults-libvirt-cache"), &reaper)?;
         }
         for host in run.hosts() {

@@ -6,19 +6,15 @@
 
 use crate::lab::Lab;
 use crate::power::pid_namespace;
+use crate::processes::{Processes, Qemu};
 use anyhow::Result;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 const PERIOD: Duration = Duration::from_millis(20);
-
-/// Older processes that are not QEMU are read again only after this time. On a busy machine a new child may look like
-/// its parent for long.
-const LATER: Duration = Duration::from_secs(1);
 
 /// A QEMU process of a VM.
 #[derive(Clone, Debug)]
@@ -68,16 +64,19 @@ impl Watch {
         let thread = std::thread::Builder::new().name("lab-watch".to_owned()).spawn(move || {
             // By process, because the kernel gives the number of an old namespace to the next host that boots.
             let mut hosts = BTreeMap::new();
-            let mut others = BTreeMap::new();
+            let mut host_of = |pid| {
+                let namespace = pid_namespace(pid).ok()?;
+                if let Some(host) = hosts.get(&(pid, namespace)) {
+                    return Option::<String>::clone(host);
+                }
+                let host = handle.ask(|machines| Ok(machines.host_namespaces())).ok()?.remove(&namespace);
+                hosts.insert((pid, namespace), host.clone());
+                host
+            };
+            let mut processes = Processes::default();
             while !done.load(Ordering::Relaxed) {
-                let found = look(&mut others, |pid, namespace| {
-                    if let Some(host) = hosts.get(&(pid, namespace)) {
-                        return Some(String::clone(host));
-                    }
-                    let host = handle.ask(|machines| Ok(machines.host_namespaces())).ok()?.remove(&namespace)?;
-                    hosts.insert((pid, namespace), host.clone());
-                    Some(host)
-                });
+                let found =
+                    processes.guests().into_iter().filter_map(|qemu| Some((host_of(qemu.pid)?, qemu))).collect();
                 note(&mut lock(&notes), found);
                 std::thread::sleep(PERIOD);
             }
@@ -161,77 +160,13 @@ fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-struct Found {
-    vm: String,
-    host: String,
-    pid: i32,
-    incoming: bool,
-}
-
-fn look(others: &mut BTreeMap<i32, Instant>, mut host_of: impl FnMut(i32, u64) -> Option<String>) -> Vec<Found> {
-    let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
-    let pids: BTreeSet<i32> =
-        processes.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
-    others.retain(|pid, seen| pids.contains(pid) && seen.elapsed() < LATER);
-    let mut found = Vec::new();
-    for &pid in &pids {
-        if others.contains_key(&pid) {
-            continue;
-        }
-        match qemu(pid) {
-            Kind::Guest { vm, incoming } => {
-                if let Some(host) = pid_namespace(pid).ok().and_then(|namespace| host_of(pid, namespace)) {
-                    found.push(Found { vm, host, pid, incoming });
-                }
-            }
-            // A young process may still become QEMU, as libvirtd's children do.
-            Kind::Young => {}
-            Kind::Other => {
-                others.insert(pid, Instant::now());
-            }
-        }
-    }
-    found
-}
-
-enum Kind {
-    Guest { vm: String, incoming: bool },
-    Young,
-    Other,
-}
-
-fn qemu(pid: i32) -> Kind {
-    // A process that is dead but not reaped has an empty command line; it runs no guest.
-    let arguments = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    let words: Vec<&[u8]> = arguments.split(|&byte| byte == 0).collect();
-    if !words[0].ends_with(b"qemu-system-x86_64") {
-        return if age(pid) < 2.0 { Kind::Young } else { Kind::Other };
-    }
-    let name = words.iter().find_map(|word| word.strip_prefix(b"guest="));
-    let Some(name) = name else { return Kind::Young };
-    let name = String::from_utf8_lossy(name);
-    let name = name.rsplit_once(",debug-threads").map_or(&*name, |(name, _)| name);
-    Kind::Guest { vm: name.replace(",,", ","), incoming: words.contains(&b"-incoming".as_slice()) }
-}
-
-/// The age of a process in seconds, or 0 if it is unknown.
-fn age(pid: i32) -> f64 {
-    let born = || -> Option<f64> {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        let ticks: f64 = stat.rsplit(')').next()?.split_whitespace().nth(19)?.parse().ok()?;
-        let uptime: f64 = fs::read_to_string("/proc/uptime").ok()?.split_whitespace().next()?.parse().ok()?;
-        Some(uptime - ticks / 100.0)
-    };
-    born().unwrap_or(0.0)
-}
-
-fn note(seen: &mut Seen, found: Vec<Found>) {
+fn note(seen: &mut Seen, found: Vec<(String, Qemu)>) {
     let now = Instant::now();
     seen.samples += 1;
     for copy in seen.copies.iter_mut().filter(|copy| copy.alive) {
         copy.alive = false;
     }
-    for Found { vm, host, pid, incoming } in found {
+    for (host, Qemu { vm, pid, incoming }) in found {
         match seen.copies.iter_mut().find(|copy| copy.pid == pid && copy.vm == vm && copy.host == host) {
             Some(known) => (known.alive, known.last) = (true, now),
             None => seen.copies.push(Copy { vm, host, pid, incoming, first: now, last: now, alive: true }),

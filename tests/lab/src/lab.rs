@@ -243,10 +243,11 @@ impl Drop for Lab {
 /// The address of all BMCs.
 pub const BMC_ADDRESS: &str = "10.77.0.1";
 
-/// The directory for the journals of a failed test: `target/lab`.
+/// The directory for the journals of a failed test: `target/lab/SUITE/SCENE`.
 #[must_use]
 pub fn log_folder() -> PathBuf {
-    target().join("lab")
+    let plain = |letter: char| if letter.is_alphanumeric() || "/_".contains(letter) { letter } else { '-' };
+    target().join("lab").join(crate::suite::running().chars().map(plain).collect::<String>())
 }
 
 /// A program of the debug build.

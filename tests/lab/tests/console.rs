@@ -1,28 +1,34 @@
 //! The console in a real browser, with three real hosts. `console/tests/cluster.mjs` says what the administrator does.
 
-#![allow(clippy::unwrap_used)]
-
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use belay_lab::cluster::install;
 use belay_lab::disk::System;
+use belay_lab::suite::Suite;
 use belay_lab::{Guest, Lab, bmc, guest, lab};
+use libtest_mimic::Trial;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-#[test]
-fn a_cluster_is_set_up_and_understood_in_the_browser() {
+pub(crate) fn tests() -> Vec<Trial> {
+    Suite::new("console", create).ready(boot).scene("a cluster is set up and understood in the browser", browse).tests()
+}
+
+fn create() -> Result<Lab> {
     let folder = lab::target().join("fresh/host");
-    assert!(folder.exists(), "there is no system for the hosts: make deb PROFILE=debug && tests/fresh/host");
-    let lab = Lab::create_with(System::Plain(folder), &["node1", "node2", "node3"]).unwrap();
-    lab.add_guest(Guest::new("web1"), 1).unwrap();
+    ensure!(folder.exists(), "there is no system for the hosts: make deb PROFILE=debug && tests/fresh/host");
+    let lab = Lab::create_with(System::Plain(folder), &["node1", "node2", "node3"])?;
+    lab.add_guest(Guest::new("web1"), 1)?;
     for host in lab.hosts() {
-        lab.with_disk(&host.name, |root| install(root, "debug")).unwrap();
+        lab.with_disk(&host.name, |root| install(root, "debug"))?;
     }
-    lab.power_on().unwrap();
-    lab.hosts()[0].must(&format!("virsh -q define {0}/web1.xml && virsh -q start web1", guest::SHARED)).unwrap();
-    browse(&lab).unwrap();
+    Ok(lab)
+}
+
+fn boot(lab: &Lab) -> Result<()> {
+    lab.power_on()?;
+    lab.hosts()[0].must(&format!("virsh -q define {0}/web1.xml && virsh -q start web1", guest::SHARED)).map(drop)
 }
 
 /// Runs the script in the lab's network, and carries out what it asks for.
@@ -57,7 +63,7 @@ fn carry_out(lab: &Lab, words: &[String]) -> Result<String> {
     match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["run", host, command] => {
             let output = lab.host(host)?.run_within(command, Duration::from_secs(60))?;
-            anyhow::ensure!(output.ok(), "{}{}", output.stdout, output.stderr);
+            ensure!(output.ok(), "{}{}", output.stdout, output.stderr);
             Ok(output.stdout)
         }
         ["on", host] => lab.host(host)?.power_on().map(|()| String::new()),

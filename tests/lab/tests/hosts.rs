@@ -1,20 +1,37 @@
 //! Tests the lab itself without Belay: its hosts boot, form a ring and migrate a VM, and a BMC really switches a host
 //! off.
 
-use anyhow::Result;
+use anyhow::{Context, Result, bail, ensure};
 use belay_lab::command::Output;
+use belay_lab::suite::Suite;
 use belay_lab::{Guest, Host, Lab, Watch, guest, lab, until};
+use libtest_mimic::Trial;
 use std::time::{Duration, Instant};
 
 const SECOND: Duration = Duration::from_secs(1);
 const CAP_SYS_TIME: u64 = 1 << 25;
 
-fn seconds(limit: u32) -> Duration {
-    SECOND * limit
+pub(crate) fn tests() -> Vec<Trial> {
+    Suite::new("hosts", boot)
+        .step("corosync forms a quorate ring of three", |(lab, _)| ring_of(&lab.hosts()[0], 3))
+        .scene("neither a service nor a command on a host may set the clock", |(lab, _)| keeps_the_clock(lab))
+        .scene("the watch notices a second copy, and a guest a second writer and an old disk", |(lab, watch)| {
+            notices_wrong_disks(lab, watch)
+        })
+        .step("libvirtd runs a guest, and migrates it while it runs", |(lab, watch)| migrates(lab, watch))
+        .scene("a cut cable leaves the host running and alone", |(lab, _)| cut_cable(lab))
+        .scene("fence_ipmilan switches a host off and on through its BMC", |(lab, watch)| fences(lab, watch))
+        .tests()
 }
 
-fn step(text: &str) {
-    eprintln!("── {text}");
+fn boot() -> Result<(Lab, Watch)> {
+    let lab = Lab::boot(&["h1", "h2", "h3"])?;
+    let watch = Watch::start(&lab)?;
+    Ok((lab, watch))
+}
+
+fn seconds(limit: u32) -> Duration {
+    SECOND * limit
 }
 
 fn took(what: &str, time: Duration) {
@@ -27,6 +44,12 @@ fn is_quorate_with(host: &Host, members: usize) -> Option<()> {
     (said.contains("Quorate:          Yes") && rows.count() == members).then_some(())
 }
 
+fn ring_of(host: &Host, members: usize) -> Result<()> {
+    let what = format!("a ring of {members}");
+    took(&what, until(&what, seconds(30), || is_quorate_with(host, members))?.1);
+    Ok(())
+}
+
 fn fence(from: &Host, number: usize, action: &str) -> Result<Output> {
     let port = belay_lab::bmc::port(number);
     let (address, user, password) = (lab::BMC_ADDRESS, belay_lab::bmc::USER, belay_lab::bmc::PASSWORD);
@@ -37,9 +60,9 @@ fn fence(from: &Host, number: usize, action: &str) -> Result<Output> {
 }
 
 /// What all tests rely on: the end of each lab reports such faults.
-fn notices_wrong_disks(lab: &Lab) -> Result<()> {
+fn notices_wrong_disks(lab: &Lab, watch: &Watch) -> Result<()> {
     lab.add_guest(Guest::new("twin1"), 2)?;
-    let [first, second, ..] = lab.hosts() else { anyhow::bail!("this needs two hosts") };
+    let [first, second, ..] = lab.hosts() else { bail!("this needs two hosts") };
     let (create, image) = (format!("virsh -q create {0}/twin1.xml", guest::SHARED), format!("{}/twin1", guest::SHARED));
     let reported = |text: &str| {
         let found = || lab.lost_writes().ok()?.iter().any(|fault| fault.contains(text)).then_some(());
@@ -48,6 +71,8 @@ fn notices_wrong_disks(lab: &Lab) -> Result<()> {
     first.must(&format!("cp {image}.qcow2 {image}.old && {create}"))?;
     second.must(&create)?;
     reported("another writer changed the disk of twin1")?;
+    let twice = || watch.violations().iter().any(|line| line.starts_with("twin1 runs on")).then_some(());
+    until("the watch sees both copies", seconds(60), twice)?;
     second.must("virsh -q destroy twin1")?;
     lab.forget_writes("twin1")?;
     first.must(&format!("virsh -q destroy twin1 && {create}"))?;
@@ -58,58 +83,50 @@ fn notices_wrong_disks(lab: &Lab) -> Result<()> {
     lab.forget_writes("twin1")
 }
 
-#[test]
-fn hosts_boot_form_a_ring_migrate_a_vm_and_are_switched_off_by_a_bmc() {
-    step("three hosts boot");
-    let start = Instant::now();
-    let lab = Lab::boot(&["h1", "h2", "h3"]).unwrap();
-    took("from nothing to three booted hosts", start.elapsed());
-    let [h1, h2, h3] = lab.hosts() else { panic!("three hosts") };
-
-    step("neither a service nor a command on a host may set the clock");
+fn keeps_the_clock(lab: &Lab) -> Result<()> {
     for process in ["1", "self"] {
-        let allowed = h1.must(&format!("awk '/^CapBnd/ {{ print $2 }}' /proc/{process}/status")).unwrap();
-        assert_eq!(u64::from_str_radix(allowed.trim(), 16).unwrap() & CAP_SYS_TIME, 0, "process {process}");
+        let allowed = lab.hosts()[0].must(&format!("awk '/^CapBnd/ {{ print $2 }}' /proc/{process}/status"))?;
+        ensure!(u64::from_str_radix(allowed.trim(), 16)? & CAP_SYS_TIME == 0, "process {process} may set it");
     }
+    Ok(())
+}
 
-    step("corosync forms a quorate ring of three");
-    let ((), time) = until("a ring of three", seconds(30), || is_quorate_with(h1, 3)).unwrap();
-    took("ring after boot", time);
-
-    step("a guest notices a second writer and an old disk");
-    notices_wrong_disks(&lab).unwrap();
-
-    step("libvirtd runs a guest, and migrates it while it runs");
-    lab.add_guest(Guest::new("web1"), 1).unwrap();
-    let watch = Watch::start(&lab).unwrap();
+fn migrates(lab: &Lab, watch: &Watch) -> Result<()> {
+    let h1 = lab.host("h1")?;
+    lab.add_guest(Guest::new("web1"), 1)?;
     let start = Instant::now();
-    h1.must(&format!("virsh -q create {}/web1.xml", guest::SHARED)).unwrap();
+    h1.must(&format!("virsh -q create {}/web1.xml", guest::SHARED))?;
     took("virsh create", start.elapsed());
-    until("the guest boots", seconds(30), || (lab.boots("web1").unwrap() == 1).then_some(())).unwrap();
+    until("the guest boots", seconds(30), || (lab.boots("web1").ok()? == 1).then_some(()))?;
     watch.migrating("web1");
     let start = Instant::now();
-    h1.must("virsh -q migrate --live web1 qemu+tcp://h2/system").unwrap();
+    h1.must("virsh -q migrate --live web1 qemu+tcp://h2/system")?;
     took("live migration", start.elapsed());
-    until("one process", seconds(30), || watch.running("web1")).unwrap();
+    until("one process, on h2", seconds(30), || watch.running("web1").filter(|copy| copy.host == "h2"))?;
     watch.migrated("web1");
-    assert_eq!(watch.running("web1").unwrap().host, "h2");
     let image = format!("{}/web1.qcow2", guest::SHARED);
-    let counted = h1.counter(&image).unwrap();
-    until("it goes on to write to its disk", seconds(30), || (h1.counter(&image).unwrap() > counted).then_some(()))
-        .unwrap();
-    assert_eq!(lab.boots("web1").unwrap(), 1, "a migrated guest does not boot again");
+    let counted = h1.counter(&image)?;
+    until("it goes on to write to its disk", seconds(30), || h1.counter(&image).ok().filter(|&now| now > counted))?;
+    ensure!(lab.boots("web1")? == 1, "a migrated guest does not boot again");
+    let mut twice = watch.violations();
+    twice.retain(|violation| violation.starts_with("web1"));
+    ensure!(twice.is_empty(), "{twice:?}");
+    Ok(())
+}
 
-    step("a cut cable leaves the host running and alone");
-    h3.cut_link().unwrap();
-    let ((), time) = until("h1 sees the loss", seconds(30), || is_quorate_with(h1, 2)).unwrap();
-    took("detected", time);
+fn cut_cable(lab: &Lab) -> Result<()> {
+    let (h1, h3) = (lab.host("h1")?, lab.host("h3")?);
+    h3.cut_link()?;
+    ring_of(h1, 2)?;
     let alone =
         || h3.run("corosync-quorumtool -s").ok().filter(|output| output.stdout.contains("Quorate:          No"));
-    until("h3 sees it as well", seconds(30), alone).unwrap();
-    h3.heal_link().unwrap();
-    until("the ring heals", seconds(30), || is_quorate_with(h1, 3)).unwrap();
+    until("h3 sees it as well", seconds(30), alone)?;
+    h3.heal_link()?;
+    ring_of(h1, 3)
+}
 
-    step("fence_ipmilan switches a host off and on through its BMC");
+fn fences(lab: &Lab, watch: &Watch) -> Result<()> {
+    let (h1, h2) = (lab.host("h1")?, lab.host("h2")?);
     // On a busy machine the simulated BMC sometimes drops a session.
     let fenced = |action: &str, code: i32| {
         let mut last = None;
@@ -117,20 +134,19 @@ fn hosts_boot_form_a_ring_migrate_a_vm_and_are_switched_off_by_a_bmc() {
             last = Some(fence(h1, 1, action));
             last.as_ref()?.as_ref().ok().filter(|output| output.code == Some(code)).cloned()
         });
-        ends.unwrap_or_else(|error| panic!("{error}: {last:?}")).0
+        ends.map(|(output, _)| took(&format!("fence_ipmilan {action}"), output.took))
+            .with_context(|| format!("{last:?}"))
     };
-    fenced("status", 0);
-    took("fence_ipmilan off", fenced("off", 0).took);
-    assert_eq!(h2.leader().unwrap(), None);
-    assert!(watch.on("h2").is_empty(), "a host that is off runs no guest");
-    fenced("status", 2);
-    let (_, time) = until("h1 sees the loss", seconds(30), || is_quorate_with(h1, 2)).unwrap();
-    took("ring of two, counted from the end of fencing", time);
-    took("fence_ipmilan on", fenced("on", 0).took);
-    took("boot", h2.wait_booted(seconds(30)).unwrap());
-    until("the ring is whole again", seconds(30), || is_quorate_with(h1, 3)).unwrap();
-    assert_eq!(lab.bmc("h2").iter().filter(|call| call.request == "set power 0").count(), 1);
-    assert_eq!(watch.most(), 1);
-    assert!(watch.violations().is_empty(), "{:?}", watch.violations());
-    took("all of it", start.elapsed());
+    fenced("status", 0)?;
+    fenced("off", 0)?;
+    ensure!(h2.leader()?.is_none(), "h2 is on");
+    until("a host that is off runs no guest", seconds(30), || watch.on("h2").is_empty().then_some(()))?;
+    fenced("status", 2)?;
+    ring_of(h1, 2)?;
+    fenced("on", 0)?;
+    took("boot", h2.wait_booted(seconds(30))?);
+    ring_of(h1, 3)?;
+    let offs = lab.bmc("h2").iter().filter(|call| call.request == "set power 0").count();
+    ensure!(offs == 1, "the BMC has switched h2 off {offs} times");
+    Ok(())
 }

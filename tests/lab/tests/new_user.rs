@@ -1,11 +1,12 @@
 //! A new user sets up a cluster on three hosts with plain Debian, as the README says, and then cuts the power of one.
 
-#![allow(clippy::unwrap_used)]
-
 use anyhow::{Context, Result};
 use belay_lab::cluster::install;
 use belay_lab::disk::{System, put};
+use belay_lab::suite::Suite;
 use belay_lab::{Guest, Host, Lab, Watch, bmc, guest, lab, until};
+use libtest_mimic::Trial;
+use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -13,16 +14,59 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 const RESTART_LIBVIRT: &str = "for d in libvirtd virtqemud; do systemctl try-restart $d 2>/dev/null || true; done";
 
-/// What the user typed, and how long it took.
+pub(crate) fn tests() -> Vec<Trial> {
+    let debian_12 = first_days("new_user", || Session::begin("host"));
+    let broken_join = Suite::new("broken_join", || Session::begin("host"))
+        .scene("a join that broke can be repeated, and no host is switched off", repeats_join);
+    // `make distributions` makes the systems of these two.
+    let debian_13 = first_days("distributions/debian_13", || Session::begin("host-trixie"))
+        .ignored()
+        .scene("libvirtd is restarted, a VM is killed, and a host shuts down", |user| daily_work(&user.lab, "libvirtd"))
+        .scene("corosync starts with the shortest token", |user| shortest_token(&user.lab));
+    let modular = first_days("distributions/modular_libvirt", without_libvirtd)
+        .ignored()
+        .scene("virtqemud is restarted, a VM is killed, and a host shuts down", modular_work);
+    [debian_12, broken_join, debian_13, modular].into_iter().flat_map(Suite::tests).collect()
+}
+
+fn first_days(name: &'static str, boot: fn() -> Result<Session>) -> Suite<Session> {
+    Suite::new(name, boot)
+        .after_each(|user, _| never_twice(user))
+        .step("three commands protect a VM", three_commands)
+        .scene("a host without certificates for QEMU still takes the VM, and doctor names it", without_certificates)
+        .step("the VM migrates while it runs, and libvirt insists that its memory is encrypted", encrypted_migration)
+        .scene("the power of its host is cut", power_cut)
+        .scene("a host leaves, the others renew their secrets, and it joins again", leaves_and_joins)
+        .scene("new hardware replaces a host", new_hardware)
+}
+
+/// The hosts, and what the user has typed on them.
 struct Session {
-    lines: usize,
-    began: Instant,
+    lab: Lab,
+    watch: Watch,
+    lines: Cell<usize>,
+    /// The codes with which hosts have joined.
+    codes: RefCell<Vec<String>>,
 }
 
 impl Session {
+    fn begin(system: &str) -> Result<Self> {
+        Self::boot(installed(system)?)
+    }
+
+    fn boot(lab: Lab) -> Result<Self> {
+        lab.power_on()?;
+        Ok(Self { watch: Watch::start(&lab)?, lab, lines: Cell::default(), codes: RefCell::default() })
+    }
+
+    fn hosts(&self) -> Result<[&Host; 3]> {
+        let [first, second, third] = self.lab.hosts() else { anyhow::bail!("this needs three hosts") };
+        Ok([first, second, third])
+    }
+
     /// Types a command and the answers to its questions, and waits until it ends.
-    fn types(&mut self, host: &Host, command: &str, answers: &[&str]) -> Result<String> {
-        self.lines += 1 + answers.len();
+    fn types(&self, host: &Host, command: &str, answers: &[&str]) -> Result<String> {
+        self.lines.set(self.lines.get() + 1 + answers.len());
         let answers = answers.iter().map(|answer| format!("{answer}\\n")).collect::<String>();
         eprintln!("{}# {command}", host.name);
         let output = host.run_within(&format!("printf '{answers}' | {command} 2>&1"), PATIENCE)?;
@@ -55,8 +99,9 @@ fn code(first: &Host, used: &[String]) -> Option<String> {
 }
 
 /// A host joins with the next code that the first host shows.
-fn joins(host: &Host, first: &Host, codes: &mut Vec<String>, user: &mut Session) -> Result<()> {
-    let shown = until("the first host shows a code", PATIENCE, || code(first, codes));
+fn joins(host: &Host, first: &Host, user: &Session) -> Result<()> {
+    let mut codes = user.codes.borrow_mut();
+    let shown = until("the first host shows a code", PATIENCE, || code(first, &codes));
     let (code, _) = shown.with_context(|| first.must("cat /root/screen").unwrap_or_default())?;
     codes.push(code);
     let typed = [&answers(host)[..], &codes[codes.len() - 1..]].concat();
@@ -64,19 +109,9 @@ fn joins(host: &Host, first: &Host, codes: &mut Vec<String>, user: &mut Session)
     Ok(())
 }
 
-#[test]
-fn three_commands_protect_a_vm_on_plain_debian() {
-    let lab = installed("host");
-    lab.power_on().unwrap();
-    check(&lab).unwrap();
-}
-
 /// The member has added the second host, which fails before it has the cluster's files. Both commands are then repeated.
-#[test]
-fn a_join_that_broke_can_be_repeated_and_no_host_is_switched_off() {
-    let lab = installed("host");
-    lab.power_on().unwrap();
-    let [first, second, _] = lab.hosts() else { unreachable!() };
+fn repeats_join(user: &Session) -> Result<()> {
+    let [first, second, _] = user.hosts()?;
     let options = |host: &Host| {
         let [_, bmc, user, password] = answers(host);
         host.must(&format!("echo '{password}' >/root/bmc")).unwrap();
@@ -102,16 +137,7 @@ fn a_join_that_broke_can_be_repeated_and_no_host_is_switched_off() {
     assert!(joined.ok(), "{}", joined.stdout);
     assert!(first.must("belay status").unwrap().contains("2 of 2 members online"));
     assert_eq!(second.leader().unwrap(), leader);
-}
-
-#[test]
-#[ignore = "make distributions"]
-fn three_commands_protect_a_vm_on_debian_13() {
-    let lab = installed("host-trixie");
-    lab.power_on().unwrap();
-    check(&lab).unwrap();
-    daily_work(&lab, "libvirtd").unwrap();
-    shortest_token(&lab).unwrap();
+    Ok(())
 }
 
 /// The libknet of Debian 13 refuses ping timeouts that `corosync -t` accepts.
@@ -127,22 +153,24 @@ fn shortest_token(lab: &Lab) -> Result<()> {
 }
 
 /// node1 has no libvirtd. The others have one that is disabled, and whose start would stop the modular daemons.
-#[test]
-#[ignore = "make distributions"]
-fn three_commands_protect_a_vm_with_the_modular_daemons_of_libvirt() {
-    let lab = installed("host-modular");
+fn without_libvirtd() -> Result<Session> {
+    let lab = installed("host-modular")?;
     let configure = |root: &Path| put(root, "etc/libvirt/virtqemud.conf", "host_uuid_source = \"machine-id\"\n");
     for host in lab.hosts() {
-        lab.with_disk(&host.name, configure).unwrap();
+        lab.with_disk(&host.name, configure)?;
     }
-    lab.power_on().unwrap();
-    let [first, second, third] = lab.hosts() else { unreachable!() };
-    first.must("rm /usr/sbin/libvirtd /usr/lib/systemd/system/libvirtd* && systemctl daemon-reload").unwrap();
+    let user = Session::boot(lab)?;
+    let [first, _, third] = user.hosts()?;
+    first.must("rm /usr/sbin/libvirtd /usr/lib/systemd/system/libvirtd* && systemctl daemon-reload")?;
     // As after `dnf install` without a reboot.
-    third.must("systemctl stop 'virt*d*.socket' 'virt*d.service'").unwrap();
-    check(&lab).unwrap();
-    third.must("virsh secret-list").unwrap();
-    daily_work(&lab, "virtqemud").unwrap();
+    third.must("systemctl stop 'virt*d*.socket' 'virt*d.service'")?;
+    Ok(user)
+}
+
+fn modular_work(user: &Session) -> Result<()> {
+    let [_, second, third] = user.hosts()?;
+    third.must("virsh secret-list")?;
+    daily_work(&user.lab, "virtqemud")?;
     for host in [second, third] {
         assert_eq!(
             host.must("journalctl --quiet --unit=libvirtd.service --unit=libvirtd.socket").unwrap().trim(),
@@ -151,6 +179,7 @@ fn three_commands_protect_a_vm_with_the_modular_daemons_of_libvirt() {
             host.name
         );
     }
+    Ok(())
 }
 
 /// What depends on the name or the version of libvirt's daemon.
@@ -195,27 +224,31 @@ fn daily_work(lab: &Lab, daemon: &str) -> Result<()> {
 }
 
 /// Three hosts with Belay's packages on a system of `tests/fresh`. They are off.
-fn installed(system: &str) -> Lab {
+fn installed(system: &str) -> Result<Lab> {
     let folder = lab::target().join("fresh").join(system);
-    assert!(folder.exists(), "there is no system in {}: see tests/fresh/host", folder.display());
-    let system = System::Plain(folder);
-    let lab = Lab::create_with(system, &["node1", "node2", "node3"]).unwrap();
-    lab.add_guest(Guest::new("web1"), 1).unwrap();
+    anyhow::ensure!(folder.exists(), "there is no system in {}: see tests/fresh/host", folder.display());
+    let lab = Lab::create_with(System::Plain(folder), &["node1", "node2", "node3"])?;
+    lab.add_guest(Guest::new("web1"), 1)?;
     for host in lab.hosts() {
-        lab.with_disk(&host.name, |root| install(root, "debug")).unwrap();
+        lab.with_disk(&host.name, |root| install(root, "debug"))?;
     }
-    lab
+    Ok(lab)
 }
 
-fn check(lab: &Lab) -> Result<()> {
-    let [first, second, third] = lab.hosts() else { anyhow::bail!("this needs three hosts") };
-    let watch = Watch::start(lab)?;
+fn never_twice(user: &Session) -> Result<()> {
+    let faults = [user.watch.violations(), user.lab.lost_writes()?].concat();
+    anyhow::ensure!(faults.is_empty(), "{}", faults.join("; "));
+    Ok(())
+}
+
+fn three_commands(user: &Session) -> Result<()> {
+    let [first, second, third] = user.hosts()?;
     first.must(&format!("virsh -q define {0}/web1.xml && virsh -q start web1", guest::SHARED))?;
-    let mut user = Session { lines: 0, began: Instant::now() };
+    let began = Instant::now();
 
     // This command stays on the screen of the first host, and shows the codes.
     let typed = [&["office".to_owned()][..], &answers(first)].concat();
-    user.lines += 1 + typed.len();
+    user.lines.set(1 + typed.len());
     eprintln!("{}# belay init", first.name);
     first.must(&format!("printf '{}\\n' >/root/typed", typed.join("\\n")))?;
     let init = from_readme("belay init")?;
@@ -223,62 +256,69 @@ fn check(lab: &Lab) -> Result<()> {
         "systemd-run --quiet --property=StandardInput=file:/root/typed \
         --property=StandardOutput=file:/root/screen --property=StandardError=inherit {init}"
     ))?;
-    let mut codes = Vec::new();
-    joins(second, first, &mut codes, &mut user)?;
-    joins(third, first, &mut codes, &mut user)?;
+    joins(second, first, user)?;
+    joins(third, first, user)?;
     user.types(first, &from_readme("belay vm add ")?, &["y"])?;
-    let (lines, took) = (user.lines, user.began.elapsed());
+    eprintln!("   the user typed {} lines in {:.0} s of waiting", user.lines.get(), began.elapsed().as_secs_f64());
     eprintln!("{}", first.must("cat /root/screen; clustat")?);
+    until("web1 runs", PATIENCE, || user.watch.running("web1")).map(drop)
+}
 
-    eprintln!("── a host without certificates for QEMU still takes the VM, and doctor names it");
-    let doctor_says = |text: &str| {
-        until(text, PATIENCE, || first.run_within("belay doctor", PATIENCE).ok()?.stdout.contains(text).then_some(()))
-    };
+fn doctor_says(host: &Host, text: &str) -> Result<()> {
+    let says = || host.run_within("belay doctor", PATIENCE).ok()?.stdout.contains(text).then_some(());
+    until(text, PATIENCE, says).map(drop)
+}
+
+fn without_certificates(user: &Session) -> Result<()> {
+    let [first, _, third] = user.hosts()?;
     third.must("mv /etc/pki/qemu /root/")?;
-    doctor_says("node3: VMs migrate from and to it without encryption")?;
+    doctor_says(first, "node3: VMs migrate from and to it without encryption")?;
     for to in [third, first] {
-        migrate(first, to, &watch)?;
+        migrate(first, to, &user.watch)?;
     }
-    third.must("mv /root/qemu /etc/pki/")?;
+    third.must("mv /root/qemu /etc/pki/").map(drop)
+}
 
-    eprintln!("── the VM migrates while it runs, and libvirt insists that its memory is encrypted");
-    for host in lab.hosts() {
+fn encrypted_migration(user: &Session) -> Result<()> {
+    let [first, second, _] = user.hosts()?;
+    for host in user.lab.hosts() {
         host.must(&format!("echo 'migrate_tls_force = 1' >>/etc/libvirt/qemu.conf && {RESTART_LIBVIRT}"))?;
     }
     all_hosts_work(first)?;
-    doctor_says(", encryption of migrations")?;
-    watch.migrating("web1");
-    user.types(first, "belay migrate web1 --to node2", &[])?;
-    until("web1 runs on node2 only", PATIENCE, || watch.running("web1").filter(|copy| copy.host == "node2"))?;
-    watch.migrated("web1");
-    assert_eq!(lab.boots("web1")?, 1);
+    doctor_says(first, ", encryption of migrations")?;
+    migrate(first, second, &user.watch)?;
+    assert_eq!(user.lab.boots("web1")?, 1);
+    Ok(())
+}
 
-    eprintln!("── the power of its host is cut");
+fn power_cut(user: &Session) -> Result<()> {
+    let [first, second, _] = user.hosts()?;
     let cut = Instant::now();
     second.power_cut()?;
-    until("web1 runs elsewhere", PATIENCE, || watch.running("web1").filter(|copy| copy.host != "node2"))?;
+    until("web1 runs elsewhere", PATIENCE, || user.watch.running("web1").filter(|copy| copy.host != second.name))?;
     eprintln!("   web1 runs again after {:.1} s", cut.elapsed().as_secs_f64());
-    eprintln!("   the user typed {lines} lines in {:.0} s of waiting", took.as_secs_f64());
-
-    eprintln!("── a host leaves and joins again");
     second.power_on()?;
-    until("node2 is back", PATIENCE, || first.run("clustat -m node2").ok()?.ok().then_some(()))?;
+    until("node2 is back", PATIENCE, || first.run("clustat -m node2").ok()?.ok().then_some(())).map(drop)
+}
+
+fn leaves_and_joins(user: &Session) -> Result<()> {
+    let [first, _, third] = user.hosts()?;
     third.must("cp -a /etc/pki /root/pki && cp /etc/corosync/authkey /root/")?;
     user.types(third, "belay leave", &["y"])?;
     until("two hosts are left", PATIENCE, || {
         first.run("corosync-quorumtool -s").ok()?.stdout.contains("2Node").then_some(())
     })?;
-    renewal(lab, &watch)?;
-    joins(third, first, &mut codes, &mut user)?;
+    renewal(&user.lab, &user.watch)?;
+    joins(third, first, user)
+}
 
-    eprintln!("── new hardware replaces a host");
+fn new_hardware(user: &Session) -> Result<()> {
+    let [first, second, _] = user.hosts()?;
     second.must("systemctl disable --now belayd corosync")?;
     second.must("rm -rf /etc/cluster/cluster.conf /etc/corosync/authkey /var/lib/belay /etc/pki")?;
-    joins(second, first, &mut codes, &mut user)?;
+    joins(second, first, user)?;
     let status = first.must("belay status")?;
     assert!(status.contains("3 of 3 members online") && !status.contains("standby"), "{status}");
-    assert_eq!(watch.most(), 1);
-    assert!(watch.violations().is_empty(), "{:?}", watch.violations());
     Ok(())
 }
 

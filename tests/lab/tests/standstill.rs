@@ -1,27 +1,33 @@
 //! Guests that stand still although their processes run: asleep, after a panic, and paused by a full disk.
 
-#![allow(clippy::unwrap_used)] // Tests panic when something fails.
-
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
+use belay_lab::suite::Suite;
 use belay_lab::{Guest, Host, until};
+use libtest_mimic::Trial;
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(120);
 
-#[test]
-fn a_guest_that_stands_still_is_shown_and_goes_on() {
-    let hosts = [("h1", "off"), ("h2", "off"), ("h3", "off")];
-    let cluster = Cluster::boot(&hosts, &["sleep1", "panic1", "full1"].map(Guest::new)).unwrap();
+pub(crate) fn tests() -> Vec<Trial> {
+    let boot = || {
+        Cluster::boot(&[("h1", "off"), ("h2", "off"), ("h3", "off")], &["sleep1", "panic1", "full1"].map(Guest::new))
+    };
+    Suite::new("standstill", boot)
+        .ready(ready)
+        .after_each(|cluster, _| cluster.check_guests())
+        .scene("a sleeping guest is shown, and shuts down", a_sleeping_guest_is_shown_and_shuts_down)
+        .scene("a guest that has panicked is restarted", a_panicked_guest_is_restarted)
+        .scene("a guest on a full disk goes on when there is room", a_guest_on_a_full_disk_goes_on_when_there_is_room)
+        .tests()
+}
+
+fn ready(cluster: &Cluster) -> Result<()> {
     let all: Vec<&Host> = cluster.lab.hosts().iter().collect();
-    cluster.settled(&all, LIMIT).unwrap();
+    cluster.settled(&all, LIMIT)?;
     // On a busy machine, a guest may take long to boot and to obey.
-    cluster.configure(all[0], r#"s/timeout="20"/timeout="300"/"#).unwrap();
-    a_sleeping_guest_is_shown_and_shuts_down(&cluster).unwrap();
-    a_panicked_guest_is_restarted(&cluster).unwrap();
-    a_guest_on_a_full_disk_goes_on_when_there_is_room(&cluster).unwrap();
-    assert_eq!(cluster.watch.violations(), [""; 0]);
+    cluster.configure(all[0], r#"s/timeout="20"/timeout="300"/"#)
 }
 
 /// Starts a VM again where it runs, with a changed definition.

@@ -1,26 +1,38 @@
 //! Two real hosts with `two_node` that lose each other, while both reach all fence devices. Then a third machine with
 //! `corosync-qnetd` decides instead. Then a host loses its power, with the fastest and the slowest profile of `totem`, and
-//! last its corosync is held up. The test prints the times. `DEVICE_CUTS=5` also measures five power cuts with the third machine.
-
-#![allow(clippy::unwrap_used)]
+//! last its corosync is held up. The scenes print the times. `DEVICE_CUTS=5` also measures five power cuts with the third machine.
 
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
+use belay_lab::suite::Suite;
 use belay_lab::{Guest, Host, until};
+use libtest_mimic::Trial;
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-#[test]
-fn one_of_two_separated_hosts_survives_with_all_vms() {
-    let guests = [Guest::new("web1"), Guest::new("web2"), Guest::new("web3")];
-    let cluster = Cluster::boot(&[("h1", "off"), ("h2", "off"), ("h3", "off")], &guests).unwrap();
-    check(&cluster).unwrap();
+pub(crate) fn tests() -> Vec<Trial> {
+    let boot =
+        || Cluster::boot(&[("h1", "off"), ("h2", "off"), ("h3", "off")], &["web1", "web2", "web3"].map(Guest::new));
+    Suite::new("two_hosts", boot)
+        .after_each(|cluster, _| cluster.check_guests())
+        .step("of three hosts one is removed", one_is_removed)
+        .scene("the host with more VMs survives a separation", more_vms)
+        .scene("the host whose fence agent waits 8 s survives a separation", delayed_agent)
+        .scene("a third machine decides a separation", third_machine)
+        .scene("a host loses power, with the profile fast", |cluster| profile(cluster, "fast"))
+        .step("a host loses power, with the profile patient", |cluster| profile(cluster, "patient"))
+        .scene("corosync is held up for 1.5 s, which is not long enough to lose a host", held_up)
+        .tests()
 }
 
-fn check(cluster: &Cluster) -> Result<()> {
+fn hosts(cluster: &Cluster) -> Result<[&Host; 3]> {
     let [first, second, third] = cluster.lab.hosts() else { anyhow::bail!("this needs three hosts") };
-    let pair = [first, second];
+    Ok([first, second, third])
+}
+
+fn one_is_removed(cluster: &Cluster) -> Result<()> {
+    let [first, second, third] = hosts(cluster)?;
     let all: Vec<&Host> = cluster.lab.hosts().iter().collect();
     cluster.settled(&all, PATIENCE)?;
     cluster.vms().iter().for_each(|vm| cluster.watch.migrating(vm));
@@ -31,22 +43,36 @@ fn check(cluster: &Cluster) -> Result<()> {
         first.run("corosync-quorumtool -s").ok()?.stdout.contains("2Node").then_some(())
     })?;
     third.must("systemctl disable --now belayd corosync")?;
-    cluster.settled(&pair, PATIENCE)?;
+    cluster.settled(&[first, second], PATIENCE)?;
     cluster.vms().iter().for_each(|vm| cluster.watch.migrated(vm));
+    Ok(())
+}
 
-    eprintln!("── h2 runs more VMs");
+fn move_all_to_second(cluster: &Cluster) -> Result<()> {
+    let [first, second, _] = hosts(cluster)?;
     for vm in cluster.vms() {
         first.must(&format!("belay relocate vm:{vm} --to h2"))?;
     }
-    cluster.settled(&pair, PATIENCE)?;
-    survives(cluster, second, first)?;
+    cluster.settled(&[first, second], PATIENCE).map(drop)
+}
 
-    eprintln!("── the fence agent of h1 waits 8 s");
+fn more_vms(cluster: &Cluster) -> Result<()> {
+    let [first, second, _] = hosts(cluster)?;
+    move_all_to_second(cluster)?;
+    survives(cluster, second, first)
+}
+
+fn delayed_agent(cluster: &Cluster) -> Result<()> {
+    let [first, second, _] = hosts(cluster)?;
+    move_all_to_second(cluster)?;
     cluster.configure(first, "s,<device name=\"bmc-h1\",& delay=\"8\",")?;
     survives(cluster, first, second)?;
-    cluster.configure(first, "s, delay=\"8\",,")?;
+    cluster.configure(first, "s, delay=\"8\",,")
+}
 
-    eprintln!("── a third machine decides");
+fn third_machine(cluster: &Cluster) -> Result<()> {
+    let [first, second, third] = hosts(cluster)?;
+    let pair = [first, second];
     ask_third_machine(cluster, first, second, third)?;
     let survivor = separated(cluster, first, second, Some(third))?;
     returned(cluster, first, second)?;
@@ -68,15 +94,17 @@ fn check(cluster: &Cluster) -> Result<()> {
     let problems = first.run_within("belay doctor --wait 100s", PATIENCE)?.stdout;
     ensure!(problems.contains("the quorum device on 10.77.0.13 gives it no vote"), "{problems}");
     cluster.configure(first, "s,<qdevice[^>]*>,,")?;
-    pair.iter().try_for_each(|host| host.must("systemctl disable --now corosync-qdevice").map(drop))?;
+    pair.iter().try_for_each(|host| host.must("systemctl disable --now corosync-qdevice").map(drop))
+}
 
-    for profile in ["fast", "patient"] {
-        eprintln!("── the power of a host is cut, profile {profile}");
-        first.must(&format!("belay timing set {profile} --yes"))?;
-        power_cut(cluster, first, second)?;
-    }
+fn profile(cluster: &Cluster, profile: &str) -> Result<()> {
+    let [first, second, _] = hosts(cluster)?;
+    first.must(&format!("belay timing set {profile} --yes"))?;
+    power_cut(cluster, first, second)
+}
 
-    eprintln!("── corosync is held up for 1.5 s, which is not long enough to lose a host");
+fn held_up(cluster: &Cluster) -> Result<()> {
+    let [first, second, _] = hosts(cluster)?;
     second.must("pkill -STOP -x corosync; sleep 1.5; pkill -CONT -x corosync")?;
     let late = |line: &str| line.contains("h1") && !line.contains("token 0.0") && !line.contains("not measured");
     let ((), _) = until("all hosts have measured their delays", PATIENCE, || {
@@ -157,10 +185,7 @@ fn ask_third_machine(cluster: &Cluster, first: &Host, second: &Host, third: &Hos
 
 /// Measures the time from the power cut of `second` until the last of its VMs runs on `first`.
 fn power_cut(cluster: &Cluster, first: &Host, second: &Host) -> Result<()> {
-    for vm in cluster.vms() {
-        first.must(&format!("belay relocate vm:{vm} --to h2"))?;
-    }
-    cluster.settled(&[first, second], PATIENCE)?;
+    move_all_to_second(cluster)?;
     let cut = Instant::now();
     // A container that ends closes its connections, which tells the third machine at once. A real host cannot.
     second.cut_link()?;

@@ -1,11 +1,11 @@
 //! Watchdogs on three real hosts with systemd and corosync. A named pipe plays the device, and a script on each host
 //! notes when the daemon has not fed it in time.
 
-#![allow(clippy::unwrap_used)]
-
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
+use belay_lab::suite::Suite;
 use belay_lab::{Guest, Host, until};
+use libtest_mimic::Trial;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -24,10 +24,11 @@ while True:
         last = b"V"
 "#;
 
-#[test]
-fn restarts_of_daemons_leave_the_watchdogs_fed_or_disarmed() {
-    let cluster = Cluster::boot(&[("h1", "off"), ("h2", "off"), ("h3", "off")], &[Guest::new("web1")]).unwrap();
-    check(&cluster).unwrap();
+pub(crate) fn tests() -> Vec<Trial> {
+    Suite::new("watchdog", || Cluster::boot(&[("h1", "off"), ("h2", "off"), ("h3", "off")], &[Guest::new("web1")]))
+        .after_each(|cluster, _| cluster.check_guests())
+        .scene("restarts of daemons leave the watchdogs fed or disarmed", check)
+        .tests()
 }
 
 fn check(cluster: &Cluster) -> Result<()> {

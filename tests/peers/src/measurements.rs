@@ -99,5 +99,5 @@ impl Measurements {
 }
 
 fn path() -> PathBuf {
-    belay_lab::lab::log_folder().with_file_name("peers").join("measurements.json")
+    belay_lab::lab::target().join("peers").join("measurements.json")
 }

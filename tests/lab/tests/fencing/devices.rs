@@ -1,6 +1,6 @@
 //! Fence devices that refuse, lie, or cut only half of the power.
 
-use crate::{PATIENCE, bring_back, causes, run_elsewhere, settled, vms_of};
+use super::{PATIENCE, bring_back, causes, run_elsewhere, settled, vms_of};
 use anyhow::{Result, ensure};
 use belay_lab::bmc::{self, Habit};
 use belay_lab::cluster::Cluster;

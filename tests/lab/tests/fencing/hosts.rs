@@ -1,6 +1,6 @@
 //! Hosts that die, hang or restart at a bad moment.
 
-use crate::{PATIENCE, bring_back, causes, run_elsewhere, settled, vms_of};
+use super::{PATIENCE, bring_back, causes, run_elsewhere, settled, vms_of};
 use anyhow::{Context, Result, ensure};
 use belay_lab::bmc::Habit;
 use belay_lab::cluster::Cluster;

@@ -1,6 +1,6 @@
 //! Networks that fail in part.
 
-use crate::{PATIENCE, bring_back, run_elsewhere, settled, vms_of};
+use super::{PATIENCE, bring_back, run_elsewhere, settled, vms_of};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use std::time::{Duration, Instant};

@@ -1,6 +1,6 @@
 //! Storage that hangs on one host, while the others can use it.
 
-use crate::{bring_back, run_elsewhere, settled, vms_of};
+use super::{bring_back, run_elsewhere, settled, vms_of};
 use anyhow::Result;
 use belay_lab::cluster::Cluster;
 use std::time::Instant;

@@ -1,6 +1,6 @@
 //! `belay vm check` and `belay doctor` find what is wrong before a VM has to start or migrate.
 
-use crate::PATIENCE;
+use super::PATIENCE;
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::{Guest, Host, until};

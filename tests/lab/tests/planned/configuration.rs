@@ -1,6 +1,6 @@
 //! A change of the configuration on one host reaches all hosts, and touches no other VM.
 
-use crate::{PATIENCE, settled};
+use super::{PATIENCE, settled};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::{Guest, Host, until};

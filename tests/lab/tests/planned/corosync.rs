@@ -1,7 +1,7 @@
 //! Belay takes corosync over, changes it while it runs, and removes a host and adds it again. No VM notices, and the
 //! cluster never loses its quorum.
 
-use crate::{PATIENCE, restarts, settled};
+use super::{PATIENCE, restarts, settled};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::{Host, until};

@@ -1,6 +1,6 @@
 //! A VM of libvirt becomes a VM of the cluster while it runs, and another host starts it with a disk that was attached later.
 
-use crate::{PATIENCE, settled};
+use super::{PATIENCE, settled};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::{Guest, Host, until};

@@ -1,6 +1,6 @@
 //! libvirt's hook keeps `virsh` and libvirt's autostart from starting a second copy of a VM.
 
-use crate::{PATIENCE, settled};
+use super::{PATIENCE, settled};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::{Guest, Host, until};
@@ -82,7 +82,7 @@ pub(crate) fn autostart(cluster: &Cluster) -> Result<()> {
     add(cluster, owner)?;
     let folder = "/etc/libvirt/qemu";
     other.must(&format!("mkdir -p {folder}/autostart && ln -s {folder}/{VM}.xml {folder}/autostart/"))?;
-    crate::shutdowns::reboot(cluster)?;
+    super::shutdowns::reboot(cluster)?;
     let refusal = format!("journalctl --unit=libvirtd | grep \"Failed to autostart VM '{VM}'\"");
     until("libvirt was refused", PATIENCE, || other.run(&refusal).ok().filter(|said| said.ok()))?;
     is_started(other, owner)?;

@@ -1,7 +1,7 @@
 //! VMs with names that libvirt accepts, and that scripts would misread, are protected like others. The scene types what an
 //! administrator types, and an old script that takes the names from `clustat`.
 
-use crate::{PATIENCE, settled};
+use super::{PATIENCE, settled};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::{Guest, Host, until};

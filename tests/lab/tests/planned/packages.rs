@@ -1,6 +1,6 @@
 //! Belay's packages are installed, upgraded and removed on hosts that run VMs.
 
-use crate::{PATIENCE, settled};
+use super::{PATIENCE, settled};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::{Cluster, packages};
 use belay_lab::{Host, until};

@@ -1,6 +1,6 @@
 //! Restarts of daemons. They must not touch any VM.
 
-use crate::{PATIENCE, settled};
+use super::{PATIENCE, settled};
 use anyhow::{Result, bail, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::lab::built;
@@ -30,8 +30,8 @@ pub(crate) fn agents(cluster: &Cluster) -> Result<()> {
 
 /// Each host gets a newer build, one after the other. One of them gets the older build again for a time.
 pub(crate) fn upgrade(cluster: &Cluster) -> Result<()> {
-    let (older, newer) = (built("belayd"), built("belayd-next"));
-    ensure!(newer.exists(), "{} is missing; tests/run shows how to build it", newer.display());
+    let (older, newer) = (built("belayd"), built("examples/belayd-next"));
+    ensure!(newer.exists(), "{} is missing; `make test` builds it", newer.display());
     for build in [older, newer] {
         cluster.lab.share(&build)?;
     }

@@ -1,6 +1,6 @@
 //! Shutdowns of a host. Its VMs migrate first, or are shut down and start on another host, and return later.
 
-use crate::{PATIENCE, settled};
+use super::{PATIENCE, settled};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
@@ -51,14 +51,10 @@ pub(crate) fn power_off_without_logind(cluster: &Cluster) -> Result<()> {
     })
 }
 
-/// For [`whole_cluster`]. After the upgrade, the daemons are too new for this `belay` to change the configuration.
-pub(crate) fn add_dependency(cluster: &Cluster) -> Result<()> {
-    cluster.configure(cluster.host("h1")?, r#"s/<vm name="web2"/& depend="vm:web1" depend_mode="soft"/"#)
-}
-
 /// One command ends the guests, `web2` before `web1`, and then the hosts. Each VM starts again where it ran.
 pub(crate) fn whole_cluster(cluster: &Cluster) -> Result<()> {
     let host = cluster.host("h1")?;
+    cluster.configure(host, r#"s/<vm name="web2"/& depend="vm:web1" depend_mode="soft"/"#)?;
     let before = places(cluster)?;
     // The host may be off before the command has ended.
     host.must("systemctl start --no-block belay-shutdown")?;

@@ -1,7 +1,7 @@
 //! The restrictions of `belayd.service` hold for all programs that `belayd` starts: an attack by root on the host fails
 //! inside of the unit. The other tests show that the daemon, libvirt and the fence agents can work in it.
 
-use crate::narration::seconds;
+use super::narration::seconds;
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use std::fmt::Write as _;

@@ -1,6 +1,6 @@
 //! Faults of programs on living hosts. None of them may stop a VM or fence a host.
 
-use crate::narration::{seconds, took};
+use super::narration::{seconds, took};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::{Host, until};

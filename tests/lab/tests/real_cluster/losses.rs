@@ -1,6 +1,6 @@
 //! Lost hosts: dead hosts, and hosts that still run but cannot be reached.
 
-use crate::narration::{seconds, took};
+use super::narration::{seconds, took};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::{Host, until};

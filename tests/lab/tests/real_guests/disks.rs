@@ -1,6 +1,6 @@
 //! Snapshots that an administrator makes with `virsh`, without a word to Belay.
 
-use crate::{PATIENCE, add, migrate, remove, settled, writes};
+use super::{PATIENCE, add, migrate, remove, settled, writes};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;

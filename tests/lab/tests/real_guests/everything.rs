@@ -1,7 +1,7 @@
 //! What the cluster is for, on a real guest: Linux with UEFI, a TPM and two snapshots goes through a migration, a kill, a reboot and a
-//! power cut of its host. [`Cluster::play`] fails if it has lost an acknowledged write, its TPM's key or its UEFI variable.
+//! power cut of its host. [`Cluster::check_guests`] fails if it has lost an acknowledged write, its TPM's key or its UEFI variable.
 
-use crate::{PATIENCE, migrate, remove, settled, writes};
+use super::{PATIENCE, migrate, remove, settled, writes};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;

@@ -1,7 +1,7 @@
 //! Migrations that an administrator orders with `virsh`. Belay accepts the incoming copy for as long as it takes, and when something
 //! dies, one copy goes on.
 
-use crate::{PATIENCE, add, remove, settled, writes};
+use super::{PATIENCE, add, remove, settled, writes};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::{Guest, Host, until};

@@ -1,14 +1,15 @@
-//! The calls of `tests/release/calls.txt` get the answers that the last release gave. With `RECORD=1` in the environment, the test
-//! first asks a cluster of the release, and writes its answers to that file. They may only extend the answers of earlier
-//! releases.
+//! The calls of `tests/release/calls.txt` get the answers that the last release gave. The ignored suite `record` asks a
+//! cluster of the release, and writes its answers to that file. They may only extend the answers of earlier releases.
 
-use crate::answers::{Answer, Kind};
-use crate::{HOSTS, NEW, PATIENCE, must, steps};
+use super::answers::{Answer, Kind};
+use super::{HOSTS, NEW, PATIENCE, must, steps};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::lab::repository;
+use belay_lab::suite::Suite;
 use belay_lab::{Guest, Host, released, until};
+use libtest_mimic::Trial;
 use std::fmt::Write as _;
 use std::fs;
 
@@ -28,22 +29,23 @@ struct Call {
     answer: Option<Answer>,
 }
 
-#[test]
-fn calls_get_the_answers_of_the_release_also_with_its_client() {
-    let mut calls = read().unwrap();
-    if std::env::var_os("RECORD").is_some() {
-        record(&boot(released::BUILD).unwrap(), &mut calls).unwrap();
-    }
-    let cluster = boot(NEW).unwrap();
-    cluster.lab.share(&released::file("belay").unwrap()).unwrap();
+pub(crate) fn tests() -> Vec<Trial> {
+    let ours = Suite::new("calls", || boot(NEW))
+        .scene("calls get the answers of the release", |cluster| compare(cluster, read()?.iter()));
+    let theirs = Suite::new("calls_old_client", || boot(NEW))
+        .scene("the client of the release gets the same answers", with_old_client);
+    let recording = Suite::new("record", || boot(released::BUILD))
+        .ignored()
+        .scene("the release answers the calls", |cluster| record(cluster, &mut read()?));
+    [ours, theirs, recording].into_iter().flat_map(Suite::tests).collect()
+}
+
+fn with_old_client(cluster: &Cluster) -> Result<()> {
+    cluster.lab.share(&released::file("belay")?)?;
     let exchange = format!("mkdir {NEW_CLIENT} && mv /usr/bin/belay {NEW_CLIENT} && install {SHARED}/belay /usr/bin");
-    must(&cluster.lab.hosts()[0], &exchange).unwrap();
+    must(&cluster.lab.hosts()[0], &exchange)?;
     // The calls of Varlink use no client, and no later call needs their effects.
-    compare(&cluster, calls.iter().filter(|call| !call.command.contains("varlink ")))
-        .context("with the client of the release")
-        .unwrap();
-    drop(cluster);
-    compare(&boot(NEW).unwrap(), calls.iter()).unwrap();
+    compare(cluster, read()?.iter().filter(|call| !call.command.contains("varlink ")))
 }
 
 fn boot(build: &'static str) -> Result<Cluster> {

@@ -1,18 +1,26 @@
 //! Everything that the last release offered still exists: installed programs and units, commands, flags, and the names in Varlink.
 
-use crate::{NEW, PATIENCE};
+use super::{NEW, PATIENCE};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::make_packages;
 use belay_lab::lab::{built, repository};
+use belay_lab::suite::Suite;
 use belay_lab::{command, released};
+use libtest_mimic::Trial;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-#[test]
-fn every_program_command_and_flag_of_the_release_exists() {
+pub(crate) fn tests() -> Vec<Trial> {
+    Suite::new("interfaces", || Ok(()))
+        .scene("every program, command and flag of the release exists", |()| programs())
+        .scene("every Varlink type, method and field of the release exists", |()| varlink())
+        .tests()
+}
+
+fn programs() -> Result<()> {
     let (old, new) = (installed(released::BUILD).unwrap(), installed(NEW).unwrap());
     keeps(&old, &new, "usr/sbin/clustat").unwrap();
 
@@ -30,12 +38,12 @@ fn every_program_command_and_flag_of_the_release_exists() {
     let old = offered(&released::file("belay").unwrap(), &released::file("belayd").unwrap());
     let new = offered(&built("belay"), &built("belayd"));
     for sample in ["belay vm add --dry-run", "belay events -f", "belayd --agent", "clusvcadm -n"] {
-        keeps(&old, &new, sample).unwrap();
+        keeps(&old, &new, sample)?;
     }
+    Ok(())
 }
 
-#[test]
-fn every_varlink_type_method_and_field_of_the_release_exists() {
+fn varlink() -> Result<()> {
     let file = "proto/src/io.belay.Cluster.varlink";
     let old = declarations(&released::file("src").unwrap().join(file)).unwrap();
     let new = declarations(&repository().join(file)).unwrap();
@@ -57,6 +65,7 @@ fn every_varlink_type_method_and_field_of_the_release_exists() {
             assert!(now.any(|kept| kept == *part), "{name} has lost `{part}`");
         }
     }
+    Ok(())
 }
 
 /// The `sample` proves that the list of the release was read.

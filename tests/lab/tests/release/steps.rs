@@ -1,6 +1,6 @@
 //! What an administrator does during an upgrade, and what must hold after each step.
 
-use crate::{PATIENCE, calls, must};
+use super::{PATIENCE, calls, must};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::{Cluster, make_packages};
 use belay_lab::guest::SHARED;

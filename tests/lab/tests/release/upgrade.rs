@@ -1,34 +1,38 @@
 //! Three hosts are upgraded from the last release by packages, one after the other. Each scene builds on the one before it.
 
-use crate::steps::{COUNTER, DISABLED, FROZEN, KEPT, LINUX, SERVICE};
-use crate::steps::{all_works, holder, install, migrate, move_service, protocol, settled, writes};
-use crate::{HOSTS, NEW, PATIENCE, must};
+use super::steps::{COUNTER, DISABLED, FROZEN, KEPT, LINUX, SERVICE};
+use super::steps::{all_works, holder, install, migrate, move_service, protocol, settled, writes};
+use super::{HOSTS, NEW, PATIENCE, must};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
-use belay_lab::scenes::Scene;
 use belay_lab::shop::{ADDRESS, Holders, Thing};
+use belay_lab::suite::Suite;
 use belay_lab::{Guest, released, until};
 use belay_proto::Software;
+use libtest_mimic::Trial;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-const SCENES: &[Scene] = &[
-    ("the release starts the VMs and a service", release_starts_vms),
-    ("the first host is upgraded", first_host),
-    ("a host loses power, and an old and a new host recover its VM and its service", power_cut),
-    ("the second host is upgraded", second_host),
-    ("the first host returns to the release, and is upgraded again", way_back),
-    ("the last host is upgraded", last_host),
-    ("VMs that the release started keep their TPMs and UEFI variables", belongings),
-];
+pub(crate) fn tests() -> Vec<Trial> {
+    Suite::new("upgrade", boot)
+        .after_each(|(cluster, holders), _| holders.check().and(cluster.check_guests()))
+        .step("the release starts the VMs and a service", |(cluster, _)| release_starts_vms(cluster))
+        .step("the first host is upgraded", |(cluster, _)| first_host(cluster))
+        .step("a host loses power, and an old and a new host recover its VM and its service", |(cluster, _)| {
+            power_cut(cluster)
+        })
+        .step("the second host is upgraded", |(cluster, _)| second_host(cluster))
+        .step("the first host returns to the release, and is upgraded again", |(cluster, _)| way_back(cluster))
+        .step("the last host is upgraded", |(cluster, _)| last_host(cluster))
+        .step("VMs that the release started keep their TPMs and UEFI variables", |(cluster, _)| belongings(cluster))
+        .tests()
+}
 
-#[test]
-fn a_cluster_of_the_release_is_upgraded_host_by_host_while_its_vms_run() {
-    let cluster = Cluster::boot_with(released::BUILD, &HOSTS, &[Guest::new(COUNTER)]).unwrap();
-    let holders = Holders::start(&cluster.lab, vec![Thing::Address(ADDRESS)]).unwrap();
-    cluster.play(SCENES).unwrap();
-    holders.check().unwrap();
+fn boot() -> Result<(Cluster, Holders)> {
+    let cluster = Cluster::boot_with(released::BUILD, &HOSTS, &[Guest::new(COUNTER)])?;
+    let holders = Holders::start(&cluster.lab, vec![Thing::Address(ADDRESS)])?;
+    Ok((cluster, holders))
 }
 
 fn release_starts_vms(cluster: &Cluster) -> Result<()> {
@@ -101,7 +105,7 @@ fn last_host(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// libvirt deletes the TPM of a transient domain when the domain ends. [`Cluster::play`] compares what the guests find at each boot.
+/// libvirt deletes the TPM of a transient domain when the domain ends. [`Cluster::check_guests`] compares what the guests find at each boot.
 fn belongings(cluster: &Cluster) -> Result<()> {
     let ([killed, moved], other) = (LINUX, cluster.host("h3")?);
     let second_copy = other.run_within(&format!("virsh create {SHARED}/{killed}.xml"), PATIENCE)?;

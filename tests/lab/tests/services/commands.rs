@@ -1,6 +1,6 @@
 //! The commands of an administrator.
 
-use crate::stage::{DEPENDANT, SHOP, Stage, clears, must, refused, wait};
+use super::stage::{DEPENDANT, SHOP, Stage, clears, must, refused, wait};
 use anyhow::{Result, ensure};
 use belay_lab::shop::{ADDRESS, Program};
 

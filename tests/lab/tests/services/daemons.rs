@@ -1,6 +1,6 @@
 //! Belay's own programs end, and the service does not notice.
 
-use crate::stage::{Stage, must, wait};
+use super::stage::{Stage, must, wait};
 use anyhow::{Result, ensure};
 use belay_lab::Host;
 use belay_lab::cluster::packages;

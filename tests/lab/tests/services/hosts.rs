@@ -1,6 +1,6 @@
 //! The host of the service fails or reboots.
 
-use crate::stage::{BYSTANDER, DEPENDANT, PATIENCE, SHOP, Stage, must, wait};
+use super::stage::{BYSTANDER, DEPENDANT, PATIENCE, SHOP, Stage, must, wait};
 use anyhow::{Result, ensure};
 use belay_lab::Host;
 use belay_lab::guest::SHARED;

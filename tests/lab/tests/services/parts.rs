@@ -1,6 +1,6 @@
 //! Single resources fail or change.
 
-use crate::stage::{SHOP, Stage, clears, must, raises, wait};
+use super::stage::{SHOP, Stage, clears, must, raises, wait};
 use anyhow::{Result, ensure};
 use belay_lab::Host;
 use belay_lab::shop::Program;

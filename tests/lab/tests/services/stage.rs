@@ -25,9 +25,6 @@ pub(crate) const GATE: &str = r#"<script name="gate" file="/usr/local/bin/gate"/
 
 const CONF: &str = "etc/cluster/cluster.conf";
 
-/// What happens, and the function that does it and checks what follows.
-pub(crate) type Scene = (&'static str, fn(&Stage) -> Result<()>);
-
 pub(crate) struct Stage {
     pub(crate) client: Client,
     pub(crate) holders: Holders,
@@ -44,42 +41,22 @@ impl Stage {
         Ok(Self { client: Client::start(&cluster.lab)?, holders: Holders::start(&cluster.lab, things)?, cluster })
     }
 
-    /// Each scene begins with three hosts, on which the service and the VMs run.
-    pub(crate) fn play(&self, scenes: &[Scene]) -> Result<()> {
-        let only = std::env::var("SCENE").unwrap_or_default();
-        let chosen = scenes.iter().filter(|(name, _)| only.split(',').any(|part| name.contains(part)));
-        let played = self.rests().map(drop).and_then(|()| {
-            chosen.clone().try_for_each(|scene| self.play_one(scene).context(scene.0))?;
-            self.ends_well()
-        });
-        if played.is_err() {
-            let status = self.hosts().iter().find_map(|host| host.run("belay status; belay events --last 40").ok());
-            eprintln!("{}", status.map(|status| status.stdout).unwrap_or_default());
-            self.cluster.lab.save_logs(&belay_lab::lab::log_folder())?;
-        }
-        played
-    }
-
-    fn play_one(&self, (name, action): &Scene) -> Result<()> {
-        eprintln!("── {name}");
-        let start = Instant::now();
-        action(self)?;
+    /// What must hold after a scene that began at `start`.
+    pub(crate) fn check(&self, start: Instant) -> Result<()> {
         self.client.check(self.rests()?)?;
         self.holders.check()?;
         self.cluster.check_guests()?;
         let [put, insert] = Program::ALL.map(|program| self.client.gap(program, start).as_secs_f64());
-        eprintln!(
-            "   no answer: {put:.2} s to PUT, {insert:.2} s to INSERT; scene: {:.2} s",
-            start.elapsed().as_secs_f64()
-        );
+        eprintln!("   no answer: {put:.2} s to PUT, {insert:.2} s to INSERT");
         Ok(())
     }
 
     /// Two hosts that had written to the file system at the same time would have damaged it.
-    fn ends_well(&self) -> Result<()> {
+    pub(crate) fn ends_well(&self) -> Result<()> {
         let host = self.owner()?;
         let writes = self.client.check(host)?;
         must(host, &format!("clusvcadm -d {SHOP} && e2fsck -f -n {}", device::PATH))?;
+        must(host, &format!("clusvcadm -e {SHOP}"))?;
         eprintln!("{writes} acknowledged writes are stored; {} samples of addresses and mounts", self.holders.check()?);
         Ok(())
     }
@@ -133,7 +110,7 @@ impl Stage {
         })
     }
 
-    fn rests(&self) -> Result<&Host> {
+    pub(crate) fn rests(&self) -> Result<&Host> {
         self.serves()?;
         self.cluster.settled(&self.hosts().iter().collect::<Vec<_>>(), PATIENCE)?;
         // A guest that is still booting ignores the power button, and a stop of the service would wait for it.
@@ -174,6 +151,15 @@ impl Stage {
     /// How often BMCs have switched a host off.
     pub(crate) fn fenced(&self, host: &Host) -> usize {
         self.cluster.lab.bmc(&host.name).iter().filter(|call| call.request == "set power 0").count()
+    }
+}
+
+impl Drop for Stage {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let status = self.hosts().iter().find_map(|host| host.run("belay status; belay events --last 40").ok());
+            eprintln!("{}", status.map(|status| status.stdout).unwrap_or_default());
+        }
     }
 }
 

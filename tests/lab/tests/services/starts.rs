@@ -1,6 +1,6 @@
 //! Starts that cannot succeed.
 
-use crate::stage::{SHOP, Stage, clears, must, raises, refused};
+use super::stage::{SHOP, Stage, clears, must, raises, refused};
 use anyhow::{Result, ensure};
 use belay_lab::device;
 use belay_lab::guest::SHARED;

@@ -1,7 +1,7 @@
 //! Stops that leave something behind.
 
-use crate::hosts::boots;
-use crate::stage::{BYSTANDER, FRONT, GATE, PATIENCE, SHOP, Stage, alarm, must, raises, wait};
+use super::hosts::boots;
+use super::stage::{BYSTANDER, FRONT, GATE, PATIENCE, SHOP, Stage, alarm, must, raises, wait};
 use anyhow::{Result, ensure};
 use belay_lab::Host;
 use belay_lab::shop::{self, DATA, Thing};

@@ -1,6 +1,6 @@
 //! Units that systemd would start again, or that run nothing themselves.
 
-use crate::stage::{Stage, must, refused};
+use super::stage::{Stage, must, refused};
 use anyhow::{Result, ensure};
 
 const UNITS: [(&str, &str); 4] = [

@@ -1,8 +1,6 @@
 //! Faults of hosts, fence devices and networks, on five real hosts. In each scene the VMs of a lost host run elsewhere in the
 //! end, and no VM ever runs twice.
 
-#![allow(clippy::unwrap_used)]
-
 mod devices;
 mod hosts;
 mod networks;
@@ -10,38 +8,36 @@ mod storage;
 
 use anyhow::{Context, Result};
 use belay_lab::cluster::Cluster;
-use belay_lab::scenes::Scene;
+use belay_lab::suite::Suite;
 use belay_lab::{Guest, Host, until};
+use libtest_mimic::Trial;
 use std::time::{Duration, Instant};
 
 /// No step takes that long, even on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-#[test]
-fn whatever_fails_no_vm_runs_twice_and_each_runs_again() {
-    let guests = ["web1", "web2", "web3", "web4", "web5"].map(Guest::new);
-    let hosts = ["h1", "h2", "h3", "h4", "h5"].map(|name| (name, "off"));
-    let cluster = Cluster::boot(&hosts, &guests).unwrap();
-    run_all_scenes(&cluster).unwrap();
+pub(crate) fn tests() -> Vec<Trial> {
+    Suite::new("fencing", boot)
+        .ready(settled)
+        .after_each(|cluster, _| cluster.check_guests())
+        .scene("two hosts lose their power at once", hosts::two_at_once)
+        .scene("a host loses its power while it fences another", hosts::the_one_that_fences)
+        .scene("a host hangs, and goes on while it is being fenced", hosts::frozen_and_thawed)
+        .scene("a host resets itself while it is being fenced", hosts::reset_while_fenced)
+        .scene("the password of a BMC has changed", devices::wrong_password)
+        .scene("a BMC says too early that its host is off", devices::too_early)
+        .scene("a fence device belongs to another machine", devices::of_another_machine)
+        .scene("two hosts have each other's BMC", devices::swapped)
+        .scene("a host has two power supplies", devices::two_supplies)
+        .scene("the network of a host flaps", networks::flapping)
+        .scene("a host can send and not receive", networks::one_way)
+        .scene("storage hangs on one host", storage::hangs_on_one_host)
+        .tests()
 }
 
-fn run_all_scenes(cluster: &Cluster) -> Result<()> {
-    let scenes: &[Scene] = &[
-        ("two hosts lose their power at once", hosts::two_at_once),
-        ("a host loses its power while it fences another", hosts::the_one_that_fences),
-        ("a host hangs, and goes on while it is being fenced", hosts::frozen_and_thawed),
-        ("a host resets itself while it is being fenced", hosts::reset_while_fenced),
-        ("the password of a BMC has changed", devices::wrong_password),
-        ("a BMC says too early that its host is off", devices::too_early),
-        ("a fence device belongs to another machine", devices::of_another_machine),
-        ("two hosts have each other's BMC", devices::swapped),
-        ("a host has two power supplies", devices::two_supplies),
-        ("the network of a host flaps", networks::flapping),
-        ("a host can send and not receive", networks::one_way),
-        ("storage hangs on one host", storage::hangs_on_one_host),
-    ];
-    settled(cluster)?;
-    cluster.play(scenes)
+fn boot() -> Result<Cluster> {
+    let guests = ["web1", "web2", "web3", "web4", "web5"].map(Guest::new);
+    Cluster::boot(&["h1", "h2", "h3", "h4", "h5"].map(|name| (name, "off")), &guests)
 }
 
 fn settled(cluster: &Cluster) -> Result<()> {

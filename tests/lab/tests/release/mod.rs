@@ -10,6 +10,7 @@ mod upgrade;
 use anyhow::{Result, ensure};
 use belay_lab::Host;
 use belay_lab::cluster::FenceAction;
+use libtest_mimic::Trial;
 use std::time::Duration;
 
 /// No step takes that long, even on a busy machine.
@@ -19,6 +20,10 @@ const HOSTS: [(&str, FenceAction); 3] = [("h1", "off"), ("h2", "off"), ("h3", "o
 
 /// The build of this checkout.
 const NEW: &str = "debug";
+
+pub(crate) fn tests() -> Vec<Trial> {
+    [upgrade::tests(), calls::tests(), interfaces::tests()].into_iter().flatten().collect()
+}
 
 /// Runs a command that must succeed and may take long.
 fn must(host: &Host, command: &str) -> Result<String> {

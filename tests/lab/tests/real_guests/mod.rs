@@ -1,7 +1,4 @@
-//! Guests with something of their own: a disk that they write to, a TPM, UEFI variables. They keep it in all scenes, which share
-//! one cluster. `SCENE=TEXT` plays only some of them.
-
-#![allow(clippy::unwrap_used)]
+//! Guests with something of their own: a disk that they write to, a TPM, UEFI variables. They keep it in all scenes.
 
 mod belongings;
 mod disks;
@@ -10,29 +7,37 @@ mod virsh;
 
 use anyhow::{Context, Result};
 use belay_lab::cluster::Cluster;
-use belay_lab::scenes::Scene;
+use belay_lab::suite::Suite;
 use belay_lab::{Guest, Host, until};
+use libtest_mimic::Trial;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// No step takes that long, even on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(400);
 
-const SCENES: &[Scene] = &[
-    ("a guest keeps what it wrote to its snapshots", disks::follow_snapshots),
-    ("a VM migrates right after a backup has made a checkpoint", disks::migrates_after_checkpoints),
-    ("virsh migrates a VM, which is adopted where it arrives", virsh::migrates),
-    ("virsh is killed while it migrates a VM", virsh::loses_virsh),
-    ("a QEMU is killed while virsh migrates its VM", virsh::loses_qemu),
-    ("the TPM, the UEFI variables and the checkpoints of a Linux guest follow it to each host", belongings::follow),
-    ("a Linux guest with snapshots survives a migration, a kill, a reboot and a power cut", everything::happens),
-];
+pub(crate) fn tests() -> Vec<Trial> {
+    let small = suite("real_guests")
+        .scene("a guest keeps what it wrote to its snapshots", disks::follow_snapshots)
+        .scene("a VM migrates right after a backup has made a checkpoint", disks::migrates_after_checkpoints)
+        .scene("virsh migrates a VM, which is adopted where it arrives", virsh::migrates)
+        .scene("virsh is killed while it migrates a VM", virsh::loses_virsh)
+        .scene("a QEMU is killed while virsh migrates its VM", virsh::loses_qemu);
+    let linux = suite("linux_guests")
+        .scene(
+            "the TPM, the UEFI variables and the checkpoints of a Linux guest follow it to each host",
+            belongings::follow,
+        )
+        .scene(
+            "a Linux guest with snapshots survives a migration, a kill, a reboot and a power cut",
+            everything::happens,
+        );
+    [linux, small].into_iter().flat_map(Suite::tests).collect()
+}
 
-#[test]
-fn guests_keep_what_is_theirs() {
-    let cluster = Cluster::boot(&["h1", "h2", "h3"].map(|name| (name, "off")), &[Guest::new("count1")]).unwrap();
-    settled(&cluster).unwrap();
-    cluster.play(SCENES).unwrap();
+fn suite(name: &'static str) -> Suite<Cluster> {
+    let boot = || Cluster::boot(&["h1", "h2", "h3"].map(|name| (name, "off")), &[Guest::new("count1")]);
+    Suite::new(name, boot).ready(settled).after_each(|cluster, _| cluster.check_guests())
 }
 
 fn settled(cluster: &Cluster) -> Result<()> {

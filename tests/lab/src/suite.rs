@@ -1,0 +1,198 @@
+//! Scenes that share one cluster, since hosts are slow to boot. Each scene is a test with the name `SUITE/SCENE`.
+//!
+//! A scene gets the cluster of the scene before it. If that one has failed, or has not run, it gets a new cluster, on which the steps
+//! before it are played first. So each scene can run alone, and a failure hides only the scenes that build on it.
+
+use anyhow::{Context, Result, bail};
+use libtest_mimic::{Arguments, Trial};
+use std::any::Any;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// Does something on a cluster, and checks what follows.
+pub type Play<S> = fn(&S) -> Result<()>;
+
+/// Checks what must hold after a scene. It gets the time at which the scene began.
+pub type Check<S> = fn(&S, Instant) -> Result<()>;
+
+/// Scenes in their order. `S` is what they share: a cluster, and what watches it.
+pub struct Suite<S> {
+    name: &'static str,
+    boot: fn() -> Result<S>,
+    ready: Play<S>,
+    check: Check<S>,
+    scenes: Vec<Scene<S>>,
+    ignored: bool,
+}
+
+struct Scene<S> {
+    name: &'static str,
+    play: Play<S>,
+    check: Check<S>,
+    /// Later scenes build on it.
+    is_step: bool,
+}
+
+/// A cluster between two scenes.
+struct Kept {
+    suite: &'static str,
+    shared: Box<dyn Any>,
+    /// The position after the last scene that was played on it.
+    next: usize,
+}
+
+// All scenes run in the main thread, because a lab cannot move to another one.
+thread_local! {
+    static KEPT: RefCell<Option<Kept>> = const { RefCell::new(None) };
+    static RUNNING: RefCell<String> = const { RefCell::new(String::new()) };
+    /// The scenes that have begun and not passed.
+    static FAILED: RefCell<BTreeSet<(&'static str, usize)>> = const { RefCell::new(BTreeSet::new()) };
+}
+
+impl<S: 'static> Suite<S> {
+    /// A suite without scenes. `boot` makes a new cluster.
+    #[must_use]
+    pub fn new(name: &'static str, boot: fn() -> Result<S>) -> Self {
+        Self { name, boot, ready: |_| Ok(()), check: |_, _| Ok(()), scenes: Vec::new(), ignored: false }
+    }
+
+    /// Waits with this until a new cluster is ready for a scene.
+    #[must_use]
+    pub fn ready(self, ready: Play<S>) -> Self {
+        Self { ready, ..self }
+    }
+
+    /// Sets the check of the scenes that are added after this call.
+    #[must_use]
+    pub fn after_each(self, check: Check<S>) -> Self {
+        Self { check, ..self }
+    }
+
+    /// Its scenes run only with `--ignored`.
+    #[must_use]
+    pub fn ignored(self) -> Self {
+        Self { ignored: true, ..self }
+    }
+
+    /// Adds a scene that no later one needs.
+    #[must_use]
+    pub fn scene(mut self, name: &'static str, play: Play<S>) -> Self {
+        self.scenes.push(Scene { name, play, check: self.check, is_step: false });
+        self
+    }
+
+    /// Adds a scene on which all later ones build.
+    #[must_use]
+    pub fn step(mut self, name: &'static str, play: Play<S>) -> Self {
+        self.scenes.push(Scene { name, play, check: self.check, is_step: true });
+        self
+    }
+
+    /// One test for each scene.
+    #[must_use]
+    pub fn tests(self) -> Vec<Trial> {
+        let suite = Arc::new(self);
+        let test = |position: usize| {
+            let (name, shared) = (format!("{}/{}", suite.name, suite.scenes[position].name), Arc::clone(&suite));
+            let run = move || Ok(shared.run(position).inspect_err(|error| eprintln!("{error:#}"))?);
+            Trial::test(name, run).with_ignored_flag(suite.ignored)
+        };
+        (0..suite.scenes.len()).map(test).collect()
+    }
+
+    fn run(&self, position: usize) -> Result<()> {
+        RUNNING.set(format!("{}/{}", self.name, self.scenes[position].name));
+        let steps = |from: usize| (from..position).filter(|&earlier| self.scenes[earlier].is_step);
+        if let Some(step) = steps(0).find(|&step| FAILED.with_borrow(|failed| failed.contains(&(self.name, step)))) {
+            bail!("this scene builds on one that has failed: {}", self.scenes[step].name);
+        }
+        let kept = KEPT.take().filter(|kept| kept.suite == self.name && kept.next <= position);
+        let (shared, next) = match kept.and_then(|kept| Some((kept.shared.downcast::<S>().ok()?, kept.next))) {
+            Some(kept) => kept,
+            None => (Box::new((self.boot)().context("the hosts do not boot")?), 0),
+        };
+        let ready = if next == 0 { (self.ready)(&shared).context("before the first scene") } else { Ok(()) };
+        if let Err(error) = ready.and_then(|()| steps(next).chain([position]).try_for_each(|at| self.play(&shared, at)))
+        {
+            eprintln!("{error:#}");
+            // A lab that is dropped by a panic keeps its journals.
+            std::panic::resume_unwind(Box::new(format!("{error:#}")));
+        }
+        KEPT.set(Some(Kept { suite: self.name, shared, next: position + 1 }));
+        Ok(())
+    }
+
+    fn play(&self, shared: &S, position: usize) -> Result<()> {
+        let (scene, start) = (&self.scenes[position], Instant::now());
+        eprintln!("── {}", scene.name);
+        FAILED.with_borrow_mut(|failed| failed.insert((self.name, position)));
+        (scene.play)(shared).and_then(|()| (scene.check)(shared, start)).context(scene.name)?;
+        FAILED.with_borrow_mut(|failed| failed.remove(&(self.name, position)));
+        eprintln!("   scene: {:.2} s", start.elapsed().as_secs_f64());
+        Ok(())
+    }
+}
+
+/// The name of the test that runs now; empty outside of a suite.
+pub(crate) fn running() -> String {
+    RUNNING.with_borrow(String::clone)
+}
+
+/// Runs the tests that the command line selects, one after the other. For labs side by side, start the program several times.
+///
+/// The options are libtest's. Whole names of tests may follow `--`, since libtest-mimic takes only one filter.
+#[must_use]
+pub fn main(mut tests: Vec<Trial>) -> ExitCode {
+    let mut words = std::env::args();
+    let arguments = Arguments::from_iter(Vec::from_iter(words.by_ref().take_while(|word| word != "--")));
+    let names: Vec<String> = words.collect();
+    tests.retain(|test| names.is_empty() || names.iter().any(|name| name == test.name()));
+    let conclusion = libtest_mimic::run(&Arguments { test_threads: Some(1), ..arguments }, tests);
+    drop(KEPT.take());
+    conclusion.exit_code()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    thread_local!(static PLAYED: RefCell<String> = const { RefCell::new(String::new()) });
+
+    fn note(word: &str) -> Result<()> {
+        PLAYED.with_borrow_mut(|played| played.push_str(word));
+        if word.ends_with("! ") { bail!("{word}") } else { Ok(()) }
+    }
+
+    /// Whether each of these scenes passes, and all that was played for them.
+    fn run(positions: &[usize]) -> (Vec<bool>, String) {
+        let suite = Suite::new("suite", || note("boot "))
+            .scene("0", |()| note("alone "))
+            .step("1", |()| note("step "))
+            .scene("2", |()| note("fails! "))
+            .scene("3", |()| note("later "))
+            .step("4", |()| note("step-fails! "))
+            .scene("5", |()| note("last "));
+        let passes = |&at: &usize| catch_unwind(AssertUnwindSafe(|| suite.run(at))).is_ok_and(|result| result.is_ok());
+        (positions.iter().map(passes).collect(), PLAYED.take())
+    }
+
+    #[test]
+    fn a_scene_alone_gets_the_steps_before_it_and_no_other_scene() {
+        assert_eq!(run(&[3]), (vec![true], "boot step later ".to_owned()));
+    }
+
+    #[test]
+    fn the_scene_after_a_failure_gets_a_new_cluster() {
+        let played = "boot alone step fails! boot step later ";
+        assert_eq!(run(&[0, 1, 2, 3]), (vec![true, true, false, true], played.to_owned()));
+    }
+
+    #[test]
+    fn a_scene_fails_at_once_if_a_step_before_it_has_failed() {
+        assert_eq!(run(&[4, 5]), (vec![false, false], "boot step step-fails! ".to_owned()));
+    }
+}

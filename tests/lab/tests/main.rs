@@ -1,0 +1,38 @@
+//! All scenes of the lab, each a test of its own ([`belay_lab::suite`]). `make test ONLY=lab/fencing` builds what a suite needs, and
+//! plays it.
+
+#![allow(clippy::unwrap_used)]
+
+mod console;
+mod fencing;
+mod hosts;
+mod new_user;
+mod planned;
+mod real_cluster;
+mod real_guests;
+mod release;
+mod services;
+mod standstill;
+mod two_hosts;
+mod watchdog;
+
+use std::process::ExitCode;
+
+fn main() -> ExitCode {
+    // `make test` begins the suites in this order, so the long ones come first.
+    let suites = [
+        fencing::tests(),
+        planned::tests(),
+        two_hosts::tests(),
+        real_guests::tests(),
+        release::tests(),
+        services::tests(),
+        console::tests(),
+        real_cluster::tests(),
+        new_user::tests(),
+        standstill::tests(),
+        watchdog::tests(),
+        hosts::tests(),
+    ];
+    belay_lab::suite::main(suites.into_iter().flatten().collect())
+}

@@ -1,0 +1,215 @@
+//! One process of a run: a build, a test, or the scenes of one suite of the lab.
+
+use anyhow::{Context, Result};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::unistd::{Pid, SysconfVar, sysconf};
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
+use std::thread::available_parallelism;
+use std::time::{Duration, Instant};
+
+/// A job that takes longer hangs. No job comes near it, even on a busy machine.
+const LIMIT: &str = "40m";
+
+/// The status with which `timeout` says that it has ended its program.
+const TIMED_OUT: i32 = 124;
+
+/// Jobs of one lane need the same thing, so only some of them run at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    /// Builds for which all else waits.
+    First,
+    /// Hosts in containers. They mostly wait, and need the CPU at once when they need it.
+    Lab,
+    /// Tests with real daemons, which wait for timeouts too.
+    Daemons,
+    /// Tests with corosync in network namespaces. With more of its processes, some would look silent.
+    Ring,
+    /// Calls of cargo that lock `target/debug`.
+    Cargo,
+    /// Builds in folders of their own.
+    Build,
+    /// Jobs that only compute. They take the CPU time that is left.
+    Compute,
+}
+
+impl Lane {
+    /// How many of its jobs run at once.
+    #[must_use]
+    pub fn width(self) -> usize {
+        static CORES: LazyLock<usize> = LazyLock::new(|| available_parallelism().map_or(2, usize::from));
+        let cores = *CORES;
+        match self {
+            Self::Ring | Self::Cargo => 1,
+            Self::Lab => (cores + 2).min(8),
+            Self::Daemons => (cores + 1).min(8),
+            Self::First | Self::Build => 3,
+            Self::Compute => cores,
+        }
+    }
+
+    fn nice(self) -> &'static str {
+        match self {
+            Self::First | Self::Lab | Self::Ring => "0",
+            Self::Daemons => "5",
+            Self::Cargo | Self::Build => "15",
+            Self::Compute => "19",
+        }
+    }
+}
+
+/// What a job is for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// It makes what other jobs need, and runs only for them.
+    Build,
+    /// The same, and its standard output has cargo's messages about test programs.
+    BuildOfTests,
+    /// It passes if its process ends with 0.
+    Test,
+    /// It plays these scenes of the lab in this order, and prints the result of each as libtest does.
+    Scenes(Vec<String>),
+}
+
+/// A process to run.
+#[derive(Clone, Debug)]
+pub struct Job {
+    /// The part of the project, a slash, and the name within it: `build/packages`, `engine/policy/…`.
+    pub name: String,
+    /// What it is for.
+    pub kind: Kind,
+    /// Where it waits for its turn.
+    pub lane: Lane,
+    /// The builds that must have passed before it begins.
+    pub needs: Vec<&'static str>,
+    /// The program and its arguments.
+    pub words: Vec<String>,
+    /// Where it runs.
+    pub folder: PathBuf,
+}
+
+/// What became of a build, a test or a scene.
+#[derive(Clone, Debug)]
+pub struct Outcome {
+    /// Its name.
+    pub name: String,
+    /// How long it took.
+    pub took: Duration,
+    /// If it has failed: what it printed, and how it ended.
+    pub failure: Option<String>,
+}
+
+/// How the process of a job ended.
+pub struct Ended {
+    /// Whether all of the job has passed.
+    pub passed: bool,
+    /// The CPU time of the process, and of those that it has waited for.
+    pub cpu: Duration,
+    /// The standard output of [`Kind::BuildOfTests`].
+    pub messages: String,
+}
+
+impl Job {
+    /// A job with a command of words between blanks, in the current folder.
+    #[must_use]
+    pub fn new(kind: Kind, name: &str, lane: Lane, needs: &[&'static str], command: &str) -> Self {
+        let words = command.split_whitespace().map(str::to_owned).collect();
+        Self { name: name.to_owned(), kind, lane, needs: needs.to_vec(), words, folder: ".".into() }
+    }
+
+    /// Whether it runs only for other jobs.
+    #[must_use]
+    pub fn is_build(&self) -> bool {
+        matches!(self.kind, Kind::Build | Kind::BuildOfTests)
+    }
+
+    /// The names under which it reports.
+    #[must_use]
+    pub fn names(&self) -> &[String] {
+        if let Kind::Scenes(scenes) = &self.kind { scenes } else { std::slice::from_ref(&self.name) }
+    }
+
+    /// Runs it with its output in `log`, and reports an outcome for each of its names as soon as that is known.
+    pub fn run(&self, log: &Path, report: &dyn Fn(Outcome)) -> Ended {
+        let mut progress = Progress { names: self.names(), log, log_length: 0, since: Instant::now(), report };
+        let mut ended = Ended { passed: true, cpu: Duration::ZERO, messages: String::new() };
+        let failure = self.watch(&mut progress, &mut ended).unwrap_or_else(|error| Some(format!("{error:#}")));
+        // The status of a suite only repeats what it has said about its scenes.
+        let is_suite = matches!(self.kind, Kind::Scenes(_));
+        if is_suite && progress.names.is_empty() && ended.passed && failure.is_some() {
+            progress.names = std::slice::from_ref(&self.name);
+        }
+        let failure = failure.or_else(|| is_suite.then(|| "its suite has ended without it".to_owned()));
+        while !progress.names.is_empty() {
+            ended.passed &= failure.is_none();
+            progress.next(failure.as_deref());
+        }
+        ended
+    }
+
+    /// Returns how the process ended, unless it ended well.
+    fn watch(&self, progress: &mut Progress, ended: &mut Ended) -> Result<Option<String>> {
+        let mut child = self.start(progress.log)?;
+        for line in child.stdout.take().map(BufReader::new).into_iter().flat_map(BufRead::lines) {
+            let line = line?;
+            if self.kind == Kind::BuildOfTests {
+                ended.messages.extend([line.as_str(), "\n"]);
+            } else if let Some((_, result)) = line.strip_prefix("test ").and_then(|rest| rest.rsplit_once(" ... ")) {
+                ended.passed &= result == "ok";
+                progress.next((result != "ok").then_some(result));
+            }
+        }
+        ended.cpu = cpu_time(&child).unwrap_or_default();
+        let status = child.wait()?;
+        Ok(match status.code() {
+            Some(0) => None,
+            Some(TIMED_OUT) => Some(format!("it still ran after {LIMIT}")),
+            _ => Some(status.to_string()),
+        })
+    }
+
+    /// The process stays in the runner's process group, so that Ctrl-C reaches it.
+    fn start(&self, log: &Path) -> Result<Child> {
+        let log = File::create(log).with_context(|| format!("cannot write {}", log.display()))?;
+        let is_read = matches!(self.kind, Kind::BuildOfTests | Kind::Scenes(_));
+        let mut command = Command::new("timeout");
+        command.args(["--foreground", "--kill-after=10s", LIMIT, "nice", "-n", self.lane.nice()]).args(&self.words);
+        // Without it, insta asks cargo in each process.
+        command.env("INSTA_WORKSPACE_ROOT", std::env::current_dir()?);
+        command.stdout(if is_read { Stdio::piped() } else { log.try_clone()?.into() }).stderr(log);
+        command.current_dir(&self.folder).stdin(Stdio::null()).spawn().context("cannot start timeout")
+    }
+}
+
+/// The names of a job that have no outcome yet, and where the first of them began.
+struct Progress<'a> {
+    names: &'a [String],
+    log: &'a Path,
+    log_length: usize,
+    since: Instant,
+    report: &'a dyn Fn(Outcome),
+}
+
+impl Progress<'_> {
+    fn next(&mut self, failure: Option<&str>) {
+        let Some((name, later)) = self.names.split_first() else { return };
+        let log = fs::read(self.log).unwrap_or_default();
+        let printed = String::from_utf8_lossy(log.get(self.log_length..).unwrap_or_default());
+        let failure = failure.map(|end| format!("{printed}\n{end}; the whole output is in {}", self.log.display()));
+        (self.report)(Outcome { name: name.clone(), took: self.since.elapsed(), failure });
+        (self.names, self.log_length, self.since) = (later, log.len(), Instant::now());
+    }
+}
+
+/// Waits for the end of a process, and leaves it to be reaped: until then the kernel shows its times.
+fn cpu_time(child: &Child) -> Option<Duration> {
+    waitid(Id::Pid(Pid::from_raw(child.id().try_into().ok()?)), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).ok()?;
+    let stat = fs::read_to_string(format!("/proc/{}/stat", child.id())).ok()?;
+    // utime, stime, cutime and cstime of proc(5).
+    let times = stat.rsplit(')').next()?.split_whitespace().skip(11).take(4);
+    let ticks: u64 = times.filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+    Duration::from_secs(ticks).checked_div(sysconf(SysconfVar::CLK_TCK).ok()??.try_into().ok()?)
+}

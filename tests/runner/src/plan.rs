@@ -1,0 +1,166 @@
+//! What there is to build and to test, what each test needs, and which tests are quick.
+
+use crate::job::{Job, Kind, Lane};
+use crate::selection::{Selection, part};
+use std::path::Path;
+
+/// The program with the scenes of the lab.
+pub const LAB: &str = "lab/lab";
+
+const PROGRAMS: &str = "build/programs";
+const CONSOLE: &str = "build/console";
+const PACKAGES: &str = "build/packages";
+const TESTS: &str = "build/tests";
+const SIMULATOR: &str = "build/simulator";
+const NEXT: &str = "build/next-protocol";
+const RELEASE_SOURCES: &str = "build/release-sources";
+const RELEASE: &str = "build/release";
+const RELEASED_ENGINE: &str = "build/released-engine";
+const PLAIN_DEBIAN: &str = "build/plain-debian";
+const LINUX_GUEST: &str = "build/linux-guest";
+
+/// cargo chooses the features of dependencies by the packages of a call, and by whether it builds a test or an example. Another choice
+/// compiles most crates again. So each call has these packages, and a test or an example. `tests/run` does the same.
+const WORKSPACE: &str = "--locked --workspace --exclude belay-sim";
+const WITH_MESSAGES: &str = "--message-format=json-render-diagnostics";
+
+/// The builds that tests need besides their own, by the beginnings of their names.
+const NEEDS: &[(&str, &[&str])] = &[
+    ("lab/changes/belayd is upgraded", &[NEXT]),
+    ("lab/linux_guests/", &[LINUX_GUEST]),
+    ("lab/upgrade/", &[RELEASE, LINUX_GUEST]),
+    ("lab/calls", &[RELEASE]),
+    ("lab/interfaces/", &[RELEASE]),
+    ("lab/console/", &[PLAIN_DEBIAN]),
+    ("lab/new_user/", &[PLAIN_DEBIAN]),
+    ("lab/broken_join/", &[PLAIN_DEBIAN]),
+    ("lab/", &[PACKAGES]),
+    ("engine/random_entries/release::", &[RELEASED_ENGINE]),
+    ("sim/scenario_files/the last release", &[RELEASED_ENGINE]),
+];
+
+/// Tests that start no daemon, and need neither root nor a package beyond those of a build.
+const QUICK: &[&str] = &[
+    "lints/formatting",
+    "lints/clippy",
+    "tidy/",
+    "proto/",
+    "config/",
+    "engine/",
+    "driver/",
+    "cli/",
+    "runner/",
+    "sim/",
+];
+
+/// Tests that wait for no timeout, so that they can take the CPU time that is left.
+const COMPUTING: &[&str] = &["tidy/", "proto/", "config/", "engine/", "driver/", "fuzz/", "sim/"];
+
+/// The builds, and the tests that are in no test program. Within a lane, they begin in this order.
+#[must_use]
+pub fn jobs(target: &Path, _selection: &Selection) -> Vec<Job> {
+    let build = |name, lane, needs: &[_], command: &str| Job::new(Kind::Build, name, lane, needs, command);
+    let tests = |name, lane, needs: &[_], options: &str| {
+        Job::new(Kind::BuildOfTests, name, lane, needs, &format!("cargo {options} {WITH_MESSAGES}"))
+    };
+    let test = |name: &str, lane, needs: &[_], command: &str| Job::new(Kind::Test, name, lane, needs, command);
+    // The path of the target folder may have blanks.
+    let built = |program: &str, mut job: Job| {
+        job.words.insert(0, target.join(program).to_string_lossy().into_owned());
+        job
+    };
+    let next = format!("cargo build {WORKSPACE} --example belayd-next --features belayd/next-protocol");
+    // The deliberate faults are compiled in, and off unless a test switches one on.
+    let simulator = "test --no-run --locked --profile sim --package belay-sim --features mutants";
+    // The feature adds the fuzzer's own program, which only `make fuzz` links: its libFuzzer is C++.
+    let clippy = "cargo clippy --locked --workspace --all-targets --features belay-fuzz/libfuzzer -- --deny warnings";
+    let mut jobs = vec![
+        tests(PROGRAMS, Lane::First, &[], &format!("build {WORKSPACE} --bins --test lab")),
+        build(CONSOLE, Lane::First, &[], "make --silent console"),
+        build(PACKAGES, Lane::First, &[PROGRAMS, CONSOLE], "make --silent deb PROFILE=debug"),
+        build(RELEASE_SOURCES, Lane::Cargo, &[PROGRAMS], "tests/release/build sources"),
+        tests(TESTS, Lane::Cargo, &[PROGRAMS], &format!("test --no-run {WORKSPACE}")),
+        build(NEXT, Lane::Cargo, &[PROGRAMS], &next),
+        build(LINUX_GUEST, Lane::Build, &[], "tests/lab/linux/make"),
+        build(PLAIN_DEBIAN, Lane::Build, &[PACKAGES], "tests/fresh/host"),
+        build(RELEASE, Lane::Build, &[RELEASE_SOURCES], "tests/release/build packages"),
+        build(RELEASED_ENGINE, Lane::Build, &[RELEASE_SOURCES], "tests/release/build replay"),
+        tests(SIMULATOR, Lane::Compute, &[], simulator),
+        test("lints/formatting", Lane::Compute, &[], "cargo fmt --all --check"),
+        test("lints/scripts", Lane::Compute, &[], "make --silent shellcheck"),
+        test("lints/licences", Lane::Compute, &[], "tests/licences"),
+        test("lints/clippy", Lane::Cargo, &[TESTS], clippy),
+        test("proto/examples in comments", Lane::Cargo, &[TESTS], &format!("cargo test --doc {WORKSPACE}")),
+        test("console/types", Lane::Compute, &[CONSOLE], "npm --prefix console run --silent check"),
+        test("console/unit", Lane::Compute, &[CONSOLE], "npm --prefix console run --silent test"),
+        test("console/with 10,000 VMs", Lane::Daemons, &[CONSOLE, PROGRAMS], "console/tests/large"),
+    ];
+    let mut demo = built("debug/belay-demo", test("demo/every step", Lane::Daemons, &[PROGRAMS], "--once --out"));
+    demo.words.push(target.join("demo").to_string_lossy().into_owned());
+    jobs.push(demo);
+    // Two hosts that are each quorate alone go wrong in ways of their own, and only one seed in six has them by itself.
+    for (last, hosts) in [(1000, ""), (300, " --hosts 2")] {
+        for seeds in (0..last).step_by(100).map(|first| format!("seeds {first}..{}{hosts}", first + 100)) {
+            let job = test(&format!("sim/{seeds}"), Lane::Compute, &[SIMULATOR], &format!("--jobs 1 --{seeds}"));
+            jobs.push(built("sim/belay-sim", job));
+        }
+    }
+    jobs
+}
+
+/// The builds whose programs may have selected tests.
+#[must_use]
+pub fn builds_of_tests(selection: &Selection) -> Vec<&'static str> {
+    let has = |build: &&str| match *build {
+        PROGRAMS => selection.has_part(|part| part == "lab"),
+        SIMULATOR => selection.has_part(|part| part == "sim"),
+        _ => selection.has_part(|part| !["sim", "lints", "console"].contains(&part)),
+    };
+    [PROGRAMS, TESTS, SIMULATOR].into_iter().filter(has).collect()
+}
+
+/// The build after which the tests of a program begin. Another one may name the program too.
+#[must_use]
+pub fn build_of(program: &str) -> &'static str {
+    match program {
+        LAB => PROGRAMS,
+        _ if part(program) == "sim" => SIMULATOR,
+        _ => TESTS,
+    }
+}
+
+/// Programs with a lower rank begin first.
+#[must_use]
+pub fn rank(program: &str) -> usize {
+    let long = ["faults/", "daemon/", "sim/mutants", "engine/"];
+    long.iter().position(|first| program.starts_with(first)).unwrap_or(long.len())
+}
+
+/// The lane of a test, or of a suite of the lab.
+#[must_use]
+pub fn lane(name: &str) -> Lane {
+    if part(name) == "lab" && !name.starts_with("lab/unit/") {
+        Lane::Lab
+    } else if name.starts_with("daemon/ring_contract/") && !name.contains("/local::") {
+        Lane::Ring
+    } else if begins_with(name, COMPUTING) {
+        Lane::Compute
+    } else {
+        Lane::Daemons
+    }
+}
+
+/// The builds that a test needs besides that of its program.
+pub fn needs(name: &str) -> impl Iterator<Item = &'static str> {
+    NEEDS.iter().filter(move |(first, _)| name.starts_with(first)).flat_map(|(_, builds)| builds.iter().copied())
+}
+
+/// Whether `make check` has this test.
+#[must_use]
+pub fn is_quick(name: &str) -> bool {
+    begins_with(name, QUICK)
+}
+
+fn begins_with(name: &str, beginnings: &[&str]) -> bool {
+    beginnings.iter().any(|first| name.starts_with(first))
+}

@@ -1,0 +1,178 @@
+//! Prints and writes results as they come, so that an interrupted run keeps them, and sums them up at the end.
+//!
+//! | below `target/tests` | |
+//! |---|---|
+//! | `results` | one line for each build and test of the last run |
+//! | `failed` | the names that have failed, and have not passed since |
+//! | `logs/` | the output of each job |
+
+use crate::job::{Job, Outcome};
+use crate::selection::part;
+use anyhow::{Context, Result};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// A test that passes sooner is only counted on the screen.
+const WORTH_A_LINE: Duration = Duration::from_secs(5);
+
+/// A failure shows so many of its first and last lines. A panic's message is among the first.
+const FIRST_LINES: usize = 40;
+const LAST_LINES: usize = 160;
+const LINE_CHARS: usize = 400;
+
+/// The results of a run.
+pub struct Results {
+    folder: PathBuf,
+    file: File,
+    began: Instant,
+    outcomes: Vec<Outcome>,
+    failed: BTreeSet<String>,
+    sections: BTreeMap<String, Section>,
+}
+
+/// A build, a suite of the lab, or the tests of a part. The times count from the start of the run.
+#[derive(Default)]
+struct Section {
+    from: Duration,
+    to: Duration,
+    cpu: Duration,
+    tests: usize,
+}
+
+/// The names that have failed in earlier runs with this folder, and have not passed since.
+#[must_use]
+pub fn failed(folder: &Path) -> BTreeSet<String> {
+    fs::read_to_string(folder.join("failed")).unwrap_or_default().lines().map(str::to_owned).collect()
+}
+
+impl Results {
+    /// Begins a run.
+    ///
+    /// # Errors
+    /// When the folder cannot be written.
+    pub fn new(folder: &Path) -> Result<Self> {
+        let file = fs::create_dir_all(folder).and_then(|()| File::create(folder.join("results")));
+        Ok(Self {
+            file: file.with_context(|| format!("cannot write {}", folder.display()))?,
+            folder: folder.to_owned(),
+            began: Instant::now(),
+            outcomes: Vec::new(),
+            failed: failed(folder),
+            sections: BTreeMap::new(),
+        })
+    }
+
+    /// Notes that a job begins, and returns the file for its output.
+    ///
+    /// # Errors
+    /// When its folder cannot be made.
+    pub fn begin(&mut self, job: &Job) -> Result<PathBuf> {
+        let from = self.began.elapsed();
+        self.sections.entry(section(job)).or_insert(Section { from, ..Section::default() });
+        let plain = |letter: char| if letter.is_ascii_alphanumeric() || "/_".contains(letter) { letter } else { '-' };
+        let log = self.folder.join(format!("logs/{:.240}.log", job.name.chars().map(plain).collect::<String>()));
+        fs::create_dir_all(log.parent().unwrap_or(&self.folder))?;
+        Ok(log)
+    }
+
+    /// Notes that a job has ended.
+    pub fn end(&mut self, job: &Job, cpu: Duration) {
+        let section = self.sections.entry(section(job)).or_default();
+        (section.to, section.cpu) = (self.began.elapsed(), section.cpu + cpu);
+        section.tests += if job.is_build() { 0 } else { job.names().len() };
+    }
+
+    /// Prints and writes one result.
+    ///
+    /// # Errors
+    /// When it cannot be written.
+    pub fn add(&mut self, outcome: Outcome) -> Result<()> {
+        let word = if outcome.failure.is_some() { "FAILED" } else { "ok" };
+        let line = format!("{word:<6} {:6.1} s  {}", outcome.took.as_secs_f64(), outcome.name);
+        writeln!(self.file, "{line}")?;
+        let is_shown = ["build", "lab", "lints"].contains(&part(&outcome.name)) || outcome.took >= WORTH_A_LINE;
+        if is_shown || outcome.failure.is_some() {
+            println!("{} {:5} done  {line}", clock(self.began.elapsed()), self.outcomes.len() + 1);
+        }
+        let has_changed = if let Some(failure) = &outcome.failure {
+            print_ends(failure);
+            self.failed.insert(outcome.name.clone())
+        } else {
+            self.failed.remove(&outcome.name)
+        };
+        self.outcomes.push(outcome);
+        if has_changed { self.write_failed() } else { Ok(()) }
+    }
+
+    /// Forgets the failures of tests that this run did not meet although it looked for them: they are renamed or gone.
+    ///
+    /// # Errors
+    /// When the list cannot be written.
+    pub fn forget_missing(&mut self) -> Result<()> {
+        self.failed = self.failures().map(str::to_owned).collect();
+        self.write_failed()
+    }
+
+    fn write_failed(&self) -> Result<()> {
+        let lines: String = self.failed.iter().flat_map(|name| [name, "\n"]).collect();
+        Ok(fs::write(self.folder.join("failed"), lines)?)
+    }
+
+    /// The names that have failed in this run.
+    pub fn failures(&self) -> impl Iterator<Item = &str> {
+        self.outcomes.iter().filter(|outcome| outcome.failure.is_some()).map(|outcome| outcome.name.as_str())
+    }
+
+    /// The tests of this run, without its builds.
+    pub fn tests(&self) -> impl Iterator<Item = &Outcome> {
+        self.outcomes.iter().filter(|outcome| part(&outcome.name) != "build")
+    }
+
+    /// Prints where the time went, and what has failed.
+    pub fn print_summary(&self) {
+        println!("\n{:<28} {:>6} {:>6} {:>8} {:>6}", "section", "from", "to", "CPU", "tests");
+        let mut sections: Vec<_> = self.sections.iter().collect();
+        sections.sort_by_key(|(_, section)| section.from);
+        for (name, Section { from, to, cpu, tests }) in sections {
+            println!("{name:<28} {} {} {:6} s {tests:6}", clock(*from), clock(*to), cpu.as_secs());
+        }
+        let cpu: Duration = self.sections.values().map(|section| section.cpu).sum();
+        println!("{:<35} {} {:6} s", "all", clock(self.began.elapsed()), cpu.as_secs());
+
+        println!("\nThe longest tests:");
+        let mut tests: Vec<&Outcome> = self.tests().collect();
+        tests.sort_by_key(|test| std::cmp::Reverse(test.took));
+        for test in tests.iter().take(10) {
+            println!("{:6.1} s  {}", test.took.as_secs_f64(), test.name);
+        }
+        let failures: Vec<&str> = self.failures().collect();
+        if !failures.is_empty() {
+            println!("\nThese have failed, and `make test FAILED=1` repeats them:\n  {}", failures.join("\n  "));
+        }
+        println!("\nAll results are in {}.", self.folder.join("results").display());
+        println!("{} passed, {} failed", tests.iter().filter(|test| test.failure.is_none()).count(), failures.len());
+    }
+}
+
+fn section(job: &Job) -> String {
+    let stands_alone = ["build", "lab", "lints"].contains(&part(&job.name));
+    if stands_alone { job.name.clone() } else { part(&job.name).to_owned() }
+}
+
+fn clock(time: Duration) -> String {
+    format!("{:3}:{:02}", time.as_secs() / 60, time.as_secs() % 60)
+}
+
+fn print_ends(text: &str) {
+    let count = text.lines().count();
+    for (at, line) in text.lines().enumerate() {
+        if at < FIRST_LINES || at + LAST_LINES >= count {
+            println!("    {line:.LINE_CHARS$}");
+        } else if at == FIRST_LINES {
+            println!("    (…)");
+        }
+    }
+}
