@@ -7,8 +7,8 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The time limit of an ordinary command.
-pub const COMMAND_LIMIT: Duration = Duration::from_secs(20);
+/// The time limit of an ordinary command. It ends commands that hang, so it is far above what a busy machine needs.
+pub const COMMAND_LIMIT: Duration = Duration::from_secs(90);
 
 /// A host.
 #[derive(Clone)]

@@ -30,12 +30,12 @@ fn ready(cluster: &Cluster) -> Result<()> {
     cluster.configure(all[0], r#"s/timeout="20"/timeout="300"/"#)
 }
 
-/// Starts a VM again where it runs, with a changed definition.
-fn change<'a>(cluster: &'a Cluster, vm: &str, edit: &str) -> Result<&'a Host> {
+/// Starts a VM again where it runs, with a changed definition. The command `meanwhile` runs while the VM does not.
+fn change<'a>(cluster: &'a Cluster, vm: &str, edit: &str, meanwhile: &str) -> Result<&'a Host> {
     let host = cluster.host_of(vm)?;
     must(host, &format!("clusvcadm -d vm:{vm}"))?;
     let boots = cluster.lab.boots(vm)?;
-    host.must(&format!("sed -i \"{edit}\" {SHARED}/{vm}.xml"))?;
+    host.must(&format!("sed -i \"{edit}\" {SHARED}/{vm}.xml && {meanwhile}"))?;
     must(host, &format!("clusvcadm -e vm:{vm} -m {}", host.name))?;
     boots_again(cluster, vm, boots)?;
     Ok(host)
@@ -60,7 +60,7 @@ fn is_paused(host: &Host, vm: &str, paused: bool) -> Result<()> {
 }
 
 fn a_sleeping_guest_is_shown_and_shuts_down(cluster: &Cluster) -> Result<()> {
-    let host = change(cluster, "sleep1", "s|<devices>|<pm><suspend-to-mem enabled='yes'/></pm><devices>|")?;
+    let host = change(cluster, "sleep1", "s|<devices>|<pm><suspend-to-mem enabled='yes'/></pm><devices>|", "true")?;
     host.must("virsh send-key sleep1 KEY_S")?;
     is_paused(host, "sleep1", true)?;
     let status = host.run("belay status")?.stdout;
@@ -75,7 +75,7 @@ fn a_sleeping_guest_is_shown_and_shuts_down(cluster: &Cluster) -> Result<()> {
 
 fn a_panicked_guest_is_restarted(cluster: &Cluster) -> Result<()> {
     let edit = "s|<on_crash>destroy|<on_crash>preserve|; s|<memballoon|<panic model='isa'/><memballoon|";
-    let host = change(cluster, "panic1", edit)?;
+    let host = change(cluster, "panic1", edit, "true")?;
     let boots = cluster.lab.boots("panic1")?;
     host.must("virsh send-key panic1 KEY_P")?;
     boots_again(cluster, "panic1", boots)?;
@@ -86,10 +86,10 @@ fn a_panicked_guest_is_restarted(cluster: &Cluster) -> Result<()> {
 
 fn a_guest_on_a_full_disk_goes_on_when_there_is_room(cluster: &Cluster) -> Result<()> {
     let host = cluster.host_of("full1")?;
-    host.must(&format!("mkdir /small && mount -t tmpfs -o size=20m small /small && cp {SHARED}/full1.qcow2 /small/"))?;
+    host.must("mkdir /small && mount -t tmpfs -o size=20m small /small")?;
     let edit =
         format!("s|type='qcow2'/>|type='qcow2' error_policy='enospace'/>|; s|{SHARED}/full1.qcow2|/small/full1.qcow2|");
-    let host = change(cluster, "full1", &edit)?;
+    let host = change(cluster, "full1", &edit, &format!("cp {SHARED}/full1.qcow2 /small/"))?;
     host.must("virsh send-key full1 KEY_W")?;
     is_paused(host, "full1", true)?;
     let full =

@@ -12,7 +12,7 @@ use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
 /// A job that takes longer hangs. No job comes near it, even on a busy machine.
-const LIMIT: &str = "40m";
+const LIMIT: &str = "70m";
 
 /// The status with which `timeout` says that it has ended its program.
 const TIMED_OUT: i32 = 124;
@@ -44,8 +44,8 @@ impl Lane {
         let cores = *CORES;
         match self {
             Self::Ring | Self::Cargo => 1,
-            Self::Lab => (cores + 2).min(8),
-            Self::Daemons => (cores + 1).min(8),
+            // A lab takes more than half a core. Beyond that, QEMU and corosync spin while they wait, and the run gets longer.
+            Self::Lab | Self::Daemons => cores.clamp(2, 8),
             Self::First | Self::Build => 3,
             Self::Compute => cores,
         }

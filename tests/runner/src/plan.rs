@@ -86,14 +86,14 @@ pub fn jobs(target: &Path, _selection: &Selection) -> Vec<Job> {
         build(RELEASE, Lane::Build, &[RELEASE_SOURCES], "tests/release/build packages"),
         build(RELEASED_ENGINE, Lane::Build, &[RELEASE_SOURCES], "tests/release/build replay"),
         tests(SIMULATOR, Lane::Compute, &[], simulator),
-        test("lints/formatting", Lane::Compute, &[], "cargo fmt --all --check"),
-        test("lints/scripts", Lane::Compute, &[], "make --silent shellcheck"),
-        test("lints/licences", Lane::Compute, &[], "tests/licences"),
+        test("lints/formatting", Lane::First, &[], "cargo fmt --all --check"),
+        test("lints/scripts", Lane::First, &[], "make --silent shellcheck"),
+        test("lints/licences", Lane::First, &[], "tests/licences"),
         test("lints/clippy", Lane::Cargo, &[TESTS], clippy),
         test("proto/examples in comments", Lane::Cargo, &[TESTS], &format!("cargo test --doc {WORKSPACE}")),
         test("console/types", Lane::Compute, &[CONSOLE], "npm --prefix console run --silent check"),
         test("console/unit", Lane::Compute, &[CONSOLE], "npm --prefix console run --silent test"),
-        test("console/with 10,000 VMs", Lane::Daemons, &[CONSOLE, PROGRAMS], "console/tests/large"),
+        test("console/with 10,000 VMs", Lane::Daemons, &[CONSOLE, TESTS], "console/tests/large"),
     ];
     let mut demo = built("debug/belay-demo", test("demo/every step", Lane::Daemons, &[PROGRAMS], "--once --out"));
     demo.words.push(target.join("demo").to_string_lossy().into_owned());

@@ -6,7 +6,8 @@
 //! | `failed` | the names that have failed, and have not passed since |
 //! | `logs/` | the output of each job |
 
-use crate::job::{Job, Outcome};
+use crate::job::{Job, Lane, Outcome};
+use crate::plan;
 use crate::selection::part;
 use anyhow::{Context, Result};
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,7 +94,7 @@ impl Results {
         let word = if outcome.failure.is_some() { "FAILED" } else { "ok" };
         let line = format!("{word:<6} {:6.1} s  {}", outcome.took.as_secs_f64(), outcome.name);
         writeln!(self.file, "{line}")?;
-        let is_shown = ["build", "lab", "lints"].contains(&part(&outcome.name)) || outcome.took >= WORTH_A_LINE;
+        let is_shown = stands_alone(&outcome.name) || outcome.took >= WORTH_A_LINE;
         if is_shown || outcome.failure.is_some() {
             println!("{} {:5} done  {line}", clock(self.began.elapsed()), self.outcomes.len() + 1);
         }
@@ -157,9 +158,13 @@ impl Results {
     }
 }
 
+/// Whether a job is a section of its own, and always gets a line.
+fn stands_alone(name: &str) -> bool {
+    ["build", "lints"].contains(&part(name)) || plan::lane(name) == Lane::Lab
+}
+
 fn section(job: &Job) -> String {
-    let stands_alone = ["build", "lab", "lints"].contains(&part(&job.name));
-    if stands_alone { job.name.clone() } else { part(&job.name).to_owned() }
+    if stands_alone(&job.name) { job.name.clone() } else { part(&job.name).to_owned() }
 }
 
 fn clock(time: Duration) -> String {
