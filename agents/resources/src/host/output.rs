@@ -71,8 +71,11 @@ fn discard(mut pipe: PipeReader, scope: Option<&str>) {
 /// its scope protects it from `systemctl kill belay-resources`. Like the agent, it blocks SIGTERM and is spared if memory runs out.
 fn cat(pipe: &PipeReader, scope: Option<&str>) -> io::Result<Child> {
     let mut command = Command::new("env");
-    command
-        .args(scope.into_iter().flat_map(|scope| systemd::in_scope(scope, "discards the output of a daemon", false)));
+    command.args(
+        scope
+            .into_iter()
+            .flat_map(|scope| systemd::in_scope(scope, "reads the output of a daemon; do not stop it", false)),
+    );
     command.arg("cat").env_clear().env("PATH", PATH).current_dir("/").process_group(0);
     command.stdin(pipe.try_clone()?).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
 }

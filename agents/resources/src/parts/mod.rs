@@ -135,11 +135,7 @@ impl Part {
         if !left.is_empty() {
             return Err(format!("{} still runs", processes::describe(&left)));
         }
-        match self.is_gone(runner, past) {
-            // What keeps the look from running has kept the start from it too. That must not fence a host.
-            Err(_) if !past.started && self.owns_processes() && runner.could_not_launch() => {}
-            gone => gone?,
-        }
+        self.is_gone(runner, past)?;
         runner.kept().forget();
         Ok(())
     }

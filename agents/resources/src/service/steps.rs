@@ -63,14 +63,28 @@ impl Service {
         }
         let held = Held { part: part.clone(), started: runs };
         self.record.held.entry(resource.id.clone()).or_default().push(held);
-        self.save()?;
+        self.save().inspect_err(|_| self.forget_newest_part(&resource.id))?;
         if runs {
             return Ok(());
         }
         part.end_processes(runner)?;
-        part.start(runner)?;
+        part.start(runner).inspect_err(|_| {
+            // The last program of these parts is the start itself.
+            if part.owns_processes() && runner.could_not_launch() {
+                self.forget_newest_part(&resource.id);
+            }
+        })?;
         self.mark_started(&resource.id);
         self.save()
+    }
+
+    /// For a part whose start never began. What kept it from beginning would fail its stop too, and that would fence the host.
+    fn forget_newest_part(&mut self, id: &str) {
+        if let Some(parts) = self.record.held.get_mut(id) {
+            parts.pop();
+        }
+        self.record.held.retain(|_, parts| !parts.is_empty());
+        self.save().unwrap_or_else(log::warn);
     }
 
     fn mark_started(&mut self, id: &str) {

@@ -7,7 +7,7 @@ use belay_proto::resources::{Answer, Condition, Order};
 /// A host whose agent has 1 MiB for the notes of its programs.
 fn small_host() -> Host {
     let host = Host::new();
-    host.must("mount -t tmpfs -o size=1m notes $D/agent/processes");
+    host.must("mount -t tmpfs -o size=1m notes $D/agent/processes; ln -s $D/agent/processes /run/t/notes");
     host
 }
 
@@ -90,4 +90,30 @@ fn a_check_that_cannot_be_launched_is_no_failure_and_names_the_full_folder() {
     host.must("rm $D/agent/processes/filler");
     client.until(|it| !names_folder(it));
     assert_eq!((client.running(), actions(&host).as_str()), (&Default::default(), "start a"));
+}
+
+/// From then on no program can be launched.
+const BLOCK: &str = "mount -o remount,ro /run/t/notes";
+
+#[test]
+fn a_start_that_could_not_be_launched_leaves_nothing_to_stop() {
+    let host = small_host();
+    let tree = tree([script(&host, "a")]);
+    host.must(BLOCK);
+    let mut client = host.watch(&tree);
+    assert_fails(client.start("web", &tree), "Read-only file system");
+    assert_eq!((client.stop("web"), actions(&host).as_str()), (Answer::Done, ""));
+}
+
+#[test]
+fn what_a_failed_start_has_left_is_not_gone_because_no_look_can_be_launched() {
+    let host = small_host();
+    let tree = tree([script(&host, "a")]);
+    host.must(&format!("echo 'touch a; {BLOCK}; exit 1' >/run/t/a.start"));
+    let mut client = host.watch(&tree);
+    assert_fails(client.start("web", &tree), "start ended with status 1");
+    assert_fails(client.stop("web"), "Read-only file system");
+    host.must("test -e /run/t/a; mount -o remount,rw /run/t/notes");
+    assert_eq!(client.stop("web"), Answer::Done);
+    host.must("test ! -e /run/t/a");
 }
