@@ -115,9 +115,9 @@ impl Stop<'_> {
         let name = self.name.to_owned();
         crate::spawn("shutdown", move || {
             let ask = || {
-                // The next call waits in libvirt until the migration has ended.
+                // The next call waits in libvirt until the migration has ended. The abort fails if it has just done so.
                 if native::is_outgoing(&active.domain) {
-                    native::abort_job(&active.domain)?;
+                    let _ = native::abort_job(&active.domain);
                 }
                 match need {
                     Need::Nothing => active.domain.shutdown(),
