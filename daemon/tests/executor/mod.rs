@@ -69,10 +69,11 @@ impl Host {
     pub async fn report(&mut self) -> String {
         loop {
             let report = timeout(PATIENCE, self.reports.recv()).await.expect("nothing was reported").unwrap();
-            if !matches!(report, What::Facts { .. }) {
-                return in_words(&report);
+            match report {
+                What::Facts { .. } => self.facts.push(report),
+                What::Uuids { .. } => {}
+                _ => return in_words(&report),
             }
-            self.facts.push(report);
         }
     }
 
@@ -89,7 +90,8 @@ impl Host {
     async fn only_for(&mut self, time: Duration, may_be: impl Fn(&What) -> bool) {
         let end = tokio::time::Instant::now() + time;
         while let Ok(report) = tokio::time::timeout_at(end, self.reports.recv()).await {
-            assert!(report.as_ref().is_some_and(&may_be), "unexpected: {report:?}");
+            let is_expected = |report: &What| may_be(report) || matches!(report, What::Uuids { .. });
+            assert!(report.as_ref().is_some_and(is_expected), "unexpected: {report:?}");
         }
     }
 }
