@@ -12,7 +12,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -28,9 +28,9 @@ impl Host {
     pub(crate) fn new(hypervisor: &Embedded, name: &str) -> Self {
         let dir = hypervisor.dir().join(name);
         fs::create_dir_all(dir.join("etc")).expect("a directory");
-        // All hosts share this machine's ports.
-        static PORTS: AtomicU16 = AtomicU16::new(49152);
-        let first = PORTS.fetch_add(16, Ordering::Relaxed);
+        // All hosts share this machine's ports, also those of tests in other processes.
+        static HOSTS: AtomicU32 = AtomicU32::new(0);
+        let first = 49152 + (std::process::id() * 4 + HOSTS.fetch_add(1, Ordering::Relaxed)) % 1024 * 16;
         let qemu = fs::read_to_string(hypervisor.dir().join("root/etc/qemu.conf")).expect("qemu.conf can be read");
         let ports = format!("migration_port_min = {first}\nmigration_port_max = {}\n", first + 15);
         fs::write(dir.join("etc/qemu.conf"), qemu + &ports).expect("qemu.conf can be written");
