@@ -125,7 +125,7 @@ demo:
 	@$(BUILT)/debug/belay-demo --out $(BUILT)/demo $(if $(filter-out 0 no,$(ONCE)),--once)
 
 check:
-	@tests/run --check
+	@BELAY_SCENARIO_SEEDS=1 tests/run --check
 
 # The shell gets ONLY from the environment, because the names of scenes have blanks and quotes.
 test:

@@ -1,10 +1,10 @@
 //! One process of a run: a build, a test, or the scenes of one suite of the lab.
 
+use crate::cpu::process_cpu_time;
 use anyhow::{Context, Result};
-use nix::sys::wait::{Id, WaitPidFlag, waitid};
-use nix::unistd::{Pid, SysconfVar, sysconf};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
+use nix::unistd::Pid;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
@@ -108,7 +108,7 @@ pub struct Ended {
     pub passed: bool,
     /// The CPU time of the process, and of those that it has waited for.
     pub cpu: Duration,
-    /// The standard output of [`Kind::BuildOfTests`].
+    /// The standard output, unless it is in the log.
     pub messages: String,
 }
 
@@ -152,17 +152,30 @@ impl Job {
 
     /// Returns how the process ended, unless it ended well.
     fn watch(&self, progress: &mut Progress, ended: &mut Ended) -> Result<Option<String>> {
-        let mut child = self.start(progress.log)?;
-        for line in child.stdout.take().map(BufReader::new).into_iter().flat_map(BufRead::lines) {
-            let line = line?;
-            if self.kind == Kind::BuildOfTests {
-                ended.messages.extend([line.as_str(), "\n"]);
-            } else if let Some((_, result)) = line.strip_prefix("test ").and_then(|rest| rest.rsplit_once(" ... ")) {
-                ended.passed &= result == "ok";
-                progress.next((result != "ok").then_some(result));
+        // A file and no pipe, because a process that the job leaves behind would keep a pipe open.
+        let is_read = matches!(self.kind, Kind::BuildOfTests | Kind::Scenes(_));
+        let output = is_read.then(|| progress.log.with_extension("out"));
+        let mut child = self.start(progress.log, output.as_deref())?;
+        let mut results_read = 0;
+        while let Some(output) = &output {
+            let has_ended = has_ended(&child, WaitPidFlag::WNOHANG);
+            if has_ended || self.kind != Kind::BuildOfTests {
+                ended.messages = String::from_utf8_lossy(&fs::read(output)?).into_owned();
             }
+            for (name, result) in ended.messages.split_inclusive('\n').filter_map(result_of_scene).skip(results_read) {
+                results_read += 1;
+                if progress.names.first().and_then(|next| next.strip_prefix("lab/")) == Some(name) {
+                    ended.passed &= result == "ok";
+                    progress.next((result != "ok").then_some(result));
+                }
+            }
+            if has_ended {
+                break;
+            }
+            std::thread::sleep(Duration::from_millis(100));
         }
-        ended.cpu = cpu_time(&child).unwrap_or_default();
+        has_ended(&child, WaitPidFlag::empty());
+        ended.cpu = process_cpu_time(child.id()).unwrap_or_default();
         let status = child.wait()?;
         Ok(match status.code() {
             Some(0) => None,
@@ -172,16 +185,21 @@ impl Job {
     }
 
     /// The process stays in the runner's process group, so that Ctrl-C reaches it.
-    fn start(&self, log: &Path) -> Result<Child> {
+    fn start(&self, log: &Path, output: Option<&Path>) -> Result<Child> {
         let log = File::create(log).with_context(|| format!("cannot write {}", log.display()))?;
-        let is_read = matches!(self.kind, Kind::BuildOfTests | Kind::Scenes(_));
         let mut command = Command::new("timeout");
         command.args(["--foreground", "--kill-after=10s", LIMIT, "nice", "-n", self.lane.nice()]).args(&self.words);
         // Without it, insta asks cargo in each process.
         command.env("INSTA_WORKSPACE_ROOT", std::env::current_dir()?);
-        command.stdout(if is_read { Stdio::piped() } else { log.try_clone()?.into() }).stderr(log);
+        command.stdout(output.map_or_else(|| log.try_clone(), File::create)?).stderr(log);
         command.current_dir(&self.folder).stdin(Stdio::null()).spawn().context("cannot start timeout")
     }
+}
+
+/// The name and the result in a whole line `test NAME ... RESULT`.
+fn result_of_scene(line: &str) -> Option<(&str, &str)> {
+    let (name, result) = line.strip_prefix("test ")?.strip_suffix('\n')?.rsplit_once(" ... ")?;
+    Some((name.trim_end(), result))
 }
 
 /// The names of a job that have no outcome yet, and where the first of them began.
@@ -204,12 +222,8 @@ impl Progress<'_> {
     }
 }
 
-/// Waits for the end of a process, and leaves it to be reaped: until then the kernel shows its times.
-fn cpu_time(child: &Child) -> Option<Duration> {
-    waitid(Id::Pid(Pid::from_raw(child.id().try_into().ok()?)), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).ok()?;
-    let stat = fs::read_to_string(format!("/proc/{}/stat", child.id())).ok()?;
-    // utime, stime, cutime and cstime of proc(5).
-    let times = stat.rsplit(')').next()?.split_whitespace().skip(11).take(4);
-    let ticks: u64 = times.filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
-    Duration::from_secs(ticks).checked_div(sysconf(SysconfVar::CLK_TCK).ok()??.try_into().ok()?)
+/// Leaves the process to be reaped: until then the kernel shows its times.
+fn has_ended(child: &Child, more: WaitPidFlag) -> bool {
+    let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT | more;
+    waitid(Id::Pid(Pid::from_raw(child.id().cast_signed())), flags) != Ok(WaitStatus::StillAlive)
 }

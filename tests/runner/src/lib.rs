@@ -6,6 +6,7 @@
 //!              └─programs─┘  a build of test programs adds a job for each test in them
 //! ```
 
+mod cpu;
 pub mod job;
 pub mod plan;
 pub mod programs;

@@ -11,6 +11,10 @@ const PROGRAMS: &str = "build/programs";
 const CONSOLE: &str = "build/console";
 const PACKAGES: &str = "build/packages";
 const TESTS: &str = "build/tests";
+const QUICK_TESTS: &str = "build/quick-tests";
+const QUICK_SIMULATOR: &str = "build/quick-simulator";
+/// The builds of `make check`.
+pub const QUICK_BUILDS: [&str; 2] = [QUICK_TESTS, QUICK_SIMULATOR];
 const SIMULATOR: &str = "build/simulator";
 const NEXT: &str = "build/next-protocol";
 const RELEASE_SOURCES: &str = "build/release-sources";
@@ -22,6 +26,7 @@ const LINUX_GUEST: &str = "build/linux-guest";
 /// cargo chooses the features of dependencies by the packages of a call, and by whether it builds a test or an example. Another choice
 /// compiles most crates again. So each call has these packages, and a test or an example. `tests/run` does the same.
 const WORKSPACE: &str = "--locked --workspace --exclude belay-sim";
+const FORMATTING: &str = "cargo fmt --all --check";
 const WITH_MESSAGES: &str = "--message-format=json-render-diagnostics";
 
 /// The builds that tests need besides their own, by the beginnings of their names.
@@ -39,18 +44,43 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("sim/scenario_files/the last release", &[RELEASED_ENGINE]),
 ];
 
-/// Tests that start no daemon, and need neither root nor a package beyond those of a build.
+/// The programs and lints of `make check`. They start no daemon, and need neither root nor a package beyond those of a build.
 const QUICK: &[&str] = &[
     "lints/formatting",
     "lints/clippy",
-    "tidy/",
-    "proto/",
-    "config/",
-    "engine/",
-    "driver/",
-    "cli/",
-    "runner/",
-    "sim/",
+    "tidy/book",
+    "tidy/cli_imports",
+    "tidy/code",
+    "tidy/protocols",
+    "tidy/texts",
+    "proto/unit",
+    "config/unit",
+    "config/reader",
+    "engine/unit",
+    "engine/policy",
+    "driver/unit",
+    "files/unit",
+    "daemon/unit",
+    "cli/unit",
+    "libvirt/unit",
+    "runner/runner",
+    "sim/scenario_files",
+    "sim/seeds/",
+];
+
+/// The tests of these programs that are left to `make test`, by the beginnings of their names.
+const NOT_QUICK: &[&str] = &[
+    // It needs the last release.
+    "sim/scenario_files/the last release",
+    // They need root, or programs that a build does not.
+    "config/reader/relax_ng::",
+    "config/reader/corosync::corosync_accepts",
+    "daemon/unit/executor::fence::tests::real_agents::",
+    // Each takes many seconds.
+    "config/reader/consistency::",
+    "config/reader/limits::",
+    "engine/unit/node::tests::large::the_largest",
+    "engine/unit/state::electorate::model::",
 ];
 
 /// Tests that wait for no timeout, so that they can take the CPU time that is left.
@@ -58,7 +88,7 @@ const COMPUTING: &[&str] = &["tidy/", "proto/", "config/", "engine/", "driver/",
 
 /// The builds, and the tests that are in no test program. Within a lane, they begin in this order.
 #[must_use]
-pub fn jobs(target: &Path, _selection: &Selection) -> Vec<Job> {
+pub fn jobs(target: &Path, selection: &Selection) -> Vec<Job> {
     let build = |name, lane, needs: &[_], command: &str| Job::new(Kind::Build, name, lane, needs, command);
     let tests = |name, lane, needs: &[_], options: &str| {
         Job::new(Kind::BuildOfTests, name, lane, needs, &format!("cargo {options} {WITH_MESSAGES}"))
@@ -74,6 +104,20 @@ pub fn jobs(target: &Path, _selection: &Selection) -> Vec<Job> {
     let simulator = "test --no-run --locked --profile sim --package belay-sim --features mutants";
     // The feature adds the fuzzer's own program, which only `make fuzz` links: its libFuzzer is C++.
     let clippy = "cargo clippy --locked --workspace --all-targets --features belay-fuzz/libfuzzer -- --deny warnings";
+    if *selection == Selection::Quick {
+        let programs = |is_simulator: bool| -> String {
+            let names = QUICK.iter().filter(|name| part(name) != "lints" && (part(name) == "sim") == is_simulator);
+            let programs = names.filter_map(|name| name.split('/').nth(1)).filter(|program| *program != "unit");
+            programs.flat_map(|program| [" --test ", program]).collect()
+        };
+        let simulator = "test --no-run --locked --profile sim-incremental --package belay-sim";
+        return vec![
+            test("lints/formatting", Lane::First, &[], FORMATTING),
+            test("lints/clippy", Lane::Cargo, &[QUICK_TESTS], clippy),
+            tests(QUICK_TESTS, Lane::Cargo, &[], &format!("test --no-run {WORKSPACE} --lib{}", programs(false))),
+            tests(QUICK_SIMULATOR, Lane::Build, &[], &format!("{simulator}{}", programs(true))),
+        ];
+    }
     let mut jobs = vec![
         tests(PROGRAMS, Lane::First, &[], &format!("build {WORKSPACE} --bins --test lab")),
         build(CONSOLE, Lane::First, &[], "make --silent console"),
@@ -86,7 +130,7 @@ pub fn jobs(target: &Path, _selection: &Selection) -> Vec<Job> {
         build(RELEASE, Lane::Build, &[RELEASE_SOURCES], "tests/release/build packages"),
         build(RELEASED_ENGINE, Lane::Build, &[RELEASE_SOURCES], "tests/release/build replay"),
         tests(SIMULATOR, Lane::Compute, &[], simulator),
-        test("lints/formatting", Lane::First, &[], "cargo fmt --all --check"),
+        test("lints/formatting", Lane::First, &[], FORMATTING),
         test("lints/scripts", Lane::First, &[], "make --silent shellcheck"),
         test("lints/licences", Lane::First, &[], "tests/licences"),
         test("lints/clippy", Lane::Cargo, &[TESTS], clippy),
@@ -111,6 +155,9 @@ pub fn jobs(target: &Path, _selection: &Selection) -> Vec<Job> {
 /// The builds whose programs may have selected tests.
 #[must_use]
 pub fn builds_of_tests(selection: &Selection) -> Vec<&'static str> {
+    if *selection == Selection::Quick {
+        return QUICK_BUILDS.to_vec();
+    }
     let has = |build: &&str| match *build {
         PROGRAMS => selection.has_part(|part| part == "lab"),
         SIMULATOR => selection.has_part(|part| part == "sim"),
@@ -119,13 +166,13 @@ pub fn builds_of_tests(selection: &Selection) -> Vec<&'static str> {
     [PROGRAMS, TESTS, SIMULATOR].into_iter().filter(has).collect()
 }
 
-/// The build after which the tests of a program begin. Another one may name the program too.
+/// Whether the tests of a program begin after this build. Several builds may name the program.
 #[must_use]
-pub fn build_of(program: &str) -> &'static str {
-    match program {
-        LAB => PROGRAMS,
-        _ if part(program) == "sim" => SIMULATOR,
-        _ => TESTS,
+pub fn follows(program: &str, build: &str) -> bool {
+    match build {
+        PROGRAMS => program == LAB,
+        TESTS => program != LAB,
+        _ => true,
     }
 }
 
@@ -158,7 +205,7 @@ pub fn needs(name: &str) -> impl Iterator<Item = &'static str> {
 /// Whether `make check` has this test.
 #[must_use]
 pub fn is_quick(name: &str) -> bool {
-    begins_with(name, QUICK)
+    begins_with(name, QUICK) && !begins_with(name, NOT_QUICK)
 }
 
 fn begins_with(name: &str, beginnings: &[&str]) -> bool {

@@ -24,7 +24,7 @@ struct Program {
 /// When a program does not list its tests.
 pub fn jobs(build: &Job, messages: &str, selection: &Selection) -> Result<Vec<Job>> {
     let mut programs: Vec<Program> = messages.lines().filter_map(Program::of_message).collect();
-    programs.retain(|program| plan::build_of(&program.name) == build.name);
+    programs.retain(|program| plan::follows(&program.name, &build.name));
     programs.retain(|program| selection.has_part(|selected| selected == part(&program.name)));
     programs.sort_by_key(|program| (plan::rank(&program.name), program.name.clone()));
     let mut jobs = Vec::new();

@@ -6,6 +6,7 @@
 //! | `failed` | the names that have failed, and have not passed since |
 //! | `logs/` | the output of each job |
 
+use crate::cpu::machine_cpu_time;
 use crate::job::{Job, Lane, Outcome};
 use crate::plan;
 use crate::selection::part;
@@ -29,6 +30,7 @@ pub struct Results {
     folder: PathBuf,
     file: File,
     began: Instant,
+    busy_before: Duration,
     outcomes: Vec<Outcome>,
     failed: BTreeSet<String>,
     sections: BTreeMap<String, Section>,
@@ -60,6 +62,7 @@ impl Results {
             file: file.with_context(|| format!("cannot write {}", folder.display()))?,
             folder: folder.to_owned(),
             began: Instant::now(),
+            busy_before: machine_cpu_time().unwrap_or_default(),
             outcomes: Vec::new(),
             failed: failed(folder),
             sections: BTreeMap::new(),
@@ -141,7 +144,10 @@ impl Results {
             println!("{name:<28} {} {} {:6} s {tests:6}", clock(*from), clock(*to), cpu.as_secs());
         }
         let cpu: Duration = self.sections.values().map(|section| section.cpu).sum();
-        println!("{:<35} {} {:6} s", "all", clock(self.began.elapsed()), cpu.as_secs());
+        let all = machine_cpu_time().unwrap_or_default().saturating_sub(self.busy_before).max(cpu);
+        // The processes of a container are children of its own process 1.
+        println!("{:<42} {:6} s", "the lab's hosts, and other programs", (all - cpu).as_secs());
+        println!("{:<35} {} {:6} s", "all", clock(self.began.elapsed()), all.as_secs());
 
         println!("\nThe longest tests:");
         let mut tests: Vec<&Outcome> = self.tests().collect();

@@ -34,10 +34,17 @@ impl Selection {
         Self::Only { part: part.to_owned(), text: text.to_owned() }
     }
 
-    /// The tests that have failed. If a build has failed, its tests are not known, so these are all.
+    /// The tests that have failed. If a build has failed, its tests are not known, so these are all that it is for.
     #[must_use]
     pub fn failed(names: BTreeSet<String>) -> Self {
-        if names.iter().any(|name| part(name) == "build") { Self::All } else { Self::Named(names) }
+        let builds = Vec::from_iter(names.iter().filter(|name| part(name) == "build"));
+        if builds.is_empty() {
+            Self::Named(names)
+        } else if builds.iter().all(|build| crate::plan::QUICK_BUILDS.contains(&build.as_str())) {
+            Self::Quick
+        } else {
+            Self::All
+        }
     }
 
     /// Whether it may have tests of a part for which `is_it` holds.

@@ -81,6 +81,13 @@ fn each_scene_has_its_own_result() {
 }
 
 #[test]
+fn a_line_about_another_test_is_no_result_of_a_scene() {
+    let script =
+        "for line in 's/1 ... ok' 'x ... ok' 's/2 ... ok' 's/3 ... FAILED'; do echo \"test $line\"; done; exit 101";
+    assert_eq!(run(scenes(script), &[]), ["ok lab/s/1", "ok lab/s/2", "FAILED lab/s/3"]);
+}
+
+#[test]
 fn scenes_without_a_result_fail() {
     for end in ["exit 0", "kill -KILL $$"] {
         let script = format!("echo 'test s/1 ... ok'; {end}");

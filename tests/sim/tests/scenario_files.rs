@@ -1,7 +1,7 @@
 //! Runs every file of `tests/data/scenarios` as a test of its own.
 //!
-//! Each runs with several seeds, which decide how long calls take: no scenario may depend on that. `cargo test -p
-//! belay-sim --test scenario_files recovery` runs those below `recovery/`.
+//! Each runs with several seeds, which decide how long calls take: no scenario may depend on that. `BELAY_SCENARIO_SEEDS` says
+//! how many. `make test ONLY=sim/scenario_files/recovery` runs those below `recovery/`.
 
 #[path = "../../release/engine.rs"]
 mod released_engine;
@@ -14,7 +14,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-const SEEDS: [u64; 3] = [1, 2, 3];
+const SEEDS: u64 = 3;
 
 fn files(folder: &Path, found: &mut Vec<PathBuf>) -> std::io::Result<()> {
     let mut entries =
@@ -36,7 +36,8 @@ fn files(folder: &Path, found: &mut Vec<PathBuf>) -> std::io::Result<()> {
 fn run(file: &str, path: &Path) -> Result<(), Failed> {
     let text = fs::read_to_string(path)?;
     let scenario = Scenario::read(file, &text)?;
-    let played = SEEDS.into_iter().try_for_each(|seed| {
+    let seeds = std::env::var("BELAY_SCENARIO_SEEDS").map_or(Ok(SEEDS), |count| count.parse())?;
+    let played = (1..=seeds).try_for_each(|seed| {
         let played = play(&scenario, Options { seed, trace: false }).map(|_| ());
         played.map_err(|failure| format!("{}\nwith seed {seed}: {failure}", failure.trace))
     });
