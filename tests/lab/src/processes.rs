@@ -2,7 +2,8 @@
 //! core. So most looks read only the processes that are new, young, or QEMU.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
+use std::io::Read;
 use std::time::{Duration, Instant};
 
 /// A process of this age may still become QEMU, as libvirtd's children do.
@@ -42,11 +43,15 @@ impl Processes {
         }
         self.newest = [newest, if last > 0 { last } else { newest }];
         let guests: Vec<Qemu> = if is_recent && are_known {
-            self.watched.keys().copied().filter_map(guest).collect()
+            // Most new processes have ended a moment later.
+            let mut guests = Vec::new();
+            self.watched.retain(|&pid, _| arguments(pid).map(|words| guests.extend(guest(pid, &words))).is_some());
+            guests
         } else {
             self.all_read = Some(now);
             let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-            entries.filter_map(|entry| guest(entry.file_name().to_str()?.parse().ok()?)).collect()
+            let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+            pids.filter_map(|pid| guest(pid, &arguments(pid)?)).collect()
         };
         self.watched.extend(guests.iter().map(|guest| (guest.pid, now)));
         self.watched.retain(|_, since| now - *since < YOUNG);
@@ -65,10 +70,15 @@ fn is_process(id: i32) -> bool {
     fs::read_to_string(format!("/proc/{id}/status")).is_ok_and(|status| status.contains(&format!("\nTgid:\t{id}\n")))
 }
 
-fn guest(pid: i32) -> Option<Qemu> {
-    // A process that is dead but not reaped has an empty command line; it runs no guest.
-    let arguments = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    let arguments = String::from_utf8_lossy(&arguments);
+/// A process that is dead but not reaped has none; it runs no guest.
+fn arguments(pid: i32) -> Option<String> {
+    // Files of `/proc` have no size, and each of the small reads of `fs::read` would copy pages of the process.
+    let mut bytes = Vec::with_capacity(16 << 10);
+    File::open(format!("/proc/{pid}/cmdline")).ok()?.read_to_end(&mut bytes).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+fn guest(pid: i32, arguments: &str) -> Option<Qemu> {
     let (program, rest) = arguments.split_once('\0')?;
     let (_, name) = program.ends_with("qemu-system-x86_64").then_some(rest)?.split_once("\0guest=")?;
     let name = name.split('\0').next()?;
