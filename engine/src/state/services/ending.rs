@@ -139,6 +139,12 @@ impl ManagedService<'_> {
         if how == GoneReason::Missing {
             hosts.retain(|id| !self.membership.seems_not_to_run(*id, self.name));
         }
+        // The source of a migration may have answered long before the target. If the service has come back since, the source
+        // has reported that already, and the report had no effect during the migration.
+        let migrates = matches!(self.record.phase, Phase::Migrating { .. });
+        if migrates && self.membership.can_look(owner) && self.context.follows(Protocol::V0_3) {
+            hosts.insert(owner);
+        }
         self.ask_hosts(hosts);
         self.happens(&Event::Left { how }, Cause::Before);
         self.record.trouble = Some(Trouble::Said(format!("{trouble}; {others}")));
