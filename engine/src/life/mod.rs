@@ -210,7 +210,8 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
         }
 
         // It may run on another host than its owner.
-        (Started { owner } | Migrating { from: owner, .. }, Event::Left { how }) => {
+        (Started { owner } | Migrating { from: owner, .. }, Event::Left { how })
+        | (Seeking { owner, left: GoneReason::Missing, then: None }, Event::Left { how: how @ GoneReason::Migrated }) => {
             Next::quietly(Seeking { owner: *owner, left: *how, then: None })
         }
         (Seeking { owner, left, then: None }, Event::FoundNowhere) if left.may_run_elsewhere() => {

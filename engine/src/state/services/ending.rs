@@ -153,6 +153,22 @@ impl ManagedService<'_> {
         }
     }
 
+    /// An extra copy left its host by a migration. If the service is missing, that copy was its last one, and may run on any
+    /// host now. So earlier answers do not count, and a search without result does not mean that the service died.
+    pub(super) fn seek_migrated_copy(&mut self, from: NodeId) {
+        let is_missing = matches!(self.record.phase, Phase::Seeking { left: GoneReason::Missing, then: None, .. });
+        if !is_missing || !self.context.follows(Protocol::V0_3) {
+            return;
+        }
+        let text = format!("its last copy left {} by a migration; the members are asked again", self.place(from));
+        self.observe(from, Severity::Warning, text, Cause::Before);
+        self.happens(&Event::Left { how: GoneReason::Migrated }, Cause::Before);
+        let mut hosts = self.membership.may_have_taken(from);
+        // The end of the copy is this host's answer, and ends the search if no other host is asked.
+        hosts.insert(from);
+        self.ask_hosts(hosts);
+    }
+
     /// Asks hosts whether the service runs there. Belay starts it on no host until each has answered or is proven down.
     pub(in crate::state) fn ask_hosts(&mut self, hosts: BTreeSet<NodeId>) {
         self.record.unanswered = hosts;

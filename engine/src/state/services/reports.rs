@@ -177,7 +177,12 @@ impl ManagedService<'_> {
             _ if is_tree && matches!(self.membership.standing(from), Some(Standing::Down(_))) => {}
             Seen::Running => self.found_on(from),
             // A copy that its host reports gone is gone, in whichever epoch the host saw it.
-            Seen::Gone { .. } if self.record.extra_copies.contains_key(&from) => self.extra_copy_gone(from),
+            Seen::Gone { why } if self.record.extra_copies.contains_key(&from) => {
+                if why.may_run_elsewhere() {
+                    self.seek_migrated_copy(from);
+                }
+                self.extra_copy_gone(from);
+            }
             Seen::Unmanaged { version, found } if is_tree => self.note_unmanaged(from, *version, found.as_ref()),
             _ if self.record.epoch != epoch => {}
             Seen::Gone { .. } if is_tree && self.record.phase.is_stuck_on(from) => self.remains_are_gone(from),
