@@ -98,7 +98,10 @@ pub(super) fn without_room(overview: Overview<'_>, placed: &[Placed]) -> Vec<(Se
 fn broken(overview: Overview<'_>, config: &Cluster, placed: &Placed, loads: &BTreeMap<NodeId, Load>) -> Option<String> {
     let policy = config.policy(&placed.name)?;
     let place = overview.context.node_name(placed.to);
-    if let Some(other) = policy.depend.as_ref().filter(|other| placed.starts && is_missing(overview.services, other)) {
+    // A guest that stands still after a migration goes on through the phase of a start. A refusal would leave it halted.
+    let resumes = overview.services.get(&placed.name).is_some_and(|record| record.resumes);
+    let starts = placed.starts && !(resumes && overview.context.follows(Protocol::V0_3));
+    if let Some(other) = policy.depend.as_ref().filter(|other| starts && is_missing(overview.services, other)) {
         return Some(format!("it is to start on {place} without {other}, which it depends on"));
     }
     if placed.again {

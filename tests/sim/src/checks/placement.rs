@@ -214,7 +214,8 @@ impl Sim {
         let broken_links = before.and_then(|before| {
             state.services().filter(|(_, record)| record.decided == now.index).find_map(|(name, record)| {
                 let (to, starts) = match record.phase {
-                    Phase::Starting { owner } => (owner, !before.starting.contains(name)),
+                    // A guest that goes on after a migration has run until then, also without its dependency.
+                    Phase::Starting { owner } => (owner, !before.starting.contains(name) && !record.resumes),
                     Phase::Migrating { to, .. } => (to, false),
                     _ => return None,
                 };
