@@ -45,7 +45,7 @@ use belay_proto::control::{DefinitionReply, Disarmed, FoundDefinition, Phase, Ri
 use belay_proto::entry::{Departure, Entry, What};
 use belay_proto::history::Severity;
 use belay_proto::ring::{RingId, RingMessage, RoundId};
-use belay_proto::{Index, NodeId, RequestId, ServiceName, Term, Timestamp};
+use belay_proto::{Index, NodeId, Protocol, RequestId, ServiceName, Term, Timestamp};
 use cached::Cached;
 use commit::Commit;
 use corosync::CorosyncDone;
@@ -320,6 +320,11 @@ impl Node {
             return;
         }
         self.apply(now, entry);
+        // A daemon that hung reads this late, and its grace may end before its next heartbeat.
+        let counts_as_silent = matches!(entry.what, What::Silent { node, .. } if node == self.identity.node);
+        if counts_as_silent && self.state.protocol() >= Protocol::V0_3 {
+            self.propose_sign_of_life(now);
+        }
         if from == self.identity.node {
             self.tick_under_way &= entry.what != What::Tick;
             self.note_announcement(&entry.what);

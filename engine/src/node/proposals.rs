@@ -316,7 +316,7 @@ impl Node {
 
     /// If this member counts as silent, it proposes an entry. Heartbeats do not reach the state, so it would be fenced
     /// after its grace period although it answers. The checks of the night need an entry too.
-    fn propose_sign_of_life(&mut self, now: Now) {
+    pub(super) fn propose_sign_of_life(&mut self, now: Now) {
         let absent = |record: &NodeRecord| matches!(record.standing, Standing::Lost { .. });
         let checks = crate::plan::checks::is_due(&self.state, self.clock(now));
         if self.quorate && (checks || self.state.node(self.identity.node).is_some_and(absent)) {
