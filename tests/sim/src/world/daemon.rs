@@ -8,9 +8,10 @@ use crate::world::fence_executor::FenceExecutor;
 use crate::world::service_executor::ServiceExecutor;
 use crate::world::tree_executor::TreeExecutor;
 use belay_engine::node::{Action, Event, Identity, Node, Now};
+use belay_engine::state::State;
 use belay_proto::entry::What;
 use belay_proto::ring::RingMessage;
-use belay_proto::{BootId, Incarnation, Index, NodeId, Timestamp};
+use belay_proto::{BootId, Incarnation, Index, NodeId, Protocol, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
 
 impl Sim {
@@ -232,11 +233,14 @@ impl Sim {
         };
         // As the daemon does: the store itself notes that its state is old, until it has a new entry.
         h.disk.lost |= std::mem::take(&mut h.disk.incomplete);
-        if h.disk.protocol() > software.newest {
+        // The release 0.1.0 sets a newer store aside. Later ones leave it as it is, and take no part.
+        if h.disk.protocol() > software.newest && software.newest == Protocol::FIRST {
             h.disk.damage();
+            self.facts.stores_set_aside.insert(host);
         }
+        let is_newer = h.disk.protocol() > software.newest;
         let (version, conf) = h.conf.clone();
-        let state = h.disk.load();
+        let state = if is_newer { State::new() } else { h.disk.load() };
         h.incarnations += 1;
         let boot: BootId = match h.boot_id().parse() {
             Ok(boot) => boot,
@@ -247,6 +251,7 @@ impl Sim {
         let identity = Identity { node: host, boot, incarnation: Incarnation(h.incarnations), software };
         self.trace.note(self.now, host, || format!("daemon starts with entry {}", state.index()));
         let node = Node::new(identity, state, now).having_promised(h.disk.promised);
+        let node = if is_newer { node.having_a_newer_store("the store is of a newer version".into()) } else { node };
         h.daemon = Some(Daemon {
             run_id,
             node: if h.disk.lost { node.having_lost_its_state() } else { node },
