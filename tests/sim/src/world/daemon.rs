@@ -65,6 +65,7 @@ impl Sim {
                 Action::PersistSnapshot { history, json, .. } => {
                     self.write(host, Write::Records(std::mem::take(&mut records)));
                     self.write(host, Write::Snapshot(history, json));
+                    self.facts.placed.remove(&host);
                     if let Some(daemon) = self.daemon_mut(host) {
                         // The next entries follow from the snapshot and not from the former history.
                         daemon.before = None;
@@ -249,6 +250,7 @@ impl Sim {
         let service_executor = ServiceExecutor::new(&boot, self.now);
         let tree_executor = TreeExecutor::new(boot.clone(), self.now);
         let identity = Identity { node: host, boot, incarnation: Incarnation(h.incarnations), software };
+        self.facts.placed.remove(&host);
         self.trace.note(self.now, host, || format!("daemon starts with entry {}", state.index()));
         let node = Node::new(identity, state, now).having_promised(h.disk.promised);
         let node = if is_newer { node.having_a_newer_store("the store is of a newer version".into()) } else { node };
