@@ -149,7 +149,9 @@ impl Sim {
     /// Whether Belay's copy has run on a host for so long that every member must know. A copy that an administrator
     /// started while the host was cut off counts only when the host has been back for some time.
     fn runs_for_long(&self, host: NodeId, service: &ServiceName) -> bool {
-        let quorate_since = self.daemon(host).and_then(|daemon| daemon.quorate_since);
+        // A frozen daemon reports nothing, so no member can know what was started by hand there.
+        let quorate_since =
+            self.daemon(host).filter(|daemon| daemon.frozen.is_none()).and_then(|daemon| daemon.quorate_since);
         let known = quorate_since.is_some_and(|since| self.now - since > SEEN_AFTER);
         self.hosts.get(&host).and_then(|h| h.hypervisor.domains.get(domain_of(service))).is_some_and(|domain| {
             let halted = domain.state == DomainState::Halted;
