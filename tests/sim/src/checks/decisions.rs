@@ -74,7 +74,11 @@ impl Sim {
         ) {
             self.facts.restarts_of_trees.clear();
         }
-        let Some(before) = before.filter(|before| before.index.next() == after.index) else { return };
+        let Some(before) = before.filter(|before| before.index.next() == after.index) else {
+            // As in `count_restart`, a service without a host begins a new count.
+            let has_host = |name: &ServiceName| after.services.get(name).is_some_and(|it| it.phase.owner().is_some());
+            return self.facts.restarts_of_trees.retain(|name, _| has_host(name));
+        };
         for (service, brief) in &before.services {
             let Some(changed) = after.services.get(service) else { continue };
             if brief.phase == changed.phase && brief.epoch == changed.epoch {
