@@ -256,9 +256,9 @@ impl Sim {
     /// A guard of the engine prevents a wrong decision, but the engine must not make one.
     fn check_guards(&mut self, host: NodeId, record: &PersistRecord) {
         let mut guards = record.events.iter().filter(|event| event.kind == EventKind::Guard);
-        let Some(event) = guards.find(|event| !self.guard_ignores_answer(host, record.entry.from, event)) else {
-            return;
-        };
+        let from = record.entry.from;
+        let is_excused = |event| self.guard_ignores_answer(host, from, event) || self.guard_divides_group(host, event);
+        let Some(event) = guards.find(|event| !is_excused(*event)) else { return };
         let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
         let of_service = event.service.as_ref().and_then(|service| state.service(service)?.tripped.as_ref());
         let of_host = event.node.and_then(|node| state.node(node)?.refused.as_ref());

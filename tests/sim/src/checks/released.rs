@@ -33,6 +33,13 @@ impl Sim {
             && event.text.contains(&format!("node{from} has not said whether it has it"))
     }
 
+    /// A guard does not let a service follow another one of its group that still migrates, and freezes it.
+    pub(crate) fn guard_divides_group(&self, host: NodeId, event: &HistoryEvent) -> bool {
+        self.state_with_old_rules(host).is_some()
+            && event.text.contains("against the required rule")
+            && event.text.contains("; migrating on")
+    }
+
     /// A host that returns while a member fences it opens its storage at once, and the agent closes it afterwards.
     pub(crate) fn excuse_early_unfencing(&mut self, host: NodeId) {
         let is_member = self.daemon(host).is_some_and(|daemon| daemon.node.quorate());
