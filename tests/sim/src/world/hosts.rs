@@ -272,7 +272,7 @@ impl Sim {
             };
             let quorate = self.hosts.values().filter_map(|h| h.daemon.as_ref()).filter(|daemon| daemon.node.quorate());
             if !quorate.into_iter().any(cares) {
-                self.power_on(host);
+                self.world_event(WorldEvent::PowerOn(host));
             }
         }
     }
