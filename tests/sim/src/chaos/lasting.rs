@@ -103,7 +103,9 @@ impl Sim {
             let boots = h.waits_for_all || h.shuts_down.is_some();
             boots || h.daemon.is_none() || self.broken.get(&h.id) == Some(&Broken::Disk)
         };
-        let knows = |h: &Host| !h.disk.lost && h.disk.last() > Index(0);
+        // The next daemon finds the mark, and has lost its state. It cannot know the entries that were only in memory.
+        let is_marked = |h: &Host| h.disk.incomplete && h.daemon.is_none();
+        let knows = |h: &Host| !h.disk.lost && !is_marked(h) && h.disk.last() > Index(0);
         let counts = |h: &&Host| self.has_working_daemon(h.id) && knows(h) && !(two_node && alone(h));
         let counted = self.hosts.values().filter(counts).count();
         if two_node { counted == 0 } else { counted * 2 <= self.hosts.len() }
