@@ -254,7 +254,7 @@ impl Sim {
 
     /// Runs until the cluster has converged (L1). Returns false if an invariant is broken.
     pub fn settle(&mut self, within_ms: u64) -> bool {
-        let until = self.now + within_ms;
+        let until = self.now + within_ms + self.longest_start_of_a_tree();
         let mut calm = 0;
         while calm < 3 {
             if !self.run_for(1000) {
@@ -281,6 +281,21 @@ impl Sim {
             }
         }
         true
+    }
+
+    /// How long the starts of trees that are under way may take, with the stop after a failure. No program can tell a
+    /// mount that hangs from a long check of its file system before the configured limit.
+    fn longest_start_of_a_tree(&self) -> u64 {
+        let states = self.hosts.values().filter_map(|h| Some(h.daemon.as_ref()?.node.state()));
+        let limits = states.flat_map(|state| {
+            state.services().filter_map(move |(name, record)| {
+                let Phase::Starting { owner } = record.phase else { return None };
+                let policy =
+                    state.config()?.policy(name).filter(|_| name.is_tree() && self.has_working_daemon(owner))?;
+                Some(policy.start_timeout.0 + policy.stop_timeout.0)
+            })
+        });
+        limits.max().unwrap_or(0)
     }
 
     /// Checks that a converged cluster moves no VM (L2).
