@@ -465,7 +465,11 @@ impl Sim {
                     about("should not run")
                 }
                 Phase::Failed { .. } => None,
-                Phase::Stopped { wanted: Wanted::Now } if must_wait(state, &service, |id| self.is_usable(*id)) => None,
+                Phase::Stopped { wanted: Wanted::Now }
+                    if must_wait(state, &service, |id| self.can_run(&service, *id)) =>
+                {
+                    None
+                }
                 Phase::Stopped { wanted: Wanted::Now } if self.is_in_the_way(state, &service) => None,
                 // No host can find out how a migration ended before libvirt answers.
                 Phase::Migrating { from, to, .. } if !self.is_usable(*from) || !self.is_usable(*to) => None,

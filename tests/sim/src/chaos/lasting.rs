@@ -187,32 +187,42 @@ impl Sim {
     /// A start, stop, search or migration was under way when libvirt died, or when the daemon ended in order. Nobody can
     /// find out how it ended before they return, so Belay leaves the service alone (S8).
     fn note_unknown_services(&mut self) {
-        let silent = |id: NodeId| matches!(self.broken.get(&id), Some(Broken::Libvirt | Broken::Daemon));
+        let silent = |name: &ServiceName, id: NodeId| match self.broken.get(&id) {
+            Some(Broken::Libvirt) => !name.is_tree(),
+            broken => broken == Some(&Broken::Daemon),
+        };
         let mut states = self.hosts.values().filter_map(|h| h.daemon.as_ref()).filter(|daemon| daemon.node.quorate());
         let Some(state) = states.next().map(|daemon| daemon.node.state()) else { return };
-        let works =
-            |record: &ServiceRecord| record.phase.hosts().into_iter().flatten().any(silent) && !record.phase.rests();
-        let asked =
-            |record: &ServiceRecord| record.unanswered.iter().chain(record.extra_copies.keys()).any(|id| silent(*id));
+        let works = |name: &ServiceName, record: &ServiceRecord| {
+            record.phase.hosts().into_iter().flatten().any(|id| silent(name, id)) && !record.phase.rests()
+        };
+        let asked = |name: &ServiceName, record: &ServiceRecord| {
+            record.unanswered.iter().chain(record.extra_copies.keys()).any(|id| silent(name, *id))
+        };
         // It has ended there, or left by a migration, and its owner cannot say so.
         let gone = |name: &ServiceName, record: &ServiceRecord| {
             let places = self.places(domain_of(name));
-            record.phase.owner().is_some_and(|owner| silent(owner) && !places.contains(&owner.0))
+            record.phase.owner().is_some_and(|owner| silent(name, owner) && !places.contains(&owner.0))
         };
         // An administrator started it on a host without a daemon, after the cluster last heard what runs there.
         let unseen = |name: &ServiceName, record: &ServiceRecord| {
             let places = self.places(domain_of(name)).into_iter().map(NodeId);
-            places.filter(|id| silent(*id)).any(|id| !record.phase.may_run_on(id))
+            places.filter(|id| silent(name, *id)).any(|id| !record.phase.may_run_on(id))
         };
-        let unknown = state
-            .services()
-            .filter(|(name, record)| works(record) || asked(record) || gone(name, record) || unseen(name, record));
+        let unknown = state.services().filter(|(name, record)| {
+            works(name, record) || asked(name, record) || gone(name, record) || unseen(name, record)
+        });
         self.unknown = unknown.map(|(name, _)| name.clone()).collect();
     }
 
     /// Whether a host can start services and look after them.
     pub(crate) fn is_usable(&self, host: NodeId) -> bool {
         self.broken.get(&host).is_none_or(|what| *what == Broken::Disk)
+    }
+
+    /// Whether a host can run this service. A tree needs no libvirt.
+    pub(crate) fn can_run(&self, name: &ServiceName, host: NodeId) -> bool {
+        self.is_usable(host) || name.is_tree() && self.broken.get(&host) == Some(&Broken::Libvirt)
     }
 
     /// Whether the host is to have a daemon.
