@@ -323,10 +323,15 @@ impl Sim {
     fn all_places(&self) -> BTreeMap<String, Vec<u32>> {
         let state = self.hosts.values().find_map(|h| h.daemon.as_ref()).map(|daemon| daemon.node.state());
         let migrates = |record: &ServiceRecord| matches!(record.phase, Phase::Migrating { .. });
+        // Any migration may fail once. Its retry may then make room for a service that waits.
+        let retries = state.is_some_and(|state| state.services().any(|(_, record)| record.moves.retry_at.is_some()));
+        let gets_room = |record: &ServiceRecord| retries && record.phase == Phase::Stopped { wanted: Wanted::Now };
         let rests = |name: &str| {
             let record = service_of(name).ok().and_then(|service| state?.service(&service));
             let known = !service_of(name).is_ok_and(|service| self.unknown.contains(&service));
-            known && record.is_none_or(|record| record.moves == Moves::default() && !migrates(record))
+            known
+                && record
+                    .is_none_or(|record| record.moves == Moves::default() && !migrates(record) && !gets_room(record))
         };
         let resting = self.shape.all().filter(|vm| rests(&vm.name));
         resting.map(|vm| (vm.name.clone(), self.places(&vm.name))).collect()
