@@ -265,6 +265,21 @@ mod tests {
     }
 
     #[test]
+    fn with_two_nodes_the_new_boot_of_a_host_that_cannot_follow_is_no_proof() {
+        let mut state = State::new();
+        meet(&mut state, 1, &[(ONE, 1), (TWO, 1)], None);
+        apply(&mut state, ONE, What::Config { text: CONF.into() });
+        meet(&mut state, 2, &[(ONE, 1)], None);
+        let cannot_follow = vec![Member::new(TWO, "later".parse().unwrap(), Incarnation(2))];
+        let view = View { hosts: vec![ONE, TWO], cannot_follow, ..state.membership.view().unwrap().clone() };
+        for _ in 0..2 {
+            apply(&mut state, ONE, What::View(view.clone()));
+            assert_eq!(standing_of_two(&state), &Standing::Left { stopped: false });
+            assert_eq!(state.victims().count(), 0);
+        }
+    }
+
+    #[test]
     fn with_two_nodes_a_host_counts_as_stopped_only_if_it_runs_nothing_and_does_not_return_by_itself() {
         for (how, has_said_what_it_runs, after) in [
             (Departure::RingStops, true, Standing::Lost { host_alive: false }),

@@ -107,7 +107,9 @@ impl Membership {
         member: &Member,
     ) -> Option<(EventId, Option<FencedProof>)> {
         let record = self.nodes.get(&member.node)?;
-        let ended = record.boot.as_ref().is_some_and(|boot| *boot != member.boot);
+        // With `two_node`, it may have been quorate alone since it booted, and it cannot say what it has started.
+        let may_act_alone = context.two_node() && context.follows(Protocol::V0_3);
+        let ended = record.boot.as_ref().is_some_and(|boot| *boot != member.boot) && !may_act_alone;
         let (standing, rest) = match record.standing {
             Standing::Unknown | Standing::Down(_) => return None,
             Standing::Left { .. } if !ended => return None,
@@ -122,7 +124,7 @@ impl Membership {
         let boot = record.boot.clone();
         self.set_standing(context, member.node, standing, Severity::Error, text);
         let event = self.last_event(member.node)?;
-        Some((event, FencedProof::new_boot(boot.as_ref(), &member.boot, event)))
+        Some((event, FencedProof::new_boot(boot.as_ref(), &member.boot, event).filter(|_| ended)))
     }
 
     /// With `two_node`, a state that no running daemon held may be old: the other host may have returned and gone on
