@@ -8,8 +8,8 @@ use crate::life::{Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::fencing::proof::FencedProof;
 use crate::state::journal::Cause;
-use belay_proto::NodeId;
 use belay_proto::history::{EventKind, Severity};
+use belay_proto::{NodeId, Protocol};
 
 impl ManagedService<'_> {
     /// A host is proven to run nothing.
@@ -21,6 +21,12 @@ impl ManagedService<'_> {
         let is_owner = self.record.phase.owner() == Some(host);
         if is_owner && mutant::is(Mutant::QueueDiesWithOwner) {
             self.record.queue.clear();
+        }
+        // Its first start may have worked, so what other hosts have of its TPM may be older. `ran_on` would say too much: a
+        // start on that host does not check whether the disks are the newest.
+        let is_first_start = self.record.phase == (Phase::Starting { owner: host }) && self.record.ran_on.is_none();
+        if is_first_start && !self.name.is_tree() && self.context.follows(Protocol::V0_3) {
+            self.record.may_have_run_on.get_or_insert(host);
         }
         match self.record.phase {
             Phase::Starting { .. } | Phase::Started { .. } if is_owner => self.lost_with(host, proof),

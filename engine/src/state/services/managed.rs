@@ -114,6 +114,7 @@ impl ManagedService<'_> {
         });
         if let Phase::Started { owner } = phase {
             record.ran_on = Some(owner).filter(|_| self.context.protocol >= Protocol::BELONGINGS);
+            record.may_have_run_on = None;
         } else {
             // The question to the owner has no receiver any more.
             record.change_copies(ExtraCopy::AskingOwner, ExtraCopy::Tolerated);

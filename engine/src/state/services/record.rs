@@ -123,6 +123,9 @@ pub struct ServiceRecord {
     /// The host on which it ran last. No host had this before protocol 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ran_on: Option<NodeId>,
+    /// The host that was lost during its first start, until a start is known to have worked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub may_have_run_on: Option<NodeId>,
     /// The host where libvirt could start it without Belay before it was to start again. That host is asked before another
     /// one starts it. No host had this before protocol 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -226,9 +229,9 @@ impl ServiceRecord {
         next.map(|next| self.phase = next.phase).is_some()
     }
 
-    /// The host that has the newest of what belongs to it: where it ran last, or where it starts for the first time.
+    /// The host that has the newest of what belongs to it: where it ran last or may have, or where it starts for the first time.
     pub(crate) fn kept_on(&self) -> Option<NodeId> {
-        self.ran_on.or(self.phase.owner())
+        self.ran_on.or(self.may_have_run_on).or(self.phase.owner())
     }
 
     /// Whether it should run now, and Belay looks for a host.
@@ -332,6 +335,6 @@ belay_proto::since! {
         BELONGINGS: ran_on, by_hand_on, moments_on, saved_on, resumes;
         ELECTORATE: state_lost;
         SERVICES: tree;
-        V0_3: uuid;
+        V0_3: uuid, may_have_run_on;
     }
 }

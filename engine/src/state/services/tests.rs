@@ -2,6 +2,7 @@ use crate::life::{AfterStop, Failure, MigrationStage, Phase, Wanted};
 use crate::state::State;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use crate::work::WorkKind;
+use belay_proto::belongings::{Carried, Part};
 use belay_proto::entry::{Entry, GoneReason, Member, Seen, View, What, WorkOutcome};
 use belay_proto::ring::{RingId, RoundId};
 use belay_proto::{Incarnation, Index, NodeId, OwnershipEpoch, ServiceName, Term, Timestamp};
@@ -266,4 +267,32 @@ fn a_start_ordered_by_an_old_state_ends_on_the_host_that_already_runs_the_servic
     let (record, _) = waiting(true, TWO);
     assert_eq!(record.phase, Phase::Starting { owner: ONE }, "the owner has its own copy, which stays");
     assert_eq!(record.extra_copies.get(&TWO), Some(&ExtraCopy::Tolerated));
+}
+
+#[test]
+fn the_tpm_of_a_first_start_whose_host_was_lost_is_not_replaced_by_a_leftover() {
+    let tpm = |text: &str| Carried { files: Ok(text.to_owned().into()), storage: None };
+    let reports = |state: &mut State, from: NodeId, text: &str| {
+        let epoch = record(state).epoch;
+        apply(state, from, What::Carried { vm: a(), epoch, part: Part::Tpm, carried: Some(tpm(text)) });
+    };
+    let starts_on = |state: &mut State, owner: NodeId| {
+        state.change(&a(), |service| service.record.phase = Phase::Starting { owner });
+    };
+    let mut state = cluster(&Phase::Starting { owner: TWO }, false);
+    let mut view = state.membership.view().unwrap().clone();
+    view.members[1] = Member::new(TWO, "later".parse().unwrap(), Incarnation(2));
+    apply(&mut state, ONE, What::View(view));
+    starts_on(&mut state, TWO);
+    reports(&mut state, TWO, "keys");
+    starts_on(&mut state, ONE);
+    reports(&mut state, ONE, "left over");
+    let work = state.assignments(ONE, Index(u64::MAX)).work;
+    let had =
+        work.iter().find_map(|work| if let WorkKind::Start(vm) = &work.what { Some(&vm.belongings) } else { None });
+    assert_eq!(had.unwrap().carried.get(&Part::Tpm), Some(&tpm("keys")));
+
+    let epoch = record(&state).epoch;
+    apply(&mut state, ONE, What::Outcome { service: a(), epoch, outcome: WorkOutcome::Started });
+    assert_eq!(record(&state).kept_on(), Some(ONE));
 }
