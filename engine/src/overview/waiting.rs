@@ -154,8 +154,13 @@ impl Overview<'_> {
         if self.context.two_node() && self.membership.iter().any(|(_, node)| node.diverged) {
             return false;
         }
-        let mut other_halves = self.membership.iter().filter(|(id, node)| self.is_other_half(*id, node));
-        other_halves.all(|(_, node)| record.owned_since.is_some_and(|since| since < node.since))
+        self.split_since().is_none_or(|split| record.owned_since.is_some_and(|since| since < split))
+    }
+
+    /// With `two_node`: since when the other host has had a standing in which it may act alone.
+    pub(crate) fn split_since(self) -> Option<Timestamp> {
+        let other_halves = self.membership.iter().filter(|(id, node)| self.is_other_half(*id, node));
+        other_halves.map(|(_, node)| node.since).min()
     }
 
     /// Whether a service should wait for a hypervisor that may answer at any moment.

@@ -137,6 +137,7 @@ impl State {
         self.services.open(&entry.what);
         let evidence = guard::Evidence::of(self, entry);
         let electorate = self.electorate_before(&entry.what);
+        let split = self.overview().split_since();
 
         // What the entry says.
         self.note_alive(entry.from);
@@ -200,6 +201,10 @@ impl State {
         }
 
         self.keep_former_electorate(electorate);
+        if self.context.follows(belay_proto::Protocol::V0_3) {
+            let split_now = self.overview().split_since();
+            view::keep_beginning_of_split(&mut self.services, split, split_now);
+        }
         self.review_loss(&entry.what);
 
         // What is due now, and what follows from all this.

@@ -3,14 +3,14 @@
 use super::fencing::proof::FencedProof;
 use super::journal::{Cause, event};
 use super::membership::record::{NodeRecord, Standing};
-use super::services::Concern;
 use super::services::record::ExtraCopy;
+use super::services::{Concern, Services};
 use super::{State, trees};
 use crate::life::{Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use belay_proto::entry::{Member, View};
 use belay_proto::history::{EventKind, Severity};
-use belay_proto::{Incarnation, NodeId, Protocol, ServiceName, Term};
+use belay_proto::{Incarnation, NodeId, Protocol, ServiceName, Term, Timestamp};
 
 impl State {
     /// Opens a term: the cluster is quorate with these members.
@@ -239,11 +239,21 @@ impl State {
     }
 }
 
+/// The other host of two may get a new standing while it stays absent, which moves the beginning of the split from `before` to
+/// `after`. What came here in between must not seem older than the split then.
+pub(super) fn keep_beginning_of_split(services: &mut Services, before: Option<Timestamp>, after: Option<Timestamp>) {
+    if let (Some(before), Some(after)) = (before, after)
+        && before < after
+    {
+        services.change_each(|record| record.owned_since = record.owned_since.filter(|since| *since < before));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::state::two_hosts::{CONF, ONE, TWO, apply, meet};
-    use belay_proto::entry::{Departure, FenceOutcome, What};
+    use belay_proto::entry::{Departure, Entry, FenceOutcome, What};
 
     fn standing_of_two(state: &State) -> &Standing {
         &state.node(TWO).unwrap().standing
@@ -276,6 +286,23 @@ mod tests {
             apply(&mut state, ONE, What::View(view.clone()));
             assert_eq!(standing_of_two(&state), &Standing::Left { stopped: false });
             assert_eq!(state.victims().count(), 0);
+        }
+    }
+
+    #[test]
+    fn with_two_nodes_what_came_during_a_split_is_not_older_than_it_when_the_other_host_gets_a_new_standing() {
+        for (came, is_older) in [(0, true), (20, false)] {
+            let mut state = State::new();
+            meet(&mut state, 1, &[(ONE, 1), (TWO, 1)], None);
+            apply(&mut state, ONE, What::Config { text: CONF.into() });
+            meet(&mut state, 2, &[(ONE, 1)], None);
+            state.services.change_each(|record| record.owned_since = Some(Timestamp(came)));
+            let cannot_follow = vec![Member::new(TWO, "later".parse().unwrap(), Incarnation(2))];
+            let view = View { hosts: vec![ONE, TWO], cannot_follow, ..state.membership.view().unwrap().clone() };
+            state.apply(&Entry::new(ONE, Timestamp(30), What::View(view)));
+            let split = state.overview().split_since().unwrap();
+            let record = state.services.get(&ServiceName::vm("a").unwrap()).unwrap();
+            assert_eq!(record.owned_since.is_some_and(|since| since < split), is_older);
         }
     }
 
