@@ -75,10 +75,16 @@ const NOT_QUICK: &[&str] = &[
     // They need root, or programs that a build does not.
     "config/reader/relax_ng::",
     "config/reader/corosync::corosync_accepts",
-    "daemon/unit/executor::fence::tests::real_agents::",
+    "daemon/unit/executor::fence::answers::tests::the_kernel",
+    "daemon/unit/executor::fence::tests::",
+    "daemon/unit/store::tests::an_administrator_can_read",
+    "cli/unit/belay::renew::parcel::",
+    "cli/unit/shared::setup::certificates::",
     // Each takes many seconds.
     "config/reader/consistency::",
     "config/reader/limits::",
+    "daemon/unit/control::frame::tests::at_most",
+    "daemon/unit/executor::fence::mask::tests::no_part",
     "engine/unit/node::tests::large::the_largest",
     "engine/unit/state::electorate::model::",
 ];
@@ -176,11 +182,11 @@ pub fn follows(program: &str, build: &str) -> bool {
     }
 }
 
-/// Programs with a lower rank begin first.
+/// Programs with a lower rank begin first: the rules, which take no time, and then the long programs.
 #[must_use]
 pub fn rank(program: &str) -> usize {
-    let long = ["faults/", "daemon/", "sim/mutants", "engine/"];
-    long.iter().position(|first| program.starts_with(first)).unwrap_or(long.len())
+    let early = ["tidy/", "faults/", "daemon/", "sim/mutants", "engine/"];
+    early.iter().position(|first| program.starts_with(first)).unwrap_or(early.len())
 }
 
 /// The lane of a test, or of a suite of the lab.
