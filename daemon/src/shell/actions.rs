@@ -32,7 +32,7 @@ impl Shell {
                 Action::Assign(assignments) => {
                     if let Some(places) = &mut self.places {
                         let state = self.node.state();
-                        places.tell(&assignments.services, self.node.identity().node, |node| state.node_name(node));
+                        places.tell(&assignments, self.node.identity().node, |node| state.node_name(node));
                     }
                     self.fencing.assign(&assignments);
                     self.trees.assign(&assignments);

@@ -1,7 +1,8 @@
 //! Tells libvirt's hook which VMs Belay protects, and on which host each may start without Belay.
 
 use crate::hook::{HookError, HookFiles};
-use belay_engine::work::{Assigned, ServiceList};
+use belay_engine::work::{Assigned, Assignments, ServiceList};
+use belay_proto::entry::DomainsByUuid;
 use belay_proto::hook::{TEST, by_uuid};
 use belay_proto::text::{clean, word};
 use belay_proto::{NodeId, ServiceName, ServiceState};
@@ -17,6 +18,8 @@ pub(super) const HOOKED: &str = "qemu:///system";
 pub(super) struct Places {
     files: HookFiles,
     told: Option<ServiceList>,
+    /// The running domains of all hosts that have the name of no VM.
+    unprotected: Vec<DomainsByUuid>,
     /// What could not be written, and is tried again: whether the VM may start here, and why not.
     unwritten: BTreeMap<String, (bool, String)>,
     has_failed: bool,
@@ -38,12 +41,13 @@ impl Places {
                 }
             }
         });
-        Self { files, told: None, unwritten: BTreeMap::new(), has_failed: false, keep, keeper }
+        Self { files, told: None, unprotected: Vec::new(), unwritten: BTreeMap::new(), has_failed: false, keep, keeper }
     }
 
     /// Writes what changed. Only a quorate cluster can say that a VM is not protected any more, so the files of the last
     /// daemon hold until the first call.
-    pub(super) fn tell(&mut self, services: &ServiceList, here: NodeId, name_of: impl Fn(NodeId) -> String) {
+    pub(super) fn tell(&mut self, assignments: &Assignments, here: NodeId, name_of: impl Fn(NodeId) -> String) {
+        let services = &assignments.services;
         let has_hook = |vm: &&Assigned| {
             vm.service.kind() == ServiceName::VM && vm.agent_uri.as_deref().is_none_or(|uri| uri == HOOKED)
         };
@@ -51,11 +55,23 @@ impl Places {
         let told = self.told.replace(services.clone());
         let mut has_others = told.as_ref().is_none_or(|told| !services.has_names_of(told));
         let told = told.unwrap_or_default();
+        let now = Vec::from_iter(assignments.unprotected_elsewhere.iter().chain([&assignments.unprotected]).cloned());
+        let before = mem::replace(&mut self.unprotected, now.clone());
+        let tell_of = |places: &mut Self, vm: &Assigned| {
+            let (start, why) = match other_name(vm, &now) {
+                Some(domain) => (false, why_not_again(&vm.service, domain)),
+                None => (vm.place == Some(here), why(vm, here, &name_of)),
+            };
+            places.allow(vm.service.name().to_owned(), start, why);
+        };
+        if now != before {
+            vms().filter(|vm| other_name(vm, &now) != other_name(vm, &before)).for_each(|vm| tell_of(self, vm));
+        }
         for vm in services.changed_since(&told) {
-            let said = told.get(&vm.service).filter(has_hook).map(|vm| (vm.state, vm.place));
+            let said = told.get(&vm.service).filter(has_hook).map(|vm| (vm.state, vm.place, &vm.uuid));
             has_others |= said.is_some() != has_hook(&vm);
-            if has_hook(&vm) && said != Some((vm.state, vm.place)) {
-                self.allow(vm.service.name().to_owned(), vm.place == Some(here), why(vm, here, &name_of));
+            if has_hook(&vm) && said != Some((vm.state, vm.place, &vm.uuid)) {
+                tell_of(self, vm);
             }
             let known = told.get(&vm.service).filter(has_hook).and_then(|vm| vm.uuid.as_ref());
             if let Some(uuid) = vm.uuid.as_ref().filter(|uuid| has_hook(&vm) && known != Some(uuid)) {
@@ -114,6 +130,18 @@ impl Places {
     }
 }
 
+/// The other name under which a VM runs. A host's report can be older than the configuration, and then has the VM's own name.
+fn other_name<'a>(vm: &Assigned, unprotected: &'a [DomainsByUuid]) -> Option<&'a String> {
+    let uuid = vm.uuid.as_ref()?;
+    unprotected.iter().filter_map(|domains| domains.get(uuid)).find(|name| *name != vm.service.name())
+}
+
+/// Why libvirt may not start a VM that runs under another name.
+fn why_not_again(vm: &ServiceName, domain: &str) -> String {
+    let (name, domain, typed) = (clean(vm.as_str()), clean(domain), word(vm.as_str()));
+    format!("{name} runs already, under the name {domain}. To see where: belay why {typed}")
+}
+
 /// Why libvirt may not start the VM on this host, and what to type instead.
 fn why(vm: &Assigned, here: NodeId, name_of: impl Fn(NodeId) -> String) -> String {
     use ServiceState::{Disabled, Stopped};
@@ -138,10 +166,11 @@ fn why(vm: &Assigned, here: NodeId, name_of: impl Fn(NodeId) -> String) -> Strin
 
 /// Why libvirt may not start a domain with the UUID of this VM and another name, and what to type instead.
 fn why_not_renamed(vm: &ServiceName) -> String {
-    let (name, typed) = (clean(vm.as_str()), word(vm.name()));
+    let (name, command, typed) = (clean(vm.as_str()), word(vm.as_str()), word(vm.name()));
     format!(
         "This domain has the UUID of {name}, so it is that VM and must have its name. To undo a rename: virsh domrename NEW_NAME \
-         {typed}. To finish it: belay vm remove {typed}, then belay vm add NEW_NAME. A clone needs a UUID of its own."
+         {typed}. To finish it: belay disable {command}, belay vm remove {typed}, then belay vm add NEW_NAME. A clone needs a UUID \
+         of its own."
     )
 }
 
@@ -199,7 +228,7 @@ mod tests {
     }
 
     fn tell(places: &mut Places, vms: Vec<Assigned>) {
-        let all = vms.into_iter().collect();
+        let all = Assignments { services: vms.into_iter().collect(), ..Assignments::default() };
         places.tell(&all, HERE, |node| format!("node{node}"));
     }
 
@@ -247,6 +276,21 @@ mod tests {
         assert_eq!(host.names("run"), [TEST, "uuid=2", "web1"]);
         assert_eq!(host.names("kept"), ["uuid=2", "web1"]);
         assert!(host.says("uuid=2").starts_with("refuse\nThis domain has the UUID of vm:web1"));
+    }
+
+    #[test]
+    fn a_vm_may_not_start_on_its_own_host_while_it_runs_under_another_name() {
+        let host = Host { folder: tempfile::tempdir().unwrap() };
+        let mut places = Places::new(host.files());
+        let web1 = Assigned { uuid: Some("1".to_owned()), ..vm("web1", ServiceState::Disabled, Some(1)) };
+        let mut all = Assignments { services: [web1].into_iter().collect(), ..Assignments::default() };
+        let refusal = "refuse\nvm:web1 runs already, under the name shop.";
+        for (domain, said) in [("web1", "start\n"), ("shop", refusal), ("web1", "start\n")] {
+            all.unprotected_elsewhere = vec![BTreeMap::from([("1".to_owned(), domain.to_owned())]).into()];
+            places.tell(&all, HERE, |node| format!("node{node}"));
+            assert!(host.says("web1").starts_with(said), "{}", host.says("web1"));
+        }
+        end(places);
     }
 
     #[test]
