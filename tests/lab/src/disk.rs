@@ -14,12 +14,14 @@ use std::path::{Path, PathBuf};
 /// The lab's network. This machine and the BMCs have `.1`, the hosts begin at `.11`.
 pub const NETWORK: &str = "10.77.0";
 
-/// Files of this machine's services that a new host must not have. `policy-rc.d` forbids packages to restart services.
+/// Files of this machine's services that a new host must not have. `policy-rc.d` forbids packages to restart services. libvirt
+/// takes more than a second to examine each emulator.
 const NOT_INHERITED: &[&str] = &[
     "etc/cluster",
     "etc/libvirt/qemu",
     "etc/resolv.conf",
     "etc/systemd/network",
+    "usr/bin/qemu-system-i386",
     "usr/sbin/policy-rc.d",
     "var/lib/belay",
     "var/lib/corosync",

@@ -135,7 +135,8 @@ pub fn jobs(target: &Path, selection: &Selection) -> Vec<Job> {
         build(PLAIN_DEBIAN, Lane::Build, &[PACKAGES], "tests/fresh/host"),
         build(RELEASE, Lane::Build, &[RELEASE_SOURCES], "tests/release/build packages"),
         build(RELEASED_ENGINE, Lane::Build, &[RELEASE_SOURCES], "tests/release/build replay"),
-        tests(SIMULATOR, Lane::Compute, &[], simulator),
+        // Its engine is one job of minutes. At the lowest priority it would run alone at the end.
+        tests(SIMULATOR, Lane::Build, &[], simulator),
         test("lints/formatting", Lane::First, &[], FORMATTING),
         test("lints/scripts", Lane::First, &[], "make --silent shellcheck"),
         test("lints/licences", Lane::First, &[], "tests/licences"),
