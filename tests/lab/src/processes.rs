@@ -2,8 +2,7 @@
 //! core. So most looks read only the processes that are new, young, or QEMU.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::Read;
+use std::fs;
 use std::time::{Duration, Instant};
 
 /// A process of this age may still become QEMU, as libvirtd's children do.
@@ -70,12 +69,9 @@ fn is_process(id: i32) -> bool {
     fs::read_to_string(format!("/proc/{id}/status")).is_ok_and(|status| status.contains(&format!("\nTgid:\t{id}\n")))
 }
 
-/// A process that is dead but not reaped has none; it runs no guest.
+/// `None` if the process is gone. One that is dead but not reaped has an empty command line, and runs no guest.
 fn arguments(pid: i32) -> Option<String> {
-    // Files of `/proc` have no size, and each of the small reads of `fs::read` would copy pages of the process.
-    let mut bytes = Vec::with_capacity(16 << 10);
-    File::open(format!("/proc/{pid}/cmdline")).ok()?.read_to_end(&mut bytes).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
+    Some(String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/cmdline")).ok()?).into_owned())
 }
 
 fn guest(pid: i32, arguments: &str) -> Option<Qemu> {
