@@ -291,6 +291,8 @@ fn reboot_switches_off_and_on_again_and_on_waits_for_the_supervisor() {
         let first = pid_in(&host.join("pid"));
         assert!(alive(first));
         says(&demo.agent("on", "node1"), 0, "Success: Powered ON");
+        // The agent answers when the new supervisor exists, which may be before it has written its id.
+        fs::remove_file(host.join("pid")).unwrap();
         says(&demo.agent("reboot", "node1"), 0, "Success: Rebooted");
         let second = pid_in(&host.join("pid"));
         assert!(!alive(first) && alive(second) && first != second);
