@@ -17,12 +17,15 @@ const LIMIT: &str = "70m";
 /// The status with which `timeout` says that it has ended its program.
 const TIMED_OUT: i32 = 124;
 
+/// An ended process stays unreaped for a moment: until then the kernel shows its times.
+const UNREAPED_END: WaitPidFlag = WaitPidFlag::WEXITED.union(WaitPidFlag::WNOWAIT);
+
 /// Jobs of one lane need the same thing, so only some of them run at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     /// Builds for which all else waits.
     First,
-    /// Hosts in containers. They mostly wait, and need the CPU at once when they need it.
+    /// Hosts in containers. They need the CPU at once, or corosync loses its members.
     Lab,
     /// Tests with real daemons, which wait for timeouts too.
     Daemons,
@@ -108,7 +111,7 @@ pub struct Ended {
     pub passed: bool,
     /// The CPU time of the process, and of those that it has waited for.
     pub cpu: Duration,
-    /// The standard output, unless it is in the log.
+    /// The standard output of [`Kind::BuildOfTests`].
     pub messages: String,
 }
 
@@ -153,29 +156,17 @@ impl Job {
     /// Returns how the process ended, unless it ended well.
     fn watch(&self, progress: &mut Progress, ended: &mut Ended) -> Result<Option<String>> {
         // A file and no pipe, because a process that the job leaves behind would keep a pipe open.
+        let output = progress.log.with_extension("out");
         let is_read = matches!(self.kind, Kind::BuildOfTests | Kind::Scenes(_));
-        let output = is_read.then(|| progress.log.with_extension("out"));
-        let mut child = self.start(progress.log, output.as_deref())?;
-        let mut results_read = 0;
-        while let Some(output) = &output {
-            let has_ended = has_ended(&child, WaitPidFlag::WNOHANG);
-            if has_ended || self.kind != Kind::BuildOfTests {
-                ended.messages = String::from_utf8_lossy(&fs::read(output)?).into_owned();
-            }
-            for (name, result) in ended.messages.split_inclusive('\n').filter_map(result_of_scene).skip(results_read) {
-                results_read += 1;
-                if progress.names.first().and_then(|next| next.strip_prefix("lab/")) == Some(name) {
-                    ended.passed &= result == "ok";
-                    progress.next((result != "ok").then_some(result));
-                }
-            }
-            if has_ended {
-                break;
-            }
-            std::thread::sleep(Duration::from_millis(100));
+        let mut child = self.start(progress.log, is_read.then_some(&output))?;
+        if matches!(self.kind, Kind::Scenes(_)) {
+            ended.passed = progress.follow_scenes(&child, &output)?;
         }
-        has_ended(&child, WaitPidFlag::empty());
+        waitid(id_of(&child), UNREAPED_END)?;
         ended.cpu = process_cpu_time(child.id()).unwrap_or_default();
+        if self.kind == Kind::BuildOfTests {
+            ended.messages = fs::read_to_string(&output)?;
+        }
         let status = child.wait()?;
         Ok(match status.code() {
             Some(0) => None,
@@ -212,6 +203,26 @@ struct Progress<'a> {
 }
 
 impl Progress<'_> {
+    /// Reports the scenes that a suite names in its `output`, until it has ended. Returns whether all of them have passed.
+    fn follow_scenes(&mut self, suite: &Child, output: &Path) -> Result<bool> {
+        let (mut passed, mut results_read) = (true, 0);
+        loop {
+            let has_ended = waitid(id_of(suite), UNREAPED_END | WaitPidFlag::WNOHANG)? != WaitStatus::StillAlive;
+            let text = String::from_utf8_lossy(&fs::read(output)?).into_owned();
+            for (name, result) in text.split_inclusive('\n').filter_map(result_of_scene).skip(results_read) {
+                results_read += 1;
+                if self.names.first().and_then(|next| next.strip_prefix("lab/")) == Some(name) {
+                    passed &= result == "ok";
+                    self.next((result != "ok").then_some(result));
+                }
+            }
+            if has_ended {
+                return Ok(passed);
+            }
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+
     fn next(&mut self, failure: Option<&str>) {
         let Some((name, later)) = self.names.split_first() else { return };
         let log = fs::read(self.log).unwrap_or_default();
@@ -222,8 +233,6 @@ impl Progress<'_> {
     }
 }
 
-/// Leaves the process to be reaped: until then the kernel shows its times.
-fn has_ended(child: &Child, more: WaitPidFlag) -> bool {
-    let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT | more;
-    waitid(Id::Pid(Pid::from_raw(child.id().cast_signed())), flags) != Ok(WaitStatus::StillAlive)
+fn id_of(child: &Child) -> Id<'static> {
+    Id::Pid(Pid::from_raw(child.id().cast_signed()))
 }
