@@ -68,8 +68,6 @@ pub(crate) struct Facts {
     pub(crate) last_committed: BTreeMap<Term, Index>,
     /// The terms under the rules of 0.1.0 in which hosts had not joined yet.
     pub(crate) terms_of_too_few: BTreeSet<Term>,
-    /// The hosts on which 0.1.0 has set a newer store aside.
-    pub(crate) stores_set_aside: BTreeSet<NodeId>,
     /// The boots of hosts that the cluster has proven down.
     pub(crate) fenced_boots: BTreeSet<String>,
     /// The hosts that the rules of 0.1.0 have let open their storage before a fence agent closed it.

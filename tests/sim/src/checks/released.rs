@@ -57,7 +57,6 @@ impl Sim {
     }
 
     /// Ends the run if a term begins without committed entries, and a majority of too few hosts has committed them or opens it.
-    /// Also if 0.1.0 has set the stores of a majority aside: no program can bring back entries that no host has.
     pub(crate) fn excuse_lost_entries(&mut self, host: NodeId, record: &PersistRecord) {
         let What::View(view) = &record.entry.what else { return };
         let lost = self.facts.last_committed.range(..record.term).filter(|(_, last)| **last >= record.index);
@@ -68,8 +67,6 @@ impl Sim {
                 ENTRIES_LOST,
                 "hosts that have not joined have no votes, and entries are lost".into(),
             );
-        } else if !by_few.is_empty() && self.facts.stores_set_aside.len() * 2 > self.hosts.len() {
-            self.report_violation(ENTRIES_LOST, "most hosts have set their stores aside, and entries are lost".into());
         }
     }
 }

@@ -65,9 +65,9 @@ impl Sim {
                 Action::PersistSnapshot { history, json, .. } => {
                     self.write(host, Write::Records(std::mem::take(&mut records)));
                     self.write(host, Write::Snapshot(history, json));
+                    // The next entries follow from the snapshot and not from the former history.
                     self.facts.placed.remove(&host);
                     if let Some(daemon) = self.daemon_mut(host) {
-                        // The next entries follow from the snapshot and not from the former history.
                         daemon.before = None;
                         daemon.chains.clear();
                         daemon.committed = Index(0);
@@ -237,7 +237,6 @@ impl Sim {
         // The release 0.1.0 sets a newer store aside. Later ones leave it as it is, and take no part.
         if h.disk.protocol() > software.newest && software.newest == Protocol::FIRST {
             h.disk.damage();
-            self.facts.stores_set_aside.insert(host);
         }
         let is_newer = h.disk.protocol() > software.newest;
         let (version, conf) = h.conf.clone();
