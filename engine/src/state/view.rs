@@ -274,14 +274,20 @@ mod tests {
         assert_eq!(standing_of_two(&state), &Standing::Lost { host_alive: false });
     }
 
-    #[test]
-    fn with_two_nodes_the_new_boot_of_a_host_that_cannot_follow_is_no_proof() {
+    /// A state in which the second host is lost, and the view in which it is back from a reboot and cannot follow.
+    fn two_is_lost_and_returns_too_old() -> (State, View) {
         let mut state = State::new();
         meet(&mut state, 1, &[(ONE, 1), (TWO, 1)], None);
         apply(&mut state, ONE, What::Config { text: CONF.into() });
         meet(&mut state, 2, &[(ONE, 1)], None);
         let cannot_follow = vec![Member::new(TWO, "later".parse().unwrap(), Incarnation(2))];
         let view = View { hosts: vec![ONE, TWO], cannot_follow, ..state.membership.view().unwrap().clone() };
+        (state, view)
+    }
+
+    #[test]
+    fn with_two_nodes_the_new_boot_of_a_host_that_cannot_follow_is_no_proof() {
+        let (mut state, view) = two_is_lost_and_returns_too_old();
         for _ in 0..2 {
             apply(&mut state, ONE, What::View(view.clone()));
             assert_eq!(standing_of_two(&state), &Standing::Left { stopped: false });
@@ -292,13 +298,8 @@ mod tests {
     #[test]
     fn with_two_nodes_what_came_during_a_split_is_not_older_than_it_when_the_other_host_gets_a_new_standing() {
         for (came, is_older) in [(0, true), (20, false)] {
-            let mut state = State::new();
-            meet(&mut state, 1, &[(ONE, 1), (TWO, 1)], None);
-            apply(&mut state, ONE, What::Config { text: CONF.into() });
-            meet(&mut state, 2, &[(ONE, 1)], None);
+            let (mut state, view) = two_is_lost_and_returns_too_old();
             state.services.change_each(|record| record.owned_since = Some(Timestamp(came)));
-            let cannot_follow = vec![Member::new(TWO, "later".parse().unwrap(), Incarnation(2))];
-            let view = View { hosts: vec![ONE, TWO], cannot_follow, ..state.membership.view().unwrap().clone() };
             state.apply(&Entry::new(ONE, Timestamp(30), What::View(view)));
             let split = state.overview().split_since().unwrap();
             let record = state.services.get(&ServiceName::vm("a").unwrap()).unwrap();

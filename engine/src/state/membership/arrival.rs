@@ -124,7 +124,8 @@ impl Membership {
         let boot = record.boot.clone();
         self.set_standing(context, member.node, standing, Severity::Error, text);
         let event = self.last_event(member.node)?;
-        Some((event, FencedProof::new_boot(boot.as_ref(), &member.boot, event).filter(|_| ended)))
+        let proof = if ended { FencedProof::new_boot(boot.as_ref(), &member.boot, event) } else { None };
+        Some((event, proof))
     }
 
     /// With `two_node`, a state that no running daemon held may be old: the other host may have returned and gone on
