@@ -41,7 +41,7 @@ pub struct Report {
     pub data_kib: BTreeMap<String, u64>,
     /// The CPU time of belayd and its agent while the cluster is idle, in percent of one core, by host.
     pub idle_cpu_percent: BTreeMap<String, f64>,
-    /// What was target.
+    /// The targets.
     pub budget: Budget,
 }
 
@@ -115,7 +115,8 @@ impl Report {
             ["belayd and its agent, memory without their code".into(), mib(data), "make bench has the total".into()],
             ["belayd and its agent, CPU while nothing happens".into(), format!("{idle:.1} %"), "next to none".into()],
         ];
-        let mut text = format!("{:<50} {:>9}   {}\n", "", "measured", "target");
+        let target = if cfg!(debug_assertions) { "target of a release build" } else { "target" };
+        let mut text = format!("{:<50} {:>9}   {target}\n", "", "measured");
         for [what, measured, aim] in rows {
             text += format!("{what:<50} {measured:>9}   {aim}").trim_end();
             text.push('\n');
@@ -124,9 +125,9 @@ impl Report {
     }
 }
 
+/// A time's target. Only a release build can miss it.
 fn within(value: u64, limit: u64) -> String {
-    let missed = if cfg!(debug_assertions) { "  MISSED by this debug build" } else { "  MISSED" };
-    let word = if value <= limit { "" } else { missed };
+    let word = if value <= limit || cfg!(debug_assertions) { "" } else { "  MISSED" };
     format!("<= {}{word}", ms(limit))
 }
 
@@ -153,5 +154,13 @@ mod tests {
         let on_a_host = |mib: u64| [("node1".to_owned(), mib * 1024)].into();
         let table = Report { resident_kib: on_a_host(70), data_kib: on_a_host(9), ..Report::default() }.table();
         assert!(!table.contains("MISSED") && table.contains(" 9 MiB"), "{table}");
+    }
+
+    #[test]
+    fn only_a_release_build_is_judged_by_its_times() {
+        let table = Report { vm_death_to_running_ms: 1020, ..Report::default() }.table();
+        assert!(table.contains("1.02 s   <= 1.00 s"), "{table}");
+        assert_eq!(table.contains("MISSED"), !table.contains("target of a release build"), "{table}");
+        assert_eq!(table.contains("MISSED"), !cfg!(debug_assertions), "{table}");
     }
 }
