@@ -1,7 +1,8 @@
 //! `belay`'s own commands.
 
 use crate::support::{
-    Daemon, Script, TestCluster, alpha, binary, event, run, run_answering, run_on_terminal, said, service, verdict,
+    CommandOutput, Daemon, Script, TestCluster, alpha, binary, event, repeated, run, run_answering, run_on_terminal,
+    said, service, verdict,
 };
 use belay_proto::control::{Disarmed, HostVerdict, Phase, Status};
 use belay_proto::entry::{ClusterRequest, Request, ServiceRequest};
@@ -504,8 +505,11 @@ fn a_terminal_shows_problems_of_200_services_and_each_reason_once() {
 #[test]
 fn a_terminal_shows_what_a_request_waits_for() {
     let world = TestCluster::new(Script { hangs: true, ..Script::new(alpha()) });
-    let said = run_on_terminal(world.socket(), 80, "belay enable guest1 --wait 2s");
-    assert!(said.err.starts_with("vm:guest1 is stopped: node3.example.com must be fenced first\n"), "{said}");
+    let shows =
+        |said: &CommandOutput| said.err.starts_with("vm:guest1 is stopped: node3.example.com must be fenced first\n");
+    // The wait may be over before the command has asked for the status.
+    let said = repeated(|| run_on_terminal(world.socket(), 80, "belay enable guest1 --wait 2s"), shows);
+    assert!(shows(&said), "{said}");
 }
 
 #[test]
@@ -530,11 +534,16 @@ fn the_shell_completes_hosts_vms_and_settings() {
         let mut command = crate::support::binary(world.folder.path(), "belay");
         command.env("BELAY_COMPLETE", "bash").env("_CLAP_IFS", "\n").env("BELAY_SOCKET", world.socket());
         command.env("_CLAP_COMPLETE_INDEX", (words.len() - 1).to_string()).env("_CLAP_COMPLETE_COMP_TYPE", "9");
-        crate::support::said(&command.arg("--").args(words).output().unwrap()).out
+        crate::support::said(&command.arg("--").args(words).output().unwrap())
     };
-    assert!(completed(&["belay", "why", "node"]).contains("node2.example.com"));
-    assert!(completed(&["belay", "migrate", "gue"]).contains("guest1"));
-    assert!(completed(&["belay", "migr"]).contains("migrate"));
+    // The command offers no names if the daemon needs more than 250 ms.
+    let offers =
+        |words: &[&str], name: &str| repeated(|| completed(words), |said| said.out.contains(name)).out.contains(name);
+    let without_flags =
+        |said: &CommandOutput| said.out.lines().filter(|word| !word.starts_with('-')).collect::<Vec<_>>().join(" ");
+    assert!(offers(&["belay", "why", "node"], "node2.example.com"));
+    assert!(offers(&["belay", "migrate", "gue"], "guest1"));
+    assert!(offers(&["belay", "migr"], "migrate"));
     // Bash makes three words of `name=value`, and passes an empty word for an `=` at the cursor.
     for (line, expected) in [
         ("vm set guest1 rec", "recovery="),
@@ -553,14 +562,13 @@ fn the_shell_completes_hosts_vms_and_settings() {
         ("rule add shop affinity req", "required="),
     ] {
         let words: Vec<&str> = ["belay"].into_iter().chain(line.split(' ')).collect();
-        let said = completed(&words);
-        let without_flags: Vec<&str> = said.lines().filter(|word| !word.starts_with('-')).collect();
-        assert_eq!(without_flags.join(" "), expected, "{line}");
+        let said = repeated(|| completed(&words), |said| without_flags(said) == expected);
+        assert_eq!(without_flags(&said), expected, "{line}");
     }
-    assert!(completed(&["belay", "rule", "add", "shop", "affinity", "gue"]).contains("guest1"));
-    assert_eq!(completed(&["belay", "help", "host-not-f"]), "host-not-fenced");
-    assert_eq!(completed(&["belay", "help", "ala"]), "alarms");
-    assert_eq!(completed(&["belay", "help", "migrate"]), "migrate");
+    assert!(offers(&["belay", "rule", "add", "shop", "affinity", "gue"], "guest1"));
+    assert_eq!(completed(&["belay", "help", "host-not-f"]).out, "host-not-fenced");
+    assert_eq!(completed(&["belay", "help", "ala"]).out, "alarms");
+    assert_eq!(completed(&["belay", "help", "migrate"]).out, "migrate");
 }
 
 #[test]

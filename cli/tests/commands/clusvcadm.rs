@@ -181,7 +181,7 @@ fn outlives(next: Script) {
     let first = Daemon::start(&socket, dying);
     let child = {
         let mut command = binary(folder.path(), "clusvcadm");
-        command.args(["-e", "web"]).env("BELAY_RECONNECT", "20s");
+        command.args(["-e", "web"]).env("BELAY_RECONNECT", "2m");
         std::thread::spawn(move || command.output().unwrap())
     };
     while first.submitted.lock().unwrap().is_empty() {

@@ -69,14 +69,18 @@ fn an_older_version_comes_into_force_again() {
 #[test]
 fn of_two_administrators_at_once_one_learns_what_the_other_changed() {
     let hosts = Hosts::start();
-    let started = [1, 2].map(|host| {
+    for host in [1, 2] {
         hosts.write(host, &CONF.replace("web1", &format!("from{host}")));
+    }
+    let started = [1, 2].map(|host| {
         let mut command = hosts.command(host, "belay config apply --yes");
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     });
     let ended = started.map(|child| said(&child.wait_with_output().unwrap()));
-    let (first, second) = if ended[0].status == 0 { (&ended[0], &ended[1]) } else { (&ended[1], &ended[0]) };
-    assert!(first.out.ends_with("version 2 is in force on node1, node2\n"), "{first}");
+    let in_force = "version 2 is in force on node1, node2\n";
+    let (first, second) =
+        if ended[0].out.ends_with(in_force) { (&ended[0], &ended[1]) } else { (&ended[1], &ended[0]) };
+    assert!(first.status == 0 && first.out.ends_with(in_force), "{first}");
     // The second one may also find that its file has been replaced already.
     let late = second.status == 0 && second.out.contains("edited cluster.conf was replaced");
     assert!(late || second.err.contains("belay config diff 1 2"), "{second}");

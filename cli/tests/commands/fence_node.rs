@@ -5,7 +5,7 @@ use crate::sanbox::Sanbox;
 use crate::support::CommandOutput;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Each host has a port of the switch. node2 opens its port by itself.
+/// Each host has a port of the switch. node2 opens its port by itself. By default the agent waits only 3 s for the switch.
 fn conf(switch: &Sanbox) -> String {
     let method = |port: u32| {
         let unfence = format!("<unfence><device name=\"san\" port=\"{port}\" action=\"on\"/></unfence>");
@@ -13,7 +13,7 @@ fn conf(switch: &Sanbox) -> String {
     };
     let device = format!(
         "<fencedevice name=\"san\" agent=\"fence_sanbox2\" ipaddr=\"127.0.0.1\" ipport=\"{}\" login=\"admin\" \
-         passwd=\"s3cret\"/>",
+         passwd=\"s3cret\" login_timeout=\"30\" shell_timeout=\"30\"/>",
         switch.port
     );
     let bmc = |host: u32| format!("<fence><method name=\"bmc\"><device name=\"b{host}\"/></method></fence>");
@@ -24,13 +24,21 @@ fn conf(switch: &Sanbox) -> String {
         .replace("<clusternodes>", "<fence_daemon post_join_delay=\"0\" daemon_grace=\"5s\"/><clusternodes>")
 }
 
+/// A port is online before the agent that opens it has ended.
+fn until_both_are_unfenced(hosts: &Hosts) {
+    hosts.until("both hosts to be unfenced", || {
+        let events = hosts.run(1, "belay events").out;
+        events.contains("node1 is unfenced") && events.contains("node2 is unfenced")
+    });
+}
+
 #[test]
 fn a_sanbox2_switch_cuts_a_lost_host_off_and_opens_its_port_after_a_restart() {
     let switch = Sanbox::start(&[4, 5]);
     let mut hosts = Hosts::with(&conf(&switch));
     hosts.until("both hosts to open their ports", || switch.is_online(4) && switch.is_online(5));
     assert_eq!(switch.ports().refused, 0, "the hosts take turns, because the switch allows one session");
-    hosts.until("the end of that", || hosts.run(1, "belay events").out.contains("node2 is unfenced"));
+    until_both_are_unfenced(&hosts);
 
     hosts.kill(2);
     hosts.until("the switch to close the port of the lost host", || !switch.is_online(5));
@@ -54,7 +62,7 @@ fn a_sanbox2_switch_cuts_a_lost_host_off_and_opens_its_port_after_a_restart() {
 fn fence_node_opens_the_port_again_and_says_how_that_went() {
     let switch = Sanbox::start(&[4, 5]);
     let hosts = Hosts::with(&conf(&switch));
-    hosts.until("both hosts to open their ports", || switch.is_online(4) && switch.is_online(5));
+    until_both_are_unfenced(&hosts);
     switch.ports().online.insert(4, false);
     let opened = hosts.run(1, "fence_node -U");
     assert_eq!((opened.status, opened.err.as_str()), (0, "unfence node1 success\n"));
@@ -86,7 +94,7 @@ fn dlm_fence(hosts: &Hosts, node: u32) -> CommandOutput {
 fn the_lock_manager_is_told_that_a_host_is_fenced_when_that_is_proven() {
     let switch = Sanbox::start(&[4, 5]);
     let mut hosts = Hosts::with(&conf(&switch));
-    hosts.until("the hosts to open their ports", || hosts.run(1, "belay events").out.contains("node2 is unfenced"));
+    until_both_are_unfenced(&hosts);
     hosts.kill(2);
     let fenced = dlm_fence(&hosts, 2);
     assert_eq!((fenced.status, fenced.err.as_str()), (0, ""), "{fenced}");

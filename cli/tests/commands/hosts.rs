@@ -1,7 +1,7 @@
 //! Two real daemons on a local ring, each with its own `cluster.conf`. They have no hypervisor, so no VM starts, unless a test
 //! asks for agents.
 
-use crate::support::{CommandOutput, said};
+use crate::support::{CommandOutput, PATIENCE, said};
 use belay_proto::resources;
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -30,9 +30,6 @@ pub(crate) const CONF: &str = r#"<?xml version="1.0"?>
   </rm>
 </cluster>
 "#;
-
-/// The time limit for anything that must happen. The machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(120);
 
 pub(crate) struct Hosts {
     folder: tempfile::TempDir,
@@ -74,7 +71,10 @@ impl Hosts {
             if has_agents {
                 hosts.start_agent(host);
             }
-            hosts.boot(host, &format!("boot{host}"));
+            hosts.spawn(host, &format!("boot{host}"));
+        }
+        for host in [1, 2] {
+            hosts.until_it_answers(host, &format!("boot{host}"));
         }
         let ready = |host| {
             let status = hosts.run(host, "belay status");
@@ -86,6 +86,26 @@ impl Hosts {
 
     /// Starts a host's daemon, with this boot id of the host.
     pub(crate) fn boot(&mut self, host: u32, boot: &str) {
+        self.spawn(host, boot);
+        self.until_it_answers(host, boot);
+    }
+
+    /// A daemon ends if it cannot join the local ring within a second. This starts it again then, as systemd would.
+    fn until_it_answers(&mut self, host: u32, boot: &str) {
+        let began = Instant::now();
+        while self.run(host, "belay status").out.is_empty() {
+            let has_ended = self.daemons.get_mut(&host).unwrap().try_wait().unwrap().is_some();
+            let log = fs::read_to_string(self.path(host, "log")).unwrap_or_default();
+            assert!(began.elapsed() < PATIENCE, "the daemon of node{host} does not answer: {log}");
+            if has_ended {
+                assert!(log.contains(" the ring "), "the daemon of node{host} has ended: {log}");
+                self.spawn(host, boot);
+            }
+            sleep(Duration::from_millis(50));
+        }
+    }
+
+    fn spawn(&mut self, host: u32, boot: &str) {
         let mut daemon = Command::new(program("belayd"));
         daemon.args(["--node", &format!("node{host}"), "--boot-id", boot]);
         daemon.args(["--ring", "local", "--ring-token", "30s", "--log", "stderr"]);

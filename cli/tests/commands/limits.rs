@@ -22,6 +22,14 @@ pub(crate) fn conf(version: u64, bytes: usize) -> String {
     text + "-->\n"
 }
 
+/// For a moment, a daemon may take the file that it has just written for an edited one.
+fn until_the_file_is_no_alarm(hosts: &Hosts, host: u32) {
+    hosts.until("a status without an alarm about the file", || {
+        let status = hosts.run(host, "belay status").out;
+        status.contains("2 of 2 members online") && !status.contains("cluster.conf")
+    });
+}
+
 #[test]
 fn the_largest_file_comes_into_force_and_is_handed_out() {
     let hosts = Hosts::start();
@@ -32,8 +40,7 @@ fn the_largest_file_comes_into_force_and_is_handed_out() {
     hosts.until("both files to be written", || hosts.read(1) == largest && hosts.read(2) == largest);
     // A debug build needs seconds for such a text, and refuses other calls meanwhile.
     hosts.until("the text", || hosts.run(2, "belay config show --with-passwords").out == largest);
-    hosts.until("the status", || hosts.run(2, "belay status").out.contains("2 of 2 members online"));
-    assert!(!hosts.run(2, "belay status").out.contains("cluster.conf"));
+    until_the_file_is_no_alarm(&hosts, 2);
 }
 
 #[test]
@@ -51,5 +58,5 @@ fn a_larger_file_is_refused_before_anything_happens() {
     fs::write(&file, conf(9, MAX_BYTES)).unwrap();
     let said = hosts.run(1, &format!("belay config apply --yes {}", file.display()));
     assert!(said.status == 1 && !said.out.contains("+++") && said.err.contains("8388609 bytes"), "{}", said.err);
-    assert!(!hosts.run(1, "belay status").out.contains("cluster.conf"));
+    until_the_file_is_no_alarm(&hosts, 1);
 }

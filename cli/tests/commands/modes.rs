@@ -1,6 +1,6 @@
 //! `belay maintenance`, `standby`, `disarm` and `arm`, and what the other commands show of them.
 
-use crate::support::{Script, TestCluster, alpha, run, verdict};
+use crate::support::{Script, TestCluster, alpha, repeated, run, verdict};
 use belay_proto::control::{Disarmed, Status};
 use belay_proto::entry::{ClusterRequest, NodeMode};
 use belay_proto::{Code, NodeId, Span};
@@ -83,7 +83,13 @@ fn maintenance_shows_the_remaining_vms_and_continues_after_a_limited_wait() {
     let mut script =
         Script::new(in_mode(2, NodeMode::Maintenance, "maintenance: 2 VMs still here: vm:a is moving to node1"));
     script.hangs = true;
-    snapshot("maintenance_waits", script, "belay maintenance node2 --wait 3s");
+    let world = TestCluster::new(script);
+    // The wait may be over before the command has asked for the status.
+    let said = repeated(
+        || run(world.socket(), 80, "belay maintenance node2 --wait 3s"),
+        |said| !said.err.starts_with("belay: "),
+    );
+    insta::assert_snapshot!("maintenance_waits", said.to_string());
 }
 
 #[test]

@@ -59,8 +59,10 @@ fn a_test_message_takes_all_ways_and_says_which_one_failed() {
     crate::support::set_alarms(&mut status, [AlarmKind::HostMissing.alarm("a \"quote\", a \\ and an ä").on(["node3"])]);
     let world = TestCluster::new(Script::new(status));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = format!("http://{}/s3cret", listener.local_addr().unwrap());
-    let server = thread::spawn(move || receive(&listener, "s3cret"));
+    // The commands of other tests have secrets in their arguments, so this one must be unique.
+    let secret = format!("webhook-s3cret-{}", std::process::id());
+    let address = format!("http://{}/{secret}", listener.local_addr().unwrap());
+    let server = thread::spawn(move || receive(&listener, &secret));
     let mut command = notify(&world, &address);
     script(&world.folder.path().join("hooks/broken"), "exit 3");
     let names = world.folder.path().join("names");

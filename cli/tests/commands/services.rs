@@ -1,7 +1,7 @@
 //! `belay service`, and what the other commands do with services: with real daemons and resource agents that run scripts.
 
 use crate::hosts::{CONF, Hosts};
-use crate::support::{Script, TestCluster, alpha, run, service};
+use crate::support::{CommandOutput, Script, TestCluster, alpha, repeated, run, service};
 use belay_proto::entry::Request;
 use belay_proto::{ServiceName, ServiceState};
 use std::fs::{self, Permissions};
@@ -38,6 +38,14 @@ fn hosts(services: &str) -> Hosts {
 fn expect(hosts: &Hosts, line: &str, status: u8, part: &str) {
     let said = hosts.run(1, line);
     assert!(said.status == status && (said.out.contains(part) || said.err.contains(part)), "{line}: {said}");
+}
+
+/// The same for a result that needs the daemons to have noticed the start or the end of an agent.
+#[track_caller]
+fn expect_soon(hosts: &Hosts, line: &str, status: u8, part: &str) {
+    let fits = |said: &CommandOutput| said.status == status && said.out.contains(part);
+    let said = repeated(|| hosts.run(1, line), fits);
+    assert!(fits(&said), "{line}: {said}");
 }
 
 #[test]
@@ -115,7 +123,7 @@ fn the_checks_name_what_is_missing_and_where() {
         r#"<service name="web" autostart="0"><script name="web" file="{}"/></service>"#,
         file.display()
     ));
-    expect(
+    expect_soon(
         &hosts,
         "belay service check",
         3,
@@ -130,7 +138,7 @@ fn the_checks_name_what_is_missing_and_where() {
     script(folder.path(), "web");
     expect(&hosts, "belay service check web", 0, "service:web can run on two hosts or more.");
     hosts.kill_agent(2);
-    expect(&hosts, "belay service check", 3, "run there: systemctl start belay-resources.socket");
+    expect_soon(&hosts, "belay service check", 3, "run there: systemctl start belay-resources.socket");
     expect(&hosts, "belay service add db --ocf galera --yes", 1, "Pacemaker");
 }
 

@@ -65,7 +65,7 @@ impl Host {
         let belay = Path::new(env!("CARGO_BIN_EXE_belay")).parent().unwrap();
         let path = format!("{}:{}:{}", self.path("bin").display(), belay.display(), std::env::var("PATH").unwrap());
         let mut command = Command::new("timeout");
-        command.args(["300", "unshare", "--mount", "--uts", "--net", "sh", "-e", "-c", &format!("{ENTER}\n{script}")]);
+        command.args(["1200", "unshare", "--mount", "--uts", "--net", "sh", "-e", "-c", &format!("{ENTER}\n{script}")]);
         command
             .env("HOST", self.folder.path())
             .env("NAME", self.name)

@@ -17,10 +17,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tokio::sync::{broadcast, mpsc};
 
 const NOT_FENCED: &str = "node3.example.com cannot be fenced: check its BMC, or: belay ack-fence node3";
+
+/// The time limit for anything that must happen. The machine may be busy.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Tue Mar  6 10:15:02 2012 UTC.
 pub(crate) const NOW: Timestamp = Timestamp(1_331_028_902_000);
@@ -204,7 +208,7 @@ impl Drop for Daemon {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             // Wait until the socket is removed, so that the next server can start.
-            runtime.shutdown_timeout(std::time::Duration::from_secs(60));
+            runtime.shutdown_timeout(PATIENCE);
         }
     }
 }
@@ -355,6 +359,22 @@ fn run_with(socket: &Path, width: usize, terminal: bool, line: &str, typed: &str
     drop(console);
     let text = |buffer: Buffer| String::from_utf8(buffer.0.take()).unwrap();
     CommandOutput { status, out: text(out), err: text(err) }
+}
+
+/// Repeats a command whose output may differ for a moment on a busy machine. Returns the first output that `is_expected`
+/// accepts, or the last one after [`PATIENCE`].
+pub(crate) fn repeated(
+    command: impl Fn() -> CommandOutput,
+    is_expected: impl Fn(&CommandOutput) -> bool,
+) -> CommandOutput {
+    let began = Instant::now();
+    loop {
+        let output = command();
+        if is_expected(&output) || began.elapsed() > PATIENCE {
+            return output;
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
 }
 
 /// Runs the real program through a link of this name in `folder`.

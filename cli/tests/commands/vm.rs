@@ -38,9 +38,11 @@ fn a_definition_from_a_file_is_kept_on_all_hosts_with_its_versions() {
     let edited = hosts.run_answering(edit.env("EDITOR", "sed -i 's/>2</>3</'"), "");
     assert_eq!(edited.out, "define vm:web2: done (version 3 is in force)\n", "{edited}");
 
-    let kept = hosts.kept(2, "../definitions/web2");
-    hosts.until("the versions to be kept", || (1..=3).all(|version| kept.join(version.to_string()).exists()));
-    assert_eq!(fs::metadata(kept.join("..")).unwrap().permissions().mode() & 0o777, 0o700);
+    for host in [1, 2] {
+        let kept = hosts.kept(host, "../definitions/web2");
+        hosts.until("the versions to be kept", || (1..=3).all(|version| kept.join(version.to_string()).exists()));
+        assert_eq!(fs::metadata(kept.join("..")).unwrap().permissions().mode() & 0o777, 0o700);
+    }
     let history = hosts.run(2, "belay vm history web2").out;
     let last = history.lines().last().unwrap_or_default();
     assert!(last.starts_with("*    3  20") && last.ends_with("  3 MiB of memory instead of 2"), "{history}");

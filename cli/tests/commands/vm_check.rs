@@ -1,6 +1,6 @@
 //! `belay vm check`.
 
-use crate::support::{Script, TestCluster, alpha, run, service};
+use crate::support::{Script, TestCluster, alpha, repeated, run, service};
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::control::{CheckReport, ChecksReply, Unprotected};
 use belay_proto::entry::ClusterRequest;
@@ -66,5 +66,8 @@ fn a_cluster_without_problems_says_so_and_a_host_that_does_not_finish_is_named()
     let world = TestCluster::new(script(ChecksReply::default()));
     insta::assert_snapshot!("vm_check_good", run(world.socket(), 80, "belay vm check").to_string());
     let world = TestCluster::new(script(ChecksReply { waiting_for: vec![NodeId(2)], ..ChecksReply::default() }));
-    insta::assert_snapshot!("vm_check_late", run(world.socket(), 80, "belay vm check --wait 1s").to_string());
+    // The second may be over before the daemon has taken the request.
+    let late =
+        repeated(|| run(world.socket(), 80, "belay vm check --wait 1s"), |said| !said.err.contains("did not answer"));
+    insta::assert_snapshot!("vm_check_late", late.to_string());
 }
