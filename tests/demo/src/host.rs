@@ -22,7 +22,7 @@ const RESTART_DELAY: Duration = Duration::from_millis(100);
 const STOPPED_LOOK: Duration = Duration::from_millis(20);
 
 /// The time limit for the end of a host's processes at a power cut.
-pub const CUT_LIMIT: Duration = Duration::from_secs(10);
+pub const CUT_LIMIT: Duration = Duration::from_secs(60);
 
 /// Boots the host for the given time, and runs it until its power ends. The end of standard input is the power cut.
 ///

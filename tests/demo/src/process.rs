@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result};
 pub use fence_belay_demo::process::{all, arguments, belongs_to, below, carries, is_qemu, kill_below, stat};
+use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::path::Path;
@@ -29,8 +30,12 @@ pub fn daemons(folder: &Path) -> Vec<i32> {
 /// When one cannot be stopped.
 pub fn silence(folder: &Path) -> Result<Vec<i32>> {
     // The supervisor stops first. Otherwise it would start the daemon again.
-    let stop = |pid| kill(Pid::from_raw(pid), Signal::SIGSTOP).with_context(|| format!("cannot stop process {pid}"));
-    without_vms(folder).into_iter().map(|pid| stop(pid).map(|()| pid)).collect()
+    let stop = |pid| match kill(Pid::from_raw(pid), Signal::SIGSTOP) {
+        // A short program, such as a fence agent, has ended meanwhile.
+        Err(Errno::ESRCH) => None,
+        result => Some(result.map(|()| pid).with_context(|| format!("cannot stop process {pid}"))),
+    };
+    without_vms(folder).into_iter().filter_map(stop).collect()
 }
 
 /// Resident memory of a process in KiB.

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+use belay_demo::host::CUT_LIMIT;
 use belay_demo::layout::Run;
 use belay_demo::reaper::Reaper;
 use belay_demo::sampler::Sampler;
@@ -25,7 +26,7 @@ struct Guard<'a>(&'a Path);
 
 impl Drop for Guard<'_> {
     fn drop(&mut self) {
-        let _ = process::kill_below(self.0, Duration::from_secs(10));
+        let _ = process::kill_below(self.0, CUT_LIMIT);
     }
 }
 
@@ -54,13 +55,14 @@ fn the_sampler_sees_two_copies_of_a_vm_when_two_hosts_run_it() {
 
     create(&run, &reaper, 1, "web1");
     until("the guest to come up", || sampler.seen().guest_up.get("web1").is_some_and(|times| times.len() == 1));
+    until("the first copy to be seen", || !sampler.seen().running("web1").is_empty());
     let seen = sampler.seen();
     assert_eq!(seen.running("web1").iter().map(|copy| copy.host).collect::<Vec<_>>(), [1]);
     assert_eq!(seen.max_copies, 1);
 
     create(&run, &reaper, 2, "web1");
     until("the second copy to be seen", || sampler.seen().max_copies == 2);
-    assert_eq!(process::kill_below(&run.host(1).dir, Duration::from_secs(10)).unwrap(), 1, "one VM and nothing else");
+    assert_eq!(process::kill_below(&run.host(1).dir, CUT_LIMIT).unwrap(), 1, "one VM and nothing else");
     until("the first copy to be missed", || sampler.seen().on_host(1).is_empty());
     assert_eq!(sampler.seen().on_host(2).len(), 1, "a power cut of one host leaves the other's VMs alone");
 }

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+use belay_demo::host::CUT_LIMIT;
 use belay_demo::layout::{Host, Run};
 use belay_demo::power::PowerSupply;
 use belay_demo::process;
@@ -66,7 +67,7 @@ impl Demo {
 impl Drop for Demo {
     fn drop(&mut self) {
         // A failed assertion must not leave processes behind.
-        let _ = process::kill_below(self.folder.path(), Duration::from_secs(10));
+        let _ = process::kill_below(self.folder.path(), CUT_LIMIT);
     }
 }
 
@@ -97,9 +98,11 @@ fn a_host_restarts_its_daemon_reaps_orphans_and_boots_when_it_is_switched_on() {
     assert!(process::below(&host.dir).len() >= 2);
     // This is what a fence agent does: it sets the switch and then kills the processes.
     fs::write(host.power(), "off\n").unwrap();
-    process::kill_below(&host.dir, Duration::from_secs(10)).unwrap();
+    process::kill_below(&host.dir, CUT_LIMIT).unwrap();
     std::thread::sleep(Duration::from_millis(300));
     assert_eq!(process::below(&host.dir), [0; 0], "nothing of a host without power runs");
+    // The process that the file names may not be reaped yet, and would count as the next daemon.
+    fs::remove_file(host.dir.join("daemon")).unwrap();
     fs::write(host.power(), "on\n").unwrap();
     until("the host to boot", || supply.boots(2) == 2);
     daemon_of(&host);
@@ -140,5 +143,5 @@ fn hosts_end_with_the_program_that_powers_them() {
     drop(child.stdin.take());
     until("the daemon to go with the power", || process::stat(daemon).is_none());
     let pid = i32::try_from(child.id()).unwrap();
-    assert_eq!(reaper().wait(pid, Duration::from_secs(10)), Some(Ended::Code(0)));
+    assert_eq!(reaper().wait(pid, CUT_LIMIT), Some(Ended::Code(0)));
 }

@@ -1,6 +1,7 @@
 //! Runs three hosts with real VMs on this machine and shows their failover: `make demo`.
 
 use anyhow::{Context, Result, bail};
+use belay_demo::host::CUT_LIMIT;
 use belay_demo::layout::Run;
 use belay_demo::power::PowerSupply;
 use belay_demo::reaper::Reaper;
@@ -19,9 +20,6 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// How long a daemon may be silent before the others treat it as lost. This is the default of belayd.
-const RING_TOKEN: Duration = Duration::from_secs(1);
-
 /// Start three hosts on this machine, each with a real belayd and real QEMU VMs, cause faults, and show how the cluster
 /// reacts.
 #[derive(Parser)]
@@ -30,6 +28,9 @@ struct Arguments {
     /// End after the last step, and succeed only if all steps succeeded.
     #[arg(long)]
     once: bool,
+    /// How long a daemon may be silent before the others fence its host. A busy machine needs more than belayd's default.
+    #[arg(long, default_value_t = 1)]
+    token_seconds: u64,
     /// The directory for the report and the daemons' logs.
     #[arg(long, default_value = "target/demo")]
     out: PathBuf,
@@ -66,8 +67,11 @@ fn play(arguments: &Arguments) -> Result<()> {
     introduce(&run);
     let reaper = Reaper::start()?;
     shared_files::build(&run, &programs, &out.join("libvirt-cache"), &reaper)?;
+    for host in run.hosts() {
+        fs::write(host.options(), format!("--ring-token={}s\n", arguments.token_seconds))?;
+    }
     // The sequencer is not part of a host, as a network is not, so that each host can fail alone.
-    start_sequencer(&run.ring(), RING_TOKEN)?;
+    start_sequencer(&run.ring(), Duration::from_secs(arguments.token_seconds))?;
     let supply = PowerSupply::new(&run, &programs, &reaper)?;
     let sampler = Sampler::start(&run, &shared_files::VMS)?;
     let cleanup = Arc::new(Cleanup { out, run: run.clone(), supply: supply.clone(), done: Mutex::new(false) });
@@ -105,7 +109,7 @@ impl Cleanup {
             return Ok(());
         }
         self.supply.shut_down()?;
-        process::kill_below(&self.run.dir, Duration::from_secs(10))?;
+        process::kill_below(&self.run.dir, CUT_LIMIT)?;
         for host in self.run.hosts() {
             // A host that never booted has no log.
             let _ = fs::copy(host.log(), self.out.join(format!("{}.log", host.name)));
@@ -149,7 +153,7 @@ fn clear_leftovers(out: &Path) -> Result<()> {
     if !old.is_absolute() || !name.starts_with("belay-demo-") {
         bail!("{} does not point to a demo's folder: remove it", link.display());
     }
-    let killed = process::kill_below(&old, Duration::from_secs(10))?;
+    let killed = process::kill_below(&old, CUT_LIMIT)?;
     match fs::remove_dir_all(&old) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             return Err(error).with_context(|| format!("cannot remove {}", old.display()));

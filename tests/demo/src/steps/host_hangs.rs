@@ -73,7 +73,9 @@ fn member(demo: &Demo, loss: &Loss) -> Result<MemberStatus> {
 fn detect(demo: &Demo, loss: &Loss) -> Result<Instant> {
     let victim = loss.victim;
     let state = until("the others to notice that", || {
-        Ok(Some(member(demo, loss)?).filter(|member| !member.online).map(|member| member.state))
+        Ok(Some(member(demo, loss)?)
+            .filter(|member| !member.online || member.fenced.is_some())
+            .map(|member| member.state))
     })?;
     let detected = Instant::now();
     let after = detected.duration_since(loss.start);
@@ -89,7 +91,9 @@ fn detect(demo: &Demo, loss: &Loss) -> Result<Instant> {
 fn fence(demo: &Demo, loss: &Loss) -> Result<Instant> {
     let victim = loss.victim;
     until(&format!("the fencing of node{victim} to be confirmed"), || {
-        Ok((member(demo, loss)?.state == MemberState::Down).then_some(()))
+        // The host is down only until it has booted, and a slow demo could miss that.
+        let member = member(demo, loss)?;
+        Ok((member.state == MemberState::Down || member.fenced.is_some()).then_some(()))
     })?;
     let fenced = Instant::now();
     let read_before = demo.sampler.seen().samples;

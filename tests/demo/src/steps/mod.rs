@@ -79,7 +79,7 @@ impl Demo {
 
     /// The status that this host reports.
     fn status(&self, host: u32) -> Result<Status> {
-        client::status(&self.run.host(host))
+        client::status_within(&self.run.host(host), PATIENCE)
     }
 
     /// Runs a command against a host's daemon and prints both.
@@ -101,8 +101,9 @@ impl Demo {
     /// The only running copy of a VM, once the process table shows it, the cluster reports the VM as started on the
     /// same host, and that decision is not older than `after`.
     fn running(&self, asked: u32, vm: &str, after: u64) -> Result<Option<Copy>> {
-        let Some(service) = service(&self.status(asked)?, vm) else { return Ok(None) };
+        // The process table comes first. An older status could be about the copy before.
         let copies = self.sampler.seen().running(vm);
+        let Some(service) = service(&self.status(asked)?, vm) else { return Ok(None) };
         let [copy] = copies.as_slice() else { return Ok(None) };
         let started = service.state == ServiceState::Started && service.epoch.0 > after;
         Ok((started && service.owner == Some(NodeId(copy.host))).then(|| copy.clone()))
