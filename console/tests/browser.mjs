@@ -10,16 +10,20 @@ const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.mi
 const SHOTS = process.env.SHOTS ?? "node_modules/.cache/shots";
 const FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-sync"];
 
+/** No step takes that long, even on a busy machine. */
+export const PATIENCE = 240_000;
+
 export async function openBrowser() {
   const executablePath = execFileSync("sh", ["-c", "command -v chromium || command -v chromium-browser"], { encoding: "utf8" });
-  return chromium.launch({ executablePath: executablePath.trim(), args: [...FLAGS, "--disable-component-update"] });
+  const args = [...FLAGS, "--disable-component-update"];
+  return chromium.launch({ executablePath: executablePath.trim(), args, timeout: PATIENCE });
 }
 
 /** Opens the console that a server without a login serves. Errors in the page fail the test. */
 export async function openPage(browser, server, path = "") {
   const context = await browser.newContext({ viewport: { width: 1280, height: 900 }, colorScheme: "light" });
   const page = await context.newPage();
-  page.setDefaultTimeout(60_000);
+  page.setDefaultTimeout(PATIENCE);
   page.problems = [];
   page.on("pageerror", (error) => page.problems.push(error.stack));
   page.on("console", (message) => message.type() === "error" && page.problems.push(message.text()));

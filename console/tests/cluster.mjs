@@ -5,7 +5,7 @@
 
 import assert from "node:assert/strict";
 import { createInterface } from "node:readline";
-import { inspect, openBrowser, openPage } from "./browser.mjs";
+import { inspect, openBrowser, openPage, PATIENCE } from "./browser.mjs";
 
 const { BMC_ADDRESS, BMC_USER, BMC_PASSWORD } = process.env;
 const answers = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
@@ -203,7 +203,7 @@ assert.equal(await guest.getByRole("dialog").count(), 0);
 console.log("── a member of group belay logs in to Cockpit, and the history has the name");
 await lab("run", "node1", "useradd --create-home --groups belay,sudo alice && echo alice:s3cret | chpasswd");
 const cockpit = await (await browser.newContext({ ignoreHTTPSErrors: true })).newPage();
-cockpit.setDefaultTimeout(60_000);
+cockpit.setDefaultTimeout(PATIENCE);
 await cockpit.goto(`https://${address(1)}:9090/belay`);
 await cockpit.getByLabel("User name").fill("alice");
 await cockpit.getByLabel("Password", { exact: true }).fill("s3cret");

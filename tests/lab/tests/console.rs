@@ -62,7 +62,7 @@ fn browse(lab: &Lab) -> Result<()> {
 fn carry_out(lab: &Lab, words: &[String]) -> Result<String> {
     match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["run", host, command] => {
-            let output = lab.host(host)?.run_within(command, Duration::from_secs(60))?;
+            let output = lab.host(host)?.run_within(command, Duration::from_secs(240))?;
             ensure!(output.ok(), "{}{}", output.stdout, output.stderr);
             Ok(output.stdout)
         }

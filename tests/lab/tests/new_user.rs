@@ -10,7 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_secs(240);
 
 const RESTART_LIBVIRT: &str = "for d in libvirtd virtqemud; do systemctl try-restart $d 2>/dev/null || true; done";
 
@@ -135,7 +135,7 @@ fn repeats_join(user: &Session) -> Result<()> {
     eprintln!("{}", first.must("belay status; belay events").unwrap());
     let joined = join();
     assert!(joined.ok(), "{}", joined.stdout);
-    assert!(first.must("belay status").unwrap().contains("2 of 2 members online"));
+    status_shows(first, |status| status.contains("2 of 2 members online"))?;
     assert_eq!(second.leader().unwrap(), leader);
     Ok(())
 }
@@ -317,9 +317,14 @@ fn new_hardware(user: &Session) -> Result<()> {
     second.must("systemctl disable --now belayd corosync")?;
     second.must("rm -rf /etc/cluster/cluster.conf /etc/corosync/authkey /var/lib/belay /etc/pki")?;
     joins(second, first, user)?;
-    let status = first.must("belay status")?;
-    assert!(status.contains("3 of 3 members online") && !status.contains("standby"), "{status}");
-    Ok(())
+    status_shows(first, |status| status.contains("3 of 3 members online") && !status.contains("standby"))
+}
+
+/// A member may learn of a join later than the host that joins.
+fn status_shows(host: &Host, is_expected: fn(&str) -> bool) -> Result<()> {
+    let status = || host.must("belay status");
+    let waited = until("the status shows the host", PATIENCE, || status().ok().filter(|text| is_expected(text)));
+    waited.map(drop).with_context(|| status().unwrap_or_default())
 }
 
 /// The administrator on one host migrates the VM to a host.

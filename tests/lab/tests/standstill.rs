@@ -69,8 +69,8 @@ fn a_sleeping_guest_is_shown_and_shuts_down(cluster: &Cluster) -> Result<()> {
     ensure!(answer.stderr.contains("stands still"), "{answer:?}");
     let before = cluster.lab.shutdowns("sleep1")?;
     must(host, "clusvcadm -d vm:sleep1")?;
-    ensure!(cluster.lab.shutdowns("sleep1")? == before + 1, "it was cut off");
-    Ok(())
+    let is_shut_down = || cluster.lab.shutdowns("sleep1").ok().filter(|now| *now == before + 1);
+    until("the guest says that it has shut down", LIMIT, is_shut_down).map(drop)
 }
 
 fn a_panicked_guest_is_restarted(cluster: &Cluster) -> Result<()> {

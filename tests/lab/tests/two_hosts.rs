@@ -178,6 +178,8 @@ fn ask_third_machine(cluster: &Cluster, first: &Host, second: &Host, third: &Hos
     cluster.configure(first, "s,<clusternodes>,<qdevice host=\"10.77.0.13\"/>&,")?;
     third.must("systemctl kill --signal STOP corosync-qnetd")?;
     for host in [first, second] {
+        // Its start fails before that.
+        until("corosync knows the device", PATIENCE, || host.must("corosync-cmapctl -g quorum.device.model").ok())?;
         host.must("systemctl enable --now corosync-qdevice")?;
     }
     Ok(())

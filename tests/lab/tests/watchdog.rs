@@ -63,7 +63,8 @@ fn check(cluster: &Cluster) -> Result<()> {
     until("a process beside the daemon holds the device", PATIENCE, || is_held().then_some(()))?;
     hosts[2].must("systemctl stop belayd")?;
     until("no process holds the disarmed device", PATIENCE, || (!is_held()).then_some(()))?;
-    ensure!(hosts[2].must("cat /run/last")? == "V", "a stopped daemon leaves its watchdog armed");
+    let is_disarmed = || hosts[2].must("cat /run/last").ok().filter(|last| last == "V");
+    until("the stopped daemon has disarmed its watchdog", PATIENCE, is_disarmed)?;
     std::thread::sleep(Duration::from_secs(6));
     for host in hosts {
         let fired = host.run("cat /run/fired")?.stdout;

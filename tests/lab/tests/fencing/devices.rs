@@ -61,11 +61,14 @@ pub(crate) fn two_supplies(cluster: &Cluster) -> Result<()> {
     host.cut_link()?;
     run_elsewhere(cluster, &vms, &[host], cut)?;
     let calls = || cluster.lab.bmc("h4").into_iter().chain(cluster.lab.bmc("h4.2")).filter(|call| call.at > cut);
-    let times = |request: &str| calls().filter(|call| call.request == request).count();
-    ensure!(times("set power 0") == 2, "not each supply was switched off once");
+    // ipmitool repeats a request that takes long, so their number proves nothing.
+    for supply in ["h4", "h4.2"] {
+        let is_off = calls().any(|call| call.host == supply && call.request == "set power 0");
+        ensure!(is_off, "the supply {supply} was not switched off");
+    }
     host.heal_link()?;
     // The lab's hosts boot so fast that they are back before the second supply is switched on, and Belay warns of that.
-    until("a supply is on again", PATIENCE, || (times("set power 1") > 0).then_some(()))?;
+    until("a supply is on again", PATIENCE, || calls().find(|call| call.request == "set power 1"))?;
     settled(cluster)
 }
 

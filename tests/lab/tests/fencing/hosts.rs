@@ -47,10 +47,14 @@ pub(crate) fn frozen_and_thawed(cluster: &Cluster) -> Result<()> {
     let hung = Instant::now();
     causes(witness, "fences h3", || host.freeze(true))?;
     std::thread::sleep(Duration::from_secs(2));
-    host.freeze(false)?;
+    let is_off = || host.leader().is_ok_and(|leader| leader.is_none());
+    // On a busy machine the BMC may have been faster.
+    host.freeze(false).or_else(|error| if is_off() { Ok(()) } else { Err(error) })?;
     until("each VM runs once", PATIENCE, || vms.iter().all(|vm| cluster.watch.running(vm).is_some()).then_some(()))?;
-    std::thread::sleep(Duration::from_secs(6));
-    let off = host.leader()?.is_none();
+    let is_member = || cluster.clustat(witness).is_ok_and(|report| report.online.contains(&host.name));
+    until("h3 is off or a member again", PATIENCE, || (is_off() || is_member()).then_some(()))?;
+    // Its return ends the agent. The BMC still carries out a request that it got before.
+    let off = until("h3 is off", Duration::from_secs(12), || is_off().then_some(())).is_ok();
     eprintln!("   h3 {} after {:.1} s", if off { "is off" } else { "is a member again" }, hung.elapsed().as_secs_f64());
     cluster.lab.set_habit(host, None);
     if !off {

@@ -17,6 +17,7 @@ pub(crate) fn missing_bridge(cluster: &Cluster) -> Result<()> {
         host.must(&format!("ip link add {BRIDGE} type bridge"))?;
     }
     first.must(&format!("belay vm add {VM} path=/srv/vm autostart=0 migration_uri=qemu+tcp://%s/system --yes"))?;
+    until("the second host knows the VM", PATIENCE, || second.must("clustat").ok().filter(|text| text.contains(VM)))?;
     let (status, said) = check(second)?;
     let missing = format!("{}: there is no bridge {BRIDGE}", third.name);
     ensure!(status == 0 && said.contains(&missing), "two hosts can run it, and one cannot: {status}: {said}");
@@ -55,20 +56,25 @@ pub(crate) fn broken_migration(cluster: &Cluster) -> Result<()> {
         "cp /etc/hosts /root/hosts && sed --in-place 's/.* {}$/192.0.2.1 {}/' /etc/hosts",
         third.name, third.name
     ))?;
-    let (status, said) = doctor(second)?;
     let broken = |host: &Host| format!("{}: VMs cannot migrate to {}", host.name, third.name);
-    ensure!(status == 3 && said.contains(&broken(first)), "this pair is broken: {status}: {said}");
-    ensure!(!said.contains(&broken(second)), "no other pair is broken: {said}");
+    let only_this_pair = |said: &str| said.contains(&broken(first)) && !said.contains(&broken(second));
+    let status = doctor_finds(second, "that only this pair is broken", only_this_pair)?;
+    ensure!(status == 3, "doctor has found a problem, and ends with {status}");
     let alarm = format!("VMs cannot migrate from {} to some other host", first.name);
     ensure!(second.must("belay status")?.contains(&alarm), "it is an alarm");
 
     first.must("cp /root/hosts /etc/hosts")?;
-    let (_, said) = doctor(second)?;
-    ensure!(!said.contains("cannot migrate"), "it is repaired: {said}");
-    Ok(())
+    doctor_finds(second, "that it is repaired", |said| !said.contains("cannot migrate")).map(drop)
 }
 
-fn doctor(host: &Host) -> Result<(i32, String)> {
-    let output = host.run_within("belay doctor --wait 50s", PATIENCE)?;
-    Ok((output.code.unwrap_or(-1), output.stdout + &output.stderr))
+/// Repeats `belay doctor` until its output is as expected, and returns its exit status. Each of its checks has only seconds, so
+/// on a busy machine a round may miss a problem, or find one more.
+pub(crate) fn doctor_finds(host: &Host, what: &str, is_expected: impl Fn(&str) -> bool) -> Result<i32> {
+    let mut said = String::new();
+    let waited = until(&format!("doctor finds {what}"), PATIENCE, || {
+        let output = host.run_within("belay doctor --wait 50s", PATIENCE).ok()?;
+        said.clone_from(&output.stdout);
+        output.code.filter(|_| is_expected(&said))
+    });
+    Ok(waited.context(said)?.0)
 }

@@ -34,7 +34,7 @@ pub(crate) fn add_and_change(cluster: &Cluster) -> Result<()> {
     let difference = second.run(&format!("belay vm diff {VM}"))?;
     ensure!(difference.code == Some(1) && difference.stdout.contains("+"), "{}", difference.stdout);
     second.must(&format!("belay vm adopt {VM}"))?;
-    ensure!(!second.must("belay status")?.contains("64 MiB"), "the alarm stays");
+    until("the alarm ends", PATIENCE, || second.must("belay status").ok().filter(|text| !text.contains("64 MiB")))?;
 
     first.must("truncate --size=1M /srv/vm/more.img")?;
     let start = Instant::now();

@@ -1,5 +1,6 @@
 //! libvirt's hook keeps `virsh` and libvirt's autostart from starting a second copy of a VM.
 
+use super::checks::doctor_finds;
 use super::{PATIENCE, settled};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
@@ -20,7 +21,9 @@ pub(crate) fn starts_by_hand(cluster: &Cluster) -> Result<()> {
     // On its own host an administrator may stop and start it.
     first.must(&format!("belay freeze vm:{VM} && virsh destroy {VM}"))?;
     until("it has ended", PATIENCE, || cluster.watch.on(&first.name).iter().all(|copy| copy.vm != VM).then_some(()))?;
-    first.must(&format!("{start} && belay unfreeze vm:{VM}"))?;
+    // If libvirt does not say in time why it has ended, the hook refuses until the other hosts have looked for it.
+    succeeds(first, &start)?;
+    first.must(&format!("belay unfreeze vm:{VM}"))?;
     is_started(first, first)?;
     first.must(&format!("belay disable vm:{VM}"))?;
     refused(second, &start, &format!("To start it here: belay enable vm:{VM} --to {}", second.name))?;
@@ -39,8 +42,8 @@ pub(crate) fn starts_by_hand(cluster: &Cluster) -> Result<()> {
     is_started(first, first)?;
 
     first.must(&format!("belay unfreeze vm:{VM} && belay disable vm:{VM} && belay vm remove {VM} --yes"))?;
-    second.must(&format!("{create} && virsh destroy {VM}")).context("Belay does not protect it any more")?;
-    Ok(())
+    succeeds(second, &create).context("Belay does not protect it any more")?;
+    second.must(&format!("virsh destroy {VM}")).map(drop)
 }
 
 /// A domain with the UUID of a protected VM is that VM.
@@ -93,23 +96,24 @@ pub(crate) fn autostart(cluster: &Cluster) -> Result<()> {
 
 pub(crate) fn doctor_finds_it_missing(cluster: &Cluster) -> Result<()> {
     let host = &cluster.lab.hosts()[0];
-    let examined = || Ok::<_, anyhow::Error>(host.run_within("belay doctor --wait 50s", PATIENCE)?.stdout);
     let danger = "so virsh start could start a second copy of a VM";
-    let said = examined()?;
-    ensure!(!said.contains("hook"), "the hook works: {said}");
+    let finds = |text: String| doctor_finds(host, &text, |said| said.contains(&text));
+    let repair = || {
+        let helps = || {
+            host.run_within("belay doctor --wait 50s --fix", PATIENCE).ok()?;
+            host.run_within("belay doctor --wait 50s", PATIENCE).ok().filter(|said| !said.stdout.contains("hook"))
+        };
+        until("the command helps", PATIENCE, helps).map(drop)
+    };
+    doctor_finds(host, "that the hook works", |said| !said.contains("hook"))?;
     host.must(&format!("rm {LINK}"))?;
-    let said = examined()?;
-    ensure!(said.contains(&format!("{LINK} is missing, {danger}")), "{said}");
-    host.run_within("belay doctor --wait 50s --fix", PATIENCE)?;
-    ensure!(!examined()?.contains("hook"), "the command helps");
+    finds(format!("{LINK} is missing, {danger}"))?;
+    repair()?;
 
     host.must(&format!("mv {LINK} /root/ && systemctl restart libvirtd && mv /root/belay {LINK}"))?;
     settled(cluster)?;
-    let said = examined()?;
-    ensure!(said.contains(&format!("libvirt has not loaded Belay's hook, {danger}")), "{said}");
-    host.run_within("belay doctor --wait 50s --fix", PATIENCE)?;
-    ensure!(!examined()?.contains("hook"), "the command helps");
-    Ok(())
+    finds(format!("libvirt has not loaded Belay's hook, {danger}"))?;
+    repair()
 }
 
 fn add(cluster: &Cluster, owner: &Host) -> Result<()> {
@@ -129,9 +133,23 @@ fn add(cluster: &Cluster, owner: &Host) -> Result<()> {
     .map(drop)
 }
 
+/// Repeats a command that the hook refuses until its host knows what has happened.
+fn succeeds(host: &Host, command: &str) -> Result<()> {
+    let mut last = None;
+    let waited = until(command, PATIENCE, || host.must(command).map_err(|error| last = Some(error)).ok());
+    waited.map(drop).with_context(|| format!("{last:?}"))
+}
+
+/// The command must never succeed. The host may give an older reason, until it knows what another host has just done.
 fn refused(host: &Host, command: &str, because: &str) -> Result<()> {
-    let output = host.run(command)?;
-    ensure!(!output.ok() && output.stderr.contains(because), "on {}: {command}: {output:?}", host.name);
+    let mut last = String::new();
+    let waited = until(because, PATIENCE, || {
+        let output = host.run(command).ok()?;
+        last.clone_from(&output.stderr);
+        (output.ok() || output.stderr.contains(because)).then_some(output)
+    });
+    let (output, _) = waited.with_context(|| format!("on {}: {command}: {last}", host.name))?;
+    ensure!(!output.ok(), "on {}: {command}: {output:?}", host.name);
     eprintln!("   refused after {:.2} s: {because}", output.took.as_secs_f64());
     Ok(())
 }

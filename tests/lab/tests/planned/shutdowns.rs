@@ -7,6 +7,8 @@ use belay_lab::guest::SHARED;
 use belay_lab::{Host, until};
 use std::time::{Duration, Instant};
 
+const BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
+
 /// logind announces this reboot, and waits until the VMs have left.
 pub(crate) fn reboot(cluster: &Cluster) -> Result<()> {
     with_vms_that_leave_and_return(cluster, "batch1", reboots)
@@ -31,9 +33,9 @@ pub(crate) fn reboot_with_busy_guest(cluster: &Cluster) -> Result<()> {
 }
 
 fn reboots(host: &Host) -> Result<()> {
-    let boot = boot_id(host)?;
+    let boot = host.must(BOOT_ID)?;
     host.must("systemctl reboot")?;
-    until("the host boots again", PATIENCE, || boot_id(host).ok().filter(|now| *now != boot))?;
+    until("the host boots again", PATIENCE, || boot_id(host).ok().filter(|now| !now.is_empty() && *now != boot))?;
     has_logged(host, "the host shuts down: leaving the cluster")
 }
 
@@ -127,7 +129,7 @@ fn has_logged(host: &Host, text: &str) -> Result<()> {
 
 fn boot_id(host: &Host) -> Result<String> {
     // A command in a host that is just ending can hang.
-    let output = host.run_within("cat /proc/sys/kernel/random/boot_id", Duration::from_secs(2))?;
+    let output = host.run_within(BOOT_ID, Duration::from_secs(2))?;
     ensure!(output.ok(), "{} has no boot id: {}", host.name, output.stderr);
     Ok(output.stdout)
 }

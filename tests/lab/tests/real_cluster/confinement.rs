@@ -1,7 +1,7 @@
 //! The restrictions of `belayd.service` hold for all programs that `belayd` starts: an attack by root on the host fails
 //! inside of the unit. The other tests show that the daemon, libvirt and the fence agents can work in it.
 
-use super::narration::seconds;
+use super::PATIENCE;
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use std::fmt::Write as _;
@@ -39,7 +39,7 @@ pub(crate) fn restricted_unit(cluster: &Cluster) -> Result<()> {
          --expression='s,^ExecStart=.*,ExecStart=/bin/sh -c \"sh /etc/attempts >/run/attempts\",' \
          /usr/lib/systemd/system/belayd.service >/run/systemd/system/attempts.service";
     let started =
-        host.run_within(&format!("{unit} && systemctl daemon-reload && systemctl start attempts"), seconds(60))?;
+        host.run_within(&format!("{unit} && systemctl daemon-reload && systemctl start attempts"), PATIENCE)?;
     ensure!(started.ok(), "the unit with the attempts did not run: {}", started.stderr);
     let inside = done(&host.must("cat /run/attempts")?);
     ensure!(inside == NEEDS, "inside of the unit these succeeded: {inside:?}");

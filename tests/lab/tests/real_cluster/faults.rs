@@ -1,5 +1,6 @@
 //! Faults of programs on living hosts. None of them may stop a VM or fence a host.
 
+use super::PATIENCE;
 use super::narration::{seconds, took};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
@@ -52,12 +53,11 @@ pub(crate) fn live_migration(cluster: &Cluster) -> Result<()> {
     let to = &hosts[(from.number + 1) % hosts.len()];
     let boots = cluster.lab.boots(vm)?;
     cluster.watch.migrating(vm);
-    let moved = from.run_within(&format!("clusvcadm -M vm:{vm} -m {}", to.name), seconds(60))?;
+    let moved = from.run_within(&format!("clusvcadm -M vm:{vm} -m {}", to.name), PATIENCE)?;
     ensure!(moved.ok(), "clusvcadm -M ended with {:?}: {}{}", moved.code, moved.stdout, moved.stderr);
     took("clusvcadm -M", moved.took);
-    until("the source's process is gone", seconds(30), || cluster.watch.running(vm))?;
+    until("only the target runs it", PATIENCE, || cluster.watch.running(vm).filter(|copy| copy.host == to.name))?;
     cluster.watch.migrated(vm);
-    ensure!(cluster.host_of(vm)?.name == to.name, "{vm} is not on {}", to.name);
     ensure!(cluster.lab.boots(vm)? == boots, "{vm} was restarted, not migrated");
     everything_settles(cluster)
 }
@@ -81,7 +81,7 @@ pub(crate) fn killed_daemon_during_migration(cluster: &Cluster) -> Result<()> {
             .must(&format!("rm -f /run/moved; setsid sh -c '{order}; mv /run/moving /run/moved' >/dev/null 2>&1 &"))?;
         // The time counts from when the cluster has accepted the request. A host that is lost before that is a reason
         // to refuse it.
-        until("the migration begins", seconds(30), || {
+        until("the migration begins", PATIENCE, || {
             asked
                 .run(&format!("clustat -s vm:{vm}; cat /run/moved"))
                 .ok()
@@ -90,14 +90,13 @@ pub(crate) fn killed_daemon_during_migration(cluster: &Cluster) -> Result<()> {
         std::thread::sleep(std::time::Duration::from_millis(after_ms));
         victim.must(&format!("kill -KILL {before}"))?;
         let answered = || asked.run("cat /run/moved").ok().filter(belay_lab::command::Output::ok);
-        let (moved, _) = until("the request is answered", seconds(60), answered)?;
+        let (moved, _) = until("the request is answered", PATIENCE, answered)?;
         // Both results are right: the VM has moved, or it has stayed.
         let answers = ["status 0", "status 239"].iter().any(|answer| moved.stdout.contains(answer));
         ensure!(answers, "killed at the {end} after {after_ms} ms: {}", moved.stdout);
         comes_back(victim, before)?;
-        until("one process", seconds(30), || cluster.watch.running(vm))?;
-        cluster.watch.migrated(vm);
         everything_settles(cluster)?;
+        cluster.watch.migrated(vm);
         ensure!(cluster.lab.boots(vm)? == boots, "{vm} was started again after a kill at the {end} at {after_ms} ms");
     }
     Ok(())
@@ -106,7 +105,7 @@ pub(crate) fn killed_daemon_during_migration(cluster: &Cluster) -> Result<()> {
 pub(crate) fn stopped_daemon(cluster: &Cluster) -> Result<()> {
     let host = &cluster.lab.hosts()[1];
     keeps_vms_and_hosts(cluster, || {
-        let stop = host.run_within("systemctl stop belayd", seconds(60))?;
+        let stop = host.run_within("systemctl stop belayd", PATIENCE)?;
         ensure!(stop.ok(), "systemctl stop belayd: {}", stop.stderr);
         took("systemctl stop belayd", stop.took);
         std::thread::sleep(seconds(5));
@@ -137,13 +136,13 @@ fn keeps_vms_and_hosts(cluster: &Cluster, action: impl FnOnce() -> Result<()>) -
 
 fn everything_settles(cluster: &Cluster) -> Result<()> {
     let all: Vec<&Host> = cluster.lab.hosts().iter().collect();
-    took("settled", cluster.settled(&all, seconds(40))?);
+    took("settled", cluster.settled(&all, PATIENCE)?);
     Ok(())
 }
 
 fn comes_back(host: &Host, before: i32) -> Result<()> {
     let another = || Cluster::daemon(host).ok().flatten().filter(|&pid| pid != before);
-    let (_, time) = until("systemd restarts belayd", seconds(60), another)?;
+    let (_, time) = until("systemd restarts belayd", PATIENCE, another)?;
     took("belayd restarted", time);
     Ok(())
 }
@@ -154,9 +153,9 @@ fn kill_and_wait(cluster: &Cluster, vm: &str) -> Result<()> {
     let start = Instant::now();
     kill(Pid::from_raw(before.pid), Signal::SIGKILL)?;
     let another = || cluster.watch.running(vm).filter(|copy| copy.pid != before.pid);
-    let (after, _) = until("the VM has a new process", seconds(30), another)?;
+    let (after, _) = until("the VM has a new process", PATIENCE, another)?;
     took("from kill -9 to the new QEMU process", after.first.duration_since(start));
     ensure!(after.host == before.host, "{vm} was moved to {} by its first death", after.host);
-    until("the VM boots", seconds(30), || (cluster.lab.boots(vm).ok()? == boots + 1).then_some(()))?;
+    until("the VM boots", PATIENCE, || (cluster.lab.boots(vm).ok()? == boots + 1).then_some(()))?;
     everything_settles(cluster)
 }

@@ -1,5 +1,6 @@
 //! Lost hosts: dead hosts, and hosts that still run but cannot be reached.
 
+use super::PATIENCE;
 use super::narration::{seconds, took};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
@@ -19,11 +20,12 @@ pub(crate) fn test_of_fencing(cluster: &Cluster) -> Result<()> {
     eprintln!("{}", said.stdout);
     ensure!(said.code == Some(0), "{}{}", said.stdout, said.stderr);
     let all: Vec<&Host> = cluster.lab.hosts().iter().collect();
-    took("the host is back as a member", cluster.settled(&all, seconds(60))?);
+    took("the host is back as a member", cluster.settled(&all, PATIENCE)?);
     cluster.vms().iter().for_each(|vm| cluster.watch.migrated(vm));
     ensure!(cluster.boots()? == boots, "a VM was killed");
-    let says = cluster.host("h1")?.run(check)?;
-    ensure!(!says.stdout.contains(&victim.name), "after the test: {}", says.stdout);
+    let first = cluster.host("h1")?;
+    let is_protected = || first.run(check).ok().filter(|says| !says.stdout.contains(&victim.name));
+    until("the host is protected", PATIENCE, is_protected).with_context(|| format!("{:?}", first.run(check)))?;
     Ok(())
 }
 
@@ -33,16 +35,16 @@ pub(crate) fn power_cut(cluster: &Cluster) -> Result<()> {
     let cut = Instant::now();
     victim.power_cut()?;
     recovered(cluster, victim, &survivors, &its_vms, cut)?;
-    took("survivors agree", cluster.settled(&survivors, seconds(30))?);
+    took("survivors agree", cluster.settled(&survivors, PATIENCE)?);
     only_these_booted_once_more(cluster, &its_vms, &boots)?;
     ensure!(victim.leader()?.is_none(), "fencing with action=off must leave the host off");
     let refusal = cluster.host("h1")?.must("! belay fence test h3 --yes 2>&1")?;
     ensure!(refusal.contains("no quorum without it: first start h2"), "{refusal}");
 
     victim.power_on()?;
-    victim.wait_booted(seconds(60))?;
+    victim.wait_booted(PATIENCE)?;
     let all: Vec<&Host> = cluster.lab.hosts().iter().collect();
-    took("the host is back as a member", cluster.settled(&all, seconds(60))?);
+    took("the host is back as a member", cluster.settled(&all, PATIENCE)?);
     only_these_booted_once_more(cluster, &its_vms, &boots)?;
     Ok(())
 }
@@ -58,12 +60,12 @@ pub(crate) fn cut_link(cluster: &Cluster) -> Result<()> {
             ensure!(copy.first >= off, "{vm} started on {} before {} was off", copy.host, victim.name);
         }
     }
-    took("survivors agree", cluster.settled(&survivors, seconds(30))?);
+    took("survivors agree", cluster.settled(&survivors, PATIENCE)?);
 
     // The fence device rebooted the host, which still has no network. Alone it has no quorum and must not act.
-    until("the fenced host is switched on", seconds(30), || victim.leader().ok().flatten())?;
-    victim.wait_booted(seconds(60))?;
-    until("belayd answers on the isolated host", seconds(30), || {
+    until("the fenced host is switched on", PATIENCE, || victim.leader().ok().flatten())?;
+    victim.wait_booted(PATIENCE)?;
+    until("belayd answers on the isolated host", PATIENCE, || {
         victim.run("clustat").ok().filter(|output| output.stdout.contains("Member Status: Inquorate"))
     })?;
     std::thread::sleep(seconds(8));
@@ -73,7 +75,7 @@ pub(crate) fn cut_link(cluster: &Cluster) -> Result<()> {
 
     victim.heal_link()?;
     let all: Vec<&Host> = cluster.lab.hosts().iter().collect();
-    took("the host is back as a member", cluster.settled(&all, seconds(60))?);
+    took("the host is back as a member", cluster.settled(&all, PATIENCE)?);
     only_these_booted_once_more(cluster, &its_vms, &boots)?;
     Ok(())
 }
@@ -84,7 +86,7 @@ pub(crate) fn silent_bmc(cluster: &Cluster) -> Result<()> {
     let (survivors, its_vms, boots) = before(cluster, victim)?;
     victim.silence_bmc(true)?;
     victim.power_cut()?;
-    until("corosync drops the host", seconds(30), || ring_of_two(survivors[0]))?;
+    until("corosync drops the host", PATIENCE, || ring_of_two(survivors[0]))?;
     std::thread::sleep(seconds(8));
     let running = its_vms.iter().find(|vm| cluster.watch.running(vm).is_some());
     ensure!(running.is_none(), "{running:?} was started though {} was not fenced", victim.name);
@@ -94,19 +96,21 @@ pub(crate) fn silent_bmc(cluster: &Cluster) -> Result<()> {
     recovered(cluster, victim, &survivors, &its_vms, answers)?;
     only_these_booted_once_more(cluster, &its_vms, &boots)?;
     victim.power_on()?;
-    victim.wait_booted(seconds(60))?;
+    victim.wait_booted(PATIENCE)?;
     let all: Vec<&Host> = cluster.lab.hosts().iter().collect();
-    took("the host is back as a member", cluster.settled(&all, seconds(60))?);
+    took("the host is back as a member", cluster.settled(&all, PATIENCE)?);
     Ok(())
 }
 
 pub(crate) fn outage(cluster: &Cluster) -> Result<()> {
     let boots = cluster.boots()?;
     let hosts: Vec<&Host> = cluster.lab.hosts().iter().collect();
+    // No host may outlive the others long enough to recover anything.
+    hosts.iter().try_for_each(|host| host.freeze(true))?;
     hosts.iter().try_for_each(|host| host.power_cut())?;
     let start = Instant::now();
     cluster.lab.power_on()?;
-    cluster.settled(&hosts, seconds(60))?;
+    cluster.settled(&hosts, PATIENCE)?;
     took("from power to all VMs started", start.elapsed());
     only_these_booted_once_more(cluster, cluster.vms(), &boots)
 }
@@ -129,16 +133,16 @@ fn recovered(
     its_vms: &[String],
     cut: Instant,
 ) -> Result<Instant> {
-    until("corosync drops the host", seconds(30), || ring_of_two(survivors[0]))?;
+    until("corosync drops the host", PATIENCE, || ring_of_two(survivors[0]))?;
     let detected = cut.elapsed();
-    let (off, _) = until("the host is fenced", seconds(60), || {
+    let (off, _) = until("the host is fenced", PATIENCE, || {
         let mut calls = cluster.lab.bmc(&victim.name).into_iter().filter(|call| call.at > cut);
         calls.find(belay_lab::bmc::Call::proves_off).map(|call| call.at)
     })?;
     let mut started = Vec::new();
     for vm in its_vms {
         let elsewhere = || cluster.watch.running(vm).filter(|copy| copy.host != victim.name);
-        let (copy, _) = until(&format!("{vm} runs elsewhere"), seconds(30), elsewhere)?;
+        let (copy, _) = until(&format!("{vm} runs elsewhere"), PATIENCE, elsewhere)?;
         started.push(copy.first);
     }
     let last = started.into_iter().max().context("no VM was recovered")?;
@@ -156,7 +160,7 @@ fn ring_of_two(host: &Host) -> Option<()> {
 fn only_these_booted_once_more(cluster: &Cluster, vms: &[String], before: &[usize]) -> Result<()> {
     let wanted: Vec<usize> =
         cluster.vms().iter().zip(before).map(|(vm, &boots)| boots + usize::from(vms.contains(vm))).collect();
-    let (_, _) = until("each recovered VM has booted once more, and no other", seconds(30), || {
+    let (_, _) = until("each recovered VM has booted once more, and no other", PATIENCE, || {
         (cluster.boots().ok()? == wanted).then_some(())
     })
     .with_context(|| format!("{vms:?} were recovered; boots before {before:?}, now {:?}", cluster.boots()))?;

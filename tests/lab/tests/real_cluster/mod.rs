@@ -12,7 +12,11 @@ use belay_lab::cluster::Cluster;
 use belay_lab::suite::Suite;
 use belay_lab::{Guest, until};
 use libtest_mimic::Trial;
-use narration::{seconds, took};
+use narration::took;
+use std::time::Duration;
+
+/// No step takes that long, even on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(180);
 
 pub(crate) fn tests() -> Vec<Trial> {
     Suite::new("real_cluster", boot)
@@ -54,12 +58,12 @@ fn check(cluster: &Cluster) -> Result<()> {
 
 fn forming(cluster: &Cluster) -> Result<()> {
     let all: Vec<_> = cluster.lab.hosts().iter().collect();
-    took("all VMs started after boot", cluster.settled(&all, seconds(60))?);
+    took("all VMs started after boot", cluster.settled(&all, PATIENCE)?);
     for host in &all {
         ensure!(!cluster.watch.on(&host.name).is_empty(), "{} runs nothing: the VMs are not spread", host.name);
     }
     let once = || cluster.boots().ok().filter(|boots| boots.iter().all(|&times| times == 1));
-    until("each guest has booted, once", seconds(30), once).with_context(|| format!("{:?}", cluster.boots()))?;
+    until("each guest has booted, once", PATIENCE, once).with_context(|| format!("{:?}", cluster.boots()))?;
     ensure!(cluster.fenced() == 0, "hosts were fenced while the cluster formed");
     Ok(())
 }

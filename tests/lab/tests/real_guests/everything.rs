@@ -44,8 +44,8 @@ pub(crate) fn happens(cluster: &Cluster) -> Result<()> {
     [VM, "count1"].iter().for_each(|vm| cluster.watch.migrating(vm));
     host.must("systemctl reboot")?;
     until("the host boots again", PATIENCE, || boot_id().filter(|now| *now != before))?;
-    settled(cluster)?;
     until("the VM is back", PATIENCE, || cluster.watch.running(VM).filter(|copy| copy.host == host.name))?;
+    settled(cluster)?;
     [VM, "count1"].iter().for_each(|vm| cluster.watch.migrated(vm));
     keeps_everything(cluster, 2)?;
 
