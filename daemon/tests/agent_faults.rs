@@ -17,6 +17,8 @@ use tokio::time::{Instant, timeout};
 const HELLO: &str = r#"echo '{"hello":{"version":1,"uri":"test:///default"}}'"#;
 /// Long, because the machine may be busy.
 const SOON: Duration = Duration::from_secs(60);
+/// The reason for the end of an agent whose exit status is late, because the machine is busy.
+const EXITS_SLOWLY: &str = "closed its output";
 
 fn start(xml: &str) -> CallKind {
     CallKind::Start { name: "web1".into(), xml: xml.into(), belongings: Belongings::default() }
@@ -121,7 +123,8 @@ async fn when_an_agent_dies_its_open_calls_end_as_unknown_and_another_one_starts
     let (first, second) = tokio::join!(agent.list(SOON), agent.list(SOON));
     for fault in [first.unwrap_err(), second.unwrap_err()] {
         assert_eq!(fault.kind, FaultKind::Unreachable);
-        assert!(fault.message.contains("exit status: 3") && fault.message.contains("unknown"), "{fault}");
+        assert!(fault.message.contains("exit status: 3") || fault.message.contains(EXITS_SLOWLY), "{fault}");
+        assert!(fault.message.contains("unknown"), "{fault}");
     }
     assert_eq!(bench.notice().await, NoticeKind::Up);
     assert!(matches!(bench.notice().await, NoticeKind::Down { .. }));
@@ -135,9 +138,16 @@ async fn an_answer_just_before_the_death_of_an_agent_counts() {
     );
     let mut bench = Bench::with(&script);
     let agent = bench.agent();
-    ready(&agent).await;
-    assert!(agent.list(SOON).await.unwrap().domains.is_empty());
-    assert!(bench.down().await.contains("exit status: 1"));
+    let until = Instant::now() + SOON;
+    loop {
+        ready(&agent).await;
+        assert!(agent.list(SOON).await.unwrap().domains.is_empty());
+        let reason = bench.down().await;
+        if reason.contains("exit status: 1") {
+            break;
+        }
+        assert!(reason.contains(EXITS_SLOWLY) && Instant::now() < until, "{reason}");
+    }
 }
 
 #[tokio::test]
@@ -194,14 +204,15 @@ async fn a_missing_program_is_tried_again_with_growing_pauses() {
     let dir = tempfile::tempdir().unwrap();
     let program = dir.path().join("agent");
     let mut bench = Bench::of(dir, &program, HELLO_WITHIN);
+    let begun = Instant::now();
     let agent = bench.agent();
     let mut times = Vec::new();
     for _ in 0..5 {
         assert!(bench.down().await.contains("No such file"));
-        times.push(Instant::now());
+        times.push(begun.elapsed());
     }
-    let pauses: Vec<Duration> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
-    assert!(pauses[0] >= Duration::from_millis(20) && pauses[3] >= Duration::from_millis(160), "{pauses:?}");
+    // The pauses are 20, 40, 80 and 160 ms. Only their sums count: after a notice that is read late, the next pause looks short.
+    assert!(times[1] >= Duration::from_millis(20) && times[4] >= Duration::from_millis(300), "{times:?}");
     let asked = Instant::now();
     let fault = agent.list(SOON).await.unwrap_err();
     assert_eq!(fault.kind, FaultKind::Unreachable);

@@ -8,7 +8,7 @@ mod executor;
 use belay_engine::work::{ServiceWork, WorkKind};
 use belay_proto::{ServiceState, Span};
 use belayd::executor::agent::AgentSettings;
-use executor::{Host, migration, vm, work_on};
+use executor::{Host, PATIENCE, migration, vm, work_on};
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -27,14 +27,15 @@ struct Scripted {
 impl Scripted {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        Self::prepared(dir)
+        Self::prepared(dir, PATIENCE)
     }
 
-    fn prepared(dir: TempDir) -> Self {
+    /// With a short `hang_grace`, the executor also replaces an agent that is only slow.
+    fn prepared(dir: TempDir, hang_grace: Duration) -> Self {
         let program = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/executor/scripted-agent.sh");
         let agent = AgentSettings {
             arguments: vec![dir.path().into()],
-            hang_grace: Duration::from_millis(200),
+            hang_grace,
             pause_first: Duration::from_millis(50),
             pause_longest: Duration::from_millis(200),
             ..AgentSettings::new(program)
@@ -50,7 +51,10 @@ impl Scripted {
     }
 
     fn order(&self, call: &str, what: &str) {
-        fs::write(self.dir.path().join(format!("on-{call}")), what).unwrap();
+        // The agent would take an empty file for no order, and remove it.
+        let draft = self.dir.path().join("draft");
+        fs::write(&draft, what).unwrap();
+        fs::rename(draft, self.dir.path().join(format!("on-{call}"))).unwrap();
     }
 
     fn runs(&self) -> bool {
@@ -131,7 +135,7 @@ async fn a_missing_definition_fails_the_start_unless_the_domain_runs_already() {
 async fn a_missing_definition_is_not_reported_while_the_state_of_the_domain_is_unknown() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("unconnected"), "").unwrap();
-    let mut test = Scripted::prepared(dir);
+    let mut test = Scripted::prepared(dir, PATIENCE);
     test.host.state("web1", 1, ServiceState::Starting, true);
     test.host.work(vec![WorkKind::Start(work_on(&vm("web1", "/nowhere/web1.xml"), 1))]);
     test.host.silent_for(Duration::from_secs(2)).await;
@@ -176,7 +180,6 @@ async fn nothing_is_started_or_moved_without_quorum() {
 async fn a_start_that_is_not_listed_any_more_is_not_tried_again() {
     let mut test = Scripted::new();
     test.order("start", "hang");
-    test.web1.service.policy.start_timeout = Span::seconds(2);
     test.host.state("web1", 1, ServiceState::Starting, true);
     test.host.work(vec![WorkKind::Start(work_on(&test.web1, 1))]);
     while !test.runs() {
@@ -185,17 +188,22 @@ async fn a_start_that_is_not_listed_any_more_is_not_tried_again() {
     fs::remove_file(test.dir.path().join("running/web1")).unwrap();
     test.host.state("web1", 2, ServiceState::Stopped, false);
     test.host.work(Vec::new());
-    test.host.no_outcome_for(Duration::from_secs(4)).await;
+    kill(&fs::read_to_string(test.dir.path().join("pid")).unwrap());
+    test.host.no_outcome_for(Duration::from_secs(2)).await;
     assert_eq!(test.calls("start"), 1);
 }
 
 #[tokio::test]
 async fn stopped_is_reported_only_when_the_agent_has_said_so() {
     for fault in ["die", "die-after", "deadline", "hang"] {
-        let mut test = Scripted::new();
+        let hang_grace = if fault == "hang" { Duration::from_millis(200) } else { PATIENCE };
+        let mut test = Scripted::prepared(tempfile::tempdir().unwrap(), hang_grace);
         assert_eq!(test.start(1).await, "vm:web1 1 Started");
         test.order("stop", fault);
-        assert_eq!(test.stop(2).await, "vm:web1 2 Killed", "{fault}");
+        let said = test.stop(2).await;
+        // After these faults the domain is gone, and the next agent may get a list before the second stop.
+        let found_gone = matches!(fault, "die-after" | "hang") && said == "vm:web1 2 NothingToStop";
+        assert!(said == "vm:web1 2 Killed" || found_gone, "{fault}: {said}");
         assert!(!test.runs(), "{fault}");
         test.host.silent_for(Duration::from_millis(300)).await;
     }
@@ -238,7 +246,7 @@ async fn a_migration_always_ends_with_a_report() {
         ("", "MigrateEnded { ok: true, reason: \"\" }"),
         ("failed", "MigrateEnded { ok: false, reason: \"scripted failed\" }"),
         ("deadline", "MigrateEnded { ok: false, reason: \"scripted deadline\" }"),
-        ("die", "MigrateEnded { ok: false, reason: \"the agent for test:///scripted ended with exit status: 1;"),
+        ("die", "MigrateEnded { ok: false, reason: \"the agent for test:///scripted "),
     ] {
         let mut test = Scripted::new();
         assert_eq!(test.start(1).await, "vm:web1 1 Started");

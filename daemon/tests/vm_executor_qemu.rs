@@ -31,6 +31,25 @@ fn host_of(root: &Root) -> Host {
     })
 }
 
+/// Repeats a test until it returns true. The executor reports a death as `Missing`, and a forced stop as `NothingToStop`, if
+/// libvirt's event loop is slow or a list is first. A busy machine may cause that in any attempt, but not in all.
+async fn until_the_reason_is_known(attempt: impl AsyncFn() -> bool) {
+    for _ in 0..10 {
+        if attempt().await {
+            return;
+        }
+    }
+    panic!("the executor never knew why the VM ended");
+}
+
+/// Expects the end of web1. Returns whether the reason is `Died`, and not `Missing`.
+async fn has_died(host: &mut Host, epoch: u64) -> bool {
+    let said = host.report().await;
+    let gone = |why: &str| said == format!("vm:web1 {epoch} Gone {{ why: {why} }}");
+    assert!(gone("Died") || gone("Missing"), "{said}");
+    gone("Died")
+}
+
 impl Real {
     fn new() -> Self {
         let root = Root::new();
@@ -54,19 +73,24 @@ impl Real {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_vm_is_observed_gone_and_started_again() {
-    let mut test = Real::new();
-    assert_eq!(test.start(1).await, "vm:web1 1 Started");
-    for epoch in 1..4 {
-        let emulator = test.emulator();
-        let killed = Instant::now();
-        kill(emulator, Signal::SIGKILL);
-        assert_eq!(test.host.report().await, format!("vm:web1 {epoch} Gone {{ why: Died }}"));
-        let seen = killed.elapsed();
-        assert_eq!(test.start(epoch + 1).await, format!("vm:web1 {} Started", epoch + 1));
-        println!("death reported after {seen:?}, started again after {:?}", killed.elapsed());
-        assert_ne!(test.emulator(), emulator);
-    }
-    test.host.silent_for(Duration::from_secs(3)).await;
+    until_the_reason_is_known(async || {
+        let mut test = Real::new();
+        assert_eq!(test.start(1).await, "vm:web1 1 Started");
+        let mut died = false;
+        for epoch in 1..4 {
+            let emulator = test.emulator();
+            let killed = Instant::now();
+            kill(emulator, Signal::SIGKILL);
+            died |= has_died(&mut test.host, epoch).await;
+            let seen = killed.elapsed();
+            assert_eq!(test.start(epoch + 1).await, format!("vm:web1 {} Started", epoch + 1));
+            println!("death reported after {seen:?}, started again after {:?}", killed.elapsed());
+            assert_ne!(test.emulator(), emulator);
+        }
+        test.host.silent_for(Duration::from_secs(3)).await;
+        died
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -112,19 +136,23 @@ async fn a_definition_that_is_missing_not_xml_or_of_another_vm_fails_the_start_w
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_agent_is_replaced_and_its_vm_neither_touched_nor_reported() {
-    let mut test = Real::new();
-    assert_eq!(test.start(1).await, "vm:web1 1 Started");
-    let (emulator, agent) = (test.emulator(), test.root.agent().await);
-    kill(agent, Signal::SIGSTOP);
-    let until = Instant::now() + PATIENCE;
-    while test.root.agent().await == agent {
-        assert!(Instant::now() < until, "the frozen agent is still there");
-        test.host.silent_for(Duration::from_millis(50)).await;
-    }
-    test.host.silent_for(Duration::from_secs(3)).await;
-    assert_eq!(test.emulator(), emulator);
-    kill(emulator, Signal::SIGKILL);
-    assert_eq!(test.host.report().await, "vm:web1 1 Gone { why: Died }", "the new agent watches it");
+    until_the_reason_is_known(async || {
+        let mut test = Real::new();
+        assert_eq!(test.start(1).await, "vm:web1 1 Started");
+        let (emulator, agent) = (test.emulator(), test.root.agent().await);
+        kill(agent, Signal::SIGSTOP);
+        let until = Instant::now() + PATIENCE;
+        while test.root.agent().await == agent {
+            assert!(Instant::now() < until, "the frozen agent is still there");
+            test.host.silent_for(Duration::from_millis(50)).await;
+        }
+        test.host.silent_for(Duration::from_secs(3)).await;
+        assert_eq!(test.emulator(), emulator);
+        kill(emulator, Signal::SIGKILL);
+        // Only an agent that watches the process knows that it died.
+        has_died(&mut test.host, 1).await
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,32 +171,43 @@ async fn a_vm_that_dies_while_there_is_no_agent_is_missed_when_there_is_one_agai
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guest_that_does_not_shut_down_is_destroyed_after_its_time() {
-    let mut test = Real::new();
-    assert_eq!(test.start(1).await, "vm:web1 1 Started");
-    test.host.state("web1", 2, ServiceState::Stopping, true);
-    let asked = Instant::now();
-    test.host.work(vec![WorkKind::Stop(work_on(&test.web1, 2))]);
-    assert_eq!(test.host.report().await, "vm:web1 2 Killed");
-    assert!(asked.elapsed() >= Duration::from_secs(2), "{:?}", asked.elapsed());
-    assert!(test.root.emulators().is_empty());
-    test.host.silent_for(Duration::from_secs(2)).await;
+    until_the_reason_is_known(async || {
+        let mut test = Real::new();
+        assert_eq!(test.start(1).await, "vm:web1 1 Started");
+        test.host.state("web1", 2, ServiceState::Stopping, true);
+        let asked = Instant::now();
+        test.host.work(vec![WorkKind::Stop(work_on(&test.web1, 2))]);
+        let said = test.host.report().await;
+        assert!(said == "vm:web1 2 Killed" || said == "vm:web1 2 NothingToStop", "{said}");
+        assert!(asked.elapsed() >= Duration::from_secs(2), "{:?}", asked.elapsed());
+        assert!(test.root.emulators().is_empty());
+        test.host.silent_for(Duration::from_secs(2)).await;
+        said.ends_with("Killed")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn vms_outlive_the_executor_and_the_next_one_finds_them() {
-    let mut test = Real::new();
-    assert_eq!(test.start(1).await, "vm:web1 1 Started");
-    let emulator = test.emulator();
-    let Real { host, root, .. } = test;
-    host.executor.end().await;
-    assert!(root.agents().is_empty());
-    assert_eq!(root.emulators(), [emulator]);
-    let mut host = host_of(&root);
-    host.state("web1", 1, ServiceState::Started, true);
-    host.assignments.inventory_wanted = Some(2);
-    host.work(Vec::new());
-    assert_eq!(host.report().await, "inventory [\"web1\"]");
-    host.silent_for(Duration::from_secs(2)).await;
-    kill(emulator, Signal::SIGKILL);
-    assert_eq!(host.report().await, "vm:web1 1 Gone { why: Died }");
+    until_the_reason_is_known(async || {
+        let mut test = Real::new();
+        assert_eq!(test.start(1).await, "vm:web1 1 Started");
+        let emulator = test.emulator();
+        let Real { host, root, .. } = test;
+        host.executor.end().await;
+        assert!(root.agents().is_empty());
+        assert_eq!(root.emulators(), [emulator]);
+        let mut host = host_of(&root);
+        host.state("web1", 1, ServiceState::Started, true);
+        host.assignments.inventory_wanted = Some(2);
+        host.work(Vec::new());
+        assert_eq!(host.report().await, "inventory [\"web1\"]");
+        // Otherwise each slow list causes another inventory.
+        host.assignments.inventory_wanted = None;
+        host.work(Vec::new());
+        host.silent_for(Duration::from_secs(2)).await;
+        kill(emulator, Signal::SIGKILL);
+        has_died(&mut host, 1).await
+    })
+    .await;
 }

@@ -209,7 +209,7 @@ mod tests {
         let (mut daemon, mut other, mut shell) =
             (sleep(Some(&host)), sleep(Some(&folder.path().join("node2"))), sleep(None));
         let reaper = std::thread::spawn(move || daemon.wait().unwrap());
-        let killed = kill_below(&host, Duration::from_secs(10)).unwrap();
+        let killed = kill_below(&host, Duration::from_secs(120)).unwrap();
         let spared = [&mut other, &mut shell].map(|child| child.try_wait().unwrap().is_none());
         for child in [&mut other, &mut shell] {
             child.kill().unwrap();
@@ -223,7 +223,7 @@ mod tests {
     fn a_zombie_does_not_count_as_alive() {
         let mut child = Command::new("true").spawn().unwrap();
         let pid = i32::try_from(child.id()).unwrap();
-        let deadline = Instant::now() + Duration::from_secs(10);
+        let deadline = Instant::now() + Duration::from_secs(120);
         while stat(pid).unwrap().alive() {
             assert!(Instant::now() < deadline, "the child never ended");
             std::thread::sleep(Duration::from_millis(5));

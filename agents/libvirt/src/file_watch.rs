@@ -213,8 +213,8 @@ mod tests {
 
     #[test]
     fn a_file_that_changes_again_and_again_is_reported_less_often() {
-        let (mut changed, mut now, start) = (Changed::default(), Instant::now(), Instant::now());
-        let mut reports = 0;
+        let (mut changed, start) = (Changed::default(), Instant::now());
+        let (mut now, mut reports) = (start, 0);
         while now < start + QUIET * 1000 {
             changed.note("a".into(), QUIET, now);
             now += QUIET;

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 /// How long a report may take on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(180);
 
 /// An executor under test.
 pub struct Host {
@@ -30,7 +30,10 @@ pub struct Host {
 
 impl Host {
     pub fn new(agent: AgentSettings, uri: &str, adjust: impl FnOnce(&mut ServiceSettings)) -> Self {
-        let driver = belay_driver::service::Settings::new(uri, "boot-1".parse().unwrap());
+        let mut driver = belay_driver::service::Settings::new(uri, "boot-1".parse().unwrap());
+        // No test is about these limits, and a busy machine can exceed their defaults.
+        (driver.unknown_after, driver.definition_within) = (PATIENCE, PATIENCE);
+        let agent = AgentSettings { hello_within: PATIENCE, ..agent };
         let mut settings = ServiceSettings { agent, driver, hook: None, resources: "/nowhere".into() };
         adjust(&mut settings);
         let quorate = Arc::new(AtomicBool::new(true));
@@ -58,7 +61,11 @@ impl Host {
     pub async fn start(&mut self, vm: &ServiceWork, epoch: u64) -> String {
         self.state(vm.name.name(), epoch, ServiceState::Starting, true);
         self.work(vec![WorkKind::Start(work_on(vm, epoch))]);
-        let said = self.report().await;
+        let mut said = self.report().await;
+        // The executor repeats the report of an end until it gets the next epoch.
+        while said.starts_with(&format!("{} {} Gone", vm.name, epoch - 1)) {
+            said = self.report().await;
+        }
         let state = if said.ends_with("Started") { ServiceState::Started } else { ServiceState::Stopped };
         self.state(vm.name.name(), epoch, state, state == ServiceState::Started);
         self.work(Vec::new());
@@ -121,7 +128,7 @@ pub fn migration(vm: &ServiceWork, epoch: u64) -> WorkKind {
 
 /// A VM with this file as its definition.
 pub fn vm(name: &str, xmlfile: &str) -> ServiceWork {
-    let (start_timeout, stop_timeout) = (Span::seconds(20), Span::seconds(2));
+    let (start_timeout, stop_timeout) = (Span::seconds(150), Span::seconds(2));
     let policy = Policy { start_timeout, stop_timeout, ..Policy::default() };
     let kind = ServiceKind::Vm(Vm { definition: Definition::File(xmlfile.to_owned()), ..Vm::default() });
     ServiceWork {

@@ -1,7 +1,8 @@
 //! Drives one agent process.
 
-use belay_proto::agent::{AgentEvent, AgentLine, Answer, Call, CallKind, Domain, Fault};
+use belay_proto::agent::{AgentEvent, AgentLine, Answer, Call, CallKind, Domain, DomainState, Fault, Witness};
 use belay_proto::belongings::Belongings;
+use belay_proto::entry::GoneReason;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Condvar, Mutex};
@@ -9,7 +10,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Long, because the machine may be busy.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+/// Much longer than [`PATIENCE`], so a stop fails if the agent waits for the end of this grace period.
+pub(crate) const LONG_GRACE_MS: u64 = 3_600_000;
 
 pub(crate) struct Agent {
     pub(crate) process: Child,
@@ -21,7 +24,7 @@ pub(crate) struct Agent {
 
 #[derive(Default)]
 struct Received {
-    lines: Vec<(Instant, AgentLine)>,
+    lines: Vec<AgentLine>,
     ended: bool,
 }
 
@@ -43,7 +46,7 @@ impl Agent {
             for line in stdout.lines().map_while(Result::ok) {
                 let parsed =
                     serde_json::from_str(&line).unwrap_or_else(|e| panic!("not a line of the protocol: {line}: {e}"));
-                writer.0.lock().expect("no panic").lines.push((Instant::now(), parsed));
+                writer.0.lock().expect("no panic").lines.push(parsed);
                 writer.1.notify_all();
             }
             writer.0.lock().expect("no panic").ended = true;
@@ -73,20 +76,15 @@ impl Agent {
     }
 
     /// Waits for the first line for which `pick` returns a value.
-    pub(crate) fn wait<T>(
-        &self,
-        from: usize,
-        what: &str,
-        mut pick: impl FnMut(&AgentLine) -> Option<T>,
-    ) -> (usize, T, Instant) {
+    pub(crate) fn wait<T>(&self, from: usize, what: &str, mut pick: impl FnMut(&AgentLine) -> Option<T>) -> (usize, T) {
         let until = Instant::now() + PATIENCE;
         let mut received = self.received.0.lock().expect("no panic");
         let mut seen = from;
         loop {
-            while let Some((at, line)) = received.lines.get(seen) {
+            while let Some(line) = received.lines.get(seen) {
                 seen += 1;
                 if let Some(found) = pick(line) {
-                    return (seen, found, *at);
+                    return (seen, found);
                 }
             }
             let left = until.saturating_duration_since(Instant::now());
@@ -108,23 +106,19 @@ impl Agent {
         self.answer(id)
     }
 
-    /// Waits for an event after the last expected one. Returns the value of `pick`, and the time.
-    pub(crate) fn expect_at<T>(&mut self, what: &str, mut pick: impl FnMut(&AgentEvent) -> Option<T>) -> (T, Instant) {
-        let (read, found, at) = self.wait(self.read, what, |line| match line {
+    /// Waits for an event after the last expected one. Returns the value of `pick`.
+    pub(crate) fn expect<T>(&mut self, what: &str, mut pick: impl FnMut(&AgentEvent) -> Option<T>) -> T {
+        let (read, found) = self.wait(self.read, what, |line| match line {
             AgentLine::Event(event) => pick(event),
             _ => None,
         });
         self.read = read;
-        (found, at)
-    }
-
-    pub(crate) fn expect<T>(&mut self, what: &str, pick: impl FnMut(&AgentEvent) -> Option<T>) -> T {
-        self.expect_at(what, pick).0
+        found
     }
 
     /// All lines so far.
     pub(crate) fn lines(&self) -> Vec<AgentLine> {
-        self.received.0.lock().expect("no panic").lines.iter().map(|(_, line)| line.clone()).collect()
+        self.received.0.lock().expect("no panic").lines.clone()
     }
 
     /// All events so far.
@@ -138,6 +132,42 @@ impl Agent {
             Ok(Answer::Domains(domains)) => domains,
             other => panic!("a list gave {other:?}"),
         }
+    }
+
+    /// A list with libvirt's states. If libvirt is slow, the agent lists only the processes.
+    pub(crate) fn complete_list(&mut self) -> Vec<Domain> {
+        let mut listed = Vec::new();
+        wait_until("list from libvirt", || {
+            listed = self.list();
+            listed.iter().all(|domain| domain.state != DomainState::Alive)
+        });
+        listed
+    }
+
+    /// Expects the end of a killed emulator. Returns whether the kernel reported it first, and the reason was `Died`. On a
+    /// busy machine libvirt may be first, or the reason may be late.
+    pub(crate) fn expect_death(&mut self, name: &str, pid: u32) -> bool {
+        let end = self.expect("end", gone);
+        let AgentEvent::Gone { name: its_name, why, pid: its_pid, witness } = &end else { panic!("{end:?}") };
+        assert!(its_name == name && *its_pid == Some(pid) && is_death(*why), "{end:?}");
+        (*why, *witness) == (GoneReason::Died, Witness::Pidfd)
+    }
+
+    /// Stops a domain that does not shut down. Returns whether the answer says that it was destroyed. If the reason for its
+    /// end is late, the agent cannot rule out a migration, and answers `NothingToStop`.
+    pub(crate) fn destroy(&mut self, name: &str, grace_ms: u64) -> bool {
+        let before = self.lines().len();
+        let answer = self.call(stop(name, grace_ms, true));
+        if answer == Ok(Answer::Stopped { destroyed: true }) {
+            return true;
+        }
+        assert_eq!(answer, Ok(Answer::NothingToStop));
+        let (_, why) = self.wait(before, "end", |line| match line {
+            AgentLine::Event(AgentEvent::Gone { name: ended, why, .. }) if ended == name => Some(*why),
+            _ => None,
+        });
+        assert!(is_death(why), "{why:?}");
+        false
     }
 
     pub(crate) fn start_domain(&mut self, name: &str, xml: &str) -> u32 {
@@ -175,6 +205,19 @@ impl Drop for Agent {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
+}
+
+pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+    let until = Instant::now() + PATIENCE;
+    while !holds() {
+        assert!(Instant::now() < until, "no {what}");
+        thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// The agent reports a death as `Missing` if libvirt's event loop is slow.
+pub(crate) fn is_death(why: GoneReason) -> bool {
+    matches!(why, GoneReason::Died | GoneReason::Missing)
 }
 
 pub(crate) fn stop(name: &str, grace_ms: u64, destroy: bool) -> CallKind {

@@ -1,6 +1,6 @@
 //! Migrations that an administrator orders with `virsh`, between two real libvirtds.
 
-use crate::agent::{Agent, PATIENCE, gone, stop};
+use crate::agent::{Agent, PATIENCE, gone, is_death, stop, wait_until};
 use crate::embedded::{Embedded, kill};
 use crate::guest::Guest;
 use crate::libvirtd::Host;
@@ -51,14 +51,6 @@ impl Hosts {
     }
 }
 
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let until = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < until, "no {what}");
-        thread::sleep(Duration::from_millis(50));
-    }
-}
-
 /// Waits until web1 has this state. Returns its process.
 fn wait_for(agent: &mut Agent, state: DomainState) -> u32 {
     let until = Instant::now() + PATIENCE;
@@ -76,8 +68,10 @@ fn received(event: &AgentEvent) -> Option<bool> {
     if let AgentEvent::Received { runs, .. } = event { Some(*runs) } else { None }
 }
 
+/// The reason for the next end, with `Died` for each death.
 fn why_gone(agent: &mut Agent) -> GoneReason {
     match agent.expect("end", gone) {
+        AgentEvent::Gone { why, .. } if is_death(why) => GoneReason::Died,
         AgentEvent::Gone { why, .. } => why,
         other => panic!("{other:?}"),
     }
@@ -99,7 +93,7 @@ fn a_domain_that_virsh_migrates_starts_at_the_target_when_its_guest_runs_there()
         assert!(hosts.target.expect("end of the migration", received), "{options:?}");
         assert_eq!(starts(&hosts.target), before + 1, "{options:?}");
         wait_for(&mut hosts.target, DomainState::Running);
-        assert_eq!(hosts.target.call(stop("web1", 0, true)), Ok(Answer::Stopped { destroyed: true }));
+        hosts.target.destroy("web1", 0);
         assert_eq!(why_gone(&mut hosts.target), GoneReason::Died);
     }
 }
@@ -109,6 +103,9 @@ fn a_qemu_that_dies_during_a_migration_ends_it() {
     let mut hosts = Hosts::new();
     for (options, why) in [(&["--live"][..], GoneReason::Died), (&[], GoneReason::Interrupted)] {
         let (pid, mut virsh) = hosts.migrate(options);
+        if why == GoneReason::Interrupted {
+            hosts.source.expect("pause", |event| matches!(event, AgentEvent::Paused { .. }).then_some(()));
+        }
         kill(pid, "KILL");
         assert_eq!(why_gone(&mut hosts.source), why, "{options:?}");
         assert!(!hosts.target.expect("end of the migration", received), "{options:?}");
@@ -119,7 +116,7 @@ fn a_qemu_that_dies_during_a_migration_ends_it() {
         assert!(!hosts.target.expect("end of the migration", received), "{options:?}");
         assert!(!virsh.wait().expect("it ends").success());
         assert_eq!(wait_for(&mut hosts.source, DomainState::Running), pid, "it goes on");
-        assert_eq!(hosts.source.call(stop("web1", 0, true)), Ok(Answer::Stopped { destroyed: true }));
+        hosts.source.destroy("web1", 0);
         assert_eq!(why_gone(&mut hosts.source), GoneReason::Died);
     }
 }
@@ -168,7 +165,7 @@ fn a_stop_cancels_a_migration_because_the_guest_gets_no_request_during_it() {
         assert!(!virsh.wait().expect("it has ended").success(), "{options:?}");
         assert!(!hosts.target.expect("end of the migration", received), "{options:?}");
         assert_eq!(wait_for(&mut hosts.source, DomainState::Running), pid, "it goes on");
-        assert_eq!(hosts.source.call(stop("web1", 0, true)), Ok(Answer::Stopped { destroyed: true }));
+        hosts.source.destroy("web1", 0);
     }
 }
 

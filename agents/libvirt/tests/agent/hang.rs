@@ -34,11 +34,13 @@ fn a_hung_emulator_delays_no_other_domain() {
         belongings: Belongings::default(),
     };
     assert!(matches!(agent.call(start), Ok(Answer::Started { already: false, .. })));
-    assert_eq!(agent.answer(other), Ok(Answer::Stopped { destroyed: true }));
+    // `Agent::destroy` explains the second answer.
+    let answer = agent.answer(other);
+    assert!(matches!(answer, Ok(Answer::Stopped { destroyed: true } | Answer::NothingToStop)), "{answer:?}");
     agent.expect("end of web2", gone);
 
     // Destroying needs no answer from the emulator.
-    assert_eq!(agent.call(stop("web1", 500, true)), Ok(Answer::Stopped { destroyed: true }));
+    agent.destroy("web1", 500);
     agent.expect("end of web1", gone);
     assert_eq!(agent.list().len(), 1);
 }

@@ -88,8 +88,8 @@ impl Host {
         command.args(["--pdeathsig", "KILL", "libvirtd", "-f"]).arg(self.dir.join("libvirtd.conf"));
         self.daemon = Some(command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().expect("libvirtd starts"));
         let until = Instant::now() + PATIENCE;
-        while !self.socket().exists() {
-            assert!(Instant::now() < until, "libvirtd has no socket");
+        while UnixStream::connect(self.socket()).is_err() {
+            assert!(Instant::now() < until, "libvirtd does not listen");
             thread::sleep(Duration::from_millis(20));
         }
     }
@@ -194,19 +194,17 @@ fn guests_survive_the_end_of_libvirtd_and_the_agent_connects_again() {
     assert!(listed.iter().all(|domain| domain.state == DomainState::Alive), "unknown is not stopped: {listed:?}");
     assert_eq!(agent.call(start(&hypervisor, "web3")).expect_err("no libvirtd").kind, FaultKind::Unreachable);
     kill(first, "KILL");
-    let end = agent.expect("end", gone);
-    let expected =
-        AgentEvent::Gone { name: "web1".into(), why: GoneReason::Died, pid: Some(first), witness: Witness::Pidfd };
-    assert_eq!(end, expected, "the kernel reports it without libvirtd");
+    // The kernel reports it without libvirtd.
+    agent.expect_death("web1", first);
 
     host.start_daemon();
     agent.expect("connection", connected);
-    let listed = agent.list();
+    let listed = agent.complete_list();
     assert_eq!((listed.len(), listed[0].pid, listed[0].state), (1, Some(second), DomainState::Running));
     agent.start_domain("web1", &hypervisor.definition("web1", Guest::Idle));
     assert_eq!(agent.events().iter().filter_map(gone).count(), 1, "one event for each end");
     for name in ["web1", "web2"] {
-        assert_eq!(agent.call(stop(name, 0, true)), Ok(Answer::Stopped { destroyed: true }));
+        agent.destroy(name, 0);
     }
 }
 
@@ -249,7 +247,7 @@ fn while_libvirtd_hangs_calls_end_at_their_deadline_and_no_guest_looks_stopped()
     host.signal("CONT");
     agent.expect("answer", connected);
     let named = |domain: &belay_proto::agent::Domain| domain.name == "web1" && domain.state == DomainState::Running;
-    assert!(agent.list().iter().any(named));
+    assert!(agent.complete_list().iter().any(named));
     // The outcome of the first start is unknown. A second start makes sure that the domain runs.
     assert!(matches!(agent.call(start(&hypervisor, "web2")), Ok(Answer::Started { pid: Some(_), .. })));
 }
@@ -284,7 +282,7 @@ fn six_calls_that_hang_in_libvirtd_block_no_other_call() {
 #[test]
 fn the_agent_reports_what_an_administrator_does_with_virsh() {
     let hypervisor = Embedded::new();
-    let host = Host::new(&hypervisor, "belay-a");
+    let mut host = Host::new(&hypervisor, "belay-a");
     let mut agent = host.agent();
     let pid = agent.start_domain("web1", &hypervisor.definition("web1", Guest::Idle));
     host.virsh(&["suspend", "web1"]);
@@ -292,12 +290,11 @@ fn the_agent_reports_what_an_administrator_does_with_virsh() {
         AgentEvent::Paused { name, why } if name == "web1" => Some(why.clone()),
         _ => None,
     });
-    assert_eq!((why.as_str(), agent.list()[0].state), ("user", DomainState::Paused));
+    assert_eq!((why.as_str(), agent.complete_list()[0].state), ("user", DomainState::Paused));
     host.virsh(&["resume", "web1"]);
     agent.expect("resumption", |event| matches!(event, AgentEvent::Resumed { name } if name == "web1").then_some(()));
     host.virsh(&["destroy", "web1"]);
-    let end = agent.expect("end", gone);
-    assert!(matches!(end, AgentEvent::Gone { why: GoneReason::Died, pid: Some(p), .. } if p == pid), "{end:?}");
+    agent.expect_death("web1", pid);
 
     let definition = hypervisor.dir().join("web2.xml");
     fs::write(&definition, hypervisor.definition("web2", Guest::Idle)).expect("a file");
@@ -307,6 +304,8 @@ fn the_agent_reports_what_an_administrator_does_with_virsh() {
         _ => None,
     });
     assert_eq!(agent.list()[0].pid, started, "the agent also watches guests that it did not start");
+    // Otherwise libvirt may report the end before the kernel does.
+    host.kill_daemon();
     kill(started.expect("it has a process"), "KILL");
     assert!(matches!(agent.expect("end", gone), AgentEvent::Gone { witness: Witness::Pidfd, .. }));
 }
@@ -345,8 +344,8 @@ fn a_migrated_guest_is_not_reported_dead_and_a_failed_migration_leaves_it_runnin
         target.expect("end of the migration", |event| {
             matches!(event, AgentEvent::Received { name, runs: true } if name == "web1").then_some(())
         });
-        assert_eq!(target.list()[0].state, DomainState::Running);
-        assert_eq!(target.call(stop("web1", 0, true)), Ok(Answer::Stopped { destroyed: true }));
+        assert_eq!(target.complete_list()[0].state, DomainState::Running);
+        target.destroy("web1", 0);
         target.expect("end", gone);
     }
     source.start_domain("web1", &xml);

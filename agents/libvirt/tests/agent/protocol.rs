@@ -1,6 +1,6 @@
 //! The protocol itself, against libvirt's fake hypervisor.
 
-use crate::agent::{Agent, PATIENCE, stop};
+use crate::agent::{Agent, LONG_GRACE_MS, PATIENCE, stop};
 use belay_proto::agent::{AGENT_VERSION, AgentEvent, AgentLine, Answer, CallKind, FaultKind, MAX_LINE_BYTES, Witness};
 use belay_proto::belongings::Belongings;
 use belay_proto::{HostFacts, Size};
@@ -15,20 +15,25 @@ fn xml(name: &str) -> String {
 #[test]
 fn the_first_line_is_hello() {
     let agent = Agent::connected(URI, &[]);
-    let (read, first, _) = agent.wait(0, "line", |line| Some(line.clone()));
+    let (read, first) = agent.wait(0, "line", |line| Some(line.clone()));
     assert_eq!(read, 1);
     assert_eq!(first, AgentLine::Hello { version: AGENT_VERSION, uri: URI.into() });
 }
 
 #[test]
 fn at_the_end_of_its_input_the_agent_answers_open_calls_and_exits() {
-    let mut agent = Agent::start(URI, &[]);
-    let id = agent.send(CallKind::List, PATIENCE);
-    assert_eq!(agent.close_input().code(), Some(0));
-    assert!(
-        matches!(agent.answer(id), Ok(Answer::Domains(domains)) if domains.len() == 1),
-        "the fake one has one domain"
-    );
+    let answers = |_| {
+        let mut agent = Agent::start(URI, &[]);
+        agent.send(CallKind::List, PATIENCE);
+        assert_eq!(agent.close_input().code(), Some(0));
+        agent.wait_end();
+        // The fake hypervisor has one domain.
+        agent.lines().iter().any(
+            |line| matches!(line, AgentLine::Answer { result: Ok(Answer::Domains(domains)), .. } if domains.len() == 1),
+        )
+    };
+    // The agent waits only a few seconds for open calls, which a busy machine may exceed.
+    assert!((0..3).any(answers), "the list is not answered");
 }
 
 #[test]
@@ -41,8 +46,8 @@ fn a_domain_is_started_listed_and_stopped() {
         agent.call(CallKind::Start { name: "web1".into(), xml: xml("web1").into(), belongings: Belongings::default() });
     assert_eq!(again, Ok(Answer::Started { pid: None, already: true }), "a repeated start changes nothing");
     assert!(agent.list().iter().any(|domain| domain.name == "web1"));
-    assert_eq!(agent.call(stop("web1", 5000, true)), Ok(Answer::Stopped { destroyed: false }));
-    assert_eq!(agent.call(stop("web1", 5000, true)), Ok(Answer::NothingToStop), "so does a repeated stop");
+    assert_eq!(agent.call(stop("web1", LONG_GRACE_MS, true)), Ok(Answer::Stopped { destroyed: false }));
+    assert_eq!(agent.call(stop("web1", LONG_GRACE_MS, true)), Ok(Answer::NothingToStop), "so does a repeated stop");
     assert!(agent.list().iter().all(|domain| domain.name != "web1"));
     agent.expect("start", |event| matches!(event, AgentEvent::Started { name, .. } if name == "web1").then_some(()));
     let witness = agent.expect("end", |event| match event {

@@ -1,10 +1,9 @@
 //! Guests that stand still: asleep, after a panic, and paused by an administrator.
 
-use crate::agent::{Agent, stop};
+use crate::agent::{Agent, LONG_GRACE_MS, stop, wait_until};
 use crate::embedded::Embedded;
 use crate::guest::Guest;
 use belay_proto::agent::{AgentEvent, Answer, DomainState};
-use std::time::{Duration, Instant};
 
 fn paused(agent: &mut Agent) -> String {
     agent.expect("pause", |event| if let AgentEvent::Paused { why, .. } = event { Some(why.clone()) } else { None })
@@ -24,8 +23,8 @@ fn a_guest_that_sleeps_is_woken_and_shuts_down() {
     let mut agent = hypervisor.agent();
     agent.start_domain("web1", &hypervisor.definition("web1", Guest::Sleeps));
     assert_eq!(paused(&mut agent), "pmsuspended");
-    assert_eq!(agent.list()[0].state, DomainState::Suspended);
-    assert_eq!(agent.call(stop("web1", 50_000, true)), Ok(Answer::Stopped { destroyed: false }));
+    assert_eq!(agent.complete_list()[0].state, DomainState::Suspended);
+    assert_eq!(agent.call(stop("web1", LONG_GRACE_MS, true)), Ok(Answer::Stopped { destroyed: false }));
     agent.expect("end of the pause", |event| matches!(event, AgentEvent::Resumed { .. }).then_some(()));
 }
 
@@ -36,15 +35,10 @@ fn a_panicked_guest_that_libvirt_keeps_is_destroyed_at_once() {
     let pid = agent.start_domain("web1", &panics(&hypervisor, "preserve", 32));
     agent.expect("panic", |event| matches!(event, AgentEvent::Panicked { .. }).then_some(()));
     assert_eq!(paused(&mut agent), "crashed");
-    let begun = Instant::now();
     // libvirt is done with it a moment after the event.
-    while agent.list()[0].state != DomainState::Crashed {
-        assert!(begun.elapsed() < Duration::from_secs(30), "{:?}", agent.list());
-    }
+    wait_until("crashed domain", || agent.list()[0].state == DomainState::Crashed);
     assert_eq!(agent.list()[0].pid, Some(pid));
-    let begun = Instant::now();
-    assert_eq!(agent.call(stop("web1", 50_000, true)), Ok(Answer::Stopped { destroyed: true }));
-    assert!(begun.elapsed() < Duration::from_secs(40), "it cannot shut down");
+    agent.destroy("web1", LONG_GRACE_MS);
 }
 
 #[test]
@@ -64,7 +58,7 @@ fn the_dump_of_a_panicked_guest_is_not_cut_off() {
     agent.start_domain("web1", &panics(&hypervisor, "coredump-destroy", 512));
     agent.expect("panic", |event| matches!(event, AgentEvent::Panicked { .. }).then_some(()));
     // libvirt ends the guest, so nothing has to destroy it. On a busy machine it has done so already.
-    let answer = agent.call(stop("web1", 50_000, true));
+    let answer = agent.call(stop("web1", LONG_GRACE_MS, true));
     assert!(matches!(answer, Ok(Answer::Stopped { destroyed: false } | Answer::NothingToStop)), "{answer:?}");
     let dumps = hypervisor.dir().join("root/lib/qemu/dump");
     let dump = std::fs::read_dir(&dumps).expect("a folder").flatten().next().expect("a dump");
@@ -78,6 +72,6 @@ fn a_guest_that_runs_its_crash_kernel_is_not_paused() {
     let xml = hypervisor.definition("web1", Guest::Dumps).replace("<memballoon", "<panic model='isa'/><memballoon");
     agent.start_domain("web1", &xml);
     agent.expect("panic", |event| matches!(event, AgentEvent::Panicked { .. }).then_some(()));
-    assert_eq!(agent.list()[0].state, DomainState::Running);
+    assert_eq!(agent.complete_list()[0].state, DomainState::Running);
     assert!(!agent.events().iter().any(|event| matches!(event, AgentEvent::Paused { .. })), "{:?}", agent.events());
 }

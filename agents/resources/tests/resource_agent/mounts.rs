@@ -71,6 +71,7 @@ fn a_busy_file_system_keeps_its_users_and_its_storage() {
     let disk = host.disk();
     let mut client = host.started(&tree([ip("192.0.2.50"), script(&host, "iscsi"), impatient(fs(&disk, |_| {}))]));
     host.must("cd /run/t/my*data; sleep 1001 >/dev/null 2>&1 &");
+    eventually("the user runs", || host.runs("sleep 1001"));
     assert_fails(client.stop("web"), "script:iscsi stays");
     assert!(host.runs("sleep 1001") && host.is(IS_MOUNTED) && !host.has_address("192.0.2.50"));
     assert_eq!(actions(&host), "start iscsi");
@@ -119,6 +120,7 @@ fn a_bind_mount_leaves_its_source_alone() {
     let bind = fs("/run/t/source", |it| (it.options, it.force_unmount) = (Some("bind".to_owned()), true));
     let mut client = host.started(&tree([bind]));
     host.must("cd /run/t/my*data; test -e file; sleep 1002 >/dev/null 2>&1 &");
+    eventually("both run", || host.runs("sleep 1001") && host.runs("sleep 1002"));
     assert_eq!(client.stop("web"), Answer::Done);
     assert!(!host.is(IS_MOUNTED) && host.runs("sleep 1001") && !host.runs("sleep 1002"));
 }

@@ -76,7 +76,9 @@ fn a_process_that_is_stuck_in_the_kernel_is_a_remainder_and_blocks_no_answer() {
     host.must(&format!(
         "cd /run/t; mkdir ice; mount {disk} ice; fsfreeze --freeze ice; echo 'rm -f a; mkdir ice/x' >a.stop"
     ));
-    assert_fails(client.stop("web"), "stuck in the kernel");
+    // On a busy machine, the limit may end the script before it reaches the frozen file system.
+    let is_stuck = |text: &str| text.contains("stuck in the kernel") && text.contains("mkdir");
+    eventually("mkdir is stuck", || matches!(client.stop("web"), Answer::Failed(text) if is_stuck(&text)));
     assert!(client.remains().contains("mkdir"));
     drop(frozen);
     client.until(|it| it.presence == Presence::Absent);

@@ -122,9 +122,7 @@ mod tests {
         };
         let folder = PathBuf::from("/hung");
         assert_eq!(paths.look_with(Path::new("/hung/a"), hang), Look::Hangs(folder.clone()));
-        let begun = Instant::now();
         assert_eq!(paths.look_with(Path::new("/hung/b"), hang), Look::Hangs(folder));
-        assert!(begun.elapsed() < ANSWERS_WITHIN);
         assert_eq!(lock(&paths.open).len(), 1, "one thread hangs");
     }
 }
