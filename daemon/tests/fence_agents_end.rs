@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(300);
 
 const CONF: &str = r#"<cluster name="c" config_version="1"><cman two_node="1" expected_votes="1"/>
 <fence_daemon post_join_delay="0"/>
@@ -43,6 +43,8 @@ impl Daemon {
             "--boot-id",
             host,
         ]);
+        // With the default, the ring would remove a daemon that stalls for a second.
+        command.args(["--ring-token", "15s"]);
         command.arg("--config").arg(dir.join("cluster.conf")).arg("--ring-dir").arg(dir.join("ring"));
         command.arg("--state-dir").arg(dir.join(format!("{host}.state")));
         command.arg("--socket").arg(dir.join(format!("{host}.socket")));
@@ -115,7 +117,8 @@ fn fence_agents_end_with_a_killed_daemon_and_the_next_one_ends_their_children() 
 
     let daemon = Daemon::start(dir);
     until(dir, "the new daemon does not fence", || runs(dir).len() > 1);
-    assert!(!alive(&its_own), "what the first agent had begun goes on beside the second");
+    // A process that was killed needs the CPU to end.
+    until(dir, "what the first agent had begun goes on beside the second", || !alive(&its_own));
     let (second, its_own) = runs(dir)[1].clone();
     daemon.kill();
     until(dir, "the second agent outlives its daemon", || !alive(&second));

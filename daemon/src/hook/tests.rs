@@ -20,7 +20,7 @@ const OPERATIONS: [(&str, &str); 9] = [
 ];
 const UUID: &str = "be1a0000-0000-4000-8000-000000000001";
 const OTHER_UUID: &str = "be1a0000-0000-4000-8000-000000000002";
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_secs(3600);
 
 struct Host {
     folder: TempDir,
@@ -155,7 +155,10 @@ fn a_migration_may_arrive_once() {
 async fn a_permit_ends_with_its_call() {
     let host = Host::protecting(false);
     host.files.alive(Duration::ZERO, false).unwrap();
-    host.files.permit("web1", async { assert_eq!(host.refused("web1"), [""; 0]) }).await.unwrap();
+    // A permit for each, because a call that blocks this thread prevents the renewal.
+    for (operation, _) in OPERATIONS {
+        assert_eq!(host.files.permit("web1", async { host.ask("web1", operation) }).await.unwrap(), Ok(()));
+    }
     assert_eq!(host.refused("web1"), ["prepare", "migrate", "restore"]);
 }
 

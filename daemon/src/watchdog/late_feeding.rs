@@ -37,6 +37,7 @@ mod tests {
     use nix::unistd::Pid;
     use std::os::unix::process::ExitStatusExt;
     use std::process::Command;
+    use std::time::Instant;
 
     const CHILD: &str = "BELAY_TEST_STALLS";
 
@@ -54,12 +55,17 @@ mod tests {
         for how in ["stop", "sleep"] {
             let mut child = Command::new(std::env::current_exe().unwrap());
             let mut child = child.args([name, "--nocapture"]).env(CHILD, how).spawn().unwrap();
-            std::thread::sleep(Duration::from_millis(1500));
-            // It must be dead by now. If not, this lets it go on to its exit status.
-            let _ = kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGCONT);
+            let began = Instant::now();
+            while child.try_wait().unwrap().is_none() {
+                if began.elapsed() > LONG {
+                    // The timer has failed. This lets the process go on to its exit status.
+                    let _ = kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGCONT);
+                }
+                std::thread::sleep(Duration::from_millis(20));
+            }
             assert_eq!(child.wait().unwrap().signal(), Some(9), "{how}");
         }
     }
 
-    const LONG: Duration = Duration::from_secs(30);
+    const LONG: Duration = Duration::from_secs(120);
 }

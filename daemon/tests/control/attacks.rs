@@ -5,8 +5,9 @@ use crate::support::{CALLS, Client, OTHER_USER, as_user, call, event, open};
 use belayd::store::Store;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tempfile::TempDir;
+use tokio::net::UnixStream;
 
 const CONFIGURATION: &str = r#"<cluster name="alpha" config_version="1">
     <clusternodes><clusternode name="node1" nodeid="1"/></clusternodes>
@@ -14,6 +15,9 @@ const CONFIGURATION: &str = r#"<cluster name="alpha" config_version="1">
 
 /// How much more memory the daemon may use during an attack. Unread replies may take 16 MiB.
 const ALLOWED_KIB: u64 = 64 * 1024;
+
+/// How many more threads it may have. The checks of the host and slow lookups of names take some at any time.
+const ALLOWED_THREADS: u64 = 32;
 
 const EVENTS: u32 = 30_000;
 
@@ -40,6 +44,7 @@ impl Daemon {
         std::fs::write(at("cluster.conf"), CONFIGURATION).unwrap();
         let process = Command::new(env!("CARGO_BIN_EXE_belayd"))
             .args(["--node", "node1", "--ring", "local", "--log", "stderr", "--hypervisor", "test:///default"])
+            .args(["--ring-token", "15s"])
             // No VM is started here.
             .args(["--agent", "/bin/false"])
             .args([&PathBuf::from("--config"), &at("cluster.conf"), &PathBuf::from("--socket"), &at("run/socket")])
@@ -49,9 +54,8 @@ impl Daemon {
             .unwrap();
         let daemon = Self { folder, process };
         for _ in 0..3000 {
-            if daemon.socket().exists()
-                && Client::connect(&daemon.socket()).await.call("io.belay.Cluster.Status", "{}").await["parameters"]["quorate"]
-                    == true
+            if let Ok(stream) = UnixStream::connect(daemon.socket()).await
+                && Client::of(stream).call("io.belay.Cluster.Status", "{}").await["parameters"]["quorate"] == true
             {
                 return daemon;
             }
@@ -93,7 +97,7 @@ impl Daemon {
         attack.await.unwrap();
         let grown = self.has("VmHWM") - memory;
         assert!(grown < ALLOWED_KIB, "the daemon used {grown} KiB more");
-        assert!(self.has("Threads") < threads + 4, "{} threads", self.has("Threads"));
+        assert!(self.has("Threads") < threads + ALLOWED_THREADS, "{} threads", self.has("Threads"));
     }
 }
 
@@ -121,7 +125,15 @@ async fn clients_that_read_the_history_again_and_again_do_not_delay_recovery() {
     daemon.serves_root_during(&format!("{TOOLS}{stays}")).await;
     // Clients still get the history.
     let calls = call("io.belay.Cluster.Events", r#"{"last":4294967295}"#);
-    let page = as_user(OTHER_USER, "", &daemon.socket(), CALLS, &[calls.trim_end_matches('\0')]).await;
+    let began = Instant::now();
+    let page = loop {
+        let reply = as_user(OTHER_USER, "", &daemon.socket(), CALLS, &[calls.trim_end_matches('\0')]).await;
+        // The daemon may not have noticed yet that the user's other clients are gone.
+        if reply.contains("\"events\"") || began.elapsed() > Duration::from_secs(120) {
+            break reply;
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    };
     assert_eq!(page.matches("\"kind\"").count(), 1000, "{page}");
 }
 
@@ -129,8 +141,9 @@ async fn clients_that_read_the_history_again_and_again_do_not_delay_recovery() {
 async fn thousands_of_refused_connections_are_one_line_a_minute_in_the_log() {
     let daemon = Daemon::start().await;
     let connects = "my @held = map { client() } 1..16; for (1..5000) { my $s = client(); close $s }";
+    let began = Instant::now();
     daemon.serves_root_during(&format!("{TOOLS}{connects}")).await;
     let log = daemon.log();
     let lines = log.lines().filter(|line| line.contains("refused")).count();
-    assert!((1..=2).contains(&lines), "{lines} lines:\n{log}");
+    assert!((1..=2 + began.elapsed().as_secs() / 60).contains(&(lines as u64)), "{lines} lines:\n{log}");
 }

@@ -53,13 +53,10 @@ async fn a_byte_now_and_then_does_not_keep_the_connection_open() {
     let server = Server::with(Settings { idle: SHORT, ..Settings::default() });
     let mut client = server.connect().await;
     let started = Instant::now();
-    while started.elapsed() < Duration::from_secs(10) {
-        if client.stream.write_all(b"x").await.is_err() {
-            break;
-        }
+    while client.stream.write_all(b"x").await.is_ok() {
+        assert!(started.elapsed() < Duration::from_secs(120), "the connection stays open");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    assert!(started.elapsed() < Duration::from_secs(10), "the connection stays open");
     server.serves().await;
 }
 

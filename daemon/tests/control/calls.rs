@@ -17,10 +17,12 @@ async fn status_is_the_answer_of_the_main_loop() {
 async fn a_request_reaches_the_main_loop_with_the_name_of_the_user() {
     let server = Server::start();
     let mut client = server.connect().await;
-    client.send(submit("one")).await;
-    assert_eq!(client.reply().await.unwrap(), json!({"parameters": {"code": "success", "reason": "", "owner": 1}}));
-    let submitted = server.backend.submitted.lock().unwrap().pop().unwrap();
-    assert_eq!((submitted.0.id.as_str(), submitted.1.as_str()), ("one", "root"));
+    let request = async || {
+        client.send(submit("one")).await;
+        assert_eq!(client.reply().await.unwrap(), json!({"parameters": {"code": "success", "reason": "", "owner": 1}}));
+        assert_eq!(server.backend.submitted.lock().unwrap()[0].0.id.as_str(), "one");
+    };
+    server.names_the_user("root", 0, request).await;
 }
 
 #[tokio::test]
@@ -156,6 +158,6 @@ async fn the_server_ends_with_the_main_loop() {
     let server = Server::start();
     server.serves().await;
     server.main_loop.abort();
-    tokio::time::timeout(Duration::from_secs(10), server.serving).await.expect("it serves on").unwrap();
+    tokio::time::timeout(Duration::from_secs(120), server.serving).await.expect("it serves on").unwrap();
     assert!(!server.socket.exists(), "a stopped daemon leaves no socket behind");
 }

@@ -18,6 +18,18 @@ fn settings() -> Settings {
     Settings { group: GROUP.0.to_owned(), ..Settings::default() }
 }
 
+/// A server that knows the operators' group. One whose first lookup is slow begins without it.
+async fn server_with_group(settings: Settings) -> Server {
+    for _ in 0..10 {
+        let server = Server::with(settings.clone());
+        let status = as_other_user(&server.socket, GROUP.1, &call("io.belay.Cluster.Status", "{}")).await;
+        if status["parameters"]["rights"] == "operate" {
+            return server;
+        }
+    }
+    panic!("a member of the group is no operator");
+}
+
 #[tokio::test]
 async fn every_user_may_read_and_only_operators_may_change_things() {
     let server = Server::with(settings());
@@ -34,22 +46,21 @@ async fn every_user_may_read_and_only_operators_may_change_things() {
 
 #[tokio::test]
 async fn a_member_of_the_operators_group_may_change_things() {
-    let server = Server::with(settings());
-    let done = as_other_user(&server.socket, GROUP.1, &submit("a")).await;
-    assert_eq!(done["parameters"]["code"], "success", "{done}");
+    let server = server_with_group(settings()).await;
     // Also with more groups than fit into the first look.
     let many: Vec<String> = (2000..2100).map(|group| group.to_string()).collect();
-    let done = as_other_user(&server.socket, &format!("{},{}", many.join(","), GROUP.1), &submit("b")).await;
-    assert_eq!(done["parameters"]["code"], "success", "{done}");
-    let by: Vec<String> = server.backend.submitted.lock().unwrap().iter().map(|(_, by)| by.clone()).collect();
-    assert_eq!(by, ["nobody", "nobody"]);
-    let status = as_other_user(&server.socket, GROUP.1, &call("io.belay.Cluster.Status", "{}")).await;
-    assert_eq!(status["parameters"]["rights"], "operate");
+    for groups in [GROUP.1.to_owned(), format!("{},{}", many.join(","), GROUP.1)] {
+        let request = async || {
+            let done = as_other_user(&server.socket, &groups, &submit("a")).await;
+            assert_eq!(done["parameters"]["code"], "success", "{done}");
+        };
+        server.names_the_user("nobody", OTHER_USER, request).await;
+    }
 }
 
 #[tokio::test]
 async fn only_root_may_read_and_change_what_gives_the_rights_of_root() {
-    let server = Server::with(settings());
+    let server = server_with_group(settings()).await;
     for request in [
         r#"{"configure":{"text":"","replaces":1}}"#,
         r#"{"define":{"vm":"vm:web1","text":"","replaces":1}}"#,
@@ -110,7 +121,7 @@ async fn one_user_cannot_take_the_connections_of_all_others() {
 
 #[tokio::test]
 async fn only_a_request_of_root_may_be_longer_than_other_calls() {
-    let server = Server::with(Settings { message_bytes: 1000, message_bytes_of_others: 500, ..settings() });
+    let server = server_with_group(Settings { message_bytes: 1000, message_bytes_of_others: 500, ..settings() }).await;
     let request = format!(r#"{{"id":"a","request":{{"configure":{{"text":"{}","replaces":1}}}}}}"#, "y".repeat(2000));
     for (groups, limit) in [("", "longer than 500 bytes"), (GROUP.1, "longer than 1000 bytes")] {
         let refused = as_other_user(&server.socket, groups, &call("io.belay.Cluster.Submit", &request)).await;

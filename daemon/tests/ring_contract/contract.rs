@@ -171,12 +171,12 @@ pub(crate) fn quorum_is_told_for_each_ring(site: &dyn Site) {
     for member in &mut members {
         member.wait_view(&[1, 2], 0);
         member.wait_quorum(true);
-        assert!(member.quorate());
+        member.wait_quorate();
     }
     members.push(site.start(3));
     for member in &mut members {
         member.wait_view(&[1, 2, 3], 0);
         member.wait_quorum(true);
-        assert!(member.quorate());
+        member.wait_quorate();
     }
 }

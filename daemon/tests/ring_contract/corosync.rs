@@ -163,7 +163,7 @@ fn a_member_that_is_cut_off_is_not_quorate_and_the_others_continue() {
     members[2].wait_view(&[3], cut_at);
     members[2].wait_quorum(false);
     assert!(!members[2].quorate());
-    assert!(members[0].quorate());
+    members[0].wait_quorate();
     members[0].burst("majority", 20);
     members[2].burst("minority", 20);
     members[1].wait_message("majority.20");
@@ -173,7 +173,7 @@ fn a_member_that_is_cut_off_is_not_quorate_and_the_others_continue() {
     for member in &mut members {
         member.wait_view(&[1, 2, 3], joined_at);
         member.wait_quorum(true);
-        assert!(member.quorate());
+        member.wait_quorate();
     }
     members[2].burst("together", 20);
     for member in &members {

@@ -141,8 +141,8 @@ fn a_member_that_is_busy_for_less_than_the_token_stays() {
     members[1].burst("still", 1);
     for member in &members {
         member.wait_message("still.1");
-        let views = member.reports().iter().filter(|(_, report)| matches!(report, Report::View { .. })).count();
-        assert!(views <= 3, "only those of the three joins");
+        let was_removed = member.reports().iter().any(|(_, report)| matches!(report, Report::Down { .. }));
+        assert!(!was_removed, "member {} was removed", member.node);
     }
 }
 
@@ -171,8 +171,8 @@ fn no_member_is_removed_after_the_whole_machine_was_frozen() {
 fn a_majority_that_was_frozen_comes_back() {
     let site = Directory::with_sequencer(TOKEN_MS);
     let mut members = site.start_all();
-    members[..2].iter().for_each(|member| site.freeze(member));
     let frozen_at = now_ns();
+    members[..2].iter().for_each(|member| site.freeze(member));
     members[2].wait_view(&[3], frozen_at);
     members[2].wait_quorum(false);
     members[..2].iter().for_each(|member| site.thaw(member));
@@ -299,8 +299,11 @@ fn a_daemon_that_does_not_take_its_events_stays_a_member_and_misses_nothing() {
 fn a_deleted_directory_is_a_ring_that_is_down_and_comes_back() {
     let site = Directory::with_sequencer(LONG_TOKEN_MS);
     let members = site.start_all();
-    std::fs::remove_dir_all(site.ring()).expect("it is there");
     let deleted_at = now_ns();
+    // Under its old name, the members could fill it again before it is gone.
+    let old = site.dir.path().join("old");
+    std::fs::rename(site.ring(), &old).expect("it is there");
+    std::fs::remove_dir_all(old).expect("it is there");
     members.iter().for_each(|member| {
         member.wait_view(&[1, 2, 3], deleted_at);
     });

@@ -160,6 +160,15 @@ impl Member {
         });
     }
 
+    /// Waits until the member's quorum probe says yes. It says no for a moment after a stall of the ring's thread.
+    pub(crate) fn wait_quorate(&mut self) {
+        let began = Instant::now();
+        while !self.quorate() {
+            assert!(began.elapsed() < WAIT_AT_MOST, "the probe of member {} never reported quorum", self.node);
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
     /// Asks the member's quorum probe.
     pub(crate) fn quorate(&mut self) -> bool {
         let before = crate::process::now_ns();

@@ -2,7 +2,7 @@
 
 use belay_proto::NodeId;
 use belayd::ring::corosync::{self, CorosyncSettings};
-use belayd::ring::local::{self, LocalSettings};
+use belayd::ring::local::{self, LocalError, LocalSettings};
 use belayd::ring::{Ring, RingEvent};
 use nix::sys::signal::Signal;
 use nix::time::{ClockId, clock_gettime};
@@ -141,7 +141,13 @@ fn open(role: &Role) -> Result<Ring, String> {
                 quorum: nodes / 2 + 1,
                 token: Duration::from_millis(token_ms),
             };
-            local::join(settings).map_err(|error| error.to_string())
+            loop {
+                match local::join(settings.clone()) {
+                    // The sequencer has stalled. systemd would start the daemon again.
+                    Err(LocalError::Silent { .. }) => {}
+                    joined => return joined.map_err(|error| error.to_string()),
+                }
+            }
         }
         RingKind::Corosync { group } => {
             let settings = CorosyncSettings { group, node: Some(NodeId(role.node)) };

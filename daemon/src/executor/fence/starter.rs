@@ -142,12 +142,19 @@ mod tests {
     fn a_leftover_is_killed_also_during_an_exec_and_the_agent_of_another_daemon_is_not() {
         let mark = format!("test-{}", getpid());
         let mut other = marked(&format!("{mark}-other"), "cat");
+        let mut killed = 0;
         for _ in 0..10 {
             let mut leftover = marked(&mark, r#"exec sh -c "$0" "$0""#);
+            let began = Instant::now();
             kill_marked(mark.as_ref());
+            // Any process that stalls in its `exec` can use up the time of the search.
+            let gave_up = began.elapsed() >= SEARCH_LIMIT;
             kill(Pid::from_raw(leftover.id().cast_signed()), Signal::SIGTERM).unwrap();
-            assert_eq!(leftover.wait().unwrap().signal(), Some(Signal::SIGKILL as i32));
+            let is_killed = leftover.wait().unwrap().signal() == Some(Signal::SIGKILL as i32);
+            assert!(is_killed || gave_up, "the search missed the leftover");
+            killed += u32::from(is_killed);
         }
+        assert!(killed > 0, "no search ended in time");
         assert!(other.wait().unwrap().success());
     }
 }

@@ -1,4 +1,5 @@
 mod real_agents;
+mod time_limits;
 
 use super::*;
 use belay_config::model::{Device, FenceDevice, Method};
@@ -294,44 +295,6 @@ async fn without_a_method_the_reason_says_what_the_administrator_can_do() {
     let agents = Agents::new();
     let reason = reason(outcome(&agents, work(&[])).await);
     assert!(reason.contains("make sure that it is off and run 'belay ack-fence node2'"), "{reason}");
-}
-
-#[tokio::test]
-async fn an_agent_that_hangs_is_killed_at_its_limit_with_all_its_children() {
-    let agents = Agents::new();
-    // Both ignore SIGTERM, and the child keeps the output open.
-    agents.add(
-        "fence_hang",
-        "trap '' TERM; (trap '' TERM; sleep 1000) & echo $! > child; echo $$ > self; echo stuck; wait; sleep 1000",
-    );
-    // Long enough for the agent to get stuck on a busy machine.
-    let settings = FenceSettings {
-        driver: limit(Duration::from_secs(4)),
-        kill_grace: Duration::from_millis(300),
-        ..agents.settings()
-    };
-    let started = Instant::now();
-    let reason = reason(outcome_with(&agents, settings, work(&[&["fence_hang"]])).await);
-    assert!(started.elapsed() >= Duration::from_millis(4300), "no time between SIGTERM and SIGKILL");
-    assert!(reason.contains("it was killed because it had not ended after 4 s, with the output 'stuck'"), "{reason}");
-    for file in ["self", "child"] {
-        wait_for_end(&agents.file(file).unwrap()).await;
-    }
-}
-
-#[tokio::test]
-async fn an_agent_may_log_out_of_its_device_at_its_time_limit() {
-    let agents = Agents::new();
-    agents.add("fence_slow", "trap 'echo bye > bye; exit 1' TERM; while :; do sleep 0.05; done");
-    // Long enough for the agent to set its trap, and then to run it.
-    let settings = FenceSettings {
-        driver: limit(Duration::from_secs(3)),
-        kill_grace: Duration::from_secs(1000),
-        ..agents.settings()
-    };
-    // The grace period ends early when the agent has ended.
-    outcome_with(&agents, settings, work(&[&["fence_slow"]])).await;
-    assert_eq!(agents.file("bye").as_deref(), Some("bye\n"));
 }
 
 #[tokio::test]

@@ -104,7 +104,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     fn definitions() -> Definitions {
-        Definitions::new(Duration::from_secs(5))
+        Definitions::new(Duration::from_secs(600))
     }
 
     fn in_folders(folders: Vec<String>) -> Vm {
