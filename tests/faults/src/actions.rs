@@ -1,9 +1,9 @@
 //! The actions of a test on a cluster: signals to its processes, and commands.
 
 use crate::cluster::Cluster;
-use anyhow::{Context, Result, anyhow};
+use crate::waiting::{PATIENCE, until};
+use anyhow::{Context, Result, anyhow, ensure};
 use belay_demo::reaper::Printed;
-use belay_demo::waiting::{PATIENCE, until};
 use belay_demo::{client, process};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -51,6 +51,18 @@ impl Cluster {
         }
     }
 
+    /// Repeats a command until its output has all these texts, since one host may be behind another.
+    ///
+    /// # Errors
+    /// When that does not happen.
+    pub fn shows(&self, host: u32, words: &[&str], texts: &[&str]) -> Result<()> {
+        until(&format!("`{}` on node{host} to show {texts:?}", words.join(" ")), || {
+            let shown = self.succeeds(host, words)?;
+            ensure!(texts.iter().all(|text| shown.contains(text)), "it shows: {shown}");
+            Ok(Some(()))
+        })
+    }
+
     /// Starts a command without waiting for its end.
     #[must_use]
     pub fn ask(&self, host: u32, words: &[&str]) -> Asked {
@@ -75,7 +87,8 @@ impl Cluster {
                 .any(|argument| argument.rsplit(|byte| *byte == b'/').next() == Some(program.as_bytes()))
         };
         let alive = |pid: &i32| process::stat(*pid).is_some_and(|stat| stat.alive());
-        process::without_vms(&folder).into_iter().filter(|pid| runs(pid) && alive(pid)).collect()
+        // The environment comes last, because reading it costs the most.
+        process::all().into_iter().filter(|pid| runs(pid) && alive(pid) && process::carries(*pid, &folder)).collect()
     }
 
     /// Waits for the one process of a host that runs this program.

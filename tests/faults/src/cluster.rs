@@ -2,12 +2,12 @@
 
 use crate::configuration::Configuration;
 use crate::folder::Folder;
+use crate::waiting::until;
 use anyhow::{Context, Result, bail};
 use belay_demo::layout::{Run, built_programs};
 use belay_demo::power::PowerSupply;
 use belay_demo::reaper::Reaper;
 use belay_demo::sampler::{Copy, Sampler, Seen};
-use belay_demo::waiting::until;
 use belay_demo::{client, shared_files};
 use belay_proto::NodeId;
 use belay_proto::control::{MemberStatus, Phase, ServiceStatus, Status};
@@ -18,9 +18,11 @@ use nix::fcntl::{Flock, FlockArg};
 use std::fs;
 use std::time::Duration;
 
-/// How long a member may be silent before the others treat it as lost. Other tests run at the same time, so this is
-/// long.
-const RING_TOKEN: Duration = Duration::from_secs(3);
+/// How long a member may be silent before the others treat it as lost, in a test that waits for that.
+const SHORT_TOKEN: Duration = Duration::from_secs(3);
+
+/// The same in all other tests. A host that only stalls must not be fenced.
+const LONG_TOKEN: Duration = Duration::from_secs(15);
 
 /// The time limit for an answer. The daemon answers from memory, but the machine may be busy.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
@@ -55,11 +57,12 @@ impl Cluster {
             let _one_at_a_time = Flock::lock(lock, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
             shared_files::build(&run, &programs, &programs.join("belay-faults-libvirt-cache"), &reaper)?;
         }
+        let token = if configuration.silences_hosts { SHORT_TOKEN } else { LONG_TOKEN };
         for host in run.hosts() {
-            fs::write(host.options(), format!("--ring-token={}s\n", RING_TOKEN.as_secs()))?;
+            fs::write(host.options(), format!("--ring-token={}s\n", token.as_secs()))?;
         }
         // The sequencer runs in this process and not in a host, so that each host can fail alone.
-        start_sequencer(&run.ring(), RING_TOKEN)?;
+        start_sequencer(&run.ring(), token)?;
         let supply = PowerSupply::new(&run, &programs, &reaper)?;
         let vms: Vec<&str> = configuration.vms.iter().map(|(vm, _)| vm.as_str()).collect();
         let sampler = Sampler::start(&run, &vms)?;

@@ -18,6 +18,8 @@ pub struct Configuration {
     pub agent: String,
     /// The hosts have no fence methods, only their watchdogs.
     pub only_watchdogs: bool,
+    /// The test waits until the ring has removed a silent host, so the ring needs a short token.
+    pub silences_hosts: bool,
     /// The votes of the three hosts.
     pub votes: [u32; 3],
     /// Each VM's name and its further attributes.
@@ -29,7 +31,14 @@ impl Configuration {
     #[must_use]
     pub fn of(vms: &[&str]) -> Self {
         let vms = vms.iter().map(|vm| ((*vm).to_owned(), String::new())).collect();
-        Self { version: 1, agent: "fence_belay_demo".to_owned(), only_watchdogs: false, votes: [1; 3], vms }
+        Self {
+            version: 1,
+            agent: "fence_belay_demo".to_owned(),
+            only_watchdogs: false,
+            silences_hosts: false,
+            votes: [1; 3],
+            vms,
+        }
     }
 
     /// Adds a VM with these attributes as XML.
@@ -44,7 +53,8 @@ impl Configuration {
     pub fn text(&self, run: &Run) -> String {
         let mut text =
             format!("<?xml version=\"1.0\"?>\n<cluster name=\"faults\" config_version=\"{}\">\n", self.version);
-        text += "  <clusternodes>\n";
+        // A host must not be fenced because the test is slow to start its daemon again.
+        text += "  <fence_daemon daemon_grace=\"5m\"/>\n  <clusternodes>\n";
         for (host, votes) in run.hosts().iter().zip(self.votes) {
             let _ = writeln!(
                 text,

@@ -4,6 +4,7 @@
 //! releases the lock. The next test then ends the processes that still run there, unmounts the directory and removes
 //! it.
 
+use crate::waiting::PATIENCE;
 use anyhow::{Context, Result};
 use belay_demo::layout::Run;
 use belay_demo::process;
@@ -11,7 +12,6 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::mount::{MntFlags, umount2};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// Begins the name of each directory. It is short, since QEMU's sockets limit the length of the path, and no other program uses it.
 const PREFIX: &str = "belay-f";
@@ -58,7 +58,7 @@ impl Drop for Folder {
 
 /// Ends the processes that run below a directory, and unmounts it.
 fn end(path: &Path) -> Result<()> {
-    process::kill_below(path, Duration::from_secs(10))?;
+    process::kill_below(path, PATIENCE)?;
     let mounts = fs::read_to_string("/proc/self/mounts").context("cannot read the mounts")?;
     for mount in mounts.lines().filter_map(|line| line.split(' ').nth(1)).filter(|at| Path::new(at).starts_with(path)) {
         umount2(mount, MntFlags::MNT_DETACH).with_context(|| format!("cannot unmount {mount}"))?;

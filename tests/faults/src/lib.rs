@@ -10,8 +10,9 @@ mod cluster;
 mod configuration;
 mod folder;
 pub mod scenario;
+mod waiting;
 
 pub use actions::Asked;
-pub use belay_demo::waiting::{PATIENCE, until};
 pub use cluster::Cluster;
 pub use configuration::{Configuration, STOP_SECONDS, fence_script};
+pub use waiting::{PATIENCE, until};

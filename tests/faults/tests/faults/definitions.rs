@@ -37,11 +37,8 @@ fn a_bad_definition_is_reported_and_a_vm_starts_where_its_definition_exists() ->
         let printed = cluster.command(2, &["clusvcadm", "-e", &format!("vm:{vm}")])?;
         ensure!(!printed.ok(), "{vm} was enabled: {}", printed.text);
         ensure!(printed.text.contains(why), "{vm}: the answer does not say why: {}", printed.text);
-        let told = cluster.succeeds(1, &["belay", "why", &format!("vm:{vm}")])?;
-        for host in ["node1", "node2", "node3"] {
-            ensure!(told.contains(&format!("could not be started on {host}")), "{vm}, {host}: {told}");
-        }
-        ensure!(told.contains(why), "{vm}: {told}");
+        let [one, two, three] = [1, 2, 3].map(|host| format!("could not be started on node{host}"));
+        cluster.shows(1, &["belay", "why", &format!("vm:{vm}")], &[why, &one, &two, &three])?;
         ensure!(!cluster.look()?.copies.contains_key(vm), "a process of {vm} was there");
     }
     ensure!(!cluster.look()?.copies.contains_key("other"), "another VM was started in its name");
@@ -54,8 +51,8 @@ fn a_bad_definition_is_reported_and_a_vm_starts_where_its_definition_exists() ->
     fs::write(cluster.run.host(3).dir.join("picky.xml"), cluster.definition("picky")?)?;
     cluster.succeeds(2, &["clusvcadm", "-e", "vm:picky", "-m", "node1"])?;
     ensure!(cluster.runs("picky")?.host == 3, "it runs where there is no definition of it");
-    let told = cluster.succeeds(2, &["belay", "why", "vm:picky"])?;
-    ensure!(told.contains("could not be started on node1: found no definition of vm picky"), "{told}");
+    let missing = "could not be started on node1: found no definition of vm picky";
+    cluster.shows(2, &["belay", "why", "vm:picky"], &[missing])?;
     // A file that disappears while the VM runs changes nothing for the VM.
     fs::remove_file(cluster.run.host(3).dir.join("picky.xml"))?;
     let pid = cluster.runs("picky")?.pid;

@@ -45,7 +45,8 @@ fn lost_with(cluster: &Cluster, victim: u32) -> Result<Vec<(String, Copy)>> {
 #[test]
 fn no_vm_of_a_lost_host_starts_before_a_fence_agent_has_succeeded() -> Result<()> {
     // Node 3 has enough votes to be quorate alone, so that it can take over.
-    let configuration = Configuration { agent: AGENT.into(), votes: [1, 1, 3], ..Configuration::of(&VMS) };
+    let configuration =
+        Configuration { agent: AGENT.into(), silences_hosts: true, votes: [1, 1, 3], ..Configuration::of(&VMS) };
     let cluster = Cluster::build(&configuration)?;
     fence_script(&cluster.run, AGENT, MOODS)?;
     for host in cluster.run.hosts() {
@@ -78,7 +79,8 @@ fn no_vm_of_a_lost_host_starts_before_a_fence_agent_has_succeeded() -> Result<()
     cluster.kill_daemon(2)?;
     until("the fencing to be confirmed", || {
         let state = cluster.any_status()?.members.into_iter().find(|m| m.id == NodeId(1)).map(|m| m.state);
-        Ok((state == Some(MemberState::Down)).then_some(()))
+        // It is down only until it has booted again.
+        Ok((state == Some(MemberState::Down) || cluster.supply.boots(1) > 1).then_some(()))
     })?;
     ensure!(called(&cluster, 6), "an agent that failed confirmed the fencing");
     for (vm, old) in &lost {

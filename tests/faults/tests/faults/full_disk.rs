@@ -31,9 +31,9 @@ fn a_host_reports_a_full_disk_and_recovers_when_there_is_space() -> Result<()> {
     let mut file = File::create(&ballast)?;
     while file.write_all(&[1; 4096]).is_ok() {}
     drop(file);
-    // The database's log has space of its own for some time.
+    // The database's log has space of its own for some time. The demo's wait has no growing pauses between the requests.
     let mut requests = 0;
-    until("the host to notice", || {
+    belay_demo::waiting::until("the host to notice", || {
         let verb = if requests % 2 == 0 { "-Z" } else { "-U" };
         requests += 1;
         cluster.succeeds(1, &["clusvcadm", verb, "vm:one"])?;

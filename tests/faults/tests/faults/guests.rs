@@ -1,6 +1,7 @@
 //! Guests that shut themselves down.
 
 use anyhow::{Context, Result, ensure};
+use belay_demo::client;
 use belay_faults::{Cluster, Configuration, until};
 use belay_proto::ServiceState;
 use std::fs;
@@ -28,8 +29,14 @@ fn define(cluster: &Cluster, vm: &str) -> Result<()> {
     Ok(())
 }
 
+/// Asks each host, since one may be behind another.
 fn becomes_disabled(cluster: &Cluster, vm: &str) -> Result<()> {
-    until(&format!("{vm} to be disabled"), || Ok((cluster.service(vm)?.state == ServiceState::Disabled).then_some(())))
+    (1..=3).try_for_each(|host| {
+        until(&format!("{vm} to be disabled on node{host}"), || {
+            let service = client::service(&cluster.status(host)?, vm);
+            Ok(service.is_some_and(|service| service.state == ServiceState::Disabled).then_some(()))
+        })
+    })
 }
 
 #[test]
@@ -43,15 +50,13 @@ fn a_guest_that_shuts_itself_down_stays_off_only_with_guest_shutdown_stop() -> R
 
     cluster.succeeds(1, &["clusvcadm", "-e", "vm:maynot"])?;
     until("maynot to have been restarted twice", || Ok((cluster.service("maynot")?.epoch.0 >= 4).then_some(())))?;
-    let why = cluster.succeeds(2, &["belay", "why", "vm:maynot"])?;
-    ensure!(why.contains("the guest powered itself off"), "{why}");
+    cluster.shows(2, &["belay", "why", "vm:maynot"], &["the guest powered itself off"])?;
     cluster.succeeds(1, &["clusvcadm", "-d", "vm:maynot"])?;
 
     cluster.succeeds(1, &["clusvcadm", "-e", "vm:may"])?;
     becomes_disabled(&cluster, "may")?;
     ensure!(cluster.look()?.running("may").is_empty(), "a process of it is left");
-    let why = cluster.succeeds(2, &["belay", "why", "vm:may"])?;
-    ensure!(why.contains("guest_shutdown=\"stop\"") && why.contains("to be enabled"), "{why}");
+    cluster.shows(2, &["belay", "why", "vm:may"], &["guest_shutdown=\"stop\"", "to be enabled"])?;
     let status = cluster.succeeds(3, &["clustat"])?;
     let line = status.lines().find(|line| line.contains("vm:may ")).context("clustat does not list it")?;
     ensure!(line.contains("disabled"), "{line}");

@@ -1,13 +1,14 @@
 //! `kill -9` of a daemon at each step of a start, a stop, a relocation and of fencing. (A migration needs a libvirtd on
 //! each host, which these hosts do not have.)
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use belay_faults::{Cluster, Configuration, fence_script, until};
 use belay_proto::NodeId;
-use belay_proto::control::{MemberState, MemberStatus, ServiceStatus};
+use belay_proto::control::{MemberState, ServiceStatus};
 use belay_proto::service::ServiceState;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use std::fs;
 
 /// The VM that the requests are about. Only the tests start it.
 const SUBJECT: &str = "subject";
@@ -36,7 +37,6 @@ fn killed_at(cluster: &Cluster, request: &[&str], step: Step, victim: u32) -> Re
     let asked = cluster.ask(1, request);
     let what = format!("`{}`, belayd of node{victim} killed at {step:?}", request.join(" "));
     until(&what, || {
-        let ended = asked.ended();
         let seen = match step {
             Step::State(state, owner) => {
                 let service = service(cluster, observer)?;
@@ -47,14 +47,8 @@ fn killed_at(cluster: &Cluster, request: &[&str], step: Step, victim: u32) -> Re
             }
             Step::NoProcess => cluster.seen().running(SUBJECT).is_empty(),
         };
-        // The last step and the answer may come at the same moment.
-        if ended && !seen {
-            return Ok(Some(false));
-        }
-        Ok(seen.then_some(true))
-    })?
-    .then_some(())
-    .map_or_else(|| bail!("{what}: the step was never seen"), Ok)?;
+        Ok(seen.then_some(()))
+    })?;
     cluster.kill_daemon(victim)?;
     if let Some(agent) = held {
         // The command fails if its own daemon was killed.
@@ -67,10 +61,14 @@ fn killed_at(cluster: &Cluster, request: &[&str], step: Step, victim: u32) -> Re
     Ok(())
 }
 
-/// A start can end before the test looks. So the agent that has to do it is stopped until the test has killed the
-/// daemon.
+/// A start or a stop can end before the test looks. So the agent that has to do it is stopped until the test has killed the
+/// daemon. All other steps last.
 fn hold(cluster: &Cluster, step: Step) -> Result<Option<i32>> {
-    let Step::State(ServiceState::Starting, Some(host)) = step else { return Ok(None) };
+    let host = match step {
+        Step::State(ServiceState::Starting, Some(host)) => host,
+        Step::State(ServiceState::Stopping, _) => cluster.runs(SUBJECT)?.host,
+        _ => return Ok(None),
+    };
     let agent = cluster.program(host, "belay-agent-libvirt")?;
     kill(Pid::from_raw(agent), Signal::SIGSTOP)?;
     Ok(Some(agent))
@@ -124,6 +122,7 @@ fn a_relocation_succeeds_when_a_daemon_is_killed_at_any_step() -> Result<()> {
     let configuration = Configuration::of(&BYSTANDERS).with(SUBJECT, "autostart=\"0\"");
     let cluster = Cluster::start(&configuration)?;
     cluster.succeeds(1, &["clusvcadm", "-e", SERVICE, "-m", "node2"])?;
+    cluster.guest_is_up(SUBJECT, 1)?;
     let starting = |on| Step::State(ServiceState::Starting, Some(on));
     let stopping = Step::State(ServiceState::Stopping, None);
     // From node 2 to node 3 and back. The test kills the daemon of the asked host, the source or the target.
@@ -157,17 +156,14 @@ enum Fencing {
     Confirmed,
 }
 
-fn member(cluster: &Cluster, host: u32) -> Result<MemberStatus> {
-    let found = cluster.any_status()?.members.into_iter().find(|member| member.id == NodeId(host));
-    found.context("no such member")
-}
-
 #[test]
 fn fencing_succeeds_when_a_daemon_is_killed_at_any_step() -> Result<()> {
     const AGENT: &str = "fence_slow";
-    let configuration = Configuration { agent: AGENT.into(), ..Configuration::of(&BYSTANDERS) };
+    let configuration = Configuration { agent: AGENT.into(), silences_hosts: true, ..Configuration::of(&BYSTANDERS) };
     let cluster = Cluster::build(&configuration)?;
-    fence_script(&cluster.run, AGENT, "sleep 0.7; fenced")?;
+    // The file keeps fencing at its first steps, however late the test looks.
+    fence_script(&cluster.run, AGENT, "sleep 0.7; while [ -e hold ]; do sleep 0.1; done; fenced")?;
+    let hold = cluster.run.dir.join(AGENT).join("hold");
     cluster.switch_on()?;
     cluster.all_run(&configuration)?;
     for (round, step) in [Fencing::Lost, Fencing::AgentAtWork, Fencing::Confirmed].into_iter().enumerate() {
@@ -180,17 +176,27 @@ fn fencing_succeeds_when_a_daemon_is_killed_at_any_step() -> Result<()> {
             .context("nothing runs anywhere")?;
         let fencer = if victim == 1 { 2 } else { 1 };
         let boots = cluster.supply.boots(victim);
+        let is_held = !matches!(step, Fencing::Confirmed);
+        if is_held {
+            fs::write(&hold, "")?;
+        }
         cluster.silence(victim)?;
         let what = format!("round {round}: node{victim} is silent, node{fencer} is killed at {step:?}");
         until(&what, || {
             Ok(match step {
-                Fencing::Lost => member(&cluster, victim)?.state == MemberState::Lost,
+                Fencing::Lost => cluster.member(fencer, victim)?.state == MemberState::Lost,
                 Fencing::AgentAtWork => !cluster.programs(fencer, AGENT).is_empty(),
-                Fencing::Confirmed => member(&cluster, victim)?.state == MemberState::Down,
+                // It is down only until it has booted again.
+                Fencing::Confirmed => {
+                    cluster.member(fencer, victim)?.state == MemberState::Down || cluster.supply.boots(victim) > boots
+                }
             }
             .then_some(()))
         })?;
         cluster.kill_daemon(fencer)?;
+        if is_held {
+            fs::remove_file(&hold)?;
+        }
         for (vm, old) in &lost {
             let new = cluster.runs_elsewhere(vm, old)?;
             let copies = cluster.seen().copies.remove(vm).unwrap_or_default();

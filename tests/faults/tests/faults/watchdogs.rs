@@ -74,7 +74,7 @@ fn armed(cluster: &Cluster, host: u32, times: usize) -> Result<()> {
 
 #[test]
 fn a_host_that_hangs_is_reset_by_its_watchdog_before_its_vms_start_elsewhere() -> Result<()> {
-    let configuration = Configuration { only_watchdogs: true, ..Configuration::of(&VMS) };
+    let configuration = Configuration { only_watchdogs: true, silences_hosts: true, ..Configuration::of(&VMS) };
     let cluster = Cluster::build(&configuration)?;
     let mut pipes = Vec::new();
     for host in cluster.run.hosts() {

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use belay_demo::process;
-use belay_faults::{Cluster, Configuration, until};
+use belay_faults::{Cluster, Configuration, PATIENCE, until};
 use belay_proto::service::ServiceState;
 use std::fs;
 use std::time::Duration;
@@ -91,10 +91,9 @@ fn a_cluster_keeps_its_state_when_all_daemons_die_or_all_hosts_lose_power() -> R
     cluster.succeeds(2, &["clusvcadm", "-d", "vm:off"])?;
     cluster.succeeds(3, &["clusvcadm", "-Z", "vm:cold"])?;
     // All hosts fail right after the acknowledgement.
-    process::kill_below(&cluster.run.dir, Duration::from_secs(10))?;
-    until("the table to be empty", || {
-        Ok(HOSTS.iter().all(|host| cluster.seen().on_host(*host).is_empty()).then_some(()))
-    })?;
+    process::kill_below(&cluster.run.dir, PATIENCE)?;
+    // The last reading of the process table may still have the old VMs.
+    cluster.look()?;
     // A host that lost its power early may have begun to boot, and lost its power again before the last one did.
     until("the hosts to boot", || Ok(HOSTS.iter().all(|host| cluster.supply.boots(*host) >= 2).then_some(())))?;
     cluster.whole()?;
