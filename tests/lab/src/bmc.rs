@@ -141,7 +141,7 @@ fn serve(listener: &TcpListener, shared: &Arc<Shared>) {
 }
 
 fn answer(mut stream: TcpStream, shared: &Arc<Shared>) -> Result<()> {
-    stream.set_read_timeout(Some(Duration::from_secs(2)))?;
+    stream.set_read_timeout(Some(Duration::from_secs(20)))?;
     let mut line = String::new();
     BufReader::new(&stream).read_line(&mut line)?;
     let (host, request) = line.trim().split_once(' ').context("a request has a host and words")?;

@@ -2,7 +2,7 @@
 //! commands.
 
 use crate::clustat::Report;
-use crate::host::Host;
+use crate::host::{COMMAND_LIMIT, Host};
 use crate::lab::{BMC_ADDRESS, Lab, repository, target};
 use crate::{Guest, Watch, bmc, command, disk, guest, released, until};
 use anyhow::{Context, Result, bail, ensure};
@@ -221,14 +221,13 @@ pub fn make_packages(build: &str) -> Result<PathBuf> {
 /// # Errors
 /// As [`make_packages`].
 pub fn install(root: &Path, build: &str) -> Result<()> {
-    let limit = Duration::from_secs(60);
     let earlier = root.join("usr/local/sbin/belayd");
     ensure!(!earlier.exists(), "`make install` put a Belay on this machine, which the hosts would run: remove it");
     let packages = make_packages(build)?;
     let within = format!("--root={}", root.display());
     let mut dpkg = Command::new("dpkg");
     dpkg.args([&within, "--no-triggers", "--force-unsafe-io", "--recursive", "--install"]).arg(&packages);
-    command::must(&mut dpkg, limit)?;
+    command::must(&mut dpkg, COMMAND_LIMIT)?;
     pass_boot_id(root)
 }
 

@@ -1,9 +1,11 @@
 //! Runs programs with a time limit, so that a lab test fails instead of hanging.
 
 use anyhow::{Context, Result, bail};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use std::io::Read;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -43,8 +45,8 @@ pub fn run(command: &mut Command, limit: Duration) -> Result<Output> {
         .process_group(0)
         .spawn()
         .with_context(|| format!("cannot start {command:?}; is its package installed?"))?;
-    let stdout = drain(child.stdout.take());
-    let stderr = drain(child.stderr.take());
+    let stdout = Pipe::drain(child.stdout.take())?;
+    let stderr = Pipe::drain(child.stderr.take())?;
     let status = loop {
         if let Some(status) = child.try_wait()? {
             break status;
@@ -58,7 +60,7 @@ pub fn run(command: &mut Command, limit: Duration) -> Result<Output> {
         std::thread::sleep(Duration::from_millis(5));
     };
     let took = start.elapsed();
-    Ok(Output { code: status.code(), stdout: collected(&stdout), stderr: collected(&stderr), took })
+    Ok(Output { code: status.code(), stdout: stdout.text(), stderr: stderr.text(), took })
 }
 
 /// Runs a program that must succeed, and returns its output.
@@ -73,21 +75,42 @@ pub fn must(command: &mut Command, limit: Duration) -> Result<String> {
     Ok(output.stdout)
 }
 
-fn drain(pipe: Option<impl Read + Send + 'static>) -> Receiver<Vec<u8>> {
-    let (full, output) = channel();
-    if let Some(mut pipe) = pipe {
+/// An output of a program, which a thread reads.
+struct Pipe {
+    end: OwnedFd,
+    bytes: Receiver<Vec<u8>>,
+}
+
+impl Pipe {
+    fn drain(pipe: Option<impl Read + AsFd + Send + 'static>) -> Result<Self> {
+        let mut pipe = pipe.context("the program has no pipe")?;
+        let end = pipe.as_fd().try_clone_to_owned()?;
+        let (full, bytes) = channel();
         std::thread::spawn(move || {
             let mut bytes = Vec::new();
             let _ = pipe.read_to_end(&mut bytes);
             let _ = full.send(bytes);
         });
+        Ok(Self { end, bytes })
     }
-    output
+
+    /// What an ended program has written. Nothing if a daemon that it started keeps the pipe open.
+    fn text(self) -> String {
+        let mut hang_up = [PollFd::new(self.end.as_fd(), PollFlags::empty())];
+        let is_closed = poll(&mut hang_up, PollTimeout::from(1000_u16)).is_ok_and(|ready| ready > 0);
+        let bytes = if is_closed { self.bytes.recv().unwrap_or_default() } else { Vec::new() };
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
 }
 
-/// Waits for the end of the program and not of the pipe, since a daemon that the program started may keep the pipe
-/// open.
-fn collected(output: &Receiver<Vec<u8>>) -> String {
-    let bytes = output.recv_timeout(Duration::from_secs(1)).unwrap_or_default();
-    String::from_utf8_lossy(&bytes).into_owned()
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_outputs_arrive_whole() -> Result<()> {
+        let output = run(Command::new("sh").args(["-c", "seq 100000; echo done >&2"]), Duration::from_secs(600))?;
+        assert_eq!((output.stdout.lines().count(), output.stderr.as_str()), (100_000, "done\n"));
+        Ok(())
+    }
 }

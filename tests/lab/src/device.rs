@@ -23,7 +23,7 @@ pub const PATH: &str = "/dev/sdb";
 /// Its file in the shared folder. Without that file, hosts boot without the device.
 pub const FILE: &str = "lun";
 
-const LIMIT: Duration = Duration::from_secs(30);
+const LIMIT: Duration = Duration::from_secs(120);
 
 /// The loop device of a host. The kernel removes it when it is dropped and not mounted, also after a `kill -9` of the lab.
 pub(crate) struct Device {

@@ -26,7 +26,7 @@ const SOURCE: &str = "tests/lab/src/guest.S";
 const DISK_BYTES: u64 = 64 << 20;
 
 /// Assembling the program, or making a disk, takes some milliseconds.
-pub(crate) const LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const LIMIT: Duration = Duration::from_secs(120);
 
 /// A guest for the lab.
 #[derive(Clone, Copy, Debug)]

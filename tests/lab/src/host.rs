@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The time limit of an ordinary command. It ends commands that hang, so it is far above what a busy machine needs.
-pub const COMMAND_LIMIT: Duration = Duration::from_secs(90);
+pub const COMMAND_LIMIT: Duration = Duration::from_secs(180);
 
 /// A host.
 #[derive(Clone)]

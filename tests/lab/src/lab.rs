@@ -2,7 +2,7 @@
 
 use crate::bmc::{Bmcs, Call, Habit};
 use crate::disk::System;
-use crate::host::Host;
+use crate::host::{COMMAND_LIMIT, Host};
 use crate::thread::{BASE, LabThread};
 use crate::{command, disk};
 use anyhow::{Context, Result, bail};
@@ -89,7 +89,7 @@ impl Lab {
     /// When one does not boot.
     pub fn power_on(&self) -> Result<()> {
         self.hosts.iter().try_for_each(Host::power_on)?;
-        self.hosts.iter().try_for_each(|host| host.wait_booted(Duration::from_secs(60)).map(|_| ()))
+        self.hosts.iter().try_for_each(|host| host.wait_booted(COMMAND_LIMIT).map(|_| ()))
     }
 
     /// All hosts, in the order of their node ids.

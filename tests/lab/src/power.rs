@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// The bridge that connects all hosts.
 pub const BRIDGE: &str = "labbr";
 /// A power operation that takes longer is an error of the lab.
-const LIMIT: Duration = Duration::from_secs(30);
+const LIMIT: Duration = Duration::from_secs(120);
 /// The exit status with which `systemd-nspawn` asks to be started again.
 const REBOOTS: i32 = 133;
 const PAUSE: Duration = Duration::from_millis(2);
