@@ -146,7 +146,9 @@ pub fn jobs(target: &Path, selection: &Selection) -> Vec<Job> {
         test("console/unit", Lane::Compute, &[CONSOLE], "npm --prefix console run --silent test"),
         test("console/with 10,000 VMs", Lane::Daemons, &[CONSOLE, TESTS], "console/tests/large"),
     ];
-    let mut demo = built("debug/belay-demo", test("demo/every step", Lane::Daemons, &[PROGRAMS], "--once --out"));
+    // With its usual token, a daemon that the other tests hold up for a second would be fenced.
+    let options = "--once --token-seconds 5 --out";
+    let mut demo = built("debug/belay-demo", test("demo/every step", Lane::Daemons, &[PROGRAMS], options));
     demo.words.push(target.join("demo").to_string_lossy().into_owned());
     jobs.push(demo);
     // Two hosts that are each quorate alone go wrong in ways of their own, and only one seed in six has them by itself.

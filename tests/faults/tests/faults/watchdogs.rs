@@ -6,12 +6,14 @@ use belay_demo::host::CUT_LIMIT;
 use belay_demo::layout::Host;
 use belay_demo::process;
 use belay_faults::{Cluster, Configuration, until};
+use nix::sys::signal::{Signal, kill};
 use nix::sys::stat::Mode;
+use nix::unistd::Pid;
 use std::fs::{self, OpenOptions};
 use std::io::Read;
 use std::os::unix::fs::OpenOptionsExt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 const VMS: [&str; 3] = ["one", "two", "three"];
@@ -25,6 +27,8 @@ struct Pipe {
     resets: Arc<AtomicU32>,
     disarmed: Arc<AtomicU32>,
     armed: Arc<AtomicBool>,
+    /// The VMs that a reset kills first. On a busy machine, the search for all processes of a host takes seconds.
+    guests: Arc<OnceLock<Vec<Pid>>>,
 }
 
 impl Pipe {
@@ -47,6 +51,9 @@ impl Pipe {
                 } else if watched.armed.load(Ordering::SeqCst) && fed.elapsed() >= TIMEOUT {
                     watched.armed.store(false, Ordering::SeqCst);
                     watched.resets.fetch_add(1, Ordering::SeqCst);
+                    for guest in watched.guests.get().into_iter().flatten() {
+                        let _ = kill(*guest, Signal::SIGKILL);
+                    }
                     // The host stays off, because its return with a new boot would be another proof.
                     let off = fs::write(host.power(), "off\n").context("no switch");
                     if let Err(error) = off.and_then(|()| Ok(process::kill_below(&host.dir, CUT_LIMIT)?)) {
@@ -102,6 +109,7 @@ fn a_host_that_hangs_is_reset_by_its_watchdog_before_its_vms_start_elsewhere() -
 
     let lost = cluster.seen().on_host(3);
     let (vm, old) = lost.first().context("node3 runs nothing")?;
+    pipes[2].guests.get_or_init(|| lost.iter().map(|(_, copy)| Pid::from_raw(copy.pid)).collect());
     cluster.silence(3)?;
     let new = cluster.runs_elsewhere(vm, old)?;
     let went = cluster.seen().copies.remove(vm).unwrap_or_default();
