@@ -39,14 +39,14 @@ pub(super) fn start(handler: &CallHandler, open_call: &Arc<OpenCall>, vm: &Vm<'_
     let definition = VmDefinition::read_of(name, vm.xml).map_err(|error| refused(&error))?;
     let session = handler.session(open_call)?;
     let begun = Instant::now();
-    let mut destroyed_leftover = false;
+    let (mut destroyed_leftover, mut released) = (false, None);
     loop {
         open_call.check()?;
         let Some(active) = session.active(name)? else {
             refuse_unknown_process(handler, name)?;
             refuse_renamed(&session, &definition)?;
             disks::check(&handler.paths, &definition, vm.belongings)?;
-            let patient = begun.elapsed() < RELEASE_WITHIN;
+            let patient = released.get_or_insert_with(Instant::now).elapsed() < RELEASE_WITHIN;
             if let Some(belongings) = &handler.domains.belongings {
                 belongings.restore(&definition, vm.belongings).map_err(failed)?;
             }
