@@ -72,15 +72,15 @@ pub enum LocalError {
     },
 }
 
-/// Joins the ring. The first event is the view that contains this member. May wait up to a second.
+/// Joins the ring. The first event is the view that contains this member. May wait for a second, or for the token if that is longer.
 ///
 /// # Errors
 /// When the directory cannot be used, or the node has another daemon on the ring.
 pub fn join(settings: LocalSettings) -> Result<Ring, LocalError> {
     let (dir, token) = (settings.dir.clone(), settings.token);
-    let mut first = Some(connect(&settings)?);
+    let mut first = Some(connect(&settings, token.max(JOIN_WITHIN))?);
     let serve = move |worker: &mut RingWorker| {
-        let connected = first.take().map_or_else(|| connect(&settings), Ok);
+        let connected = first.take().map_or_else(|| connect(&settings, JOIN_WITHIN), Ok);
         let (connection, frames) = connected.map_err(|error| error.to_string())?;
         Member { settings: &settings, worker, connection, backlog: VecDeque::new() }.run(frames)
     };
@@ -88,7 +88,7 @@ pub fn join(settings: LocalSettings) -> Result<Ring, LocalError> {
 }
 
 /// Connects to the sequencer, and starts it if none runs. Returns the first frames that it sent.
-fn connect(settings: &LocalSettings) -> Result<(Connection, Vec<Frame>), LocalError> {
+fn connect(settings: &LocalSettings, answer_within: Duration) -> Result<(Connection, Vec<Frame>), LocalError> {
     let dir = &settings.dir;
     let failed = |source| LocalError::Directory { dir: dir.clone(), source };
     let deadline = Instant::now() + JOIN_WITHIN;
@@ -105,7 +105,7 @@ fn connect(settings: &LocalSettings) -> Result<(Connection, Vec<Frame>), LocalEr
                     if frames.iter().any(|frame| matches!(frame, Frame::View(_))) {
                         return Ok((connection, frames));
                     }
-                    if asked.elapsed() >= JOIN_WITHIN {
+                    if asked.elapsed() >= answer_within {
                         return Err(LocalError::Silent { dir: dir.clone() });
                     }
                     wait_for(&mut [connection.poll_fd()], JOIN_WITHIN);
