@@ -62,7 +62,7 @@ impl Watch {
         let (seen, stop) = (Arc::new(Mutex::new(Seen::default())), Arc::new(AtomicBool::new(false)));
         let (notes, done, handle) = (Arc::clone(&seen), Arc::clone(&stop), lab.thread().handle());
         let thread = std::thread::Builder::new().name("lab-watch".to_owned()).spawn(move || {
-            // By process, because the kernel gives the number of an old namespace to the next host that boots.
+            // By process, because a host that boots may get the number of a namespace that another lab has freed.
             let mut hosts = BTreeMap::new();
             let mut host_of = |pid| {
                 let namespace = pid_namespace(pid).ok()?;

@@ -28,6 +28,8 @@ pub struct Machines {
     running: BTreeMap<String, Running>,
     /// All process id namespaces that hosts had so far, by inode. They show to which host a process belonged.
     host_namespaces: BTreeMap<u64, String>,
+    /// The same namespaces, open. The kernel gives the inode of a freed one to the next, which may be a host of another lab.
+    open_namespaces: Vec<File>,
     /// The hosts without network. They stay without it when they boot again.
     unplugged: BTreeSet<String>,
     /// The power supplies that are switched off, of the hosts that have two: `h1` and `h1.2`.
@@ -70,6 +72,7 @@ impl Machines {
         let storage = Storage::connect(name)?;
         let mut outer = boot(name, &groups)?;
         let (around, leader) = find_leader(&mut outer).with_context(|| format!("{name} does not boot"))?;
+        self.open_namespaces.push(File::open(format!("/proc/{leader}/ns/pid"))?);
         self.host_namespaces.insert(pid_namespace(leader)?, name.to_owned());
         self.running.insert(name.to_owned(), Running { outer, leader, around, groups, storage });
         if self.unplugged.contains(name) { set_link(name, false) } else { Ok(()) }
