@@ -17,9 +17,11 @@ pub(crate) fn flapping(cluster: &Cluster) -> Result<()> {
         host.heal_link()?;
         std::thread::sleep(Duration::from_millis(1500));
     }
-    let rules = |what: &str| format!("iptables {what} INPUT --jump DROP && iptables {what} OUTPUT --jump DROP");
+    // Only what arrives: unlike a switch, a rule for OUTPUT makes the sending fail. If knet probes the MTU just then, it stops using
+    // the link.
+    let rule = |what: &str| format!("iptables {what} INPUT --jump DROP");
     // Within the host, so that the interruption does not last longer on a busy machine.
-    let interrupt = format!("{} && sleep 0.4; {}", rules("--append"), rules("--delete"));
+    let interrupt = format!("{} && sleep 0.4; {}", rule("--append"), rule("--delete"));
     for _ in 0..5 {
         host.must(&interrupt)?;
         std::thread::sleep(Duration::from_millis(1500));
