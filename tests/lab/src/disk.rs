@@ -8,7 +8,7 @@ use nix::mount::{MsFlags, mount};
 use std::fmt::Write as _;
 use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt, chown, symlink};
 use std::path::{Path, PathBuf};
 
 /// The lab's network. This machine and the BMCs have `.1`, the hosts begin at `.11`.
@@ -113,10 +113,12 @@ fn remove_services_of_this_machine(root: &Path) -> Result<()> {
             remove(&entry.path())?;
         }
     }
-    // swtpm's keys. When root has used it on this machine, they are not readable for libvirt.
-    for entry in fs::read_dir(root.join("var/lib/swtpm-localca"))? {
-        remove(&entry?.path())?;
-    }
+    // libvirt cannot read the keys that swtpm makes for root on this machine. A new folder also hides those of later tests.
+    let keys = root.join("var/lib/swtpm-localca");
+    let old = fs::metadata(&keys)?;
+    remove(&keys)?;
+    fs::create_dir(&keys)?;
+    chown(&keys, Some(old.uid()), Some(old.gid()))?;
     for level in ["rc0.d", "rc1.d", "rc2.d", "rc3.d", "rc4.d", "rc5.d", "rc6.d", "rcS.d"] {
         remove(&root.join("etc").join(level))?;
     }

@@ -87,8 +87,10 @@ impl Machines {
         // When the last process has ended, the kernel unmounts the host's file systems. It must not write back their caches.
         let _ = running.storage.hang(true);
         // Killing process 1 of the outer namespace makes the kernel kill all processes of that namespace and of those
-        // inside.
-        let _ = kill(Pid::from_raw(running.around), Signal::SIGKILL);
+        // inside. If the host has shut itself down, another process may have that id by now.
+        if matches!(running.outer.try_wait(), Ok(None)) {
+            let _ = kill(Pid::from_raw(running.around), Signal::SIGKILL);
+        }
         drop(running.storage);
         let start = Instant::now();
         while running.outer.try_wait()?.is_none() {

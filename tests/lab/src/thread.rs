@@ -125,5 +125,9 @@ fn enter_namespaces() -> Result<i32> {
     crate::cgroup::sweep()?;
     std::fs::create_dir_all(BASE)?;
     mount(Some("belay-lab"), BASE, Some("tmpfs"), MsFlags::empty(), Some("mode=755,size=3g")).context(step)?;
+    // `systemd-nspawn` makes and removes a folder with the host's name there, and other labs have the same names.
+    let nspawn = "/run/systemd/nspawn";
+    std::fs::create_dir_all(nspawn)?;
+    mount(Some("belay-lab"), nspawn, Some("tmpfs"), MsFlags::empty(), Some("mode=755")).context(step)?;
     Ok(gettid().as_raw())
 }
