@@ -99,7 +99,12 @@ fn third_machine(cluster: &Cluster) -> Result<()> {
 
 fn profile(cluster: &Cluster, profile: &str) -> Result<()> {
     let [first, second, _] = hosts(cluster)?;
+    // The VMs move first, because a busy machine can lose a host with the profile `fast`.
+    move_all_to_second(cluster)?;
     first.must(&format!("belay timing set {profile} --yes"))?;
+    let token = if profile == "fast" { 500 } else { 3000 };
+    let in_force = format!("corosync-cmapctl -g runtime.config.totem.token | grep '= {token}$'");
+    until("corosync has the token", PATIENCE, || first.must(&in_force).ok())?;
     power_cut(cluster, first, second)
 }
 

@@ -15,7 +15,8 @@ pub(crate) fn flapping(cluster: &Cluster) -> Result<()> {
         host.cut_link()?;
         std::thread::sleep(Duration::from_millis(50));
         host.heal_link()?;
-        std::thread::sleep(Duration::from_millis(1500));
+        // The kernel repeats a lost ARP request only after 1 s, which may cost the token. The ring must form before the next cut.
+        std::thread::sleep(Duration::from_millis(2500));
     }
     // Only what arrives: unlike a switch, a rule for OUTPUT makes the sending fail. If knet probes the MTU just then, it stops using
     // the link.
