@@ -138,6 +138,10 @@ impl Sim {
             self.report_violation("the store", format!("node{host}: {reason}"));
         }
         self.forget_client_connections(host);
+        if self.shape.two_node {
+            // Its next daemon cannot know whether the other host has returned meanwhile, and gone on alone.
+            self.hosts.values_mut().for_each(|h| h.off_in_order = false);
+        }
         self.detached(host, daemon);
     }
 
