@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 /// The time limit for any step. It is long, so that no step fails on a slow machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The pause between two checks. It is short, since tests cause a fault in the middle of a step.
+/// The pause between two checks. It is short, since the demo measures times.
 const LOOK_EVERY: Duration = Duration::from_millis(4);
 
 /// Repeats `look` until it returns a value. After an error it tries again, since a daemon may be dead or just starting.
@@ -14,7 +14,20 @@ const LOOK_EVERY: Duration = Duration::from_millis(4);
 ///
 /// # Errors
 /// When the time limit passes.
-pub fn until<T>(what: &str, mut look: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+pub fn until<T>(what: &str, look: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+    until_with(what, PATIENCE, |_| LOOK_EVERY, look)
+}
+
+/// The same with another limit, and with a pause that depends on the time waited so far.
+///
+/// # Errors
+/// When the time limit passes.
+pub fn until_with<T>(
+    what: &str,
+    limit: Duration,
+    pause: impl Fn(Duration) -> Duration,
+    mut look: impl FnMut() -> Result<Option<T>>,
+) -> Result<T> {
     let start = Instant::now();
     loop {
         let trouble = match look() {
@@ -22,13 +35,13 @@ pub fn until<T>(what: &str, mut look: impl FnMut() -> Result<Option<T>>) -> Resu
             Ok(None) => None,
             Err(error) => Some(error),
         };
-        if start.elapsed() > PATIENCE {
-            let waited = format!("waited {} s for {what}", PATIENCE.as_secs());
+        if start.elapsed() > limit {
+            let waited = format!("waited {} s for {what}", limit.as_secs());
             return match trouble {
                 Some(error) => Err(error.context(waited)),
                 None => bail!("{waited}"),
             };
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(pause(start.elapsed()));
     }
 }
