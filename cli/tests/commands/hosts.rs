@@ -90,7 +90,7 @@ impl Hosts {
         self.until_it_answers(host, boot);
     }
 
-    /// A daemon ends if it cannot join the local ring within a second. This starts it again then, as systemd would.
+    /// A daemon ends if it cannot join the local ring in time. This starts it again then, as systemd would.
     fn until_it_answers(&mut self, host: u32, boot: &str) {
         let began = Instant::now();
         while self.run(host, "belay status").out.is_empty() {

@@ -141,13 +141,10 @@ fn open(role: &Role) -> Result<Ring, String> {
                 quorum: nodes / 2 + 1,
                 token: Duration::from_millis(token_ms),
             };
-            loop {
-                match local::join(settings.clone()) {
-                    // The sequencer has stalled. systemd would start the daemon again.
-                    Err(LocalError::Silent { .. }) => {}
-                    joined => return joined.map_err(|error| error.to_string()),
-                }
-            }
+            // If the sequencer has stalled, systemd would start the daemon again.
+            let mut tries = (0..20).map(|_| local::join(settings.clone()));
+            let joined = tries.find(|joined| !matches!(joined, Err(LocalError::Silent { .. })));
+            joined.ok_or("the sequencer never answers")?.map_err(|error| error.to_string())
         }
         RingKind::Corosync { group } => {
             let settings = CorosyncSettings { group, node: Some(NodeId(role.node)) };
