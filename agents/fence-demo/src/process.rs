@@ -94,7 +94,7 @@ pub fn belongs_to(pid: i32, folder: &Path) -> bool {
 /// agent, but not for VMs.
 #[must_use]
 pub fn carries(pid: i32, folder: &Path) -> bool {
-    belay_files::variable_of(pid, HOST_VARIABLE, Instant::now() + EXEC_LIMIT)
+    belay_system::variable_of(pid, HOST_VARIABLE, Instant::now() + EXEC_LIMIT)
         .is_some_and(|value| Path::new(&value).starts_with(folder))
 }
 

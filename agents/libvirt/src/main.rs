@@ -104,7 +104,7 @@ fn run(options: &Options) -> anyhow::Result<()> {
     virt::error::clear_error_callback();
     native::start_event_loop()?;
 
-    let waker = belay_files::Waker::new()?;
+    let waker = belay_system::Waker::new()?;
     let paths = Paths::default();
     let belongings = Belongings::start(&options.uri, paths.clone(), Arc::clone(&output));
     let domains = Arc::new(Domains::new(Emulators::of(&options.uri), belongings, Arc::clone(&output), waker));

@@ -163,7 +163,7 @@ fn in_fstab(line: &str, claim: &Claim, runner: &Runner) -> Option<Finding> {
         }
         Claim::Address(address) if fstype.starts_with("nfs") && !has("x-systemd.automount") && !has("noauto") => {
             let server = source.split_once(":/")?.0.trim_matches(['[', ']']);
-            belay_files::addresses_in_time(server).contains(address).then(|| {
+            belay_system::addresses_in_time(server).contains(address).then(|| {
                 format!(
                     "/etc/fstab mounts {source} at boot, so belayd would wait for the service that it has to start; add the \
                      option x-systemd.automount to that line"

@@ -102,7 +102,7 @@ fn apply(
             host: host.clone(),
             time: (console.now)(),
             certificates: certificates.cloned(),
-            boot: belay_files::boot_id().ok(),
+            boot: belay_system::boot_id().ok(),
         };
         let answered = Channel::call(stream, &code).and_then(|mut channel| {
             channel.send(&application)?;

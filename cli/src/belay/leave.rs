@@ -70,7 +70,7 @@ pub(super) fn run(socket: &Path, options: &Leave, console: &mut Console) -> Resu
     if state_dir().exists() {
         // The folder of an earlier cluster can have the last copy of a definition, or of a TPM.
         if aside.exists() {
-            belay_files::move_away(&aside).map_err(|error| Failure::of_file("move", &aside, &error))?;
+            belay_system::move_away(&aside).map_err(|error| Failure::of_file("move", &aside, &error))?;
         }
         fs::rename(state_dir(), &aside).map_err(|error| Failure::of_file("move", &state_dir(), &error))?;
     }

@@ -60,7 +60,7 @@ impl HostFiles {
         };
         let read = || {
             let mut bytes = Vec::new();
-            belay_files::open(path)?.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+            belay_system::open(path)?.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes)?;
             match file {
                 _ if bytes.len() > MAX_BYTES => Err(io::Error::other(belay_config::TooLarge)),
                 HostFile::ClusterConf => match belay_config::decode(&bytes) {
@@ -83,5 +83,5 @@ fn if_present<T>(read: io::Result<T>, path: &Path) -> Result<Option<T>, CallErro
 }
 
 fn modified(path: &Path) -> Option<Timestamp> {
-    belay_files::modified_ms(path).ok().map(Timestamp)
+    belay_system::modified_ms(path).ok().map(Timestamp)
 }

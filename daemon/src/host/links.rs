@@ -3,10 +3,10 @@
 
 use super::{Host, lasting};
 use belay_config::corosync;
-use belay_files::side_by_side;
-use belay_files::{addresses_in_time, large_packets_lost};
 use belay_proto::agent::OtherHost;
 use belay_proto::check::{Finding, FindingKind};
+use belay_system::side_by_side;
+use belay_system::{addresses_in_time, large_packets_lost};
 
 pub(super) fn broken(host: &Host) -> Vec<Finding> {
     lasting(|| of(&host.others, &host.output(&["corosync-cmapctl", "-m", "stats"]).unwrap_or_default()))

@@ -65,7 +65,7 @@ struct Host {
 impl Host {
     /// What a program prints. `None` if it is missing, fails or hangs.
     fn output(&self, command: &[&'static str]) -> Option<String> {
-        let output = belay_files::program::run(PROGRAM_SECONDS, command).ok()?;
+        let output = belay_system::program::run(PROGRAM_SECONDS, command).ok()?;
         // `timeout` also kills itself if the program ignores the first signal.
         if matches!(output.status.code(), Some(124) | None) {
             self.silent.lock().unwrap_or_else(PoisonError::into_inner).extend(command.first());

@@ -1,9 +1,9 @@
 //! The name of each other host must have an address here, and not one of this host.
 
 use super::Host;
-use belay_files::reachable_in_time;
-use belay_files::side_by_side;
 use belay_proto::check::{Finding, FindingKind};
+use belay_system::reachable_in_time;
+use belay_system::side_by_side;
 
 pub(super) fn findings(host: &Host) -> Vec<Finding> {
     side_by_side(&host.others, |other| {

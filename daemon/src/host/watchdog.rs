@@ -2,8 +2,8 @@
 //! administrator looks for it only after the first lost host.
 
 use super::Host;
-use belay_files::UnfitWatchdog;
 use belay_proto::check::{Finding, FindingKind};
+use belay_system::UnfitWatchdog;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::FileTypeExt;

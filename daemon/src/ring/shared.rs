@@ -1,7 +1,7 @@
 //! State that the daemon and the ring's thread share: proposals to send, and whether the ring is up and quorate.
 
 use crate::ring::RingError;
-use belay_files::Waker;
+use belay_system::Waker;
 use nix::poll::{PollFd, PollTimeout, poll};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -11,8 +11,8 @@ use anyhow::{Context, Result, bail};
 use belay_config::{Severity, Validated, model as config};
 use belay_engine::node::{Event, FileRefusal, Identity};
 use belay_engine::state::State;
-use belay_files::OpenError;
 use belay_proto::{BootId, Index, Software, Term};
+use belay_system::OpenError;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -144,7 +144,7 @@ impl ConfigText {
 pub(super) fn read_config(path: &Path) -> Result<ConfigText, FileRefusal> {
     let file = path.display().to_string();
     let unreadable = |detail: String| FileRefusal { problem: format!("cannot read {file}"), detail };
-    let opened = belay_files::open(path).map_err(|error| unreadable(error.to_string()))?;
+    let opened = belay_system::open(path).map_err(|error| unreadable(error.to_string()))?;
     let mut bytes = Vec::new();
     // One byte above the limit is enough for `read_bytes` to report that the file is too long.
     let read = (&opened).take(belay_config::MAX_BYTES as u64 + 1).read_to_end(&mut bytes);
@@ -180,9 +180,9 @@ pub(super) fn read_config(path: &Path) -> Result<ConfigText, FileRefusal> {
 fn exposures(path: &Path, file: &File, config: &Validated) -> io::Result<Vec<String>> {
     let mut exposures = Vec::new();
     if config.has_passwords() {
-        exposures.extend(belay_files::passwords_exposed(path, file)?);
+        exposures.extend(belay_system::passwords_exposed(path, file)?);
     }
-    if let Err(OpenError::Exposed(exposed)) = belay_files::open_protected(path) {
+    if let Err(OpenError::Exposed(exposed)) = belay_system::open_protected(path) {
         exposures.push(exposed.to_string());
     }
     Ok(exposures)
@@ -191,7 +191,7 @@ fn exposures(path: &Path, file: &File, config: &Validated) -> io::Result<Vec<Str
 fn boot_id(settings: &Settings) -> Result<BootId> {
     let text = match &settings.boot_id {
         Some(id) => id.clone(),
-        None => belay_files::boot_id().context("cannot read the boot id")?,
+        None => belay_system::boot_id().context("cannot read the boot id")?,
     };
     Ok(text.trim().parse()?)
 }

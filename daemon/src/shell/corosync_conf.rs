@@ -9,9 +9,9 @@ use crate::settings::RingKind;
 use belay_config::{Validated, corosync};
 use belay_engine::node::Event;
 use belay_engine::state::corosync::CorosyncWork;
-use belay_files::{Scratch, addresses, is_own, keep, migration_keys, replace_text};
 use belay_proto::entry::What;
 use belay_proto::{CorosyncFile, NodeId, Protocol, hash};
+use belay_system::{Scratch, addresses, is_own, keep, migration_keys, replace_text};
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -165,7 +165,7 @@ fn keeps_hosts(old: &str, new: &str, config: &Validated, me: NodeId) -> Result<(
     // A network that is down for the moment must not hold up other changes.
     let known = corosync::links(old);
     for link in corosync::links(new).iter().filter(|link| !known.contains(link)) {
-        belay_files::reachable(&link.address)?;
+        belay_system::reachable(&link.address)?;
         if let Some(ip) = link.ip(&addresses).filter(|ip| link.node == me && !is_own(*ip)) {
             return Err(format!("the host does not have the address {ip}: add it there, or correct cluster.conf"));
         }
@@ -176,7 +176,7 @@ fn keeps_hosts(old: &str, new: &str, config: &Validated, me: NodeId) -> Result<(
 /// Whether corosync on this host would start with the text.
 fn check(text: &str, own_address: Option<&str>, folder: &Path) -> Result<(), String> {
     if let Some(address) = own_address {
-        belay_files::reachable(address)?;
+        belay_system::reachable(address)?;
     }
     let file = Scratch::file_in(folder).map_err(|error| error.to_string())?;
     // The journal must not say that corosync exits.
@@ -190,7 +190,7 @@ fn check(text: &str, own_address: Option<&str>, folder: &Path) -> Result<(), Str
 
 /// Runs a program of corosync. The error is the first one that it prints.
 fn run(command: &[&str]) -> Result<(), String> {
-    let output = belay_files::program::run(TIMEOUT_SECONDS, command);
+    let output = belay_system::program::run(TIMEOUT_SECONDS, command);
     let output = output.map_err(|error| format!("{} cannot be run: {error}", command.join(" ")))?;
     if output.status.success() {
         return Ok(());

@@ -8,7 +8,7 @@
 
 use super::driver::{self, Driver};
 use super::{Need, Times, WatchdogError};
-use belay_files::UnfitWatchdog;
+use belay_system::UnfitWatchdog;
 use nix::errno::Errno;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};

@@ -2,7 +2,7 @@
 //! `drivers/watchdog` and `ipmi_watchdog.c` of Linux 6.12.
 
 use super::WatchdogError;
-use belay_files::UnfitWatchdog;
+use belay_system::UnfitWatchdog;
 use nix::errno::Errno;
 use std::time::Duration;
 

@@ -17,8 +17,8 @@ mod tests;
 pub(crate) mod trial;
 
 use crate::shell::now;
-use belay_files::UnfitWatchdog;
 use belay_proto::{Index, Span};
+use belay_system::UnfitWatchdog;
 use device::Device;
 use holder::Holder;
 use late_feeding::KillTimer;

@@ -122,14 +122,14 @@ fn crates_depend_only_on_the_crates_below_them() {
     let allowed: BTreeMap<&str, &[&str]> = BTreeMap::from([
         ("belay-proto", &[][..]),
         ("belay-config", &["belay-proto"]),
-        ("belay-files", &[]),
+        ("belay-system", &[]),
         ("belay-engine", &["belay-proto", "belay-config"]),
         ("belay-driver", &["belay-proto", "belay-config", "belay-engine"]),
-        ("belayd", &["belay-proto", "belay-config", "belay-files", "belay-engine", "belay-driver"]),
-        ("belay-agent-libvirt", &["belay-proto", "belay-config", "belay-files"]),
-        ("belay-agent-resources", &["belay-proto", "belay-files"]),
-        ("fence-belay-demo", &["belay-files"]),
-        ("belay-cli", &["belay-proto", "belay-config", "belay-files", "belay-engine"]),
+        ("belayd", &["belay-proto", "belay-config", "belay-system", "belay-engine", "belay-driver"]),
+        ("belay-agent-libvirt", &["belay-proto", "belay-config", "belay-system"]),
+        ("belay-agent-resources", &["belay-proto", "belay-system"]),
+        ("fence-belay-demo", &["belay-system"]),
+        ("belay-cli", &["belay-proto", "belay-config", "belay-system", "belay-engine"]),
     ]);
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
     let out = Command::new(cargo)

@@ -119,7 +119,7 @@ fn read(folder: &Path, device: Option<&str>) -> io::Result<()> {
 
 fn write(folder: &Path) -> io::Result<()> {
     use io::ErrorKind::{NotADirectory, PermissionDenied, QuotaExceeded, StorageFull};
-    let path = folder.join(format!(".belay-write-test-{}-{}", belay_files::boot_id()?, std::process::id()));
+    let path = folder.join(format!(".belay-write-test-{}-{}", belay_system::boot_id()?, std::process::id()));
     let written = File::create_new(&path).and_then(|mut file| {
         let written = file.write_all(b"test\n").and_then(|()| file.sync_all());
         drop(file);

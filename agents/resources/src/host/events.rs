@@ -3,7 +3,7 @@
 use super::systemd;
 use crate::{lock, log};
 use ::systemd::bus::Bus;
-use belay_files::Waker;
+use belay_system::Waker;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, socket};
 use std::fs::File;

@@ -5,7 +5,7 @@ use super::output::Output;
 use super::processes::Process;
 use super::{kernel, systemd, wait};
 use crate::{Outcome, errand};
-use belay_files::Waker;
+use belay_system::Waker;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;

@@ -9,9 +9,9 @@ pub(crate) use steps::PartLocks;
 
 use crate::server::Reply;
 use crate::{Agent, Outcome, lock, log, unmanaged};
-use belay_files::Waker;
 use belay_proto::resources::{Answer, Call, RECORDS};
 use belay_proto::time::Span;
+use belay_system::Waker;
 use monitor::Monitor;
 use nix::time::{ClockId, clock_gettime};
 use record::{Record, Stage};

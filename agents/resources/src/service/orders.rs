@@ -5,9 +5,9 @@ use super::{Monitor, Service};
 use crate::host::program::Runner;
 use crate::unmanaged::{self, View};
 use crate::{Outcome, check, log};
-use belay_files::Waker;
 use belay_proto::resources::Order;
 use belay_proto::tree::Tree;
+use belay_system::Waker;
 use std::collections::BTreeSet;
 
 impl Service {

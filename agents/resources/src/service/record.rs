@@ -3,9 +3,9 @@
 //! Later versions must read it: each new field needs a default.
 
 use crate::parts::Part;
-use belay_files::Scratch;
 use belay_proto::resources::RECORDS;
 use belay_proto::tree::Tree;
+use belay_system::Scratch;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

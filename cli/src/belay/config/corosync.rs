@@ -14,9 +14,9 @@ use crate::shared::names::host_name;
 use crate::shared::paths::{cluster_conf, corosync_conf};
 use crate::shared::request::granted;
 use belay_config::{Cluster, corosync};
-use belay_files::{Scratch, addresses, reachable, replace_text};
 use belay_proto::control::Status;
 use belay_proto::entry::ClusterRequest;
+use belay_system::{Scratch, addresses, reachable, replace_text};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -88,7 +88,7 @@ fn prepare(approval: Approval, console: &mut Console) -> Result<u8, Failure> {
         console.print(&format!("{} is a new key for the whole cluster\n", key.display()))?;
     }
     if !replaced && !corosync::is_ours(&old) {
-        let kept = belay_files::keep(&file).map_err(|error| failed(&file, error))?;
+        let kept = belay_system::keep(&file).map_err(|error| failed(&file, error))?;
         console.print(&format!("{} has the file that was written by hand\n", kept.display()))?;
     }
     replace_text(&file, &new, std::fs::metadata(&file).ok().as_ref()).map_err(|error| failed(&file, error))?;

@@ -4,8 +4,8 @@ use crate::shared::config::host_file::{is_named, read_again};
 use crate::shared::config::versions::{Versions, ask_daemon};
 use crate::shared::console::{Console, Failure};
 use crate::shared::paths::{CLUSTER_CONF_VARIABLE, cluster_conf};
-use belay_files::replace_text;
 use belay_proto::control::{ReloadParameters, ReloadReply};
+use belay_system::replace_text;
 use std::path::Path;
 
 /// Takes back changes of `cluster.conf`.
@@ -24,7 +24,7 @@ fn revert_here(socket: &Path, version: u64) -> Result<ReloadReply, Failure> {
     let place = file.canonicalize().unwrap_or_else(|_| file.clone());
     let old = std::fs::metadata(&place).ok();
     let is_edited = std::fs::read(&place).is_ok_and(|present| present != text.as_bytes());
-    (if is_edited { belay_files::keep(&place).map(drop) } else { Ok(()) })
+    (if is_edited { belay_system::keep(&place).map(drop) } else { Ok(()) })
         .and_then(|()| replace_text(&place, &text, old.as_ref()))
         .map_err(|error| Failure::of_file("write", &file, &error))?;
     read_again(socket)?;

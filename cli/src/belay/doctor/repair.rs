@@ -54,7 +54,7 @@ fn take(step: &Step) -> Result<(), String> {
 
 fn run_program(words: &[String]) -> Result<(), String> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let output = belay_files::program::run(PROGRAM_SECONDS, &words).map_err(|error| describe(&error))?;
+    let output = belay_system::program::run(PROGRAM_SECONDS, &words).map_err(|error| describe(&error))?;
     match output.status.code() {
         Some(0) => Ok(()),
         Some(124) | None => Err(format!("it did not end within {PROGRAM_SECONDS} s")),

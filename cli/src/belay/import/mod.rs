@@ -54,7 +54,7 @@ pub(super) fn run(command: &ImportCommand, console: &mut Console) -> Result<u8, 
     if corosync::links(&present).is_empty() {
         left_out.push("the addresses of the hosts: this machine does not have the cluster's corosync.conf".to_owned());
     } else if let Some(cluster) = &reading.cluster {
-        left_out.extend(corosync::losses(cluster, &present, &belay_files::addresses));
+        left_out.extend(corosync::losses(cluster, &present, &belay_system::addresses));
     }
     console.print(&conf)?;
     for what in left_out {

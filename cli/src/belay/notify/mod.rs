@@ -13,7 +13,7 @@ use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure, json};
 use crate::shared::daemon::connect;
 use belay_config::model::Notifications;
-use belay_files::replace_text;
+use belay_system::replace_text;
 use clap::Args;
 use deliver::{Way, send, ways};
 use feed::Feed;

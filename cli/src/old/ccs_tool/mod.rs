@@ -16,7 +16,7 @@ use crate::shared::warning;
 use belay_config::Cluster;
 use belay_config::edit::{self, Attributes, Edit, Subject, escaped};
 use belay_config::model::{Device, FenceDevice, Method, Node};
-use belay_files::replace_text;
+use belay_system::replace_text;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -2,8 +2,8 @@
 
 use belay_config::Cluster;
 use belay_config::model::{DefinitionWriters, Service};
-use belay_files::{Exposed, OpenError, open_protected, passwords_exposed};
 use belay_proto::ServiceName;
+use belay_system::{Exposed, OpenError, open_protected, passwords_exposed};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -143,7 +143,7 @@ impl Versions {
             return Ok(kept);
         }
         let failed = |error| self.unreadable(&error);
-        let modified = |path: &Path| belay_files::modified_ms(path).map(Timestamp);
+        let modified = |path: &Path| belay_system::modified_ms(path).map(Timestamp);
         let mut versions = Vec::new();
         for entry in fs::read_dir(&self.folder).map_err(failed)? {
             let entry = entry.map_err(failed)?;

@@ -4,8 +4,8 @@
 use super::problem::{Examination, Problem, subject};
 use crate::shared::config::corosync::present;
 use belay_config::corosync::links;
-use belay_files::{addresses, large_packets_lost};
 use belay_proto::check::FindingKind;
+use belay_system::{addresses, large_packets_lost};
 use std::thread;
 
 /// Tests all links at the same time, and calls `lost` for each that loses packets.

@@ -1,7 +1,7 @@
 //! Writes the files of a member. Other users can never read a secret, and no file of an administrator is lost.
 
 use crate::shared::console::Failure;
-use belay_files::Scratch;
+use belay_system::Scratch;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use nix::unistd::Gid;
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -62,5 +62,5 @@ pub(crate) fn create(folder: &Path) -> io::Result<()> {
 
 /// Gives a file a second name, so that another one can take its place.
 pub(crate) fn keep(path: &Path) -> Result<PathBuf, Failure> {
-    belay_files::keep(path).map_err(|error| Failure::of_file("keep a copy of", path, &error))
+    belay_system::keep(path).map_err(|error| Failure::of_file("keep a copy of", path, &error))
 }

@@ -8,7 +8,7 @@
 
 #![allow(unsafe_code)] // `pre_exec` has no safe wrapper.
 
-use belay_files::variable_of;
+use belay_system::variable_of;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpid, getppid, getuid};

@@ -4,8 +4,8 @@
 //! limited.
 
 use belay_config::model::{DefinitionWriters, Vm};
-use belay_files::OpenError;
 use belay_proto::text::word;
+use belay_system::OpenError;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -80,8 +80,8 @@ fn first_readable(name: &str, writers: DefinitionWriters, paths: &[PathBuf]) -> 
 fn read_file(path: &Path, writers: DefinitionWriters) -> Result<String, String> {
     let text_of = |error: io::Error| error.to_string();
     let file = match writers {
-        DefinitionWriters::Any => belay_files::open(path).map_err(text_of)?,
-        DefinitionWriters::Root => belay_files::open_protected(path).map_err(|error| match error {
+        DefinitionWriters::Any => belay_system::open(path).map_err(text_of)?,
+        DefinitionWriters::Root => belay_system::open_protected(path).map_err(|error| match error {
             OpenError::Io(error) => text_of(error),
             OpenError::Exposed(exposed) => {
                 format!("{exposed}, or accept it with definition_writers=\"any\" in <rm> of cluster.conf")

@@ -2,7 +2,7 @@
 
 use crate::shared::client::describe;
 use crate::shared::console::Failure;
-use belay_files::Scratch;
+use belay_system::Scratch;
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;

@@ -4,9 +4,9 @@
 use super::program;
 use crate::link::Link;
 use belay_config::definition::GuestCpu;
-use belay_files::side_by_side;
 use belay_proto::agent::OtherHost;
 use belay_proto::check::{Finding, FindingKind, Found};
+use belay_system::side_by_side;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use std::collections::BTreeMap;
 use std::fs::File;

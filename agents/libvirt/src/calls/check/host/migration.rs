@@ -5,9 +5,9 @@
 use super::guests::uuid_in;
 use super::program;
 use crate::calls::migrate::address_in;
-use belay_files::side_by_side;
 use belay_proto::agent::{MigrationTarget, OtherHost};
 use belay_proto::check::{Finding, FindingKind};
+use belay_system::side_by_side;
 use std::io::ErrorKind;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
@@ -60,7 +60,7 @@ fn problem(own: Option<&str>, host: &str, target: &MigrationTarget) -> Option<Fi
         return None;
     }
     let name = address_in(uri).map_or(name, |address| address.trim_matches(['[', ']']));
-    if let Err(why) = belay_files::reachable_in_time(name) {
+    if let Err(why) = belay_system::reachable_in_time(name) {
         return finding(format!("VMs cannot migrate to {host}, which calls itself {name}: {why}"));
     }
     if is_blocked(name, PORT) {

@@ -10,9 +10,9 @@ mod migration;
 mod program;
 
 use crate::link::Link;
-use belay_files::side_by_side;
 use belay_proto::agent::OtherHost;
 use belay_proto::check::{Finding, Found};
+use belay_system::side_by_side;
 use guests::Here;
 use std::sync::Arc;
 

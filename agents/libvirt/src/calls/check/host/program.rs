@@ -1,6 +1,6 @@
 //! Runs programs of the system that may hang.
 
-use belay_files::program::run;
+use belay_system::program::run;
 use std::process::Output;
 
 /// The longest time in seconds. The agent has 20 s for all checks of the host. A machine that runs tests may be slow.
