@@ -5,7 +5,7 @@
 //! store nothing.
 //!
 //! `belay/` has the commands of `belay`, and `old/` those of the Cluster Suite. A command imports only its own files and
-//! `shared/`; an old one also `old/shared/`.
+//! `shared/`; an old one also `old/shared/`. `setup/` makes hosts members of a cluster, for the commands that do so.
 
 mod belay;
 #[doc(hidden)]
@@ -13,6 +13,7 @@ pub mod documents;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod old;
+mod setup;
 mod shared;
 
 pub use shared::{client, console};

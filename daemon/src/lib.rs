@@ -7,7 +7,7 @@ mod delays;
 pub mod executor;
 pub mod hook;
 mod host;
-mod reserves;
+mod redundancy;
 pub mod ring;
 pub mod settings;
 pub mod shell;

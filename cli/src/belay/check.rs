@@ -2,7 +2,7 @@
 //! host after the loss of any host.
 
 use crate::shared::config::findings::{open, print_findings, refuse_new_mistakes};
-use crate::shared::config::{corosync, exposure, fence_agents, lacks, ocf_agents};
+use crate::shared::config::{corosync, exposure, fence_agents, missing_on_hosts, ocf_agents};
 use crate::shared::console::{Console, Failure, plain};
 use crate::shared::daemon::connect;
 use crate::shared::paths::cluster_conf;
@@ -183,7 +183,8 @@ fn read(socket: &Path, file: &Path, console: &mut Console) -> Result<u8, Failure
     for difference in &differences {
         console.print(&format!("warning: corosync.conf on this host was written by hand: {difference}\n"))?;
     }
-    let lacks = reading.cluster.as_deref().map(|cluster| lacks::of_services(cluster, socket)).unwrap_or_default();
+    let lacks =
+        reading.cluster.as_deref().map(|cluster| missing_on_hosts::of_services(cluster, socket)).unwrap_or_default();
     for lack in &lacks {
         console.print_plain(&format!("warning: {lack}\n"))?;
     }

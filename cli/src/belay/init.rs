@@ -1,14 +1,14 @@
 //! `belay init`: makes this host the first one of a cluster.
 
+use crate::setup::certificates::authority::Authority;
+use crate::setup::certificates::given::Given;
+use crate::setup::certificates::libvirt::Certificates;
+use crate::setup::host::{self, HostArgs, HostFacts, ask, edits};
+use crate::setup::services::{Membership, prepare};
+use crate::setup::{begin, unfinished};
 use crate::shared::config::corosync::new_key;
 use crate::shared::config::findings::valid;
 use crate::shared::console::{Console, Failure};
-use crate::shared::setup::certificates::authority::Authority;
-use crate::shared::setup::certificates::given::Given;
-use crate::shared::setup::certificates::libvirt::Certificates;
-use crate::shared::setup::host::{self, HostArgs, HostFacts, ask, edits};
-use crate::shared::setup::services::{Membership, prepare};
-use crate::shared::setup::{begin, unfinished};
 use belay_config::{Cluster, edit};
 use clap::Args;
 use std::path::Path;

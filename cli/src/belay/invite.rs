@@ -2,6 +2,15 @@
 //!
 //! The port is open only while this command runs, so the daemon never listens on the network.
 
+use crate::setup::certificates::given::{conflict, needed};
+use crate::setup::certificates::libvirt::Certificates;
+use crate::setup::certificates::qemu::QemuCertificates;
+use crate::setup::channel::Channel;
+use crate::setup::code::Code;
+use crate::setup::host::{HostFacts, edits};
+use crate::setup::join_request::{JoinRequest, PORT, Reply};
+use crate::setup::listener::{Attempt, Listener};
+use crate::setup::{pending_hosts, renewal};
 use crate::shared::client::describe;
 use crate::shared::config::change::{self, InForce};
 use crate::shared::config::corosync::present;
@@ -12,15 +21,6 @@ use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::connect;
 use crate::shared::names;
 use crate::shared::paths::corosync_conf;
-use crate::shared::setup::application::{Application, PORT, Reply};
-use crate::shared::setup::certificates::given::{conflict, needed};
-use crate::shared::setup::certificates::libvirt::Certificates;
-use crate::shared::setup::certificates::qemu::QemuCertificates;
-use crate::shared::setup::channel::Channel;
-use crate::shared::setup::code::Code;
-use crate::shared::setup::door::{Door, Visit};
-use crate::shared::setup::host::{HostFacts, edits};
-use crate::shared::setup::{begun, renewal};
 use crate::shared::submit::new_id;
 use belay_config::edit::{Edit, Subject};
 use belay_config::{Cluster, corosync};
@@ -82,7 +82,7 @@ pub(super) fn run(socket: &Path, options: &Invite, console: &mut Console) -> Res
     let in_use = |error: io::Error| {
         Failure::of(format!("cannot wait on port {}: {}; try --port", options.port, describe(&error)))
     };
-    let mut door = listener.and_then(Door::new).map_err(in_use)?;
+    let mut listener = listener.and_then(Listener::new).map_err(in_use)?;
     let address = own_address(socket, &status)?;
     let span = options.span.min(VALID_MAX);
     if span < options.span {
@@ -99,7 +99,7 @@ pub(super) fn run(socket: &Path, options: &Invite, console: &mut Console) -> Res
         }
         let until = Instant::now() + Duration::from(span);
         let mut invitation = Invitation { socket, code, until, added: None, started: false, stand_in: new_id()? };
-        if !invitation.wait(&mut door, console)? {
+        if !invitation.wait(&mut listener, console)? {
             console.print("The code is no longer valid. belay invite shows a new one.\n")?;
             return Ok(u8::from(options.hosts.is_some()));
         }
@@ -129,14 +129,14 @@ struct Invitation<'a> {
 impl Invitation<'_> {
     /// Waits until a host has joined, and returns whether one has got the cluster's files. The member cannot know that they
     /// arrived, so the host can come again until it is online.
-    fn wait(&mut self, door: &mut Door, console: &mut Console) -> Result<bool, Failure> {
+    fn wait(&mut self, listener: &mut Listener, console: &mut Console) -> Result<bool, Failure> {
         let (mut looked, mut wrong) = (Instant::now(), 0);
         while Instant::now() < self.until {
-            match door.next(&self.code) {
-                Some(Visit { from, result: Ok((channel, application)) }) => {
-                    self.serve(from, channel, &application, console)?
+            match listener.next(&self.code) {
+                Some(Attempt { from, result: Ok((channel, request)) }) => {
+                    self.serve(from, channel, &request, console)?
                 }
-                Some(Visit { from, result: Err(error) }) if wrong < WRONG_CODES_SHOWN => {
+                Some(Attempt { from, result: Err(error) }) if wrong < WRONG_CODES_SHOWN => {
                     wrong += 1;
                     let last =
                         if wrong == WRONG_CODES_SHOWN { ". Further attempts that fail are not shown" } else { "" };
@@ -167,7 +167,7 @@ impl Invitation<'_> {
         if !connect(self.socket).is_ok_and(|(_, status)| is_online(&status)) {
             return Ok(false);
         }
-        begun::set(name, None)?;
+        pending_hosts::set(name, None)?;
         let text = text_in_force(self.socket)?;
         console.print(&format!("{name} is a member. {}\n", sentences(&*valid("cluster.conf", &text)?)))?;
         Ok(true)
@@ -178,12 +178,12 @@ impl Invitation<'_> {
         &mut self,
         from: IpAddr,
         mut channel: Channel,
-        application: &Application,
+        request: &JoinRequest,
         console: &mut Console,
     ) -> Result<(), Failure> {
-        let name = &application.host.name;
+        let name = &request.host.name;
         let reply = self
-            .welcome(application, console)
+            .welcome(request, console)
             .unwrap_or_else(|failure| Reply::Refused(failure.to_string().trim_start_matches("belay: ").to_owned()));
         match (channel.send(&reply), reply) {
             (_, Reply::Refused(reason)) => console.print_error(&format!("{from} was refused: {reason}")),
@@ -200,8 +200,8 @@ impl Invitation<'_> {
         Ok(())
     }
 
-    fn welcome(&mut self, application: &Application, console: &mut Console) -> Result<Reply, Failure> {
-        if let Some(other) = self.added.as_ref().filter(|added| **added != application.host.name) {
+    fn welcome(&mut self, request: &JoinRequest, console: &mut Console) -> Result<Reply, Failure> {
+        if let Some(other) = self.added.as_ref().filter(|added| **added != request.host.name) {
             return Err(Failure::of(format!(
                 "this code was used for {other}. The next one appears when that host is online"
             )));
@@ -209,10 +209,10 @@ impl Invitation<'_> {
         if renewal::last(self.socket).is_ok_and(|last| last.runs || last.trouble.is_some()) {
             return Err(Failure::of("the hosts have not finished renewing their secrets. Run belay renew there first"));
         }
-        let warnings = clocks((console.now)(), application.time).into_iter().collect();
-        let boot = application.boot.as_deref().unwrap_or(self.stand_in.as_str());
-        let configuration = add(application, boot, self.socket, console)?;
-        self.added = Some(application.host.name.clone());
+        let warnings = clocks((console.now)(), request.time).into_iter().collect();
+        let boot = request.boot.as_deref().unwrap_or(self.stand_in.as_str());
+        let configuration = add(request, boot, self.socket, console)?;
+        self.added = Some(request.host.name.clone());
         let key = corosync_conf().with_file_name("authkey");
         let read = || fs::read(&key).map_err(|error| Failure::of_file("read", &key, &error));
         Ok(Reply::Welcome {
@@ -233,18 +233,18 @@ fn clocks(here: Timestamp, there: Timestamp) -> Option<String> {
 }
 
 /// Adds a host to the configuration, and returns the new text.
-fn add(application: &Application, boot: &str, socket: &Path, console: &mut Console) -> Result<String, Failure> {
-    let host = &application.host;
+fn add(request: &JoinRequest, boot: &str, socket: &Path, console: &mut Console) -> Result<String, Failure> {
+    let host = &request.host;
     let (_, status) = connect(socket)?;
     let old = InForce::ask(socket)?;
     let cluster = &old.cluster;
-    let given = application.certificates.as_ref();
+    let given = request.certificates.as_ref();
     if let Some(conflict) =
         needed(cluster).then(|| conflict(&Certificates::of_this_host(), &host.name, given)).flatten()
     {
         return Err(Failure::new(1, conflict));
     }
-    let is_begun = |member: &MemberStatus| member.state == MemberState::Unknown && begun::has(&host.name, boot);
+    let is_begun = |member: &MemberStatus| member.state == MemberState::Unknown && pending_hosts::has(&host.name, boot);
     let edits = match names::member(&status, &host.name).filter(|member| member.configured) {
         None => edits(cluster, host),
         Some(member) if is_begun(member) => replace(cluster, host),
@@ -263,7 +263,7 @@ fn add(application: &Application, boot: &str, socket: &Path, console: &mut Conso
         }
     };
     let change = old.edited(&edits)?;
-    begun::set(&host.name, Some(boot))?;
+    pending_hosts::set(&host.name, Some(boot))?;
     // Without the new host, the cluster may have no quorum for a change.
     if cluster_of(&change.text).as_ref() == Ok(cluster) {
         return Ok(old.text);

@@ -1,16 +1,16 @@
 //! `belay join`: makes this host a member of a cluster.
 
+use crate::setup::certificates::given::{Given, needed};
+use crate::setup::certificates::libvirt::Certificates;
+use crate::setup::channel::{Channel, ChannelError};
+use crate::setup::code::Code;
+use crate::setup::host::{HostArgs, HostFacts};
+use crate::setup::join_request::{JoinRequest, PORT, Reply};
+use crate::setup::services::{Membership, prepare};
+use crate::setup::{begin, unfinished};
 use crate::shared::client::describe;
 use crate::shared::config::findings::valid;
 use crate::shared::console::{Console, Failure};
-use crate::shared::setup::application::{Application, PORT, Reply};
-use crate::shared::setup::certificates::given::{Given, needed};
-use crate::shared::setup::certificates::libvirt::Certificates;
-use crate::shared::setup::channel::{Channel, ChannelError};
-use crate::shared::setup::code::Code;
-use crate::shared::setup::host::{HostArgs, HostFacts};
-use crate::shared::setup::services::{Membership, prepare};
-use crate::shared::setup::{begin, unfinished};
 use clap::Args;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
@@ -98,14 +98,14 @@ fn apply(
             None => console.ask_for(&format!("The code that {} shows: ", options.member), false)?.parse()?,
         };
         let stream = connect(&options.member, options.port)?;
-        let application = Application {
+        let request = JoinRequest {
             host: host.clone(),
             time: (console.now)(),
             certificates: certificates.cloned(),
             boot: belay_system::boot_id().ok(),
         };
         let answered = Channel::call(stream, &code).and_then(|mut channel| {
-            channel.send(&application)?;
+            channel.send(&request)?;
             channel.receive()
         });
         match answered {

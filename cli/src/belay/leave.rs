@@ -1,5 +1,7 @@
 //! `belay leave`: takes this host out of its cluster.
 
+use crate::setup::certificates::libvirt::Certificates;
+use crate::setup::services::{self, put_aside, refuse_migrations, systemctl};
 use crate::shared::config::change::{self, Change, InForce};
 use crate::shared::config::findings::cluster_of;
 use crate::shared::config::hosts::remove_with_own_devices;
@@ -8,8 +10,6 @@ use crate::shared::console::{Console, Failure, declines};
 use crate::shared::daemon::connect;
 use crate::shared::mode;
 use crate::shared::paths::{cluster_conf, state_dir};
-use crate::shared::setup::certificates::libvirt::Certificates;
-use crate::shared::setup::services::{self, put_aside, refuse_migrations, systemctl};
 use belay_proto::control::Status;
 use belay_proto::hook::{ARRIVALS, PERMITS, VMS};
 use belay_proto::text::word;

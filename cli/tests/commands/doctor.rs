@@ -164,7 +164,7 @@ fn a_cluster_that_answers_no_request_is_a_problem() {
 }
 
 #[test]
-fn the_examination_ends_also_if_systemd_never_answers() {
+fn the_checks_end_also_if_systemd_never_answers() {
     use std::os::unix::fs::PermissionsExt;
     let folder = tempfile::tempdir().unwrap();
     let systemctl = folder.path().join("systemctl");

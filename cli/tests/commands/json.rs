@@ -56,7 +56,7 @@ fn each_value_has_the_documented_fields() {
         ("check --survives 1", "Survival"),
         ("simulate --fail node1", "Simulation"),
         ("timing", "Timing"),
-        ("doctor --wait 1", "Examination"),
+        ("doctor --wait 1", "DoctorReport"),
         ("freeze guest1", "Verdict"),
         ("lock", "Verdict"),
         ("disarm --for 5m --reason test", "Verdict"),

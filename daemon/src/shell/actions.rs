@@ -30,9 +30,9 @@ impl Shell {
                 Action::MarkIncomplete(incomplete) => drop(self.marks.send(incomplete)),
                 Action::Propose(message) => self.propose(&message),
                 Action::Assign(assignments) => {
-                    if let Some(places) = &mut self.places {
+                    if let Some(hook) = &mut self.hook {
                         let state = self.node.state();
-                        places.tell(&assignments, self.node.identity().node, |node| state.node_name(node));
+                        hook.tell(&assignments, self.node.identity().node, |node| state.node_name(node));
                     }
                     self.fencing.assign(&assignments);
                     self.trees.assign(&assignments);
@@ -81,10 +81,10 @@ impl Shell {
 
     /// Tells libvirt's hook that this daemon answers, and whether this host has quorum.
     pub(super) fn tell_quorum(&mut self) {
-        if let Some(places) = &mut self.places {
+        if let Some(hook) = &mut self.hook {
             // A pulse may be late. The cluster would not find a VM that migrates to a host that is left out.
             let pulses = if self.node.is_left_out() { 0 } else { 2 };
-            places.alive(pulses * self.systemd.pulse(), self.may_act.load(Ordering::SeqCst));
+            hook.alive(pulses * self.systemd.pulse(), self.may_act.load(Ordering::SeqCst));
         }
     }
 

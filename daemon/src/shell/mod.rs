@@ -8,10 +8,10 @@ mod clock;
 mod config_file;
 mod corosync_conf;
 mod definitions;
+mod hook_updater;
 pub mod journal;
 mod leaving;
 mod logind;
-mod places;
 mod recorder;
 mod reset;
 mod systemd;
@@ -26,7 +26,7 @@ use crate::executor::fence::{FenceExecutor, FenceSettings};
 use crate::executor::service::{ServiceExecutor, ServiceSettings};
 use crate::executor::tree::TreeExecutor;
 use crate::hook::HookFiles;
-use crate::reserves::Reserves;
+use crate::redundancy::Redundancy;
 use crate::ring::corosync::{self, TokenMeter};
 use crate::ring::{Ring, RingEvent};
 use crate::settings::{RingKind, Settings};
@@ -42,9 +42,9 @@ pub use boot::BadConfiguration;
 pub(crate) use clock::now;
 use config_file::Stamp;
 use corosync_conf::CorosyncConf;
+use hook_updater::{HOOKED, HookUpdater};
 use leaving::Leaving;
 use logind::Announcement;
-use places::{HOOKED, Places};
 use recorder::Recorder;
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
@@ -76,11 +76,11 @@ struct Shell {
     vms: ServiceExecutor,
     trees: TreeExecutor,
     /// `None` if the hypervisor has no hooks.
-    places: Option<Places>,
+    hook: Option<HookUpdater>,
     fencing: FenceExecutor,
     watchdog: Watchdog,
     delays: DelayMeter,
-    reserves: Option<Reserves>,
+    redundancy: Option<Redundancy>,
     /// Executors check this right before they act.
     may_act: Arc<AtomicBool>,
     /// The clients that wait for the verdict on a request.
@@ -188,11 +188,11 @@ pub async fn run(settings: Settings) -> Result<()> {
     let node = Node::new(host.identity, host.state, now()).having_promised(host.promised);
     let node = host.newer_store.into_iter().fold(node, Node::having_a_newer_store);
     let token = (settings.ring == RingKind::Corosync).then(TokenMeter::default);
-    let reserves = (settings.ring == RingKind::Corosync).then(|| Reserves::watch(corosync::broken_reserves));
+    let redundancy = (settings.ring == RingKind::Corosync).then(|| Redundancy::watch(corosync::broken_redundancy));
     let shell = Shell {
         watchdog,
         delays: DelayMeter::start(token, std::time::Instant::now()),
-        reserves,
+        redundancy,
         node: if host.lost_state { node.having_lost_its_state() } else { node },
         settings,
         ring,
@@ -202,7 +202,7 @@ pub async fn run(settings: Settings) -> Result<()> {
         corosync: CorosyncConf::default(),
         vms,
         trees,
-        places: hook.map(Places::new),
+        hook: hook.map(HookUpdater::new),
         fencing,
         may_act,
         waiting: BTreeMap::new(),
@@ -261,8 +261,8 @@ impl Shell {
         self.leave_ring().await;
         let removed = self.was_removed();
         if removed {
-            if let Some(places) = self.places.take() {
-                places.forget();
+            if let Some(hook) = self.hook.take() {
+                hook.forget();
             }
             self.stop_corosync().await;
         }
@@ -278,8 +278,8 @@ impl Shell {
     /// From now on the cluster may start VMs elsewhere without asking this host, so libvirt must not start them here.
     async fn leave_ring(&mut self) {
         self.may_act.store(false, Ordering::SeqCst);
-        if let Some(places) = &mut self.places {
-            places.alive(Duration::ZERO, false);
+        if let Some(hook) = &mut self.hook {
+            hook.alive(Duration::ZERO, false);
         }
         self.ring.leave().await;
     }
@@ -303,7 +303,7 @@ impl Shell {
         if let Some(delays) = self.delays.news(now) {
             self.step(Event::Report(What::Delays(delays)));
         }
-        if self.reserves.as_mut().is_some_and(|reserves| reserves.need_check(now)) {
+        if self.redundancy.as_mut().is_some_and(|redundancy| redundancy.need_check(now)) {
             self.let_hosts_check();
         }
     }

@@ -78,8 +78,8 @@ const NOT_QUICK: &[&str] = &[
     "daemon/unit/executor::fence::answers::tests::the_kernel",
     "daemon/unit/executor::fence::tests::",
     "daemon/unit/store::tests::an_administrator_can_read",
-    "cli/unit/belay::renew::parcel::",
-    "cli/unit/shared::setup::certificates::",
+    "cli/unit/belay::renew::sealed_secrets::",
+    "cli/unit/setup::certificates::",
     // Each takes many seconds.
     "config/reader/consistency::",
     "config/reader/limits::",

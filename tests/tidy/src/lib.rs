@@ -29,7 +29,9 @@ impl File {
     /// Whether it contains only test code.
     #[must_use]
     pub fn is_test(&self) -> bool {
-        self.path.contains("/tests/") || self.path.starts_with("tests/") || self.path.ends_with("/tests.rs")
+        // The demo and the comparison with Pacemaker drive the product from outside, as tests do.
+        let is_below = ["tests/", "demo/src/", "benches/peers/"].iter().any(|folder| self.path.starts_with(folder));
+        is_below || self.path.contains("/tests/") || self.is("/tests.rs")
     }
 }
 

@@ -59,6 +59,8 @@ fn each_kind_of_forbidden_import_is_found() {
         ("old/shared/ring.rs", "old/clulog.rs"),
         ("shared/names.rs", "belay/status.rs"),
         ("shared/names.rs", "lib.rs"),
+        ("shared/names.rs", "setup/host.rs"),
+        ("setup/host.rs", "belay/init.rs"),
     ] {
         assert_eq!(upward(&Imports::from([one(from, to)])).len(), 1, "{from} imports {to}");
     }
@@ -70,9 +72,10 @@ fn each_kind_of_forbidden_import_is_found() {
 fn upward(imports: &Imports) -> Vec<String> {
     let may_import = |from: &str, to: &str| match (&module(from)[..], &module(to)[..]) {
         (_, ["shared", ..]) | (["old", ..], ["old", "shared", ..]) => true,
+        (["belay" | "old" | "setup", ..], ["setup", ..]) => true,
         // The list of a group calls its commands.
         ([list @ ("belay" | "old")], [group, _, ..]) => list == group,
-        (from @ ["belay" | "old" | "shared", ..], to) => to.len() > 1 && from.get(..2) == to.get(..2),
+        (from @ ["belay" | "old" | "setup" | "shared", ..], to) => to.len() > 1 && from.get(..2) == to.get(..2),
         // The program, the documents and the fuzz targets are above all commands.
         _ => true,
     };

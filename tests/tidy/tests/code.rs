@@ -144,7 +144,7 @@ fn crates_depend_only_on_the_crates_below_them() {
     let mut broken = Vec::new();
     for package in packages {
         let (name, manifest) = (package["name"].as_str().unwrap(), package["manifest_path"].as_str().unwrap());
-        let tests_only = manifest.contains("/tests/") || manifest.contains("/benches/");
+        let tests_only = manifest.contains("/tests/") || manifest.contains("/benches/") || name == "belay-demo";
         if tests_only {
             continue;
         }

@@ -3,7 +3,7 @@
 mod repair;
 
 use crate::shared::console::{Console, Failure, plain};
-use crate::shared::examination::{WAIT, examine, print_problems};
+use crate::shared::doctor::{WAIT, examine, print_problems};
 use belay_proto::Span;
 use clap::Args;
 use std::path::Path;

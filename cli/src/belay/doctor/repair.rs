@@ -3,7 +3,7 @@
 use crate::shared::checks::command;
 use crate::shared::client::describe;
 use crate::shared::console::{Console, Failure};
-use crate::shared::examination::problem::{self, Examination};
+use crate::shared::doctor::problem::{self, DoctorReport};
 use belay_proto::repair::{Repair, Step};
 use belay_proto::text::clean;
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 const PROGRAM_SECONDS: u32 = 120;
 
 /// Returns whether there was a repair.
-pub(super) fn run(found: &Examination, console: &mut Console) -> Result<bool, Failure> {
+pub(super) fn run(found: &DoctorReport, console: &mut Console) -> Result<bool, Failure> {
     let mut repairs: BTreeSet<(&Repair, &str)> = BTreeSet::new();
     for problem in found.problems.iter().filter(|problem| problem.hosts.contains(&found.host)) {
         match &problem.repair {

@@ -4,10 +4,10 @@ mod cib;
 mod constraints;
 mod element;
 mod fencing;
+mod not_imported;
 mod operations;
 mod pacemaker;
 mod resources;
-mod rest;
 mod services;
 
 use crate::shared::client::describe;

@@ -3,7 +3,7 @@
 use super::cib::{Cib, Element, INFINITY, Managed, Settings, id, score, switch};
 use super::constraints::{depends, domain, rules};
 use super::element::element;
-use super::{fencing, operations, resources, rest, services};
+use super::{fencing, not_imported, operations, resources, services};
 use belay_config::decode;
 use belay_config::definition::VmDefinition;
 use std::collections::BTreeSet;
@@ -48,7 +48,7 @@ pub(super) fn import(text: &str) -> Result<Imported, String> {
         element("fencedevices", &[], &fence_devices),
         element("rm", &[], &managed(cib, &all, &hosts, &mut left_out)),
     ];
-    left_out.extend(rest::of(cib));
+    left_out.extend(not_imported::of(cib));
     let name = cib.properties().get("cluster-name").copied().unwrap_or("cluster");
     let parts: Vec<String> = two.into_iter().chain(parts).collect();
     let conf = element("cluster", &[("name", name), ("config_version", "1")], &parts);

@@ -2,18 +2,18 @@
 //!
 //! This command only asks for it and watches. Each host does its own part (`this_host.rs`), so Ctrl-C interrupts nothing.
 
-mod left;
-mod parcel;
+mod other_secrets;
+mod sealed_secrets;
 mod this_host;
 mod watch;
 
+use crate::setup::certificates::libvirt::Certificates;
 use crate::shared::config::findings::valid;
 use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{self, Console, Failure, declines};
-use crate::shared::setup::certificates::libvirt::Certificates;
 use belay_proto::ClusterRequest;
 use clap::Args;
-use left::{Left, Made};
+use other_secrets::{Left, Made};
 use serde::Serialize;
 use std::fmt::Write;
 use std::path::Path;
@@ -68,7 +68,9 @@ pub(super) fn run(socket: &Path, options: &Renew, console: &mut Console) -> Resu
         (true, "the certificates that Belay makes for QEMU"),
     ];
     let renewed = all.into_iter().filter_map(|(is_renewed, what)| is_renewed.then_some(what)).collect();
-    console.print_result(&Renewed { hosts, renewed, left: left::list(&cluster, made) }, |result, _| result.screen())?;
+    console.print_result(&Renewed { hosts, renewed, left: other_secrets::list(&cluster, made) }, |result, _| {
+        result.screen()
+    })?;
     Ok(0)
 }
 

@@ -3,19 +3,19 @@
 //! No host takes a step before all have taken the one before. So any two hosts trust each other at each moment, also if the
 //! renewal ends early, and a new one can begin from there.
 
-use super::parcel::{Receiver, Secrets};
+use super::sealed_secrets::{Receiver, Secrets};
 use super::watch::{ASK_EVERY, request, watch};
+use crate::setup::certificates::authority::Holder;
+use crate::setup::certificates::libvirt::Certificates;
+use crate::setup::certificates::qemu::QemuCertificates;
+use crate::setup::certificates::trust::Trust;
+use crate::setup::files::{exchange, write};
+use crate::setup::renewal::{last, other_key, remove_other_keys};
+use crate::setup::services::reload_certificates;
 use crate::shared::config::findings::valid;
 use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::connect;
-use crate::shared::setup::certificates::authority::Holder;
-use crate::shared::setup::certificates::libvirt::Certificates;
-use crate::shared::setup::certificates::qemu::QemuCertificates;
-use crate::shared::setup::certificates::trust::Trust;
-use crate::shared::setup::files::{exchange, write};
-use crate::shared::setup::renewal::{last, other_key, remove_other_keys};
-use crate::shared::setup::services::reload_certificates;
 use belay_config::{Cluster, corosync};
 use belay_proto::renewal::{Progress, Renewal, RenewalReply, RenewalStep};
 use belay_proto::{ClusterRequest, NodeId};
@@ -124,7 +124,7 @@ impl Part<'_> {
             return Ok(secrets);
         }
         let open =
-            |renewal: &Renewal| renewal.hosts.get(&first)?.parcels.iter().find_map(|parcel| receiver.open(parcel));
+            |renewal: &Renewal| renewal.hosts.get(&first)?.parcels.iter().find_map(|sealed| receiver.open(sealed));
         self.wait(|_| vec![first], open)
     }
 

@@ -1,8 +1,8 @@
 //! Sends the requests of a renewal, and waits for its end.
 
+use crate::setup::renewal::{self, last};
 use crate::shared::console::{Console, Failure};
 use crate::shared::request::{TIMEOUT_STATUS, granted};
-use crate::shared::setup::renewal::{self, last};
 use belay_config::Cluster;
 use belay_proto::ClusterRequest;
 use belay_proto::renewal::{Renewal, RenewalReply, RenewalStep};

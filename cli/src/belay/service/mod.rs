@@ -9,7 +9,7 @@ use crate::shared::config::edits::{Setting, make, set, setting};
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{connect, named_service};
-use crate::shared::{fitness, names};
+use crate::shared::{names, service_check};
 use belay_config::edit::{Edit, Subject};
 use belay_proto::control::ServiceStatus;
 use belay_proto::text::word;
@@ -109,7 +109,9 @@ pub(super) fn run(socket: &Path, command: ServiceCommand, console: &mut Console)
             refuse_while_it_may_run(&name, socket)?;
             make(socket, &[Edit::RemoveService(bare(&name, socket)?)], approval, console)
         }
-        ServiceCommand::Check { name, wait } => fitness::run(socket, ServiceName::TREE, name.as_deref(), wait, console),
+        ServiceCommand::Check { name, wait } => {
+            service_check::run(socket, ServiceName::TREE, name.as_deref(), wait, console)
+        }
     }
 }
 
@@ -133,7 +135,7 @@ fn add(
     let change = in_force.edited(&[Edit::AddService(name.to_owned(), settings, resources.elements(name))])?;
     let outcome = change::make(socket, change, approval, console)?;
     if outcome == Outcome::InForce {
-        fitness::tell_after_add(socket, &service, console);
+        service_check::tell_after_add(socket, &service, console);
     }
     Ok(outcome.status())
 }

@@ -1,7 +1,7 @@
 //! `belay vm add` and `belay vm define`: give the cluster the definition of a VM.
 
 use super::definition::Vm;
-use super::objections;
+use super::validation;
 use crate::shared::client::Client;
 use crate::shared::config::change::{self, Approval, Change, Definitions, InForce, Outcome};
 use crate::shared::config::edits::{Setting, set};
@@ -97,7 +97,7 @@ fn from_file(socket: &Path, name: &str, file: &Path, console: &mut Console) -> R
         );
         return Err(Failure::of(text));
     }
-    objections::check(socket, name, &text, console)?;
+    validation::check(socket, name, &text, console)?;
     Ok(text.into())
 }
 

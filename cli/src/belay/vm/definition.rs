@@ -1,6 +1,6 @@
 //! `belay vm show`, `diff`, `adopt`, `revert`, `edit` and `history`: the definition that the cluster keeps of a VM.
 
-use super::objections;
+use super::validation;
 use crate::shared::client::Client;
 use crate::shared::config::difference::{Named, print_difference};
 use crate::shared::config::history;
@@ -121,7 +121,7 @@ impl Vm<'_> {
                 return Ok(0);
             }
             VmDefinition::read_of(self.vm.name(), &text).map_err(Failure::of)?;
-            objections::check(self.socket, self.vm.name(), &text, console)?;
+            validation::check(self.socket, self.vm.name(), &text, console)?;
             self.define(text.into(), version, console)
         });
         if result.is_ok() {

@@ -3,9 +3,9 @@
 mod add;
 mod definition;
 mod disk;
-mod objections;
 mod options;
 mod permit;
+mod validation;
 
 pub(super) use options::VmCommand;
 
@@ -16,7 +16,7 @@ use crate::shared::config::edits::{make, set};
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::ask;
 use crate::shared::names::find_service;
-use crate::shared::{fitness, tables};
+use crate::shared::{service_check, tables};
 use belay_config::edit::{Edit, Subject};
 use belay_proto::ServiceName;
 use belay_proto::control::ServiceStatus;
@@ -30,7 +30,7 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
             let vm = named(name.strip_prefix("vm:").unwrap_or(&name))?;
             let outcome = add::run(socket, &vm, settings, file.as_deref(), approval, console)?;
             if outcome == Outcome::InForce {
-                fitness::tell_after_add(socket, &vm, console);
+                service_check::tell_after_add(socket, &vm, console);
             }
             Ok(outcome.status())
         }
@@ -61,7 +61,7 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
         }
         VmCommand::Permit { name, yes_i_am_sure } => permit::run(socket, &vm(&name, socket)?, yes_i_am_sure, console),
         VmCommand::Check(options) => {
-            fitness::run(socket, ServiceName::VM, options.name.as_deref(), options.wait, console)
+            service_check::run(socket, ServiceName::VM, options.name.as_deref(), options.wait, console)
         }
         VmCommand::History { name } => defined(&name)?.history(console),
     }

@@ -6,6 +6,7 @@ mod seen;
 
 use crate::old::shared::command::{Arguments, OldCommand};
 use crate::old::shared::groups;
+use crate::setup::services;
 use crate::shared::client::{Client, status_at};
 use crate::shared::config::change::apply_quietly;
 use crate::shared::config::findings::cluster_of;
@@ -13,7 +14,6 @@ use crate::shared::config::host_file;
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use crate::shared::fence;
-use crate::shared::setup::services;
 use belay_proto::NodeMode;
 use belay_proto::control::Status;
 use layout::PROTOCOL;

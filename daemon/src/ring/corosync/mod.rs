@@ -18,7 +18,7 @@ use super::shared::Unsent;
 use super::thread::{Ending, LEAVE_WITHIN, Ring, RingWorker};
 use belay_proto::NodeId;
 use connection::{Connection, Sent};
-pub use stats::{Broken, Links, TokenMeter, broken_reserves, links};
+pub use stats::{Broken, Links, TokenMeter, broken_redundancy, links};
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::atomic::Ordering;

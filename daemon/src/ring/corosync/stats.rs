@@ -115,7 +115,7 @@ pub type Broken = BTreeSet<String>;
 
 /// What does not work although the cluster runs on. None while corosync does not answer.
 #[must_use]
-pub fn broken_reserves() -> Option<Broken> {
+pub fn broken_redundancy() -> Option<Broken> {
     let (stats, settings) = (open_map(|| cmap::Map::Stats).ok()?, open_map(|| cmap::Map::Icmap).ok()?);
     // Each key costs a call to corosync, and with 32 hosts the map has more than a thousand about links. All hosts have the
     // same links, and a single one is no reserve.

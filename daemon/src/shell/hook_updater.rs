@@ -15,7 +15,7 @@ use std::time::Duration;
 /// The hypervisor that runs hooks: that of libvirt's daemon.
 pub(super) const HOOKED: &str = "qemu:///system";
 
-pub(super) struct Places {
+pub(super) struct HookUpdater {
     files: HookFiles,
     told: Option<ServiceList>,
     /// The running domains of all hosts that have the name of no VM.
@@ -28,7 +28,7 @@ pub(super) struct Places {
     keeper: JoinHandle<()>,
 }
 
-impl Places {
+impl HookUpdater {
     pub(super) fn new(files: HookFiles) -> Self {
         let (keep, wanted) = channel();
         let kept = files.clone();
@@ -57,12 +57,12 @@ impl Places {
         let told = told.unwrap_or_default();
         let now = Vec::from_iter(assignments.unprotected_elsewhere.iter().chain([&assignments.unprotected]).cloned());
         let before = mem::replace(&mut self.unprotected, now.clone());
-        let tell_of = |places: &mut Self, vm: &Assigned| {
+        let tell_of = |hook: &mut Self, vm: &Assigned| {
             let (start, why) = match other_name(vm, &now) {
                 Some(domain) => (false, why_not_again(&vm.service, domain)),
                 None => (vm.place == Some(here), why(vm, here, &name_of)),
             };
-            places.allow(vm.service.name().to_owned(), start, why);
+            hook.allow(vm.service.name().to_owned(), start, why);
         };
         if now != before {
             vms().filter(|vm| other_name(vm, &now) != other_name(vm, &before)).for_each(|vm| tell_of(self, vm));
@@ -227,52 +227,52 @@ mod tests {
         }
     }
 
-    fn tell(places: &mut Places, vms: Vec<Assigned>) {
+    fn tell(hook: &mut HookUpdater, vms: Vec<Assigned>) {
         let all = Assignments { services: vms.into_iter().collect(), ..Assignments::default() };
-        places.tell(&all, HERE, |node| format!("node{node}"));
+        hook.tell(&all, HERE, |node| format!("node{node}"));
     }
 
     /// The daemon ends, after it has written everything.
-    fn end(places: Places) {
-        drop(places.keep);
-        places.keeper.join().unwrap();
+    fn end(hook: HookUpdater) {
+        drop(hook.keep);
+        hook.keeper.join().unwrap();
     }
 
     #[test]
     fn the_files_follow_the_cluster_and_outlive_the_daemon() {
         let host = Host { folder: tempfile::tempdir().unwrap() };
-        let mut places = Places::new(host.files());
+        let mut hook = HookUpdater::new(host.files());
         let other = Assigned { agent_uri: Some("lxc:///".to_owned()), ..vm("box", ServiceState::Started, Some(1)) };
         tell(
-            &mut places,
+            &mut hook,
             vec![vm("web1", ServiceState::Started, Some(1)), vm("old1", ServiceState::Disabled, None), other],
         );
         assert_eq!(host.names("run"), [TEST, "old1", "web1"], "the VM of another hypervisor has no hook");
         assert!(host.says("web1").starts_with("start\n"));
-        tell(&mut places, vec![vm("web1", ServiceState::Started, Some(2)), vm("db1", ServiceState::Disabled, None)]);
+        tell(&mut hook, vec![vm("web1", ServiceState::Started, Some(2)), vm("db1", ServiceState::Disabled, None)]);
         assert!(host.says("web1").starts_with("refuse\n"));
-        end(places);
+        end(hook);
         assert_eq!(host.names("run"), [TEST, "db1", "web1"]);
         assert_eq!(host.names("kept"), ["db1", "web1"]);
 
-        end(Places::new(host.files()));
+        end(HookUpdater::new(host.files()));
         assert_eq!(host.names("run"), [TEST, "db1", "web1"], "a daemon that has not joined knows nothing better");
-        Places::new(host.files()).forget();
+        HookUpdater::new(host.files()).forget();
         assert_eq!((host.names("run"), host.names("kept")), (vec![], vec![]));
     }
 
     #[test]
     fn the_file_of_a_uuid_follows_its_vm() {
         let host = Host { folder: tempfile::tempdir().unwrap() };
-        let mut places = Places::new(host.files());
+        let mut hook = HookUpdater::new(host.files());
         let web1 = |uuid: Option<&str>| Assigned {
             uuid: uuid.map(str::to_owned),
             ..vm("web1", ServiceState::Started, Some(1))
         };
         for uuid in [None, Some("1"), Some("2")] {
-            tell(&mut places, vec![web1(uuid)]);
+            tell(&mut hook, vec![web1(uuid)]);
         }
-        end(places);
+        end(hook);
         assert_eq!(host.names("run"), [TEST, "uuid=2", "web1"]);
         assert_eq!(host.names("kept"), ["uuid=2", "web1"]);
         assert!(host.says("uuid=2").starts_with("refuse\nThis domain has the UUID of vm:web1"));
@@ -281,29 +281,29 @@ mod tests {
     #[test]
     fn a_vm_may_not_start_on_its_own_host_while_it_runs_under_another_name() {
         let host = Host { folder: tempfile::tempdir().unwrap() };
-        let mut places = Places::new(host.files());
+        let mut hook = HookUpdater::new(host.files());
         let web1 = Assigned { uuid: Some("1".to_owned()), ..vm("web1", ServiceState::Disabled, Some(1)) };
         let mut all = Assignments { services: [web1].into_iter().collect(), ..Assignments::default() };
         let refusal = "refuse\nvm:web1 runs already, under the name shop.";
         for (domain, said) in [("web1", "start\n"), ("shop", refusal), ("web1", "start\n")] {
             all.unprotected_elsewhere = vec![BTreeMap::from([("1".to_owned(), domain.to_owned())]).into()];
-            places.tell(&all, HERE, |node| format!("node{node}"));
+            hook.tell(&all, HERE, |node| format!("node{node}"));
             assert!(host.says("web1").starts_with(said), "{}", host.says("web1"));
         }
-        end(places);
+        end(hook);
     }
 
     #[test]
     fn what_could_not_be_written_is_written_later() {
         let host = Host { folder: tempfile::tempdir().unwrap() };
-        let mut places = Places::new(host.files());
+        let mut hook = HookUpdater::new(host.files());
         let new = host.folder.path().join("run/new");
         std::fs::remove_dir(&new).unwrap();
-        tell(&mut places, vec![vm("web1", ServiceState::Started, Some(1))]);
+        tell(&mut hook, vec![vm("web1", ServiceState::Started, Some(1))]);
         assert_eq!(host.says("web1"), "", "the hook refuses because of an empty file");
         std::fs::create_dir(&new).unwrap();
-        places.alive(Duration::from_secs(9), true);
+        hook.alive(Duration::from_secs(9), true);
         assert!(host.says("web1").starts_with("start\n"));
-        end(places);
+        end(hook);
     }
 }

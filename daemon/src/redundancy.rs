@@ -16,17 +16,17 @@ const EVERY: Duration = Duration::from_secs(10);
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 
 /// Tells when the hosts have to check themselves.
-pub(crate) struct Reserves {
+pub(crate) struct Redundancy {
     changed: Arc<AtomicBool>,
     checked: Option<Instant>,
 }
 
-impl Reserves {
+impl Redundancy {
     /// Begins to look. `broken` returns what does not work; none while it is unknown.
     pub(crate) fn watch(broken: fn() -> Option<Broken>) -> Self {
         let changed = Arc::new(AtomicBool::new(false));
         let shared = Arc::downgrade(&changed);
-        let started = std::thread::Builder::new().name("reserves".to_owned()).spawn(move || {
+        let started = std::thread::Builder::new().name("redundancy".to_owned()).spawn(move || {
             let mut looks = Looks::default();
             loop {
                 std::thread::sleep(EVERY);

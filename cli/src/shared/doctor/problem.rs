@@ -129,7 +129,7 @@ const PROBLEM_STATUS: u8 = 3;
 
 /// The result.
 #[derive(Debug, Serialize)]
-pub(crate) struct Examination {
+pub(crate) struct DoctorReport {
     /// The host that ran the command.
     pub(crate) host: String,
     pub(crate) problems: Vec<Problem>,
@@ -139,7 +139,7 @@ pub(crate) struct Examination {
     pub(crate) quorum: Option<String>,
 }
 
-impl Examination {
+impl DoctorReport {
     /// The result without an answer of the cluster.
     pub(crate) fn of_this_host(problems: Vec<Problem>) -> Self {
         Self { host: host_name(), problems, fine: Vec::new(), quorum: None }

@@ -12,7 +12,7 @@ use super::request::TIMEOUT_STATUS;
 use super::{checks, warning};
 use belay_proto::Span;
 use belay_proto::control::ControlError;
-use problem::{Examination, Problem};
+use problem::{DoctorReport, Problem};
 use std::path::Path;
 use std::sync::mpsc::{self, Sender};
 use std::thread;
@@ -31,15 +31,15 @@ pub(crate) fn print_problems(socket: &Path, wait: Span, console: &mut Console) -
     Ok(found.status())
 }
 
-/// What the threads of an examination report.
+/// What the threads of the checks report.
 enum Part {
     Warning(String),
     Packets(String),
-    Cluster(Result<Examination, Failure>),
+    Cluster(Result<DoctorReport, Failure>),
 }
 
 /// Only other threads ask the daemon, systemd, the name server and the disk, because each of these can hang.
-pub(crate) fn examine(socket: &Path, wait: Span, console: &mut Console) -> Result<Examination, Failure> {
+pub(crate) fn examine(socket: &Path, wait: Span, console: &mut Console) -> Result<DoctorReport, Failure> {
     let (began, limit) = (Instant::now(), Duration::from(wait.max(WAIT)) + TO_FINISH);
     let (sender, parts) = mpsc::channel();
     let packets = sender.clone();
@@ -49,7 +49,7 @@ pub(crate) fn examine(socket: &Path, wait: Span, console: &mut Console) -> Resul
     let silent = move || Console::silent(jiff::tz::TimeZone::UTC, now);
     thread::spawn(move || drop(sender.send(Part::Cluster(ask(&socket, wait, &sender, &mut silent())))));
     let text = "belayd, systemd or the disk of this host did not answer in time; see: journalctl -u belayd";
-    let mut found = Examination::of_this_host(vec![Problem::new("unfinished checks", text)]);
+    let mut found = DoctorReport::of_this_host(vec![Problem::new("unfinished checks", text)]);
     let mut lost = Vec::new();
     while let Ok(part) = parts.recv_timeout(limit.saturating_sub(began.elapsed())) {
         match part {
@@ -62,7 +62,7 @@ pub(crate) fn examine(socket: &Path, wait: Span, console: &mut Console) -> Resul
     Ok(found)
 }
 
-fn ask(socket: &Path, wait: Span, parts: &Sender<Part>, console: &mut Console) -> Result<Examination, Failure> {
+fn ask(socket: &Path, wait: Span, parts: &Sender<Part>, console: &mut Console) -> Result<DoctorReport, Failure> {
     let (status, client) = match Client::connect(socket).and_then(|mut client| Ok((client.status()?, client))) {
         Err(
             error @ (ClientError::Unreachable { .. }

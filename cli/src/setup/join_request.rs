@@ -11,7 +11,7 @@ pub(crate) const PORT: u16 = 5409;
 
 /// What a host says that wants to join.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Application {
+pub(crate) struct JoinRequest {
     pub(crate) host: HostFacts,
     pub(crate) time: Timestamp,
     /// The certificates for libvirt that an administrator gave it.

@@ -6,8 +6,8 @@
 use super::authority::{Authority, Holder};
 use super::libvirt::{OWN_FOLDER, PKI};
 use super::trust::{self, Trust};
+use crate::setup::files::{create, rename, write, write_for};
 use crate::shared::console::Failure;
-use crate::shared::setup::files::{create, rename, write, write_for};
 use belay_system::Scratch;
 use belay_system::migration_keys::{FOLDER, KEYS, MARK, qemu_group};
 use std::fs::{self, Permissions};

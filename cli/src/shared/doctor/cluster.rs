@@ -1,6 +1,6 @@
 //! What the hosts found, and what only the whole cluster shows: fencing, the loss of a host, and alarms.
 
-use super::problem::{Examination, Problem, fine, subject, subject_of_services};
+use super::problem::{DoctorReport, Problem, fine, subject, subject_of_services};
 use super::this_host;
 use crate::shared::checks::{self, command, names, several};
 use crate::shared::config::quorum;
@@ -22,7 +22,7 @@ use std::path::Path;
 
 const ENCRYPTION: &str = "encryption of migrations";
 
-pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Result<Examination, Failure> {
+pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Result<DoctorReport, Failure> {
     // The alarms may have changed during the checks.
     let (_, status) = connect(socket)?;
     let state = simulation::copy(socket)?;
@@ -77,7 +77,7 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
     }
     let host = status.members.iter().find(|member| member.local).map(|member| member.name.clone());
     let quorum = state.config().map(|config| quorum::sentences(config));
-    Ok(Examination { host: host.unwrap_or_default(), problems, fine, quorum })
+    Ok(DoctorReport { host: host.unwrap_or_default(), problems, fine, quorum })
 }
 
 fn without_a_second_host(results: &ChecksReply, status: &Status) -> Vec<Problem> {

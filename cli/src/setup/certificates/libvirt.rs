@@ -3,8 +3,8 @@
 use super::authority::{Authority, Holder, blocks, is_of_belay, is_surely_of_belay};
 use super::openssl;
 use super::trust::{self, Trust};
+use crate::setup::files::write;
 use crate::shared::console::Failure;
-use crate::shared::setup::files::write;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
 //! A file with the certificates of the authorities that a host trusts. During a renewal it has the old and the new one.
 
 use super::authority::{Authority, blocks, is_surely_of_belay};
+use crate::setup::files::write;
 use crate::shared::console::Failure;
-use crate::shared::setup::files::write;
 use std::fs;
 use std::path::Path;
 

@@ -1,6 +1,6 @@
 //! An authority that Belay makes. It signs the certificates of the hosts.
 
-use super::openssl::{self, Workshop};
+use super::openssl::{self, TemporaryFolder};
 use crate::shared::console::Failure;
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +37,7 @@ impl Authority {
     }
 
     pub(crate) fn named(name: &str) -> Result<Self, Failure> {
-        let work = Workshop::open(name, "")?;
+        let work = TemporaryFolder::open(name, "")?;
         work.openssl(&format!("req -new {NEW_KEY} -keyout key -out request"))?;
         work.openssl(&format!("ca -selfsign {VALID} -extensions authority -keyfile key -in request -out certificate"))?;
         Ok(Self { certificate: work.read("certificate")?, key: work.read("key")? })
@@ -60,7 +60,7 @@ impl Authority {
     pub(crate) fn sign(&self, holder: Holder<'_>, key: Option<&str>) -> Result<(String, String), Failure> {
         let Holder { name, address } = holder;
         let kind = if address.parse::<std::net::IpAddr>().is_ok() { "IP" } else { "DNS" };
-        let work = Workshop::open(name, &format!("DNS:{name},{kind}:{address}"))?;
+        let work = TemporaryFolder::open(name, &format!("DNS:{name},{kind}:{address}"))?;
         work.write("authority", &self.certificate)?;
         work.write("authority-key", &self.key)?;
         match key {

@@ -21,24 +21,24 @@ struct Waiting {
 }
 
 /// A host that has sent a first message: what it says, if it knows the code.
-pub(crate) struct Visit<T> {
+pub(crate) struct Attempt<T> {
     pub(crate) from: IpAddr,
     pub(crate) result: Result<(Channel, T), ChannelError>,
 }
 
-pub(crate) struct Door {
+pub(crate) struct Listener {
     listener: TcpListener,
     waiting: VecDeque<Waiting>,
 }
 
-impl Door {
+impl Listener {
     pub(crate) fn new(listener: TcpListener) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         Ok(Self { listener, waiting: VecDeque::new() })
     }
 
     /// The next host, if there is one now.
-    pub(crate) fn next<T: DeserializeOwned>(&mut self, code: &Code) -> Option<Visit<T>> {
+    pub(crate) fn next<T: DeserializeOwned>(&mut self, code: &Code) -> Option<Attempt<T>> {
         // An error concerns one connection, or passes.
         for (stream, from) in std::iter::from_fn(|| self.listener.accept().ok()).take(WAITING_MAX / 8) {
             if stream.set_nonblocking(true).is_ok() {
@@ -52,7 +52,7 @@ impl Door {
             let waiting = self.waiting.pop_front()?;
             match waiting.stream.peek(&mut [0; FIRST_BYTES]) {
                 Ok(FIRST_BYTES) => {
-                    return Some(Visit { from: waiting.from, result: Channel::answer(waiting.stream, code) });
+                    return Some(Attempt { from: waiting.from, result: Channel::answer(waiting.stream, code) });
                 }
                 Ok(0) => {}
                 Err(error) if error.kind() != ErrorKind::WouldBlock => {}
@@ -74,7 +74,7 @@ mod tests {
     fn silent_slow_and_wrong_connections_keep_no_host_out() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address");
-        let (mut door, code) = (Door::new(listener).expect("a door"), Code::new().expect("chance"));
+        let (mut listener, code) = (Listener::new(listener).expect("a listener"), Code::new().expect("chance"));
         let mut others = Vec::new();
         // Nothing, the beginning of a first message, a wrong one, and one that announces more than it has.
         let starts: [&[u8]; 4] = [&[], &[0, 48, 1], &[[0, 48].as_slice(), &[7; 48]].concat(), &[255; 60]];
@@ -84,13 +84,13 @@ mod tests {
             others.push(other);
             // Few enough that the test stays within the usual limit of open files.
             others.drain(..others.len().saturating_sub(WAITING_MAX + 20));
-            assert!(door.next::<u8>(&code).is_none_or(|visit| matches!(visit.result, Err(ChannelError::Code))));
-            assert!(door.waiting.len() <= WAITING_MAX);
+            assert!(listener.next::<u8>(&code).is_none_or(|attempt| matches!(attempt.result, Err(ChannelError::Code))));
+            assert!(listener.waiting.len() <= WAITING_MAX);
         }
         let known = code.clone();
         let host = thread::spawn(move || Channel::call(TcpStream::connect(address)?, &known)?.send(&7).map(drop));
         let said = loop {
-            match door.next::<u8>(&code).map(|visit| visit.result) {
+            match listener.next::<u8>(&code).map(|attempt| attempt.result) {
                 Some(Ok((_, said))) => break said,
                 _ => thread::yield_now(),
             }

@@ -1,6 +1,6 @@
 //! What a former member knows, and only the administrator can change.
 
-use crate::shared::setup::certificates::given::needed;
+use crate::setup::certificates::given::needed;
 use belay_config::{Cluster, is_secret};
 use belay_proto::text::word;
 use serde::Serialize;

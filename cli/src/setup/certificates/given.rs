@@ -1,7 +1,7 @@
 //! Certificates that an administrator gave a host: whether VMs can migrate with them.
 
 use super::libvirt::{AUTHORITY, CLIENT, Certificates, SERVER};
-use super::openssl::{Workshop, refusal};
+use super::openssl::{TemporaryFolder, refusal};
 use crate::shared::console::Failure;
 use belay_config::Cluster;
 use serde::{Deserialize, Serialize};
@@ -94,7 +94,8 @@ pub(crate) fn conflict(own: &Certificates, name: &str, theirs: Option<&Given>) -
 
 /// Why a host with these certificates refuses that of this host.
 fn distrust(given: &Given, server: &std::path::Path) -> Option<String> {
-    let work = Workshop::open("authorities", "").and_then(|work| work.write("trusts", &given.trusts).map(|()| work));
+    let work =
+        TemporaryFolder::open("authorities", "").and_then(|work| work.write("trusts", &given.trusts).map(|()| work));
     match work {
         Ok(work) => refusal(&work.path("trusts"), &["-purpose", "sslserver"], server),
         Err(failure) => Some(failure.to_string()),

@@ -1,7 +1,7 @@
 //! What keeps this host out of the cluster, when its `belayd` does not answer: the configuration, the services of
 //! systemd, and the last error of each.
 
-use super::problem::{Examination, Problem};
+use super::problem::{DoctorReport, Problem};
 use crate::shared::client::ClientError;
 use crate::shared::config::findings::open;
 use crate::shared::paths::cluster_conf;
@@ -14,13 +14,13 @@ use std::process::{Command, Stdio};
 const NEEDED: [&[&str]; 3] =
     [&["corosync"], &["virtqemud", "virtqemud.socket", "libvirtd", "libvirtd.socket"], &["belayd"]];
 
-pub(crate) fn examine(error: &ClientError) -> Examination {
+pub(crate) fn examine(error: &ClientError) -> DoctorReport {
     let mut problems = configuration(&cluster_conf());
     problems.extend(services());
     if problems.is_empty() {
         problems.push(Problem::new("belayd", error.to_string()));
     }
-    Examination::of_this_host(problems)
+    DoctorReport::of_this_host(problems)
 }
 
 /// The needed services that do not run.

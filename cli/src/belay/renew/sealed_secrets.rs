@@ -1,9 +1,9 @@
 //! The new secrets, and how they travel. A former member has the ring's key, so they are sealed for each host with the Noise
-//! protocol `N`. The key that opens a parcel exists only in the memory of one process.
+//! protocol `N`. The key that opens them exists only in the memory of one process.
 
+use crate::setup::certificates::authority::Authority;
 use crate::shared::config::corosync::new_key;
 use crate::shared::console::Failure;
-use crate::shared::setup::certificates::authority::Authority;
 use base64ct::{Base64, Encoding};
 use serde::{Deserialize, Serialize};
 use snow::{Builder, Keypair};
@@ -27,7 +27,7 @@ impl Secrets {
         Ok(Self { corosync_key, libvirt: Authority::unique()?, qemu: Authority::unique()? })
     }
 
-    /// The parcel for the host with this public key.
+    /// The secrets, sealed for the host with this public key.
     pub(super) fn seal(&self, public_key: &str) -> Result<String, Failure> {
         let key = Base64::decode_vec(public_key).map_err(unsealed)?;
         let content = serde_json::to_vec(self).map_err(unsealed)?;
@@ -38,7 +38,7 @@ impl Secrets {
     }
 }
 
-/// Opens the parcel of one host.
+/// Opens the secrets that are sealed for one host.
 pub(super) struct Receiver(Keypair);
 
 impl Receiver {
@@ -50,11 +50,11 @@ impl Receiver {
         Base64::encode_string(&self.0.public)
     }
 
-    /// None if the parcel is for another host.
-    pub(super) fn open(&self, parcel: &str) -> Option<Secrets> {
+    /// None if they are sealed for another host.
+    pub(super) fn open(&self, sealed: &str) -> Option<Secrets> {
         let mut receiver = builder().ok()?.local_private_key(&self.0.private).ok()?.build_responder().ok()?;
         let mut content = vec![0; MESSAGE_MAX];
-        let length = receiver.read_message(&Base64::decode_vec(parcel).ok()?, &mut content).ok()?;
+        let length = receiver.read_message(&Base64::decode_vec(sealed).ok()?, &mut content).ok()?;
         serde_json::from_slice(&content[..length]).ok()
     }
 }
@@ -72,13 +72,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_host_that_a_parcel_is_for_can_open_it() {
+    fn only_the_host_that_secrets_are_sealed_for_can_open_them() {
         let secrets = Secrets::new().expect("secrets");
         let [host, other] = [(); 2].map(|()| Receiver::new().expect("a key"));
-        let parcel = secrets.seal(&host.public_key()).expect("a parcel");
-        assert_eq!(host.open(&parcel).map(|opened| opened.corosync_key), Some(secrets.corosync_key.clone()));
-        assert!(other.open(&parcel).is_none() && host.open("no parcel").is_none());
-        assert!(!String::from_utf8_lossy(&Base64::decode_vec(&parcel).expect("Base64")).contains("PRIVATE KEY"));
+        let sealed = secrets.seal(&host.public_key()).expect("sealed secrets");
+        assert_eq!(host.open(&sealed).map(|opened| opened.corosync_key), Some(secrets.corosync_key.clone()));
+        assert!(other.open(&sealed).is_none() && host.open("not sealed").is_none());
+        assert!(!String::from_utf8_lossy(&Base64::decode_vec(&sealed).expect("Base64")).contains("PRIVATE KEY"));
         assert!(secrets.seal("no key").is_err());
     }
 }

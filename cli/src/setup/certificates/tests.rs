@@ -3,8 +3,8 @@ use super::given::conflict;
 use super::libvirt::{AUTHORITY, CLIENT, Certificates, SERVER};
 use super::openssl;
 use super::trust::Trust;
+use crate::setup::files::write;
 use crate::shared::console::Failure;
-use crate::shared::setup::files::write;
 use std::fs;
 use std::process::{Command, Stdio};
 

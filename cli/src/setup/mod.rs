@@ -11,26 +11,26 @@
 //!     │ ── cluster.conf, key, authority ─────────► writes the files, starts corosync and belayd
 //! ```
 
-pub(crate) mod application;
-pub(crate) mod begun;
 pub(crate) mod certificates;
 pub(crate) mod channel;
 pub(crate) mod code;
-pub(crate) mod door;
 pub(crate) mod files;
 pub(crate) mod host;
+pub(crate) mod join_request;
 mod libvirt;
+pub(crate) mod listener;
+pub(crate) mod pending_hosts;
 pub(crate) mod renewal;
 pub(crate) mod services;
 
-use super::checks::WAIT;
-use super::config::corosync;
-use super::config::findings::{self, valid};
-use super::config::quorum::sentences;
-use super::console::{Console, Failure};
-use super::daemon::connect;
-use super::examination;
-use super::paths::{self, cluster_conf};
+use crate::shared::checks::WAIT;
+use crate::shared::config::corosync;
+use crate::shared::config::findings::{self, valid};
+use crate::shared::config::quorum::sentences;
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::connect;
+use crate::shared::doctor;
+use crate::shared::paths::{self, cluster_conf};
 use belay_config::corosync::{is_example, is_ours};
 use belay_config::{Cluster, Validated};
 use std::path::Path;
@@ -68,7 +68,7 @@ pub(crate) fn begin(cluster: &Cluster, socket: &Path, console: &mut Console) -> 
     services::start(cluster, socket, console)?;
     console.print(&format!("\nThis host is a member of the cluster {}.\n", cluster.name))?;
     console.print_now(&format!("{}\n\n", sentences(cluster)))?;
-    examination::print_problems(socket, WAIT, console)?;
+    doctor::print_problems(socket, WAIT, console)?;
     console.print(
         "\nTo see the cluster:  belay status\nTo protect a VM that libvirt has on this host:  belay vm add NAME\n",
     )?;

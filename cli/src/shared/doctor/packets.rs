@@ -1,7 +1,7 @@
 //! Sends full-sized packets from this host to the others. Each host does that in a round of checks too, but a round needs the
 //! ring, which may stand still for this very reason.
 
-use super::problem::{Examination, Problem, subject};
+use super::problem::{DoctorReport, Problem, subject};
 use crate::shared::config::corosync::present;
 use belay_config::corosync::links;
 use belay_proto::check::FindingKind;
@@ -19,7 +19,7 @@ pub(crate) fn start(lost: impl Fn(String) + Clone + Send + 'static) {
 }
 
 /// Adds what the hosts have not reported themselves.
-pub(crate) fn add(mut lost: Vec<String>, found: &mut Examination) {
+pub(crate) fn add(mut lost: Vec<String>, found: &mut DoctorReport) {
     let subject = subject(FindingKind::Link);
     lost.sort();
     lost.retain(|text| found.problems.iter().all(|known| known.text != *text));

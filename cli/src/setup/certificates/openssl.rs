@@ -11,9 +11,9 @@ use std::process::{Command, Stdio};
 
 /// A folder for openssl's files, keys included. It ends with this value. If the command is killed, it stays until the
 /// next one, and only this user can look into it.
-pub(super) struct Workshop(Scratch);
+pub(super) struct TemporaryFolder(Scratch);
 
-impl Workshop {
+impl TemporaryFolder {
     pub(super) fn open(name: &str, alternatives: &str) -> Result<Self, Failure> {
         let folder = Scratch::folder_in(&std::env::temp_dir());
         let work = Self(folder.map_err(|error| failed(&describe(&error)))?);
