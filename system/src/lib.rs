@@ -1,178 +1,29 @@
-//! The calls to the system that the daemon, agents and commands share. It opens files safely that other users of the host may
-//! have created or can change, replaces files in one step, and limits the time of programs and name servers.
+//! The calls to the operating system that the daemon, the agents and the commands share.
 //!
-//! `belayd` runs as root and reads files from folders that the administrator names. A FIFO there would block it, a
-//! device might react when it is opened, and a file that another user can change would give that user the rights of
-//! root. This crate opens only regular files, never waits, and reports which other users can change a file.
+//! There is one way each to run a [`program`], replace a [`file`](mod@file), read the [`mounts`], read a [`process`] and
+//! [`ping`] a host. Most calls can block, so the daemon's main loop makes only those that work in memory.
 
-mod address;
-mod environment;
+pub mod address;
+pub mod file;
 pub mod migration_keys;
-mod packets;
+pub mod mounts;
+pub mod ping;
+pub mod process;
 pub mod program;
-mod replace;
-mod scratch;
 mod threads;
 mod waker;
 mod watchdog;
 
-use nix::fcntl::{OFlag, open as open_at_once, openat, readlinkat};
-use nix::sys::stat::{FileStat, Mode, SFlag, fstat};
-use nix::unistd::{getegid, geteuid};
-use std::ffi::OsString;
-use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
-use std::path::{Component, Path, PathBuf};
 
 pub use address::{addresses, addresses_in_time, is_own, reachable, reachable_in_time};
-pub use environment::variable_of;
-pub use packets::large_packets_lost;
-pub use replace::{keep, move_away, replace_text};
-pub use scratch::Scratch;
+pub use file::{Exposed, OpenError, Scratch, keep, modified_ms, move_away, open, open_protected};
+pub use file::{passwords_exposed, replace_text};
+pub use ping::large_packets_lost;
+pub use process::variable_of;
 pub use threads::side_by_side;
 pub use waker::Waker;
 pub use watchdog::UnfitWatchdog;
-
-/// The most symbolic links in one path, as in the kernel.
-const MOST_LINKS: usize = 40;
-
-/// Opens a file only to inspect it. This has no effect on a device, and does not block on a FIFO.
-const LOOK: OFlag = OFlag::O_PATH.union(OFlag::O_CLOEXEC);
-
-/// Why a file was not opened.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// The kernel refused, or it is no regular file.
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    /// Other users can change it.
-    #[error(transparent)]
-    Exposed(#[from] Exposed),
-}
-
-impl From<nix::Error> for OpenError {
-    fn from(error: nix::Error) -> Self {
-        Self::Io(error.into())
-    }
-}
-
-/// A file, or a folder above it, that other users can change.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-#[error("{who} can change {}; let only root change it ({command} {})", .path.display(), .path.display())]
-pub struct Exposed {
-    /// The path of the file or folder.
-    pub path: PathBuf,
-    who: String,
-    command: &'static str,
-}
-
-/// Opens a regular file.
-///
-/// # Errors
-/// When it is missing, cannot be read, or is no regular file.
-pub fn open(path: &Path) -> io::Result<File> {
-    regular(&open_at_once(path, LOOK, Mode::empty())?)
-}
-
-/// Opens a regular file that only root and the user of this process can change. This also checks the folders above the
-/// file, in which another user could replace it. It follows symbolic links, and checks the folders on their way.
-///
-/// # Errors
-/// As [`open`], and when other users can change it.
-pub fn open_protected(path: &Path) -> Result<File, OpenError> {
-    // This mounts folders that are mounted on demand. The loop below would not.
-    if !std::fs::metadata(path)?.is_file() {
-        return Err(not_a_file().into());
-    }
-    let path = std::path::absolute(path)?;
-    let mut here = (open_at_once("/", LOOK, Mode::empty())?, PathBuf::from("/"));
-    check_owner(&fstat(&here.0)?, &here.1)?;
-    let mut ahead = parts(&path);
-    let mut links = 0;
-    while let Some(part) = ahead.pop() {
-        let next = openat(&here.0, part.as_os_str(), LOOK | OFlag::O_NOFOLLOW, Mode::empty())?;
-        let (stat, name) = (fstat(&next)?, here.1.join(&part));
-        check_owner(&stat, &name)?;
-        if kind(&stat) != SFlag::S_IFLNK {
-            here = (next, name);
-            continue;
-        }
-        links += 1;
-        if links > MOST_LINKS {
-            return Err(nix::Error::ELOOP.into());
-        }
-        let target = PathBuf::from(readlinkat(&next, "")?);
-        if target.is_absolute() {
-            here = (open_at_once("/", LOOK, Mode::empty())?, PathBuf::from("/"));
-        }
-        ahead.extend(parts(&target));
-    }
-    Ok(regular(&here.0)?)
-}
-
-/// A message for the administrator, if every user of the host can read a file with passwords.
-///
-/// # Errors
-/// When the file's mode cannot be read.
-pub fn passwords_exposed(path: &Path, file: &File) -> io::Result<Option<String>> {
-    let exposed = file.metadata()?.permissions().mode() & 0o004 != 0;
-    let path = path.display();
-    Ok(exposed.then(|| format!("{path} holds passwords, and its mode lets every user read it; run: chmod o= {path}")))
-}
-
-/// The parts of a path without the root, the last one first.
-fn parts(path: &Path) -> Vec<OsString> {
-    let named = path.components().filter(|part| matches!(part, Component::Normal(_) | Component::ParentDir));
-    named.rev().map(|part| part.as_os_str().to_owned()).collect()
-}
-
-fn kind(stat: &FileStat) -> SFlag {
-    SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits())
-}
-
-/// Fails if other users can change a file, a folder or a link.
-fn check_owner(stat: &FileStat, path: &Path) -> Result<(), Exposed> {
-    let (user, kind, mode) = (geteuid(), kind(stat), Mode::from_bits_truncate(stat.st_mode));
-    let exposed = |who, command| Err(Exposed { path: path.to_owned(), who, command });
-    if stat.st_uid != 0 && stat.st_uid != user.as_raw() {
-        return exposed(format!("its owner, user {},", stat.st_uid), "chown -h root");
-    }
-    // The mode of a link has no effect. In a sticky folder, users can replace only their own files, and this function
-    // also checks the owner of the file.
-    if kind == SFlag::S_IFLNK || (kind == SFlag::S_IFDIR && mode.contains(Mode::S_ISVTX)) {
-        return Ok(());
-    }
-    if mode.contains(Mode::S_IWOTH) {
-        return exposed("every user".to_owned(), "chmod go-w");
-    }
-    // Root's own group also counts as another user: with an access control list, the rights of single users appear as
-    // those of the group. The own group of an ordinary user does not count, because many systems let it write by
-    // default.
-    let own_group = !user.is_root() && stat.st_gid == getegid().as_raw();
-    if mode.contains(Mode::S_IWGRP) && !own_group {
-        return exposed(format!("group {}", stat.st_gid), "chmod g-w");
-    }
-    Ok(())
-}
-
-/// Opens the inspected file for reading, even if another one has its name now.
-fn regular(found: &OwnedFd) -> io::Result<File> {
-    if kind(&fstat(found)?) != SFlag::S_IFREG {
-        return Err(not_a_file());
-    }
-    let again = format!("/proc/self/fd/{}", found.as_raw_fd());
-    // Another user may have a lease on the file, which would block without this flag.
-    File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(again)
-}
-
-fn not_a_file() -> io::Error {
-    io::Error::other("not a file")
-}
-
-#[cfg(test)]
-mod tests;
 
 /// Tells this boot of this machine from all others, also from its clones.
 ///
@@ -180,13 +31,4 @@ mod tests;
 /// Without `/proc`.
 pub fn boot_id() -> io::Result<String> {
     Ok(std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
-}
-
-/// When a file was written, in milliseconds since 1970.
-///
-/// # Errors
-/// When the file cannot be found.
-pub fn modified_ms(path: &Path) -> io::Result<u64> {
-    let since = path.metadata()?.modified()?.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    Ok(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }

@@ -74,8 +74,7 @@ impl Scratch {
     /// When the disk is full or fails.
     pub fn replace(self, path: &Path) -> io::Result<()> {
         self.file.sync_all()?;
-        fs::rename(&self.path, path)?;
-        File::open(folder_of(path))?.sync_all()
+        super::rename(&self.path, path)
     }
 }
 
@@ -83,10 +82,6 @@ impl Drop for Scratch {
     fn drop(&mut self) {
         remove(&self.path, &self.file);
     }
-}
-
-pub(crate) fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 #[expect(deprecated, reason = "its successor panics if a file server does not take the lock back")]
@@ -134,7 +129,8 @@ mod tests {
     fn writers_of_one_file_do_not_disturb_each_other() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
-        let write = |text: &&str| (0..20).find_map(|_| crate::replace_text(&path, text, None).err());
+        let write =
+            |text: &&str| (0..20).find_map(|_| crate::file::replace(&path, text, crate::file::Access::PRIVATE).err());
         let errors: Vec<io::Error> = crate::side_by_side(&["one", "two", "six"], write).into_iter().collect();
         assert!(errors.is_empty(), "{errors:?}");
         assert_eq!((folder.path().read_dir().unwrap().count(), fs::read(path).unwrap().len()), (1, 3));

@@ -1,0 +1,21 @@
+//! Opens files that other users may have made, and replaces files in one step.
+
+mod open;
+mod replace;
+mod scratch;
+
+use std::io;
+use std::path::Path;
+
+pub use open::{Exposed, OpenError, open, open_protected, passwords_exposed};
+pub use replace::{Access, exchange, keep, move_away, rename, replace, replace_text, replace_unsynced};
+pub use scratch::Scratch;
+
+/// When a file was written, in milliseconds since 1970.
+///
+/// # Errors
+/// When the file cannot be found.
+pub fn modified_ms(path: &Path) -> io::Result<u64> {
+    let since = path.metadata()?.modified()?.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    Ok(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
