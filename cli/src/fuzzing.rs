@@ -3,7 +3,8 @@
 pub use crate::belay::{prints as belay_prints, understands as belay_understands};
 pub use crate::old::clustat::prints as clustat_prints;
 pub use crate::old::clusvcadm::asks_for as clusvcadm_asks_for;
-use crate::shared::client::{self, Client, ClientError};
+use crate::shared::client::{Client, ClientError};
+use belay_proto::control::REPLY_TIMEOUT;
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 
@@ -21,6 +22,6 @@ pub fn receive_reply<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<(T,
             let _ = std::io::Write::write_all(&mut theirs, bytes);
             let _ = theirs.shutdown(Shutdown::Both);
         });
-        Client::of(ours).receive(Some(client::REPLY_TIMEOUT))
+        Client::of(ours).receive(Some(REPLY_TIMEOUT), true)
     })
 }

@@ -3,6 +3,7 @@
 //! match it.
 
 mod files;
+mod methods;
 
 use crate::alarm::Alarm;
 use crate::check::Finding;
@@ -19,6 +20,7 @@ pub use files::{
     FileParameters, FileReply, HostFile, KeptVersion, ReloadParameters, ReloadReply, TextParameters, TextReply,
     VersionsParameters, VersionsReply,
 };
+pub use methods::{ChecksParameters, Method, REPLY_TIMEOUT, RenewalParameters, SnapshotParameters, StatusParameters};
 use serde::{Deserialize, Serialize};
 
 /// The interface's name.

@@ -1,12 +1,12 @@
 //! `belay events`: prints the history, and with `--follow` new events.
 
-use crate::shared::client::{self, Client, ClientError};
+use crate::shared::client::{Client, ClientError};
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{ask, named_member, named_service, refused};
 use crate::shared::submit::{Reconnect, Timeouts};
 use crate::shared::tables::{event_paint, paint};
 use crate::shared::times::precise;
-use belay_proto::control::{ControlError, EventsParameters, EventsReply, Status};
+use belay_proto::control::{ControlError, EventsParameters, Status};
 use belay_proto::history::{EventId, HistoryEvent, Severity};
 use belay_proto::{NodeId, Span};
 use clap::Args;
@@ -55,16 +55,15 @@ pub(super) fn run(socket: &Path, options: &Events, console: &mut Console) -> Res
     let since = options.since.map(|span| status.time - span);
     let mut parameters = EventsParameters { service, node, since, last: Some(options.last), before: None };
     let layout = Layout::new(options.causes, &status);
-    let timeouts = Some(client::REPLY_TIMEOUT);
     if !options.follow {
-        let reply: EventsReply = client.call("Events", &parameters, timeouts).map_err(refused)?;
+        let reply = client.call(&parameters).map_err(refused)?;
         let events = with_earlier_events(reply.events, &mut client, &parameters, None).map_err(refused)?;
         show(&events, &layout, &mut None, console)?;
         return Ok(0);
     }
     let mut seen = None;
     loop {
-        let Err(failure) = follow(&mut client, socket, &parameters, &layout, &mut seen, console);
+        let Err(failure) = follow(client, socket, &parameters, &layout, &mut seen, console);
         let Failure::Client(problem) = failure else { return Err(failure) };
         client = reconnect(socket, problem, console)?;
         parameters.last = Some(MISSED_EVENTS_MAX);
@@ -72,22 +71,21 @@ pub(super) fn run(socket: &Path, options: &Events, console: &mut Console) -> Res
 }
 
 fn follow(
-    client: &mut Client,
+    client: Client,
     socket: &Path,
     parameters: &EventsParameters,
     layout: &Layout,
     seen: &mut Option<EventId>,
     console: &mut Console,
 ) -> Result<Infallible, Failure> {
-    client.call_for_more("Events", parameters)?;
     // The first reply comes at once, the next ones with new events. Older events need a second connection, because this
     // one is busy with the stream.
-    let (first, _) = client.receive::<EventsReply>(Some(client::REPLY_TIMEOUT))?;
+    let (first, mut replies) = client.stream(parameters)?;
     let mut events = with_earlier_events(first.events, &mut Client::connect(socket)?, parameters, *seen)?;
     loop {
         show(&events, layout, seen, console)?;
         console.out.flush()?;
-        events = client.receive::<EventsReply>(None)?.0.events;
+        events = replies.next(None)?.events;
     }
 }
 
@@ -104,7 +102,7 @@ fn with_earlier_events(
         let more = |first: &EventId| left > 0 && seen.is_none_or(|seen| seen < *first);
         let Some(first) = events.first().map(|event| event.id).filter(more) else { return Ok(events) };
         let page = EventsParameters { last: Some(left), before: Some(first), ..parameters.clone() };
-        let reply: EventsReply = client.call("Events", &page, Some(client::REPLY_TIMEOUT))?;
+        let reply = client.call(&page)?;
         // An older daemon ignores `before` and sends the same events again.
         if reply.events.last().is_none_or(|last| last.id >= first) {
             return Ok(events);

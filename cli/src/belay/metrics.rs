@@ -4,12 +4,10 @@
 //!
 //! The metrics with `services` in their names count only VMs. Services with resources are `resource_groups`.
 
-use crate::shared::client::{Client, ClientError, REPLY_TIMEOUT};
+use crate::shared::client::{Client, ClientError};
 use crate::shared::console::{Console, Failure, json};
 use belay_proto::alarm::AlarmKind;
-use belay_proto::control::{
-    EventsParameters, EventsReply, MAX_EVENTS, MemberState, MemberStatus, ServiceStatus, Status,
-};
+use belay_proto::control::{EventsParameters, MAX_EVENTS, MemberState, MemberStatus, ServiceStatus, Status};
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
 use belay_proto::{ServiceName, ServiceState, Span, Timestamp};
 use clap::Args;
@@ -85,7 +83,7 @@ fn ask(socket: &Path) -> Result<(Status, Vec<HistoryEvent>), ClientError> {
     let status = client.status()?;
     let newest = EventsParameters { last: Some(MAX_EVENTS), ..EventsParameters::default() };
     // A history that is busy does not mean that the daemon is down.
-    let reply: Option<EventsReply> = client.call("Events", &newest, Some(REPLY_TIMEOUT)).ok();
+    let reply = client.call(&newest).ok();
     Ok((status, reply.map(|reply| reply.events).unwrap_or_default()))
 }
 

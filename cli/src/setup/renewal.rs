@@ -3,6 +3,7 @@
 use crate::shared::console::Failure;
 use crate::shared::daemon::call;
 use crate::shared::paths::corosync_conf;
+use belay_proto::control::RenewalParameters;
 use belay_proto::renewal::RenewalReply;
 use std::path::{Path, PathBuf};
 
@@ -23,5 +24,5 @@ pub(crate) fn remove_other_keys() {
 
 /// The last renewal.
 pub(crate) fn last(socket: &Path) -> Result<RenewalReply, Failure> {
-    call(socket, "Renewal", &serde_json::json!({}))
+    call(socket, &RenewalParameters {})
 }

@@ -8,7 +8,7 @@ use super::names::{at_most, member_name};
 use super::request::{TIMEOUT_STATUS, report};
 use super::submit::{Submitted, Timeouts, submit};
 use belay_proto::check::NAME;
-use belay_proto::control::{ChecksReply, Status, Unprotected};
+use belay_proto::control::{ChecksParameters, ChecksReply, Status, Unprotected};
 use belay_proto::entry::ClusterRequest;
 use belay_proto::repair::quoted;
 use belay_proto::text::word;
@@ -73,7 +73,7 @@ pub(crate) fn results_until(
 
 /// What the hosts last found.
 pub(crate) fn results(socket: &Path) -> Result<ChecksReply, Failure> {
-    call(socket, "Checks", &serde_json::json!({}))
+    call(socket, &ChecksParameters {})
 }
 
 /// Those of a kind without a second host: the place where they can run, why not elsewhere, and their names.

@@ -2,7 +2,7 @@
 //!
 //! Calls block, because a command does one thing at a time. Every wait has a time limit, unless the caller wants none.
 
-use belay_proto::control::{ControlError, INTERFACE_NAME, Status};
+use belay_proto::control::{ControlError, INTERFACE_NAME, Method, REPLY_TIMEOUT, Status, StatusParameters};
 use belay_proto::text;
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, UnixAddr, connect, getsockopt, setsockopt, socket, sockopt};
@@ -12,13 +12,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::io::{self, Read, Write};
+use std::marker::PhantomData;
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// The time limit for a connection, and for calls that the daemon answers at once.
-pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a call to the daemon failed.
 #[derive(Debug, thiserror::Error)]
@@ -96,6 +94,17 @@ pub struct Client {
     bytes: Vec<u8>,
 }
 
+/// A connection that is busy with one call, whose replies the caller reads with time limits of its own.
+#[derive(Debug)]
+pub(crate) struct Replies<M>(Client, PhantomData<M>);
+
+impl<M: Method> Replies<M> {
+    /// Waits for the next reply, without a time limit if `timeout` is `None`. After a timeout the caller may wait again.
+    pub(crate) fn next(&mut self, timeout: Option<Duration>) -> Result<M::Reply, ClientError> {
+        Ok(self.0.receive(timeout, !M::VERBATIM)?.0)
+    }
+}
+
 impl Client {
     /// Connects to the daemon.
     ///
@@ -127,31 +136,33 @@ impl Client {
 
     /// Returns the status of the cluster.
     pub(crate) fn status(&mut self) -> Result<Status, ClientError> {
-        self.call("Status", &Value::Object(serde_json::Map::new()), Some(REPLY_TIMEOUT))
+        self.call(&StatusParameters {})
     }
 
-    /// Calls a method and waits for its single reply, without a time limit if `timeout` is `None`.
+    /// Calls a method and waits for its single reply.
     ///
     /// # Errors
     /// When the daemon refuses, or its answer does not come.
-    pub fn call<P: Serialize, T: DeserializeOwned>(
-        &mut self,
-        method: &str,
-        parameters: &P,
-        timeout: Option<Duration>,
-    ) -> Result<T, ClientError> {
-        self.send(method, parameters, false)?;
-        Ok(self.receive(timeout)?.0)
+    pub fn call<M: Method>(&mut self, parameters: &M) -> Result<M::Reply, ClientError> {
+        self.send(parameters, false)?;
+        Ok(self.receive(M::TIME_LIMIT, !M::VERBATIM)?.0)
     }
 
-    /// Calls a method with several replies. Read each with [`Client::receive`].
-    pub(crate) fn call_for_more<P: Serialize>(&mut self, method: &str, parameters: &P) -> Result<(), ClientError> {
-        self.send(method, parameters, true)
+    /// Calls a method with several replies. Returns the first reply, and the source of the others.
+    pub(crate) fn stream<M: Method>(mut self, parameters: &M) -> Result<(M::Reply, Replies<M>), ClientError> {
+        self.send(parameters, true)?;
+        let mut replies = Replies(self, PhantomData);
+        Ok((replies.next(M::TIME_LIMIT)?, replies))
     }
 
-    /// Sends a call. Read its reply with [`Client::receive`].
-    pub(crate) fn send<P: Serialize>(&mut self, method: &str, parameters: &P, more: bool) -> Result<(), ClientError> {
-        let call = Call { method: format!("{INTERFACE_NAME}.{method}"), parameters, more };
+    /// Calls a method with one reply, for a caller that has other work while it waits.
+    pub(crate) fn begin<M: Method>(mut self, parameters: &M) -> Result<Replies<M>, ClientError> {
+        self.send(parameters, false)?;
+        Ok(Replies(self, PhantomData))
+    }
+
+    fn send<M: Method>(&mut self, parameters: &M, more: bool) -> Result<(), ClientError> {
+        let call = Call { method: format!("{INTERFACE_NAME}.{}", M::NAME), parameters, more };
         let mut bytes = serde_json::to_vec(&call).map_err(|error| ClientError::Unexpected(error.to_string()))?;
         bytes.push(0);
         match self.stream.write_all(&bytes) {
@@ -163,21 +174,7 @@ impl Client {
     }
 
     /// Returns the next reply, and whether more follow.
-    pub(crate) fn receive<T: DeserializeOwned>(&mut self, timeout: Option<Duration>) -> Result<(T, bool), ClientError> {
-        self.receive_reply(timeout, true)
-    }
-
-    /// Like [`Client::call`], but the texts in the reply are word for word. They are not safe to print.
-    pub(crate) fn call_verbatim<P: Serialize, T: DeserializeOwned>(
-        &mut self,
-        method: &str,
-        parameters: &P,
-    ) -> Result<T, ClientError> {
-        self.send(method, parameters, false)?;
-        Ok(self.receive_reply(Some(REPLY_TIMEOUT), false)?.0)
-    }
-
-    fn receive_reply<T: DeserializeOwned>(
+    pub(crate) fn receive<T: DeserializeOwned>(
         &mut self,
         timeout: Option<Duration>,
         safe_to_print: bool,

@@ -1,13 +1,11 @@
 //! Asks the daemon for the status, and turns its refusals into messages and exit statuses.
 
-use super::client::{Client, ClientError, REPLY_TIMEOUT};
+use super::client::{Client, ClientError};
 use super::console::{Console, Failure};
 use super::names::{find_member, find_service};
 use super::warning;
-use belay_proto::control::{ControlError, MemberStatus, Status};
+use belay_proto::control::{ControlError, MemberStatus, Method, Status};
 use belay_proto::{Code, ServiceName};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::path::Path;
 
 /// Connects and returns the status. Warns if it is old, or if the cluster is disarmed.
@@ -44,12 +42,8 @@ pub(crate) fn no_service(text: &str) -> Failure {
 }
 
 /// Calls a method with one reply, over a connection of its own.
-pub(crate) fn call<T: DeserializeOwned>(
-    socket: &Path,
-    method: &str,
-    parameters: &impl Serialize,
-) -> Result<T, Failure> {
-    Client::connect(socket)?.call(method, parameters, Some(REPLY_TIMEOUT)).map_err(refused)
+pub(crate) fn call<M: Method>(socket: &Path, parameters: &M) -> Result<M::Reply, Failure> {
+    Client::connect(socket)?.call(parameters).map_err(refused)
 }
 
 /// The member that the user has named.

@@ -1,7 +1,7 @@
 //! Sends a request to the daemon and waits for the result, also across a restart of the daemon. The request has an id,
-//! so repeating it has no second effect (design S12).
+//! so repeating it has no second effect.
 
-use super::client::{Client, ClientError};
+use super::client::{Client, ClientError, Replies};
 use super::console::Console;
 use belay_proto::control::{ControlError, SubmitParameters, Verdict};
 use belay_proto::entry::{ClusterRequest, Request};
@@ -100,10 +100,7 @@ pub(crate) fn submit_and_watch(
     let (mut away, mut long_attempts): (Option<Reconnect>, u32) = (None, 0);
     loop {
         let asked = Instant::now();
-        let tried = connected.and_then(|mut client| {
-            client.send("Submit", &parameters, false)?;
-            await_verdict(&mut client, deadline, watcher, console)
-        });
+        let tried = connected.and_then(|client| await_verdict(client.begin(&parameters)?, deadline, watcher, console));
         let problem = match tried {
             Ok(None) => return Ok(Submitted::TimedOut(id)),
             Ok(Some(verdict)) if away.as_ref().is_some_and(|away| away.is_temporary_verdict(&verdict)) => {
@@ -135,15 +132,15 @@ pub(crate) fn submit_and_watch(
 
 /// Waits for the verdict. None if the time limit passed or the watcher ended the wait.
 fn await_verdict(
-    client: &mut Client,
+    mut reply: Replies<SubmitParameters>,
     deadline: Option<Instant>,
     watcher: &mut Watcher,
     console: &mut Console,
 ) -> Result<Option<Verdict>, ClientError> {
     loop {
         let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        match client.receive(Some(left.unwrap_or(PROGRESS_INTERVAL).min(PROGRESS_INTERVAL))) {
-            Ok((verdict, _)) => return Ok(Some(verdict)),
+        match reply.next(Some(left.unwrap_or(PROGRESS_INTERVAL).min(PROGRESS_INTERVAL))) {
+            Ok(verdict) => return Ok(Some(verdict)),
             Err(ClientError::TimedOut) if left.is_some_and(|left| left <= PROGRESS_INTERVAL) => return Ok(None),
             Err(ClientError::TimedOut) => {
                 if watcher(console).is_break() {

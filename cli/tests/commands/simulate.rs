@@ -1,9 +1,9 @@
 //! `belay simulate` and `belay check --survives`, on a file and on a copy of a running cluster's state.
 
 use crate::support::{CommandOutput, Script, TestCluster, alpha, run};
-use belay_cli::client::{Client, REPLY_TIMEOUT};
+use belay_cli::client::Client;
 use belay_engine::rehearsal::Rehearsal;
-use belay_proto::control::SnapshotReply;
+use belay_proto::control::SnapshotParameters;
 use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -85,7 +85,7 @@ fn no_password_is_shown() {
 fn the_daemon_sends_no_passwords_with_its_state() {
     let world = world(ROOMY);
     let mut client = Client::connect(world.socket()).unwrap();
-    let reply: SnapshotReply = client.call("Snapshot", &serde_json::json!({}), Some(REPLY_TIMEOUT)).unwrap();
+    let reply = client.call(&SnapshotParameters {}).unwrap();
     assert!(!reply.snapshot.contains("secret") && reply.snapshot.contains("fence_ipmilan"), "{}", reply.snapshot);
     // `--set` works on the configuration without passwords.
     let said = ask(&world, "belay simulate --set vm:db.memory=4G --fail node3");

@@ -7,7 +7,7 @@ use super::message::{Call, CallError, error, reply};
 use super::methods::{Answer, Backend, answer};
 use super::settings::Settings;
 use super::slots::Slot;
-use belay_proto::control::{EventsParameters, EventsReply, Rights};
+use belay_proto::control::{EventsParameters, EventsReply, Rights, SubmitParameters};
 use belay_proto::history::HistoryEvent;
 use std::io;
 use std::sync::Arc;
@@ -96,7 +96,7 @@ impl<'a> Connection<'a> {
             let message = self.next_message().await?;
             let call: Call = serde_json::from_slice(&message).map_err(Ending::NoCall)?;
             // Other calls pass their texts on to the agent, which takes only shorter lines.
-            if message.len() > self.settings.message_bytes && call.method != "io.belay.Cluster.Submit" {
+            if message.len() > self.settings.message_bytes && !call.is::<SubmitParameters>() {
                 return Err(TooLong { limit: self.settings.message_bytes }.into());
             }
             drop(message);

@@ -1,6 +1,6 @@
 //! Varlink's calls, replies and errors as JSON.
 
-use belay_proto::control::ControlError;
+use belay_proto::control::{ControlError, INTERFACE_NAME, Method};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -15,6 +15,12 @@ pub(super) struct Call {
     /// The client wants no reply.
     #[serde(default)]
     pub(super) oneway: bool,
+}
+
+impl Call {
+    pub(super) fn is<M: Method>(&self) -> bool {
+        self.method.rsplit_once('.') == Some((INTERFACE_NAME, M::NAME))
+    }
 }
 
 /// The errors that Varlink defines for every service.

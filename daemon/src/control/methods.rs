@@ -8,9 +8,10 @@ use super::peer::Peer;
 use super::{Busy, ControlQuery, EventFeed, HostFiles};
 use belay_engine::state::State;
 use belay_proto::control::{
-    ControlError, DefinitionParameters, DomainParameters, EventsParameters, EventsReply, FileParameters, INTERFACE,
-    INTERFACE_NAME, ReloadParameters, Rights, SnapshotReply, Status, SubmitParameters, TextParameters,
-    ValidateParameters, Verdict, VersionsParameters, WhyParameters,
+    ChecksParameters, ControlError, DefinitionParameters, DomainParameters, EventsParameters, EventsReply,
+    FileParameters, INTERFACE, INTERFACE_NAME, Method, ReloadParameters, RenewalParameters, Rights, SnapshotParameters,
+    SnapshotReply, Status, StatusParameters, SubmitParameters, TextParameters, ValidateParameters, Verdict,
+    VersionsParameters, WhyParameters,
 };
 use belay_proto::history::EventId;
 use belay_proto::text::{self, MAX_REASON_BYTES, TextError};
@@ -82,39 +83,46 @@ pub(super) async fn answer(call: &Call, peer: Peer, backend: &Backend) -> Result
     match (interface, method) {
         (SERVICE_INTERFACE_NAME, "GetInfo") => Ok(once(&info())),
         (SERVICE_INTERFACE_NAME, "GetInterfaceDescription") => Ok(once(&description(parameters)?)),
-        (INTERFACE_NAME, "Status") => backend.status(peer).await.map(Answer::Once),
-        (INTERFACE_NAME, "Submit") => backend.submit(parameters, peer).await,
-        (INTERFACE_NAME, "Snapshot") => backend.snapshot(peer).await,
-        (INTERFACE_NAME, "Definition") => backend.definition(parameters, peer).await,
-        (INTERFACE_NAME, "Domain") => backend.domain(parameters, peer).await,
-        (INTERFACE_NAME, "Validate") => backend.validate(parameters, peer).await,
-        (INTERFACE_NAME, "Versions") => {
+        (INTERFACE_NAME, StatusParameters::NAME) => backend.status(peer).await.map(Answer::Once),
+        (INTERFACE_NAME, SubmitParameters::NAME) => backend.submit(parameters, peer).await,
+        (INTERFACE_NAME, SnapshotParameters::NAME) => backend.snapshot(peer).await,
+        (INTERFACE_NAME, DefinitionParameters::NAME) => backend.definition(parameters, peer).await,
+        (INTERFACE_NAME, DomainParameters::NAME) => backend.domain(parameters, peer).await,
+        (INTERFACE_NAME, ValidateParameters::NAME) => backend.validate(parameters, peer).await,
+        (INTERFACE_NAME, VersionsParameters::NAME) => {
             let VersionsParameters { vm } =
                 if parameters.is_null() { VersionsParameters { vm: None } } else { all(parameters, "vm")? };
-            backend.read_files(peer, move |files| files.versions(vm.as_ref())).await
+            backend.read_files::<VersionsParameters>(peer, move |files| files.versions(vm.as_ref())).await
         }
-        (INTERFACE_NAME, "Text") => {
+        (INTERFACE_NAME, TextParameters::NAME) => {
             field::<Option<ServiceName>>(parameters, "vm")?;
             let TextParameters { vm, version } = all(parameters, "version")?;
-            backend.read_files(peer, move |files| files.text(vm.as_ref(), version)).await
+            backend.read_files::<TextParameters>(peer, move |files| files.text(vm.as_ref(), version)).await
         }
-        (INTERFACE_NAME, "File") => {
+        (INTERFACE_NAME, FileParameters::NAME) => {
             let FileParameters { file } = all(parameters, "file")?;
-            backend.read_files(peer, move |files| files.file(file)).await
+            backend.read_files::<FileParameters>(peer, move |files| files.file(file)).await
         }
-        (INTERFACE_NAME, "Reload") => backend.reload(parameters, peer).await,
-        (INTERFACE_NAME, "Why") => backend.why(parameters, peer).await,
-        (INTERFACE_NAME, "Checks") => Ok(once(&backend.ask_one_by_one(peer, ControlQuery::Checks).await?)),
-        (INTERFACE_NAME, "Renewal") => {
+        (INTERFACE_NAME, ReloadParameters::NAME) => backend.reload(parameters, peer).await,
+        (INTERFACE_NAME, WhyParameters::NAME) => backend.why(parameters, peer).await,
+        (INTERFACE_NAME, ChecksParameters::NAME) => {
+            Ok(answer_to::<ChecksParameters>(&backend.ask_one_by_one(peer, ControlQuery::Checks).await?))
+        }
+        (INTERFACE_NAME, RenewalParameters::NAME) => {
             only_operators(peer)?;
-            Ok(once(&backend.ask(ControlQuery::Renewal).await?))
+            Ok(answer_to::<RenewalParameters>(&backend.ask(ControlQuery::Renewal).await?))
         }
-        (INTERFACE_NAME, "Events") => backend.events(parameters, call.more, peer).await,
+        (INTERFACE_NAME, EventsParameters::NAME) => backend.events(parameters, call.more, peer).await,
         (SERVICE_INTERFACE_NAME | INTERFACE_NAME, _) => {
             Err(ServiceError::MethodNotFound { method: call.method.clone() }.into())
         }
         _ => Err(ServiceError::InterfaceNotFound { interface: interface.to_owned() }.into()),
     }
+}
+
+/// The compiler checks that the reply is the one that clients of the method expect.
+fn answer_to<M: Method>(reply: &M::Reply) -> Answer {
+    once(reply)
 }
 
 fn once<T: serde::Serialize>(parameters: &T) -> Answer {
@@ -177,10 +185,10 @@ impl Backend {
         let parameters: SubmitParameters = all(parameters, "request")?;
         if gives_rights_of_root(&parameters.request) && peer.rights() < Rights::Configure {
             let reason = "only root may change the configuration and the definitions of VMs".to_owned();
-            return Ok(once(&Verdict { code: Code::Permission, reason, owner: None }));
+            return Ok(answer_to::<SubmitParameters>(&Verdict { code: Code::Permission, reason, owner: None }));
         }
         if let Err(reason) = check_texts(&parameters.request) {
-            return Ok(once(&Verdict { code: Code::Invalid, reason, owner: None }));
+            return Ok(answer_to::<SubmitParameters>(&Verdict { code: Code::Invalid, reason, owner: None }));
         }
         let (answer, verdict) = oneshot::channel();
         self.hand_over(ControlQuery::Submit { parameters, by: peer.name().await, answer }).await?;
@@ -189,7 +197,7 @@ impl Backend {
                 "the daemon is stopping or lost its place in the cluster: ask again with the same id",
             )
         })?;
-        Ok(once(&verdict))
+        Ok(answer_to::<SubmitParameters>(&verdict))
     }
 
     async fn why(&self, parameters: &Value, peer: Peer) -> Result<Answer, CallError> {
@@ -197,7 +205,7 @@ impl Backend {
         let name = service.to_string();
         let found = self.ask_one_by_one(peer, |answer| ControlQuery::Why { service, answer }).await?;
         let found = found.ok_or(ControlError::NoSuchService { name })?;
-        Ok(once(&found))
+        Ok(answer_to::<WhyParameters>(&found))
     }
 
     /// Only for operators, because the state contains the addresses of fence devices. Their passwords are removed.
@@ -208,7 +216,7 @@ impl Backend {
         let cleared = spawn_blocking(move || State::without_secrets(&snapshot)).await;
         let failed = |error| CallError::unavailable(&format!("cannot remove the passwords from the state: {error}"));
         let snapshot = cleared.map_err(|_| CallError::unavailable(STOPPING))?.map_err(failed)?;
-        Ok(once(&SnapshotReply { snapshot }))
+        Ok(answer_to::<SnapshotParameters>(&SnapshotReply { snapshot }))
     }
 
     async fn definition(&self, parameters: &Value, peer: Peer) -> Result<Answer, CallError> {
@@ -216,32 +224,36 @@ impl Backend {
         let DefinitionParameters { vm } = all(parameters, "vm")?;
         let name = vm.to_string();
         let found = self.ask(|answer| ControlQuery::Definition { vm, answer }).await?;
-        Ok(once(&found.ok_or(ControlError::NoSuchService { name })?))
+        Ok(answer_to::<DefinitionParameters>(&found.ok_or(ControlError::NoSuchService { name })?))
     }
 
     async fn domain(&self, parameters: &Value, peer: Peer) -> Result<Answer, CallError> {
         only_root(peer, READ_DEFINITIONS)?;
         let DomainParameters { name } = all(parameters, "name")?;
         let found = self.ask(|answer| ControlQuery::Domain { name, answer }).await?;
-        found.map(|domain| once(&domain)).map_err(|fault| CallError::unavailable(&fault.message))
+        found
+            .map(|domain| answer_to::<DomainParameters>(&domain))
+            .map_err(|fault| CallError::unavailable(&fault.message))
     }
 
     async fn validate(&self, parameters: &Value, peer: Peer) -> Result<Answer, CallError> {
         only_root(peer, READ_DEFINITIONS)?;
         let parameters: ValidateParameters = all(parameters, "definition")?;
         let found = self.ask(|answer| ControlQuery::Validate { parameters, answer }).await?;
-        found.map(|objections| once(&objections)).map_err(|fault| CallError::unavailable(&fault.message))
+        found
+            .map(|objections| answer_to::<ValidateParameters>(&objections))
+            .map_err(|fault| CallError::unavailable(&fault.message))
     }
 
     /// Reads and encodes on another thread, because a disk may be slow and a text may be long.
-    async fn read_files<T: serde::Serialize>(
+    async fn read_files<M: Method>(
         &self,
         peer: Peer,
-        read: impl FnOnce(HostFiles) -> Result<T, CallError> + Send + 'static,
+        read: impl FnOnce(HostFiles) -> Result<M::Reply, CallError> + Send + 'static,
     ) -> Result<Answer, CallError> {
         only_root(peer, "read the configuration and the definitions of VMs, which can contain passwords: try as root")?;
         let files = self.ask(ControlQuery::Files).await?;
-        let answer = spawn_blocking(move || read(files).map(|found| once(&found))).await;
+        let answer = spawn_blocking(move || read(files).map(|found| answer_to::<M>(&found))).await;
         answer.map_err(|_| CallError::unavailable(STOPPING))?
     }
 
@@ -249,7 +261,7 @@ impl Backend {
         only_root(peer, "change the configuration")?;
         let ReloadParameters { revert } = all(parameters, "revert")?;
         let done = self.ask(|answer| ControlQuery::Reload { revert, answer }).await?;
-        done.map(|reply| once(&reply)).map_err(|reason| CallError::unavailable(&reason))
+        done.map(|reply| answer_to::<ReloadParameters>(&reply)).map_err(|reason| CallError::unavailable(&reason))
     }
 
     async fn events(&self, parameters: &Value, more: bool, peer: Peer) -> Result<Answer, CallError> {
@@ -265,7 +277,7 @@ impl Backend {
         if more {
             return Ok(Answer::Stream(feed, filter));
         }
-        Ok(once(&EventsReply { events: feed.0 }))
+        Ok(answer_to::<EventsParameters>(&EventsReply { events: feed.0 }))
     }
 
     /// Asks at once for an operator. Queries of all other users run one by one.

@@ -1,8 +1,8 @@
 //! The stream of new events.
 
 use super::deliver::hooks;
-use crate::shared::client::{Client, ClientError, REPLY_TIMEOUT};
-use belay_proto::control::{EventsParameters, EventsReply, MAX_EVENTS};
+use crate::shared::client::{Client, ClientError, Replies};
+use belay_proto::control::{EventsParameters, MAX_EVENTS};
 use belay_proto::history::{EventKind, HistoryEvent};
 use std::path::Path;
 use std::time::Duration;
@@ -15,16 +15,14 @@ const TOGETHER_MAX: usize = 200;
 /// How often to look for programs while there is no receiver of messages.
 const HOOKS_EVERY: Duration = Duration::from_secs(5);
 
-pub(super) struct Feed(Client);
+pub(super) struct Feed(Replies<EventsParameters>);
 
 impl Feed {
     /// Returns the past events, too.
     pub(super) fn open(socket: &Path) -> Result<(Self, Vec<HistoryEvent>), ClientError> {
-        let mut client = Client::connect(socket)?;
         let parameters = EventsParameters { last: Some(MAX_EVENTS), ..EventsParameters::default() };
-        client.call_for_more("Events", &parameters)?;
-        let (past, _) = client.receive::<EventsReply>(Some(REPLY_TIMEOUT))?;
-        Ok((Self(client), past.events))
+        let (past, replies) = Client::connect(socket)?.stream(&parameters)?;
+        Ok((Self(replies), past.events))
     }
 
     /// Waits for new events. Returns none if there are none for this long.
@@ -32,8 +30,8 @@ impl Feed {
         let mut events = Vec::new();
         let mut pause = longest;
         while events.len() < TOGETHER_MAX {
-            match self.0.receive::<EventsReply>(Some(pause)) {
-                Ok((reply, _)) => events.extend(reply.events),
+            match self.0.next(Some(pause)) {
+                Ok(reply) => events.extend(reply.events),
                 Err(ClientError::TimedOut) => break,
                 Err(problem) => return Err(problem),
             }

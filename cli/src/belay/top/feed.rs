@@ -2,7 +2,7 @@
 //! daemon.
 
 use super::view::Event;
-use crate::shared::client::{Client, ClientError, REPLY_TIMEOUT};
+use crate::shared::client::{Client, ClientError};
 use belay_proto::control::{EventsParameters, EventsReply};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Sender;
@@ -35,10 +35,8 @@ pub(super) fn start(socket: PathBuf, sender: Sender<Event>) {
 
 /// Ends without an error when the view is gone.
 fn follow(socket: &Path, sender: &Sender<Event>) -> Result<(), ClientError> {
-    let mut stream = Client::connect(socket)?;
     let parameters = EventsParameters { last: Some(PAST_EVENTS), ..EventsParameters::default() };
-    stream.call_for_more("Events", &parameters)?;
-    let (EventsReply { mut events }, _) = stream.receive(Some(REPLY_TIMEOUT))?;
+    let (EventsReply { mut events }, mut replies) = Client::connect(socket)?.stream(&parameters)?;
     loop {
         let status = Client::connect(socket)?.status()?;
         let services = u32::try_from(status.services.len()).unwrap_or(u32::MAX);
@@ -49,8 +47,8 @@ fn follow(socket: &Path, sender: &Sender<Event>) -> Result<(), ClientError> {
         let mut patience = WITHOUT_EVENT;
         let mut group_ends: Option<Instant> = None;
         while group_ends.is_none_or(|end| Instant::now() < end) {
-            match stream.receive::<EventsReply>(Some(patience)) {
-                Ok((reply, _)) => events.extend(reply.events),
+            match replies.next(Some(patience)) {
+                Ok(reply) => events.extend(reply.events),
                 Err(ClientError::TimedOut) => break,
                 Err(problem) => return Err(problem),
             }

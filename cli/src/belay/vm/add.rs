@@ -2,12 +2,11 @@
 
 use super::definition::Vm;
 use super::validation;
-use crate::shared::client::Client;
 use crate::shared::config::change::{self, Approval, Change, Definitions, InForce, Outcome};
 use crate::shared::config::edits::{Setting, set};
 use crate::shared::config::findings::read;
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::refused;
+use crate::shared::daemon::call;
 use crate::shared::request::run_for_cluster;
 use belay_config::Cluster;
 use belay_config::definition::VmDefinition;
@@ -69,8 +68,7 @@ pub(super) fn run(
 
 /// What libvirt on this host knows of a domain.
 fn domain(socket: &Path, name: &str) -> Result<DomainDefinition, Failure> {
-    let parameters = DomainParameters { name: name.to_owned() };
-    Client::connect(socket)?.call_verbatim("Domain", &parameters).map_err(refused)
+    call(socket, &DomainParameters { name: name.to_owned() })
 }
 
 fn from_libvirt(name: &str, domain: &DomainDefinition) -> Result<DefinitionText, Failure> {

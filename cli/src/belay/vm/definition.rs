@@ -1,13 +1,12 @@
 //! `belay vm show`, `diff`, `adopt`, `revert`, `edit` and `history`: the definition that the cluster keeps of a VM.
 
 use super::validation;
-use crate::shared::client::Client;
 use crate::shared::config::difference::{Named, print_difference};
 use crate::shared::config::history;
 use crate::shared::config::versions::Versions;
 use crate::shared::config::{editor, findings};
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::{ask, named_member, refused};
+use crate::shared::daemon::{ask, call, named_member};
 use crate::shared::names::member_name;
 use crate::shared::request::run_for_cluster;
 use crate::shared::submit::new_id;
@@ -27,8 +26,7 @@ pub(super) struct Vm<'a> {
 
 impl Vm<'_> {
     pub(super) fn present(&self) -> Result<DefinitionReply, Failure> {
-        let parameters = DefinitionParameters { vm: self.vm.clone() };
-        Client::connect(self.socket)?.call_verbatim("Definition", &parameters).map_err(refused)
+        call(self.socket, &DefinitionParameters { vm: self.vm.clone() })
     }
 
     /// A version, or the one in force, with its number.

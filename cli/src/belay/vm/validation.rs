@@ -1,6 +1,6 @@
 //! Lets libvirt on this host look at a definition before it comes into force. A mistake would only show at the VM's next start.
 
-use crate::shared::client::{Client, REPLY_TIMEOUT};
+use crate::shared::client::Client;
 use crate::shared::console::{Console, Failure};
 use belay_proto::agent::Objections;
 use belay_proto::control::ValidateParameters;
@@ -9,8 +9,7 @@ use std::path::Path;
 /// Fails if no host could start the VM with this definition, and tells what else may be wrong with it.
 pub(super) fn check(socket: &Path, name: &str, definition: &str, console: &mut Console) -> Result<(), Failure> {
     let parameters = ValidateParameters { name: name.to_owned(), definition: definition.into() };
-    let asked =
-        Client::connect(socket).and_then(|mut client| client.call("Validate", &parameters, Some(REPLY_TIMEOUT)));
+    let asked = Client::connect(socket).and_then(|mut client| client.call(&parameters));
     let own = belay_config::definition::objections(definition);
     let Objections { refused, notes } = asked.unwrap_or_else(|error| {
         let note = format!("libvirt on this host has not checked the definition ({error}); the hosts do so later");

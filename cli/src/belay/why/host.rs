@@ -4,7 +4,7 @@ use super::chain::steps;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::call;
 use crate::shared::tables::{service_word, state_word};
-use belay_proto::control::{EventsParameters, EventsReply, MemberStatus, Status};
+use belay_proto::control::{EventsParameters, MemberStatus, Status};
 use belay_proto::history::{EventKind, HistoryEvent};
 use std::fmt::Write;
 use std::path::Path;
@@ -20,7 +20,7 @@ pub(super) fn explain(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let parameters = EventsParameters { node: Some(member.id), last: Some(EVENTS_READ), ..EventsParameters::default() };
-    let reply: EventsReply = call(socket, "Events", &parameters)?;
+    let reply = call(socket, &parameters)?;
     let mut events: Vec<HistoryEvent> = reply.events.into_iter().filter(is_about_host).collect();
     events.drain(..events.len().saturating_sub(EVENTS_SHOWN));
     let value = serde_json::json!({ "member": member, "events": events });

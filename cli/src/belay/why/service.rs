@@ -18,7 +18,7 @@ pub(super) fn explain(
     service: ServiceName,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let reply: WhyReply = call(socket, "Why", &WhyParameters { service })?;
+    let reply = call(socket, &WhyParameters { service })?;
     console.print_result(&reply, |reply, console| chain(reply, status, console))
 }
 

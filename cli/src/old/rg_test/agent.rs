@@ -3,9 +3,10 @@
 //! It never sends [`Order::Watch`], which would replace the services that `belayd` has given to the agent.
 
 use super::operation::{Operation, failed};
-use crate::shared::client::{ClientError, REPLY_TIMEOUT, describe, status_at};
+use crate::shared::client::{ClientError, describe, status_at};
 use crate::shared::console::{Console, Failure};
 use crate::shared::paths::path_from;
+use belay_proto::control::REPLY_TIMEOUT;
 use belay_proto::resources::{self, Answer, Call, Message, Order, Presence};
 use belay_proto::tree::Tree;
 use belay_proto::{ServiceName, ServiceState, Span};

@@ -1,6 +1,6 @@
 //! The fence domain and the lock spaces of the DLM, as `fence_tool`, `group_tool` and `cman_tool services` print them.
 
-use crate::shared::client::{Client, REPLY_TIMEOUT, status_at};
+use crate::shared::client::{Client, status_at};
 use crate::shared::console::{Console, Failure};
 use belay_proto::control::{EventsParameters, EventsReply, MemberState, MemberStatus, Status};
 use belay_proto::history::EventKind;
@@ -25,7 +25,7 @@ pub(crate) fn list_fence_domain(socket: &Path, each_host: bool, console: &mut Co
 /// Prints the events about fencing.
 pub(crate) fn dump_fence_domain(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let parameters = EventsParameters { last: Some(1000), ..EventsParameters::default() };
-    let EventsReply { events } = Client::connect(socket)?.call("Events", &parameters, Some(REPLY_TIMEOUT))?;
+    let EventsReply { events } = Client::connect(socket)?.call(&parameters)?;
     let about = events.iter().filter(|event| matches!(event.kind, EventKind::Fence | EventKind::Member));
     let lines = about.map(|event| format!("{} {}\n", event.time.0 / 1000, event.text));
     console.print(&lines.collect::<String>())?;

@@ -7,7 +7,7 @@ use super::{corosync, findings};
 use crate::shared::client::Client;
 use crate::shared::console::Failure;
 use crate::shared::paths::{self, CLUSTER_CONF_VARIABLE};
-use belay_proto::control::{FileParameters, FileReply, HostFile, ReloadParameters, ReloadReply};
+use belay_proto::control::{FileParameters, FileReply, HostFile, ReloadParameters};
 use nix::sys::signal::{Signal, kill};
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ pub(crate) fn is_named(variable: &str) -> bool {
 }
 
 fn ask(socket: &Path, file: HostFile, variable: &str) -> Result<Option<FileReply>, Failure> {
-    if is_named(variable) { Ok(None) } else { ask_daemon(socket, "File", &FileParameters { file }) }
+    if is_named(variable) { Ok(None) } else { ask_daemon(socket, &FileParameters { file }) }
 }
 
 /// The path and the text of `cluster.conf`.
@@ -38,7 +38,7 @@ pub(crate) fn corosync_conf(socket: &Path) -> Result<String, Failure> {
 
 /// Tells the daemon to read its `cluster.conf` again, as `systemctl reload belayd` does.
 pub(crate) fn read_again(socket: &Path) -> Result<(), Failure> {
-    if ask_daemon::<ReloadReply>(socket, "Reload", &ReloadParameters { revert: false })?.is_some() {
+    if ask_daemon(socket, &ReloadParameters { revert: false })?.is_some() {
         return Ok(());
     }
     let daemon = Client::connect(socket)?.daemon()?;

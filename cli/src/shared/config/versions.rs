@@ -8,12 +8,10 @@ use crate::shared::console::Failure;
 use crate::shared::daemon::refused;
 use crate::shared::paths::state_dir;
 use belay_proto::control::{
-    KEPT_CONFIGURATIONS, KEPT_DEFINITIONS, KeptVersion, TextParameters, TextReply, VersionsParameters, VersionsReply,
-    folder_of_vm,
+    KEPT_CONFIGURATIONS, KEPT_DEFINITIONS, KeptVersion, Method, TextParameters, TextReply, VersionsParameters,
+    VersionsReply, folder_of_vm,
 };
 use belay_proto::{Protocol, ServiceName, Timestamp};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -33,12 +31,8 @@ pub(crate) struct Versions {
 
 /// Calls a method for this host's files. `None` if the command must use the files itself. A daemon that fails or refuses is an
 /// error: it may be another host's, and then the files here are the wrong ones.
-pub(crate) fn ask_daemon<T: DeserializeOwned>(
-    socket: &Path,
-    method: &str,
-    parameters: &impl Serialize,
-) -> Result<Option<T>, Failure> {
-    match Client::connect(socket).and_then(|mut client| client.call_verbatim(method, parameters)) {
+pub(crate) fn ask_daemon<M: Method>(socket: &Path, parameters: &M) -> Result<Option<M::Reply>, Failure> {
+    match Client::connect(socket).and_then(|mut client| client.call(parameters)) {
         Ok(reply) => Ok(Some(reply)),
         Err(ClientError::Unreachable { .. } | ClientError::UnknownMethod) => Ok(None),
         Err(error) => Err(refused(error)),
@@ -106,8 +100,7 @@ impl Versions {
     }
 
     fn text_if_kept(&self, version: u64) -> Result<Option<String>, Failure> {
-        if let Some(TextReply { text }) = ask_daemon(&self.socket, "Text", &TextParameters { vm: self.vm()?, version })?
-        {
+        if let Some(TextReply { text }) = ask_daemon(&self.socket, &TextParameters { vm: self.vm()?, version })? {
             return Ok(text);
         }
         match fs::read_to_string(self.folder.join(version.to_string())) {
@@ -139,7 +132,7 @@ impl Versions {
 
     /// What the daemon's host keeps.
     pub(crate) fn kept(&self) -> Result<VersionsReply, Failure> {
-        if let Some(kept) = ask_daemon(&self.socket, "Versions", &VersionsParameters { vm: self.vm()? })? {
+        if let Some(kept) = ask_daemon(&self.socket, &VersionsParameters { vm: self.vm()? })? {
             return Ok(kept);
         }
         let failed = |error| self.unreadable(&error);

@@ -10,15 +10,11 @@ use super::console::Failure;
 use super::daemon::refused;
 use belay_engine::rehearsal::{Played, Rehearsal, RehearsalError, SimulatedEvent};
 use belay_engine::state::State;
-use belay_proto::control::SnapshotReply;
+use belay_proto::control::SnapshotParameters;
 use belay_proto::{NodeId, ServiceName};
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
-use std::time::Duration;
-
-/// The time limit for fetching the state of a large cluster.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The exit status if a service would have no host.
 pub(crate) const NO_PLACE_STATUS: u8 = 3;
@@ -26,8 +22,7 @@ pub(crate) const NO_PLACE_STATUS: u8 = 3;
 /// A copy of the running cluster's state.
 pub(crate) fn copy(socket: &Path) -> Result<State, Failure> {
     let mut client = Client::connect(socket)?;
-    let nothing = serde_json::json!({});
-    let reply: SnapshotReply = client.call("Snapshot", &nothing, Some(REPLY_TIMEOUT)).map_err(refused)?;
+    let reply = client.call(&SnapshotParameters {}).map_err(refused)?;
     State::restore(&reply.snapshot).map_err(Failure::of)
 }
 
