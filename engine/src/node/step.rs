@@ -20,6 +20,42 @@ pub struct Now {
     pub wall: Timestamp,
 }
 
+impl Now {
+    /// How long ago a moment of the monotonic clock was.
+    pub(super) fn ms_since(self, mono_ms: u64) -> u64 {
+        self.mono_ms.saturating_sub(mono_ms)
+    }
+}
+
+/// One step in progress: its moment, and the actions so far.
+pub(super) struct Step {
+    pub(super) now: Now,
+    actions: Vec<Action>,
+}
+
+impl Step {
+    pub(super) fn at(now: Now) -> Self {
+        Self { now, actions: Vec::new() }
+    }
+
+    pub(super) fn push(&mut self, action: Action) {
+        self.actions.push(action);
+    }
+
+    /// Sends a message to all members, including this one.
+    pub(super) fn broadcast(&mut self, message: RingMessage) {
+        self.push(Action::Propose(message));
+    }
+
+    pub(super) fn log(&mut self, severity: Severity, text: impl Into<String>) {
+        self.push(Action::Log(severity, text.into()));
+    }
+
+    pub(super) fn into_actions(self) -> Vec<Action> {
+        self.actions
+    }
+}
+
 /// This host and this run of its daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {

@@ -14,7 +14,7 @@ fn converted() -> TestHost {
     }});
     let state = State::from_first_format(Some(&snapshot.to_string()), &[], &[], None).unwrap();
     let mut host = TestHost::blank();
-    host.node = Node::new(host.node.identity.clone(), state, Now { mono_ms: 0, wall: Timestamp(1000) });
+    host.node = Node::new(host.node.identity().clone(), state, Now { mono_ms: 0, wall: Timestamp(1000) });
     host
 }
 

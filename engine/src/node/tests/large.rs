@@ -15,7 +15,7 @@ fn conf(version: u64, bytes: usize) -> String {
 /// A quorate host in a cluster with this protocol.
 pub(super) fn host_with(newest: Protocol) -> TestHost {
     let mut host = TestHost::blank();
-    let identity = Identity { software: Software { newest, ..Software::this_build() }, ..host.node.identity.clone() };
+    let identity = Identity { software: Software { newest, ..Software::this_build() }, ..host.node.identity().clone() };
     host.node = Node::new(identity, State::new(), Now { mono_ms: 0, wall: Timestamp(1000) });
     host.step(Event::ConfigFile { version: 1, text: CONF.into() });
     opens_a_ring(&mut host, 1);
@@ -115,7 +115,8 @@ fn a_file_that_is_too_large_for_older_members_is_an_alarm_and_does_not_follow_th
     host.step(Event::ConfigFile { version: 2, text: conf(2, 700_000) });
     let alarms = host.node.status(Now { mono_ms: 0, wall: Timestamp(1000) }).alarms;
     assert!(alarms[0].contains("version 1 stays in force; Belay is older on some hosts"), "{alarms:?}");
-    (host.node.identity.software, host.node.identity.incarnation) = (Software::this_build(), Incarnation(2));
+    let identity = host.node.replica.identity_mut();
+    (identity.software, identity.incarnation) = (Software::this_build(), Incarnation(2));
     opens_a_ring(&mut host, 2);
     assert_eq!((host.node.state().protocol(), version(&host)), (Software::this_build().newest, 1));
 }

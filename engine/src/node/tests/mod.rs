@@ -76,14 +76,18 @@ impl TestHost {
             Action::Persist(records) => records.last().map(|record| (record.history, record.index)),
             _ => None,
         });
-        if let Some((history, index)) = last.filter(|_| self.persists) {
+        if self.persists
+            && let Some((history, index)) = last
+        {
             actions.extend(self.step(Event::Persisted { history, index }));
         }
         let promise = actions.iter().find_map(|action| match action {
             Action::Promise(term) => Some(*term),
             _ => None,
         });
-        if let Some(term) = promise.filter(|_| self.promises) {
+        if self.promises
+            && let Some(term) = promise
+        {
             actions.extend(self.step(Event::Promised(term)));
         }
         actions
@@ -330,7 +334,7 @@ fn a_client_whose_request_was_in_a_lost_history_is_told_to_repeat_it() {
     host.step(Event::Submit { id: id.clone(), by: "root".into(), request: request.into() });
     host.deliver();
     assert!(host.node.state().knows_request(&id));
-    host.node.replace_state(before);
+    host.node.replica.replace_state(before);
     host.meets_a_peer_that_is_ahead();
     host.step(Event::RingQuorum { ring: ring(3), quorate: true });
     let told = host.deliver().into_iter().find_map(|action| match action {
@@ -378,9 +382,9 @@ fn who_missed_the_last_view_sets_its_clock_by_it_only_if_that_had_it() {
     let me = Member::new(ME, "boot".parse().unwrap(), Incarnation(1));
     for (members, clock) in [(vec![me], Timestamp(2000)), (Vec::new(), calendar)] {
         let mut host = TestHost::quorate();
-        host.node.anchor = (0, calendar);
+        host.node.replica.set_time(now, calendar);
         host.meets_a_peer_whose_last_view_had(members);
-        assert_eq!(host.node.clock(now), clock);
+        assert_eq!(host.node.replica.time(now), clock);
     }
 }
 
@@ -513,7 +517,7 @@ fn an_idle_cluster_gets_an_entry_for_the_checks_of_the_night() {
 #[test]
 fn the_summary_has_the_numbers_of_the_status() {
     let mut host = TestHost::quorate();
-    let boot = host.node.identity.boot.clone();
+    let boot = host.node.identity().boot.clone();
     let inventory = What::Inventory { kind: "vm".into(), boot, running: vec!["a".parse().unwrap()] };
     for (event, online) in [(Event::Report(inventory), 1), (Event::RingDown { reason: "it ended".into() }, 0)] {
         host.step(event);

@@ -9,7 +9,7 @@ const STRANGE: &str = "Home Assistant";
 fn host_with(newest: Protocol) -> TestHost {
     let mut host = TestHost::blank();
     let software = Software { newest, ..Software::this_build() };
-    let identity = Identity { software, ..host.node.identity.clone() };
+    let identity = Identity { software, ..host.node.identity().clone() };
     host.node = Node::new(identity, State::new(), Now { mono_ms: 0, wall: Timestamp(1000) });
     let text = CONF.replace("</rm>", &format!("<vm name='{STRANGE}' path='/vms'/></rm>"));
     host.step(Event::ConfigFile { version: 1, text });

@@ -59,11 +59,12 @@ fn a_waiting_request_that_another_member_carried_out_is_not_refused() {
     let before = host.node.state().clone();
     host.step(disable_a("r"));
     host.deliver();
-    let carried_out = std::mem::replace(&mut host.node.state, before);
+    let carried_out = host.node.state().clone();
+    host.node.replica.replace_state(before);
     host.step(Event::RingQuorum { ring: ring(1), quorate: false });
     host.deliver();
     host.step(disable_a("r"));
-    host.node.replace_state(carried_out);
+    host.node.replica.replace_state(carried_out);
     host.now_ms = 3000;
     assert!(!replies(&host.step(Event::Timer)).contains(&Code::Quorum));
 }

@@ -2,7 +2,7 @@
 
 use super::large::host_with;
 use super::*;
-use crate::node::transfer::PARTS_UNDER_WAY;
+use crate::node::replica::PARTS_UNDER_WAY;
 use crate::node::{HEARTBEAT_MS, SILENT_AFTER_MS};
 use crate::state::snapshot::PART_BYTES;
 use base64ct::{Base64, Encoding};
@@ -112,6 +112,6 @@ fn a_compressed_part_may_not_be_larger_than_a_plain_one() {
         let (mut host, round) = behind(&ahead);
         host.hear(PEER, RingMessage::Snapshot(SnapshotPart { round, part: 0, parts: 1, data, compressed: true }));
         assert_eq!(host.node.state().index() == ahead.index(), is_read);
-        assert_eq!(host.node.unreadable_state.is_none(), is_read);
+        assert_eq!(host.node.replica.could_read_state(), is_read);
     }
 }

@@ -17,7 +17,7 @@ fn state_of_two_members() -> State {
 #[test]
 fn a_watchdog_is_fed_only_after_a_majority_has_repeated_a_new_sign_of_this_boot() {
     let mut host = TestHost::quorate();
-    host.node.replace_state(state_of_two_members());
+    host.node.replica.replace_state(state_of_two_members());
     host.now_ms = 10_000;
     let sign = |boot: &str, at_ms| LifeSign { boot: boot.parse().unwrap(), at_ms };
     let mut fed_until = |mine: Option<LifeSign>| {
@@ -38,7 +38,7 @@ fn a_watchdog_is_fed_only_after_a_majority_has_repeated_a_new_sign_of_this_boot(
 #[test]
 fn a_watchdog_is_armed_only_when_this_host_may_feed_it() {
     let mut host = TestHost::quorate();
-    host.node.replace_state(state_of_two_members());
+    host.node.replica.replace_state(state_of_two_members());
     host.now_ms = 10_000;
     let mut arms_after = |at_ms| {
         let heard = [(ME, LifeSign { boot: "boot".parse().unwrap(), at_ms })].into_iter().collect();

@@ -16,9 +16,8 @@
 //! A host arms its watchdog only with such a proof. If the hosts are too slow for one, after a power failure for example, their
 //! watchdogs would reset all of them, again and again.
 
-use super::sync::Sync;
-use super::{Action, Node, Now};
 use crate::mutant::{self, Mutant};
+use crate::node::{Action, Now, Replica, Step};
 use crate::state::fencing::watchdog::FED_WITHIN;
 use belay_proto::ring::{LifeSign, RingMessage};
 use belay_proto::{Index, NodeId};
@@ -29,8 +28,8 @@ const SIGN_MS: u64 = 500;
 
 /// What this host knows about signs of life.
 #[derive(Debug, Default)]
-pub(super) struct Lease {
-    pub(super) due_ms: u64,
+pub(crate) struct Lease {
+    due_ms: u64,
     /// The last sign from each member.
     heard: BTreeMap<NodeId, LifeSign>,
     /// The newest sign of this host that each member has repeated.
@@ -46,85 +45,93 @@ impl Lease {
     fn is_proven(&self, now: Now) -> bool {
         self.proven_ms > now.mono_ms.saturating_sub(FED_WITHIN.0)
     }
-}
 
-impl Node {
     /// Passes on that the watchdog is to be armed or disarmed, once a majority has that on disk. The question to arm it is
     /// repeated until the state has the answer, and waits until this host may feed it.
-    pub(super) fn guide_watchdog(&mut self, now: Now) {
-        let Some(record) = self.state.node(self.identity.node) else { return };
+    pub(crate) fn guide_watchdog(&mut self, replica: &Replica, step: &mut Step) {
+        let Some(record) = replica.own_record() else { return };
         let (asked, wanted, armed) = (record.watchdog.asked, record.watchdog.wanted, record.watchdog.timeout.is_some());
-        let known = asked <= self.commit.committed;
-        let again = wanted && !armed && now.mono_ms >= self.lease.due_ms;
-        let early = wanted && !self.lease.is_proven(now);
-        if asked == Index(0) || !known || early || self.lease.passed_on == Some(asked) && !again {
+        let known = replica.is_committed(asked);
+        let again = wanted && !armed && step.now.mono_ms >= self.due_ms;
+        let early = wanted && !self.is_proven(step.now);
+        if asked == Index(0) || !known || early || self.passed_on == Some(asked) && !again {
             return;
         }
-        self.lease.passed_on = Some(asked);
-        self.actions.push(match self.state.config().filter(|_| wanted) {
-            Some(config) => Action::ArmWatchdog { asked, timeout: config.fence_daemon.watchdog_timeout },
-            None => Action::DisarmWatchdog,
+        self.passed_on = Some(asked);
+        step.push(match replica.state().config() {
+            Some(config) if wanted => Action::ArmWatchdog { asked, timeout: config.fence_daemon.watchdog_timeout },
+            _ => Action::DisarmWatchdog,
         });
     }
 
-    /// Whether others may still rely on this host's watchdog.
-    pub(super) fn has_watchdog(&self) -> bool {
-        let record = self.state.node(self.identity.node);
-        record.is_some_and(|record| record.watchdog.wanted || record.watchdog.asked > self.commit.committed)
-    }
-
-    /// The state of a host that is left out may not show that its watchdog is armed.
-    pub(super) fn gives_signs(&mut self) -> bool {
-        matches!(self.sync, Sync::LeftOut(_)) || self.uses_watchdogs()
+    pub(super) fn due_ms(&self, replica: &Replica) -> Option<u64> {
+        gives_signs(replica).then_some(self.due_ms)
     }
 
     /// Says that this host is alive, if any member needs that.
-    pub(super) fn give_sign(&mut self, now: Now) {
-        if now.mono_ms < self.lease.due_ms {
+    pub(crate) fn give_sign(&mut self, replica: &Replica, step: &mut Step) {
+        if step.now.mono_ms < self.due_ms {
             return;
         }
-        self.lease.due_ms = now.mono_ms + SIGN_MS;
-        if !self.gives_signs() {
+        self.due_ms = step.now.mono_ms + SIGN_MS;
+        if !gives_signs(replica) {
             return;
         }
-        let committed = self.commit.committed;
+        let committed = replica.committed();
         let counted_on = |(node, sign): &(&NodeId, &LifeSign)| {
-            self.state.node(**node).is_some_and(|record| {
+            replica.state().node(**node).is_some_and(|record| {
                 let known = record.last_event.is_some_and(|event| event.index <= committed);
-                (record.in_view() || self.state.spares_watchdog_of(**node))
+                (record.in_view() || replica.state().spares_watchdog_of(**node))
                     && record.boot.as_ref() == Some(&sign.boot)
                     && known
             })
         };
-        let heard = self.lease.heard.iter().filter(counted_on).map(|(node, sign)| (*node, sign.clone())).collect();
-        let sign = LifeSign { boot: self.identity.boot.clone(), at_ms: now.mono_ms };
-        self.actions.push(Action::Propose(RingMessage::Alive { sign, heard }));
+        let heard = self.heard.iter().filter(counted_on).map(|(node, sign)| (*node, sign.clone())).collect();
+        let sign = LifeSign { boot: replica.identity().boot.clone(), at_ms: step.now.mono_ms };
+        step.broadcast(RingMessage::Alive { sign, heard });
     }
 
     /// A member is alive, and has heard these signs.
-    pub(super) fn sign_arrived(&mut self, now: Now, from: NodeId, sign: LifeSign, heard: &BTreeMap<NodeId, LifeSign>) {
-        self.lease.heard.insert(from, sign);
-        let me = self.identity.node;
-        let mine = heard.get(&me).filter(|sign| sign.boot == self.identity.boot && sign.at_ms <= now.mono_ms);
+    pub(crate) fn sign_arrived(
+        &mut self,
+        replica: &Replica,
+        step: &mut Step,
+        from: NodeId,
+        sign: LifeSign,
+        heard: &BTreeMap<NodeId, LifeSign>,
+    ) {
+        self.heard.insert(from, sign);
+        let me = replica.me();
+        let mine = heard.get(&me).filter(|sign| sign.boot == replica.identity().boot && sign.at_ms <= step.now.mono_ms);
         if let Some(sign) = mine {
-            let newest = self.lease.repeated.entry(from).or_default();
+            let newest = self.repeated.entry(from).or_default();
             *newest = sign.at_ms.max(*newest);
         }
         // This host itself is never part of a majority that goes on without it.
-        self.lease.repeated.insert(me, now.mono_ms);
-        let newer = self.lease.repeated.iter().filter(|(_, at)| **at > self.lease.proven_ms);
+        self.repeated.insert(me, step.now.mono_ms);
+        let newer = self.repeated.iter().filter(|(_, at)| **at > self.proven_ms);
         let mut repeated: Vec<(u64, NodeId)> = newer.map(|(node, at)| (*at, *node)).collect();
         repeated.sort_unstable_by(|one, other| other.cmp(one));
         let nodes: Vec<NodeId> = repeated.iter().map(|(_, node)| *node).collect();
-        let deciding = self.deciding();
+        let deciding = replica.deciding();
         // Without a state, this host cannot know that it is a majority alone.
         let least = if deciding.is_empty() { 2 } else { 1 };
-        let majority = (least..=nodes.len()).find(|count| self.enough(&deciding, &nodes[..*count]));
+        let majority = (least..=nodes.len()).find(|count| replica.enough(&deciding, &nodes[..*count]));
         let proven = majority.and_then(|count| repeated.get(count - 1)).map_or(0, |(at, _)| *at);
-        let proven = if mutant::is(Mutant::FedWithoutProof) { now.mono_ms } else { proven };
-        if proven > self.lease.proven_ms {
-            self.lease.proven_ms = proven;
-            self.actions.push(Action::FeedWatchdog { until_ms: proven + FED_WITHIN.0 });
+        let proven = if mutant::is(Mutant::FedWithoutProof) { step.now.mono_ms } else { proven };
+        if proven > self.proven_ms {
+            self.proven_ms = proven;
+            step.push(Action::FeedWatchdog { until_ms: proven + FED_WITHIN.0 });
         }
     }
+}
+
+/// The state of a host that is left out may not show that its watchdog is armed.
+fn gives_signs(replica: &Replica) -> bool {
+    replica.is_left_out() || replica.uses_watchdogs()
+}
+
+/// Whether others may still rely on this host's watchdog.
+pub(super) fn has_watchdog(replica: &Replica) -> bool {
+    replica.own_record().is_some_and(|record| record.watchdog.wanted || !replica.is_committed(record.watchdog.asked))
 }

@@ -1,0 +1,92 @@
+//! Chores: what this host does because of the state, or because time passes.
+//!
+//! Each chore keeps its own few facts private, reads the replica, and adds actions to the step. It can send an entry once
+//! ([`Replica::send`]), and returns any proposal that the replica must keep. No chore can change the replica. `Node::do_chores`
+//! has their order.
+
+mod corosync_conf;
+mod definitions;
+mod drivers;
+mod false_quorum;
+mod file;
+pub(super) mod heartbeat;
+mod lease;
+mod leaving;
+mod power_off;
+mod requests;
+mod ring_stop;
+pub(super) mod storage;
+mod ticks;
+mod votes;
+
+use super::replica::{Observer, Replica};
+use super::{Now, Step};
+use crate::state::State;
+use belay_proto::entry::{Departure, Entry, What};
+pub(super) use requests::ClientRequest;
+
+/// What each chore remembers.
+#[derive(Debug)]
+pub(super) struct Chores {
+    pub(super) false_quorum: false_quorum::FalseQuorum,
+    pub(super) file: file::ConfigFile,
+    pub(super) votes: votes::Votes,
+    pub(super) corosync_conf: corosync_conf::CorosyncConf,
+    pub(super) definitions: definitions::Definitions,
+    pub(super) requests: requests::Requests,
+    pub(super) lease: lease::Lease,
+    pub(super) power_off: power_off::PowerOff,
+    pub(super) leaving: leaving::Leaving,
+    pub(super) ring_stop: ring_stop::RingStop,
+    pub(super) heartbeat: heartbeat::Heartbeat,
+    pub(super) ticks: ticks::Ticks,
+    pub(super) drivers: drivers::Drivers,
+}
+
+impl Chores {
+    pub(super) fn new(stored: &State, now: Now) -> Self {
+        Self {
+            false_quorum: Default::default(),
+            file: file::ConfigFile::new(stored),
+            votes: Default::default(),
+            corosync_conf: Default::default(),
+            definitions: Default::default(),
+            requests: Default::default(),
+            lease: Default::default(),
+            power_off: Default::default(),
+            leaving: Default::default(),
+            ring_stop: Default::default(),
+            heartbeat: heartbeat::Heartbeat::new(now),
+            ticks: ticks::Ticks::new(now),
+            drivers: Default::default(),
+        }
+    }
+
+    /// When a chore needs the next step. For those that are not listed, the next heartbeat is soon enough.
+    pub(super) fn due_ms(&self, replica: &Replica) -> u64 {
+        let sooner = [self.requests.due_ms(replica), self.lease.due_ms(replica), self.ticks.due_ms(replica)];
+        sooner.into_iter().flatten().fold(self.heartbeat.due_ms(), u64::min)
+    }
+}
+
+impl Observer for Chores {
+    fn state_replaced(&mut self) {
+        self.drivers.state_replaced();
+    }
+
+    fn term_opened(&mut self, replica: &Replica, step: &mut Step) {
+        self.drivers.term_opened();
+        self.ticks.none_under_way();
+        self.ring_stop.tell_that_ring_runs(replica, step);
+    }
+
+    fn entry_applied(&mut self, replica: &Replica, step: &mut Step, entry: &Entry) {
+        let me = replica.me();
+        match entry.what {
+            What::Silent { node, .. } if node == me => heartbeat::counts_as_silent(replica, step),
+            What::Tick if entry.from == me => self.ticks.none_under_way(),
+            What::Leave { how: Departure::RingStops } if entry.from == me => self.ring_stop.announced(replica),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! The requests of this host's clients: they wait for quorum or for their turn, are proposed, and are answered once committed.
+//!
+//! After the loss of a host, the remaining members need a moment to become quorate again. A request that arrives in this
+//! moment waits, because the same request would succeed right afterwards. Nothing is proposed while it waits, so a
+//! refused request has no effect later.
+//!
+//! The state keeps a limited number of answers. Of thousands of requests at once, it would drop the first answers before a majority
+//! has them on disk, and their clients would be told to repeat what was carried out. So a host proposes only some at a time.
+
+use crate::mutant::{self, Mutant};
+use crate::node::{Action, Replica, Step, too_large};
+use belay_proto::control::Verdict;
+use belay_proto::entry::{Request, What};
+use belay_proto::{Code, Protocol, RequestId, Since};
+use std::collections::{BTreeSet, VecDeque};
+
+/// How long a request waits for the next quorate view before it is refused.
+const QUORUM_WITHIN_MS: u64 = 3000;
+
+/// How many requests of one host may be proposed and not committed.
+const UNDER_WAY_MAX: usize = 128;
+
+/// The answer to a request that members with an older build of Belay could not read.
+const UNREADABLE: &str = "Belay is older on some hosts, and cannot read this: upgrade it there first";
+
+const NO_QUORUM: &str = "this host is not in a quorate view";
+
+/// A request, as a client has sent it.
+#[derive(Debug)]
+pub(crate) struct ClientRequest {
+    pub(crate) id: RequestId,
+    pub(crate) by: String,
+    pub(crate) request: Request,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Requests {
+    /// Those that are not proposed yet, the oldest first, each with the moment at which it is refused without quorum.
+    queue: VecDeque<(ClientRequest, u64)>,
+    /// Those whose clients wait for the cluster's answer.
+    unanswered: BTreeSet<RequestId>,
+}
+
+impl Requests {
+    /// A client sends a request. Returns its proposal, unless it waits, is refused, or is known already.
+    pub(crate) fn receive(
+        &mut self,
+        replica: &Replica,
+        step: &mut Step,
+        request: ClientRequest,
+        leaving: bool,
+    ) -> Option<What> {
+        let is_next = self.queue.is_empty() && self.has_turn(replica);
+        if is_next || leaving || replica.state().knows_request(&request.id) {
+            return self.admit(replica, step, request, leaving);
+        }
+        self.enqueue(step, request);
+        None
+    }
+
+    /// The proposal of the next request whose turn has come. Without quorum, refuses those that have waited too long.
+    pub(crate) fn next_proposal(&mut self, replica: &Replica, step: &mut Step, leaving: bool) -> Option<What> {
+        while self.due_ms(replica).is_some_and(|due| due <= step.now.mono_ms) {
+            let (ClientRequest { id, .. }, _) = self.queue.pop_front()?;
+            // Another member may have proposed it for the same client, and this host has taken over the state since. Then
+            // the cluster's answer counts.
+            if replica.state().knows_request(&id) {
+                self.unanswered.insert(id);
+            } else {
+                refuse(step, id, Code::Quorum, NO_QUORUM);
+            }
+        }
+        while replica.quorate() && !self.queue.is_empty() && self.has_turn(replica) {
+            let (request, _) = self.queue.pop_front()?;
+            if let Some(what) = self.admit(replica, step, request, leaving) {
+                return Some(what);
+            }
+        }
+        None
+    }
+
+    /// When the next request is refused for lack of quorum. All wait for the same time, so this is the oldest one.
+    pub(super) fn due_ms(&self, replica: &Replica) -> Option<u64> {
+        if replica.quorate() { None } else { self.queue.front().map(|(_, refused_at_ms)| *refused_at_ms) }
+    }
+
+    fn has_turn(&self, replica: &Replica) -> bool {
+        self.unanswered.len() < UNDER_WAY_MAX || replica.proposals().requests_under_way() < UNDER_WAY_MAX
+    }
+
+    fn enqueue(&mut self, step: &Step, request: ClientRequest) {
+        // A client may send its request again over a new connection. One answer is for both.
+        if !self.queue.iter().any(|(waiting, _)| waiting.id == request.id) {
+            self.queue.push_back((request, step.now.mono_ms.saturating_add(QUORUM_WITHIN_MS)));
+        }
+    }
+
+    fn admit(&mut self, replica: &Replica, step: &mut Step, asked: ClientRequest, leaving: bool) -> Option<What> {
+        if replica.state().knows_request(&asked.id) && !mutant::is(Mutant::RepeatedRequestRunsAgain) {
+            self.unanswered.insert(asked.id);
+            return None;
+        }
+        if let Some((code, reason)) = refusal(replica, &asked.request, leaving) {
+            refuse(step, asked.id, code, reason);
+            return None;
+        }
+        if !replica.quorate() {
+            self.enqueue(step, asked);
+            return None;
+        }
+        let ClientRequest { id, by, mut request } = asked;
+        if let Some(service) = request.service_mut() {
+            *service = replica.state().called(service);
+        }
+        self.unanswered.insert(id.clone());
+        Some(What::Request { id, by, request })
+    }
+
+    /// Gives clients the answers that are committed.
+    pub(crate) fn answer(&mut self, replica: &Replica, step: &mut Step) {
+        if self.unanswered.is_empty() {
+            return;
+        }
+        self.unanswered.retain(|id| match replica.state().answer_to(id) {
+            Some((verdict, at)) if replica.is_committed(at) || mutant::is(Mutant::AnswerBeforeMajority) => {
+                step.push(Action::Reply { id: id.clone(), verdict: verdict.clone() });
+                false
+            }
+            _ => true,
+        });
+        self.answer_forgotten(replica, step);
+    }
+
+    /// Answers requests that were applied in a history that did not win. No state contains them any more, so their
+    /// clients would wait for ever.
+    fn answer_forgotten(&mut self, replica: &Replica, step: &mut Step) {
+        if !replica.quorate() {
+            return;
+        }
+        let unknown: Vec<&RequestId> = self.unanswered.iter().filter(|id| !replica.state().knows_request(id)).collect();
+        if unknown.is_empty() {
+            return;
+        }
+        // Collect the ids first, because thousands of requests may wait, and this runs after every step.
+        let proposed = replica.proposals().unconfirmed().filter_map(|what| match what {
+            What::Request { id, .. } => Some(id),
+            _ => None,
+        });
+        let on_its_way: BTreeSet<&RequestId> = proposed.collect();
+        let forgotten: Vec<RequestId> = unknown.into_iter().filter(|id| !on_its_way.contains(*id)).cloned().collect();
+        for id in forgotten {
+            self.unanswered.remove(&id);
+            let reason = "the cluster lost it when two separated sides met again; repeat it if it still applies";
+            refuse(step, id, Code::Again, reason);
+        }
+    }
+}
+
+/// Why this host neither proposes a request nor lets it wait for quorum.
+fn refusal(replica: &Replica, request: &Request, leaving: bool) -> Option<(Code, String)> {
+    // The next quorate view may have a newer protocol.
+    let protocol = if replica.quorate() { replica.state().protocol() } else { Protocol::TRUST };
+    if let Some(reason) = too_large(request, protocol) {
+        return Some((Code::Invalid, reason));
+    }
+    if !replica.quorate() {
+        return leaving.then(|| (Code::Quorum, NO_QUORUM.to_owned()));
+    }
+    if let Some(reason) = replica.cannot_store() {
+        return Some((Code::Failure, format!("this host cannot write its store, so it takes no requests: {reason}")));
+    }
+    if leaving {
+        return Some((Code::Again, "this host is leaving; ask another one".to_owned()));
+    }
+    (request.since() > protocol).then(|| match request.service() {
+        // The configuration cannot have it either.
+        Some(service) if service.since() > protocol => (Code::NoService, format!("there is no service {service}")),
+        _ => (Code::Invalid, UNREADABLE.to_owned()),
+    })
+}
+
+/// Answers a request that has no effect.
+fn refuse(step: &mut Step, id: RequestId, code: Code, reason: impl Into<String>) {
+    step.push(Action::Reply { id, verdict: Verdict { code, reason: reason.into(), owner: None } });
+}

@@ -1,0 +1,80 @@
+//! An orderly stop of corosync on this host, while the daemon and its VMs keep running.
+//!
+//! Corosync waits until the daemon agrees. The daemon first announces its absence, and agrees when a majority has the
+//! announcement on disk. Otherwise the other members would take the stop for the loss of the host and fence it. When
+//! corosync is restarted on all hosts at once, the last ones have no quorum for their announcements until the first are
+//! back. The daemon also says when corosync runs again.
+
+use crate::node::{Action, Now, Replica, Step};
+use crate::state::membership::record::Standing;
+use belay_proto::entry::{Departure, What};
+use belay_proto::{Index, Term};
+
+/// How long corosync waits for a daemon without quorum. Corosync itself waits for 5 s.
+const AGREE_WITHIN_MS: u64 = 3000;
+
+/// How long corosync may take to stop after the daemon has agreed. It waits 5 s for programs that do not answer.
+const STOPS_WITHIN_MS: u64 = 6000;
+
+/// The stop of corosync, if one has begun. It ends with the ring.
+#[derive(Debug, Default)]
+pub(crate) struct RingStop(Option<Stop>);
+
+#[derive(Debug)]
+struct Stop {
+    since_ms: u64,
+    /// The announcement may be lost with its term, and is repeated in the next one.
+    proposed_in: Option<Term>,
+    announced: Option<(Term, Index)>,
+    /// When the daemon agreed.
+    agreed_ms: Option<u64>,
+}
+
+impl RingStop {
+    pub(crate) fn begin(&mut self, now: Now) {
+        self.0 = Some(Stop { since_ms: now.mono_ms, proposed_in: None, announced: None, agreed_ms: None });
+    }
+
+    pub(crate) fn end(&mut self) {
+        self.0 = None;
+    }
+
+    /// The last entry is this host's announcement.
+    pub(super) fn announced(&mut self, replica: &Replica) {
+        if let Some(stop) = &mut self.0 {
+            stop.announced = Some((replica.state().term(), replica.state().index()));
+        }
+    }
+
+    /// Announces that corosync stops, and lets it stop when the other members know of it, or cannot learn of it in time.
+    pub(crate) fn advance(&mut self, replica: &Replica, step: &mut Step, leaving: bool) {
+        let Some(stop) = &mut self.0 else { return };
+        if let Some(agreed) = stop.agreed_ms {
+            if step.now.ms_since(agreed) > STOPS_WITHIN_MS {
+                self.end();
+            }
+            return;
+        }
+        let term = replica.state().term();
+        let committed = replica.committed();
+        let known = replica.quorate() && stop.announced.is_some_and(|(of, index)| of == term && index <= committed);
+        // A daemon that leaves has announced its absence already.
+        let over = leaving || step.now.ms_since(stop.since_ms) > AGREE_WITHIN_MS;
+        if known || over {
+            stop.agreed_ms = Some(step.now.mono_ms);
+            step.push(Action::ReleaseRing);
+        } else if replica.quorate() && stop.proposed_in != Some(term) {
+            stop.proposed_in = Some(term);
+            replica.send(step, What::Leave { how: Departure::RingStops });
+        }
+    }
+
+    /// Corosync runs, although this member has announced its stop. Until the others know, they give it no services.
+    pub(crate) fn tell_that_ring_runs(&self, replica: &Replica, step: &mut Step) {
+        let announced = Standing::Leaving { how: Departure::RingStops };
+        let record = replica.own_record();
+        if replica.quorate() && self.0.is_none() && record.is_some_and(|record| record.standing == announced) {
+            replica.send(step, What::RingRuns);
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! The limits for the size of a request, and of a change of the configuration.
+
+use belay_config::MAX_BYTES;
+use belay_proto::entry::{ClusterRequest, Request};
+use belay_proto::{DefinitionText, Protocol};
+use serde::Serialize;
+
+/// The longest JSON that members before [`Protocol::TRUST`] take.
+const WHOLE_MAX: usize = 1_000_000;
+
+/// Why a cluster with this protocol does not take a request of this size, and what to do.
+#[must_use]
+pub fn too_large(request: &Request, protocol: Protocol) -> Option<String> {
+    let above = |what: &str, bytes: usize, limit: usize, advice: &str| {
+        (bytes > limit).then(|| format!("{what} {bytes} bytes, and {limit} are allowed: {advice}"))
+    };
+    let reason = match request {
+        Request::Cluster(ClusterRequest::Configure { text, definitions, .. }) => {
+            let added = definitions.iter().map(|(vm, text)| vm.as_str().len() + text.len()).sum();
+            above("cluster.conf has", text.len(), MAX_BYTES, "shorten it, for example its comments")
+                .or_else(|| above("the new definitions have", added, MAX_BYTES, "add fewer VMs at a time"))
+        }
+        Request::Cluster(ClusterRequest::Define { text, .. }) => {
+            above("the definition has", text.len(), DefinitionText::MAX_BYTES, "shorten it")
+        }
+        _ => None,
+    };
+    reason.or_else(|| too_large_for_older_members(request, protocol))
+}
+
+/// Why members with an older build of Belay cannot get this content.
+pub(super) fn too_large_for_older_members(content: &impl Serialize, protocol: Protocol) -> Option<String> {
+    if protocol >= Protocol::TRUST {
+        return None;
+    }
+    let bytes = serde_json::to_vec(content).map_or(0, |json| json.len());
+    (bytes > WHOLE_MAX).then(|| {
+        format!(
+            "Belay is older on some hosts, and takes only {WHOLE_MAX} bytes in one change, but this one needs {bytes}: \
+             upgrade it there first, or make the change smaller"
+        )
+    })
+}

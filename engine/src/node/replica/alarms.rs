@@ -1,0 +1,115 @@
+//! Why this host takes no part in the cluster, or why the cluster decides nothing. The state cannot know that.
+
+use super::Replica;
+use super::sync::Stage;
+use crate::node::{FRESH_MS, Now};
+use belay_config::corosync::quorum_device;
+use belay_proto::NodeId;
+use belay_proto::alarm::{Alarm, AlarmKind};
+
+impl Replica {
+    pub(crate) fn own_alarms(&self, now: Now) -> impl Iterator<Item = Alarm> {
+        let left_out = match &self.stage {
+            Stage::LeftOut { why, .. } => why.clone(),
+            _ => None,
+        };
+        let unwritten = |why| format!("this host cannot write its store, so it acknowledges nothing: {why}");
+        let alarms = [
+            self.unreadable.store().map(|text| self.own_alarm(AlarmKind::StoreTooNew, text.to_owned())),
+            self.ring_alarm(now),
+            left_out.map(|text| self.own_alarm(AlarmKind::HostLeftOut, text)),
+            self.cannot_store().map(|why| self.own_alarm(AlarmKind::StoreNotWritable, unwritten(why))),
+            self.upgrade_alarm().or_else(|| self.lost_state_alarm()).or_else(|| self.votes_alarm()),
+        ];
+        alarms.into_iter().flatten()
+    }
+
+    /// An alarm about this host.
+    pub(crate) fn own_alarm(&self, kind: AlarmKind, text: String) -> Alarm {
+        let me = self.me();
+        kind.alarm(text)
+            .on([self.config_or_file().map_or_else(|| self.state.node_name(me), |config| config.node_name(me))])
+    }
+
+    /// Not even this host's own heartbeats come back, or corosync waits for the second of two hosts.
+    fn ring_alarm(&self, now: Now) -> Option<Alarm> {
+        let round = self.synced_round()?;
+        let silent_ms = self.ring_silent_ms(now);
+        if silent_ms > FRESH_MS {
+            return Some(self.own_alarm(
+                AlarmKind::RingSilent,
+                format!(
+                    "corosync has delivered nothing for {} s: this status is that old, and no VM is recovered; \
+                 see why with: belay doctor",
+                    silent_ms / 1000
+                ),
+            ));
+        }
+        let config = self.config_or_file()?;
+        let other = &config.nodes.values().find(|node| !round.hosts().contains(&node.id))?.name;
+        let waits = config.two_node && quorum_device(config).is_none() && self.quorum_denied(round.ring());
+        waits.then(|| {
+            AlarmKind::SecondHostAwaited.alarm(format!(
+                "after its start, corosync waits for {other}, so no VM starts: start that host. If it is off and stays off, run: \
+                 corosync-cmapctl -s quorum.cancel_wait_for_all u8 1"
+            )).on([other])
+        })
+    }
+
+    fn upgrade_alarm(&self) -> Option<Alarm> {
+        let names: Vec<String> = self.hosts_to_upgrade().map(|id| self.state.node_name(id)).collect();
+        (!names.is_empty() && !self.quorate).then(|| {
+            AlarmKind::HostHasFirstRelease.alarm(format!(
+                "this version cannot work with the first release of Belay: install this version and start belayd on {}. \
+                 Until then VMs keep running, and nothing is started or fenced",
+                names.join(", ")
+            )).on(names)
+        })
+    }
+
+    fn lost_state_alarm(&self) -> Option<Alarm> {
+        if !self.voter.has_lost_state() {
+            return None;
+        }
+        let present = self.members();
+        let absent = self.voter.newest_config(&self.state).into_iter().flat_map(|config| config.nodes.values());
+        let absent: Vec<&str> =
+            absent.filter(|node| !present.contains(&node.id)).map(|node| node.name.as_str()).collect();
+        Some(self.own_alarm(AlarmKind::HostLostState, format!(
+            "this host lost its copy of the cluster's state, and does not vote until it has learned it from a majority \
+             of other hosts, or from all of them; absent: {}. Start them, or remove those that will not return from \
+             cluster.conf, increase its config_version, and restart belayd",
+            if absent.is_empty() { "none".to_owned() } else { absent.join(", ") }
+        )))
+    }
+
+    /// Why a ring with enough hosts decides nothing: the daemons of too many hosts are missing, or hosts that have joined for
+    /// the first time wait for the others.
+    fn votes_alarm(&self) -> Option<Alarm> {
+        let ring = self.synced_round()?.ring();
+        let config = self.state.config()?;
+        if self.quorate || self.ring.quorum_of(ring) != Some(true) || self.members_suffice(None) {
+            return None;
+        }
+        let electorates = self.state.electorates();
+        let votes = |id: NodeId| electorates.iter().any(|electorate| electorate.has(id));
+        let absent = |id: &&NodeId| votes(**id) && !self.members().contains(id);
+        let absent: Vec<String> = config.nodes.keys().filter(absent).map(|id| self.state.node_name(*id)).collect();
+        let text =
+            format!("corosync has a quorum, but belayd runs on too few hosts: start it on {}", absent.join(" or "));
+        Some(AlarmKind::TooFewDaemons.alarm(text).on(absent))
+    }
+
+    pub(crate) fn unable_to_read_alarms(&self, now: Now) -> Vec<Alarm> {
+        let Some(round) = self.synced_round() else { return Vec::new() };
+        let unable = round.members().iter().filter(|id| round.is_silent(now, **id) && self.may_be_unable_to_read(**id));
+        let alarm =
+            |id: &NodeId| {
+                let name = self.state.node_name(*id);
+                AlarmKind::HostCannotReadState.alarm(format!(
+                "the older Belay on {name} has not read the cluster's state, and supervises no VM: upgrade it there"
+            )).on([name])
+            };
+        unable.map(alarm).collect()
+    }
+}

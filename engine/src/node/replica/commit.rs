@@ -1,0 +1,154 @@
+//! Which entries a majority has on disk. No host acts on an entry and no request is answered before (invariant S5),
+//! because only then does one member of every later quorate view know the entry.
+//!
+//! A member whose disk is full may have entries in memory instead, as long as another member has them on disk.
+
+use crate::mutant::{self, Mutant};
+use crate::state::Electorate;
+use belay_proto::{Index, NodeId};
+use std::collections::BTreeMap;
+
+/// Which members have which entries on disk.
+#[derive(Debug, Default)]
+pub(super) struct Commit {
+    /// The last entry that each member of the round has acknowledged.
+    members: BTreeMap<NodeId, Index>,
+    /// The last entry that any of them has on disk. The others may have later ones in memory.
+    on_disk: Index,
+    /// The entry that opened the present term.
+    opened: Index,
+    /// The last entry that a majority has on disk.
+    committed: Index,
+}
+
+impl Commit {
+    pub(super) fn committed(&self) -> Index {
+        self.committed
+    }
+
+    /// Whether the entry that opened the term is committed.
+    pub(super) fn has_term(&self) -> bool {
+        self.committed >= self.opened
+    }
+
+    /// Whether a member has acknowledged an entry in this round.
+    pub(super) fn has_acknowledged(&self, node: NodeId) -> bool {
+        self.members.get(&node).is_some_and(|index| *index > Index(0))
+    }
+
+    pub(super) fn new_round(&mut self, members: &[NodeId]) {
+        self.members = members.iter().map(|id| (*id, Index(0))).collect();
+        self.on_disk = Index(0);
+    }
+
+    pub(super) fn term_opened(&mut self, view: Index) {
+        self.opened = view;
+    }
+
+    /// A peer's state replaced this host's.
+    pub(super) fn taken_over(&mut self) {
+        self.committed = Index(0);
+    }
+
+    /// A member has all entries up to `index`, and those up to `on_disk` not only in memory.
+    pub(super) fn acknowledged(&mut self, from: NodeId, index: Index, on_disk: Index) {
+        if let Some(reached) = self.members.get_mut(&from) {
+            *reached = (*reached).max(index);
+            self.on_disk = self.on_disk.max(on_disk);
+        }
+    }
+
+    /// Whether a member has an entry on disk that is not committed.
+    pub(super) fn may_advance(&self) -> bool {
+        self.committed < self.on_disk
+    }
+
+    /// Computes the last entry that majorities of all `electorates` have, or all members before there are any. Entries older than the present term count only
+    /// together with the term's view. Before a majority has that view, a member may return with another term that is
+    /// more advanced.
+    pub(super) fn count(&mut self, electorates: &[Electorate]) {
+        let stored = electorates.iter().map(|electorate| electorate.stored(&self.members)).min();
+        let index = stored.or_else(|| self.members.values().copied().min()).unwrap_or_default().min(self.on_disk);
+        if index >= self.opened || mutant::is(Mutant::FormerTermCounts) {
+            self.committed = self.committed.max(index);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn commit(reached: &[(u32, u64)]) -> Commit {
+        let members = reached.iter().map(|(id, index)| (NodeId(*id), Index(*index))).collect();
+        Commit { members, on_disk: Index(9), ..Commit::default() }
+    }
+
+    fn electorate(cman: &str, hosts: &[(u32, u32)]) -> Electorate {
+        let node = |(id, votes)| format!(r#"<clusternode name="n{id}" nodeid="{id}" votes="{votes}"/>"#);
+        let nodes: String = hosts.iter().copied().map(node).collect();
+        let text =
+            format!(r#"<cluster name="c" config_version="1">{cman}<clusternodes>{nodes}</clusternodes></cluster>"#);
+        Electorate::of(&belay_config::read("f", &text).cluster.expect("a configuration"))
+    }
+
+    fn three() -> Electorate {
+        electorate("", &[(1, 1), (2, 1), (3, 1)])
+    }
+
+    #[test]
+    fn an_entry_counts_when_members_with_enough_votes_have_it() {
+        let mut commit = commit(&[(1, 9), (2, 7), (3, 0)]);
+        commit.term_opened(Index(5));
+        commit.count(&[three()]);
+        assert_eq!(commit.committed, Index(7));
+    }
+
+    #[test]
+    fn entries_before_the_term_count_only_together_with_its_view() {
+        let mut commit = commit(&[(1, 9), (2, 7), (3, 0)]);
+        commit.term_opened(Index(8));
+        commit.count(&[three()]);
+        assert_eq!(commit.committed, Index(0));
+        commit.members.insert(NodeId(3), Index(8));
+        commit.count(&[three()]);
+        assert_eq!(commit.committed, Index(8));
+    }
+
+    #[test]
+    fn while_votes_change_an_entry_needs_both_majorities() {
+        let mut commit = commit(&[(1, 9), (2, 7), (3, 0)]);
+        let node1_decides = electorate("", &[(1, 3), (2, 1), (3, 1)]);
+        commit.count(&[node1_decides.clone(), three()]);
+        assert_eq!(commit.committed, Index(7));
+        commit.count(&[node1_decides]);
+        assert_eq!(commit.committed, Index(9));
+    }
+
+    #[test]
+    fn nothing_of_a_history_that_was_taken_over_is_committed() {
+        let mut commit = commit(&[(1, 9), (2, 7), (3, 0)]);
+        commit.count(&[three()]);
+        assert_eq!(commit.committed, Index(7));
+        commit.taken_over();
+        assert_eq!(commit.committed, Index(0));
+    }
+
+    #[test]
+    fn with_two_nodes_both_must_have_an_entry_while_both_are_present() {
+        let two = electorate(r#"<cman two_node="1" expected_votes="1"/>"#, &[(1, 1), (2, 1)]);
+        let mut both = commit(&[(1, 9), (2, 4)]);
+        both.count(std::slice::from_ref(&two));
+        assert_eq!(both.committed, Index(4));
+        let mut alone = commit(&[(1, 9)]);
+        alone.count(&[two]);
+        assert_eq!(alone.committed, Index(9));
+    }
+
+    #[test]
+    fn a_member_without_votes_does_not_help() {
+        let mut with_guest = commit(&[(1, 9), (2, 0), (9, 9)]);
+        with_guest.count(&[three()]);
+        assert_eq!(with_guest.committed, Index(0));
+    }
+}

@@ -1,0 +1,45 @@
+//! What this host knows of the ring beyond one round.
+
+use crate::node::{Identity, Now};
+use belay_proto::ring::{RingId, RoundId};
+
+#[derive(Debug)]
+pub(super) struct Ring {
+    /// The last report of the quorum service. It may be about another ring than the present one.
+    quorum: Option<(RingId, bool)>,
+    /// When the ring last delivered anything.
+    heard_ms: u64,
+    rounds_opened: u64,
+}
+
+impl Ring {
+    pub(super) fn new(now: Now) -> Self {
+        Self { quorum: None, heard_ms: now.mono_ms, rounds_opened: 0 }
+    }
+
+    pub(super) fn delivered(&mut self, now: Now) {
+        self.heard_ms = now.mono_ms;
+    }
+
+    pub(super) fn silent_ms(&self, now: Now) -> u64 {
+        now.ms_since(self.heard_ms)
+    }
+
+    pub(super) fn quorum_reported(&mut self, ring: RingId, quorate: bool) {
+        self.quorum = Some((ring, quorate));
+    }
+
+    pub(super) fn forget_quorum(&mut self) {
+        self.quorum = None;
+    }
+
+    /// Whether this ring is quorate, if the last report is about it.
+    pub(super) fn quorum_of(&self, ring: RingId) -> Option<bool> {
+        self.quorum.and_then(|(reported, quorate)| (reported == ring).then_some(quorate))
+    }
+
+    pub(super) fn next_round(&mut self, identity: &Identity) -> RoundId {
+        self.rounds_opened += 1;
+        RoundId { initiator: identity.node, incarnation: identity.incarnation, serial: self.rounds_opened }
+    }
+}

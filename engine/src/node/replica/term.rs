@@ -1,0 +1,157 @@
+//! Terms: entries apply only while one is open.
+//!
+//! When a round is complete, each member promises the next term. It votes once the promise is on disk and its ring has quorum. The
+//! votes travel through the ring, so all members open the term at the same place in the order. So does the loss of quorum.
+
+use super::clock::Clock;
+use super::election::Election;
+use super::sync::{Joined, Stage};
+use super::{Observer, Replica};
+use crate::mutant::{self, Mutant};
+use crate::node::{Action, Step};
+use crate::state::Electorate;
+use belay_config::Validated;
+use belay_proto::entry::{Entry, What};
+use belay_proto::history::Severity;
+use belay_proto::ring::{RingId, RingMessage, RoundId};
+use belay_proto::{NodeId, Term, Timestamp};
+
+impl Replica {
+    /// This host's store was damaged.
+    pub(crate) fn start_without_state(&mut self) {
+        self.voter.lose_state();
+    }
+
+    pub(crate) fn set_own_file(&mut self, file: Option<Validated>) {
+        self.voter.set_file(file);
+    }
+
+    /// The daemon leaves the ring.
+    pub(crate) fn stop_voting(&mut self) {
+        self.voter.leave();
+    }
+
+    pub(crate) fn quorum_reported(&mut self, step: &mut Step, ring: RingId, quorate: bool) {
+        self.ring.quorum_reported(ring, quorate);
+        let lost = self.quorate && !quorate && self.round().is_some_and(|round| round.ring() == ring);
+        if lost && let Some(round) = self.stage.round_id() {
+            // Drivers stop at once. The message then tells all members in order.
+            step.push(Action::Quorate(false));
+            step.broadcast(RingMessage::QuorumLost { round });
+        }
+        self.vote(step);
+    }
+
+    pub(super) fn promise(&mut self, step: &mut Step, term: Term) {
+        self.disk.promise(step, term);
+        self.vote(step);
+    }
+
+    /// Votes for the round's term, once, and as soon as this host may.
+    pub(super) fn vote(&mut self, step: &mut Step) {
+        if self.quorate || !self.may_vote() {
+            return;
+        }
+        let Stage::Joined(Joined { id, round, election, .. }) = &mut self.stage else { return };
+        let term = election.term();
+        if self.ring.quorum_of(round.ring()) == Some(true) && self.disk.keeps_promise(term) && election.cast_own_vote()
+        {
+            step.broadcast(RingMessage::Quorate { round: *id, term, time: self.clock.read(step.now) });
+        }
+    }
+
+    fn may_vote(&self) -> bool {
+        // A member with a new or lost store uses its own file. Alone among living hosts, it would begin a new history
+        // that could become more advanced than theirs.
+        let own_file = if mutant::is(Mutant::BlankMemberIsQuorate) { None } else { self.own_file() };
+        self.hosts_to_upgrade().next().is_none()
+            && self.voter.may_vote(&self.state, self.members())
+            && self.members_suffice(own_file)
+    }
+
+    /// The living hosts that still have the first release, whether their daemons run or not.
+    ///
+    /// Such a daemon reads no message of this build, so it never ends a round with it, and does nothing. To this build it looks
+    /// like a daemon that hangs, whose host would be fenced. So this build waits too.
+    pub(super) fn hosts_to_upgrade(&self) -> impl Iterator<Item = NodeId> {
+        let silent =
+            self.round().into_iter().flat_map(|round| round.hosts().iter().filter(|id| !round.has_answered(**id)));
+        silent.copied().filter(|id| *id != self.me() && self.state.awaits_upgrade_of(*id))
+    }
+
+    /// Whether the daemons of the round, not only their hosts, have enough votes. The quorum service counts hosts. If
+    /// a few daemons among many living hosts were enough, the next few could be others that know none of these
+    /// decisions.
+    pub(super) fn members_suffice(&self, own_file: Option<&Validated>) -> bool {
+        let mut electorates = self.state.electorates();
+        if electorates.is_empty() {
+            electorates.extend(own_file.map(|config| Electorate::of(config)));
+        }
+        let members = self.members();
+        electorates.iter().all(|electorate| electorate.decides(members)) || mutant::is(Mutant::HostsVoteForDaemons)
+    }
+
+    pub(super) fn vote_arrived(
+        &mut self,
+        step: &mut Step,
+        from: NodeId,
+        (id, term): (RoundId, Term),
+        time: Timestamp,
+        observer: &mut impl Observer,
+    ) {
+        let Some(Joined { election, .. }) = self.stage.joined(id) else { return };
+        if election.term() != term || self.quorate {
+            return;
+        }
+        let voters = election.count(from, time);
+        if self.members_suffice(None) && self.enough(&self.deciding(), &voters) {
+            self.open_term(step, observer);
+        }
+    }
+
+    fn open_term(&mut self, step: &mut Step, observer: &mut impl Observer) {
+        let Stage::Joined(Joined { id, round, election, .. }) = &self.stage else { return };
+        let view = round.view(*id, election.term(), &self.state);
+        let staying: Vec<NodeId> = view.members.iter().filter(|m| self.state.stays(m)).map(|m| m.node).collect();
+        let entry = Entry::new(id.initiator, election.time(round, &self.state, &staying), What::View(view));
+        self.quorate = true;
+        self.lost_round = None;
+        if self.voter.regain_state() && self.state.config().is_none() {
+            let text = "no host has the cluster's state any more, so it begins again with cluster.conf";
+            step.log(Severity::Critical, text);
+        }
+        self.disk.save_taken_over(step, &self.state);
+        self.apply(step, &entry);
+        self.commit.term_opened(self.state.index());
+        if !staying.contains(&self.me()) {
+            self.clock = Clock::showing(step.now, self.state.time());
+        }
+        self.propose_again(step);
+        // When a host joins, the cluster forgets what it knew of its store.
+        if let Some(trouble) = self.disk.trouble() {
+            self.send(step, What::Store { trouble: Some(trouble.to_owned()) });
+        }
+        observer.term_opened(self, step);
+    }
+
+    pub(super) fn quorum_lost(&mut self, step: &mut Step, id: RoundId) {
+        if self.quorate
+            && let Some(Joined { election, .. }) = self.stage.joined(id)
+        {
+            let next = Term(election.term().0.saturating_add(1));
+            *election = Election::of(next);
+            self.close_term(step);
+            step.log(Severity::Critical, "quorum is lost: nothing is started, moved or fenced");
+            // Quorum may have been lost and regained before this message arrived, and no further message would follow.
+            self.promise(step, next);
+        }
+    }
+
+    /// Entries stop applying. Drivers keep their list, so that a change of membership does not cancel work, such as
+    /// fencing the lost host. They begin nothing new, because they ask for quorum right before they act.
+    pub(super) fn close_term(&mut self, step: &mut Step) {
+        if std::mem::take(&mut self.quorate) {
+            step.push(Action::Quorate(false));
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! What the node tells clients and the service manager. Nothing here changes it.
+
+use super::{Node, Now};
+use crate::state::membership::record::NodeRecord;
+use belay_proto::alarm::Alarm;
+use belay_proto::control::{DefinitionReply, Disarmed, FoundDefinition, Phase, Rights, Status};
+use belay_proto::{NodeId, ServiceName};
+
+/// The status in one line. It takes no text about any service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Summary {
+    /// The daemon's phase.
+    pub phase: Phase,
+    /// Whether the cluster is quorate.
+    pub quorate: bool,
+    /// The number of members.
+    pub members: usize,
+    /// How many of them are online.
+    pub online: usize,
+    /// The number of services that this host owns.
+    pub services_here: usize,
+}
+
+impl Node {
+    /// The status of the cluster, from this host's copy of the state.
+    #[must_use]
+    pub fn status(&self, now: Now) -> Status {
+        let (replica, state, quorate) = (&self.replica, self.state(), self.quorate());
+        let alarms = self.alarms(now);
+        let mut members = state.member_statuses(replica.me());
+        for member in &mut members {
+            // The state contains the members of the last quorate view. Without quorum, only the ring knows the present
+            // ones.
+            if !quorate {
+                member.online = replica.members().contains(&member.id);
+            }
+            if member.local
+                && let Some(words) = self.chores.leaving.words()
+            {
+                member.detail = words;
+            }
+        }
+        Status {
+            cluster: state.config().map(|config| config.name.clone()).unwrap_or_default(),
+            config_version: state.config().map_or(0, |config| config.version),
+            node: replica.me(),
+            phase: self.phase(),
+            quorate,
+            term: state.term(),
+            index: state.index(),
+            committed: replica.committed(),
+            time: state.date(replica.time(now)),
+            age_ms: replica.ring_silent_ms(now),
+            locked: state.locked(),
+            disarmed: state.disarmed().map(|it| Disarmed { until: state.date(it.until), ..it.clone() }),
+            members,
+            quorum_device: state.quorum_device(),
+            services: state.service_statuses(),
+            // Without quorum, no turn passes on.
+            forecast: quorate.then(|| crate::show::forecast(state.overview(), replica.time(now))).flatten(),
+            alarms: alarms.iter().map(|alarm| alarm.text.clone()).collect(),
+            alarm_details: alarms,
+            rights: Rights::Read,
+        }
+    }
+
+    /// The same numbers as in [`Node::status`].
+    #[must_use]
+    pub fn summary(&self) -> Summary {
+        let (membership, me) = (self.state().overview().membership, Some(self.replica.me()));
+        let online = |(id, record): &(NodeId, &NodeRecord)| {
+            if self.quorate() { record.in_view() } else { self.replica.members().contains(id) }
+        };
+        Summary {
+            phase: self.phase(),
+            quorate: self.quorate(),
+            members: membership.iter().count(),
+            online: membership.iter().filter(online).count(),
+            services_here: self.state().services().filter(|(_, record)| record.phase.owner() == me).count(),
+        }
+    }
+
+    fn phase(&self) -> Phase {
+        if self.chores.leaving.has_begun() { Phase::Leaving } else { self.replica.phase() }
+    }
+
+    /// What needs an administrator: first what only this host knows, then what the state says.
+    fn alarms(&self, now: Now) -> Vec<Alarm> {
+        let mut alarms: Vec<Alarm> = self.replica.own_alarms(now).collect();
+        alarms.extend(self.chores.file.alarm(&self.replica));
+        alarms.extend(self.state().alarms());
+        // The first host of the morning still has the state of the night.
+        if self.quorate() {
+            alarms.extend(self.state().shutdown_alarm());
+        }
+        alarms.extend(self.replica.unable_to_read_alarms(now));
+        alarms
+    }
+
+    /// The definition of a VM; none if there is no such service.
+    #[must_use]
+    pub fn definition(&self, vm: &ServiceName) -> Option<DefinitionReply> {
+        let vm = &self.state().called(vm);
+        self.state().service(vm)?;
+        let Some(definition) = self.state().definition(vm) else { return Some(DefinitionReply::default()) };
+        let found = definition.found.iter().map(|(node, found)| FoundDefinition {
+            node: *node,
+            text: found.text.clone(),
+            reverted: found.reverted,
+        });
+        let (version, text) = (definition.version, definition.text.clone());
+        Some(DefinitionReply { version, text, found: found.collect() })
+    }
+}
