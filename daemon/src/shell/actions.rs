@@ -109,11 +109,18 @@ impl Shell {
         self.writes.push(Content::Of(history), self.store.append(records));
     }
 
-    /// Without quorum the state may be a peer's, which the store does not have yet.
+    /// Replaces the stored entries by a snapshot when they have grown, or when the protocol has risen: a later version may lack the
+    /// rules with which the older entries were applied.
     pub(super) fn snapshot_if_due(&mut self) {
-        if !self.node.quorate() || !self.store.wants_snapshot() {
+        let protocol = self.node.state().protocol();
+        // A peer's history with an older protocol may have replaced this host's.
+        self.snapshot_protocol = self.snapshot_protocol.min(protocol);
+        // Without quorum the state may be a peer's, which the store does not have yet.
+        let is_due = self.node.quorate() && (self.store.wants_snapshot() || self.snapshot_protocol < protocol);
+        if !is_due {
             return;
         }
+        self.snapshot_protocol = protocol;
         self.persist();
         let state = self.node.state();
         let pending = self.store.put_snapshot(state.index(), state.term(), state.snapshot(), SnapshotSource::Own);

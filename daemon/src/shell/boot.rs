@@ -11,8 +11,9 @@ use anyhow::{Context, Result, bail};
 use belay_config::{Severity, Validated, model as config};
 use belay_engine::node::{Event, FileRefusal, Identity};
 use belay_engine::state::State;
-use belay_proto::{BootId, Index, Software, Term};
+use belay_proto::{BootId, Index, Protocol, Software, Term};
 use belay_system::OpenError;
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -27,6 +28,8 @@ pub(super) struct Host {
     pub(super) file: Event,
     pub(super) store: Store,
     pub(super) state: State,
+    /// The protocol of the stored snapshot. The entries after it may have raised that of the state.
+    pub(super) snapshot_protocol: Protocol,
     pub(super) lost_state: bool,
     /// Why this host takes no part, if a newer version wrote its store.
     pub(super) newer_store: Option<String>,
@@ -36,7 +39,7 @@ pub(super) struct Host {
 pub(super) fn prepare(settings: &Settings) -> Result<Host> {
     let file = read_config(&settings.config);
     let boot = boot_id(settings)?;
-    let (mut store, loaded, state) = open_store(&settings.state_dir, file.as_ref().ok())?;
+    let (mut store, loaded, state, snapshot_protocol) = open_store(&settings.state_dir, file.as_ref().ok())?;
     let this_host = ThisHost::new(settings.node.clone(), loaded.identity.clone());
     let start = choose(file, state.config(), &this_host)?;
     store.claim(&StoreIdentity { cluster: start.config.name.clone(), node: start.node.id })?;
@@ -49,15 +52,21 @@ pub(super) fn prepare(settings: &Settings) -> Result<Host> {
         config: start.config,
         store,
         state,
+        snapshot_protocol,
         lost_state: loaded.lost,
         newer_store: loaded.newer.map(|error| error.to_string()),
         promised: loaded.promised,
     })
 }
 
-fn open_store(dir: &Path, file: Option<&ConfigText>) -> Result<(Store, Loaded, State)> {
-    let (mut store, loaded, mut state) = match Store::open_or_replace(dir, file.map(|file| file.text.as_str()), replay)
-    {
+fn open_store(dir: &Path, file: Option<&ConfigText>) -> Result<(Store, Loaded, State, Protocol)> {
+    let snapshot_protocol = Cell::default();
+    let read = |loaded: &Loaded| {
+        let snapshot = restore(loaded)?;
+        snapshot_protocol.set(snapshot.protocol());
+        replay(snapshot, loaded)
+    };
+    let (mut store, loaded, mut state) = match Store::open_or_replace(dir, file.map(|file| file.text.as_str()), read) {
         Err(error @ StoreError::OldConfig { .. }) => bail!(BadConfiguration(error.to_string())),
         opened => opened?,
     };
@@ -68,7 +77,7 @@ fn open_store(dir: &Path, file: Option<&ConfigText>) -> Result<(Store, Loaded, S
         state = State::after_loss();
         store.put_snapshot(state.index(), state.term(), &state.snapshot(), SnapshotSource::Peer)?;
     }
-    Ok((store, loaded, state))
+    Ok((store, loaded, state, snapshot_protocol.get()))
 }
 
 /// The configuration with which the daemon starts.
@@ -196,12 +205,15 @@ fn boot_id(settings: &Settings) -> Result<BootId> {
     Ok(text.trim().parse()?)
 }
 
-/// Restores the snapshot and applies the entries that follow it on disk.
-fn replay(loaded: &Loaded) -> Result<State, String> {
-    let mut state = match &loaded.snapshot {
-        Some(row) => State::restore(&row.json).map_err(|error| error.to_string())?,
-        None => State::new(),
-    };
+fn restore(loaded: &Loaded) -> Result<State, String> {
+    match &loaded.snapshot {
+        Some(row) => State::restore(&row.json).map_err(|error| error.to_string()),
+        None => Ok(State::new()),
+    }
+}
+
+/// Applies the entries that follow the snapshot on disk.
+fn replay(mut state: State, loaded: &Loaded) -> Result<State, String> {
     let mut different = 0;
     for stored in &loaded.entries {
         state.apply(&stored.entry);

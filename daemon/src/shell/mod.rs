@@ -37,7 +37,7 @@ use belay_engine::node::{Event, Node, PersistRecord};
 use belay_proto::control::Verdict;
 use belay_proto::entry::What;
 use belay_proto::ring::RingMessage;
-use belay_proto::{ClusterRequest, Request, RequestId};
+use belay_proto::{ClusterRequest, Protocol, Request, RequestId};
 pub use boot::BadConfiguration;
 pub(crate) use clock::now;
 use config_file::Stamp;
@@ -69,6 +69,8 @@ struct Shell {
     node: Node,
     ring: Ring,
     store: Arc<StoreHandle>,
+    /// The oldest protocol whose rules a replay of the store may need.
+    snapshot_protocol: Protocol,
     recorder: Recorder,
     /// What `cluster.conf` was when it was last looked at.
     seen_file: Option<Stamp>,
@@ -197,6 +199,7 @@ pub async fn run(settings: Settings) -> Result<()> {
         settings,
         ring,
         store,
+        snapshot_protocol: host.snapshot_protocol,
         recorder,
         seen_file,
         corosync: CorosyncConf::default(),

@@ -1,7 +1,13 @@
-//! A daemon whose start takes long: clients and systemd learn that it loads its state.
+//! The start of a real daemon: one that takes long, one that fails, and the first one after an upgrade.
 #![allow(clippy::expect_used)] // The test's own tools stop a test that cannot go on.
 
+use belay_engine::node::{Action, Event, Identity, Node, Now, PersistRecord};
+use belay_engine::state::State;
+use belay_proto::ring::RingId;
+use belay_proto::{Incarnation, NodeId, Protocol, Software, Timestamp};
+use belayd::store::{Record, Store};
 use serde_json::Value;
+use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::{UnixDatagram, UnixStream};
@@ -96,4 +102,62 @@ fn a_daemon_that_cannot_start_leaves_no_socket() {
     let folder = tempfile::tempdir().unwrap();
     assert_eq!(Daemon::start(folder.path()).0.wait().unwrap().code(), Some(78));
     assert!(!folder.path().join("socket").exists());
+}
+
+/// The entries with which a host begins a cluster of its own, if its build has this protocol.
+fn first_entries(newest: Protocol) -> Vec<Record> {
+    let (me, now) = (NodeId(1), Now { mono_ms: 0, wall: Timestamp(1000) });
+    let (boot, software) = ("boot".parse().expect("a boot id"), Software { newest, ..Software::this_build() });
+    let mut node = Node::new(Identity { node: me, boot, incarnation: Incarnation(1), software }, State::new(), now);
+    let ring = RingId { representative: me, sequence: 1 };
+    let mut events = VecDeque::from([
+        Event::ConfigFile { version: 1, text: CONF.into() },
+        Event::RingView { ring, members: vec![me], hosts: vec![me] },
+        Event::RingQuorum { ring, quorate: true },
+    ]);
+    let mut records = Vec::new();
+    while let Some(event) = events.pop_front() {
+        for action in node.step(now, event) {
+            match action {
+                Action::Propose(message) => events.push_back(Event::RingMessage { from: me, message }),
+                Action::Promise(term) => events.push_back(Event::Promised(term)),
+                Action::Persist(applied) => records.extend(applied),
+                _ => {}
+            }
+        }
+    }
+    assert!(node.state().protocol() == newest && node.state().config().is_some());
+    let record =
+        |PersistRecord { index, term, chain, entry, events, .. }| Record { index, term, hash: chain, entry, events };
+    records.into_iter().map(record).collect()
+}
+
+#[test]
+fn an_upgraded_store_keeps_no_entry_of_an_older_protocol() {
+    let newest = Software::this_build().newest;
+    // With the newest protocol, the entries are those of a daemon that died before it wrote the snapshot.
+    for protocol in [Protocol::RELEASED, newest] {
+        let folder = tempfile::tempdir().unwrap();
+        let (folder, old) = (folder.path(), first_entries(protocol));
+        fs::write(folder.join("config"), CONF).unwrap();
+        let dir = folder.join("state-dir");
+        let last_old = Store::open(&dir).unwrap().0.append(&old).unwrap();
+        let daemon = Daemon::start(folder);
+
+        let began = Instant::now();
+        let wait = |what: &str, done: &dyn Fn() -> bool| {
+            while !done() {
+                assert!(began.elapsed() < PATIENCE, "{what}");
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        };
+        wait("the daemon has no quorum", &|| status(folder)["parameters"]["quorate"] == true);
+        let store = rusqlite::Connection::open(dir.join(belayd::store::FILE_NAME)).unwrap();
+        wait("the store has no snapshot", &|| store.query_row("SELECT 1 FROM snapshot", [], |_| Ok(())).is_ok());
+        drop((store, daemon));
+
+        let loaded = Store::open(&dir).unwrap().1;
+        assert_eq!(State::restore(&loaded.snapshot.unwrap().json).unwrap().protocol(), newest);
+        assert!(loaded.entries.iter().all(|record| record.index > last_old));
+    }
 }
