@@ -193,7 +193,7 @@ impl VmDefinition {
                 // The variables of newer firmware, in a file of another format.
                 || os("varstore")?.attribute("path").map(str::to_owned),
                 |node| match source(node, "") {
-                    Some(source) => Some(source.name).filter(|_| source.kind == "file"),
+                    Some(source) => (source.kind == "file").then_some(source.name),
                     None => path(node),
                 },
             ),
@@ -256,9 +256,12 @@ fn text_without(xml: &str, node: Node<'_, '_>, left_out: impl Fn(&Node<'_, '_>) 
 }
 
 fn secret(node: Node<'_, '_>) -> Option<Secret> {
+    if node.tag_name() != ExpandedName::from("secret") {
+        return None;
+    }
     let value = |key| node.attribute(key).map(str::to_owned);
     let usage = || Some(Secret::Usage(value("type")?, value("usage")?));
-    value("uuid").map(Secret::Uuid).or_else(usage).filter(|_| node.tag_name() == ExpandedName::from("secret"))
+    value("uuid").map(Secret::Uuid).or_else(usage)
 }
 
 fn disk(node: Node<'_, '_>) -> Disk {

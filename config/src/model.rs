@@ -483,7 +483,8 @@ impl Cluster {
             return Some(node);
         }
         let mut short = self.nodes.values().filter(|node| short_of(&node.name, name) || short_of(name, &node.name));
-        short.next().filter(|_| short.next().is_none())
+        let first = short.next();
+        if short.next().is_none() { first } else { None }
     }
 
     /// The member's name, or its number if the configuration does not have it.

@@ -5,7 +5,6 @@ use crate::model::Validated;
 use crate::source::Source;
 use belay_proto::Protocol;
 use miette::{GraphicalReportHandler, GraphicalTheme, LabeledSpan, SourceCode};
-use std::cell::LazyCell;
 use std::fmt;
 
 /// The result of reading a file. The stored text has its secrets overwritten, so it can be printed and logged.
@@ -25,17 +24,6 @@ impl Reading {
     #[must_use]
     pub fn has_errors(&self) -> bool {
         self.cluster.is_none()
-    }
-
-    /// Makes errors of the [mistakes](Diagnostic::mistake) that the configuration in force does not have. The others stay warnings,
-    /// so that scripts work after an upgrade. `in_force` returns its text, and is called only if there is a mistake.
-    pub fn refuse_new_mistakes(&mut self, in_force: impl FnOnce() -> Option<String>) {
-        let known = LazyCell::new(|| in_force().map(|text| crate::read("", &text).diagnostics).unwrap_or_default());
-        for finding in self.diagnostics.iter_mut().filter(|finding| finding.mistake) {
-            if known.iter().all(|known| known.message != finding.message) {
-                (finding.severity, self.cluster) = (Severity::Error, None);
-            }
-        }
     }
 
     /// The findings of one severity.

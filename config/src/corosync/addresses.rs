@@ -46,9 +46,11 @@ pub(super) fn choose(address: &str, prefers_ipv4: bool, resolve: Resolver<'_>) -
 #[must_use]
 pub fn links(corosync_conf: &str) -> Vec<Link> {
     let written = Written::read(corosync_conf);
+    if written.is_example() {
+        return Vec::new();
+    }
     let families = written.get("totem.ip_version").unwrap_or_default();
-    let nodes = written.nodes.iter().filter(|_| !written.is_example());
-    let links = nodes.flat_map(|node| {
+    let links = written.nodes.iter().flat_map(|node| {
         node.iter().filter_map(|(key, address)| {
             Some(Link {
                 number: key.strip_prefix("ring")?.strip_suffix("_addr")?.parse().ok()?,

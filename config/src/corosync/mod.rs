@@ -93,7 +93,9 @@ pub fn write_for(protocol: Protocol, cluster: &Cluster, encrypted: bool) -> Stri
     for node in cluster.nodes.values() {
         let _ = write!(text, "  node {{\n    name: {}\n    nodeid: {}\n", node.name, node.id);
         let _ = writeln!(text, "    ring0_addr: {}", address(node));
-        if let Some(altname) = node.altname.as_ref().filter(|_| second_link) {
+        if let Some(altname) = node.altname.as_ref()
+            && second_link
+        {
             let _ = writeln!(text, "    ring1_addr: {altname}");
         }
         if node.votes != 1 {
@@ -135,7 +137,7 @@ fn has_second_link(cluster: &Cluster) -> bool {
 /// The server that decides between two hosts. Other clusters have none.
 #[must_use]
 pub fn quorum_device(cluster: &Cluster) -> Option<&str> {
-    cluster.qdevice.as_deref().filter(|_| cluster.nodes.len() == 2)
+    if cluster.nodes.len() == 2 { cluster.qdevice.as_deref() } else { None }
 }
 
 /// Corosync refuses `two_node` in other clusters, and beside a quorum device.

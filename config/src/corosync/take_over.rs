@@ -28,7 +28,7 @@ pub fn keeping(cluster: &Cluster, corosync_conf: &str, resolve: Resolver<'_>) ->
     for link in links(corosync_conf) {
         let Some(node) = cluster.nodes.get(&link.node).filter(|node| is_called(&link, &node.name)) else { continue };
         // The name itself leads elsewhere if it depends on `ip_version`.
-        let ip = link.ip(resolve).filter(|_| !leads_to(&link.address, &link, resolve));
+        let ip = if leads_to(&link.address, &link, resolve) { None } else { link.ip(resolve) };
         let address = ip.map_or_else(|| link.address.clone(), |ip| ip.to_string());
         if link.number == 0 && node.address.is_none() && !leads_to(&node.name, &link, resolve) {
             edits.push(set(Subject::Node(node.name.clone()), "address", address));
@@ -46,8 +46,9 @@ pub fn keeping(cluster: &Cluster, corosync_conf: &str, resolve: Resolver<'_>) ->
             edits.push(set(Subject::Vm(name.name().to_owned()), "migration_mapping", pairs.join(",")));
         }
     }
-    if let Some(host) =
-        Written::read(corosync_conf).get(DEVICE).filter(|_| cluster.two_node && cluster.qdevice.is_none())
+    if let Some(host) = Written::read(corosync_conf).get(DEVICE)
+        && cluster.two_node
+        && cluster.qdevice.is_none()
     {
         edits.push(set(Subject::Qdevice, "host", host.to_owned()));
     }
@@ -72,7 +73,9 @@ pub fn losses(cluster: &Cluster, corosync_conf: &str, resolve: Resolver<'_>) -> 
     };
     let mut found: Vec<String> = links(corosync_conf).iter().filter_map(lost).collect();
     let written = Written::read(corosync_conf);
-    if let Some(host) = written.get(DEVICE).filter(|_| quorum_device(cluster).is_none()) {
+    if let Some(host) = written.get(DEVICE)
+        && quorum_device(cluster).is_none()
+    {
         found.push(format!("cluster.conf does not have the quorum device on {host}"));
     }
     // The DLM, the quorum device and `fence_scsi` know the cluster by its name.

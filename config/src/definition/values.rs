@@ -26,7 +26,7 @@ pub fn objections(xml: &str) -> Objections {
                 place(node)
             )),
             Err(_) if !written.is_empty() && found.refused.is_none() => {
-                let meant = mebibytes(&written).ok().filter(|_| is_memory);
+                let meant = if is_memory { mebibytes(&written).ok() } else { None };
                 let instead = meant.map(|mib| format!("; write unit='MiB' and {}", mib.value)).unwrap_or_default();
                 let written = visible(written.trim());
                 found.refused = Some(format!("{} must be a whole number, not '{written}'{instead}", place(node)));

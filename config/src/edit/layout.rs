@@ -143,7 +143,8 @@ impl<'a> Layout<'a> {
             rest = "";
         }
         let own_line = rest.is_empty() || rest.trim_start().starts_with("</");
-        let style = self.style(sibling, self.indent(sibling).filter(|_| own_line).map(str::to_owned));
+        let indent = if own_line { self.indent(sibling) } else { None };
+        let style = self.style(sibling, indent.map(str::to_owned));
         let one_line = alike && sibling.has_children() && !self.text[sibling.range()].contains('\n');
         let inner = if one_line { Style { indent: None, ..style.clone() } } else { style.clone() };
         let at = end + without_break(&self.text[end..self.line_end(end)]).len() - rest.len();

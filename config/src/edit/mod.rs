@@ -412,8 +412,10 @@ pub fn escaped(value: &str) -> String {
 /// The name of a VM for the list of a placement rule, which has blanks and commas between its names.
 #[must_use]
 pub fn listed(vm: &str) -> String {
-    let separates = |c: char| c == ',' || c.is_whitespace();
-    let name = ServiceName::vm(vm.strip_prefix("vm:").unwrap_or(vm)).ok().filter(|_| vm.contains(separates));
+    if !vm.contains(|c: char| c == ',' || c.is_whitespace()) {
+        return vm.to_owned();
+    }
+    let name = ServiceName::vm(vm.strip_prefix("vm:").unwrap_or(vm)).ok();
     let plain = name.and_then(|name| Some(name.plain().split_once(':')?.1.to_owned()));
     plain.unwrap_or_else(|| vm.to_owned())
 }

@@ -30,7 +30,7 @@ impl Placement {
     /// The most virtual CPUs that a host with so many CPUs may be given.
     #[must_use]
     pub fn most_vcpus(&self, cpus: u32) -> Option<u64> {
-        self.cpu_ratio.filter(|_| !self.overcommit).map(|ratio| u64::from(cpus) * u64::from(ratio))
+        if self.overcommit { None } else { self.cpu_ratio.map(|ratio| u64::from(cpus) * u64::from(ratio)) }
     }
 }
 

@@ -103,7 +103,9 @@ impl<'c> AffinityGroups<'c> {
         }
         let mut came: BTreeMap<VmIndex, Link> = BTreeMap::new();
         let mut waiting = VecDeque::from([from]);
-        while let Some(at) = waiting.pop_front().filter(|_| !came.contains_key(&to)) {
+        while let Some(at) = waiting.pop_front()
+            && !came.contains_key(&to)
+        {
             for (next, rule) in self.links.get(&at).into_iter().flatten() {
                 if *next != from && !came.contains_key(next) {
                     came.insert(*next, Link { rule: *rule, from: at, to: *next });

@@ -5,6 +5,7 @@
 
 use super::findings::{Findings, quoted};
 use super::xml::{self, Xml};
+use crate::limits::parse_xml;
 use crate::model::{Cluster, FenceEffect, Node, ReservationKey};
 use crate::reading::Reading;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +31,7 @@ impl FenceAgent {
 #[must_use]
 pub fn parameters_of_metadata(text: &str) -> Option<BTreeSet<String>> {
     // OCF agents begin with a document type, which the parser refuses.
-    let document = crate::parse_xml(&text[text.find("<resource-agent").unwrap_or(0)..]).ok()?;
+    let document = parse_xml(&text[text.find("<resource-agent").unwrap_or(0)..]).ok()?;
     let parameters = document.descendants().filter(|node| xml::is(*node, "parameter"));
     let names: BTreeSet<String> = parameters.filter_map(|node| node.attribute("name")).map(str::to_owned).collect();
     (!names.is_empty()).then_some(names)
@@ -43,7 +44,7 @@ impl Reading {
     /// Refuses a new file whose fence devices would prove nothing, and warns of risky ones. `text` is the text that was
     /// read. Flaws that `before` had too are no errors.
     pub fn check_fencing(&mut self, text: &str, before: Option<&Cluster>) {
-        let (Ok(document), Some(cluster)) = (crate::parse_xml(text), &self.cluster) else { return };
+        let (Ok(document), Some(cluster)) = (parse_xml(text), &self.cluster) else { return };
         let mut findings = Findings::new(&self.source);
         let root = document.root_element();
         let hosts: Vec<Xml<'_>> = root.descendants().filter(|host| xml::is(*host, "clusternode")).collect();
@@ -96,7 +97,7 @@ impl Reading {
     /// Adds a warning for each agent that is not installed, and for each parameter that its agent does not know. `text` is
     /// the text that was read. Agents that are not in `agents` are not checked.
     pub fn compare_with_agents(&mut self, text: &str, agents: &BTreeMap<String, FenceAgent>) {
-        let Ok(document) = crate::parse_xml(text) else { return };
+        let Ok(document) = parse_xml(text) else { return };
         let mut findings = Findings::new(&self.source);
         let elements = |name: &'static str| document.descendants().filter(move |node| xml::is(*node, name));
         let mut of_device: BTreeMap<&str, &str> = BTreeMap::new();

@@ -1,6 +1,5 @@
-//! What a row in [`super::rows`] says about an attribute, and the macro that makes rows.
+//! What a row in [`super::rows`] says about an attribute.
 
-use super::values::Values;
 use std::ops::Range;
 
 /// An attribute of `cluster.conf` that Belay uses.
@@ -70,62 +69,3 @@ impl Attribute {
         }
     }
 }
-
-/// A part of the model whose fields have rows.
-pub(super) trait Model {
-    /// The rows, in the order of reading.
-    const ROWS: &[Attribute];
-
-    /// Reads an attribute into the field that its row names. The field stays if the attribute is missing or invalid.
-    fn read(&mut self, name: &str, values: &mut Values<'_, '_, '_>);
-
-    /// Reads all rows that name a field.
-    fn read_all(&mut self, values: &mut Values<'_, '_, '_>) {
-        Self::ROWS.iter().for_each(|row| self.read(row.name, values));
-    }
-}
-
-/// Makes the rows of a [`Model`] and its `Default`, or a constant with rows that name no field. [`super::rows`] shows the form.
-macro_rules! rows {
-    (const $table:ident { $($(#[doc = $help:literal])+ $name:literal $($flag:ident)*: $kind:expr;)+ }) => {
-        pub(super) const $table: &[Attribute] = &[$(rows!(@row $name, $kind, [$($help)+], [$($flag)*], ())),+];
-    };
-    ($model:ident {
-        $($(#[doc = $help:literal])+ $name:literal $($flag:ident)*: $kind:expr $(=> $field:ident $(= $default:expr)?)?;)+
-    } $(other fields { $($other:ident $(= $start:expr)?),+ })?) => {
-        impl Default for $model {
-            fn default() -> Self {
-                Self { $($($field: rows!(@default $($default)?),)?)+ $($($other: rows!(@default $($start)?)),+)? }
-            }
-        }
-
-        impl Model for $model {
-            const ROWS: &[Attribute] =
-                &[$(rows!(@row $name, $kind, [$($help)+], [$($flag)*], ($(Self::default().$field)?))),+];
-
-            #[allow(unused_variables, reason = "no row may name a field")]
-            fn read(&mut self, name: &str, values: &mut Values<'_, '_, '_>) {
-                $($(if name == $name && let Some(value) = values.get(name) {
-                    self.$field = value;
-                })?)+
-            }
-        }
-    };
-    (@row $name:literal, $kind:expr, [$($help:literal)+], [$($flag:ident)*], $default:expr) => {{
-        #[allow(unused_mut, reason = "most rows have no flag")]
-        let mut row = Attribute {
-            name: $name,
-            help: concat!($($help),+),
-            required: false,
-            new: false,
-            kind: $kind,
-            #[cfg(test)]
-            default: || serde_json::json!($default),
-        };
-        $(row.$flag = true;)*
-        row
-    }};
-    (@default) => { Default::default() };
-    (@default $default:expr) => { $default };
-}
-pub(super) use rows;

@@ -3,7 +3,7 @@
 //! This runs after all of them are known. As in RHCS, a service that the file does not have counts as running. Nothing in a
 //! circle could ever start. So a circle of VMs is an error, and one through services is their flaw.
 
-use super::attribute::Model;
+use super::fields::Model;
 use super::findings::{Findings, quoted};
 use super::names::Names;
 use super::values::Values;
@@ -26,7 +26,7 @@ pub(super) fn read<'a>(
     let names = Names::of(elements);
     for (name, element) in elements {
         let Some(Service { policy, kind }) = services.get_mut(name) else { continue };
-        let defaults = defaults.filter(|_| kind.tree().is_some());
+        let defaults = if kind.tree().is_some() { defaults } else { None };
         about(name, kind, findings, |findings| {
             let mut values = Values::of(*element, findings).or(defaults);
             policy.depend = depend(name, &mut values, &names);

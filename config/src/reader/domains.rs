@@ -1,6 +1,6 @@
 //! Reads the failover domains: the members that a service prefers or is restricted to.
 
-use super::attribute::Model;
+use super::fields::Model;
 use super::findings::{Findings, quoted};
 use super::members::Members;
 use super::schema;
@@ -88,10 +88,17 @@ fn warn_about_unused_flags(element: Xml<'_>, domain: &FailoverDomain, findings: 
             )
             .help("write ordered=\"1\" to prefer nodes with lower numbers");
     }
-    if let Some(at) = ordered_at.filter(|_| domain.ordered && same && domain.members.len() > 1) {
+    if let Some(at) = ordered_at
+        && domain.ordered
+        && same
+        && domain.members.len() > 1
+    {
         findings.info(at, format!("all nodes of the ordered failover domain {name} have the same priority"));
     }
-    if let Some(at) = nofailback_at.filter(|_| domain.nofailback && !domain.ordered) {
+    if let Some(at) = nofailback_at
+        && domain.nofailback
+        && !domain.ordered
+    {
         findings.info(at, format!("nofailback has no effect: failover domain {name} is not ordered"));
     }
 }

@@ -1,6 +1,6 @@
 //! Reads `fence_daemon`: the delays before fencing, and the use of watchdogs.
 
-use super::attribute::Model;
+use super::fields::Model;
 use super::findings::Findings;
 use super::values::Values;
 use super::xml::{self, Xml};

@@ -6,7 +6,8 @@
 
 use super::findings::{Findings, quoted};
 use super::schema;
-use super::values::{Value, Values};
+use super::setting::Value;
+use super::values::Values;
 use super::xml::{self, Xml};
 use crate::model::{Device, FenceDevice, Method};
 use belay_proto::value;

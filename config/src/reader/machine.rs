@@ -1,6 +1,6 @@
 //! Reads how to run a virtual machine: its definition, hypervisor and migrations.
 
-use super::attribute::Model;
+use super::fields::Model;
 use super::findings::quoted;
 use super::members::Members;
 use super::values::Values;
@@ -48,7 +48,10 @@ fn definition(values: &mut Values<'_, '_, '_>) -> Definition {
 
 /// `@define`. Belay changes no definition whose text it does not have.
 fn check_define(values: &mut Values<'_, '_, '_>, vm: &mut Vm) {
-    if let Some(at) = values.at("define").filter(|_| vm.define && vm.definition != Definition::InCluster) {
+    if let Some(at) = values.at("define")
+        && vm.define
+        && vm.definition != Definition::InCluster
+    {
         values
             .warning(at, "define has no effect on a VM with path or xmlfile")
             .help("remove path and xmlfile, and give the definition to the cluster with: belay vm define");

@@ -1,9 +1,9 @@
 //! Reads the members and their votes.
 
-use super::attribute::Model;
+use super::addresses;
 use super::fencing;
+use super::fields::Model;
 use super::findings::{Findings, quoted};
-use super::network;
 use super::schema;
 use super::unfencing;
 use super::values::Values;
@@ -48,7 +48,7 @@ pub(super) fn read(
         let name = name(*element, &mut lines, findings);
         let id = id(*element, name.as_deref(), &mut lines, findings);
         let node = settings(&mut Values::of(*element, findings));
-        let (address, altname) = (network::address(*element, findings), network::altname(*element, findings));
+        let (address, altname) = (addresses::address(*element, findings), addresses::altname(*element, findings));
         let methods = fencing::methods(*element, name.as_deref().unwrap_or("?"), devices, findings);
         let unfence = unfencing::devices(*element, devices, findings);
         unfencing::check_methods(*element, name.as_deref().unwrap_or("?"), (&methods, &unfence), devices, findings);
@@ -84,7 +84,7 @@ struct Lines {
 /// `@name`, unless another node has it.
 fn name(element: Xml<'_>, lines: &mut Lines, findings: &mut Findings<'_>) -> Option<String> {
     let name = Values::of(element, findings).required_name("name")?;
-    if !network::is_host(name.value) {
+    if !addresses::is_host(name.value) {
         let blank = name.value.contains(char::is_whitespace);
         let flaw = if blank { "contains a blank" } else { "has a character that no host name has" };
         findings

@@ -2,17 +2,29 @@
 //!
 //! The order follows the references: [`fencing`] reads the fence devices, [`members`] the nodes with their fence
 //! methods, [`domains`] the failover domains, [`vms`] the virtual machines, [`services`] the trees of resources. Each
-//! part reads the attributes that have [`rows`]; [`schema`] reports all others. The reader goes on after an error, to report all findings at once.
+//! part reads the attributes that have [`rows`]; [`schema`] reports all others.
+//! The reader goes on after an error, to report all findings at once.
+//!
+//! The files are layers, and each imports only from its own and from lower ones. From the bottom:
+//!
+//! 1. [`findings`], [`xml`] and [`attribute`]; then [`setting`], which reads one value, and [`fields`].
+//! 2. What the file may contain: [`rows`] and [`service_rows`] for attributes, [`tables`] and [`service_tables`] for elements.
+//! 3. [`values`] and [`schema`], which hold an element against these.
+//! 4. The parts, and this file, which calls them.
 
+mod addresses;
 mod affinity_groups;
 mod agents;
 mod anti_affinity;
 mod attribute;
 mod capacity;
+mod contradictions;
 mod depend;
 mod domains;
+mod element;
 mod fence_daemon;
 mod fencing;
+mod fields;
 mod findings;
 mod machine;
 mod members;
@@ -29,7 +41,10 @@ mod relax_ng;
 mod rows;
 mod rules;
 mod schema;
+mod service_rows;
+mod service_tables;
 mod services;
+mod setting;
 mod survivor;
 mod syntax_error;
 mod tables;
@@ -38,18 +53,20 @@ mod values;
 mod vms;
 pub(crate) mod xml;
 
+use crate::diagnostic::Severity;
 use crate::encoding::decode;
 use crate::model::{Cluster, Validated};
 use crate::reading::Reading;
 use crate::source::Source;
 pub use agents::{FenceAgent, parameters_of_metadata};
 pub use attribute::Attribute;
-use attribute::Model;
 use belay_proto::Protocol;
+use fields::Model;
 use findings::Findings;
 pub use relax_ng::relax_ng;
 use rules::Rules;
-pub use services::tables::TYPES as RESOURCE_TYPES;
+pub use service_tables::TYPES as RESOURCE_TYPES;
+use std::cell::LazyCell;
 pub use tables::attributes;
 use values::Values;
 use xml::Xml;
@@ -104,6 +121,19 @@ pub fn read_bytes(file_name: &str, bytes: &[u8]) -> Reading {
             "convert the file, for example: iconv -f WINDOWS-1252 -t UTF-8; or name its encoding in the first line: \
              <?xml version=\"1.0\" encoding=\"windows-1252\"?>",
         ),
+    }
+}
+
+impl Reading {
+    /// Makes errors of the [mistakes](crate::Diagnostic::mistake) that the configuration in force does not have. The others stay warnings,
+    /// so that scripts work after an upgrade. `in_force` returns its text, and is called only if there is a mistake.
+    pub fn refuse_new_mistakes(&mut self, in_force: impl FnOnce() -> Option<String>) {
+        let known = LazyCell::new(|| in_force().map(|text| read("", &text).diagnostics).unwrap_or_default());
+        for finding in self.diagnostics.iter_mut().filter(|finding| finding.mistake) {
+            if known.iter().all(|known| known.message != finding.message) {
+                (finding.severity, self.cluster) = (Severity::Error, None);
+            }
+        }
     }
 }
 
@@ -172,7 +202,7 @@ fn cluster(root: Xml<'_>, protocol: Protocol, findings: &mut Findings<'_>) -> Cl
     cluster.fence_daemon.survivor = survivor::read(fence_daemon, &cluster, findings);
     network::conflicts(&cluster, &node_lists, findings);
     let groups = affinity_groups::AffinityGroups::of(&cluster);
-    rules::check(&Rules { cluster: &cluster, places: &places, elements: &elements, groups }, whole, findings);
+    contradictions::check(&Rules { cluster: &cluster, places: &places, elements: &elements, groups }, whole, findings);
     if disabled(&rm, findings) {
         cluster.services.clear();
         cluster.placement.affinities.clear();
@@ -204,12 +234,16 @@ fn identity(root: Xml<'_>, findings: &mut Findings<'_>) -> (String, u64) {
     let mut values = Values::of(root, findings);
     let name = values.required_name("name").map(|name| name.value.to_owned()).unwrap_or_default();
     let length = name.chars().count();
-    if let Some(at) = values.at("name").filter(|_| length > LONGEST_NAME) {
+    if let Some(at) = values.at("name")
+        && length > LONGEST_NAME
+    {
         values
             .warning(at, format!("cluster name has {length} characters; RHCS allowed no more than {LONGEST_NAME}"))
             .help("Belay accepts it, but a GFS2 lock table or an old tool may not");
     }
-    if let Some(at) = values.at("name").filter(|_| name.contains('{')) {
+    if let Some(at) = values.at("name")
+        && name.contains('{')
+    {
         values.error(at, "the cluster name has a {, which corosync cannot read");
     }
     let version = match values.find("config_version") {

@@ -1,14 +1,13 @@
-//! Reads what corosync needs to know: the addresses of the hosts, and how fast it must notice the loss of one.
+//! Reads what corosync needs to know: the networks of the hosts, and how fast it must notice the loss of one.
 
-use super::attribute::Model;
+use super::addresses::host;
+use super::fields::Model;
 use super::findings::{Findings, quoted};
 use super::members::Members;
-use super::schema;
-use super::values::{Value, Values};
+use super::values::Values;
 use super::xml::{self, Xml};
 use crate::corosync;
 use crate::model::{Cluster, PROFILES, Totem};
-use belay_proto::value;
 use std::collections::BTreeMap;
 
 /// Below this, a busy host was taken for a lost one.
@@ -64,42 +63,6 @@ pub(super) fn qdevice(element: Option<Xml<'_>>, two_node: bool, findings: &mut F
         return None;
     }
     server
-}
-
-/// `clusternode/@address`.
-pub(super) fn address(node: Xml<'_>, findings: &mut Findings<'_>) -> Option<String> {
-    let values = Values::of(node, findings);
-    let Some(value) = values.find("address") else {
-        // Corosync takes the name instead.
-        if let Some(name) = values.find("name").filter(|name| is_host(name.value) && name.value.contains(['.', ':'])) {
-            host(&name, findings);
-        }
-        return None;
-    };
-    host(&value, findings)
-}
-
-/// `clusternode/altname/@name`.
-pub(super) fn altname(node: Xml<'_>, findings: &mut Findings<'_>) -> Option<String> {
-    let element = schema::single(&[node], "altname", findings)?;
-    let value = Values::of(element, findings).required_name("name")?;
-    host(&value, findings)
-}
-
-fn host(value: &Value<'_>, findings: &mut Findings<'_>) -> Option<String> {
-    let valid = is_host(value.value);
-    if let Err(cause) = value::host(value.value) {
-        let (at, message) =
-            (value.at.clone(), format!("{} is neither a host name nor an IP address", quoted(value.value)));
-        let finding = if valid { findings.mistake(at, message) } else { findings.error(at, message) };
-        finding.help(cause.to_string());
-    }
-    valid.then(|| value.value.to_owned())
-}
-
-/// Whether the text can stand in `corosync.conf` as an address.
-pub(super) fn is_host(text: &str) -> bool {
-    !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:%".contains(c))
 }
 
 /// All hosts must be in the second network, or corosync does not use it.

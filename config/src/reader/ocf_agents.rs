@@ -4,6 +4,7 @@
 
 use super::findings::{Findings, quoted};
 use super::xml::{self, Xml};
+use crate::limits::parse_xml;
 use crate::reading::Reading;
 use belay_proto::tree::Ocf;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ impl Reading {
     /// Adds a warning for each parameter that its agent does not know. `text` is the text that was read, and `agents` has the
     /// names of the parameters by [`Ocf::path`]. Other agents are not checked.
     pub fn compare_with_ocf_agents(&mut self, text: &str, agents: &BTreeMap<String, BTreeSet<String>>) {
-        let (Ok(document), Some(cluster)) = (crate::parse_xml(text), &self.cluster) else { return };
+        let (Ok(document), Some(cluster)) = (parse_xml(text), &self.cluster) else { return };
         let mut findings = Findings::new(&self.source);
         let elements = document.descendants().filter(|node| xml::is(*node, "parameter"));
         let elements: BTreeMap<_, Xml<'_>> =
@@ -23,8 +24,10 @@ impl Reading {
         for ocf @ Ocf { provider, agent, parameters } in cluster.trees().flat_map(|(_, tree)| tree.ocf_agents()) {
             let Some(known) = agents.get(&ocf.path()) else { continue };
             for (name, value) in parameters {
-                let is_known = known.contains(name) || COMMON.contains(&name.as_str());
-                let Some(element) = elements.get(&(name, value)).filter(|_| !is_known) else { continue };
+                if known.contains(name) || COMMON.contains(&name.as_str()) {
+                    continue;
+                }
+                let Some(element) = elements.get(&(name, value)) else { continue };
                 let help = match findings.near(name, known.iter().map(String::as_str)) {
                     Some(near) => format!("did you mean {}?", quoted(near)),
                     None => format!("see its parameters with: man ocf_{provider}_{agent}"),

@@ -1,9 +1,11 @@
 //! Writes `docs/settings.md` and the manual page from the reader's tables, for `make pages`.
 
 use super::attribute::{Attribute, Kind};
-use super::services::tables::{COMMON, TYPES};
+use super::element::{Rule, element};
+use super::service_rows;
+use super::service_tables::TYPES;
 use super::services::timing;
-use super::tables::{Rule, element, rules};
+use super::tables::rules;
 use crate::model::Policy;
 use belay_proto::Span;
 use serde_json::Value;
@@ -14,7 +16,7 @@ const SECTION: &str = ".\\\" `make pages` writes the rest of this section from c
 /// Stands for all types of resources, so that the pages have their common attributes once.
 const RESOURCE: Rule = element(
     "RESOURCE",
-    &[COMMON],
+    &[service_rows::RESOURCE],
     "Each of the following elements but `parameter`. A resource has these attributes besides its own, and may contain other \
      resources and `action`. One that runs an OCF agent may also contain `parameter`.",
 );

@@ -1,12 +1,13 @@
 //! Reads `rm/placement`: limits, and rules for VMs on the same or on different hosts.
 //!
-//! [`super::rules`] compares the rules with each other.
+//! [`super::contradictions`] compares the rules with each other.
 
-use super::attribute::Model;
+use super::fields::Model;
 use super::findings::{Findings, quoted};
 use super::names::Names;
 use super::schema;
-use super::values::{Value, Values};
+use super::setting::Value;
+use super::values::Values;
 use super::vms::Elements;
 use super::xml::{self, Xml};
 use crate::model::{Affinity, Placement};

@@ -1,6 +1,6 @@
 //! Reads the policy of a service, which all kinds have: where it may run, how it recovers, its size and its time limits.
 
-use super::attribute::Model;
+use super::fields::Model;
 use super::findings::{Findings, quoted};
 use super::values::Values;
 use super::xml::Xml;

@@ -1,17 +1,11 @@
 //! Reads the quorum settings, and checks that the votes can make a quorum.
 
-use super::attribute::Model;
+use super::fields::Model;
 use super::findings::{Findings, quoted};
 use super::members::Members;
+use super::rows::Quorum;
 use super::values::Values;
 use super::xml::{self, Xml};
-
-/// The quorum settings of `cman`.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Quorum {
-    pub(super) two_node: bool,
-    pub(super) expected_votes: Option<u32>,
-}
 
 /// `cman/@two_node` and `@expected_votes`. `at` is the element for findings about all votes.
 pub(super) fn read(cman: Option<Xml<'_>>, members: &Members, at: Xml<'_>, findings: &mut Findings<'_>) -> Quorum {
@@ -69,8 +63,8 @@ fn majority(members: &Members, sum: u32, needed: u32, at: Xml<'_>, findings: &mu
             .help("leave votes out for the usual one vote");
         return;
     }
-    let Some(most) = members.nodes.values().max_by_key(|node| node.votes).filter(|_| members.count > 1) else { return };
-    if sum - most.votes >= needed {
+    let Some(most) = members.nodes.values().max_by_key(|node| node.votes) else { return };
+    if members.count <= 1 || sum - most.votes >= needed {
         return;
     }
     if members.count == 2 && sum == 2 {

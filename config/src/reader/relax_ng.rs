@@ -4,8 +4,9 @@
 //! to the reader. Elements that only RHCS used may contain anything.
 
 use super::attribute::{Attribute, Kind};
-use super::services::tables::{TYPES, UNSUPPORTED};
-use super::tables::{Rule, each, rules};
+use super::element::{Rule, each};
+use super::service_tables::{TYPES, UNSUPPORTED};
+use super::tables::rules;
 use std::fmt::Write;
 
 /// The pattern of the values that the reader accepts; none if it accepts any text. An empty value means the default.

@@ -15,9 +15,8 @@
 
 use super::attribute::Kind::{Duration, Host, Mapping, Memory, Name, Number, OldWords, Program, Switch, Text, Words};
 use super::attribute::OldMeaning::{Integer, OffIfNo, Same};
-use super::attribute::{Attribute, Kind, Model, rows};
-use super::quorum::Quorum;
-use super::values::Values;
+use super::attribute::{Attribute, Kind};
+use super::fields::{Model, Settings, rows};
 use crate::model::{Affinity, Cluster, FailoverDomain, FenceDaemon, Node, PROFILES, Placement, Policy, Totem, Vm};
 use belay_proto::Span;
 
@@ -42,6 +41,13 @@ rows! { const CLUSTER {
     /// The number of this version of the file. It grows with every change.
     "config_version" required: Number(0, u64::MAX);
 }}
+
+/// The quorum settings of `cman`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Quorum {
+    pub(super) two_node: bool,
+    pub(super) expected_votes: Option<u32>,
+}
 
 rows! { Quorum {
     /// Each of two hosts has quorum alone. See [two hosts](cluster-conf.md#two-hosts).

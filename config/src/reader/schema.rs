@@ -4,8 +4,9 @@
 //! with the replacement, if there is one; and unknown names, which get a warning with the nearest known name. The tables are in
 //! [`super::tables`].
 
+use super::element::{Rule, each};
 use super::findings::{Findings, quoted, unquoted};
-use super::tables::{Rule, each, rule, rules};
+use super::tables::{rule, rules};
 use super::xml::{self, Xml};
 use crate::secret;
 use belay_proto::value::{described, misleading};

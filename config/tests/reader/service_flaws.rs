@@ -175,8 +175,8 @@ fn elements() -> impl Strategy<Value = String> {
         let rows: Vec<_> = attributes(kind).collect();
         let required = rows.iter().filter(|row| row.required && is_whole);
         let required = required.map(|row| (row.name, if row.name == "address" { "10.0.0.1" } else { "/a" }));
-        let chosen =
-            chosen.into_iter().filter(|_| !rows.is_empty()).map(|(index, value)| (index.get(&rows).name, value));
+        let chosen = if rows.is_empty() { Vec::new() } else { chosen };
+        let chosen = chosen.into_iter().map(|(index, value)| (index.get(&rows).name, value));
         let all: std::collections::BTreeMap<_, _> = required.chain(chosen).collect();
         (kind, all.iter().map(|(name, value)| format!(" {name}='{value}'")).collect::<String>())
     });

@@ -1,17 +1,13 @@
 //! The rows and the reader agree.
 
 use super::Kind;
-use crate::reader::services::tables::TYPES;
-use crate::reader::tables::{Rule, rules};
+use crate::reader::element::Rule;
+use crate::reader::service_tables::TYPES;
+use crate::reader::tables::rules;
+use crate::reader::values::ASKED;
 use crate::reader::{Attribute, pages};
 use crate::{Reading, read};
-use std::cell::RefCell;
 use std::collections::BTreeSet;
-
-thread_local! {
-    /// Each element and attribute that the reader has looked for.
-    pub(in crate::reader) static ASKED: RefCell<BTreeSet<(String, String)>> = RefCell::default();
-}
 
 /// A cluster with each element. `@NAME@` stands for more attributes of the element.
 const CONF: &str = "<cluster name='c' config_version='1'><cman @cman@/><totem @totem@/><fence_daemon @fence_daemon@/>

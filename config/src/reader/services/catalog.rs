@@ -1,8 +1,8 @@
 //! Reads `<resources>` and `<resource-defaults>`, and finds the attributes of an element in a service.
 
-use super::tables::{TYPES, primary};
 use crate::reader::findings::{Findings, quoted};
 use crate::reader::schema;
+use crate::reader::service_tables::{TYPES, primary};
 use crate::reader::values::Values;
 use crate::reader::xml::{self, Xml};
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 //! The later service in the file gets the flaw. rgmanager also kept the first reference to an address or a file system.
 
 use super::nfs;
-use super::tree::Placed;
+use super::placed::Placed;
 use crate::model::{FailoverDomain, Policy};
 use crate::reader::findings::{Findings, quoted};
 use crate::reader::xml;

@@ -12,10 +12,9 @@ mod conflicts;
 mod nfs;
 mod order;
 mod parameters;
+mod placed;
 mod programs;
-mod rows;
 mod storage;
-pub(super) mod tables;
 mod text;
 pub(super) mod timing;
 mod tree;
@@ -30,8 +29,8 @@ use crate::secret;
 use belay_proto::tree::{Resource, Tree};
 use belay_proto::{Protocol, ServiceName, Span};
 use catalog::Catalog;
+use placed::Placed;
 use std::collections::BTreeMap;
-use tree::Placed;
 
 /// The longest name with `service:`, as in rgmanager.
 const LONGEST_NAME: usize = 63;

@@ -3,7 +3,7 @@
 //! A client keeps its file handles and locks when the service moves. That needs the same `fsid` on each host, and a server that
 //! has its state on the moved disk and presents itself as the same server.
 
-use super::tree::Placed;
+use super::placed::Placed;
 use super::{parameters, text};
 use crate::reader::values::Values;
 use crate::reader::xml;
@@ -136,7 +136,7 @@ pub(super) fn complete(name: &ServiceName, placed: &mut Placed<'_>, service: &mu
 fn warn_of_local_state(placed: &Placed<'_>, service: &mut Values<'_, '_, '_>) {
     fn parameter<'r>(resource: &'r Resource, agent: &str, name: &str) -> Option<&'r String> {
         let ResourceKind::Ocf(ocf) = &resource.kind else { return None };
-        ocf.parameters.get(name).filter(|_| ocf.agent == agent)
+        if ocf.agent == agent { ocf.parameters.get(name) } else { None }
     }
     let resources = &placed.tree.resources;
     let Some(position) = resources.iter().position(|resource| runs(resource, "nfsserver")) else { return };

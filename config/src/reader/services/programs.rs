@@ -6,10 +6,6 @@ use crate::reader::values::Values;
 use belay_proto::tree::{Ocf, ResourceKind};
 use std::collections::BTreeMap;
 
-/// The advice for a type of resource that Belay does not have.
-pub(super) const USE_AN_AGENT: &str =
-    "run it as <systemd name=\"UNIT\"/>, or with an OCF agent as <ocf name=\"…\" agent=\"…\"/>";
-
 /// The types of units that can be started and stopped.
 const UNIT_TYPES: [&str; 8] = ["service", "socket", "target", "mount", "automount", "swap", "timer", "path"];
 /// A stop of one of these would take the host out of the cluster.

@@ -2,24 +2,18 @@
 
 use super::catalog::{self, Catalog, Used};
 use super::nfs::{self, Inherited};
-use super::tables::{TYPES, UNSUPPORTED, primary};
+use super::placed::Placed;
 use super::{address, order, parameters, programs, storage, text, timing};
 use crate::reader::findings::{Findings, unquoted};
+use crate::reader::service_tables::{TYPES, UNSUPPORTED, USE_AN_AGENT, primary};
 use crate::reader::xml::{self, Xml};
-use belay_proto::tree::{ResourceKind, Tree};
+use belay_proto::tree::ResourceKind;
 use std::collections::BTreeMap;
 
 /// The most resources of one service.
 const MOST_RESOURCES: usize = 1000;
 /// The most levels of resources below a service.
 const MOST_LEVELS: usize = 16;
-
-/// A tree, and the element of each of its resources.
-#[derive(Default)]
-pub(super) struct Placed<'a> {
-    pub(super) tree: Tree,
-    pub(super) elements: Vec<Xml<'a>>,
-}
 
 struct Walk<'a, 'w, 's> {
     placed: Placed<'a>,
@@ -81,10 +75,10 @@ impl<'a> Walk<'a, '_, '_> {
                 .error(at, format!("a <{kind}> cannot be a resource of a service"))
                 .help("move it into <rm>, and let it wait for this service with depend=\"service:NAME\"");
         } else if UNSUPPORTED.contains(&kind) {
-            self.findings.error(at, format!("Belay has no resource <{kind}>")).help(programs::USE_AN_AGENT);
+            self.findings.error(at, format!("Belay has no resource <{kind}>")).help(USE_AN_AGENT);
         } else {
             let near = self.findings.near(kind, TYPES.iter().copied().chain(["action", "parameter"]));
-            let help = near.map_or_else(|| programs::USE_AN_AGENT.to_owned(), |near| format!("did you mean <{near}>?"));
+            let help = near.map_or_else(|| USE_AN_AGENT.to_owned(), |near| format!("did you mean <{near}>?"));
             self.findings.error(at, format!("<{}> is not a type of resource", unquoted(kind))).help(help);
         }
         false

@@ -1,9 +1,10 @@
-//! One row for each attribute of services and resources, in the form of [`crate::reader::rows`].
+//! One row for each attribute of services and resources, in the form of [`super::rows`].
 
-use crate::reader::attribute::Kind::{Duration, Memory, Name, OldWords, Switch, Text};
-use crate::reader::attribute::OldMeaning::{Integer, OffIfNo, Same};
-use crate::reader::attribute::{Attribute, rows};
-use crate::reader::rows::{COUNT, ON_SHUTDOWN, PROCESSORS, RECOVERY};
+use super::attribute::Attribute;
+use super::attribute::Kind::{Duration, Memory, Name, OldWords, Switch, Text};
+use super::attribute::OldMeaning::{Integer, OffIfNo, Same};
+use super::fields::rows;
+use super::rows::{COUNT, ON_SHUTDOWN, PROCESSORS, RECOVERY};
 
 rows! { const SERVICE {
     /// The service's name: at most 55 bytes, without blanks and without `/`.

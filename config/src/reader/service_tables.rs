@@ -1,9 +1,8 @@
-//! The elements of services and resources, in the form of [`crate::reader::tables`].
+//! The elements of services and resources, in the form of [`super::tables`].
 
-use super::programs::USE_AN_AGENT;
-use super::rows::{self, CONFIG_FILE, DEVICE, EXPORT, FILE_SYSTEM, MOUNT, NAME};
-use crate::reader::attribute::Attribute;
-use crate::reader::tables::{Rule, element};
+use super::attribute::Attribute;
+use super::element::{Rule, element};
+use super::service_rows::{self as rows, CONFIG_FILE, DEVICE, EXPORT, FILE_SYSTEM, MOUNT, NAME};
 
 /// The types of resources, and these other names.
 macro_rules! types {
@@ -20,11 +19,12 @@ macro_rules! types {
 pub const TYPES: &[&str] = types![];
 
 /// The types that only rgmanager had.
-pub(in crate::reader) const UNSUPPORTED: &[&str] =
+pub(super) const UNSUPPORTED: &[&str] =
     &["oracledb", "oradg", "orainstance", "oralistener", "ASEHAagent", "SAPInstance", "SAPDatabase"];
 
-/// The attributes of all resources.
-pub(in crate::reader) const COMMON: &[Attribute] = rows::RESOURCE;
+/// The advice for a type of resource that Belay does not have.
+pub(super) const USE_AN_AGENT: &str =
+    "run it as <systemd name=\"UNIT\"/>, or with an OCF agent as <ocf name=\"…\" agent=\"…\"/>";
 
 /// The attribute that identifies an element.
 pub(super) fn primary(kind: &str) -> &'static str {
@@ -53,7 +53,7 @@ const TOMCAT_FILE: Ignored = (&["config_file"], "write its settings as <paramete
 const TOMCAT: &str = "Tomcat, with the agent `tomcat`. It needs the parameters `java_home` and `catalina_home`.";
 
 /// The elements in `rm` that describe services.
-pub(in crate::reader) const ELEMENTS: &[Rule] = &[
+pub(super) const ELEMENTS: &[Rule] = &[
     Rule {
         quiet: &["nfs_client_cache"],
         unused: &[

@@ -1,0 +1,185 @@
+//! Turns the text of one attribute into the type of its field, with findings for invalid values.
+
+use super::attribute::{Attribute, Kind, OldMeaning};
+use super::findings::{Findings, quoted};
+use crate::model::{DefinitionWriters, DependMode, GuestShutdown, Migration, OnShutdown, Recovery, WatchdogUse};
+use belay_proto::value::{self, ValueError};
+use belay_proto::{Protocol, Span};
+use serde::de::value::{Error, StrDeserializer};
+use std::fmt::{self, Display};
+use std::ops::Range;
+
+/// An exbibyte, in MiB. The limit prevents overflows in the engine.
+const MOST_MEMORY_MIB: u64 = 1 << 40;
+
+/// An attribute as written. It prints as `name='value'`, for messages.
+#[derive(Clone, Debug)]
+pub(super) struct Value<'a> {
+    pub(super) name: &'a str,
+    /// Its text.
+    pub(super) value: &'a str,
+    /// The position of the whole attribute.
+    pub(super) at: Range<usize>,
+}
+
+impl Display for Value<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}", self.name, quoted(self.value))
+    }
+}
+
+/// A type of the fields that rows name.
+pub(super) trait Setting: Sized {
+    /// The value; none if it is invalid, or if the row has another kind.
+    fn read(row: &Attribute, value: Value<'_>, findings: &mut Findings<'_>) -> Option<Self>;
+}
+
+/// Implements [`Setting`] for types with the same code.
+macro_rules! settings {
+    ($($type:ty),+: |$row:ident, $value:ident, $findings:ident| $read:expr) => {$(
+        impl Setting for $type {
+            fn read($row: &Attribute, $value: Value<'_>, $findings: &mut Findings<'_>) -> Option<Self> {
+                $read
+            }
+        }
+    )+};
+}
+
+settings!(bool: |row, value, findings| switch(row, value, findings));
+settings!(Span: |_row, value, findings| span(value, findings));
+settings!(u32: |row, value, findings| number(row, value, findings)?.try_into().ok());
+settings!(u64: |row, value, findings| number(row, value, findings));
+settings!(DefinitionWriters, DependMode, GuestShutdown, Migration, OnShutdown, Recovery, WatchdogUse: |row, value, findings| {
+    serde::Deserialize::deserialize(StrDeserializer::<Error>::new(word(row, value, findings)?)).ok()
+});
+settings!(&'static str: |row, value, findings| word(row, value, findings));
+
+impl<T: Setting> Setting for Option<T> {
+    fn read(row: &Attribute, value: Value<'_>, findings: &mut Findings<'_>) -> Option<Self> {
+        T::read(row, value, findings).map(Some)
+    }
+}
+
+fn word(row: &Attribute, value: Value<'_>, findings: &mut Findings<'_>) -> Option<&'static str> {
+    let written = value.value.trim().to_ascii_lowercase();
+    if let Some(word) = row.words().iter().find(|word| **word == written) {
+        return Some(word);
+    }
+    let unknown = format!("{value} is not known");
+    match row.kind {
+        Kind::OldWords([first, ..], advice) => {
+            // RHCS read any other word that contains "disable" in this way.
+            let taken = if row.name == "recovery" && written.contains("disable") { "restart-disable" } else { first };
+            findings.warning(value.at, format!("{unknown}: taken for {taken}")).help(advice);
+            return Some(taken);
+        }
+        Kind::Words(_, advice) => findings.error(value.at, unknown).help(advice),
+        _ => {}
+    }
+    None
+}
+
+fn number(row: &Attribute, value: Value<'_>, findings: &mut Findings<'_>) -> Option<u64> {
+    let (low, high) = match &row.kind {
+        Kind::Number(low, high) => (*low, *high),
+        Kind::Memory(likely) => return memory(value, likely, findings),
+        _ => return None,
+    };
+    let number = value.value.trim().parse().ok().filter(|number| (low..=high).contains(number));
+    if number.is_none() {
+        let message = format!("{value} is not a whole number from {low} to {high}");
+        let finding = findings.error(value.at, message);
+        if value.value.trim().parse::<i128>().is_err() {
+            finding.help("write only digits: no unit, no fraction, and no mark between thousands");
+        }
+    }
+    number
+}
+
+/// An amount of memory in MiB.
+fn memory(value: Value<'_>, likely: &Range<u64>, findings: &mut Findings<'_>) -> Option<u64> {
+    let cause = match value::mebibytes(value.value) {
+        Ok(read) if (1..=MOST_MEMORY_MIB).contains(&read.value) => {
+            let mib = read.value;
+            if !read.usual {
+                unusual(&value, format_args!("{mib} MiB"), findings);
+            } else if !likely.contains(&mib) && value.value.trim().parse::<u64>().is_ok() {
+                let other = if mib < likely.start { format!("{mib}G") } else { format!("{}M", mib.div_ceil(1024)) };
+                findings
+                    .warning(value.at.clone(), format!("{value} is read as {mib} MiB"))
+                    .help(format!("write the unit: {other}, or {mib}M if that is meant"));
+            }
+            return Some(mib);
+        }
+        Ok(_) => ValueError::Other("write an amount from 1M to 1048576T"),
+        Err(cause) => cause,
+    };
+    findings.error(value.at.clone(), format!("{value} is not an amount of memory")).help(cause.to_string());
+    None
+}
+
+fn span(value: Value<'_>, findings: &mut Findings<'_>) -> Option<Span> {
+    let cause = match value::duration(value.value) {
+        // Watchdogs and fence agents would round a fraction.
+        Ok(read) if !read.value.0.is_multiple_of(1000) => ValueError::Other("write whole seconds"),
+        Ok(read) => {
+            let thousands = value.value.trim().parse::<u64>().is_ok_and(|n| n > 0 && n.is_multiple_of(1000));
+            if !read.usual {
+                unusual(&value, read.value, findings);
+            } else if thousands && !value.name.ends_with("_expire_time") {
+                findings
+                    .warning(value.at.clone(), format!("{value} is read as {}", read.value))
+                    .help("a number without a unit counts seconds, not milliseconds: write the unit");
+            }
+            return Some(read.value);
+        }
+        Err(cause @ ValueError::NoLastUnit(Some(sum))) => {
+            findings.mistake(value.at.clone(), format!("{value} is read as {sum}")).help(cause.to_string());
+            return Some(sum);
+        }
+        Err(cause) => cause,
+    };
+    findings.error(value.at.clone(), format!("{value} is not a length of time")).help(cause.to_string());
+    None
+}
+
+/// Says how an unusual spelling was understood. Members with an older protocol refuse it.
+fn unusual(value: &Value<'_>, understood: impl Display, findings: &mut Findings<'_>) {
+    findings.needs(Protocol::TRUST);
+    findings
+        .info(value.at.clone(), format!("{value} is read as {understood}"))
+        .help("write it in that way while a host has an older version of Belay");
+}
+
+fn switch(row: &Attribute, value: Value<'_>, findings: &mut Findings<'_>) -> Option<bool> {
+    let (name, Kind::Switch(old)) = (row.name, &row.kind) else { return None };
+    let read = match value::switch(value.value) {
+        Ok(read) => read,
+        Err(cause) => {
+            let message = format!("{value} is neither on nor off");
+            findings.error(value.at, message).help(cause.to_string());
+            return None;
+        }
+    };
+    let on = read.value;
+    if !read.usual {
+        unusual(&value, u8::from(on), findings);
+    }
+    let before = match old {
+        OldMeaning::Integer => integer(value.value).is_some_and(|number| number != 0),
+        OldMeaning::OffIfNo => !value.value.trim().eq_ignore_ascii_case("no") && integer(value.value) != Some(0),
+        OldMeaning::Same => on,
+    };
+    if before != on {
+        let word = |on: bool| if on { "on" } else { "off" };
+        let (now, then) = (word(on), word(before));
+        findings
+            .warning(value.at.clone(), format!("{value} means {now} here; RHCS took it for {then}"))
+            .help(format!("write {name}=\"{}\", which means the same to both", u8::from(on)));
+    }
+    Some(on)
+}
+
+fn integer(text: &str) -> Option<i64> {
+    text.trim().parse().ok()
+}
