@@ -7,8 +7,9 @@
 //! the same thing at a time, so one hung domain cannot use all slots. A call without a slot waits for one until its
 //! deadline. Migrations and cancellations have slots of their own, so stuck starts do not block them.
 
-use crate::lock;
+use crate::log::log;
 use crate::output::Output;
+use crate::threads::{lock, spawn};
 use belay_proto::agent::{Answer, Call, CallKind, Fault, FaultKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -117,7 +118,7 @@ impl CallDispatcher {
     pub(crate) fn start(output: Arc<Output>) -> Arc<Self> {
         let this = Arc::new(Self { state: Mutex::default(), changed: Condvar::new(), output });
         let clock = Arc::clone(&this);
-        crate::spawn("deadlines", move || clock.watch_deadlines());
+        spawn("deadlines", move || clock.watch_deadlines());
         this
     }
 
@@ -149,7 +150,7 @@ impl CallDispatcher {
         drop(state);
         self.changed.notify_all();
         let dispatcher = Arc::clone(self);
-        let begun = crate::spawn("call", move || {
+        let begun = spawn("call", move || {
             let result = catch_unwind(AssertUnwindSafe(|| work(&call.what, &open_call)));
             open_call.answer(result.unwrap_or_else(|_| {
                 let message = "the agent failed during this call; see its log".to_owned();
@@ -251,7 +252,7 @@ impl OpenCall {
             state.in_libvirt.swap_remove(slot);
         }
         if lock(&self.progress).answered {
-            crate::log!("note: libvirt has come back from {doing} (call {}) after the call was answered", self.id);
+            log!("note: libvirt has come back from {doing} (call {}) after the call was answered", self.id);
         }
         drop(state);
         self.dispatcher.changed.notify_all();
@@ -269,11 +270,7 @@ impl OpenCall {
         let inside = state.in_libvirt.iter().find(|inside| Arc::ptr_eq(&inside.open_call, self));
         let detail = match inside {
             Some(LibvirtCall { doing, .. }) => {
-                crate::log!(
-                    "warning: call {} is stuck in libvirt while {doing}; {}",
-                    self.id,
-                    state.slots_in_use(self.class)
-                );
+                log!("warning: call {} is stuck in libvirt while {doing}; {}", self.id, state.slots_in_use(self.class));
                 format!(": libvirt has not come back from {doing}; {}", state.slots_in_use(self.class))
             }
             None if queued => format!(": it got no slot for libvirt; {}", state.slots_in_use(self.class)),

@@ -3,13 +3,13 @@
 //!
 //! All reports come here: libvirt's notices, deaths from the watch, lists, and calls that started a domain.
 
-use crate::belongings::Belongings;
 use crate::emulators::{Emulator, Emulators};
-use crate::lock;
+use crate::local_state::LocalStateFiles;
 use crate::native::{self, Change, Notice, Row};
 use crate::output::Output;
 use crate::pidfd::Process;
 use crate::registry::{Registry, SeenDomain};
+use crate::threads::lock;
 use belay_proto::agent::{AgentEvent, Domain, DomainState};
 use belay_proto::entry::GoneReason;
 use belay_system::Waker;
@@ -28,7 +28,7 @@ pub(crate) struct Domains {
     changed: Condvar,
     emulators: Emulators,
     /// None if this machine has no files of the hypervisor.
-    pub(crate) belongings: Option<Arc<Belongings>>,
+    pub(crate) local_state: Option<Arc<LocalStateFiles>>,
     output: Arc<Output>,
     /// Makes the watch read its list of processes again.
     pub(crate) waker: Waker,
@@ -45,12 +45,12 @@ struct Inner {
 impl Domains {
     pub(crate) fn new(
         emulators: Emulators,
-        belongings: Option<Arc<Belongings>>,
+        local_state: Option<Arc<LocalStateFiles>>,
         output: Arc<Output>,
         waker: Waker,
     ) -> Self {
         let (inner, changed, notices) = (Mutex::default(), Condvar::new(), OnceLock::new());
-        Self { inner, changed, emulators, belongings, output, waker, notices }
+        Self { inner, changed, emulators, local_state, output, waker, notices }
     }
 
     pub(crate) fn set_notices(&self, notices: &Sender<Notice>) {
@@ -98,8 +98,8 @@ impl Domains {
     /// Handles an event of libvirt about a domain.
     pub(crate) fn libvirt_event(&self, name: &str, uuid: &str, change: &Change) {
         if let Change::Started { arriving } = change {
-            if let Some(belongings) = self.belongings.as_ref().filter(|_| *arriving) {
-                belongings.arrives(name);
+            if *arriving && let Some(local_state) = &self.local_state {
+                local_state.arrives(name);
             }
             self.started(name, uuid, if *arriving { DomainState::Incoming } else { DomainState::Running });
             return;
@@ -256,7 +256,10 @@ impl Domains {
         let mut inner = lock(&self.inner);
         loop {
             let gone = process.map_or_else(|| inner.registry.get(uuid).is_none(), Process::is_dead);
-            let Some(left) = until.checked_duration_since(Instant::now()).filter(|_| !gone) else { return gone };
+            if gone {
+                return true;
+            }
+            let Some(left) = until.checked_duration_since(Instant::now()) else { return false };
             // Checks now and then, because there is no notification for a process that is not watched.
             let slice = left.min(Duration::from_millis(250));
             inner = self.changed.wait_timeout(inner, slice).unwrap_or_else(PoisonError::into_inner).0;
@@ -279,8 +282,8 @@ impl Domains {
                 if let Some(pid) = pid {
                     inner.processes.remove(pid);
                 }
-                if let Some(belongings) = &self.belongings {
-                    belongings.tell_last(name);
+                if let Some(local_state) = &self.local_state {
+                    local_state.tell_last(name);
                 }
             }
             self.output.event(event);

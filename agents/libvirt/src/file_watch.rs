@@ -4,7 +4,8 @@
 //! time, or after [`AT_MOST`] if it never is. Files that a program keeps open count too: inotify reports each write. A guest can
 //! change its TPM again and again, so the pauses between two reports of one file grow.
 
-use crate::lock;
+use crate::log::log;
+use crate::threads::{lock, spawn};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, InotifyEvent, WatchDescriptor};
@@ -82,7 +83,7 @@ impl FileWatch {
         let inotify = Inotify::init(InitFlags::IN_CLOEXEC | InitFlags::IN_NONBLOCK)?;
         let this = Arc::new(Self { inotify, watched: Mutex::default() });
         let watch = Arc::clone(&this);
-        crate::spawn("files", move || {
+        spawn("files", move || {
             let mut changed = Changed::default();
             loop {
                 changed.take_quiet(Instant::now()).iter().for_each(|path| report(path));
@@ -128,7 +129,7 @@ impl FileWatch {
             Ok(events) => events.iter().for_each(|event| self.note(event, changed)),
             Err(Errno::EINTR | Errno::EAGAIN) => {}
             Err(error) => {
-                crate::log!("warning: cannot wait for changed files: {error}");
+                log!("warning: cannot wait for changed files: {error}");
                 std::thread::sleep(Duration::from_millis(200));
             }
         }

@@ -12,10 +12,11 @@
 
 use crate::dispatcher::OpenCall;
 use crate::domains::Domains;
-use crate::lock;
+use crate::log::log;
 use crate::native::{self, Notice, Subscription};
 use crate::output::Output;
 use crate::sizes;
+use crate::threads::{lock, spawn};
 use belay_agent_libvirt::emulator::embed_root;
 use belay_proto::agent::{AgentEvent, Fault, FaultKind};
 use nix::fcntl::{Flock, FlockArg};
@@ -107,9 +108,9 @@ impl Link {
         let this = Arc::new(Self { uri, state: Mutex::default(), changed: Condvar::new(), domains, output });
         let (notices, received) = mpsc::channel();
         let listener = Arc::clone(&this);
-        crate::spawn("notices", move || listener.listen(&received));
+        spawn("notices", move || listener.listen(&received));
         let keeper = Arc::clone(&this);
-        crate::spawn("link", move || keeper.keep(&notices));
+        spawn("link", move || keeper.keep(&notices));
         this
     }
 
@@ -206,7 +207,7 @@ impl Link {
                     self.tell(&mut lock(&self.state), Err(reason));
                 }
                 Err(Failure::Final(reason)) => {
-                    crate::log!(
+                    log!(
                         "error: the embedded hypervisor does not start: {reason}; the agent exits, because only a new process can try again"
                     );
                     self.tell(&mut lock(&self.state), Err(reason));
@@ -223,7 +224,7 @@ impl Link {
     fn open(&self, number: u64, notices: &Sender<Notice>) -> Result<Connection, Failure> {
         let (uri, notices) = (self.uri.clone(), notices.clone());
         let (done, result) = mpsc::channel();
-        crate::spawn("open", move || {
+        spawn("open", move || {
             let _ = done.send(open(&uri, number, &notices));
         });
         if let Ok(result) = result.recv_timeout(OPEN_WITHIN) {
@@ -248,7 +249,7 @@ impl Link {
         };
         match sizes::host(connection.connect()) {
             Ok(facts) => self.output.event(AgentEvent::Host(facts)),
-            Err(error) => crate::log!("warning: cannot read the size of this host from libvirt: {}", error.message()),
+            Err(error) => log!("warning: cannot read the size of this host from libvirt: {}", error.message()),
         }
         let defined = connection.connect().list_all_domains(virt_sys::VIR_CONNECT_LIST_DOMAINS_PERSISTENT);
         let defined: Vec<String> = defined.unwrap_or_default().iter().filter_map(|domain| domain.name().ok()).collect();
@@ -262,8 +263,8 @@ impl Link {
         for name in defined {
             self.output.event(AgentEvent::Redefined { name });
         }
-        if let Some(belongings) = &self.domains.belongings {
-            belongings.tell_all();
+        if let Some(local_state) = &self.domains.local_state {
+            local_state.tell_all();
         }
         // libvirt may have reported its end before `state` had it, and does not report it twice.
         self.check(&connection);
@@ -316,5 +317,5 @@ fn keep_alive(connect: &Connect) -> bool {
 
 /// Closes a connection on a thread of its own, because closing waits for a hung libvirtd.
 fn release(connection: Arc<Connection>) {
-    crate::spawn("close", move || drop(connection));
+    spawn("close", move || drop(connection));
 }

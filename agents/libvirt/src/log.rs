@@ -4,6 +4,7 @@
 use std::io::Write;
 use std::sync::OnceLock;
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread;
 
 static LINES: OnceLock<SyncSender<String>> = OnceLock::new();
 
@@ -11,7 +12,8 @@ static LINES: OnceLock<SyncSender<String>> = OnceLock::new();
 pub(crate) fn start() {
     let (sender, lines) = sync_channel::<String>(256);
     if LINES.set(sender).is_ok() {
-        crate::spawn("log", move || {
+        // Without this thread there is no way to report the failure.
+        let _ = thread::Builder::new().name("belay-log".to_owned()).spawn(move || {
             for line in lines {
                 let _ = writeln!(std::io::stderr(), "{line}");
             }

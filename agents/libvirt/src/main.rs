@@ -14,17 +14,23 @@
 //!                                    ▲  registry (pure): one event for each thing that happened
 //!                    pidfds ── watch ┘
 //! ```
+//!
+//! Imports point downwards in this order: this file, [`calls`], [`link`], [`domains`], [`local_state`], and the small modules that
+//! they share, with [`threads`] and [`mod@log`] at the bottom.
 
-mod belongings;
 mod calls;
+mod direct_read;
 mod dispatcher;
 mod domains;
 mod emulators;
 mod file_watch;
 mod link;
+mod lister;
+mod local_state;
 mod log;
 mod native;
 mod output;
+mod paths;
 mod pidfd;
 mod qcow2;
 mod reap;
@@ -32,26 +38,28 @@ mod registry;
 mod same_storage;
 mod sizes;
 mod storage;
+mod threads;
 mod unfinished;
 mod watch;
-
-pub(crate) use log::log;
 
 use belay_agent_libvirt::emulator::embed_root;
 use belay_agent_libvirt::wire::{Line, Lines};
 use belay_proto::agent::{Fault, FaultKind};
-use belongings::Belongings;
-use calls::{CallHandler, DomainLister, Paths};
+use calls::Context;
 use clap::Parser;
 use dispatcher::CallDispatcher;
 use domains::Domains;
 use emulators::Emulators;
 use link::Link;
+use lister::DomainLister;
+use local_state::LocalStateFiles;
+use log::log;
 use output::Output;
+use paths::Paths;
 use reap::Reaper;
 use std::io::BufReader;
 use std::process::{ExitCode, exit};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -106,8 +114,8 @@ fn run(options: &Options) -> anyhow::Result<()> {
 
     let waker = belay_system::Waker::new()?;
     let paths = Paths::default();
-    let belongings = Belongings::start(&options.uri, paths.clone(), Arc::clone(&output));
-    let domains = Arc::new(Domains::new(Emulators::of(&options.uri), belongings, Arc::clone(&output), waker));
+    let local_state = LocalStateFiles::start(&options.uri, paths.clone(), Arc::clone(&output));
+    let domains = Arc::new(Domains::new(Emulators::of(&options.uri), local_state, Arc::clone(&output), waker));
     domains.processes_alive();
     watch::start(Arc::clone(&domains), reaper);
     storage::start(Arc::clone(&domains), Arc::clone(&output));
@@ -118,21 +126,21 @@ fn run(options: &Options) -> anyhow::Result<()> {
     });
     let is_system = options.uri.starts_with("qemu:///system");
     let lister = DomainLister::default();
-    let handler = Arc::new(CallHandler { domains, link, lister, cannot_migrate, is_system, paths });
+    let context = Arc::new(Context { domains, link, lister, cannot_migrate, is_system, paths });
     let dispatcher = CallDispatcher::start(Arc::clone(&output));
-    take_calls(&handler, &dispatcher, &output)?;
+    take_calls(&context, &dispatcher, &output)?;
     dispatcher.drain(DRAIN);
     output.flush(Duration::from_millis(500));
     Ok(())
 }
 
-fn take_calls(handler: &Arc<CallHandler>, dispatcher: &Arc<CallDispatcher>, output: &Output) -> anyhow::Result<()> {
+fn take_calls(context: &Arc<Context>, dispatcher: &Arc<CallDispatcher>, output: &Output) -> anyhow::Result<()> {
     let mut lines = Lines::of(BufReader::new(std::io::stdin()));
     while let Some(line) = lines.next_line()? {
         match line {
             Line::Call(call) => {
-                let handler = Arc::clone(handler);
-                dispatcher.take(call, move |what, open_call| handler.carry_out(what, open_call));
+                let context = Arc::clone(context);
+                dispatcher.take(call, move |what, open_call| calls::carry_out(&context, what, open_call));
             }
             Line::Bad(Some(id), message) => output.answer(id, Err(Fault { kind: FaultKind::BadCall, message })),
             Line::Bad(None, message) => log!("warning: a line from the daemon was ignored: {message}"),
@@ -140,19 +148,4 @@ fn take_calls(handler: &Arc<CallHandler>, dispatcher: &Arc<CallDispatcher>, outp
         output.wait_for_room();
     }
     Ok(())
-}
-
-/// Starts a thread, and returns whether that worked. libvirt's calls need these large stacks, which use memory only
-/// when touched.
-fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> bool {
-    let thread = thread::Builder::new().name(format!("belay-{name}")).stack_size(1024 * 1024).spawn(work);
-    if let Err(error) = &thread {
-        log!("error: cannot start a thread for {name}: {error}");
-    }
-    thread.is_ok()
-}
-
-/// Locks a mutex, even if a thread panicked while it held the lock: the other calls must go on.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

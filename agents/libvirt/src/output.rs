@@ -4,7 +4,8 @@
 //! agent limits the number of open calls and so of answers, a repeated event replaces the earlier one, and when there
 //! are still too many events, the agent drops them and makes the daemon list all domains.
 
-use crate::lock;
+use crate::log::log;
+use crate::threads::{lock, spawn};
 use belay_proto::HostFacts;
 use belay_proto::agent::{AgentEvent, AgentLine, Answer, Fault};
 use std::collections::VecDeque;
@@ -43,9 +44,9 @@ impl Output {
     pub(crate) fn start(sink: impl Write + Send + 'static, on_close: impl FnOnce() + Send + 'static) -> Arc<Self> {
         let this = Arc::new(Self::default());
         let writer = Arc::clone(&this);
-        crate::spawn("output", move || {
+        spawn("output", move || {
             if let Err(error) = writer.write_all(sink) {
-                crate::log!("error: cannot write to the daemon: {error}");
+                log!("error: cannot write to the daemon: {error}");
                 lock(&writer.queue).broken = true;
                 writer.changed.notify_all();
                 on_close();
@@ -138,7 +139,7 @@ impl Queue {
 
     /// Replaces all events in the queue by a lost and a new connection, after which the daemon lists all domains.
     fn drop_events(&mut self) {
-        crate::log!("warning: the daemon does not read: dropped {} events, so it must list all domains", self.events);
+        log!("warning: the daemon does not read: dropped {} events, so it must list all domains", self.events);
         // What belongs to a domain is not told twice. There is at most one such event for each part of a domain.
         self.lines.retain(|line| match line {
             AgentLine::Event(event) => matches!(event, AgentEvent::Carried { .. }),

@@ -8,7 +8,7 @@
 //! The marker is a symbolic link to nowhere. It appears together with its id, also if two hosts create it at the same
 //! time, and libvirt's storage pools do not show it as a volume.
 
-use crate::calls::Paths;
+use crate::paths::Paths;
 use nix::sys::stat::{major, minor};
 use nix::sys::statfs::{FsType, statfs};
 use nix::unistd::{Gid, Uid, setfsgid, setfsuid};

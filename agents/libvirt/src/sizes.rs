@@ -3,8 +3,8 @@
 //! libvirt needs one call for each domain. So the agent asks after each start of a domain and then now and then, and
 //! limits the time for this in each list.
 
-use crate::lock;
 use crate::native::Row;
+use crate::threads::lock;
 use belay_proto::{HostFacts, Size};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;

@@ -3,14 +3,14 @@
 //! The agent regularly reads a block from each mount and each device on which the emulators have their disks. Nothing can
 //! interrupt such a read. So each has a thread, and the next one begins only when it has ended.
 
+use crate::direct_read::read_block;
 use crate::domains::Domains;
 use crate::output::Output;
+use crate::threads::spawn;
 use belay_proto::agent::AgentEvent;
-use nix::libc::O_DIRECT;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, OpenOptions};
-use std::io::{self, Read};
-use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
@@ -25,7 +25,7 @@ const DISKS_EVERY: u32 = 30;
 /// Begins to watch.
 pub(crate) fn start(domains: Arc<Domains>, output: Arc<Output>) {
     if domains.sees_processes() {
-        crate::spawn("storage", move || {
+        spawn("storage", move || {
             let mut watch = StorageWatch::default();
             loop {
                 if let Some(domains) = watch.look(&domains.processes(), Instant::now()) {
@@ -71,7 +71,7 @@ impl StorageWatch {
             if self.reads.get(place).is_none_or(|(_, thread)| Arc::strong_count(thread) == 1) {
                 let (ended, file) = (Arc::new(()), file.clone());
                 self.reads.insert(place.clone(), (now, Arc::clone(&ended)));
-                crate::spawn("read", move || {
+                spawn("read", move || {
                     // A failure is an answer too. The emulator gets it as well, and pauses the guest.
                     let _ = read_block(&file);
                     drop(ended);
@@ -131,24 +131,7 @@ fn mount_point(mounts: &str, info: &str) -> Option<String> {
     let (fields, kind) = mount.split_once(" - ")?;
     let kind = kind.split(' ').next().unwrap_or_default();
     let in_memory = ["tmpfs", "devtmpfs", "proc", "sysfs", "hugetlbfs", "cgroup2", "devpts"].contains(&kind);
-    fields.split(' ').nth(4).filter(|_| !in_memory).map(str::to_owned)
-}
-
-/// A block for reads that bypass the memory of the kernel, which need an aligned buffer.
-#[repr(align(4096))]
-struct Block([u8; 4096]);
-
-/// Reads the first block from the storage itself and not from the kernel's copy in memory, if the file system can do that.
-pub(crate) fn read_block(file: &Path) -> io::Result<Vec<u8>> {
-    // To open another kind can wait for ever, or have an effect.
-    let kind = file.metadata()?.file_type();
-    if !kind.is_file() && !kind.is_block_device() {
-        return Err(io::ErrorKind::InvalidInput.into());
-    }
-    let mut block = Box::new(Block([0; 4096]));
-    let direct = OpenOptions::new().read(true).custom_flags(O_DIRECT).open(file);
-    let count = direct.or_else(|_| OpenOptions::new().read(true).open(file))?.read(&mut block.0)?;
-    Ok(block.0.iter().take(count).copied().collect())
+    if in_memory { None } else { fields.split(' ').nth(4).map(str::to_owned) }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //! before it starts the driver. This is only for an embedded driver, whose directory no other process uses.
 
 use crate::emulators::domain_status;
+use crate::log::log;
 use std::fs;
 use std::path::Path;
 
@@ -19,8 +20,8 @@ pub(crate) fn clear(root: &Path) {
         let Ok(text) = fs::read_to_string(&path) else { continue };
         if has_no_emulator(&text) {
             match fs::remove_file(&path) {
-                Ok(()) => crate::log!("note: removed the status file of an interrupted start: {}", path.display()),
-                Err(error) => crate::log!("error: cannot remove {}: {error}", path.display()),
+                Ok(()) => log!("note: removed the status file of an interrupted start: {}", path.display()),
+                Err(error) => log!("error: cannot remove {}: {error}", path.display()),
             }
         }
     }

@@ -1,7 +1,9 @@
 //! One thread that waits for the end of domains' processes. With `--reap` it also reaps them at once.
 
 use crate::domains::Domains;
+use crate::log::log;
 use crate::reap::Reaper;
+use crate::threads::spawn;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -9,7 +11,7 @@ use std::time::Duration;
 
 /// Starts the thread.
 pub(crate) fn start(domains: Arc<Domains>, reaper: Option<Reaper>) {
-    crate::spawn("watch", move || {
+    spawn("watch", move || {
         loop {
             let at_most = domains.report_deaths();
             turn(&domains, reaper.as_ref(), at_most);
@@ -28,7 +30,7 @@ fn turn(domains: &Domains, reaper: Option<&Reaper>, at_most: Option<Duration>) {
     });
     if let Err(error) = poll(&mut fds, timeout) {
         if error != nix::errno::Errno::EINTR {
-            crate::log!("warning: cannot wait for processes: {error}");
+            log!("warning: cannot wait for processes: {error}");
             std::thread::sleep(Duration::from_millis(200));
         }
         return;
@@ -40,7 +42,9 @@ fn turn(domains: &Domains, reaper: Option<&Reaper>, at_most: Option<Duration>) {
     if !died.is_empty() {
         domains.processes_died(&died);
     }
-    if let Some(reaper) = reaper.filter(|_| ready.last() == Some(&true)) {
+    if let Some(reaper) = reaper
+        && ready.last() == Some(&true)
+    {
         reaper.reap();
     }
     if ready.first() == Some(&true) {

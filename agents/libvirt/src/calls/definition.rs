@@ -1,6 +1,8 @@
 //! `definition`, `define` and `undefine`: what libvirt keeps of a domain beyond its end.
 
-use super::{CallHandler, disks, failed, put_back, start, unless_missing};
+use super::context::Context;
+use super::faults::{failed, refused, unless_missing};
+use super::{disks, restore_metadata};
 use crate::dispatcher::OpenCall;
 use crate::native;
 use belay_config::definition::{VmDefinition, with_accepted_firmware};
@@ -12,18 +14,18 @@ use virt::connect::Connect;
 use virt::domain::Domain;
 use virt::error::{Error, ErrorNumber};
 
-pub(super) fn read(handler: &CallHandler, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
-    if handler.domains.belongings.as_ref().is_some_and(|belongings| belongings.arrives(name)) {
+pub(super) fn read(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
+    if context.domains.local_state.as_ref().is_some_and(|local_state| local_state.arrives(name)) {
         // Some versions of libvirt do not answer until the migration has ended.
         return Err(Fault { kind: FaultKind::Deadline, message: format!("{name} is arriving") });
     }
-    let session = handler.session(open_call)?;
+    let session = context.session(open_call)?;
     let Some(domain) = session.look_up(name, Ok)? else {
         return Ok(Answer::Definition(DomainDefinition::default()));
     };
-    if let Some(belongings) = &handler.domains.belongings {
+    if let Some(local_state) = &context.domains.local_state {
         // The daemon looks at each domain now and then. The kernel can lose news about files, and a read can fail.
-        belongings.look_at(name);
+        local_state.look_at(name);
     }
     let read = || {
         let definition = definition(&domain)?;
@@ -34,7 +36,7 @@ pub(super) fn read(handler: &CallHandler, open_call: &Arc<OpenCall>, name: &str)
     // It may have ended meanwhile, and libvirt has forgotten it.
     let read = session.ask("reading the definition", |_| unless_missing(read(), ErrorNumber::NoDomain))?;
     let (mut definition, live) = read.unwrap_or_default();
-    definition.disks = live.map(|text| disks::facts(&handler.paths, &text)).unwrap_or_default();
+    definition.disks = live.map(|text| disks::facts(&context.paths, &text)).unwrap_or_default();
     Ok(Answer::Definition(definition))
 }
 
@@ -61,17 +63,17 @@ fn definition(domain: &Domain) -> Result<DomainDefinition, Error> {
     })
 }
 
-pub(super) fn define(handler: &CallHandler, open_call: &Arc<OpenCall>, name: &str, xml: &str) -> Result<Answer, Fault> {
-    VmDefinition::read_of(name, xml).map_err(|error| start::refused(&error))?;
-    let session = handler.session(open_call)?;
-    let lists = handler.domains.belongings.as_ref().map(|belongings| belongings.lists(name)).unwrap_or_default();
-    let present = disks::with_present_chains(&handler.paths, xml);
+pub(super) fn define(context: &Context, open_call: &Arc<OpenCall>, name: &str, xml: &str) -> Result<Answer, Fault> {
+    VmDefinition::read_of(name, xml).map_err(|error| refused(&error))?;
+    let session = context.session(open_call)?;
+    let lists = context.domains.local_state.as_ref().map(|local_state| local_state.lists(name)).unwrap_or_default();
+    let present = disks::with_present_chains(&context.paths, xml);
     let xml = present.as_deref().unwrap_or(xml);
     session.ask("defining the domain", |connect| define_without_autostart(connect, xml).map(drop))?;
     if !lists.is_empty() && session.active(name)?.is_some() {
         // If a running domain had no definition, libvirt deletes the files of its snapshots and checkpoints now, and would forget
         // them when it restarts.
-        put_back::put_back(handler, open_call, name, &lists)?;
+        restore_metadata::restore(context, open_call, name, &lists)?;
     }
     Ok(Answer::Defined)
 }
@@ -96,13 +98,8 @@ pub(super) fn define_without_autostart(connect: &Connect, xml: &str) -> Result<D
     Ok(domain)
 }
 
-pub(super) fn undefine(
-    handler: &CallHandler,
-    open_call: &Arc<OpenCall>,
-    name: &str,
-    lists: bool,
-) -> Result<Answer, Fault> {
-    let session = handler.session(open_call)?;
+pub(super) fn undefine(context: &Context, open_call: &Arc<OpenCall>, name: &str, lists: bool) -> Result<Answer, Fault> {
+    let session = context.session(open_call)?;
     let Some(domain) = session.look_up(name, Ok)? else { return Ok(Answer::Undefined) };
     let extras = session.ask("undefining the domain", |_| {
         let known = definition(&domain)?;

@@ -1,9 +1,10 @@
 //! The disks of a domain: what the cluster must know of them while it runs, and whether a start would get the newest ones.
 
-use super::{Paths, failed};
+use super::faults::failed;
+use crate::direct_read::read_block;
+use crate::paths::Paths;
 use crate::qcow2::header;
 use crate::same_storage;
-use crate::storage::read_block;
 use belay_config::definition::{Disk, VmDefinition, known_disks, ready_block_jobs, with_known_disks, without_chains};
 use belay_proto::agent::Fault;
 use belay_proto::belongings::Belongings;
@@ -132,7 +133,10 @@ pub(super) fn with_present_chains(paths: &Paths, xml: &str) -> Option<String> {
 
 /// The image of a disk to which the domain can write.
 fn image(disk: &Disk) -> Option<&Path> {
-    let source = disk.source.as_ref().filter(|_| disk.writable && !disk.shareable && !disk.optional)?;
+    if !disk.writable || disk.shareable || disk.optional {
+        return None;
+    }
+    let source = disk.source.as_ref()?;
     ["file", "block"].contains(&source.kind.as_str()).then(|| Path::new(&source.name))
 }
 

@@ -2,8 +2,10 @@
 //!
 //! The answer is libvirt's result. The daemon must list the domains at both ends to learn where the domain runs.
 
+use super::context::Context;
+use super::faults::failed;
+use super::restore_metadata;
 use super::standstill::wake;
-use super::{CallHandler, failed, put_back};
 use crate::dispatcher::OpenCall;
 use crate::native;
 use belay_proto::agent::{Answer, Fault, FaultKind};
@@ -25,42 +27,42 @@ pub(super) struct Target<'a> {
 }
 
 pub(super) fn migrate(
-    handler: &CallHandler,
+    context: &Context,
     open_call: &Arc<OpenCall>,
     name: &str,
     target: &Target<'_>,
 ) -> Result<Answer, Fault> {
-    if let Some(reason) = handler.cannot_migrate {
+    if let Some(reason) = context.cannot_migrate {
         return Err(Fault { kind: FaultKind::Unsupported, message: reason.to_owned() });
     }
     if target.to.is_empty() || target.to.contains('\0') {
         return Err(Fault { kind: FaultKind::BadCall, message: "the target is not a libvirt URI".into() });
     }
-    let session = handler.session(open_call)?;
+    let session = context.session(open_call)?;
     let active = session.running(name, ", so it cannot be moved away")?;
     // QEMU wakes a sleeping guest when it moves. If libvirt hears of that too late, it waits for ever, and the guest hangs.
     wake(open_call, &active, name)?;
-    let process = handler.domains.emulator(name, &active.uuid).map(|emulator| emulator.process);
+    let process = context.domains.emulator(name, &active.uuid).map(|emulator| emulator.process);
     let mut flags = flags(target);
     if session.ask("reading the domain", |_| active.domain.is_persistent())? {
         flags |= virt_sys::VIR_MIGRATE_PERSIST_DEST | virt_sys::VIR_MIGRATE_UNDEFINE_SOURCE;
     }
-    if let Some(belongings) = &handler.domains.belongings {
+    if let Some(local_state) = &context.domains.local_state {
         // libvirt deletes the checkpoints here when the domain has left, perhaps before their change is noticed.
-        belongings.tell_lists(name);
+        local_state.tell_lists(name);
     }
     if let Some(known) = target.snapshots {
-        put_back::forget_snapshots(&session, name, &active.domain, known)?;
+        restore_metadata::forget_snapshots(&session, name, &active.domain, known)?;
     }
-    handler.domains.migrating(&active.uuid, true);
+    context.domains.migrating(&active.uuid, true);
     let result = open_call.in_libvirt("migrating the domain", || {
         active.domain.migrate_to_uri3(Some(target.to), parameters(target), flags)
     });
     let Ok(Ok(())) = result else {
-        handler.domains.migrating(&active.uuid, false);
+        context.domains.migrating(&active.uuid, false);
         return Err(result?.map_or_else(|error| session.fault(&error), |()| failed(String::new())));
     };
-    if process.is_some() && !handler.domains.wait_gone(&active.uuid, process.as_deref(), Duration::from_secs(5)) {
+    if process.is_some() && !context.domains.wait_gone(&active.uuid, process.as_deref(), Duration::from_secs(5)) {
         return Err(failed(format!("libvirt has moved {name}, but its process still runs here; check both hosts")));
     }
     Ok(Answer::Migrated)
@@ -86,7 +88,7 @@ fn flags(target: &Target<'_>) -> u32 {
 /// By default the target names itself, and this host may not know that name. If the administrator gave an address, the
 /// data goes there too.
 fn parameters(target: &Target<'_>) -> MigrateParameters {
-    let uri = address_in(target.to).filter(|_| !target.tunnelled).map(|host| format!("tcp://{host}"));
+    let uri = if target.tunnelled { None } else { address_in(target.to).map(|host| format!("tcp://{host}")) };
     MigrateParameters { uri, tls_destination: target.tls_name.map(str::to_owned), ..MigrateParameters::default() }
 }
 
@@ -98,8 +100,8 @@ pub(super) fn address_in(uri: &str) -> Option<&str> {
     host.filter(|host| host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok())
 }
 
-pub(super) fn cancel(handler: &CallHandler, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
-    let session = handler.session(open_call)?;
+pub(super) fn cancel(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
+    let session = context.session(open_call)?;
     let active = session.running(name, ", so there is no migration to cancel")?;
     match open_call.in_libvirt("cancelling the migration", || native::abort_job(&active.domain))? {
         Ok(()) => Ok(Answer::Cancelled),

@@ -2,7 +2,8 @@
 //!
 //! What must never happen here: a guest goes on while an administrator has paused it, or during an operation of libvirt's.
 
-use super::{Active, CallHandler, failed};
+use super::context::{Active, Context};
+use super::faults::failed;
 use crate::dispatcher::OpenCall;
 use crate::native;
 use belay_config::definition::VmDefinition;
@@ -56,13 +57,13 @@ impl Need {
 }
 
 /// Resumes a guest that QEMU paused because of a disk. QEMU then repeats the requests that failed.
-pub(super) fn resume(handler: &CallHandler, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
-    let session = handler.session(open_call)?;
+pub(super) fn resume(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
+    let session = context.session(open_call)?;
     let active = session.running(name, "")?;
     let xml = open_call.in_libvirt("reading the definition", || active.domain.xml_desc(0))?;
     let definition = xml.ok().and_then(|xml| VmDefinition::read(&xml).ok());
     if let Some(definition) = definition
-        && let Some(file) = full_disk(handler, &active, name, &definition)?
+        && let Some(file) = full_disk(context, &active, name, &definition)?
     {
         return Ok(Answer::StorageFull { file });
     }
@@ -76,17 +77,17 @@ pub(super) fn resume(handler: &CallHandler, open_call: &Arc<OpenCall>, name: &st
 
 /// A disk of the guest that lies on a full file system. Fails if one does not answer.
 fn full_disk(
-    handler: &CallHandler,
+    context: &Context,
     active: &Active,
     name: &str,
     definition: &VmDefinition,
 ) -> Result<Option<String>, Fault> {
-    let process = handler.domains.emulator(name, &active.uuid).map(|emulator| emulator.process.pid());
+    let process = context.domains.emulator(name, &active.uuid).map(|emulator| emulator.process.pid());
     // File systems keep some space for root.
     let is_root = process.and_then(|pid| fs::metadata(format!("/proc/{pid}")).ok()).is_some_and(|it| it.uid() == 0);
     let disks = definition.disks.iter().filter(|disk| disk.writable).filter_map(|disk| disk.source.as_ref());
     for file in disks.filter(|source| source.kind == "file").map(|source| &source.name) {
-        if !handler.paths.answers(Path::new(file)) {
+        if !context.paths.answers(Path::new(file)) {
             return Err(failed(format!("the storage of {file} does not answer")));
         }
         let Ok(space) = statvfs(Path::new(file)) else { continue };

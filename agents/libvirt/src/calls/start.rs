@@ -8,11 +8,14 @@
 //! A migration may have left a copy here whose guest stands still. The daemon calls `start` only when the guest runs nowhere, so
 //! that copy makes room, or goes on if its guest has run nowhere else.
 
-use super::{Active, CallHandler, Session, definition, disks, failed, unless_missing};
+use super::context::{Active, Context, Session};
+use super::faults::{failed, refused, unless_missing};
+use super::{definition, disks};
 use crate::dispatcher::OpenCall;
+use crate::log::log;
 use crate::native;
-use belay_config::definition::{DefinitionError, VmDefinition};
-use belay_proto::agent::{Answer, DomainState, Fault, FaultKind};
+use belay_config::definition::VmDefinition;
+use belay_proto::agent::{Answer, DomainState, Fault};
 use belay_proto::belongings::Belongings;
 use belay_proto::text::word;
 use std::sync::Arc;
@@ -34,21 +37,21 @@ pub(super) struct Vm<'a> {
     pub(super) belongings: &'a Belongings,
 }
 
-pub(super) fn start(handler: &CallHandler, open_call: &Arc<OpenCall>, vm: &Vm<'_>) -> Result<Answer, Fault> {
+pub(super) fn start(context: &Context, open_call: &Arc<OpenCall>, vm: &Vm<'_>) -> Result<Answer, Fault> {
     let name = vm.name;
     let definition = VmDefinition::read_of(name, vm.xml).map_err(|error| refused(&error))?;
-    let session = handler.session(open_call)?;
+    let session = context.session(open_call)?;
     let begun = Instant::now();
     let (mut destroyed_leftover, mut released) = (false, None);
     loop {
         open_call.check()?;
         let Some(active) = session.active(name)? else {
-            refuse_unknown_process(handler, name)?;
+            refuse_unknown_process(context, name)?;
             refuse_renamed(&session, &definition)?;
-            disks::check(&handler.paths, &definition, vm.belongings)?;
+            disks::check(&context.paths, &definition, vm.belongings)?;
             let patient = released.get_or_insert_with(Instant::now).elapsed() < RELEASE_WITHIN;
-            if let Some(belongings) = &handler.domains.belongings {
-                belongings.restore(&definition, vm.belongings).map_err(failed)?;
+            if let Some(local_state) = &context.domains.local_state {
+                local_state.restore(&definition, vm.belongings).map_err(failed)?;
             }
             if let Some(answer) = create(&session, vm, patient)? {
                 return Ok(answer);
@@ -56,7 +59,7 @@ pub(super) fn start(handler: &CallHandler, open_call: &Arc<OpenCall>, vm: &Vm<'_
             thread::sleep(RETRY_AFTER);
             continue;
         };
-        if is_dying(handler, name, &active) {
+        if is_dying(context, name, &active) {
             if begun.elapsed() > RELEASE_WITHIN && !std::mem::replace(&mut destroyed_leftover, true) {
                 let _ = open_call.in_libvirt("destroying the dead domain", || active.domain.destroy())?;
             }
@@ -65,7 +68,7 @@ pub(super) fn start(handler: &CallHandler, open_call: &Arc<OpenCall>, vm: &Vm<'_
         }
         // The end of a migration to another host says where it runs.
         if !matches!(active.state, DomainState::Incoming | DomainState::Halted) {
-            return already(handler, name, &active, &definition);
+            return already(context, name, &active, &definition);
         }
         let result = open_call.in_libvirt("ending what a migration left", || match (active.state, active.paused) {
             (DomainState::Halted, _) if vm.belongings.resumes => active.domain.resume(),
@@ -73,35 +76,29 @@ pub(super) fn start(handler: &CallHandler, open_call: &Arc<OpenCall>, vm: &Vm<'_
             _ => active.domain.destroy(),
         })?;
         if let Err(error) = result {
-            crate::log!("note: {name} stands still here, and libvirt does not end that: {}", error.message());
+            log!("note: {name} stands still here, and libvirt does not end that: {}", error.message());
         }
         thread::sleep(RETRY_AFTER);
     }
 }
 
-pub(super) fn refused(error: &DefinitionError) -> Fault {
-    let wrong_name = matches!(error, DefinitionError::WrongName { .. });
-    let kind = if wrong_name { FaultKind::WrongName } else { FaultKind::BadDefinition };
-    Fault { kind, message: error.to_string() }
-}
-
-fn is_dying(handler: &CallHandler, name: &str, active: &Active) -> bool {
-    let dead = handler.domains.sees_processes() && handler.domains.emulator(name, &active.uuid).is_none();
+fn is_dying(context: &Context, name: &str, active: &Active) -> bool {
+    let dead = context.domains.sees_processes() && context.domains.emulator(name, &active.uuid).is_none();
     dead || active.state == DomainState::ShuttingDown
 }
 
-fn already(handler: &CallHandler, name: &str, active: &Active, definition: &VmDefinition) -> Result<Answer, Fault> {
+fn already(context: &Context, name: &str, active: &Active, definition: &VmDefinition) -> Result<Answer, Fault> {
     match &definition.uuid {
         Some(uuid) if *uuid != active.uuid => Err(failed(format!(
             "a domain named {name} with another UUID ({}, not {uuid}) runs here; stop it, or correct the definition",
             active.uuid
         ))),
-        _ => Ok(Answer::Started { pid: handler.domains.started(name, &active.uuid, active.state), already: true }),
+        _ => Ok(Answer::Started { pid: context.domains.started(name, &active.uuid, active.state), already: true }),
     }
 }
 
-fn refuse_unknown_process(handler: &CallHandler, name: &str) -> Result<(), Fault> {
-    match handler.domains.living(name) {
+fn refuse_unknown_process(context: &Context, name: &str) -> Result<(), Fault> {
+    match context.domains.living(name) {
         Some(process) => Err(failed(format!(
             "process {} runs {name}, but libvirt does not know it; end that process first, so that the domain does not run twice",
             process.pid()
@@ -128,24 +125,24 @@ fn refuse_renamed(session: &Session<'_>, definition: &VmDefinition) -> Result<()
 /// For a moment libvirt no longer finds the dead domain but refuses the new one ("already being removed"). It uses the
 /// same error number for other failures. So this number means "try again" only while `patient` is true.
 fn create(session: &Session<'_>, vm: &Vm<'_>, patient: bool) -> Result<Option<Answer>, Fault> {
-    let (Session { handler, open_call, connection }, name) = (session, vm.name);
+    let (Session { context, open_call, connection }, name) = (session, vm.name);
     let created = match define(session, vm)? {
         // The deadline may have passed, and another host may start the domain.
         Ok(domain) => open_call.in_libvirt("starting the domain", || boot(&domain, vm.belongings.resumes))?,
         Err(error) => Err(error),
     };
     match created {
-        Ok(uuid) => match handler.domains.started(name, &uuid, DomainState::Running) {
-            None if handler.domains.sees_processes() => {
+        Ok(uuid) => match context.domains.started(name, &uuid, DomainState::Running) {
+            None if context.domains.sees_processes() => {
                 // The next host may start it.
                 let end = || connection.connect().lookup_domain_by_name(name)?.destroy();
                 let _ = open_call.in_libvirt("destroying the domain", end);
                 Err(failed(format!("{name} ended right after its start; see its log in libvirt's log directory")))
             }
             pid => {
-                if let Some(belongings) = &handler.domains.belongings {
+                if let Some(local_state) = &context.domains.local_state {
                     // A new TPM has its keys from the first moment on.
-                    belongings.look_at(name);
+                    local_state.look_at(name);
                 }
                 Ok(Some(Answer::Started { pid, already: false }))
             }
@@ -160,7 +157,7 @@ fn create(session: &Session<'_>, vm: &Vm<'_>, patient: bool) -> Result<Option<An
 
 /// Defines the domain, with the newest disks that libvirt knows.
 fn define(session: &Session<'_>, vm: &Vm<'_>) -> Result<Result<Domain, Error>, Fault> {
-    let (handler, open_call, connect) = (session.handler, session.open_call, session.connection.connect());
+    let (context, open_call, connect) = (session.context, session.open_call, session.connection.connect());
     let known = open_call.in_libvirt("reading the definition", || definition::persistent(connect, vm.name))?;
     let (mut xml, known) = match known {
         Ok(known) => (vm.xml.to_owned(), known),
@@ -169,14 +166,14 @@ fn define(session: &Session<'_>, vm: &Vm<'_>) -> Result<Result<Domain, Error>, F
     if let Some((uuid, persistent)) = known {
         if vm.belongings.ran_here {
             xml =
-                disks::with_newer_disks(&handler.paths, &xml, persistent.as_str(), &vm.belongings.disks).unwrap_or(xml);
+                disks::with_newer_disks(&context.paths, &xml, persistent.as_str(), &vm.belongings.disks).unwrap_or(xml);
         }
         if VmDefinition::read(&xml).is_ok_and(|definition| definition.uuid.is_none()) {
             // libvirt would give it another one, and refuses a second domain with this name.
             xml = xml.replacen("</name>", &format!("</name><uuid>{uuid}</uuid>"), 1);
         }
     }
-    let xml = disks::with_present_chains(&handler.paths, &xml).unwrap_or(xml);
+    let xml = disks::with_present_chains(&context.paths, &xml).unwrap_or(xml);
     open_call.in_libvirt("defining the domain", || definition::define_without_autostart(connect, &xml))
 }
 

@@ -7,11 +7,14 @@
 //! A thread of its own asks the guest, because libvirt waits for ever for a hung emulator. Destroying the domain needs
 //! no answer from the emulator and must not wait.
 
+use super::context::{Active, Context, Session};
+use super::faults::failed;
 use super::standstill::Need;
-use super::{Active, CallHandler, Session, failed};
 use crate::dispatcher::OpenCall;
+use crate::log::log;
 use crate::native;
 use crate::pidfd::Process;
+use crate::threads::spawn;
 use belay_proto::agent::{Answer, Fault};
 use belay_proto::entry::GoneReason;
 use belay_proto::text::word;
@@ -26,15 +29,15 @@ const LOOK_AGAIN: Duration = Duration::from_secs(2);
 const EXIT_WITHIN: Duration = Duration::from_secs(5);
 
 pub(super) fn stop(
-    handler: &CallHandler,
+    context: &Context,
     open_call: &Arc<OpenCall>,
     name: &str,
     grace_ms: u64,
     destroy: bool,
 ) -> Result<Answer, Fault> {
-    let session = handler.session(open_call)?;
+    let session = context.session(open_call)?;
     let Some(active) = session.active(name)? else {
-        return match handler.domains.living(name) {
+        return match context.domains.living(name) {
             Some(process) => Err(failed(format!(
                 "libvirt does not know {name}, but process {} runs it; end that process by hand",
                 process.pid()
@@ -42,12 +45,12 @@ pub(super) fn stop(
             None => Ok(Answer::NothingToStop),
         };
     };
-    let process = handler.domains.emulator(name, &active.uuid).map(|emulator| emulator.process);
-    if process.is_none() && handler.domains.sees_processes() {
+    let process = context.domains.emulator(name, &active.uuid).map(|emulator| emulator.process);
+    if process.is_none() && context.domains.sees_processes() {
         // libvirt has not noticed yet that its process is dead.
         return Ok(Answer::NothingToStop);
     }
-    handler.domains.started(name, &active.uuid, active.state);
+    context.domains.started(name, &active.uuid, active.state);
     let began = Instant::now();
     let stop = Stop { session: &session, active: Arc::new(active), name, process, began };
     let grace = Duration::from_millis(grace_ms);
@@ -113,7 +116,7 @@ impl Stop<'_> {
     fn ask(&self, need: Need) {
         let (open_call, active) = (Arc::clone(self.session.open_call), Arc::clone(&self.active));
         let name = self.name.to_owned();
-        crate::spawn("shutdown", move || {
+        spawn("shutdown", move || {
             let ask = || {
                 // The next call waits in libvirt until the migration has ended. The abort fails if it has just done so.
                 if native::is_outgoing(&active.domain) {
@@ -128,7 +131,7 @@ impl Stop<'_> {
             };
             // An error is harmless: either the guest has ended, or the domain is destroyed later.
             if let Ok(Err(error)) = open_call.in_libvirt("asking the guest to shut down", ask) {
-                crate::log!("note: {name} could not be asked to shut down: {}", error.message());
+                log!("note: {name} could not be asked to shut down: {}", error.message());
             }
         });
     }
@@ -150,7 +153,7 @@ impl Stop<'_> {
 
     /// The answer for a domain whose process has ended.
     fn ended(&self, destroyed: bool) -> Answer {
-        match self.session.handler.domains.end_since(&self.active.uuid, self.began, self.session.open_call.left()) {
+        match self.session.context.domains.end_since(&self.active.uuid, self.began, self.session.open_call.left()) {
             Some(GoneReason::Died | GoneReason::GuestShutdown | GoneReason::Saved) => Answer::Stopped { destroyed },
             Some(GoneReason::Migrated | GoneReason::Interrupted | GoneReason::Halted | GoneReason::Missing) | None => {
                 Answer::NothingToStop
@@ -159,6 +162,6 @@ impl Stop<'_> {
     }
 
     fn gone_within(&self, at_most: Duration) -> bool {
-        self.session.handler.domains.wait_gone(&self.active.uuid, self.process.as_deref(), at_most)
+        self.session.context.domains.wait_gone(&self.active.uuid, self.process.as_deref(), at_most)
     }
 }

@@ -1,6 +1,7 @@
 //! Domain events: callbacks that send libvirt's events as [`Notice`]s to a channel.
 
 use super::states::{name_and_uuid, text};
+use crate::log::log;
 use std::ffi::{c_char, c_int, c_void};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -98,7 +99,7 @@ impl Subscription {
         ] {
             // Some drivers lack these events. Only lifecycle events are required.
             if let Err(error) = this.register(event, callback, context()) {
-                crate::log!("note: no events of kind {event} from this hypervisor: {}", error.message());
+                log!("note: no events of kind {event} from this hypervisor: {}", error.message());
             }
         }
         this.watch_close(context());

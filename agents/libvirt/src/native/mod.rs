@@ -9,14 +9,16 @@
 //! users can build this one with a changed `virt`.
 #![allow(unsafe_code)]
 
+mod checkpoints;
 mod events;
-mod moments;
 mod states;
 
+pub(crate) use checkpoints::{checkpoints, forget_checkpoint, redefine_checkpoint};
 pub(crate) use events::{Change, Notice, Stopped, Subscription, flush};
-pub(crate) use moments::{checkpoints, forget_checkpoint, redefine_checkpoint};
 pub(crate) use states::{Row, abort_job, active_domains, is_incoming, is_outgoing, job_none, look};
 
+use crate::log::log;
+use crate::threads::spawn;
 use std::thread;
 use std::time::Duration;
 use virt::error::Error;
@@ -31,11 +33,11 @@ pub(crate) fn start_event_loop() -> Result<(), Error> {
     let turn = || loop {
         // SAFETY: the default implementation is registered, and this is the only thread that runs it.
         if unsafe { virt_sys::virEventRunDefaultImpl() } < 0 {
-            crate::log!("warning: libvirt's event loop failed: {}", Error::last_error().message());
+            log!("warning: libvirt's event loop failed: {}", Error::last_error().message());
             // Without the pause, a loop that fails at once would take a whole CPU.
             thread::sleep(Duration::from_millis(200));
         }
     };
-    crate::spawn("events", turn);
+    spawn("events", turn);
     Ok(())
 }

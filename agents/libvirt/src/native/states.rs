@@ -138,7 +138,7 @@ unsafe fn row_of(record: virt_sys::virDomainStatsRecordPtr) -> Option<Row> {
         let found = unsafe {
             virt_sys::virTypedParamsGetInt((*record).params, (*record).nparams, key.as_ptr(), &raw mut value)
         };
-        u32::try_from(value).ok().filter(|_| found == 1)
+        if found == 1 { u32::try_from(value).ok() } else { None }
     };
     let state = number(virt_sys::VIR_DOMAIN_STATS_STATE_STATE);
     // SAFETY: as above; the record holds a reference on its domain.

@@ -4,7 +4,6 @@
 #![allow(clippy::expect_used, clippy::panic)]
 
 mod agent;
-mod belongings;
 mod by_hand;
 mod check;
 mod definitions;
@@ -13,6 +12,7 @@ mod guest;
 mod guest_events;
 mod hang;
 mod libvirtd;
+mod local_state;
 mod protocol;
 mod standstill;
 mod start_stop;

@@ -1,6 +1,6 @@
 //! Lets libvirt prepare the command line of the emulator, which tests most of a definition and starts nothing.
 
-use crate::calls::is;
+use crate::calls::faults::is;
 use belay_config::definition::{with_early_cpu_check, without_devices_of_host};
 use belay_proto::check::{Finding, FindingKind};
 use std::env;

@@ -1,9 +1,9 @@
 //! The images on which a disk is based. Snapshots and templates make chains of them, and each image names only the next
 //! one, in its header.
 
-use super::paths::Paths;
+use crate::direct_read::read_block;
+use crate::paths::Paths;
 use crate::qcow2::header;
-use crate::storage::read_block;
 use belay_config::definition::Image;
 use belay_proto::text::word;
 use std::io::ErrorKind;

@@ -1,7 +1,8 @@
 //! What libvirt knows about a domain that might start here.
 
-use super::{Candidate, emulator};
-use crate::calls::{is, unless_missing};
+use super::candidate::Candidate;
+use super::emulator;
+use crate::calls::faults::{is, unless_missing};
 use belay_config::definition::{Needs, Secret, VmDefinition};
 use belay_proto::check::{Finding, FindingKind, NAME};
 use belay_proto::repair::{Repair, start_pool};

@@ -1,8 +1,8 @@
 //! The parts of this host that a domain needs, as the kernel shows them: files, bridges, and devices.
 
 use super::images;
-use super::paths::{Look, Paths};
 use super::selinux::Enforced;
+use crate::paths::{Look, Paths};
 use belay_config::definition::{DiskImages, Needs, Source, VmDefinition};
 use belay_proto::check::{Finding, FindingKind};
 use std::fs;
@@ -51,7 +51,7 @@ fn disk(paths: &Paths, disk: &DiskImages) -> Option<Finding> {
         missing(paths, path, if disk.removable { &medium } else { "" })
     };
     let text = disk.named.iter().find_map(|image| of_image(&image.path));
-    let below = || images::problem(paths, disk.named.last().filter(|_| disk.goes_on)?);
+    let below = || if disk.goes_on { images::problem(paths, disk.named.last()?) } else { None };
     text.or_else(below).map(|text| Finding::new(FindingKind::Storage, text))
 }
 

@@ -3,6 +3,7 @@
 
 use super::program;
 use crate::link::Link;
+use crate::threads::spawn;
 use belay_config::definition::GuestCpu;
 use belay_proto::agent::OtherHost;
 use belay_proto::check::{Finding, FindingKind, Found};
@@ -35,7 +36,7 @@ impl Here {
         let link = Arc::clone(link);
         let read = move || Self::read(link.connection(WITHIN).ok()?.connect()).ok();
         let (done, answer) = mpsc::channel();
-        crate::spawn("check", move || drop(done.send(read())));
+        spawn("check", move || drop(done.send(read())));
         answer.recv_timeout(WITHIN).ok().flatten().unwrap_or_default()
     }
 
@@ -89,7 +90,10 @@ fn missing(uri: &str, cpu: &GuestCpu) -> Option<String> {
     let both = format!("{compare}; {compare} --error");
     let script = r#"virsh --quiet --connect "$1" "$2" 2>&1; exit 0"#;
     let said = program::output("sh", &["-c", script, "sh", uri, &both]).ok()?;
-    let last = said.lines().rfind(|line| !line.trim().is_empty()).filter(|_| said.contains("is incompatible"))?;
+    if !said.contains("is incompatible") {
+        return None;
+    }
+    let last = said.lines().rfind(|line| !line.trim().is_empty())?;
     Some(last.trim_start_matches("error: ").to_owned())
 }
 

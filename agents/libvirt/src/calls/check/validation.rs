@@ -1,7 +1,7 @@
-//! What libvirt has against a definition that is to come into force.
+//! `validate`: lets libvirt judge a definition before it comes into force.
 
 use super::emulator;
-use crate::calls::is;
+use crate::calls::faults::is;
 use belay_config::definition::deepest_part;
 use belay_proto::agent::Objections;
 use belay_proto::check::FindingKind;
@@ -14,17 +14,17 @@ const FAKE: &str = "test:///default";
 
 /// # Errors
 /// When libvirt cannot answer.
-pub(super) fn objections(connect: &Connect, xml: &str) -> Result<Objections, Error> {
-    let mut objections = Objections::default();
+pub(super) fn validate(connect: &Connect, xml: &str) -> Result<Objections, Error> {
+    let mut found = Objections::default();
     match emulator::finding(connect, xml)? {
-        Some(finding) if finding.kind == FindingKind::Definition => objections.refused = Some(finding.text),
-        Some(finding) => objections.notes.push(format!("it cannot start on this host: {}", finding.text)),
+        Some(finding) if finding.kind == FindingKind::Definition => found.refused = Some(finding.text),
+        Some(finding) => found.notes.push(format!("it cannot start on this host: {}", finding.text)),
         None => {}
     }
-    if objections.refused.is_none() {
-        objections.notes.extend(ignored(xml));
+    if found.refused.is_none() {
+        found.notes.extend(ignored(xml));
     }
-    Ok(objections)
+    Ok(found)
 }
 
 /// What libvirt ignores, such as a misspelt element.

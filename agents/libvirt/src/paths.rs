@@ -1,8 +1,8 @@
 //! Looks for files on storage that may hang. Nothing can interrupt such a look, so each has a thread, and no further one
 //! begins in a folder that does not answer.
 
-use crate::lock;
-use crate::storage::read_block;
+use crate::direct_read::read_block;
+use crate::threads::{lock, spawn};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::os::unix::fs::FileTypeExt;
@@ -24,7 +24,7 @@ pub(crate) struct Paths {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Look {
+pub(crate) enum Look {
     Exists,
     /// The first part of the path that does not exist.
     Missing(PathBuf),
@@ -34,11 +34,11 @@ pub(super) enum Look {
 
 impl Paths {
     /// Whether the storage of a file answers.
-    pub(in crate::calls) fn answers(&self, path: &Path) -> bool {
+    pub(crate) fn answers(&self, path: &Path) -> bool {
         !matches!(self.look(path), Look::Hangs(_))
     }
 
-    pub(super) fn look(&self, path: &Path) -> Look {
+    pub(crate) fn look(&self, path: &Path) -> Look {
         self.look_with(path, |path| {
             let kind = path.symlink_metadata().and_then(|_| path.metadata())?.file_type();
             // The kernel may remember a file for a minute after its server has stopped to answer. A file that cannot be read
@@ -71,7 +71,7 @@ impl Paths {
         let id = self.begin(&folder_of(path))?;
         let (done, answer) = mpsc::channel();
         let this = self.clone();
-        let begun = crate::spawn("look", move || {
+        let begun = spawn("look", move || {
             let found = look();
             lock(&this.open).remove(&id);
             let _ = done.send(found);

@@ -1,13 +1,14 @@
-//! Snapshots and checkpoints: what libvirt knows of them is in files, one for each. Their data is in the disks.
+//! The metadata of snapshots and checkpoints, which libvirt has in files, one for each. Their data is in the disks.
 
+use super::LocalStateFiles;
 use super::files::{Files, pack, unpack};
-use super::{Belongings, read_all};
+use super::reading::read_metadata;
 use belay_proto::belongings::{Carried, Part};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A snapshot or a checkpoint that libvirt has to learn again.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Moment {
+pub(crate) struct Metadata {
     pub(crate) part: Part,
     /// What libvirt wrote of it. It reads the same text.
     pub(crate) xml: String,
@@ -21,10 +22,10 @@ pub(crate) struct Differences {
     /// The names of those that were deleted on another host.
     pub(crate) old: Vec<(Part, String)>,
     /// Parents first.
-    pub(crate) missing: Vec<Moment>,
+    pub(crate) missing: Vec<Metadata>,
 }
 
-impl Belongings {
+impl LocalStateFiles {
     pub(crate) fn differences(&self, name: &str, carried: &BTreeMap<Part, Carried>) -> Result<Differences, String> {
         let mut differences = Differences::default();
         for part in [Part::Snapshots, Part::Checkpoints] {
@@ -32,7 +33,7 @@ impl Belongings {
                 Some(carried) => unpack(carried.files.as_ref().map_err(Clone::clone)?)?,
                 None => Files::new(),
             };
-            let known = self.moments(name, part)?;
+            let known = read_metadata(&self.folders, name, part)?;
             let old = known.keys().filter(|file| !wanted.contains_key(*file));
             differences.old.extend(old.filter_map(|file| Some((part, file.strip_suffix(".xml")?.to_owned()))));
             wanted.retain(|file, content| known.get(file) != Some(content));
@@ -44,7 +45,7 @@ impl Belongings {
     /// The lists of snapshots and checkpoints that libvirt has of a domain on this host.
     pub(crate) fn lists(&self, name: &str) -> BTreeMap<Part, Carried> {
         let list = |part| {
-            let files = self.moments(name, part).ok().filter(|files| !files.is_empty())?;
+            let files = read_metadata(&self.folders, name, part).ok().filter(|files| !files.is_empty())?;
             Some((part, Carried { files: pack(&files), storage: None }))
         };
         [Part::Snapshots, Part::Checkpoints].into_iter().filter_map(list).collect()
@@ -53,16 +54,11 @@ impl Belongings {
     /// Whether these are the snapshots of a domain.
     pub(crate) fn has_snapshots(&self, name: &str, known: &Carried) -> bool {
         let known = known.files.as_ref().ok().and_then(|files| unpack(files).ok());
-        self.moments(name, Part::Snapshots).is_ok_and(|present| Some(present) == known)
-    }
-
-    pub(super) fn moments(&self, name: &str, part: Part) -> Result<Files, String> {
-        let folder = self.folders.of_moments(part).join(name);
-        read_all(&folder).map_err(|error| format!("{} cannot be read: {error}", folder.display()))
+        read_metadata(&self.folders, name, Part::Snapshots).is_ok_and(|present| Some(present) == known)
     }
 }
 
-fn in_order(part: Part, files: &Files) -> Vec<Moment> {
+fn in_order(part: Part, files: &Files) -> Vec<Metadata> {
     let texts = files.values().map(|content| String::from_utf8_lossy(content).into_owned());
     let mut waiting: Vec<String> = texts.collect();
     let mut ordered = Vec::new();
@@ -78,7 +74,7 @@ fn in_order(part: Part, files: &Files) -> Vec<Moment> {
             // Each is a parent of another one. libvirt says so.
             ready.append(&mut waiting);
         }
-        ordered.extend(ready.into_iter().map(|xml| Moment { part, current: own(&xml, "active") == Some("1"), xml }));
+        ordered.extend(ready.into_iter().map(|xml| Metadata { part, current: own(&xml, "active") == Some("1"), xml }));
     }
     ordered
 }
@@ -114,7 +110,7 @@ mod tests {
     fn parents_come_first_and_the_current_one_is_marked() {
         let files = Files::from([snapshot("a", Some("b"), 1), snapshot("b", Some("c"), 0), snapshot("c", None, 0)]);
         let ordered = in_order(Part::Snapshots, &files);
-        let told: Vec<_> = ordered.iter().map(|moment| (own(&moment.xml, "name"), moment.current)).collect();
+        let told: Vec<_> = ordered.iter().map(|one| (own(&one.xml, "name"), one.current)).collect();
         assert_eq!(told, [(Some("c"), false), (Some("b"), false), (Some("a"), true)]);
     }
 

@@ -15,27 +15,27 @@
 
 mod disks;
 mod files;
+mod folders;
 mod links;
-mod moments;
-mod places;
+pub(crate) mod metadata;
+mod reading;
 mod restore;
 
-use crate::calls::Paths;
 use crate::file_watch::FileWatch;
-use crate::lock;
+use crate::log::log;
 use crate::output::Output;
+use crate::paths::Paths;
 use crate::same_storage;
+use crate::threads::{lock, spawn};
 use belay_proto::agent::AgentEvent;
 use belay_proto::belongings::{Carried, Part};
 use disks::SeenDisks;
-use files::{Files, MAX_BYTES, pack};
-use links::open;
-pub(crate) use moments::{Differences, Moment};
-use places::{Change, Folders, create_folder, state_of_tpm};
+use files::pack;
+use folders::{Change, Folders, create_folder};
+use reading::{Stamp, read, read_metadata};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File, Metadata};
-use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::MetadataExt;
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, TryLockError, mpsc};
 use std::time::{Duration, Instant};
@@ -48,11 +48,9 @@ const QUIET: Duration = Duration::from_millis(100);
 const FIRMWARE_QUIET: Duration = Duration::from_secs(1);
 /// How long news about a domain waits for a read that is under way.
 const READ_WITHIN: Duration = Duration::from_millis(100);
-/// Within this time, a file can change without another modification time.
-const SAME_TIME: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
-pub(crate) struct Belongings {
+pub(crate) struct LocalStateFiles {
     folders: Folders,
     paths: Paths,
     output: Arc<Output>,
@@ -65,7 +63,7 @@ pub(crate) struct Belongings {
 #[derive(Debug, Default)]
 struct Known {
     /// The files of parts that libvirt reads at a start. For a TPM, its folder.
-    places: BTreeMap<Part, PathBuf>,
+    locations: BTreeMap<Part, PathBuf>,
     read: BTreeMap<Part, Stamp>,
     told: BTreeMap<Part, Option<Carried>>,
     /// A migration is bringing it, so its files here are old.
@@ -74,17 +72,7 @@ struct Known {
     new_tpm: bool,
 }
 
-/// Tells whether a file has changed since it was read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Stamp {
-    inode: u64,
-    size: u64,
-    modified: (i64, i64),
-    /// A later change would have another time.
-    settled: bool,
-}
-
-impl Belongings {
+impl LocalStateFiles {
     /// Begins to watch libvirt's files. `None` for a hypervisor without files on this machine.
     pub(crate) fn start(uri: &str, paths: Paths, output: Arc<Output>) -> Option<Arc<Self>> {
         let folders = Folders::of(uri)?;
@@ -97,17 +85,17 @@ impl Belongings {
         });
         match watch {
             Ok(watch) => drop(this.watch.set(watch)),
-            Err(error) => crate::log!("error: cannot watch the disks, TPMs and snapshots of domains: {error}"),
+            Err(error) => log!("error: cannot watch the disks, TPMs and snapshots of domains: {error}"),
         }
         // A thread of its own, because a TPM on storage that hangs must not delay the news about disks.
-        crate::spawn("belongings", move || changed.iter().for_each(|path| reader.changed(&path)));
+        spawn("local state", move || changed.iter().for_each(|path| reader.changed(&path)));
         Some(this)
     }
 
     /// The daemon knows nothing yet, or libvirt's folders may be new.
     pub(crate) fn tell_all(self: &Arc<Self>) {
         let this = Arc::clone(self);
-        crate::spawn("all belongings", move || {
+        spawn("all local state", move || {
             // libvirt creates them with the first TPM and the first definition, which would be missed.
             let _ = create_folder(&this.folders.tpms, 0o711);
             let _ = create_folder(&this.folders.defined, 0o700);
@@ -126,7 +114,7 @@ impl Belongings {
             self.watch.get().map(|watch| links::resolve(path).and_then(|_| watch.add(path, quiet)))
             && error.kind() != ErrorKind::NotFound
         {
-            crate::log!("warning: changes of {} are not noticed: {error}", path.display());
+            log!("warning: changes of {} are not noticed: {error}", path.display());
         }
     }
 
@@ -149,13 +137,14 @@ impl Belongings {
                 }
                 self.look_at(&name);
             }
-            Change::Moments(name, part) => self.tell_moments(&name, part),
+            Change::Metadata(name, part) => self.tell_metadata(&name, part),
             Change::Other => {
                 let domains: Vec<_> =
                     lock(&self.domains).iter().map(|(name, known)| (name.clone(), Arc::clone(known))).collect();
                 for (name, known) in domains {
                     let mut known = lock(&known);
-                    let part = known.places.iter().find(|(_, place)| path.starts_with(place)).map(|(part, _)| *part);
+                    let part =
+                        known.locations.iter().find(|(_, location)| path.starts_with(location)).map(|(part, _)| *part);
                     if let Some(part) = part {
                         self.tell_files(&name, &mut known, part);
                     }
@@ -194,16 +183,16 @@ impl Belongings {
             return;
         }
         let variables = domain.nvram.as_ref().map(|_| (Part::Variables, self.folders.variables(&domain)));
-        let tpm = self.folders.tpm(&domain).map(|place| (Part::Tpm, place));
-        let places: BTreeMap<Part, PathBuf> = variables.into_iter().chain(tpm).collect();
+        let tpm = self.folders.tpm(&domain).map(|location| (Part::Tpm, location));
+        let locations: BTreeMap<Part, PathBuf> = variables.into_iter().chain(tpm).collect();
         let known = self.known(name);
         let mut known = lock(&known);
-        for (part, place) in &places {
+        for (part, location) in &locations {
             // A file that was replaced has to be watched again.
-            self.watch(place, if *part == Part::Variables { FIRMWARE_QUIET } else { QUIET });
+            self.watch(location, if *part == Part::Variables { FIRMWARE_QUIET } else { QUIET });
         }
-        (known.places, known.arrives) = (places, false);
-        for part in known.places.keys().copied().collect::<Vec<Part>>() {
+        (known.locations, known.arrives) = (locations, false);
+        for part in known.locations.keys().copied().collect::<Vec<Part>>() {
             self.tell_files(name, &mut known, part);
         }
         let lists_are_told = known.told.contains_key(&Part::Snapshots);
@@ -217,7 +206,7 @@ impl Belongings {
     pub(crate) fn tell_last(&self, name: &str) {
         let Some(known) = lock(&self.domains).get(name).cloned() else { return };
         let Some(mut known) = lock_soon(&known) else { return };
-        for part in known.places.keys().copied().collect::<Vec<Part>>() {
+        for part in known.locations.keys().copied().collect::<Vec<Part>>() {
             // What lies on shared storage may hang too, and other hosts read it there.
             let shared = known.told.get(&part).and_then(Option::as_ref).is_some_and(|told| told.storage.is_some());
             if !shared {
@@ -227,7 +216,9 @@ impl Belongings {
     }
 
     fn tell_files(&self, name: &str, known: &mut Known, part: Part) {
-        let (Some(place), last) = (known.places.get(&part).cloned(), known.read.get(&part).cloned()) else { return };
+        let (Some(location), last) = (known.locations.get(&part).cloned(), known.read.get(&part).cloned()) else {
+            return;
+        };
         if known.arrives {
             return;
         }
@@ -238,8 +229,8 @@ impl Belongings {
                 return;
             }
         }
-        let at = place.clone();
-        let read = self.paths.within_time(&place, move || read(&at, last.as_ref()));
+        let at = location.clone();
+        let read = self.paths.within_time(&location, move || read(&at, last.as_ref()));
         let files = match read {
             Some(Ok(Some((stamp, files)))) => {
                 known.read.insert(part, stamp);
@@ -251,25 +242,25 @@ impl Belongings {
                 // The next look reads it, also if it has not changed.
                 known.read.remove(&part);
                 Err(match failed {
-                    Some(Err(error)) => format!("{} cannot be read: {error}", place.display()),
-                    _ => format!("the storage of {} does not answer", place.display()),
+                    Some(Err(error)) => format!("{} cannot be read: {error}", location.display()),
+                    _ => format!("the storage of {} does not answer", location.display()),
                 })
             }
         };
-        let storage = same_storage::shared_identity(&self.paths, &place);
+        let storage = same_storage::shared_identity(&self.paths, &location);
         self.tell(name, known, part, Some(Carried { files, storage }));
     }
 
     /// Tells the daemon the lists of snapshots and checkpoints, if they have changed.
     pub(crate) fn tell_lists(&self, name: &str) {
-        self.tell_moments(name, Part::Snapshots);
-        self.tell_moments(name, Part::Checkpoints);
+        self.tell_metadata(name, Part::Snapshots);
+        self.tell_metadata(name, Part::Checkpoints);
     }
 
-    fn tell_moments(&self, name: &str, part: Part) {
+    fn tell_metadata(&self, name: &str, part: Part) {
         let known = self.known(name);
         let mut known = lock(&known);
-        let files = self.moments(name, part);
+        let files = read_metadata(&self.folders, name, part);
         // libvirt deletes the list together with the domain.
         if known.arrives || !self.folders.has(name) {
             return;
@@ -304,65 +295,4 @@ fn lock_soon<T>(mutex: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
             Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(1)),
         }
     }
-}
-
-impl Stamp {
-    fn of(file: &Metadata) -> Self {
-        let age = file.modified().ok().and_then(|modified| modified.elapsed().ok());
-        let settled = age.is_some_and(|age| age > SAME_TIME);
-        Self { inode: file.ino(), size: file.len(), modified: (file.mtime(), file.mtime_nsec()), settled }
-    }
-}
-
-/// A file that was read, or why the cluster cannot carry it.
-type Seen = (Stamp, Result<Files, String>);
-
-/// Reads the file of a part that libvirt needs at a start. `None` if there is none, or it has not changed.
-fn read(place: &Path, last: Option<&Stamp>) -> io::Result<Option<Seen>> {
-    let Some(path) = state_of_tpm(place)? else { return Ok(None) };
-    let file = match open(&path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        file => file?,
-    };
-    let stamp = Stamp::of(&file.metadata()?);
-    let unchanged = |last: &Stamp| last.settled && Stamp { settled: true, ..stamp.clone() } == *last;
-    if last.is_some_and(unchanged) {
-        return Ok(None);
-    }
-    if stamp.size > MAX_BYTES as u64 {
-        let why = format!("with {} bytes, it is too large for the cluster to carry", stamp.size);
-        return Ok(Some((stamp, Err(why))));
-    }
-    let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    Ok(Some((stamp, Ok(Files::from([(name, content(file)?)])))))
-}
-
-/// Reads a file that may grow meanwhile.
-fn content(file: File) -> io::Result<Vec<u8>> {
-    let mut content = Vec::new();
-    if file.take(MAX_BYTES as u64 + 1).read_to_end(&mut content)? > MAX_BYTES {
-        return Err(io::Error::other("it is too large"));
-    }
-    Ok(content)
-}
-
-/// Reads all files in a folder; none if there is no folder.
-fn read_all(folder: &Path) -> io::Result<Files> {
-    let entries = match fs::read_dir(folder) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Files::new()),
-        entries => entries?,
-    };
-    let mut files = Files::new();
-    for path in entries.flatten().map(|entry| entry.path()) {
-        // libvirt writes a new file beside the old one, and renames it.
-        let Some(name) = path.file_name().and_then(|name| name.to_str()).filter(|name| name.ends_with(".xml")) else {
-            continue;
-        };
-        match open(&path).and_then(content) {
-            Ok(content) => drop(files.insert(name.to_owned(), content)),
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(files)
 }

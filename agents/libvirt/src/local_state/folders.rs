@@ -1,4 +1,4 @@
-//! Where libvirt keeps what belongs to a domain.
+//! The folders in which libvirt keeps the local state of domains.
 
 use belay_agent_libvirt::emulator::embed_root;
 use belay_config::definition::VmDefinition;
@@ -27,7 +27,7 @@ pub(super) enum Change {
     /// A definition of this domain.
     Definition(String),
     /// The snapshots or the checkpoints of this domain.
-    Moments(String, Part),
+    Metadata(String, Part),
     /// Something else.
     Other,
 }
@@ -49,13 +49,13 @@ impl Folders {
     }
 
     /// The folder with the snapshots or the checkpoints of all domains.
-    pub(super) fn of_moments(&self, part: Part) -> PathBuf {
+    pub(super) fn of_metadata(&self, part: Part) -> PathBuf {
         self.lib.join(if part == Part::Snapshots { "snapshot" } else { "checkpoint" })
     }
 
     /// The folders in which files change without an event of libvirt, besides [`Self::running`].
     pub(super) fn watched(&self) -> [PathBuf; 4] {
-        let [snapshots, checkpoints] = [Part::Snapshots, Part::Checkpoints].map(|part| self.of_moments(part));
+        let [snapshots, checkpoints] = [Part::Snapshots, Part::Checkpoints].map(|part| self.of_metadata(part));
         [self.defined.clone(), snapshots, checkpoints, self.tpms.clone()]
     }
 
@@ -66,9 +66,9 @@ impl Folders {
             return name.map_or(Change::Other, |name| Change::Definition(name.to_owned()));
         }
         for part in [Part::Snapshots, Part::Checkpoints] {
-            if parent.parent() == Some(&self.of_moments(part)) {
+            if parent.parent() == Some(&self.of_metadata(part)) {
                 let name = parent.file_name().and_then(|name| name.to_str());
-                return name.map_or(Change::Other, |name| Change::Moments(name.to_owned(), part));
+                return name.map_or(Change::Other, |name| Change::Metadata(name.to_owned(), part));
             }
         }
         Change::Other
@@ -143,14 +143,16 @@ pub(super) fn definition_in(text: &str) -> Option<&str> {
 
 /// The file with the state of a TPM: in the folder that the definition names, or in libvirt's own, which has a folder for
 /// the TPM's version. `None` if there is none yet.
-pub(super) fn state_of_tpm(place: &Path) -> io::Result<Option<PathBuf>> {
+pub(super) fn state_of_tpm(location: &Path) -> io::Result<Option<PathBuf>> {
     // While the TPM writes a new file, it has another name, and is not complete.
     let state_in = |folder: &Path| {
         ["tpm2-00.permall", "tpm-00.permall"].map(|name| folder.join(name)).into_iter().find(|path| path.exists())
     };
-    match place.metadata() {
-        Ok(metadata) if metadata.is_file() => Ok(Some(place.to_owned())),
-        Ok(_) => Ok([place.to_owned(), place.join("tpm2"), place.join("tpm1.2")].iter().find_map(|f| state_in(f))),
+    match location.metadata() {
+        Ok(metadata) if metadata.is_file() => Ok(Some(location.to_owned())),
+        Ok(_) => {
+            Ok([location.to_owned(), location.join("tpm2"), location.join("tpm1.2")].iter().find_map(|f| state_in(f)))
+        }
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }

@@ -1,7 +1,7 @@
 //! The disks of the running domains, to notice changes. libvirt has no event for a snapshot, but it writes the domain's new
 //! state into a file at once.
 
-use super::places::definition_in;
+use super::folders::definition_in;
 use belay_config::definition::{Disk, ReadyJobs, VmDefinition, ready_block_jobs};
 use std::collections::BTreeMap;
 

@@ -3,9 +3,10 @@
 //! It does not migrate a domain with snapshots. So it forgets them before a migration, and learns them again where the domain then
 //! runs, also if the migration failed.
 
-use super::{CallHandler, Session, failed};
-use crate::belongings::{Differences, Moment};
+use super::context::{Context, Session};
+use super::faults::failed;
 use crate::dispatcher::OpenCall;
+use crate::local_state::metadata::{Differences, Metadata};
 use crate::native;
 use belay_proto::agent::{Answer, Fault};
 use belay_proto::belongings::{Carried, Part};
@@ -17,19 +18,14 @@ use virt::error::Error;
 /// What the cluster has of a domain.
 type Had = BTreeMap<Part, Carried>;
 
-pub(super) fn put_back(
-    handler: &CallHandler,
-    open_call: &Arc<OpenCall>,
-    name: &str,
-    had: &Had,
-) -> Result<Answer, Fault> {
-    let session = handler.session(open_call)?;
+pub(super) fn restore(context: &Context, open_call: &Arc<OpenCall>, name: &str, had: &Had) -> Result<Answer, Fault> {
+    let session = context.session(open_call)?;
     let active = session.running(name, "")?;
-    let Some(belongings) = &handler.domains.belongings else { return Ok(Answer::PutBack) };
-    let differences = belongings.differences(name, had).map_err(failed)?;
+    let Some(local_state) = &context.domains.local_state else { return Ok(Answer::PutBack) };
+    let differences = local_state.differences(name, had).map_err(failed)?;
     let done = open_call.in_libvirt("defining its snapshots", || change(&active.domain, &differences))?;
     // The daemon must know the new lists before the answer. Otherwise it would report the old ones.
-    belongings.tell_lists(name);
+    local_state.tell_lists(name);
     done.map(|()| Answer::PutBack).map_err(|error| session.fault(&error))
 }
 
@@ -42,15 +38,15 @@ fn change(domain: &Domain, differences: &Differences) -> Result<(), Error> {
                 .delete(virt_sys::VIR_DOMAIN_SNAPSHOT_DELETE_METADATA_ONLY)?;
         }
     }
-    differences.missing.iter().try_for_each(|moment| redefine(domain, moment))
+    differences.missing.iter().try_for_each(|metadata| redefine(domain, metadata))
 }
 
-fn redefine(domain: &Domain, moment: &Moment) -> Result<(), Error> {
-    if moment.part == Part::Checkpoints {
-        return native::redefine_checkpoint(domain, &moment.xml);
+fn redefine(domain: &Domain, metadata: &Metadata) -> Result<(), Error> {
+    if metadata.part == Part::Checkpoints {
+        return native::redefine_checkpoint(domain, &metadata.xml);
     }
-    let current = if moment.current { virt_sys::VIR_DOMAIN_SNAPSHOT_CREATE_CURRENT } else { 0 };
-    domain.create_snapshot_xml(&moment.xml, virt_sys::VIR_DOMAIN_SNAPSHOT_CREATE_REDEFINE | current).map(drop)
+    let current = if metadata.current { virt_sys::VIR_DOMAIN_SNAPSHOT_CREATE_CURRENT } else { 0 };
+    domain.create_snapshot_xml(&metadata.xml, virt_sys::VIR_DOMAIN_SNAPSHOT_CREATE_REDEFINE | current).map(drop)
 }
 
 /// Lets libvirt forget the snapshots of a domain before a migration, if the cluster has all of them.
@@ -62,7 +58,7 @@ pub(super) fn forget_snapshots(
 ) -> Result<(), Fault> {
     let forgotten = session.ask("forgetting its snapshots", |_| {
         let snapshots = domain.list_all_snapshots(0)?;
-        let all = || session.handler.domains.belongings.as_ref().is_some_and(|own| own.has_snapshots(name, known));
+        let all = || session.context.domains.local_state.as_ref().is_some_and(|own| own.has_snapshots(name, known));
         if !snapshots.is_empty() && !all() {
             return Ok(false);
         }

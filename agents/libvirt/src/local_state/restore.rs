@@ -3,12 +3,16 @@
 //! libvirt uses files that are there, and creates new ones without a word if they are missing. A guest with a new TPM has
 //! lost the keys of its disks.
 
+use super::LocalStateFiles;
 use super::files::unpack;
-use super::places::{create_folder, state_of_tpm};
-use super::{Belongings, lock};
+use super::folders::{create_folder, state_of_tpm};
+use super::links::open;
+use super::reading;
+use crate::log::log;
 use crate::same_storage;
+use crate::threads::lock;
 use belay_config::definition::VmDefinition;
-use belay_proto::belongings::{self, Carried, PackedFiles, Part};
+use belay_proto::belongings::{Belongings, Carried, PackedFiles, Part};
 use belay_proto::text::word;
 use belay_system::Scratch;
 use std::ffi::OsString;
@@ -25,29 +29,29 @@ const REPLACED: &str = ".replaced";
 const USE_OLDER: &str = ".use-older";
 const CONSENT_LASTS: Duration = Duration::from_secs(3600);
 
-impl Belongings {
+impl LocalStateFiles {
     /// Puts the files in place that the domain had last, unless they are there.
     ///
     /// # Errors
     /// What is missing, and where it is. The domain must not start without it.
-    pub(crate) fn restore(&self, domain: &VmDefinition, had: &belongings::Belongings) -> Result<(), String> {
-        let tpm = self.folders.tpm(domain).map(|place| (Part::Tpm, place));
+    pub(crate) fn restore(&self, domain: &VmDefinition, had: &Belongings) -> Result<(), String> {
+        let tpm = self.folders.tpm(domain).map(|location| (Part::Tpm, location));
         // A definition that leaves the place to libvirt does not name it.
         let has_variables = domain.nvram.is_some() || had.carried.contains_key(&Part::Variables);
         let variables = has_variables.then(|| (Part::Variables, self.folders.variables(domain)));
-        for (part, place) in tpm.into_iter().chain(variables) {
-            let exists = || state_of_tpm(&place).is_ok_and(|file| file.is_some());
+        for (part, location) in tpm.into_iter().chain(variables) {
+            let exists = || state_of_tpm(&location).is_ok_and(|file| file.is_some());
             let is_here = |carried: &Carried| {
                 carried
                     .storage
                     .as_ref()
-                    .is_some_and(|storage| same_storage::check(&self.paths, &place, storage).is_ok())
+                    .is_some_and(|storage| same_storage::check(&self.paths, &location, storage).is_ok())
             };
             match (had.carried.get(&part), &had.ran_on) {
                 _ if had.ran_here && exists() => {}
                 (Some(carried), _) if is_here(carried) && exists() => {}
-                (Some(carried), from) => files_for(&place, carried, had.older.get(&part))
-                    .and_then(|files| self.put(domain, part, &place, files))
+                (Some(carried), from) => files_for(&location, carried, had.older.get(&part))
+                    .and_then(|files| self.put(domain, part, &location, files))
                     .map_err(|why| {
                         let from = from.as_deref().unwrap_or("the host that had it");
                         format!("its {} cannot be brought here from {from}: {why}", part.words())
@@ -59,66 +63,66 @@ impl Belongings {
         Ok(())
     }
 
-    fn put(&self, domain: &VmDefinition, part: Part, place: &Path, files: &PackedFiles) -> Result<(), String> {
+    fn put(&self, domain: &VmDefinition, part: Part, location: &Path, files: &PackedFiles) -> Result<(), String> {
         let files = unpack(files)?;
         let (name, content) = files.into_iter().next().ok_or("the cluster's copy of it is empty")?;
         // The ending depends on the firmware.
-        let own = place.with_file_name(&name);
-        let place = if part == Part::Variables && domain.nvram.is_none() { &own } else { place };
+        let own = location.with_file_name(&name);
+        let location = if part == Part::Variables && domain.nvram.is_none() { &own } else { location };
         let known = self.known(&domain.name);
         // No report in between: the cluster knows it.
         let _known = lock(&known);
         let replace = || {
-            if let Some(file) = state_of_tpm(place)? {
-                if super::open(&file).and_then(super::content)? == content {
+            if let Some(file) = state_of_tpm(location)? {
+                if open(&file).and_then(reading::content)? == content {
                     return Ok(());
                 }
                 // A folder that the definition names may have other files of the administrator.
-                set_aside(if place.parent() == Some(&self.folders.tpms) { place } else { &file })?;
+                set_aside(if location.parent() == Some(&self.folders.tpms) { location } else { &file })?;
             }
             match &domain.tpm {
                 Some(tpm) if part == Part::Tpm && !tpm.in_file => {
                     let version = if name.starts_with("tpm2") { "tpm2" } else { "tpm1.2" };
-                    let folder = if tpm.state.is_some() { place.to_owned() } else { place.join(version) };
+                    let folder = if tpm.state.is_some() { location.to_owned() } else { location.join(version) };
                     // As libvirt creates them: the TPM's own user can enter the outer one.
-                    create_folder(place, 0o711)?;
+                    create_folder(location, 0o711)?;
                     create_folder(&folder, 0o700)?;
                     write(&folder.join(&name), &content)
                 }
-                _ => write(place, &content),
+                _ => write(location, &content),
             }
         };
-        replace().map_err(|error: io::Error| format!("{}: {error}", place.display()))
+        replace().map_err(|error: io::Error| format!("{}: {error}", location.display()))
     }
 }
 
 /// The newest files, or older ones if an administrator accepts them.
 fn files_for<'a>(
-    place: &Path,
+    location: &Path,
     carried: &'a Carried,
     older: Option<&'a PackedFiles>,
 ) -> Result<&'a PackedFiles, String> {
     let (Err(why), Some(older)) = (&carried.files, older) else { return carried.files.as_ref().map_err(Clone::clone) };
-    if is_older_accepted(place) {
+    if is_older_accepted(location) {
         return Ok(older);
     }
-    let consent = word(&with_end(place, USE_OLDER).display().to_string());
+    let consent = word(&with_end(location, USE_OLDER).display().to_string());
     Err(format!("{why}. To start with an older state and lose the changes since, run on one host: touch {consent}"))
 }
 
 /// The consent expires, so that it does not count for a later failure.
-fn is_older_accepted(place: &Path) -> bool {
+fn is_older_accepted(location: &Path) -> bool {
     let is_recent =
         |file: &fs::Metadata| file.modified().is_ok_and(|at| at.elapsed().unwrap_or_default() < CONSENT_LASTS);
-    with_end(place, USE_OLDER).symlink_metadata().is_ok_and(|file| file.uid() == 0 && is_recent(&file))
+    with_end(location, USE_OLDER).symlink_metadata().is_ok_and(|file| file.uid() == 0 && is_recent(&file))
 }
 
 /// Keeps what lies there under another name.
-fn set_aside(place: &Path) -> io::Result<()> {
-    let aside = with_end(place, REPLACED);
+fn set_aside(location: &Path) -> io::Result<()> {
+    let aside = with_end(location, REPLACED);
     remove(&aside)?;
-    fs::rename(place, &aside)?;
-    crate::log!("note: the cluster has another {}; this host's own is now {}", place.display(), aside.display());
+    fs::rename(location, &aside)?;
+    log!("note: the cluster has another {}; this host's own is now {}", location.display(), aside.display());
     Ok(())
 }
 
@@ -150,8 +154,8 @@ fn with_end(path: &Path, end: &str) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::belongings::files::{Files, pack};
-    use crate::calls::Paths;
+    use crate::local_state::files::{Files, pack};
+    use crate::paths::Paths;
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
@@ -160,15 +164,15 @@ mod tests {
     /// A host that has web1 defined, with a TPM and firmware.
     struct Host {
         folder: tempfile::TempDir,
-        belongings: Arc<Belongings>,
+        local_state: Arc<LocalStateFiles>,
     }
 
     impl Host {
         fn new() -> Self {
             let folder = tempfile::tempdir().expect("a folder");
             let uri = format!("qemu:///embed?root={}", folder.path().display());
-            let belongings = Belongings::start(&uri, Paths::default(), Arc::default()).expect("it has files");
-            Self { folder, belongings }
+            let local_state = LocalStateFiles::start(&uri, Paths::default(), Arc::default()).expect("it has files");
+            Self { folder, local_state }
         }
 
         fn path(&self, name: &str) -> PathBuf {
@@ -186,14 +190,14 @@ mod tests {
                 .expect("written");
         }
 
-        fn restore(&self, had: &belongings::Belongings) -> Result<(), String> {
+        fn restore(&self, had: &Belongings) -> Result<(), String> {
             let variables = self.path("qemu/nvram/web1_VARS.fd");
             let xml = format!(
                 "<domain><name>web1</name><uuid>{UUID}</uuid><os><nvram>{}</nvram></os><devices><tpm model='tpm-crb'>
                  <backend type='emulator'/></tpm></devices></domain>",
                 variables.display()
             );
-            self.belongings.restore(&VmDefinition::read(&xml).expect("a definition"), had)
+            self.local_state.restore(&VmDefinition::read(&xml).expect("a definition"), had)
         }
     }
 
@@ -207,11 +211,11 @@ mod tests {
     }
 
     /// The domain ran on another host.
-    fn from_node1() -> belongings::Belongings {
+    fn from_node1() -> Belongings {
         let tpm = (Part::Tpm, carried("tpm2-00.permall", "keys"));
         let variables = (Part::Variables, carried("web1_VARS.fd", "boot order"));
         let carried = BTreeMap::from([tpm, variables]);
-        belongings::Belongings { ran_on: Some("node1".to_owned()), carried, ..belongings::Belongings::default() }
+        Belongings { ran_on: Some("node1".to_owned()), carried, ..Belongings::default() }
     }
 
     #[test]
@@ -234,7 +238,7 @@ mod tests {
     fn the_host_that_ran_the_domain_last_has_the_newest_and_gets_only_what_it_lacks() {
         let host = Host::new();
         host.write(&tpm(), "newer keys");
-        let had = belongings::Belongings { ran_here: true, ran_on: None, ..from_node1() };
+        let had = Belongings { ran_here: true, ran_on: None, ..from_node1() };
         assert_eq!(host.restore(&had), Ok(()));
         assert_eq!(host.read(&tpm()).as_deref(), Some("newer keys"));
         assert_eq!(host.read("qemu/nvram/web1_VARS.fd").as_deref(), Some("boot order"));
@@ -272,7 +276,7 @@ mod tests {
         let xml = format!(
             "<domain><name>web1</name><devices><tpm><backend type='emulator'>{source}</backend></tpm></devices></domain>"
         );
-        assert_eq!(host.belongings.restore(&VmDefinition::read(&xml).expect("a definition"), &from_node1()), Ok(()));
+        assert_eq!(host.local_state.restore(&VmDefinition::read(&xml).expect("a definition"), &from_node1()), Ok(()));
         assert_eq!(host.read("web1/tpm2-00.permall").as_deref(), Some("keys"));
         assert_eq!(host.read("web1/disk").as_deref(), Some("data"));
     }
@@ -281,8 +285,8 @@ mod tests {
     fn what_lies_on_shared_storage_is_used_as_it_is() {
         let host = Host::new();
         host.write(&tpm(), "newest keys");
-        let place = host.path(&format!("swtpm/{UUID}"));
-        let storage = same_storage::identity(&Paths::default(), &place);
+        let location = host.path(&format!("swtpm/{UUID}"));
+        let storage = same_storage::identity(&Paths::default(), &location);
         assert!(storage.is_some());
         let mut had = from_node1();
         had.carried.entry(Part::Tpm).and_modify(|carried| carried.storage = storage);

@@ -1,0 +1,111 @@
+//! What each call works with: the agent's shared state, and a connection to libvirt.
+
+use super::faults::{failed, is, unless_missing};
+use crate::dispatcher::OpenCall;
+use crate::domains::Domains;
+use crate::link::{CallConnection, Connection, Link};
+use crate::lister::DomainLister;
+use crate::native;
+use crate::paths::Paths;
+use belay_proto::agent::{DomainState, Fault, FaultKind};
+use std::sync::Arc;
+use virt::connect::Connect;
+use virt::domain::Domain;
+use virt::error::{Error, ErrorNumber};
+
+/// What all calls share.
+pub(crate) struct Context {
+    pub(crate) domains: Arc<Domains>,
+    pub(crate) link: Arc<Link>,
+    pub(crate) lister: DomainLister,
+    /// The reason if this hypervisor cannot migrate domains.
+    pub(crate) cannot_migrate: Option<&'static str>,
+    /// Whether the hypervisor is the one that systemd starts.
+    pub(crate) is_system: bool,
+    pub(crate) paths: Paths,
+}
+
+impl Context {
+    /// Opens the connection of a call.
+    pub(super) fn session<'a>(&'a self, open_call: &'a Arc<OpenCall>) -> Result<Session<'a>, Fault> {
+        Ok(Session { context: self, open_call, connection: self.link.connection_for(open_call)? })
+    }
+
+    /// Translates an error of libvirt.
+    pub(super) fn fault(&self, connection: &Connection, error: &Error) -> Fault {
+        let message = error.message().to_owned();
+        let is = |number| is(error, number);
+        // Checks the connection itself: the error may be about a connection to the target of a migration.
+        let kind = if !self.link.check(connection) {
+            FaultKind::Unreachable
+        } else if is(ErrorNumber::XmlError) || is(ErrorNumber::XmlDetail) || is(ErrorNumber::XmlInvalidSchema) {
+            FaultKind::BadDefinition
+        } else if is(ErrorNumber::NoSupport)
+            || is(ErrorNumber::OperationUnsupported)
+            || is(ErrorNumber::ArgumentUnsupported)
+        {
+            FaultKind::Unsupported
+        } else {
+            FaultKind::Failed
+        };
+        Fault { kind, message }
+    }
+}
+
+/// A call with its connection to libvirt.
+pub(super) struct Session<'a> {
+    pub(super) context: &'a Context,
+    pub(super) open_call: &'a Arc<OpenCall>,
+    pub(super) connection: CallConnection,
+}
+
+impl Session<'_> {
+    /// Calls libvirt when a slot is free, and translates its error.
+    pub(super) fn ask<T>(
+        &self,
+        doing: &'static str,
+        work: impl FnOnce(&Connect) -> Result<T, Error>,
+    ) -> Result<T, Fault> {
+        self.open_call.in_libvirt(doing, || work(self.connection.connect()))?.map_err(|error| self.fault(&error))
+    }
+
+    /// The same for a question about a domain that libvirt may not have.
+    pub(super) fn look_up<T>(
+        &self,
+        name: &str,
+        read: impl FnOnce(Domain) -> Result<T, Error>,
+    ) -> Result<Option<T>, Fault> {
+        let found = |connect: &Connect| connect.lookup_domain_by_name(name).and_then(read);
+        self.ask("looking the domain up", |connect| unless_missing(found(connect), ErrorNumber::NoDomain))
+    }
+
+    /// The active domain of this name, or `None` if libvirt has none.
+    pub(super) fn active(&self, name: &str) -> Result<Option<Active>, Fault> {
+        let found = self.look_up(name, |domain| {
+            // libvirt gives an id to active domains only.
+            let (Some((state, paused)), Some(_)) = (native::look(&domain)?, domain.id()) else {
+                return Ok(None);
+            };
+            Ok(Some(Active { uuid: domain.uuid_string()?, domain, state, paused }))
+        });
+        Ok(found?.flatten())
+    }
+
+    /// The same for a call that fails without it. `so` ends the message.
+    pub(super) fn running(&self, name: &str, so: &str) -> Result<Active, Fault> {
+        self.active(name)?.ok_or_else(|| failed(format!("{name} does not run here{so}")))
+    }
+
+    pub(super) fn fault(&self, error: &Error) -> Fault {
+        self.context.fault(&self.connection, error)
+    }
+}
+
+/// An active domain in libvirt.
+pub(super) struct Active {
+    pub(super) domain: Domain,
+    pub(super) uuid: String,
+    pub(super) state: DomainState,
+    /// libvirt's reason if the guest stands still.
+    pub(super) paused: Option<&'static str>,
+}

@@ -1,0 +1,24 @@
+//! Reads from storage past the kernel's cache.
+
+use nix::libc::O_DIRECT;
+use std::fs::OpenOptions;
+use std::io::{self, Read};
+use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
+use std::path::Path;
+
+/// A block for reads that bypass the memory of the kernel, which need an aligned buffer.
+#[repr(align(4096))]
+struct Block([u8; 4096]);
+
+/// Reads the first block from the storage itself and not from the kernel's copy in memory, if the file system can do that.
+pub(crate) fn read_block(file: &Path) -> io::Result<Vec<u8>> {
+    // To open another kind can wait for ever, or have an effect.
+    let kind = file.metadata()?.file_type();
+    if !kind.is_file() && !kind.is_block_device() {
+        return Err(io::ErrorKind::InvalidInput.into());
+    }
+    let mut block = Box::new(Block([0; 4096]));
+    let direct = OpenOptions::new().read(true).custom_flags(O_DIRECT).open(file);
+    let count = direct.or_else(|_| OpenOptions::new().read(true).open(file))?.read(&mut block.0)?;
+    Ok(block.0.iter().take(count).copied().collect())
+}

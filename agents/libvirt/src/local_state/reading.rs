@@ -1,0 +1,91 @@
+//! Reads libvirt's files, up to the size that the cluster can carry, and notices those that have not changed.
+
+use super::files::{Files, MAX_BYTES};
+use super::folders::{Folders, state_of_tpm};
+use super::links::open;
+use belay_proto::belongings::Part;
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::Duration;
+
+/// Within this time, a file can change without another modification time.
+const SAME_TIME: Duration = Duration::from_millis(50);
+
+/// Tells whether a file has changed since it was read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Stamp {
+    inode: u64,
+    size: u64,
+    modified: (i64, i64),
+    /// A later change would have another time.
+    settled: bool,
+}
+
+impl Stamp {
+    fn of(file: &Metadata) -> Self {
+        let age = file.modified().ok().and_then(|modified| modified.elapsed().ok());
+        let settled = age.is_some_and(|age| age > SAME_TIME);
+        Self { inode: file.ino(), size: file.len(), modified: (file.mtime(), file.mtime_nsec()), settled }
+    }
+}
+
+/// A file that was read, or why the cluster cannot carry it.
+type Seen = (Stamp, Result<Files, String>);
+
+/// Reads the file of a part that libvirt needs at a start. `None` if there is none, or it has not changed.
+pub(super) fn read(location: &Path, last: Option<&Stamp>) -> io::Result<Option<Seen>> {
+    let Some(path) = state_of_tpm(location)? else { return Ok(None) };
+    let file = match open(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        file => file?,
+    };
+    let stamp = Stamp::of(&file.metadata()?);
+    let unchanged = |last: &Stamp| last.settled && Stamp { settled: true, ..stamp.clone() } == *last;
+    if last.is_some_and(unchanged) {
+        return Ok(None);
+    }
+    if stamp.size > MAX_BYTES as u64 {
+        let why = format!("with {} bytes, it is too large for the cluster to carry", stamp.size);
+        return Ok(Some((stamp, Err(why))));
+    }
+    let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    Ok(Some((stamp, Ok(Files::from([(name, content(file)?)])))))
+}
+
+/// Reads a file that may grow meanwhile.
+pub(super) fn content(file: File) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    if file.take(MAX_BYTES as u64 + 1).read_to_end(&mut content)? > MAX_BYTES {
+        return Err(io::Error::other("it is too large"));
+    }
+    Ok(content)
+}
+
+/// The metadata of a domain's snapshots or checkpoints.
+pub(super) fn read_metadata(folders: &Folders, name: &str, part: Part) -> Result<Files, String> {
+    let folder = folders.of_metadata(part).join(name);
+    read_all(&folder).map_err(|error| format!("{} cannot be read: {error}", folder.display()))
+}
+
+/// Reads all files in a folder; none if there is no folder.
+fn read_all(folder: &Path) -> io::Result<Files> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Files::new()),
+        entries => entries?,
+    };
+    let mut files = Files::new();
+    for path in entries.flatten().map(|entry| entry.path()) {
+        // libvirt writes a new file beside the old one, and renames it.
+        let Some(name) = path.file_name().and_then(|name| name.to_str()).filter(|name| name.ends_with(".xml")) else {
+            continue;
+        };
+        match open(&path).and_then(content) {
+            Ok(content) => drop(files.insert(name.to_owned(), content)),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(files)
+}
