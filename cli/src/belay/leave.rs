@@ -72,7 +72,8 @@ pub(super) fn run(socket: &Path, options: &Leave, console: &mut Console) -> Resu
         if aside.exists() {
             belay_system::move_away(&aside).map_err(|error| Failure::of_file("move", &aside, &error))?;
         }
-        fs::rename(state_dir(), &aside).map_err(|error| Failure::of_file("move", &state_dir(), &error))?;
+        belay_system::file::rename(&state_dir(), &aside)
+            .map_err(|error| Failure::of_file("move", &state_dir(), &error))?;
     }
     put_aside(&aside)?;
     console.print(&format!("This host is in no cluster now. Its old files are in {}.\n", aside.display()))?;

@@ -2,7 +2,8 @@
 
 use crate::old::shared::command::OldCommand;
 use crate::shared::console::{Console, Failure};
-use std::process::Command;
+use belay_system::program::Program;
+use std::time::Duration;
 
 const COMMAND: OldCommand = OldCommand {
     name: "clufindhostname",
@@ -23,9 +24,9 @@ pub(crate) fn run(arguments: &[String], console: &mut Console) -> Result<u8, Fai
     let Some(host) = arguments.value('i').or(arguments.value('n')) else {
         return Err(COMMAND.misused());
     };
-    let found = Command::new("getent").args(["hosts", "--", host]).output()?;
+    let found = Program::new("getent", Duration::from_secs(120)).args(["hosts", "--", host]).run();
     // The address, the full name, and other names.
-    let found = String::from_utf8_lossy(&found.stdout);
+    let found = found.map_err(|error| Failure::of(error.to_string()))?.stdout;
     let Some(name) = found.split_whitespace().nth(1) else { return Ok(NOT_FOUND) };
     console.print_plain(&format!("{name}\n"))?;
     Ok(0)

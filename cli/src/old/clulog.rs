@@ -2,7 +2,8 @@
 
 use crate::old::shared::command::OldCommand;
 use crate::shared::console::{Console, Failure};
-use std::process::Command;
+use belay_system::program::Program;
+use std::time::Duration;
 
 const COMMAND: OldCommand = OldCommand {
     name: "clulog",
@@ -34,6 +35,7 @@ pub(crate) fn run(arguments: &[String], console: &mut Console) -> Result<u8, Fai
     }
     console.print_error(&text);
     // A script must not fail because of its log.
-    let _ = Command::new("logger").args(["-t", WRITER, "-p", &format!("daemon.{severity}"), "--", &text]).status();
+    let logger = Program::new("logger", Duration::from_secs(60)).inherit_output();
+    let _ = logger.args(["-t", WRITER, "-p", &format!("daemon.{severity}"), "--", &text]).run();
     Ok(0)
 }

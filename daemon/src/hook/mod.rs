@@ -8,12 +8,11 @@ mod permit;
 mod tests;
 
 use belay_proto::hook::{ALIVE, ARRIVALS, PERMITS, VMS, file, until};
+use belay_system::file::{Access, replace_unsynced};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The folder for files that are being written.
@@ -32,7 +31,6 @@ pub struct HookError {
 pub struct HookFiles {
     run: PathBuf,
     kept: PathBuf,
-    written: Arc<AtomicU64>,
 }
 
 impl HookFiles {
@@ -45,7 +43,7 @@ impl HookFiles {
                 tracing::error!("{} cannot be created for libvirt's hook: {error}", folder.display());
             }
         }
-        Self { run: run.to_owned(), kept: kept.to_owned(), written: Arc::default() }
+        Self { run: run.to_owned(), kept: kept.to_owned() }
     }
 
     /// Says whether libvirt may start a protected VM on this host without Belay, and why not.
@@ -89,10 +87,8 @@ impl HookFiles {
     /// Replaces a file in one step, since the hook may read it at any time.
     fn write(&self, file: Option<PathBuf>, text: &str) -> Result<(), HookError> {
         let Some(file) = file else { return Ok(()) };
-        let new = self.run.join(NEW).join(self.written.fetch_add(1, Ordering::Relaxed).to_string());
-        fs::write(&new, text).and_then(|()| fs::rename(&new, &file)).map_err(|error| {
+        replace_unsynced(&file, text, Access::PRIVATE, &self.run.join(NEW)).map_err(|error| {
             // What the file says may be wrong by now. The hook refuses because of an empty one, which needs no space.
-            let _ = fs::remove_file(&new);
             let _ = File::create(&file);
             HookError { file: file.display().to_string(), error }
         })

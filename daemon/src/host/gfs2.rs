@@ -2,10 +2,10 @@
 
 use super::Host;
 use belay_proto::check::{Finding, FindingKind};
+use belay_system::mounts::Mounts;
 use std::fs;
 use std::path::Path;
 
-const MOUNTS: &str = "/proc/self/mounts";
 const DLM_CONF: &str = "/etc/dlm/dlm.conf";
 /// `dlm_controld` writes it when it starts.
 const DLM_PID: &str = "/run/dlm_controld/dlm_controld.pid";
@@ -17,17 +17,12 @@ pub(super) fn findings(host: &Host) -> Vec<Finding> {
     let helper = host.agent.canonicalize().unwrap_or_else(|_| host.agent.clone()).with_file_name(HELPER);
     let written = |path: &str| fs::metadata(path).and_then(|file| file.modified()).ok();
     let is_unread = written(DLM_CONF).zip(written(DLM_PID)).is_some_and(|(changed, started)| changed > started);
-    Vec::from_iter(of(&read(MOUNTS), &read(DLM_CONF), is_unread, &helper))
+    Vec::from_iter(of(&Mounts::read().unwrap_or_default(), &read(DLM_CONF), is_unread, &helper))
 }
 
 /// `dlm_controld` does not read `fence_all` again, and ignores a restart while a volume is mounted.
-fn of(mounts: &str, dlm_conf: &str, is_unread: bool, helper: &Path) -> Option<Finding> {
-    let mount = |line: &str| {
-        let mut fields = line.split(' ').skip(1);
-        let folder = fields.next()?;
-        (fields.next()? == "gfs2").then(|| folder.replace("\\040", " "))
-    };
-    let folder = mounts.lines().find_map(mount)?;
+fn of(mounts: &Mounts, dlm_conf: &str, is_unread: bool, helper: &Path) -> Option<Finding> {
+    let folder = mounts.0.iter().find(|mount| mount.kind == "gfs2")?.point.display();
     let problem = if turns_fencing_off(dlm_conf) {
         format!("does not wait for any fencing: remove 'enable_fencing' from {DLM_CONF}, then")
     } else if asks_belay(dlm_conf) {
@@ -58,9 +53,9 @@ mod tests {
 
     #[test]
     fn a_gfs2_volume_without_the_helper_is_found() {
-        let gfs2 = "/dev/sda1 / ext4 rw 0 0\n/dev/vg/vms /my\\040vms gfs2 rw,noatime 0 0\n";
+        let gfs2 = "30 1 8:1 / / rw - ext4 /dev/sda1 rw\n41 30 253:0 / /my\\040vms rw,noatime - gfs2 /dev/vg/vms rw\n";
         let helper = Path::new("/usr/libexec/belay/dlm-fence");
-        let found = |mounts, conf| of(mounts, conf, false, helper).map(|finding| finding.text);
+        let found = |mounts, conf| of(&Mounts::parse(mounts), conf, false, helper).map(|finding| finding.text);
         assert!(found(gfs2, "").is_some_and(|text| text.starts_with("/my vms has GFS2")));
         for ignored in [
             "# fence_all /usr/libexec/belay/dlm-fence\n",
@@ -73,8 +68,8 @@ mod tests {
             assert!(found(gfs2, ignored).is_some(), "{ignored}");
         }
         assert_eq!(found(gfs2, "log_debug=1\nfence_all /usr/libexec/belay/dlm-fence\n"), None);
-        let unread = of(gfs2, "fence_all /usr/libexec/belay/dlm-fence\n", true, helper);
+        let unread = of(&Mounts::parse(gfs2), "fence_all /usr/libexec/belay/dlm-fence\n", true, helper);
         assert!(unread.is_some_and(|finding| finding.text.ends_with("since its start: reboot this host")));
-        assert_eq!(found("/dev/sda1 / ext4 rw 0 0\n", ""), None);
+        assert_eq!(found("30 1 8:1 / / rw - ext4 /dev/sda1 rw\n", ""), None);
     }
 }

@@ -16,6 +16,7 @@ mod watchdog;
 
 use belay_proto::agent::{Answer, Fault, OtherHost};
 use belay_proto::check::{Finding, FindingKind, Found};
+use belay_system::program::{Cause, Program};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -45,8 +46,8 @@ const OF_OLDER_AGENTS: [FindingKind; 8] = {
     [Name, Link, QuorumDevice, Clock, LockManager, Updates, PowerButton, Watchdog]
 };
 
-/// The time limit of one program, in seconds. A check has 20 s.
-const PROGRAM_SECONDS: u32 = 8;
+/// The time limit of one program. A check has 20 s.
+const PROGRAM_LIMIT: Duration = Duration::from_secs(8);
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(6);
 
 /// What the checks know of this host.
@@ -65,12 +66,11 @@ struct Host {
 impl Host {
     /// What a program prints. `None` if it is missing, fails or hangs.
     fn output(&self, command: &[&'static str]) -> Option<String> {
-        let output = belay_system::program::run(PROGRAM_SECONDS, command).ok()?;
-        // `timeout` also kills itself if the program ignores the first signal.
-        if matches!(output.status.code(), Some(124) | None) {
+        let ended = Program::of_words(command, PROGRAM_LIMIT).run();
+        if ended.as_ref().is_err_and(|error| matches!(error.cause, Cause::TimedOut(_))) {
             self.silent.lock().unwrap_or_else(PoisonError::into_inner).extend(command.first());
         }
-        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+        ended.ok().filter(|ended| ended.status.success()).map(|ended| ended.stdout)
     }
 }
 
@@ -135,7 +135,8 @@ impl HostChecks {
         }
         let text = |subject| format!("the check of {subject} has not finished: see journalctl -u belayd, and dmesg");
         let silent = host.silent.lock().unwrap_or_else(PoisonError::into_inner);
-        let silent = silent.iter().map(|program| format!("{program} did not answer within {PROGRAM_SECONDS} s"));
+        let silent =
+            silent.iter().map(|program| format!("{program} did not answer within {} s", PROGRAM_LIMIT.as_secs()));
         let texts = unfinished.into_iter().map(text).chain(silent);
         found.extend(texts.map(|text| Finding::new(FindingKind::NotChecked, text)));
         found

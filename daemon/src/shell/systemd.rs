@@ -5,11 +5,10 @@
 
 use belay_engine::node::Summary;
 use belay_proto::control::Phase;
+use belay_system::program::{Ended, Program};
 use sd_notify::NotifyState;
-use std::process::Stdio;
 use std::time::Duration;
-use tokio::process::Command;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 /// How often the status line is updated, unless the watchdog needs a shorter interval.
@@ -22,6 +21,8 @@ const MORE_TIME: Duration = Duration::from_secs(60);
 const LOADS_WITHIN: Duration = Duration::from_secs(15 * 60);
 /// How long systemd may take to say whether the host shuts down.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// The same for an order to shut it down.
+const ACCEPTS_WITHIN: Duration = Duration::from_secs(120);
 
 /// The connection to systemd. Does nothing when the daemon runs without systemd.
 pub(super) struct Systemd {
@@ -87,16 +88,10 @@ pub(super) async fn host_shuts_down() -> bool {
     if !is_present() {
         return false;
     }
-    let mut question = Command::new("systemctl");
-    question.arg("is-system-running").stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-    match timeout(ANSWER_WITHIN, question.output()).await {
-        Ok(Ok(answer)) => answer.stdout.trim_ascii() == b"stopping",
-        Ok(Err(error)) => {
+    match systemctl(&["is-system-running"], ANSWER_WITHIN).await {
+        Ok(answer) => answer.stdout.trim() == "stopping",
+        Err(error) => {
             tracing::warn!("cannot ask systemd whether this host shuts down, so its VMs stay: {error}");
-            false
-        }
-        Err(_) => {
-            tracing::warn!("systemd does not say whether this host shuts down, so its VMs stay");
             false
         }
     }
@@ -104,16 +99,23 @@ pub(super) async fn host_shuts_down() -> bool {
 
 /// Begins an orderly shutdown of the host. A program that blocks shutdowns would only lose its power.
 pub(super) async fn power_off() -> std::io::Result<()> {
-    let Err(error) = systemctl(&["poweroff", "--ignore-inhibitors"]).await else { return Ok(()) };
+    let Err(error) = order(&["poweroff", "--ignore-inhibitors"]).await else { return Ok(()) };
     // Newer versions of logind ask polkit before they ignore an inhibitor, also for root.
     tracing::warn!("logind does not shut this host down, so systemd is asked: {error}");
-    systemctl(&["start", "--no-block", "--job-mode=replace-irreversibly", "poweroff.target"]).await
+    order(&["start", "--no-block", "--job-mode=replace-irreversibly", "poweroff.target"]).await
 }
 
-async fn systemctl(arguments: &[&str]) -> std::io::Result<()> {
-    let output = Command::new("systemctl").args(arguments).stdin(Stdio::null()).output().await?;
-    let refusal = || std::io::Error::other(String::from_utf8_lossy(output.stderr.trim_ascii()));
-    output.status.success().then_some(()).ok_or_else(refusal)
+async fn order(arguments: &[&str]) -> std::io::Result<()> {
+    let ended = systemctl(arguments, ACCEPTS_WITHIN).await?;
+    if ended.status.success() { Ok(()) } else { Err(std::io::Error::other(ended.stderr.trim())) }
+}
+
+async fn systemctl(arguments: &[&str], limit: Duration) -> std::io::Result<Ended> {
+    let program = Program::new("systemctl", limit).args(arguments);
+    let (tell, ended) = oneshot::channel();
+    // The runtime would wait for one of its own blocking threads when the daemon ends.
+    std::thread::Builder::new().name("systemctl".into()).spawn(move || tell.send(program.run()))?;
+    ended.await.map_err(std::io::Error::other)?.map_err(std::io::Error::other)
 }
 
 fn line(summary: Summary, detail: &str) -> String {

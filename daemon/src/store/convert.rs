@@ -123,8 +123,7 @@ fn remove(beside: &Path, name: &str, suffixes: &[&str]) -> Result<(), StoreError
 }
 
 fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
-    fs::rename(from, to).map_err(|error| disk(to, &error))?;
-    to.parent().map_or(Ok(()), open::sync_directory)
+    belay_system::file::rename(from, to).map_err(|error| disk(to, &error))
 }
 
 /// The old store was read whole, so no error of a write may set it aside.

@@ -75,7 +75,6 @@ const NOT_QUICK: &[&str] = &[
     // They need root, or programs that a build does not.
     "config/reader/relax_ng::",
     "config/reader/corosync::corosync_accepts",
-    "daemon/unit/executor::fence::answers::tests::the_kernel",
     "system/unit/ping::",
     "daemon/unit/executor::fence::tests::",
     "daemon/unit/store::tests::an_administrator_can_read",

@@ -6,10 +6,12 @@ use crate::shared::console::{Console, Failure};
 use crate::shared::doctor::problem::{self, DoctorReport};
 use belay_proto::repair::{Repair, Step};
 use belay_proto::text::clean;
+use belay_system::program::Program;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-/// The time limit of one program, in seconds.
-const PROGRAM_SECONDS: u32 = 120;
+/// The time limit of one program.
+const PROGRAM_LIMIT: Duration = Duration::from_secs(120);
 
 /// Returns whether there was a repair.
 pub(super) fn run(found: &DoctorReport, console: &mut Console) -> Result<bool, Failure> {
@@ -53,11 +55,10 @@ fn take(step: &Step) -> Result<(), String> {
 }
 
 fn run_program(words: &[String]) -> Result<(), String> {
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let output = belay_system::program::run(PROGRAM_SECONDS, &words).map_err(|error| describe(&error))?;
-    match output.status.code() {
+    let ended = Program::of_words(words, PROGRAM_LIMIT).run().map_err(|error| error.to_string())?;
+    match ended.status.code() {
         Some(0) => Ok(()),
-        Some(124) | None => Err(format!("it did not end within {PROGRAM_SECONDS} s")),
-        Some(code) => Err(format!("{} (status {code})", String::from_utf8_lossy(&output.stderr).trim())),
+        Some(code) => Err(format!("{} (status {code})", ended.stderr.trim())),
+        None => Err(format!("it was killed ({})", ended.status)),
     }
 }

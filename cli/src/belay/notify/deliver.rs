@@ -1,25 +1,22 @@
 //! The ways of a message: mail through `sendmail`, a webhook through `curl`, and the programs in a folder.
 
 use super::message::Message;
-use crate::shared::client::describe;
 use crate::shared::config::fence_agents::find;
 use crate::shared::paths::path_from;
 use belay_config::model::Notifications;
 use belay_proto::ServiceName;
+use belay_system::program::Program;
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::time::Duration;
 use std::{fs, thread};
 
 /// The environment variable with the folder of the programs.
 const HOOKS_VARIABLE: &str = "BELAY_HOOKS";
-/// How many seconds each way may take.
-const LIMIT: &str = "60";
-/// The exit status of `timeout` when a program was ended.
-const TIMED_OUT: i32 = 124;
+/// How long each way may take.
+const LIMIT: Duration = Duration::from_secs(60);
 
 /// A way to send messages.
 pub(super) enum Way {
@@ -85,7 +82,7 @@ impl Way {
         match self {
             Self::Mail(addresses) => {
                 let program = find("sendmail").ok_or("this host has no sendmail: install postfix, or nullmailer")?;
-                run(Command::new("timeout").args([LIMIT]).arg(program).args(["-i", "-t"]), &mail(addresses, message))
+                run(Program::new(program, LIMIT).args(["-i", "-t"]), &mail(addresses, message))
             }
             Self::Webhook(url) => {
                 // All users can read the arguments of a process, so curl reads the URL from standard input.
@@ -95,20 +92,20 @@ impl Way {
                 let options = "--disable --silent --show-error --fail --output /dev/null --max-time 10 --retry 3 \
                                --retry-connrefused --config -";
                 let program = find("curl").ok_or("this host has no curl: install it")?;
-                run(Command::new("timeout").args([LIMIT]).arg(program).args(options.split_whitespace()), &input)
+                run(Program::new(program, LIMIT).args(options.split_whitespace()), &input)
             }
             Self::Hook(program) => {
-                let mut command = Command::new("timeout");
-                command.arg(LIMIT).arg(program).env("BELAY_ID", &message.id).env("BELAY_CLUSTER", &message.cluster);
-                command.env("BELAY_KIND", json!(message.kind).as_str().unwrap_or_default());
-                command.env("BELAY_SUMMARY", &message.summary).env("BELAY_HOSTS", message.hosts.join(" "));
+                let hook =
+                    Program::new(program, LIMIT).env("BELAY_ID", &message.id).env("BELAY_CLUSTER", &message.cluster);
+                let hook = hook.env("BELAY_KIND", json!(message.kind).as_str().unwrap_or_default());
+                let hook = hook.env("BELAY_SUMMARY", &message.summary).env("BELAY_HOSTS", message.hosts.join(" "));
                 // A name may have a blank itself.
                 let plain =
                     |name: &String| name.parse::<ServiceName>().map_or_else(|_| name.clone(), |name| name.shown());
                 let services: Vec<String> = message.services.iter().map(plain).collect();
                 let alarms = message.alarms.iter().map(|alarm| alarm.name.as_str()).filter(|name| !name.is_empty());
-                command.env("BELAY_ALARMS", Vec::from_iter(alarms.collect::<BTreeSet<_>>()).join(" "));
-                run(command.env("BELAY_SERVICES", fitting(&services).join(" ")), &json)
+                let hook = hook.env("BELAY_ALARMS", Vec::from_iter(alarms.collect::<BTreeSet<_>>()).join(" "));
+                run(hook.env("BELAY_SERVICES", fitting(&services).join(" ")), &json)
             }
         }
     }
@@ -125,17 +122,10 @@ fn fitting(names: &[String]) -> &[String] {
 }
 
 /// Runs a program with this input. What it prints goes to the journal, or to the terminal.
-fn run(command: &mut Command, input: &str) -> Result<(), String> {
-    let failed = |error: std::io::Error| format!("cannot run the program: {}", describe(&error));
-    let mut child = command.stdin(Stdio::piped()).spawn().map_err(failed)?;
-    // A program that does not read its input closes the pipe.
-    drop(child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes())));
-    let status = child.wait().map_err(failed)?;
-    match status.code() {
-        Some(0) => Ok(()),
-        Some(TIMED_OUT) => Err(format!("did not end within {LIMIT} s")),
-        _ => Err(format!("failed with {status}")),
-    }
+fn run(program: Program, input: &str) -> Result<(), String> {
+    // The caller names the way.
+    let status = program.input(input).inherit_output().run().map_err(|error| error.cause.to_string())?.status;
+    if status.success() { Ok(()) } else { Err(format!("failed with {status}")) }
 }
 
 /// The mail with its header. `sendmail -t` reads the addresses from it.

@@ -6,10 +6,11 @@ use crate::shared::paths::cluster_conf;
 use belay_config::Cluster;
 use belay_proto::control::{ControlError, MemberState, MemberStatus, Phase, QuorumDevice, Status};
 use belay_proto::{Index, NodeId, NodeMode, Term, Timestamp};
+use belay_system::program::Program;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
-use std::process::Command;
+use std::time::Duration;
 
 /// The members that can talk to each other, and their votes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,8 +38,8 @@ pub(crate) struct RingMember {
 impl Ring {
     /// Asks corosync. None if it does not run, or answers only root.
     pub(crate) fn ask() -> Option<Self> {
-        let asked = Command::new("timeout").args(["10", "corosync-quorumtool", "-s", "-i", "-a"]).output().ok()?;
-        Self::read(&String::from_utf8_lossy(&asked.stdout))
+        let asked = Program::new("corosync-quorumtool", Duration::from_secs(10)).args(["-s", "-i", "-a"]).run().ok()?;
+        Self::read(&asked.stdout)
     }
 
     fn read(text: &str) -> Option<Self> {

@@ -2,14 +2,16 @@
 
 use super::metadata;
 use belay_config::{Cluster, FenceAgent};
+use belay_system::program::Program;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// Where agents are, also for users whose `PATH` lacks these folders.
 pub(super) const FOLDERS: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
+/// Agents have limits of their own, which are much shorter unless the administrator has raised them.
+const STATUS_WITHIN: Duration = Duration::from_secs(300);
 
 /// The agents that the configuration names. Those that do not answer are left out.
 ///
@@ -21,7 +23,7 @@ pub(crate) fn ask(cluster: &Cluster) -> BTreeMap<String, FenceAgent> {
     for name in names {
         match find(&name) {
             None => drop(agents.insert(name, FenceAgent::Missing)),
-            Some(program) => installed.push((name, Command::new(program))),
+            Some(program) => installed.push((name, Program::new(program, metadata::ANSWER))),
         }
     }
     // As the daemon does, with the parameters on standard input.
@@ -43,19 +45,14 @@ pub(crate) fn find(name: &str) -> Option<PathBuf> {
 /// The agent's last line about the problem.
 pub(crate) fn status(agent: &str, arguments: &[(String, String)]) -> Result<(), String> {
     let program = find(agent).ok_or_else(|| format!("{agent} is not installed"))?;
-    let mut command = Command::new(program);
-    command.env("LC_ALL", "C").stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(|error| error.to_string())?;
     let input: String = arguments.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
-    if let Some(mut stdin) = child.stdin.take() {
-        let _ = stdin.write_all(format!("action=status\n{input}").as_bytes());
-    }
-    let output = child.wait_with_output().map_err(|error| error.to_string())?;
+    let program = Program::new(program, STATUS_WITHIN).input(format!("action=status\n{input}"));
+    let output = program.run().map_err(|error| error.to_string())?;
     match output.status.code() {
         // On, or off.
         Some(0 | 2) => Ok(()),
         _ => {
-            let said = String::from_utf8_lossy(&output.stderr);
+            let said = output.stderr;
             let last = said.lines().rev().find(|line| !line.trim().is_empty());
             Err(last.unwrap_or("it gives no reason").trim().to_owned())
         }

@@ -4,9 +4,9 @@ use super::fence_agents::FOLDERS;
 use super::metadata;
 use belay_config::{Cluster, parameters_of_metadata};
 use belay_proto::tree::Ocf;
+use belay_system::program::Program;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::process::Command;
 
 /// The names of the parameters by the path of the agent. Agents that this host lacks, or that do not answer, are left out.
 ///
@@ -15,9 +15,8 @@ pub(crate) fn ask(cluster: &Cluster) -> BTreeMap<String, BTreeSet<String>> {
     let agents = cluster.trees().flat_map(|(_, tree)| tree.ocf_agents());
     let paths: BTreeSet<String> = agents.filter(|ocf| ocf.has_plain_names()).map(Ocf::path).collect();
     let installed = paths.into_iter().filter(|path| Path::new(path).is_file()).map(|path| {
-        let mut command = Command::new(&path);
-        command.arg("meta-data").env_clear().env("OCF_ROOT", Ocf::ROOT).env("PATH", FOLDERS);
-        (path, command)
+        let agent = Program::new(&path, metadata::ANSWER).arg("meta-data");
+        (path, agent.env_clear().env("OCF_ROOT", Ocf::ROOT).env("PATH", FOLDERS))
     });
     let answers = metadata::of_all(installed, "");
     answers.into_iter().filter_map(|(path, text)| Some((path, parameters_of_metadata(&text)?))).collect()

@@ -5,9 +5,8 @@
 
 use crate::ring::corosync::Links;
 use belay_proto::NodeId;
-use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
-use std::io;
-use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
+use belay_system::ping::Echo;
+use std::net::ToSocketAddrs;
 use std::thread;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -19,11 +18,6 @@ const LINKS_EVERY: Duration = Duration::from_millis(100);
 const FIRST_WITHIN: Duration = Duration::from_millis(100);
 /// How long a host that has answered must be silent.
 const SILENT_FOR: Duration = Duration::from_millis(500);
-
-/// The type, code and checksum of an ICMP echo request with [`ECHOED`]. For IPv6 the kernel computes the checksum.
-const REQUEST_V4: [u8; 4] = [8, 0, 0xaf, 0xd4];
-const REQUEST_V6: [u8; 4] = [128, 0, 0, 0];
-const ECHOED: &[u8] = b"belayd";
 
 /// When and where the victim answered last.
 type Last = Option<(Instant, String)>;
@@ -90,62 +84,15 @@ fn ping(name: &str, last: &watch::Sender<Last>) {
     let echoes: Vec<Echo> = addresses.filter_map(open).filter(|echo| !echo.is_this_host()).collect();
     while !last.is_closed() {
         for echo in echoes.iter().filter(|echo| echo.exchange()) {
-            last.send_replace(Some((Instant::now(), format!("to ping at {}", echo.to.ip()))));
+            last.send_replace(Some((Instant::now(), format!("to ping at {}", echo.address()))));
         }
         thread::sleep(PING_EVERY);
-    }
-}
-
-/// A raw socket that gets ICMP from one address only.
-struct Echo {
-    socket: UdpSocket,
-    to: SocketAddr,
-}
-
-impl Echo {
-    fn open(to: SocketAddr) -> io::Result<Self> {
-        let (family, protocol) = match to {
-            SocketAddr::V4(_) => (AddressFamily::Inet, SockProtocol::Icmp),
-            SocketAddr::V6(_) => (AddressFamily::Inet6, SockProtocol::IcmpV6),
-        };
-        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-        let socket = UdpSocket::from(socket(family, SockType::Raw, flags, protocol)?);
-        socket.connect(to)?;
-        Ok(Self { socket, to })
-    }
-
-    fn is_this_host(&self) -> bool {
-        self.to.ip().is_loopback() || self.socket.local_addr().is_ok_and(|own| own.ip() == self.to.ip())
-    }
-
-    /// Sends a request, and returns whether a reply has come since the last call.
-    fn exchange(&self) -> bool {
-        let (request, reply) = if self.to.is_ipv4() { (REQUEST_V4, 0) } else { (REQUEST_V6, 129) };
-        let request = [&request, ECHOED].concat();
-        // Fails while there is no way to the host.
-        let _ = self.socket.send(&request);
-        let mut buffer = [0; 256];
-        let mut answered = false;
-        while let Ok((length, from)) = self.socket.recv_from(&mut buffer) {
-            // With IPv4, the IP header comes first.
-            let message = buffer.get(length.saturating_sub(request.len())..length).unwrap_or_default();
-            answered |= from.ip() == self.to.ip() && message.first() == Some(&reply) && message.ends_with(ECHOED);
-        }
-        answered
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_kernel_answers_the_requests_of_both_families() {
-        for to in ["127.0.0.1:0", "[::1]:0"] {
-            let echo = Echo::open(to.parse().unwrap()).unwrap();
-            assert!((0..1000).inspect(|_| thread::sleep(PING_EVERY)).any(|_| echo.exchange()), "{to}");
-        }
-    }
 
     #[tokio::test]
     async fn a_name_that_leads_to_this_host_is_no_answer_of_the_victim() {

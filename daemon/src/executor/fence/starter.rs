@@ -6,12 +6,10 @@
 //! `ssh`). They have a mark in their environment, and the next daemon on this host kills all processes with this mark
 //! before it runs an agent.
 
-#![allow(unsafe_code)] // `pre_exec` has no safe wrapper.
-
-use belay_system::variable_of;
-use nix::sys::prctl::set_pdeathsig;
+use belay_system::process::{pids, real_user, variable_of};
+use belay_system::program::end_with_this_thread;
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, getpid, getppid, getuid};
+use nix::unistd::{Pid, getpid, getuid};
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::sync::mpsc;
@@ -66,15 +64,7 @@ impl Starter {
         if let Some(mark) = &self.mark {
             command.env(MARK, mark);
         }
-        let daemon = getpid();
-        // SAFETY: between fork and exec only two system calls are made, and nothing is allocated or locked.
-        unsafe {
-            command.pre_exec(move || {
-                set_pdeathsig(Signal::SIGKILL)?;
-                // Otherwise the daemon ended before the call above, and the kernel would not kill this process.
-                if getppid() == daemon { Ok(()) } else { Err(std::io::ErrorKind::BrokenPipe.into()) }
-            });
-        }
+        end_with_this_thread(command.as_std_mut());
         let gone = || std::io::Error::other("the thread that starts fence agents is gone: restart belayd");
         let (reply, child) = oneshot::channel();
         self.orders.send(StartOrder { command, runtime: Handle::current(), reply }).map_err(|_| gone())?;
@@ -88,9 +78,9 @@ fn kill_marked(mark: &OsStr) {
     let (mut killed, until) = (0, Instant::now() + SEARCH_LIMIT);
     // A process can start another one before it is killed or ends. So all are dead when a look finds no new one.
     while Instant::now() < until {
-        let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-        let new: Vec<i32> = pids.filter(|pid| seen.insert(*pid) && is_of_this_user(*pid)).collect();
+        // Other users can give their processes any environment, also one that cannot be read in time.
+        let new: Vec<i32> =
+            pids().filter(|pid| seen.insert(*pid) && real_user(*pid) == Some(getuid().as_raw())).collect();
         if new.is_empty() {
             break;
         }
@@ -101,14 +91,6 @@ fn kill_marked(mark: &OsStr) {
     if killed > 0 {
         tracing::warn!("killed {killed} processes of fence agents that an earlier belayd had started");
     }
-}
-
-/// Other users can give their processes any environment, also one that cannot be read in time.
-fn is_of_this_user(pid: i32) -> bool {
-    let status = std::fs::read(format!("/proc/{pid}/status")).unwrap_or_default();
-    let status = String::from_utf8_lossy(&status);
-    let real = status.lines().find_map(|line| line.strip_prefix("Uid:")?.split_whitespace().next()?.parse().ok());
-    real == Some(getuid().as_raw())
 }
 
 /// Looks in another thread, because reading an environment can hang with the storage of its process.
