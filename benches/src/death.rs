@@ -68,7 +68,7 @@ fn is_ours(host: &OneHost, pid: i32) -> bool {
     // QEMU forks twice when it becomes a daemon. Only a living process counts.
     process::is_qemu(&process::arguments(pid))
         && process::belongs_to(pid, &host.host.dir)
-        && process::stat(pid).is_some_and(|stat| stat.alive())
+        && process::stat(pid).is_some_and(|stat| !stat.is_zombie())
 }
 
 fn die(host: &OneHost, vm: &str) -> Result<Death> {

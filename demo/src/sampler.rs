@@ -169,7 +169,7 @@ impl Table {
             }
             Some(known) if known.guest.is_some() => {
                 let stat = process::stat(pid)?;
-                (stat.alive() && stat.started == known.started).then(|| known.guest.clone()).flatten()
+                (!stat.is_zombie() && stat.started == known.started).then(|| known.guest.clone()).flatten()
             }
             other => {
                 let first_seen = other.map_or(now, |known| known.first_seen);
@@ -177,7 +177,7 @@ impl Table {
                 let guest = guest_named_by(&process::arguments(pid), &self.run);
                 let known = Known { started: stat.started, first_seen, looked_at: now, guest: guest.clone() };
                 self.known.insert(pid, known);
-                guest.filter(|_| stat.alive())
+                guest.filter(|_| !stat.is_zombie())
             }
         }
     }

@@ -63,7 +63,13 @@ impl Stat {
     /// Whether any of its threads has not ended. The first one can be a zombie while others run.
     #[must_use]
     pub fn is_running(&self) -> bool {
-        !matches!(self.state, 'Z' | 'X' | 'x') || self.threads > 1
+        !self.is_zombie() || self.threads > 1
+    }
+
+    /// Whether its first thread has ended.
+    #[must_use]
+    pub fn is_zombie(&self) -> bool {
+        matches!(self.state, 'Z' | 'X' | 'x')
     }
 }
 

@@ -8,13 +8,14 @@ use crate::shared::names::host_name;
 use belay_config::Cluster;
 use belay_config::edit::{Attributes, Edit};
 use belay_config::model::{Device, FenceDevice, Method};
+use belay_system::program::Program;
 use clap::Args;
 use nix::ifaddrs::getifaddrs;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
-use std::process::Command;
+use std::time::Duration;
 
 /// What the cluster must know of a host.
 #[derive(Debug, Default, Args)]
@@ -180,8 +181,7 @@ fn bmc(name: &str, arguments: &HostArgs, console: &mut Console) -> Result<Option
 
 /// The address that the BMC itself reports.
 fn bmc_address() -> Option<String> {
-    let said = Command::new("ipmitool").args(["lan", "print"]).output().ok()?.stdout;
-    let said = String::from_utf8_lossy(&said);
+    let said = Program::new("ipmitool", Duration::from_secs(60)).args(["lan", "print"]).run().ok()?.stdout;
     let address = said.lines().find_map(|line| line.strip_prefix("IP Address  ")?.split_once(": "))?.1;
     (address != "0.0.0.0").then(|| address.to_owned())
 }

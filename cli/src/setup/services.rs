@@ -8,19 +8,21 @@ use super::files::{keep, write};
 use super::host;
 use super::libvirt::Libvirt;
 use super::renewal::remove_other_keys;
-use crate::shared::client::{describe, status_at};
+use crate::shared::client::status_at;
 use crate::shared::config::corosync::{present, refuse_here};
 use crate::shared::console::{Console, Failure};
 use crate::shared::paths::{cluster_conf, corosync_conf};
 use belay_config::{Cluster, corosync};
 use belay_proto::control::{Phase, Status};
+use belay_system::program::Program;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Corosync and `belayd` need some seconds, and the first start of libvirt can take longer.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// `systemctl` waits for the stop of `belayd`, which may wait for VMs that leave.
+const SYSTEMCTL_LIMIT: Duration = Duration::from_secs(3600);
 
 /// What a member needs from the cluster.
 pub(crate) struct Membership<'a> {
@@ -112,9 +114,9 @@ pub(crate) fn reload_certificates() -> Result<(), Failure> {
     if !is_active(&format!("{listener}-tls.socket")) || !is_active(&service) {
         return Ok(());
     }
-    let mut reload = Command::new("timeout");
-    reload.args(["20", "virt-admin", "--connect", &format!("{listener}:///system"), "server-update-tls", listener]);
-    if reload.stdin(Stdio::null()).output().is_ok_and(|output| output.status.success()) {
+    let reload = Program::new("virt-admin", Duration::from_secs(20));
+    let reload = reload.args(["--connect", &format!("{listener}:///system"), "server-update-tls", listener]);
+    if reload.run().is_ok_and(|ended| ended.status.success()) {
         return Ok(());
     }
     // Its socket for administrators may be disabled. VMs do not notice a restart, but a migration would fail.
@@ -141,10 +143,10 @@ pub(super) fn start_units() -> Result<(), Failure> {
 
 pub(crate) fn systemctl(arguments: &[&str]) -> Result<(), Failure> {
     let failed = |reason: &str| Failure::of(format!("systemctl {}: {reason}", arguments.join(" ")));
-    let output = Command::new("systemctl").args(arguments).stdin(Stdio::null()).output();
-    let output = output.map_err(|error| failed(&describe(&error)))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() { Ok(()) } else { Err(failed(said.trim())) }
+    // It may ask for a password on the terminal.
+    let ended = Program::new("systemctl", SYSTEMCTL_LIMIT).args(arguments).in_foreground().run();
+    let ended = ended.map_err(|error| failed(&error.cause.to_string()))?;
+    if ended.status.success() { Ok(()) } else { Err(failed(ended.stderr.trim())) }
 }
 
 /// Waits until the daemon on this host works in a quorate cluster.

@@ -1,8 +1,8 @@
 //! A demo host and its power switch.
 
 use crate::{Error, process};
+use belay_system::file::{Access, replace_unsynced};
 use std::fs;
-use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -56,12 +56,8 @@ impl Host {
         Ok(())
     }
 
-    /// Writes a new file and renames it, so that readers never see a partial file.
+    /// Readers never see a partial file. The folder may belong to another user, who must be able to read it.
     fn switch(&self, word: &str) -> std::io::Result<()> {
-        let new = self.dir.join(format!("power.{}", std::process::id()));
-        // The folder may belong to another user, who may have put a link there.
-        let _ = fs::remove_file(&new);
-        writeln!(fs::File::create_new(&new)?, "{word}")?;
-        fs::rename(&new, self.dir.join("power"))
+        replace_unsynced(&self.dir.join("power"), format!("{word}\n"), Access::mode(0o644), &self.dir)
     }
 }

@@ -4,6 +4,8 @@
 //! that directory (libvirt gives QEMU an environment of its own). Their descendants belong to it too. Other processes must
 //! survive the power cut of a demo host, for example a shell with `BELAY_SOCKET`, or `tail -f` on a log.
 
+pub use belay_system::process::Stat;
+use belay_system::process::{pids, variable_of};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -21,48 +23,16 @@ pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// How long an `exec` may take on a busy machine.
 const EXEC_LIMIT: Duration = Duration::from_secs(5);
 
-/// The parts of `/proc/PID/stat` that are needed here.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stat {
-    /// The program's name, cut to 15 bytes.
-    pub name: String,
-    /// One letter: `R` runs, `S` sleeps, `T` was stopped, `Z` is dead and waits to be reaped.
-    pub state: char,
-    /// The start time in clock ticks since boot. Together with the process id it identifies a process for good.
-    pub started: u64,
-    parent: i32,
-    threads: u32,
-}
-
-impl Stat {
-    /// Whether it is neither dead nor a zombie.
-    #[must_use]
-    pub fn alive(&self) -> bool {
-        !matches!(self.state, 'Z' | 'X' | 'x')
-    }
-}
-
 /// The ids of all processes.
 #[must_use]
 pub fn all() -> Vec<i32> {
-    let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
-    entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect()
+    pids().collect()
 }
 
 /// The state of a process, or `None` if it does not exist.
 #[must_use]
 pub fn stat(pid: i32) -> Option<Stat> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name may contain blanks and brackets, but no later field does.
-    let (head, rest) = text.rsplit_once(')')?;
-    let fields: Vec<&str> = rest.split_whitespace().collect();
-    Some(Stat {
-        name: head.split_once('(')?.1.to_owned(),
-        state: fields.first()?.chars().next()?,
-        parent: fields.get(1)?.parse().ok()?,
-        threads: fields.get(17)?.parse().ok()?,
-        started: fields.get(19)?.parse().ok()?,
-    })
+    Stat::read(pid)
 }
 
 /// The arguments of a process. A kernel thread and a dead process have none.
@@ -94,7 +64,7 @@ pub fn belongs_to(pid: i32, folder: &Path) -> bool {
 /// agent, but not for VMs.
 #[must_use]
 pub fn carries(pid: i32, folder: &Path) -> bool {
-    belay_system::variable_of(pid, HOST_VARIABLE, Instant::now() + EXEC_LIMIT)
+    variable_of(pid, HOST_VARIABLE, Instant::now() + EXEC_LIMIT)
         .is_some_and(|value| Path::new(&value).starts_with(folder))
 }
 
@@ -108,7 +78,7 @@ pub fn is_qemu(arguments: &[Vec<u8>]) -> bool {
 
 /// The start time of a process that runs. Its first thread may have ended while others still run.
 fn running_since(pid: i32) -> Option<u64> {
-    stat(pid).filter(|stat| stat.alive() || stat.threads > 1).map(|stat| stat.started)
+    stat(pid).filter(Stat::is_running).map(|stat| stat.started)
 }
 
 /// All running processes of a host or a run, except the caller.
@@ -224,12 +194,12 @@ mod tests {
         let mut child = Command::new("true").spawn().unwrap();
         let pid = i32::try_from(child.id()).unwrap();
         let deadline = Instant::now() + Duration::from_secs(120);
-        while stat(pid).unwrap().alive() {
+        while stat(pid).unwrap().is_running() {
             assert!(Instant::now() < deadline, "the child never ended");
             std::thread::sleep(Duration::from_millis(5));
         }
         child.wait().unwrap();
         assert_eq!(stat(pid), None);
-        assert!(stat(nix::unistd::getpid().as_raw()).unwrap().alive());
+        assert!(stat(nix::unistd::getpid().as_raw()).unwrap().is_running());
     }
 }

@@ -86,7 +86,7 @@ impl Cluster {
                 .take(2)
                 .any(|argument| argument.rsplit(|byte| *byte == b'/').next() == Some(program.as_bytes()))
         };
-        let alive = |pid: &i32| process::stat(*pid).is_some_and(|stat| stat.alive());
+        let alive = |pid: &i32| process::stat(*pid).is_some_and(|stat| !stat.is_zombie());
         // The environment comes last, because reading it costs the most.
         process::all().into_iter().filter(|pid| runs(pid) && alive(pid) && process::carries(*pid, &folder)).collect()
     }

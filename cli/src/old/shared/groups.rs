@@ -4,9 +4,10 @@ use crate::shared::client::{Client, status_at};
 use crate::shared::console::{Console, Failure};
 use belay_proto::control::{EventsParameters, EventsReply, MemberState, MemberStatus, Status};
 use belay_proto::history::EventKind;
+use belay_system::program::{Cause, Program};
 use std::fmt::Write;
 use std::path::Path;
-use std::process::Command;
+use std::time::Duration;
 
 /// Prints the fence domain and the lock spaces.
 pub(crate) fn list(socket: &Path, each_host: bool, console: &mut Console) -> Result<u8, Failure> {
@@ -67,8 +68,10 @@ fn is_victim(member: &MemberStatus) -> bool {
 
 /// Prints the output of the DLM's own command. A host without the DLM has none.
 pub(crate) fn dlm_tool(command: &str, console: &mut Console) -> Result<u8, Failure> {
-    if let Ok(asked) = Command::new("dlm_tool").arg(command).output() {
-        console.print_plain(&String::from_utf8_lossy(&asked.stdout))?;
+    match Program::new("dlm_tool", Duration::from_secs(60)).arg(command).run() {
+        Ok(asked) => console.print_plain(&asked.stdout)?,
+        Err(error) if matches!(error.cause, Cause::Missing | Cause::Io(_)) => {}
+        Err(error) => return Err(Failure::of(error.to_string())),
     }
     Ok(0)
 }

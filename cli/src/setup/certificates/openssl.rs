@@ -2,12 +2,13 @@
 
 use crate::shared::client::describe;
 use crate::shared::console::Failure;
-use belay_system::Scratch;
+use belay_system::file::Scratch;
+use belay_system::program::Program;
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// A folder for openssl's files, keys included. It ends with this value. If the command is killed, it stays until the
 /// next one, and only this user can look into it.
@@ -38,44 +39,42 @@ impl TemporaryFolder {
     }
 
     pub(super) fn openssl(&self, arguments: &str) -> Result<(), Failure> {
-        let mut command = Command::new("openssl");
-        command.args(arguments.split(' ')).args(["-config", "settings"]).current_dir(self.0.path());
-        said(&mut command).map(|_| ()).map_err(|reason| failed(&reason))
+        said(openssl().args(arguments.split(' ')).args(["-config", "settings"]).current_dir(self.0.path()))
+            .map(|_| ())
+            .map_err(|reason| failed(&reason))
     }
 }
 
 /// The distinguished name of the authority that signed a certificate.
 pub(super) fn issuer(certificate: &str) -> Option<String> {
-    let mut command = Command::new("openssl");
-    command.args(["x509", "-noout", "-issuer", "-nameopt", "RFC2253"]);
-    let mut openssl = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
-    // openssl reads only the first certificate.
-    let _ = openssl.stdin.take()?.write_all(certificate.as_bytes());
-    let said = openssl.wait_with_output().ok()?.stdout;
-    Some(String::from_utf8_lossy(&said).trim().strip_prefix("issuer=")?.trim().to_owned())
+    let said =
+        openssl().args(["x509", "-noout", "-issuer", "-nameopt", "RFC2253"]).input(certificate).run().ok()?.stdout;
+    Some(said.trim().strip_prefix("issuer=")?.trim().to_owned())
 }
 
 /// Whether a key is that of a certificate. openssl must not ask for the password of an encrypted one.
 pub(super) fn belong_together(certificate: &Path, key: &Path) -> bool {
-    let public = |arguments: &[&str], file| said(Command::new("openssl").args(arguments).arg("-in").arg(file)).ok();
+    let public = |arguments: &[&str], file| said(openssl().args(arguments).arg("-in").arg(file)).ok();
     let of_key = public(&["pkey", "-pubout", "-passin", "pass:"], key);
     of_key.is_some() && of_key == public(&["x509", "-noout", "-pubkey"], certificate)
 }
 
 /// Why a host that trusts these authorities would refuse a certificate for this purpose.
 pub(super) fn refusal(authorities: &Path, purpose: &[&str], certificate: &Path) -> Option<String> {
-    let mut command = Command::new("openssl");
-    command.arg("verify").arg("-CAfile").arg(authorities).args(purpose).arg(certificate);
-    let said = said(&mut command).err()?;
+    let said = said(openssl().arg("verify").arg("-CAfile").arg(authorities).args(purpose).arg(certificate)).err()?;
     let reason = said.lines().find_map(|line| Some(line.split_once("lookup: ")?.1));
     Some(reason.unwrap_or(&said).to_owned())
 }
 
+/// It may ask for the password of a key on the terminal.
+fn openssl() -> Program {
+    Program::new("openssl", Duration::from_secs(300)).in_foreground()
+}
+
 /// What openssl prints, or its error.
-fn said(command: &mut Command) -> Result<String, String> {
-    let output = command.stdin(Stdio::null()).output().map_err(|error| format!("openssl: {}", describe(&error)))?;
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+fn said(openssl: Program) -> Result<String, String> {
+    let ended = openssl.run().map_err(|error| error.to_string())?;
+    if ended.status.success() { Ok(ended.stdout.trim().to_owned()) } else { Err(ended.stderr.trim().to_owned()) }
 }
 
 fn failed(reason: &str) -> Failure {

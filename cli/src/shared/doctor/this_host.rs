@@ -6,8 +6,9 @@ use crate::shared::client::ClientError;
 use crate::shared::config::findings::open;
 use crate::shared::paths::cluster_conf;
 use belay_config::{Severity, read_bytes};
+use belay_system::program::Program;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// The services that a host of the cluster needs, in the order in which they start: one of each row. systemd may start
 /// libvirt only when a program connects to its socket.
@@ -74,8 +75,8 @@ fn last_error(name: &str) -> Option<String> {
 }
 
 fn output(program: &str, arguments: &[&str]) -> Option<String> {
-    let output = Command::new(program).args(arguments).stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    let ended = Program::new(program, Duration::from_secs(60)).args(arguments).run().ok()?;
+    ended.status.success().then_some(ended.stdout)
 }
 
 #[cfg(test)]
