@@ -66,7 +66,11 @@ struct Host {
 impl Host {
     /// What a program prints. `None` if it is missing, fails or hangs.
     fn output(&self, command: &[&'static str]) -> Option<String> {
-        let ended = Program::of_words(command, PROGRAM_LIMIT).run();
+        self.output_within(command, PROGRAM_LIMIT)
+    }
+
+    fn output_within(&self, command: &[&'static str], limit: Duration) -> Option<String> {
+        let ended = Program::of_words(command, limit).run();
         if ended.as_ref().is_err_and(|error| matches!(error.cause, Cause::TimedOut(_))) {
             self.silent.lock().unwrap_or_else(PoisonError::into_inner).extend(command.first());
         }

@@ -35,11 +35,12 @@ async fn the_host_is_checked_although_the_agent_fails() {
 #[tokio::test]
 async fn a_program_that_hangs_is_reported_and_one_that_is_missing_is_not() {
     let checks = with(&[("its disk", |host| {
-        // `timeout` ends so when the time is over.
-        assert_eq!(host.output(&["sh", "-c", "exit 124"]).or(host.output(&["belay-no-such-program"])), None);
+        assert_eq!(host.output_within(&["sleep", "100000"], Duration::from_millis(10)), None);
+        assert_eq!(host.output_within(&["belay-no-such-program"], LONG), None);
+        assert_eq!(host.output_within(&["sh", "-c", "exit 124"], LONG), None);
         Vec::new()
     })]);
-    assert_eq!(texts(&checks, Ok(Answer::HostChecked(Vec::new())), LONG).await, ["sh did not answer within 8 s"]);
+    assert_eq!(texts(&checks, Ok(Answer::HostChecked(Vec::new())), LONG).await, ["sleep did not answer within 8 s"]);
 }
 
 #[tokio::test]

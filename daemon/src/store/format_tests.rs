@@ -173,3 +173,8 @@ fn a_newer_store_stays_unchanged_and_the_message_names_its_version() {
         assert!(bytes(&dir) == before, "{message}");
     }
 }
+
+#[test]
+fn the_checksum_of_a_row_is_that_of_all_releases() {
+    assert_eq!(checksum(&["7", "1", r#"{"é":1}"#]), "2d85fcecfac39460");
+}
