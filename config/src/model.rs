@@ -6,6 +6,7 @@
 mod detection;
 mod fence_agents;
 mod fence_flaws;
+mod known_agents;
 mod notifications;
 mod placement;
 
@@ -13,8 +14,9 @@ use crate::secret::{Masked, is_secret};
 use belay_proto::tree::Tree;
 use belay_proto::{NodeId, ServiceName, Span};
 pub use detection::{PROFILES, Survivor, Totem, shortest_safe_token};
-pub use fence_agents::{FenceEffect, ReservationKey};
+pub use fence_agents::ReservationKey;
 pub use fence_flaws::{FenceFlaw, FlawKind};
+pub use known_agents::{FenceEffect, KnownAgent, OffStatus};
 pub use notifications::Notifications;
 pub use placement::{Affinity, Placement};
 use serde::{Deserialize, Serialize};

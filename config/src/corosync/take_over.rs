@@ -7,7 +7,7 @@ use super::addresses::{Link, Resolver, choose, links};
 use super::difference::Written;
 use super::{FIRST_PORT, quorum_device, write};
 use crate::edit::{Edit, Subject};
-use crate::model::Cluster;
+use crate::model::{Cluster, KnownAgent};
 
 const DEVICE: &str = "quorum.device.net.host";
 
@@ -83,7 +83,7 @@ pub fn losses(cluster: &Cluster, corosync_conf: &str, resolve: Resolver<'_>) -> 
     {
         found.push(format!("corosync calls the cluster {name}, and cluster.conf calls it {}", cluster.name));
     }
-    let reserves = cluster.fence_devices.values().any(|device| device.agent.ends_with("fence_scsi"));
+    let reserves = cluster.fence_devices.values().any(|device| KnownAgent::may_select_by_position(&device.agent));
     if reserves && !links(corosync_conf).is_sorted_by_key(|link| link.node) {
         found.push("Belay sorts the hosts by nodeid, and fence_scsi may take their keys from their order".to_owned());
     }

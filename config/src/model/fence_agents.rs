@@ -1,60 +1,38 @@
 //! What the agents of the package fence-agents do with their parameters.
 
+use super::known_agents::{FenceEffect, KnownAgent, OffStatus, SelectsBy};
 use super::{Cluster, Device, FenceDevice, Node};
 
-/// Agents that cut a host off from its storage or its network, and leave it running. All lists leave out `fence_`.
-const CUTTING_OFF: &str = "brocade cisco_mds ifmib mpath sanbox2 scsi";
-/// The names of `fence_ipmilan` under which it waits 2 s after it has switched the power.
-const IPMI: &str = "idrac ilo4 ilo5 imm ipmilan ipmilanplus";
-/// The other agents whose device belongs to one machine. They ignore `port`.
-const OTHER_BMCS: &str = "alom amt amt_ws drac ilo ilo2 ilo3 ilo3_ssh ilo4_ssh ilo5_ssh ilo_mp ilo_ssh redfish rsa rsb";
-const WITHOUT_STATUS: &str = "heuristics_ping kdump ovh rcd_serial";
-
-/// What the success of an agent says about the host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FenceEffect {
-    /// It has lost its power.
-    Power,
-    /// It runs on without its storage.
-    CutsOff,
-    /// It runs its crash kernel, and so no VM.
-    Dumps,
-    /// Nothing. The agent only decides whether the next device is used.
-    Condition,
-}
-
 impl FenceDevice {
-    /// Whether the agent is one of these, which are written without `fence_` and with spaces between them.
+    /// What Belay knows of the device's agent.
     #[must_use]
-    pub fn is_one_of(&self, agents: &str) -> bool {
-        self.agent.strip_prefix("fence_").is_some_and(|name| agents.split(' ').any(|agent| agent == name))
+    pub fn known(&self) -> &'static KnownAgent {
+        KnownAgent::named(&self.agent)
     }
 
-    /// What the agent's name says about its effect. An unknown agent counts as a power switch.
+    /// What the success of the agent says about the host.
     #[must_use]
     pub fn effect(&self) -> FenceEffect {
-        match self.agent.as_str() {
-            "fence_kdump" => FenceEffect::Dumps,
-            agent if agent.starts_with("fence_heuristics_") => FenceEffect::Condition,
-            _ if self.is_one_of(CUTTING_OFF) => FenceEffect::CutsOff,
-            _ => FenceEffect::Power,
+        self.known().effect
+    }
+
+    /// Whether the agent has to wait after it has switched the host off, because the device says too early that the host is off.
+    #[must_use]
+    pub fn says_off_early(&self, used: &Device) -> bool {
+        match (self.known().off_status, self.parameter(used, "power_wait")) {
+            (OffStatus::BeforeReset, _) => true,
+            (_, Some(wait)) => wait != "0",
+            (status, None) => status == OffStatus::AfterLongWait,
         }
     }
 
-    /// Whether the agent is known to lack the action `status`.
-    #[must_use]
-    pub fn lacks_status(&self) -> bool {
-        self.is_one_of(WITHOUT_STATUS)
-    }
-
-    /// Whether the agent is `fence_ipmilan` with its usual defaults.
-    #[must_use]
-    pub fn is_ipmi(&self) -> bool {
-        self.is_one_of(IPMI)
-    }
-
-    pub(super) fn is_bmc(&self) -> bool {
-        self.is_ipmi() || self.is_one_of(OTHER_BMCS)
+    /// Whether this use of the device reaches the BMC of one machine.
+    pub(super) fn is_bmc(&self, used: &Device) -> bool {
+        match self.known().selects_by {
+            SelectsBy::Address => true,
+            SelectsBy::PlugOrAddress => self.parameter(used, "plug").is_none(),
+            _ => false,
+        }
     }
 
     /// The parameters of one use as the agent reads them, in order: with their present names, and without quotes.
@@ -64,7 +42,7 @@ impl FenceDevice {
                 "ipaddr" => "ip",
                 "port" => "plug",
                 "option" => "action",
-                "domain" if self.is_one_of("virt xvm") => "plug",
+                "domain" if self.known().selects_by == SelectsBy::PlugOrDomain => "plug",
                 other => other,
             };
             (key.replace('-', "_"), value.trim().trim_matches('"'))
@@ -94,15 +72,19 @@ impl Cluster {
     /// The key for a use of `fence_scsi` or `fence_mpath`; none for other agents.
     #[must_use]
     pub fn reservation_key(&self, node: &Node, used: &Device) -> Option<ReservationKey> {
-        let device = self.fence_devices.get(&used.fence_device).filter(|device| device.is_one_of("mpath scsi"))?;
+        let device = self.fence_devices.get(&used.fence_device)?;
+        let by_position = match device.known().selects_by {
+            SelectsBy::KeyOrPosition => true,
+            SelectsBy::KeyOrPlug => false,
+            _ => return None,
+        };
         let value = |name| device.parameter(used, name);
         // The agents compare the text. Only `fence_scsi` drops zeros first.
-        let written = |key: &str| {
-            ReservationKey::Written(key.trim_start_matches(|c| c == '0' && device.is_one_of("scsi")).to_owned())
-        };
+        let written =
+            |key: &str| ReservationKey::Written(key.trim_start_matches(|c| c == '0' && by_position).to_owned());
         Some(match value("key") {
             Some(key) => written(key),
-            None if device.is_one_of("mpath") => written(value("plug")?),
+            None if !by_position => written(value("plug")?),
             None if value("key_value") == Some("hash") => {
                 ReservationKey::OfName(value("nodename").unwrap_or(&node.name).to_owned())
             }

@@ -156,7 +156,7 @@ impl Cluster {
                     host.to_owned()
                 }]
             }
-            (_, plug) if device.is_bmc() || plug.is_none() && device.is_one_of("drac5") => {
+            (_, plug) if device.is_bmc(used) => {
                 outlet.retain(|name, _| matches!(name.as_str(), "ipport" | "target" | "systems_uri"));
                 value("port_as_ip").and(plug).or(value("ip")).or(plug).map(address).into_iter().collect()
             }

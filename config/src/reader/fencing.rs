@@ -9,20 +9,13 @@ use super::schema;
 use super::setting::Value;
 use super::values::Values;
 use super::xml::{self, Xml};
-use crate::model::{Device, FenceDevice, Method};
+use crate::model::{Device, FenceDevice, KnownAgent, Method};
 use belay_proto::value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Actions that do not stop a node.
 const HARMLESS: [&str; 9] =
     ["on", "enable", "status", "monitor", "list", "list-status", "metadata", "validate-all", "manpage"];
-
-/// Agents of RHCS that are gone, with their replacement.
-const GONE: [(&str, &str); 3] = [
-    ("fence_manual", "an administrator confirms that a host is off with: belay ack-fence NODE"),
-    ("fence_pcmk", "it let Pacemaker fence; write the agent that talks to the device itself"),
-    ("fence_gnbd", "GNBD is gone; write the agent of a device that switches the power off"),
-];
 
 /// The parameters for which the agents of the package fence-agents accept only a whole number of seconds.
 const SECONDS: [&str; 5] = ["delay", "login_timeout", "power_timeout", "power_wait", "shell_timeout"];
@@ -65,10 +58,10 @@ fn agent(values: &mut Values<'_, '_, '_>, element: Xml<'_>, device: &str) -> Str
         values
             .error(agent.at, format!("{} is not a fence agent's name", quoted(agent.value)))
             .help("write the program's name alone, without a folder or options; it is found through PATH");
-    } else if let Some((_, instead)) = GONE.iter().find(|(gone, _)| *gone == agent.value) {
+    } else if let Some(instead) = KnownAgent::named(agent.value).gone {
         values
             .warning(agent.at, format!("{} does not exist any more, so {} cannot fence", agent.value, quoted(device)))
-            .help(*instead);
+            .help(instead);
         return String::new();
     }
     agent.value.to_owned()

@@ -91,7 +91,7 @@ impl DeviceChecks {
         match input::arguments(device, fence_device, name) {
             Ok(arguments) => {
                 // The metadata shows at least that the agent is installed.
-                let (purpose, arguments) = if fence_device.lacks_status() || self.failure.is_some() {
+                let (purpose, arguments) = if !fence_device.known().has_status || self.failure.is_some() {
                     (Purpose::Metadata, metadata_arguments())
                 } else {
                     (Purpose::Status { device: fence_device.name.clone() }, with_action(&arguments, STATUS))

@@ -10,9 +10,10 @@
 use super::attempt::{Attempt, AttemptContext, AttemptEnd, AttemptTarget};
 use super::input::{self, InputError};
 use super::power_cycle::{self, with_action};
+use super::progress::{Call, MethodProgress, Stage, Watchdog};
 use super::{Purpose, QUORUM_POLL, RunEnd, RunId, Silence};
 use crate::Moment;
-use belay_config::model::{Device, FenceDevice, FenceEffect};
+use belay_config::model::{Device, FenceDevice, FenceEffect, Method, OffStatus};
 use belay_engine::mutant::{self, Mutant};
 use belay_engine::work::FenceWork;
 use belay_proto::entry::{FenceOutcome, SignOfLife};
@@ -25,8 +26,6 @@ const METADATA_WITHIN: Duration = Duration::from_secs(10);
 const STATUS_WITHIN: Duration = Duration::from_secs(5);
 /// The pause before a member that only asks does so again.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(2);
-/// The default `power_wait` of `fence_ipmilan`.
-const IPMI_WAIT: Duration = Duration::from_secs(2);
 /// The longest reason, in characters, that goes into the replicated history. The errors of eight methods fit.
 pub(super) const REASON_CHARS: usize = 4000;
 
@@ -48,57 +47,18 @@ enum DeviceError {
     Failed(String),
 }
 
-/// The arguments for the current device's agent.
-#[derive(Debug)]
-struct Call {
-    agent: String,
-    arguments: Vec<(String, String)>,
-    within: Duration,
-    /// The wait that the agent is told to leave out.
-    spared: Duration,
-}
-
-#[derive(Debug)]
-enum Stage {
-    /// Another attempt reads the same agent's metadata.
-    WaitsForMetadata(Call),
-    ReadsMetadata(Call, RunId),
-    /// For quorum, since without it the driver fences no host (design S3). Or the victim has a head start.
-    Waits(Call, Moment),
-    Asks(Call, RunId),
-    /// No method's devices say that the victim is off yet, and this member only asks.
-    AsksAgainAt(Moment),
-    /// All methods failed, or there are none. The victim's watchdog resets it.
-    WaitsForWatchdog,
-    Fences(Call, RunId),
-    /// The devices say that the victim is off. It has to leave the ring until then.
-    WaitsForRing(Moment),
-}
-
 #[derive(Debug)]
 pub(super) struct FenceAttempt {
     pub(super) work: FenceWork,
+    /// The cluster no longer wants this attempt. It ends when its agent has ended.
     cancelled: bool,
     /// The configuration has other devices by now, so what this attempt learns about its own says nothing of those.
     outdated: bool,
     /// When the victim's head start ends.
     may_fence_at: Moment,
-    /// When the victim's watchdog must have reset it.
-    reset_at: Option<Moment>,
-    /// This is over, and the attempt only waits for the end of its agent.
-    is_reset: bool,
-    method: usize,
-    device: usize,
-    /// Whether the current device has said that the victim is on, or nothing.
-    asked: bool,
-    /// Whether a device of the current method has switched the victim off.
-    switched_off: bool,
-    /// Whether the current call is the first half of a power cycle.
-    is_power_cycle: bool,
-    /// The devices of the current method that must switch the victim on again.
-    switch_on: Vec<u32>,
-    /// Whether the log already says that this method waits for quorum.
-    reported_wait: bool,
+    watchdog: Watchdog,
+    method: MethodProgress,
+    /// Why the methods before the current one have failed.
     reasons: Vec<String>,
     stage: Option<Stage>,
 }
@@ -110,15 +70,8 @@ impl FenceAttempt {
             cancelled: false,
             outdated: false,
             may_fence_at: Moment::default(),
-            reset_at: None,
-            is_reset: false,
-            method: 0,
-            device: 0,
-            asked: false,
-            switched_off: false,
-            is_power_cycle: false,
-            switch_on: Vec::new(),
-            reported_wait: false,
+            watchdog: Watchdog::NotArmed,
+            method: MethodProgress::default(),
             reasons: Vec::new(),
             stage: None,
         }
@@ -127,15 +80,15 @@ impl FenceAttempt {
     /// Runs the next device, or returns the outcome.
     fn next_device(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
         loop {
-            let Some(method) = self.work.methods.get(self.method) else {
+            let Some(method) = self.work.methods.get(self.method.position) else {
                 if self.work.only_ask {
-                    self.method = 0;
+                    self.method = MethodProgress::default();
                     self.reasons.clear();
                     self.stage = Some(Stage::AsksAgainAt(context.now + ASK_AGAIN_AFTER));
                     return None;
                 }
                 let reason: String = self.reasons.join("; ").chars().take(REASON_CHARS).collect();
-                if self.reset_at.is_some() {
+                if self.watchdog.due().is_some() {
                     return self.wait_for_watchdog(context, &reason);
                 }
                 return Some(AttemptEnd::Known(FenceOutcome::Failed { reason }));
@@ -144,11 +97,11 @@ impl FenceAttempt {
                 self.method_failed("", &DeviceError::None);
                 continue;
             }
-            if let Some(why) = self.work.doubts.refused.get(&self.method) {
+            if let Some(why) = self.work.doubts.refused.get(&self.method.position) {
                 self.method_failed("", &DeviceError::Failed(why.clone()));
                 continue;
             }
-            let (done, left) = method.devices.split_at(self.device.min(method.devices.len()));
+            let (done, left) = method.devices.split_at(self.method.device.min(method.devices.len()));
             let only_on = |device: &Device| self.only_switches_on(device);
             // All devices that switch the victim off have succeeded. The rest only switch it on, which is the second
             // half of a power cycle. A method without a device that switches off proves nothing.
@@ -158,37 +111,41 @@ impl FenceAttempt {
                         Some(Stage::WaitsForRing(context.now + Duration::from(self.work.doubts.silent_within)));
                     return self.cancelled.then_some(AttemptEnd::Cancelled);
                 }
-                if !self.switched_off {
+                if !self.method.switched_off {
                     return Some(AttemptEnd::Known(FenceOutcome::FoundOff { method: method.name.clone() }));
                 }
-                let rest = self.device..method.devices.len();
-                self.switch_on.extend(rest.filter_map(|place| u32::try_from(place).ok()));
-                let (method, switch_on) = (method.name.clone(), std::mem::take(&mut self.switch_on));
+                let rest = self.method.device..method.devices.len();
+                self.method.switch_on.extend(rest.filter_map(|place| u32::try_from(place).ok()));
+                let (method, switch_on) = (method.name.clone(), std::mem::take(&mut self.method.switch_on));
                 return Some(AttemptEnd::Known(FenceOutcome::Confirmed { method, switch_on }));
             }
             match self.call(context) {
-                Ok(_) if self.work.only_ask && self.effect() == Some(FenceEffect::Condition) => self.device += 1,
-                Ok(_) if self.work.only_ask && self.configured().is_some_and(FenceDevice::lacks_status) => {
+                Ok(call) if self.work.only_ask && call.known().effect == FenceEffect::Condition => {
+                    self.method.device += 1
+                }
+                Ok(call) if self.work.only_ask && !call.known().has_status => {
                     self.method_failed("", &DeviceError::Failed("its agent has no status".into()));
                 }
-                // These have nothing to switch on again.
-                Ok(call) if matches!(self.effect(), Some(FenceEffect::Dumps | FenceEffect::Condition)) => {
-                    return self
-                        .fence(context, Call { arguments: with_action(&call.arguments, power_cycle::OFF), ..call });
-                }
-                // Its status is "off" as soon as the message is on the disk. Only a cycle always waits until the host has read it.
-                Ok(mut call) if call.agent == "fence_sbd" && !self.work.only_ask => {
-                    call.arguments = with_action(&call.arguments, power_cycle::REBOOT);
-                    call.arguments.push(("method".to_owned(), "cycle".to_owned()));
-                    self.asked = true;
-                    return self.fence(context, call);
-                }
-                // It can only press the reset button.
-                Ok(call) if call.agent == "fence_rcd_serial" => return self.fence(context, call),
-                Ok(call) => return self.split_power_cycle(context, call),
+                Ok(call) => return self.choose_action(context, call),
                 Err(error) => self.method_failed(&self.device_label(), &error),
             }
         }
+    }
+
+    /// Most agents switch the victim off now and on later. Some cannot.
+    fn choose_action(&mut self, context: &mut AttemptContext<'_>, mut call: Call) -> Option<AttemptEnd> {
+        let known = call.known();
+        if matches!(known.effect, FenceEffect::Dumps | FenceEffect::Condition) {
+            // These have nothing to switch on again.
+            call.arguments = with_action(&call.arguments, power_cycle::OFF);
+        } else if known.off_status == OffStatus::BeforeReset && !self.work.only_ask {
+            call.arguments = with_action(&call.arguments, power_cycle::REBOOT);
+            call.arguments.push(("method".to_owned(), "cycle".to_owned()));
+            call.asks_first = false;
+        } else if !known.only_cycles {
+            return self.split_power_cycle(context, call);
+        }
+        self.fence(context, call)
     }
 
     fn wait_for_watchdog(&mut self, context: &mut AttemptContext<'_>, reason: &str) -> Option<AttemptEnd> {
@@ -206,9 +163,8 @@ impl FenceAttempt {
     /// The victim's watchdog must have reset it by now. An agent that still runs is stopped first, because two agents must
     /// not work on one victim.
     fn reset(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
-        self.reset_at = None;
+        self.watchdog = Watchdog::HasReset;
         let Some(run) = self.run() else { return Some(AttemptEnd::Known(FenceOutcome::WatchdogFired)) };
-        self.is_reset = true;
         if !self.cancelled {
             context.stop(run);
         }
@@ -226,7 +182,9 @@ impl FenceAttempt {
         let fence_device = self.work.devices.get(&device.fence_device).ok_or(DeviceError::NotConfigured)?;
         let arguments = input::arguments(device, fence_device, &self.work.victim_name)?;
         let within = context.settings.time_limit + input::longer_by(device, fence_device);
-        Ok(Call { agent: fence_device.agent.clone(), arguments, within, spared: Duration::ZERO })
+        let asks_first = (self.work.may_be_off || self.work.only_ask) && fence_device.known().has_status;
+        let agent = fence_device.agent.clone();
+        Ok(Call { agent, arguments, within, spared: Duration::ZERO, asks_first, is_power_cycle: false })
     }
 
     /// Runs the first half only if the action is a power cycle. If the configuration names no action, the agent's
@@ -253,8 +211,8 @@ impl FenceAttempt {
         if !is_cycle {
             return self.fence(context, call);
         }
-        self.is_power_cycle = true;
-        self.fence(context, Call { arguments: with_action(&call.arguments, power_cycle::OFF), ..call })
+        let arguments = with_action(&call.arguments, power_cycle::OFF);
+        self.fence(context, Call { arguments, is_power_cycle: true, ..call })
     }
 
     fn fence(&mut self, context: &mut AttemptContext<'_>, call: Call) -> Option<AttemptEnd> {
@@ -262,8 +220,7 @@ impl FenceAttempt {
             return Some(AttemptEnd::Cancelled);
         }
         let device = self.fence_device().map(|device| device.fence_device.clone()).unwrap_or_default();
-        let has_status = !self.configured().is_some_and(FenceDevice::lacks_status);
-        if (self.work.may_be_off || self.work.only_ask) && !self.asked && has_status {
+        if call.asks_first {
             let purpose = Purpose::Status { device };
             let arguments = with_action(&call.arguments, power_cycle::STATUS);
             let run = context.run(self.target(), &call.agent, arguments, STATUS_WITHIN, purpose, self.silence(&call));
@@ -274,7 +231,7 @@ impl FenceAttempt {
             self.stage = Some(Stage::Waits(call, self.may_fence_at));
             return None;
         }
-        let method = self.work.methods.get(self.method).map(|method| method.name.clone()).unwrap_or_default();
+        let method = self.current_method().map(|method| method.name.clone()).unwrap_or_default();
         let purpose = Purpose::Fence { method, device };
         let run =
             context.run(self.target(), &call.agent, call.arguments.clone(), call.within, purpose, self.silence(&call));
@@ -284,7 +241,7 @@ impl FenceAttempt {
 
     /// The positions of the devices that cut the power in the current method. None if it waits for a crash kernel, which answers.
     fn power_devices(&self) -> Vec<usize> {
-        let devices = self.work.methods.get(self.method).map_or(&[][..], |method| &method.devices);
+        let devices = self.devices();
         let effect = |device: &Device| self.work.devices.get(&device.fence_device).map(FenceDevice::effect);
         if devices.iter().any(|device| effect(device) == Some(FenceEffect::Dumps)) {
             return Vec::new();
@@ -300,7 +257,7 @@ impl FenceAttempt {
     /// A host with two power supplies answers until the last one is off.
     fn silence(&self, call: &Call) -> Option<Silence> {
         let doubts = &self.work.doubts;
-        (self.power_devices().last() == Some(&self.device)).then(|| Silence {
+        (self.power_devices().last() == Some(&self.method.device)).then(|| Silence {
             addresses: doubts.addresses.clone(),
             within: doubts.silent_within.into(),
             unseen_wait: call.spared,
@@ -313,7 +270,9 @@ impl FenceAttempt {
         place: String,
         sign: fn(String) -> SignOfLife,
     ) -> Option<AttemptEnd> {
-        if let Some(method) = self.work.methods.get(self.method).filter(|_| !self.outdated) {
+        if let Some(method) = self.current_method()
+            && !self.outdated
+        {
             context.note_sign(self.target(), sign(method.name.clone()));
         }
         self.device_failed(context, DeviceError::StillAnswers { name: self.work.victim_name.clone(), place })
@@ -330,26 +289,23 @@ impl FenceAttempt {
             let seen_to_end = *how == RunEnd::FoundAnswering && context.now >= self.may_fence_at;
             let own_times = ["power_wait", "delay"].iter().any(|name| device.parameter(used, name).is_some());
             let stays_off = power_cycle::action(&call.arguments) == Some(power_cycle::OFF);
-            if seen_to_end && stays_off && device.is_ipmi() && !own_times {
+            if seen_to_end && stays_off && device.known().off_status == OffStatus::AfterShortWait && !own_times {
                 call.arguments.push(("power_wait".to_owned(), "0".to_owned()));
-                call.spared = IPMI_WAIT;
+                call.spared = OffStatus::SHORT_WAIT;
             }
         }
-        self.asked = true;
+        call.asks_first = false;
         self.fence(context, call)
     }
 
-    fn device_succeeded(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
-        if std::mem::take(&mut self.is_power_cycle) {
-            self.switch_on.extend(u32::try_from(self.device));
+    fn device_succeeded(&mut self, context: &mut AttemptContext<'_>, call: &Call) -> Option<AttemptEnd> {
+        let effect = call.known().effect;
+        self.method.switched_off |= effect != FenceEffect::Condition;
+        self.method.device_is_done(call.is_power_cycle);
+        // A crash kernel is proof enough, and the next device would cut its dump off.
+        if effect == FenceEffect::Dumps {
+            self.method.device = self.devices().len();
         }
-        self.asked = false;
-        self.switched_off |= self.effect() != Some(FenceEffect::Condition);
-        self.device = match self.work.methods.get(self.method) {
-            // A crash kernel is proof enough, and the next device would cut its dump off.
-            Some(method) if self.effect() == Some(FenceEffect::Dumps) => method.devices.len(),
-            _ => self.device + 1,
-        };
         self.next_device(context)
     }
 
@@ -360,25 +316,26 @@ impl FenceAttempt {
 
     /// Records the error, and moves on to the next method.
     fn method_failed(&mut self, what: &str, error: &DeviceError) {
-        let name = self.work.methods.get(self.method).map_or("", |method| method.name.as_str());
+        let name = self.current_method().map_or("", |method| method.name.as_str());
         self.reasons.push(format!("method {name}: {what}{error}"));
-        self.method += 1;
-        self.device = 0;
-        self.reported_wait = false;
-        (self.asked, self.switched_off, self.is_power_cycle) = (false, false, false);
-        self.switch_on.clear();
+        self.method = MethodProgress { position: self.method.position + 1, ..MethodProgress::default() };
+    }
+
+    fn current_method(&self) -> Option<&Method> {
+        self.work.methods.get(self.method.position)
+    }
+
+    /// The devices of the current method.
+    fn devices(&self) -> &[Device] {
+        self.current_method().map_or(&[], |method| &method.devices)
     }
 
     fn fence_device(&self) -> Option<&Device> {
-        self.work.methods.get(self.method).and_then(|method| method.devices.get(self.device))
+        self.devices().get(self.method.device)
     }
 
     fn configured(&self) -> Option<&FenceDevice> {
         self.work.devices.get(&self.fence_device()?.fence_device)
-    }
-
-    fn effect(&self) -> Option<FenceEffect> {
-        self.configured().map(FenceDevice::effect)
     }
 
     fn device_label(&self) -> String {
@@ -398,7 +355,7 @@ impl Attempt for FenceAttempt {
         self.may_fence_at = context.now + self.work.head_start.map_or(Duration::ZERO, Duration::from);
         let within = self.work.watchdog.map(Duration::from);
         let within = if mutant::is(Mutant::ResetTooEarly) { within.map(|within| within / 4) } else { within };
-        self.reset_at = within.map(|within| context.now + within);
+        self.watchdog = within.map_or(Watchdog::NotArmed, |within| Watchdog::ResetsAt(context.now + within));
         if self.work.methods.is_empty() && within.is_none() {
             let victim = &self.work.victim_name;
             let reason = format!(
@@ -456,11 +413,11 @@ impl Attempt for FenceAttempt {
             Some(Stage::Waits(_, until) | Stage::AsksAgainAt(until) | Stage::WaitsForRing(until)) => Some(*until),
             _ => None,
         };
-        of_stage.into_iter().chain(self.reset_at).min()
+        of_stage.into_iter().chain(self.watchdog.due()).min()
     }
 
     fn resume(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
-        if self.reset_at.is_some_and(|at| at <= context.now) {
+        if self.watchdog.due().is_some_and(|at| at <= context.now) {
             return self.reset(context);
         }
         match self.stage.take() {
@@ -478,7 +435,7 @@ impl Attempt for FenceAttempt {
     }
 
     fn ended(&mut self, context: &mut AttemptContext<'_>, how: RunEnd) -> Option<AttemptEnd> {
-        if self.is_reset {
+        if self.watchdog == Watchdog::HasReset {
             let known = AttemptEnd::Known(FenceOutcome::WatchdogFired);
             return Some(if self.cancelled { AttemptEnd::Cancelled } else { known });
         }
@@ -494,13 +451,10 @@ impl Attempt for FenceAttempt {
             (Some(Stage::Asks(..) | Stage::Fences(..)), RunEnd::StillAnswers { place }) => {
                 self.still_answers(context, place, |method| SignOfLife::Outlived { method })
             }
-            (Some(Stage::Asks(..)), RunEnd::FoundOff) => {
-                // The other member's attempt has switched it off.
-                if std::mem::take(&mut self.is_power_cycle) && self.work.only_ask {
-                    self.switch_on.extend(u32::try_from(self.device));
-                }
-                self.switched_off |= self.work.only_ask;
-                self.device += 1;
+            (Some(Stage::Asks(call, _)), RunEnd::FoundOff) => {
+                // If this member only asks, the other member's attempt has switched it off.
+                self.method.switched_off |= self.work.only_ask;
+                self.method.device_is_done(call.is_power_cycle && self.work.only_ask);
                 self.next_device(context)
             }
             (Some(Stage::Asks(..)), _) if self.work.only_ask => {
@@ -508,15 +462,15 @@ impl Attempt for FenceAttempt {
             }
             (Some(Stage::Asks(call, _)), how) => self.not_found_off(context, call, &how),
             (Some(Stage::Fences(..)), RunEnd::Failed { .. }) if mutant::is(Mutant::FailedAgentConfirms) => {
-                self.device += 1;
+                self.method.device += 1;
                 self.next_device(context)
             }
-            (Some(Stage::Fences(..)), RunEnd::Succeeded { .. }) => self.device_succeeded(context),
+            (Some(Stage::Fences(call, _)), RunEnd::Succeeded { .. }) => self.device_succeeded(context, &call),
             (Some(Stage::Fences(..)), RunEnd::Failed { why }) => self.device_failed(context, DeviceError::Failed(why)),
             (Some(Stage::Fences(..)), RunEnd::Cancelled) => Some(AttemptEnd::Cancelled),
             (Some(Stage::Fences(..)), RunEnd::NotQuorate) if self.cancelled => Some(AttemptEnd::Cancelled),
             (Some(Stage::Fences(call, _)), RunEnd::NotQuorate) => {
-                if !std::mem::replace(&mut self.reported_wait, true) {
+                if !std::mem::replace(&mut self.method.reported_wait, true) {
                     let text = format!("fencing {} waits for quorum", self.work.victim_name);
                     context.tell(self.target(), Severity::Warning, text);
                 }

@@ -11,15 +11,6 @@ const LONGEST_WAIT_SECONDS: f64 = 3600.0;
 /// The agents' default `power_timeout`, which the normal time limit includes.
 const USUAL_POWER_TIMEOUT_SECONDS: f64 = 20.0;
 
-/// The agents whose own defaults need more than the normal time limit, and the sum of these in seconds.
-const SLOW_AGENTS: [(&str, f64); 5] = [
-    ("aliyun aws ibm_vpc kdump kubevirt nutanix_ahv", 60.0),
-    ("azure_arm gce openstack", 150.0),
-    ("compute evacuate sbd", 180.0),
-    ("ibm_powervs", 640.0),
-    ("ibmz", 1530.0),
-];
-
 /// Why an attribute cannot be passed to an agent. Names only the attribute: its value may be a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum InputError {
@@ -89,7 +80,7 @@ pub(super) fn longer_by(device: &Device, fence_device: &FenceDevice) -> Duration
     let endless =
         value("power_timeout") == Some("0") || matches!(value("disable_timeout"), Some("1" | "yes" | "on" | "true"));
     let waits = [
-        SLOW_AGENTS.iter().find(|(agents, _)| fence_device.is_one_of(agents)).map(|(_, seconds)| *seconds),
+        Some(f64::from(fence_device.known().extra_seconds)),
         number("delay"),
         Some((asks - USUAL_POWER_TIMEOUT_SECONDS).max(0.0)),
         outlets.map(|_| number("power_wait")).sum(),

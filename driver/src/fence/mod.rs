@@ -20,6 +20,7 @@ mod driver;
 mod fence_attempt;
 mod input;
 mod power_cycle;
+mod progress;
 mod sessions;
 mod switch_on;
 #[cfg(test)]

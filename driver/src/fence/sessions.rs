@@ -2,6 +2,7 @@
 //! time, and the other runs wait.
 
 use super::{FenceAction, Purpose, Run, RunId};
+use belay_config::model::KnownAgent;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The devices in use, and the runs that wait for one.
@@ -47,7 +48,7 @@ fn device(run: &Run) -> Option<&str> {
     match &run.purpose {
         Purpose::Metadata => None,
         // A second one could not listen on the port. It would fail at once, and the next method would cut the dump off.
-        _ if run.agent == "fence_kdump" => Some(&run.agent),
+        _ if KnownAgent::named(&run.agent).listens => Some(&run.agent),
         Purpose::Status { device }
         | Purpose::Fence { device, .. }
         | Purpose::SwitchOn { device }

@@ -73,6 +73,7 @@ const NOT_QUICK: &[&str] = &[
     // It needs the last release.
     "sim/scenario_files/the last release",
     // They need root, or programs that a build does not.
+    "config/unit/model::known_agents::tests::the_installed",
     "config/reader/relax_ng::",
     "config/reader/corosync::corosync_accepts",
     "system/unit/ping::",

@@ -2,6 +2,7 @@
 
 use super::cib::{Cib, Element, Settings, id};
 use super::element::element;
+use belay_config::model::KnownAgent;
 use belay_proto::value::visible;
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ pub(super) fn devices<'a>(
     let (mut elements, mut devices) = (Vec::new(), BTreeMap::new());
     for resource in cib.all("primitive").filter(|resource| cib.fences(*resource)) {
         let (name, agent) = (id(resource), cib.agent(resource));
-        if !agent.starts_with("fence_") || matches!(agent, "fence_sbd" | "fence_watchdog") {
+        if !agent.starts_with("fence_") || KnownAgent::named(agent).replaced_by_watchdog {
             left_out.push(format!("{name}: Belay needs a fence agent or the host's watchdog, and not {agent}"));
             continue;
         }

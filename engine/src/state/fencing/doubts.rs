@@ -57,7 +57,7 @@ fn addresses(config: &Cluster, node: &Node) -> Vec<String> {
     let shared = node.methods.iter().flat_map(|method| &method.devices).any(|used| {
         let device = config.fence_devices.get(&used.fence_device);
         device.filter(|device| device.effect() == FenceEffect::Power).is_some_and(|device| {
-            device.is_one_of("amt amt_ws") || all.iter().any(|own| device.parameter(used, "ip") == Some(own))
+            device.known().shares_address || all.iter().any(|own| device.parameter(used, "ip") == Some(own))
         })
     });
     if shared { Vec::new() } else { all }

@@ -438,15 +438,8 @@ fn is_first_try(membership: &Membership, victim: &Victim, attempt: &Attempt) -> 
     attempt.number == victim.first_attempt && began.is_some_and(|began| began <= attempt.since)
 }
 
-/// Whether the agent has to wait after it has switched the host off, because the device says too early that the host is off.
-fn says_off_early(config: &Cluster, device: &Device) -> bool {
-    // By default these wait so long that another member would ask meanwhile.
-    const WAITING: &str = "bladecenter emerson hds_cb hetzner_cloud ibm_powervs ilo3 ilo3_ssh ilo4_ssh ilo5_ssh ilo_mp \
-                           ilo_ssh powerman";
-    config.fence_devices.get(&device.fence_device).is_some_and(|shared| {
-        shared.is_one_of("sbd")
-            || shared.parameter(device, "power_wait").map_or(shared.is_one_of(WAITING), |wait| wait != "0")
-    })
+fn says_off_early(config: &Cluster, used: &Device) -> bool {
+    config.fence_devices.get(&used.fence_device).is_some_and(|device| device.says_off_early(used))
 }
 
 /// How long to wait for an absent host before fencing it.
