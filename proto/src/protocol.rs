@@ -73,6 +73,12 @@ impl Software {
         Self { version, oldest: Protocol::FIRST, newest }
     }
 
+    /// Stands for the first release, which had no protocols, in the record of a host until a newer daemon joins there.
+    #[must_use]
+    pub fn first_release() -> Self {
+        Self { version: "0.1.0".to_owned(), oldest: Protocol(1), newest: Protocol(1) }
+    }
+
     /// Whether this build can take part in a cluster with this protocol.
     #[must_use]
     pub fn follows(&self, protocol: Protocol) -> bool {

@@ -7,7 +7,7 @@ use super::row::checksum;
 use super::schema::{LAYOUT, UPGRADE};
 use super::{FILE_NAME, Store, StoreError, history, load, open};
 use belay_engine::state::State;
-use belay_engine::state::first_format::ConversionError;
+use belay_upgrade::{ConversionError, from_first_format};
 use rusqlite::{Connection, params};
 use std::fs::{self, File};
 use std::io;
@@ -62,13 +62,14 @@ fn old_state(conn: &Connection, file: &Path, config: Option<&str>) -> Result<Sta
     let entries: Vec<String> = entries.into_iter().map(|entry| entry.text).collect();
     let history = history::of_first_layout(conn, file)?;
     let snapshot = snapshot.as_ref().map(|row| row.json.as_str());
-    State::from_first_format(snapshot, &entries, &history, config).map_err(|error| {
+    let converted = from_first_format(snapshot, &entries, &history, config).map_err(|error| {
         let (file, detail) = (file.to_owned(), error.to_string());
         match error {
             ConversionError::Config(_) => StoreError::OldConfig { file, detail },
             _ => StoreError::Damaged { file, detail },
         }
-    })
+    })?;
+    State::restore(&converted).map_err(|error| StoreError::Damaged { file: file.to_owned(), detail: error.to_string() })
 }
 
 /// Copies the store with the contents of SQLite's log into one file, which gets its name when it is complete.

@@ -144,14 +144,6 @@ impl Journal {
         self.recent.iter()
     }
 
-    /// Takes an event that another version has numbered.
-    pub(super) fn remember(&mut self, event: &HistoryEvent, chain: Option<&mut Vec<HistoryEvent>>) {
-        if let Some(chain) = chain {
-            self.link(chain, event);
-        }
-        self.write(event.clone());
-    }
-
     fn write(&mut self, event: HistoryEvent) -> EventId {
         let id = event.id;
         self.events.push(event.clone());

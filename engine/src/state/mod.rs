@@ -34,7 +34,6 @@ pub mod definitions;
 pub mod delays;
 mod electorate;
 pub mod fencing;
-pub mod first_format;
 pub mod guard;
 pub mod hanging_storage;
 mod journal;

@@ -59,6 +59,7 @@ const QUICK: &[&str] = &[
     "engine/unit",
     "engine/policy",
     "driver/unit",
+    "upgrade/first_format",
     "system/unit",
     "daemon/unit",
     "cli/unit",
@@ -91,7 +92,7 @@ const NOT_QUICK: &[&str] = &[
 ];
 
 /// Tests that wait for no timeout, so that they can take the CPU time that is left.
-const COMPUTING: &[&str] = &["tidy/", "proto/", "config/", "engine/", "driver/", "fuzz/", "sim/"];
+const COMPUTING: &[&str] = &["tidy/", "proto/", "config/", "engine/", "driver/", "upgrade/", "fuzz/", "sim/"];
 
 /// The builds, and the tests that are in no test program. Within a lane, they begin in this order.
 #[must_use]

@@ -30,7 +30,8 @@ fn engine_and_drivers_touch_neither_files_nor_clocks_nor_chance() {
         "unsafe",
     ];
     let mut broken = Vec::new();
-    let pure = |path: &str| path.starts_with("engine/src/") || path.starts_with("driver/src/");
+    let pure =
+        |path: &str| ["engine/src/", "driver/src/", "upgrade/src/"].iter().any(|folder| path.starts_with(folder));
     for file in files().iter().filter(|file| pure(&file.path) && file.is(".rs")) {
         // This file switches the deliberate faults, which only the simulator's feature compiles.
         let switch = file.path == "engine/src/mutant.rs";
@@ -39,7 +40,7 @@ fn engine_and_drivers_touch_neither_files_nor_clocks_nor_chance() {
             broken.extend(found.map(|word| format!("{}:{number}: {word}", file.path)));
         }
     }
-    refuse("engine and drivers are pure (ARCHITECTURE.md)", &broken);
+    refuse("engine, drivers and conversions are pure (ARCHITECTURE.md)", &broken);
 }
 
 /// The engine reads configurations too, so the same rule holds for their reader.
@@ -125,7 +126,8 @@ fn crates_depend_only_on_the_crates_below_them() {
         ("belay-system", &[]),
         ("belay-engine", &["belay-proto", "belay-config"]),
         ("belay-driver", &["belay-proto", "belay-config", "belay-engine"]),
-        ("belayd", &["belay-proto", "belay-config", "belay-system", "belay-engine", "belay-driver"]),
+        ("belay-upgrade", &["belay-proto", "belay-config"]),
+        ("belayd", &["belay-proto", "belay-config", "belay-system", "belay-engine", "belay-driver", "belay-upgrade"]),
         ("belay-agent-libvirt", &["belay-proto", "belay-config", "belay-system"]),
         ("belay-agent-resources", &["belay-proto", "belay-system"]),
         ("fence-belay-demo", &["belay-system"]),
@@ -186,7 +188,7 @@ fn every_crate_obeys_the_lints_and_every_shared_dependency_is_used() {
 /// refuses them. Lower the numbers when methods go.
 #[test]
 fn the_state_gets_no_more_methods() {
-    const METHODS: usize = 182;
+    const METHODS: usize = 180;
     const WRITERS: usize = 86;
     let (mut methods, mut writers, mut broken) = (0, 0, Vec::new());
     for file in files().iter().filter(|file| file.path.starts_with("engine/src/") && file.is(".rs") && !file.is_test())

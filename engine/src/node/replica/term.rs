@@ -14,7 +14,7 @@ use belay_config::Validated;
 use belay_proto::entry::{Entry, What};
 use belay_proto::history::Severity;
 use belay_proto::ring::{RingId, RingMessage, RoundId};
-use belay_proto::{NodeId, Term, Timestamp};
+use belay_proto::{NodeId, Software, Term, Timestamp};
 
 impl Replica {
     /// This host's store was damaged.
@@ -76,7 +76,14 @@ impl Replica {
     pub(super) fn hosts_to_upgrade(&self) -> impl Iterator<Item = NodeId> {
         let silent =
             self.round().into_iter().flat_map(|round| round.hosts().iter().filter(|id| !round.has_answered(**id)));
-        silent.copied().filter(|id| *id != self.me() && self.state.awaits_upgrade_of(*id))
+        silent.copied().filter(|id| *id != self.me() && self.awaits_upgrade_of(*id))
+    }
+
+    /// Whether this host had the first release when it was last seen, and could be fenced if it stayed away.
+    fn awaits_upgrade_of(&self, host: NodeId) -> bool {
+        self.state.node(host).is_some_and(|record| {
+            record.software == Some(Software::first_release()) && (record.in_view() || self.state.is_waited_for(host))
+        })
     }
 
     /// Whether the daemons of the round, not only their hosts, have enough votes. The quorum service counts hosts. If

@@ -12,7 +12,8 @@ fn converted() -> TestHost {
         "index": 9, "term": 1, "time": 1, "rounds": {}, "config_text": conf, "locked": false, "recent": [],
         "nodes": { "1": online("boot"), "2": online("other") }, "services": {},
     }});
-    let state = State::from_first_format(Some(&snapshot.to_string()), &[], &[], None).unwrap();
+    let snapshot = belay_upgrade::from_first_format(Some(&snapshot.to_string()), &[], &[], None).unwrap();
+    let state = State::restore(&snapshot).unwrap();
     let mut host = TestHost::blank();
     host.node = Node::new(host.node.identity().clone(), state, Now { mono_ms: 0, wall: Timestamp(1000) });
     host

@@ -5,25 +5,19 @@
 //! say what that release concluded. Their texts cannot change any more.
 
 mod hosts;
+mod journal;
+mod records;
 mod services;
 mod stored;
-#[cfg(test)]
-mod tests;
 
-use super::State;
-use super::membership::record::{NodeRecord, Standing};
-use super::services::record::ServiceRecord;
-use super::snapshot::SnapshotError;
-use crate::life::Phase;
 use belay_config::Validated;
 use belay_proto::control::Disarmed;
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
-use belay_proto::{Index, NodeId, Protocol, Software};
+use belay_proto::{Index, Protocol, Software};
+use journal::Event;
+use records::{NodeRecord, ServiceRecord, Standing};
 use serde_json::json;
 use stored::{Entry, Request, Stored, What};
-
-/// Stands for the first release in the record of a host, until a newer daemon joins there.
-const BEFORE_PROTOCOLS: Protocol = Protocol(1);
 
 /// Why a state of the first release cannot be converted.
 #[derive(Debug, thiserror::Error)]
@@ -40,47 +34,34 @@ pub enum ConversionError {
     /// Neither the stored configuration nor the file is valid for this build.
     #[error("this version refuses its configuration: {0}")]
     Config(String),
-    /// The result is no valid state.
-    #[error(transparent)]
-    Snapshot(#[from] SnapshotError),
 }
 
-impl State {
-    /// The state after a snapshot and the entries that follow it, with the same term and index. `history` has all events in the
-    /// order in which they were written. `file` replaces a stored configuration that this build refuses.
-    ///
-    /// # Errors
-    /// If a part is damaged or missing.
-    pub fn from_first_format(
-        snapshot: Option<&str>,
-        entries: &[String],
-        history: &[HistoryEvent],
-        file: Option<&str>,
-    ) -> Result<Self, ConversionError> {
-        let mut stored = snapshot.map(Stored::read).transpose()?.unwrap_or_default();
-        stored.file = file.and_then(|text| read_config(text).ok());
-        let first = EventId { index: stored.index.next(), part: 0 };
-        if !entries.is_empty() && history.iter().all(|event| event.id > first) {
-            return Err(ConversionError::History(first.index));
-        }
-        let mut events = of_last_history(history, first).into_iter().peekable();
-        for text in entries {
-            let entry: Entry = serde_json::from_str(text)?;
-            (stored.index, stored.time) = (stored.index.next(), stored.time.max(entry.time));
-            let caused = std::iter::from_fn(|| events.next_if(|event| event.id.index == stored.index));
-            let caused: Vec<&HistoryEvent> = caused.filter(|event| event.time == stored.time).collect();
-            stored.follow(&entry, &caused)?;
-        }
-        stored.into_state(file)
+/// The snapshot of the state after an old snapshot and the entries that follow it, with the same term and index. `history` has all
+/// events in the order in which they were written. `file` replaces a stored configuration that this build refuses.
+///
+/// # Errors
+/// If a part is damaged or missing.
+pub fn from_first_format(
+    snapshot: Option<&str>,
+    entries: &[String],
+    history: &[HistoryEvent],
+    file: Option<&str>,
+) -> Result<String, ConversionError> {
+    let mut stored = snapshot.map(Stored::read).transpose()?.unwrap_or_default();
+    stored.file = file.and_then(|text| read_config(text).ok());
+    let first = EventId { index: stored.index.next(), part: 0 };
+    if !entries.is_empty() && history.iter().all(|event| event.id > first) {
+        return Err(ConversionError::History(first.index));
     }
-
-    /// Whether this host had the first release when it was last seen, and could be fenced if it stayed away.
-    pub(crate) fn awaits_upgrade_of(&self, host: NodeId) -> bool {
-        self.node(host).is_some_and(|record| {
-            let is_old = record.software.as_ref().is_some_and(|software| software.newest == BEFORE_PROTOCOLS);
-            is_old && (record.in_view() || self.is_waited_for(host))
-        })
+    let mut events = of_last_history(history, first).into_iter().map(Event::from).peekable();
+    for text in entries {
+        let entry: Entry = serde_json::from_str(text)?;
+        (stored.index, stored.time) = (stored.index.next(), stored.time.max(entry.time));
+        let caused = std::iter::from_fn(|| events.next_if(|event| event.id.index == stored.index));
+        let caused: Vec<Event> = caused.filter(|event| event.time == stored.time).collect();
+        stored.follow(&entry, &caused)?;
     }
+    stored.into_snapshot(file)
 }
 
 /// The events from `first` on, without those of a history that the host gave up for a peer's and then wrote again.
@@ -96,11 +77,14 @@ fn of_last_history(history: &[HistoryEvent], first: EventId) -> Vec<&HistoryEven
 fn read_config(text: &str) -> Result<Validated, ConversionError> {
     let reading = belay_config::read_for(Protocol::FIRST, "cluster.conf", text);
     let refusal = reading.refusal().unwrap_or_else(|| "use new functions only after the upgrade".to_owned());
-    reading.cluster.filter(|_| reading.protocol <= Protocol::FIRST).ok_or(ConversionError::Config(refusal))
+    match reading.cluster {
+        Some(config) if reading.protocol <= Protocol::FIRST => Ok(config),
+        _ => Err(ConversionError::Config(refusal)),
+    }
 }
 
 impl Stored {
-    fn follow(&mut self, entry: &Entry, events: &[&HistoryEvent]) -> Result<(), ConversionError> {
+    fn follow(&mut self, entry: &Entry, events: &[Event]) -> Result<(), ConversionError> {
         if matches!(entry.what, What::View(_)) && !events.iter().any(|event| event.kind == EventKind::Quorum) {
             return Err(ConversionError::History(self.index));
         }
@@ -108,14 +92,12 @@ impl Stored {
         for (at, event) in events.iter().enumerate() {
             let unknown = ConversionError::Event(event.id);
             match (&event.service, event.node) {
-                (Some(name), _) => {
-                    self.follow_service(name, entry, event, events.get(at + 1).copied()).ok_or(unknown)?
-                }
-                (None, Some(host)) => self.follow_host(host, entry, event)?,
+                (Some(name), _) => self.follow_service(name, entry, event, events.get(at + 1)).ok_or(unknown)?,
+                (None, Some(host)) => self.follow_host(host, entry, event),
                 (None, None) => self.follow_cluster(entry, event),
             }
             let record = event.service.as_ref().and_then(|name| self.services.get_mut(name));
-            let chain = record.filter(|_| !services::is_refusal(event)).map(|record| &mut record.chain);
+            let chain = if services::is_refusal(event) { None } else { record.map(|record| &mut record.chain) };
             self.recent.remember(event, chain);
         }
         self.end_entry();
@@ -123,7 +105,7 @@ impl Stored {
     }
 
     /// A request that was refused or repeated has no event.
-    fn follow_cluster(&mut self, entry: &Entry, event: &HistoryEvent) {
+    fn follow_cluster(&mut self, entry: &Entry, event: &Event) {
         match (&entry.what, event.kind, event.severity) {
             (What::View(view), EventKind::Quorum, _) => self.follow_view(view),
             (What::Config { text }, EventKind::Config, Severity::Notice) => {
@@ -158,21 +140,23 @@ impl Stored {
             self.nodes.entry(*id).or_insert_with(|| NodeRecord::new(self.time));
         }
         self.services.retain(|name, _| config.services.contains_key(name));
-        let unknown = ServiceRecord { unanswered: self.hosts_that_may_run(), ..ServiceRecord::new(Phase::Disabled) };
+        let unknown = ServiceRecord { unanswered: self.hosts_that_may_run(), ..ServiceRecord::default() };
         for name in config.services.keys() {
             self.services.entry(name.clone()).or_insert_with(|| unknown.clone());
         }
         Ok(())
     }
 
-    /// Goes through a snapshot of the first protocol, which every later build reads. Lost hosts become victims again in the
-    /// next view.
-    fn into_state(mut self, file: Option<&str>) -> Result<State, ConversionError> {
-        if let Some(refusal) = read_config(&self.config_text).err().filter(|_| !self.config_text.is_empty()) {
+    /// A snapshot of the first protocol, which every later build reads. Lost hosts become victims again in the next view, and a
+    /// round of checks begins.
+    fn into_snapshot(mut self, file: Option<&str>) -> Result<String, ConversionError> {
+        if !self.config_text.is_empty()
+            && let Err(refusal) = read_config(&self.config_text)
+        {
             self.replace_config(file.ok_or(refusal)?)?;
         }
         self.ask_again();
-        let software = Software { version: "0.1.0".to_owned(), oldest: BEFORE_PROTOCOLS, newest: BEFORE_PROTOCOLS };
+        let software = Software::first_release();
         for host in self.nodes.values_mut() {
             host.software = host.boot.is_some().then(|| software.clone());
             host.ready = false;
@@ -188,9 +172,8 @@ impl Stored {
             "membership": { "nodes": self.nodes, "inquiry": 0 },
             "fencing": { "victims": {}, "switch_ons": {}, "attempts": {} },
             "services": { "records": self.services, "retired": 0 },
+            "checks": { "round": 1, "begun": self.time },
         }});
-        let mut state = State::restore(&snapshot.to_string())?;
-        state.checks.begin(&state.context);
-        Ok(state)
+        Ok(snapshot.to_string())
     }
 }

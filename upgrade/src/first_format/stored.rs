@@ -1,8 +1,7 @@
 //! The snapshot and the entries of the first release, as far as the conversion reads them.
 
-use crate::state::journal::Journal;
-use crate::state::membership::record::NodeRecord;
-use crate::state::services::record::ServiceRecord;
+use super::journal::Journal;
+use super::records::{NodeRecord, ServiceRecord};
 use belay_proto::control::Disarmed;
 use belay_proto::ring::RoundId;
 use belay_proto::{BootId, HostFacts, Incarnation, Index, NodeId, NodeMode, ServiceName, Size, Span, Term, Timestamp};
@@ -10,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-/// The old state, with today's records.
+/// The old state.
 #[derive(Default, Deserialize)]
 pub(super) struct Stored {
     pub(super) index: Index,
@@ -32,8 +31,7 @@ type Object = Map<String, Value>;
 
 impl Stored {
     pub(super) fn read(snapshot: &str) -> serde_json::Result<Self> {
-        // Within a text the quotes are escaped, so this renames only keys.
-        let mut all: Object = serde_json::from_str(&snapshot.replace("\"wish\":", "\"prefer\":"))?;
+        let mut all: Object = serde_json::from_str(snapshot)?;
         let mut state = all.remove("state").unwrap_or_default();
         records(&mut state, "nodes").for_each(update_host);
         records(&mut state, "services").for_each(update_service);
@@ -57,11 +55,6 @@ fn update_host(host: &mut Object) {
 }
 
 fn update_service(service: &mut Object) {
-    for (old, new) in [("rivals", "extra_copies"), ("sought", "unanswered"), ("drawn_to", "failback_targets")] {
-        if let Some(value) = service.remove(old) {
-            service.insert(new.to_owned(), value);
-        }
-    }
     let [ended, died_frozen, old] =
         ["ended", "died_frozen", "phase"].map(|key| service.remove(key).unwrap_or_default());
     let phase = match (old.pointer("/Started/owner"), old.pointer("/Failed/at"), ended.as_str()) {

@@ -1,18 +1,17 @@
 //! What the entries and events of the first release say about services.
 
+use super::journal::Event;
 use super::read_config;
+use super::records::{AfterStop, ExtraCopy, Failure, LostEnd, MigrationStage, Phase, ServiceRecord, Standing, Wanted};
 use super::stored::{Entry, Stored, What, service_of};
-use crate::life::{AfterStop, Failure, MigrationStage, Phase, Wanted};
-use crate::state::membership::record::Standing;
-use crate::state::services::record::{ExtraCopy, LostEnd, Moves, Search, ServiceRecord};
 use belay_proto::entry::GoneReason;
-use belay_proto::history::{EventKind, HistoryEvent, Severity};
+use belay_proto::history::{EventKind, Severity};
 use belay_proto::{NodeId, NodeMode, ServiceName};
 
 /// The first release started no failed service by itself, not even when its host was down.
 pub(super) const NOT_STOPPED: Failure = Failure::NotStopped { then: AfterStop::Disable { even_if_failed: false } };
 
-pub(super) fn is_refusal(event: &HistoryEvent) -> bool {
+pub(super) fn is_refusal(event: &Event) -> bool {
     (event.kind, event.severity) == (EventKind::Request, Severity::Info)
 }
 
@@ -82,8 +81,8 @@ impl Stored {
         &mut self,
         name: &ServiceName,
         entry: &Entry,
-        event: &HistoryEvent,
-        next: Option<&HistoryEvent>,
+        event: &Event,
+        next: Option<&Event>,
     ) -> Option<()> {
         let says = |start| event.text.starts_with(start);
         let mut service =
@@ -143,7 +142,7 @@ impl Stored {
     }
 
     /// The host of the event is the new owner, or else the former one.
-    fn phase_after(&self, service: &ServiceRecord, event: &HistoryEvent) -> Option<Phase> {
+    fn phase_after(&self, service: &ServiceRecord, event: &Event) -> Option<Phase> {
         let text = event.text.as_str();
         let says = |starts: &[&str]| starts.iter().any(|start| text.starts_with(start));
         Some(if says(&["could not be started on ", "enabled", "to be started on ", "stopped, to be", "moving it "]) {
@@ -175,7 +174,7 @@ impl Stored {
     }
 
     /// A stop follows its request in the same entry. Without one, the host leaves or a dependency is gone.
-    fn after_stop(&self, service: &ServiceRecord, stop: &HistoryEvent) -> AfterStop {
+    fn after_stop(&self, service: &ServiceRecord, stop: &Event) -> AfterStop {
         let before = service.chain.last().filter(|event| event.id.index == stop.id.index);
         match before.and_then(verb) {
             Some("stop") => AfterStop::Stop,
@@ -183,7 +182,7 @@ impl Stored {
             Some("restart") => AfterStop::Start { prefer: stop.node, avoid: None },
             Some("relocate") => {
                 let prefer = before.and_then(|request| self.target(&request.text));
-                AfterStop::Start { prefer, avoid: stop.node.filter(|_| prefer != stop.node) }
+                AfterStop::Start { prefer, avoid: if prefer == stop.node { None } else { stop.node } }
             }
             _ if before.is_some_and(|event| event.text.starts_with("is stopped, because ")) => {
                 AfterStop::Start { prefer: None, avoid: None }
@@ -193,7 +192,7 @@ impl Stored {
     }
 
     /// The restarts that count, the hosts that may have a copy, and the host to return to.
-    fn note_details(&self, service: &mut ServiceRecord, phase: &Phase, entry: &Entry, event: &HistoryEvent) {
+    fn note_details(&self, service: &mut ServiceRecord, phase: &Phase, entry: &Entry, event: &Event) {
         let text = event.text.as_str();
         let stop_failed = matches!(service.phase, Phase::Stopping { .. }) && event.severity == Severity::Critical;
         let count = text.strip_prefix("restarting on ").and_then(|rest| rest.split_once(" (restart "));
@@ -223,16 +222,14 @@ impl Stored {
         }
     }
 
-    /// Answers of hosts leave no event, so the new daemons ask again. Clients lost their daemons, and wait no longer.
+    /// Answers of hosts leave no event, so the new daemons ask again.
     pub(super) fn ask_again(&mut self) {
         let hosts = self.hosts_that_may_run();
         let down = |node: NodeId| match &self.nodes.get(&node)?.standing {
-            Standing::Down(proof) => Some(LostEnd { node, proof: proof.clone() }),
+            Standing::Down(proof) => Some(LostEnd { node, proof: *proof }),
             _ => None,
         };
         for service in self.services.values_mut() {
-            (service.request, service.queue, service.moves) = (None, Vec::new(), Moves::default());
-            (service.search, service.trouble) = (Search::default(), None);
             service.extra_copies.values_mut().for_each(|copy| *copy = ExtraCopy::Tolerated);
             match service.phase {
                 Phase::Migrating { from, to, .. } => {
@@ -255,18 +252,20 @@ impl Stored {
 const ADOPTED: &str = "; it is looked after there";
 
 /// What an administrator asked for, if the event is a request.
-fn verb(event: &HistoryEvent) -> Option<&str> {
-    let is_request = event.kind == EventKind::Request && !is_refusal(event);
-    event.text.rsplit_once(" asked to ").filter(|_| is_request)?.1.split(' ').next()
+fn verb(event: &Event) -> Option<&str> {
+    if event.kind != EventKind::Request || is_refusal(event) {
+        return None;
+    }
+    event.text.rsplit_once(" asked to ")?.1.split(' ').next()
 }
 
 /// Whether the event only explains another one.
-fn is_remark(event: &HistoryEvent) -> bool {
+fn is_remark(event: &Event) -> bool {
     let changes = ["enabled", "disabled", "stopped", "to be started on another member"];
     event.node.is_none() && !changes.contains(&event.text.as_str())
 }
 
-fn observe(service: &mut ServiceRecord, entry: &Entry, event: &HistoryEvent) -> Option<()> {
+fn observe(service: &mut ServiceRecord, entry: &Entry, event: &Event) -> Option<()> {
     let says = |start| event.text.starts_with(start);
     if says("a copy runs on ") {
         service.extra_copies.insert(event.node?, ExtraCopy::Tolerated);
@@ -279,12 +278,12 @@ fn observe(service: &mut ServiceRecord, entry: &Entry, event: &HistoryEvent) -> 
         service.unanswered.clear();
     } else if says("left ") || says("is not on ") {
         let left = if says("left ") { GoneReason::Migrated } else { GoneReason::Missing };
-        service.phase = Phase::Seeking { owner: event.node?, left, then: None };
+        service.phase = Phase::Seeking { owner: event.node?, left };
     }
     Some(())
 }
 
-fn enter(service: &mut ServiceRecord, phase: Phase, event: &HistoryEvent) {
+fn enter(service: &mut ServiceRecord, phase: Phase, event: &Event) {
     service.last_owner = service.phase.owner().filter(|owner| phase.owner() != Some(*owner)).or(service.last_owner);
     if event.node.is_some() {
         service.unanswered.clear();

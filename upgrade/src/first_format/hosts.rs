@@ -1,11 +1,11 @@
 //! What the entries and events of the first release say about hosts.
 
+use super::journal::Event;
+use super::records::{Drain, How, NodeRecord, Proof, Standing};
 use super::stored::{Entry, Request, SetMode, Stored, View, What};
-use crate::state::membership::record::{Drain, NodeRecord, Standing};
 use belay_proto::entry::Departure;
-use belay_proto::history::{EventKind, HistoryEvent, Severity};
+use belay_proto::history::{EventKind, Severity};
 use belay_proto::{NodeId, NodeMode, Term};
-use serde_json::json;
 use std::collections::BTreeSet;
 
 pub(super) fn departure(stops_vms: bool) -> Departure {
@@ -41,17 +41,17 @@ impl Stored {
         }
     }
 
-    pub(super) fn follow_host(&mut self, id: NodeId, entry: &Entry, event: &HistoryEvent) -> serde_json::Result<()> {
+    pub(super) fn follow_host(&mut self, id: NodeId, entry: &Entry, event: &Event) {
         if let (EventKind::Request, What::Request { request: Request { set_mode: Some(asked), .. }, .. }) =
             (event.kind, &entry.what)
         {
             self.set_mode(id, asked, event);
         }
         let standing = match proof(event) {
-            Some(how) => Some(Standing::Down(serde_json::from_value(json!({ "how": how, "event": event.id }))?)),
+            Some(how) => Some(Standing::Down(Proof { how, event: event.id })),
             None => standing(id, entry, event),
         };
-        let Some(standing) = standing else { return Ok(()) };
+        let Some(standing) = standing else { return };
         let is_down = matches!(standing, Standing::Down(_));
         let host = self.host(id);
         (host.standing, host.since, host.last_event) = (standing, event.time, Some(event.id));
@@ -60,10 +60,9 @@ impl Stored {
             host.ended = true;
             self.release(id);
         }
-        Ok(())
     }
 
-    fn set_mode(&mut self, id: NodeId, asked: &SetMode, event: &HistoryEvent) {
+    fn set_mode(&mut self, id: NodeId, asked: &SetMode, event: &Event) {
         let host = self.host(id);
         (host.mode, host.mode_reason, host.mode_event) = (asked.mode, asked.reason.trim().to_owned(), Some(event.id));
         let drain = Drain { request: None, cause: event.id, deadline: event.time, empty: false, blocked: None };
@@ -83,17 +82,18 @@ impl Stored {
 }
 
 /// How the event proves that its host is down. A failure quotes the fence agent, and is an error.
-fn proof(event: &HistoryEvent) -> Option<&'static str> {
-    let text = Some(&event.text).filter(|_| event.kind == EventKind::Fence)?;
+fn proof(event: &Event) -> Option<How> {
+    let text = &event.text;
     match event.severity {
-        Severity::Notice if text.contains(" is fenced: ") => Some("Confirmed"),
-        Severity::Warning if text.ends_with(" is off: fencing is overridden") => Some("Acknowledged"),
-        Severity::Warning if text.ends_with(" is taken to be off, as clean_start says") => Some("CleanStart"),
+        _ if event.kind != EventKind::Fence => None,
+        Severity::Notice if text.contains(" is fenced: ") => Some(How::Confirmed),
+        Severity::Warning if text.ends_with(" is off: fencing is overridden") => Some(How::Acknowledged),
+        Severity::Warning if text.ends_with(" is taken to be off, as clean_start says") => Some(How::CleanStart),
         _ => None,
     }
 }
 
-fn standing(id: NodeId, entry: &Entry, event: &HistoryEvent) -> Option<Standing> {
+fn standing(id: NodeId, entry: &Entry, event: &Event) -> Option<Standing> {
     let host_alive = matches!(&entry.what, What::View(view) if view.hosts.contains(&id));
     let endings = [
         (" left; no VM runs there", Standing::Left { stopped: true }),
