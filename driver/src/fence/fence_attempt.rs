@@ -97,7 +97,7 @@ impl FenceAttempt {
                 self.method_failed("", &DeviceError::None);
                 continue;
             }
-            if let Some(why) = self.work.doubts.refused.get(&self.method.position) {
+            if let Some(why) = self.work.checks.refused.get(&self.method.position) {
                 self.method_failed("", &DeviceError::Failed(why.clone()));
                 continue;
             }
@@ -106,9 +106,9 @@ impl FenceAttempt {
             // All devices that switch the victim off have succeeded. The rest only switch it on, which is the second
             // half of a power cycle. A method without a device that switches off proves nothing.
             if left.iter().all(only_on) && !done.iter().all(only_on) {
-                if self.work.doubts.in_ring && !self.power_devices().is_empty() {
+                if self.work.checks.in_ring && !self.power_devices().is_empty() {
                     self.stage =
-                        Some(Stage::WaitsForRing(context.now + Duration::from(self.work.doubts.silent_within)));
+                        Some(Stage::WaitsForRing(context.now + Duration::from(self.work.checks.silent_within)));
                     return self.cancelled.then_some(AttemptEnd::Cancelled);
                 }
                 if !self.method.switched_off {
@@ -248,7 +248,7 @@ impl FenceAttempt {
         }
         let cuts_power = |device: &Device| {
             effect(device) == Some(FenceEffect::Power)
-                && !self.work.doubts.storage_devices.contains(&device.fence_device)
+                && !self.work.checks.storage_devices.contains(&device.fence_device)
                 && !self.only_switches_on(device)
         };
         devices.iter().enumerate().filter(|(_, device)| cuts_power(device)).map(|(at, _)| at).collect()
@@ -256,10 +256,10 @@ impl FenceAttempt {
 
     /// A host with two power supplies answers until the last one is off.
     fn silence(&self, call: &Call) -> Option<Silence> {
-        let doubts = &self.work.doubts;
+        let checks = &self.work.checks;
         (self.power_devices().last() == Some(&self.method.device)).then(|| Silence {
-            addresses: doubts.addresses.clone(),
-            within: doubts.silent_within.into(),
+            addresses: checks.addresses.clone(),
+            within: checks.silent_within.into(),
             unseen_wait: call.spared,
         })
     }
@@ -380,10 +380,10 @@ impl Attempt for FenceAttempt {
         }
         self.outdated = work.methods != self.work.methods || work.devices != self.work.devices;
         if !self.outdated {
-            self.work.doubts.refused.extend(work.doubts.refused.clone());
+            self.work.checks.refused.extend(work.checks.refused.clone());
         }
-        self.work.doubts.in_ring = work.doubts.in_ring;
-        self.stage.take_if(|stage| matches!(stage, Stage::WaitsForRing(_)) && !work.doubts.in_ring)?;
+        self.work.checks.in_ring = work.checks.in_ring;
+        self.stage.take_if(|stage| matches!(stage, Stage::WaitsForRing(_)) && !work.checks.in_ring)?;
         self.next_device(context)
     }
 

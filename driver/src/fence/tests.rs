@@ -102,7 +102,7 @@ fn work(victim: u32, attempt: u32, methods: &[&[(&str, &str)]]) -> FenceWork {
         only_ask: false,
         head_start: None,
         watchdog: None,
-        doubts: Default::default(),
+        checks: Default::default(),
         methods: (1..)
             .zip(methods)
             .map(|(n, devices)| Method { name: format!("m{n}"), devices: devices.iter().map(device).collect() })

@@ -126,7 +126,7 @@ impl World {
                 (service, WorkOutcome::MigrateEnded { ok: true, reason: String::new() }, "migrate")
             }
             WorkKind::Fence(fence) => {
-                let usable = fence.methods.iter().enumerate().find(|(at, _)| !fence.doubts.refused.contains_key(at));
+                let usable = fence.methods.iter().enumerate().find(|(at, _)| !fence.checks.refused.contains_key(at));
                 let method = usable.map(|(_, method)| method.name.clone()).or(fence.watchdog.map(|_| String::new()))?;
                 let outcome = FenceOutcome::Confirmed { method, switch_on: Vec::new() };
                 let first = self.fenced.insert((fence.victim, fence.attempt));

@@ -100,12 +100,12 @@ pub struct FenceWork {
     /// The devices that the methods use.
     pub devices: BTreeMap<String, FenceDevice>,
     /// When the word of these devices is not enough.
-    pub doubts: Doubts,
+    pub checks: FenceChecks,
 }
 
 /// When "off" from the devices of a host is no proof.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Doubts {
+pub struct FenceChecks {
     /// Why methods must not be used, by their positions.
     pub refused: BTreeMap<usize, String>,
     /// The devices of `<unfence>`. They leave the host running, so it may answer.

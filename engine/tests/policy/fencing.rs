@@ -103,7 +103,7 @@ fn fence_work(cluster: &Cluster, victim: NodeId) -> FenceWork {
 
 /// The reasons why methods of a victim are not used.
 fn refusals(cluster: &Cluster, victim: NodeId) -> String {
-    fence_work(cluster, victim).doubts.refused.into_values().collect()
+    fence_work(cluster, victim).checks.refused.into_values().collect()
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn a_test_tries_a_wrong_method_first_and_clears_only_the_one_that_works() {
         cluster.view(&[ONE, TWO, THREE, FOUR]);
         cluster.fenced(FIVE, 1).ask(ClusterRequest::Fence { node: FOUR });
         let work = fence_work(&cluster, FOUR);
-        assert!(work.methods[0].name == "spare" && work.doubts.refused.is_empty(), "{work:?}");
+        assert!(work.methods[0].name == "spare" && work.checks.refused.is_empty(), "{work:?}");
         let outcome = FenceOutcome::Confirmed { method: works.into(), switch_on: Vec::new() };
         cluster.apply(ONE, What::FenceOutcome { victim: FOUR, attempt: work.attempt, outcome });
         cluster.view(&[ONE, TWO, THREE]);

@@ -153,7 +153,7 @@ impl Actor {
         for task in wanted.values_mut() {
             if let Task::Fence(work) = task {
                 // The ring of a single machine never drops the host of a dead daemon.
-                work.doubts.in_ring &= self.settings.links.is_some();
+                work.checks.in_ring &= self.settings.links.is_some();
             }
         }
         wanted

@@ -109,7 +109,7 @@ fn work(methods: &[&[&str]]) -> FenceWork {
         only_ask: false,
         head_start: None,
         watchdog: None,
-        doubts: Default::default(),
+        checks: Default::default(),
         methods: (1..)
             .zip(methods)
             .map(|(n, agents)| Method { name: format!("m{n}"), devices: agents.iter().map(used).collect() })

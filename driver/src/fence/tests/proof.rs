@@ -1,12 +1,12 @@
 //! When the success of an agent is a proof, and agents that do not switch the power.
 
 use super::*;
-use belay_engine::work::Doubts;
+use belay_engine::work::FenceChecks;
 use belay_proto::Span;
 
 fn in_ring(methods: &[&[(&str, &str)]]) -> FenceWork {
-    let doubts = Doubts { in_ring: true, silent_within: Span::seconds(13), ..Doubts::default() };
-    FenceWork { doubts, ..work(2, 1, methods) }
+    let checks = FenceChecks { in_ring: true, silent_within: Span::seconds(13), ..FenceChecks::default() };
+    FenceWork { checks, ..work(2, 1, methods) }
 }
 
 #[test]
@@ -18,7 +18,7 @@ fn a_refused_method_runs_no_agent_and_a_flaw_is_reported_without_one() {
     host.wait(Duration::from_secs(3));
     assert_eq!(host.devices[0][0].reason, "copied");
     let mut work = work(2, 1, &[&[("shared", "off")], &[("own", "off")]]);
-    work.doubts.refused.insert(0, "copied".into());
+    work.checks.refused.insert(0, "copied".into());
     host.list_work(&[work]);
     host.expect("own off of node2 with quorum", succeeded());
     assert_eq!(host.reported(), [confirmed(2, 1, "m2")]);
@@ -28,7 +28,7 @@ fn a_refused_method_runs_no_agent_and_a_flaw_is_reported_without_one() {
 fn a_victim_must_be_silent_after_its_last_supply_but_not_after_storage_fencing() {
     let mut host = Host::new();
     let mut work = in_ring(&[&[("a", "off"), ("b", "off"), ("a", "on")], &[("fence_scsi", "off"), ("san", "off")]]);
-    work.doubts.storage_devices.push("san".into());
+    work.checks.storage_devices.push("san".into());
     host.list_work(&[work]);
     for agent in ["a", "b", "fence_scsi", "san"] {
         assert_eq!(host.runs[0].silence.is_some(), agent == "b");

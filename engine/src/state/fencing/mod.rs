@@ -5,7 +5,7 @@
 //! it; all ways to get one are constructors in [`proof`]. A host that was fenced is switched on again (`switch_on.rs`).
 
 pub(crate) mod awaited;
-mod doubts;
+mod checks;
 mod lost_hosts;
 mod on_request;
 pub mod proof;
@@ -361,7 +361,7 @@ impl Fencing {
                 watchdog: membership.get(*node).and_then(watchdog::reset_within).filter(|_| !only_ask),
                 may_be_off: is_first_try(membership, victim, attempt)
                     && membership.standing(*node) == Some(&Standing::Lost { host_alive: false }),
-                doubts: self.doubts(context, membership, *node, &methods),
+                checks: self.checks(context, membership, *node, &methods),
                 methods,
                 devices: config.fence_devices.clone(),
             };

@@ -1,5 +1,5 @@
 //! What shows whether a lost host lives. The history shows it beside the decision to fence, so that an administrator
-//! recognises a false alarm. Only an answer after "off" changes decisions (`doubts.rs`).
+//! recognises a false alarm. Only an answer after "off" changes decisions (`checks.rs`).
 
 use super::super::context::Context;
 use super::super::journal::node_event;

@@ -2,7 +2,7 @@
 
 use super::{Context, Fencing, Membership, Victim};
 use crate::state::State;
-use crate::work::Doubts;
+use crate::work::FenceChecks;
 use belay_config::Validated;
 use belay_config::model::{Cluster, FenceEffect, Method, Node};
 use belay_proto::{NodeId, Protocol, Span};
@@ -13,15 +13,21 @@ const SILENT_WITHIN: Span = Span::seconds(10);
 
 impl Fencing {
     /// What a member must mind when it fences a victim with these of its methods.
-    pub(super) fn doubts(&self, context: &Context, membership: &Membership, id: NodeId, methods: &[Method]) -> Doubts {
-        let Some(config) = context.cluster() else { return Doubts::default() };
-        let Some((node, victim)) = config.nodes.get(&id).zip(self.victim(id)) else { return Doubts::default() };
+    pub(super) fn checks(
+        &self,
+        context: &Context,
+        membership: &Membership,
+        id: NodeId,
+        methods: &[Method],
+    ) -> FenceChecks {
+        let Some(config) = context.cluster() else { return FenceChecks::default() };
+        let Some((node, victim)) = config.nodes.get(&id).zip(self.victim(id)) else { return FenceChecks::default() };
         let old_key = membership.get(id).is_some_and(|record| record.storage.has_old_key());
         let refused = |(at, method): (usize, &Method)| {
             let why = refusal(config, node, victim, old_key, method).or_else(|| self.bars(context, id, &method.name));
             Some((at, why?))
         };
-        Doubts {
+        FenceChecks {
             refused: methods.iter().enumerate().filter_map(refused).collect(),
             storage_devices: node.unfence.iter().map(|used| used.fence_device.clone()).collect(),
             addresses: addresses(config, node),
