@@ -49,7 +49,7 @@ const QUICK: &[&str] = &[
     "lints/formatting",
     "lints/clippy",
     "tidy/book",
-    "tidy/cli_imports",
+    "tidy/imports",
     "tidy/code",
     "tidy/protocols",
     "tidy/texts",

@@ -1,26 +1,43 @@
-//! Rules about the imports between the files of `cli/src`: commands stand beside each other, and shared code below them.
+//! Rules about the imports between the files of a crate. Some folders have no circles. In `cli/src`, commands also stand beside
+//! each other, and shared code below them.
 
 use belay_tidy::{File, code, files, refuse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 use std::vec::IntoIter;
 
-const SOURCES: &str = "cli/src/";
+/// The root of the commands' crate.
+const CLI: &str = "cli/src/lib.rs";
 
-/// The files that each file imports. The paths begin below [`SOURCES`].
+/// The root of a crate, and the folder beside it that has no circles; empty for the whole crate.
+const WITHOUT_CIRCLES: [(&str, &str); 3] =
+    [(CLI, ""), ("agents/libvirt/src/main.rs", ""), ("config/src/lib.rs", "reader/")];
+
+/// The files that each file imports. The paths begin in the folder of the crate's root.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
 type Tokens = Peekable<IntoIter<String>>;
 
 #[test]
 fn a_command_imports_only_its_own_files_and_shared_code() {
-    refuse("commands import no commands, and shared code imports none (ARCHITECTURE.md)", &upward(&imports(&files())));
+    refuse(
+        "commands import no commands, and shared code imports none (ARCHITECTURE.md)",
+        &upward(&imports(CLI, &files())),
+    );
 }
 
 #[test]
 fn no_files_import_each_other_in_a_circle() {
-    let circles = circles(&imports(&files()));
-    let broken: Vec<String> = circles.iter().map(|all| format!("{} files: {}", all.len(), all.join(" "))).collect();
+    let (files, mut broken) = (files(), Vec::new());
+    for (root, folder) in WITHOUT_CIRCLES {
+        let imports = imports(root, &files);
+        assert!(imports.keys().any(|path| path.starts_with(folder)), "there is no {folder} beside {root}");
+        for all in circles(&imports) {
+            if all.iter().any(|path| path.starts_with(folder)) {
+                broken.push(format!("{} files of {root}: {}", all.len(), all.join(" ")));
+            }
+        }
+    }
     refuse("move what both sides need into a file below them", &broken);
 }
 
@@ -29,15 +46,16 @@ fn each_way_to_write_an_import_is_found() {
     let found = |text: &str| {
         let others =
             ["lib.rs", "belay/mod.rs", "belay/why/mod.rs", "belay/why/host.rs", "belay/vm/add.rs", "old/mod.rs"];
-        let file = |path: &str, text: &str| File { path: format!("{SOURCES}{path}"), text: text.to_owned() };
+        let file = |path: &str, text: &str| File { path: format!("cli/src/{path}"), text: text.to_owned() };
         let mut files = Vec::from(others.map(|path| file(path, "")));
         files.push(file("belay/vm/mod.rs", text));
-        Vec::from_iter(imports(&files).remove("belay/vm/mod.rs").unwrap()).join(" ")
+        Vec::from_iter(imports(CLI, &files).remove("belay/vm/mod.rs").unwrap()).join(" ")
     };
     for (text, expected) in [
         ("use crate::{old, belay::{why::{self as w, host::{a, b}}}};", "belay/why/host.rs belay/why/mod.rs old/mod.rs"),
         ("use super::why as w; fn f() { w::host::a() }", "belay/why/host.rs belay/why/mod.rs"),
         ("fn f() { super::super::old::run(crate::NAME) }", "lib.rs old/mod.rs"),
+        ("pub(in crate::belay) fn f() { for a in add::ALL {} }", "belay/vm/add.rs"),
         ("use super::*;", "belay/mod.rs"),
         ("fn f() { self::add::run() }", "belay/vm/add.rs"),
         ("fn f() { add::run::<u8>('\"', super::A, \"\") }", "belay/mod.rs belay/vm/add.rs"),
@@ -45,6 +63,13 @@ fn each_way_to_write_an_import_is_found() {
     ] {
         assert_eq!(found(text), expected, "{text}");
     }
+}
+
+#[test]
+fn a_circle_through_the_root_of_a_program_is_found_beside_a_library() {
+    let sources = [("lib.rs", ""), ("main.rs", "fn main() { work::run() }"), ("work.rs", "use crate::lock;")];
+    let files = sources.map(|(path, text)| File { path: format!("src/{path}"), text: text.to_owned() });
+    assert_eq!(Vec::from_iter(circles(&imports("src/main.rs", &files))), [["main.rs", "work.rs"]]);
 }
 
 #[test]
@@ -101,14 +126,17 @@ fn circles(imports: &Imports) -> BTreeSet<Vec<String>> {
 
 /// The module of a file.
 fn module(path: &str) -> Vec<&str> {
-    path.trim_end_matches(".rs").split('/').filter(|part| !["mod", "lib"].contains(part)).collect()
+    path.trim_end_matches(".rs").split('/').filter(|part| !["mod", "lib", "main"].contains(part)).collect()
 }
 
-/// Reads the imports of all files. Tests may import everything.
-fn imports(files: &[File]) -> Imports {
-    let sources = files.iter().filter(|file| file.is(".rs") && !file.is_test());
-    let sources: Vec<_> = sources.filter_map(|file| Some((file.path.strip_prefix(SOURCES)?, file))).collect();
-    assert!(!sources.is_empty(), "{SOURCES} has no code");
+/// Reads the imports of all files of the crate with this root. Tests may import everything.
+fn imports(root: &str, files: &[File]) -> Imports {
+    let folder = root.trim_end_matches(|c| c != '/');
+    // A package can have a program and a library. `crate::` means only one of them.
+    let is_other_root = |file: &File| file.path != root && (file.is("src/lib.rs") || file.is("src/main.rs"));
+    let sources = files.iter().filter(|file| file.is(".rs") && !file.is_test() && !is_other_root(file));
+    let sources: Vec<_> = sources.filter_map(|file| Some((file.path.strip_prefix(folder)?, file))).collect();
+    assert!(!sources.is_empty(), "{folder} has no code");
     let modules: BTreeMap<Vec<&str>, &str> = sources.iter().map(|(path, _)| (module(path), *path)).collect();
     let of_file = |path: &str, file: &File| {
         let (paths, names) = paths(file);
@@ -142,6 +170,9 @@ fn paths(file: &File) -> (Vec<Vec<String>>, BTreeMap<String, Vec<String>>) {
         if token == "use" {
             tree(Vec::new(), &mut tokens, &mut found);
             names.extend(found.iter().filter(|(_, path)| path.len() > 1).cloned());
+        } else if token == "pub" && tokens.next_if_eq("(").is_some() {
+            // The path in `pub(in …)` imports nothing.
+            tokens.find(|token| token == ")");
         } else if tokens.next_if_eq("::").is_some() {
             tree(vec![token], &mut tokens, &mut found);
         }
