@@ -7,12 +7,12 @@ use crate::emulators::{Emulator, Emulators};
 use crate::local_state::LocalStateFiles;
 use crate::native::{self, Change, Notice, Row};
 use crate::output::Output;
-use crate::pidfd::Process;
 use crate::registry::{Registry, SeenDomain};
 use crate::threads::lock;
 use belay_proto::agent::{AgentEvent, Domain, DomainState};
 use belay_proto::entry::GoneReason;
 use belay_system::Waker;
+use belay_system::process::Pidfd;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
@@ -39,7 +39,7 @@ pub(crate) struct Domains {
 #[derive(Debug, Default)]
 struct Inner {
     registry: Registry,
-    processes: BTreeMap<u32, Arc<Process>>,
+    processes: BTreeMap<u32, Arc<Pidfd>>,
 }
 
 impl Domains {
@@ -69,12 +69,12 @@ impl Domains {
     }
 
     /// The running process of the domain with this name, even if libvirt does not know the domain.
-    pub(crate) fn living(&self, name: &str) -> Option<Arc<Process>> {
+    pub(crate) fn living(&self, name: &str) -> Option<Arc<Pidfd>> {
         let known = {
             let inner = lock(&self.inner);
             inner.registry.by_name(name).and_then(|(uuid, _)| inner.process(uuid))
         };
-        known.filter(|process| !process.is_dead()).or_else(|| {
+        known.filter(|process| !process.has_ended()).or_else(|| {
             let found = self.emulators.named(name)?;
             Some(found.process)
         })
@@ -120,7 +120,7 @@ impl Domains {
     }
 
     /// The processes to watch.
-    pub(crate) fn watched(&self) -> Vec<Arc<Process>> {
+    pub(crate) fn watched(&self) -> Vec<Arc<Pidfd>> {
         lock(&self.inner).processes.values().cloned().collect()
     }
 
@@ -196,7 +196,7 @@ impl Domains {
             let inner = lock(&self.inner);
             (inner.process(&row.uuid), inner.registry.gone_since(&row.uuid, asked))
         };
-        let known = known.filter(|process| !process.is_dead());
+        let known = known.filter(|process| !process.has_ended());
         if known.is_none() && gone && !self.sees_processes() {
             return None;
         }
@@ -251,11 +251,11 @@ impl Domains {
 
     /// Waits until the domain's process is dead, or for a domain without a process until libvirt reports its end.
     /// Returns whether that happened in time.
-    pub(crate) fn wait_gone(&self, uuid: &str, process: Option<&Process>, at_most: Duration) -> bool {
+    pub(crate) fn wait_gone(&self, uuid: &str, process: Option<&Pidfd>, at_most: Duration) -> bool {
         let until = Instant::now() + at_most;
         let mut inner = lock(&self.inner);
         loop {
-            let gone = process.map_or_else(|| inner.registry.get(uuid).is_none(), Process::is_dead);
+            let gone = process.map_or_else(|| inner.registry.get(uuid).is_none(), Pidfd::has_ended);
             if gone {
                 return true;
             }
@@ -300,11 +300,11 @@ impl Inner {
         Some(pid)
     }
 
-    fn process(&self, uuid: &str) -> Option<Arc<Process>> {
+    fn process(&self, uuid: &str) -> Option<Arc<Pidfd>> {
         self.processes.get(&self.registry.get(uuid)?.pid?).cloned()
     }
 
     fn alive(&self, uuid: &str) -> bool {
-        self.process(uuid).is_some_and(|process| !process.is_dead())
+        self.process(uuid).is_some_and(|process| !process.has_ended())
     }
 }

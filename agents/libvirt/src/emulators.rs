@@ -4,8 +4,8 @@
 //! It searches only in the hypervisor's own run directory, because several embedded hypervisors on one machine can have
 //! domains with the same name.
 
-use crate::pidfd::Process;
 use belay_agent_libvirt::emulator::{embed_root, identity};
+use belay_system::process::Pidfd;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ pub(crate) struct Emulator {
     /// libvirt had not started its guest yet when it last wrote about the domain. If that start was interrupted, libvirt ends the
     /// process, unless the guest began to run in the last moment.
     pub(crate) starts: bool,
-    pub(crate) process: Arc<Process>,
+    pub(crate) process: Arc<Pidfd>,
 }
 
 impl Emulators {
@@ -86,13 +86,13 @@ impl Emulators {
         if self.embedded && file.file_name().is_some_and(|name| name == DRIVERS_LOCK) {
             return None;
         }
-        let pid = fs::read_to_string(file).ok()?.trim().parse().ok()?;
-        let process = Process::open(pid).ok()?;
+        let pid: u32 = fs::read_to_string(file).ok()?.trim().parse().ok()?;
+        let process = Pidfd::open(pid).ok()?;
         let (name, uuid) = identity(&fs::read(format!("/proc/{pid}/cmdline")).ok()?)?;
         let named_so = file.file_stem().is_some_and(|stem| stem.to_str() == Some(&*in_file_name(&name)));
         let status = fs::read_to_string(file.with_file_name(format!("{name}.xml"))).unwrap_or_default();
         let starts = domain_status(&status).is_some_and(|tag| tag.contains("reason='starting up'"));
-        (named_so && !process.is_dead()).then(|| Emulator { name, uuid, starts, process: Arc::new(process) })
+        (named_so && !process.has_ended()).then(|| Emulator { name, uuid, starts, process: Arc::new(process) })
     }
 }
 

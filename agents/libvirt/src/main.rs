@@ -31,7 +31,6 @@ mod log;
 mod native;
 mod output;
 mod paths;
-mod pidfd;
 mod qcow2;
 mod reap;
 mod registry;

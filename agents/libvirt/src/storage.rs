@@ -8,6 +8,7 @@ use crate::domains::Domains;
 use crate::output::Output;
 use crate::threads::spawn;
 use belay_proto::agent::AgentEvent;
+use belay_system::mounts::Mounts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
@@ -105,7 +106,7 @@ impl StorageWatch {
 /// The disks that a process has open. This reads nothing from them, since they may hang.
 fn disks(pid: u32) -> io::Result<Vec<Disk>> {
     let process = Path::new("/proc").join(pid.to_string());
-    let mounts = fs::read_to_string(process.join("mountinfo"))?;
+    let mounts = Mounts::of_process(pid)?;
     let mut disks = Vec::new();
     for entry in fs::read_dir(process.join("fd"))?.flatten() {
         let (file, number) = (entry.path(), entry.file_name());
@@ -125,13 +126,12 @@ fn disks(pid: u32) -> io::Result<Vec<Disk>> {
 }
 
 /// The mount point of an open file, from `mountinfo` and `fdinfo`. `None` for file systems that are only in memory.
-fn mount_point(mounts: &str, info: &str) -> Option<String> {
-    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim();
-    let mount = mounts.lines().find(|line| line.split(' ').next() == Some(id))?;
-    let (fields, kind) = mount.split_once(" - ")?;
-    let kind = kind.split(' ').next().unwrap_or_default();
-    let in_memory = ["tmpfs", "devtmpfs", "proc", "sysfs", "hugetlbfs", "cgroup2", "devpts"].contains(&kind);
-    if in_memory { None } else { fields.split(' ').nth(4).map(str::to_owned) }
+fn mount_point(mounts: &Mounts, info: &str) -> Option<String> {
+    let id: u64 = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim().parse().ok()?;
+    let mount = mounts.0.iter().find(|mount| mount.id == id)?;
+    let in_memory =
+        ["tmpfs", "devtmpfs", "proc", "sysfs", "hugetlbfs", "cgroup2", "devpts"].contains(&mount.kind.as_str());
+    (!in_memory).then(|| mount.point.display().to_string())
 }
 
 #[cfg(test)]
@@ -144,7 +144,9 @@ mod tests {
 
     #[test]
     fn the_mount_of_an_open_file_is_found_without_a_look_at_it() {
-        let place = |id: u32| mount_point(MOUNTS, &format!("pos:\t0\nflags:\t02140002\nmnt_id:\t{id}\nino:\t7\n"));
+        let place = |id: u32| {
+            mount_point(&Mounts::parse(MOUNTS), &format!("pos:\t0\nflags:\t02140002\nmnt_id:\t{id}\nino:\t7\n"))
+        };
         assert_eq!(place(41).as_deref(), Some("/srv/vm"));
         assert_eq!(place(42), None, "it is only in memory");
         assert_eq!(place(43), None);

@@ -13,11 +13,11 @@ use super::standstill::Need;
 use crate::dispatcher::OpenCall;
 use crate::log::log;
 use crate::native;
-use crate::pidfd::Process;
 use crate::threads::spawn;
 use belay_proto::agent::{Answer, Fault};
 use belay_proto::entry::GoneReason;
 use belay_proto::text::word;
+use belay_system::process::Pidfd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -76,7 +76,7 @@ struct Stop<'a> {
     session: &'a Session<'a>,
     active: Arc<Active>,
     name: &'a str,
-    process: Option<Arc<Process>>,
+    process: Option<Arc<Pidfd>>,
     began: Instant,
 }
 

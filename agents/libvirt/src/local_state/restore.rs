@@ -14,11 +14,11 @@ use crate::threads::lock;
 use belay_config::definition::VmDefinition;
 use belay_proto::belongings::{Belongings, Carried, PackedFiles, Part};
 use belay_proto::text::word;
-use belay_system::Scratch;
+use belay_system::file::{self, Access};
 use std::ffi::OsString;
 use std::fs;
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -137,12 +137,9 @@ fn remove(path: &Path) -> io::Result<()> {
 fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
     create_folder(folder, 0o711)?;
-    let new = Scratch::file_in(folder)?;
-    new.file().write_all(content)?;
     // libvirt does not, if its configuration says `dynamic_ownership = 0`.
     let owner = folder.metadata()?;
-    fchown(new.file(), Some(owner.uid()), Some(owner.gid()))?;
-    new.replace(path)
+    file::replace(path, content, Access { user: Some(owner.uid()), group: Some(owner.gid()), ..Access::PRIVATE })
 }
 
 fn with_end(path: &Path, end: &str) -> PathBuf {

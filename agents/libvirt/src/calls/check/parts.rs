@@ -5,6 +5,7 @@ use super::selinux::Enforced;
 use crate::paths::{Look, Paths};
 use belay_config::definition::{DiskImages, Needs, Source, VmDefinition};
 use belay_proto::check::{Finding, FindingKind};
+use belay_system::mounts::Mounts;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -29,7 +30,7 @@ pub(super) fn findings(paths: &Paths, definition: &VmDefinition, needs: &Needs) 
 
 fn forbidden(needs: &Needs) -> Vec<Finding> {
     let Some(selinux) = Enforced::here() else { return Vec::new() };
-    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let mounts = Mounts::read().unwrap_or_default();
     let images = needs.disks.iter().flat_map(|disk| &disk.named);
     images.filter_map(|image| selinux.disk(&mounts, Path::new(&image.path))).collect()
 }

@@ -1,6 +1,7 @@
 //! What SELinux forbids on a host that enforces it: disks on a network, and the use of Belay's files by other services.
 
 use belay_proto::check::{Finding, FindingKind};
+use belay_system::mounts::Mounts;
 use std::fs;
 use std::path::Path;
 
@@ -22,19 +23,14 @@ impl<'a> Enforced<'a> {
         fs::read_to_string(folder.join("enforce")).ok()?.starts_with('1').then_some(Self(folder))
     }
 
-    /// The boolean that keeps QEMU from a disk. `mounts` is the text of `/proc/self/mounts`: the storage itself may hang.
-    pub(super) fn disk(&self, mounts: &str, disk: &Path) -> Option<Finding> {
-        let above = mounts.lines().filter_map(|line| {
-            let mut fields = line.split(' ').skip(1);
-            let folder = fields.next()?.replace("\\040", " ");
-            disk.starts_with(&folder).then_some((folder, fields.next()?, fields.next()?))
-        });
-        let (folder, kind, options) = above.max_by_key(|(folder, ..)| folder.len())?;
+    /// The boolean that keeps QEMU from a disk. This looks only at the mounts: the storage itself may hang.
+    pub(super) fn disk(&self, mounts: &Mounts, disk: &Path) -> Option<Finding> {
+        let mount = mounts.containing(disk)?;
         // The booleans are for files without a label of their own.
-        if options.split(',').any(|option| option == "seclabel" || option.starts_with("context=")) {
+        if mount.options.iter().any(|option| option == "seclabel" || option.starts_with("context=")) {
             return None;
         }
-        let boolean = match kind.split('.').next()? {
+        let boolean = match mount.kind.as_str() {
             "nfs" | "nfs4" => "virt_use_nfs",
             "cifs" => "virt_use_samba",
             "fuse" | "fuseblk" => "virt_use_fusefs",
@@ -42,6 +38,7 @@ impl<'a> Enforced<'a> {
         };
         // The file has the value in force, and then the pending one.
         let is_off = fs::read_to_string(self.0.join("booleans").join(boolean)).ok()?.starts_with('0');
+        let folder = mount.point.display();
         let text = format!("SELinux does not let QEMU use the disks in {folder}, because {boolean} is off");
         is_off.then(|| Finding::new(FindingKind::Storage, text).fixed_by(format!("setsebool -P {boolean} on")))
     }
@@ -62,10 +59,15 @@ mod tests {
     fn a_disk_on_a_network_needs_the_boolean_of_its_file_system() {
         let kernel = tempfile::tempdir().expect("a folder");
         let set = |name: &str, value: &str| fs::write(kernel.path().join(name), value).expect("a file");
-        let mounts = "/dev/sda1 / xfs rw,seclabel 0 0\nsystemd-1 /my\\040vms autofs rw 0 0\nnas:/a /my\\040vms nfs4 rw 0 0\n\
-                      /dev/sdb /my\\040vms/local xfs rw,seclabel 0 0\nnas:/b /gluster fuse.glusterfs rw 0 0\n\
-                      nas:/c /labelled nfs rw,context=system_u:object_r:virt_image_t:s0 0 0\n";
-        let fix = |disk: &str| Enforced::at(kernel.path())?.disk(mounts, Path::new(disk))?.fix;
+        let mounts = Mounts::parse(
+            "1 0 8:1 / / rw - xfs /dev/sda1 rw,seclabel\n\
+             2 1 0:2 / /my\\040vms rw - autofs systemd-1 rw\n\
+             3 2 0:3 / /my\\040vms rw - nfs4 nas:/a rw\n\
+             4 3 8:16 / /my\\040vms/local rw - xfs /dev/sdb rw,seclabel\n\
+             5 1 0:5 / /gluster rw - fuse.glusterfs nas:/b rw\n\
+             6 1 0:6 / /labelled rw - nfs nas:/c rw,context=system_u:object_r:virt_image_t:s0\n",
+        );
+        let fix = |disk: &str| Enforced::at(kernel.path())?.disk(&mounts, Path::new(disk))?.fix;
         fs::create_dir(kernel.path().join("booleans")).expect("a folder");
         set("booleans/virt_use_nfs", "0 1");
         set("booleans/virt_use_fusefs", "0 0");

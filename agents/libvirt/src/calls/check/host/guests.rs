@@ -1,7 +1,7 @@
 //! Whether the running guests can migrate. A guest keeps the CPU with which it was started, and another host may lack a feature
 //! of it.
 
-use super::program;
+use super::program::{command, last_error};
 use crate::link::Link;
 use crate::threads::spawn;
 use belay_config::definition::GuestCpu;
@@ -88,13 +88,8 @@ fn missing(uri: &str, cpu: &GuestCpu) -> Option<String> {
     let compare = format!("hypervisor-cpu-compare {path} --virttype {}", cpu.hypervisor);
     // `virsh` gives the result in English. Only the error names the features, and it is in the language of the other host.
     let both = format!("{compare}; {compare} --error");
-    let script = r#"virsh --quiet --connect "$1" "$2" 2>&1; exit 0"#;
-    let said = program::output("sh", &["-c", script, "sh", uri, &both]).ok()?;
-    if !said.contains("is incompatible") {
-        return None;
-    }
-    let last = said.lines().rfind(|line| !line.trim().is_empty())?;
-    Some(last.trim_start_matches("error: ").to_owned())
+    let said = command(&["virsh", "--quiet", "--connect", uri, &both]).merge_output().run().ok()?.stdout;
+    if said.contains("is incompatible") { last_error(&said).map(str::to_owned) } else { None }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! This tries it, because the hook can be missing, not loaded, or forbidden by SELinux or AppArmor. The hook always refuses
 //! the VM that is tried. Its disk is missing, so it does not start without the hook either.
 
-use super::program;
+use super::program::{command, output};
 use crate::calls::check::selinux::{self, Enforced};
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::hook::{BLIND, TEST, WORKS};
@@ -15,17 +15,17 @@ const HOOK: &str = "/etc/libvirt/hooks/qemu.d/belay";
 const DISK: &str = "/run/belay/no-such-disk";
 
 pub(super) fn findings() -> Vec<Finding> {
-    let label = Enforced::here().and_then(|_| program::output("stat", &["--format=%C", "/run/belay"]).ok());
+    let label = Enforced::here().and_then(|_| output(command(&["stat", "--format=%C", "/run/belay"])).ok());
     label.and_then(|label| selinux::module(&label)).into_iter().chain(attempt()).collect()
 }
 
 fn attempt() -> Option<Finding> {
-    let create = "printf %s \"$1\" | virsh --connect qemu:///system create /dev/stdin";
     let xml = format!(
         "<domain type='qemu'><name>{TEST}</name><memory unit='MiB'>1</memory><os><type>hvm</type></os><devices>\
          <disk type='file' device='disk'><source file='{DISK}'/><target dev='vda' bus='virtio'/></disk></devices></domain>"
     );
-    let said = program::output("sh", &["-c", create, "sh", &xml]).err()?;
+    let create = command(&["virsh", "--connect", "qemu:///system", "create", "/dev/stdin"]);
+    let said = output(create.input(xml)).err()?;
     of(&said, Path::new(HOOK).exists())
 }
 

@@ -3,7 +3,7 @@
 //! that the other host gives itself.
 
 use super::guests::uuid_in;
-use super::program;
+use super::program::{command, output};
 use crate::calls::migrate::address_in;
 use belay_proto::agent::{MigrationTarget, OtherHost};
 use belay_proto::check::{Finding, FindingKind};
@@ -32,7 +32,7 @@ pub(super) fn findings(own: Option<&str>, others: &[OtherHost]) -> Vec<Finding> 
 fn problem(own: Option<&str>, host: &str, target: &MigrationTarget) -> Option<Finding> {
     let finding = |text: String| Some(Finding::new(FindingKind::Migration, text));
     let uri = &target.uri;
-    let ask = || program::output("virsh", &["--quiet", "--connect", uri, "hostname; capabilities"]);
+    let ask = || output(command(&["virsh", "--quiet", "--connect", uri, "hostname; capabilities"]));
     let began = Instant::now();
     // In a large cluster, sshd refuses some of the connections that all hosts make at the same time.
     let answer = ask().or_else(|why| {

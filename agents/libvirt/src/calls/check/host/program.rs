@@ -1,30 +1,31 @@
-//! Runs programs of the system that may hang.
+//! Runs the programs with which the checks ask libvirt and the system.
 
-use belay_system::program::run;
-use std::process::Output;
+use belay_system::program::{Cause, Program};
+use std::time::Duration;
 
-/// The longest time in seconds. The agent has 20 s for all checks of the host. A machine that runs tests may be slow.
-const WITHIN: u32 = if cfg!(test) { 120 } else { 8 };
-/// The exit status of `timeout` after that time.
-const TOO_LONG: i32 = 124;
-/// The same if there is no such program.
-const MISSING: i32 = 127;
+/// The agent has 20 s for all checks of the host. A machine that runs tests may be slow.
+const WITHIN: Duration = Duration::from_secs(if cfg!(test) { 120 } else { 8 });
+
+/// A program with the time limit of a check.
+pub(super) fn command(words: &[&str]) -> Program {
+    Program::of_words(words, WITHIN)
+}
 
 /// Runs a program, and returns what it prints, or the last line of its error.
-pub(super) fn output(program: &str, arguments: &[&str]) -> Result<String, String> {
-    let ran = run(WITHIN, &[&[program], arguments].concat());
-    let Output { status, stdout, stderr } = ran.map_err(|error| format!("cannot run timeout: {error}"))?;
-    match status.code() {
-        Some(0) => Ok(String::from_utf8_lossy(&stdout).into_owned()),
-        // `timeout` also kills itself if the program ignores the first signal.
-        Some(TOO_LONG) | None => Err(format!("no answer within {WITHIN} s")),
-        Some(MISSING) => Err(format!("{program} is not installed")),
-        _ => {
-            let text = String::from_utf8_lossy(&stderr);
-            let last = text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("it failed without a reason");
-            Err(last.trim_start_matches("error: ").to_owned())
-        }
+pub(super) fn output(program: Program) -> Result<String, String> {
+    let ended = program.run().map_err(|error| match error.cause {
+        Cause::TimedOut(limit) => format!("no answer within {} s", limit.as_secs()),
+        _ => error.to_string(),
+    })?;
+    if ended.status.success() {
+        return Ok(ended.stdout);
     }
+    Err(last_error(&ended.stderr).unwrap_or("it failed without a reason").to_owned())
+}
+
+/// The last line that `virsh` has printed, without its prefix.
+pub(super) fn last_error(text: &str) -> Option<&str> {
+    Some(text.lines().rfind(|line| !line.trim().is_empty())?.trim_start_matches("error: "))
 }
 
 #[cfg(test)]
@@ -33,9 +34,14 @@ mod tests {
 
     #[test]
     fn a_program_says_why_it_failed() {
-        let shell = |script| output("sh", &["-c", script]);
+        let shell = |script| output(command(&["sh", "-c", script]));
         assert_eq!(shell("echo yes"), Ok("yes\n".to_owned()));
         assert_eq!(shell("echo 'error: first' >&2; echo 'error: no route' >&2; exit 1"), Err("no route".to_owned()));
-        assert_eq!(output("belay-no-such-program", &[]), Err("belay-no-such-program is not installed".to_owned()));
+        assert_eq!(
+            output(command(&["belay-no-such-program"])),
+            Err("belay-no-such-program is not installed".to_owned())
+        );
+        let hangs = Program::of_words(["sleep", "100000"], Duration::from_secs(1));
+        assert_eq!(output(hangs), Err("no answer within 1 s".to_owned()));
     }
 }
