@@ -32,4 +32,4 @@ pub use reader::{
 pub use reading::Reading;
 pub use secret::{is_secret, mask, without_password};
 pub use suggest::nearest;
-pub use without_secrets::{definition_without_secrets, secrets, without_secrets};
+pub use without_secrets::{definition_without_secrets, for_report, secrets, without_secrets};

@@ -4,7 +4,8 @@
 //! bug report, but a finding shows the line that it is about. So the text for findings has asterisks in place of each
 //! secret value, byte for byte, which keeps all positions.
 
-pub use belay_proto::text::is_secret;
+pub use belay_proto::secret::is_secret;
+use belay_proto::secret::{in_options, in_uris, is_name, replace, uri_passwords};
 use roxmltree::{Attribute, Node};
 use std::fmt;
 use std::ops::Range;
@@ -26,30 +27,7 @@ pub(crate) fn parts(element: Node<'_, '_>, attribute: Attribute<'_, '_>) -> Vec<
     if !is_value && !name.ends_with("options") {
         return Vec::new();
     }
-    let mut parts: Vec<Range<usize>> = Vec::new();
-    for (at, _) in text.match_indices('=') {
-        let is_inside = parts.last().is_some_and(|last| at < last.end);
-        if !is_inside && text[..at].rsplit(|c| !is_name(c)).next().is_some_and(is_secret) {
-            parts.push(at + 1..at + 1 + option_length(&text[at + 1..], label == Some("options")));
-        }
-    }
-    parts
-}
-
-/// The length of an option's value. Among options of `mount` it ends at a comma, and two commas stand for one in the value.
-/// Otherwise it ends at a blank. Neither counts between quotes.
-fn option_length(text: &str, has_commas: bool) -> usize {
-    let (mut chars, mut quote) = (text.char_indices().peekable(), None);
-    while let Some((at, c)) = chars.next() {
-        match c {
-            _ if quote.is_some() => quote = quote.filter(|quote| *quote != c),
-            '"' | '\'' => quote = Some(c),
-            ',' if has_commas && chars.next_if(|(_, next)| *next == ',').is_none() => return at,
-            ' ' if !has_commas => return at,
-            _ => {}
-        }
-    }
-    text.len()
+    in_options(text, label == Some("options"))
 }
 
 /// Whether the `<parameter` before this text may have a secret value. It has none only if it has one name, which is harmless.
@@ -80,24 +58,30 @@ impl fmt::Debug for Masked<'_> {
 /// hides the rest of the line.
 #[must_use]
 pub fn mask(text: &str) -> String {
-    let text = mask_uris(text);
+    let text = replace(text, in_uris(text), |length| "*".repeat(length));
     let mut shown = String::with_capacity(text.len());
     let mut rest = text.as_str();
     let (mut element, mut hides_value) = ("", false);
+    // The quote of the harmless value that has begun on this line.
+    let mut quote = None;
     while let Some(at) = rest.find(is_name) {
         let length = rest[at..].find(|c| !is_name(c)).unwrap_or(rest.len() - at);
         let (before, name, after) = (&rest[..at], &rest[at..at + length], &rest[at + length..]);
         before.chars().for_each(|c| push_visible(&mut shown, c));
         shown.push_str(name);
+        quote = open_quote(quote, before);
         rest = after;
         if before.ends_with('<') {
             element = name;
             hides_value = name == "parameter" && is_secret_parameter(after);
         }
-        let opened = after.trim_start().starts_with(['=', '"', '\'']);
+        // In `name="password"`, the word is a value.
+        let ends_value = quote.and_then(|quote| after.strip_prefix(quote)).is_some_and(continues_as_markup);
+        let opened = !ends_value && after.trim_start().starts_with(['=', '"', '\'']);
         if opened && (is_secret_of(element, name) || hides_value && name == "value") {
             let (head, value) = after.split_at(value_start(after));
-            let (value, tail) = value.split_at(value_length(value));
+            let length = quote.take().and_then(|quote| option_length(value, quote));
+            let (value, tail) = value.split_at(length.unwrap_or_else(|| value_length(value)));
             shown.push_str(head);
             value.chars().for_each(|c| push_asterisks(&mut shown, c));
             rest = tail;
@@ -107,21 +91,29 @@ pub fn mask(text: &str) -> String {
     shown
 }
 
-/// The positions of the passwords in URIs: `qemu+ssh://root:PASSWORD@node2/system`. People do not escape a `/` or `@` in
-/// one, so it reaches to the last `@` of the word.
-pub(crate) fn uri_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
-    let mut end_of_last = 0;
-    text.match_indices("://").filter_map(move |(at, separator)| {
-        let start = at + separator.len();
-        if start < end_of_last {
-            return None;
+/// The quote that is open after this text between two names.
+fn open_quote(mut quote: Option<char>, between: &str) -> Option<char> {
+    let mut last = ' ';
+    for c in between.chars().filter(|c| *c != ' ') {
+        if matches!(c, '<' | '\n') || quote == Some(c) {
+            quote = None;
+        } else if quote.is_none() && last == '=' && matches!(c, '"' | '\'') {
+            quote = Some(c);
         }
-        let rest = text[start..].split(|c: char| c.is_whitespace() || matches!(c, '"' | '<' | '>')).next()?;
-        end_of_last = start + rest.len();
-        let (user, password) = rest.rsplit_once('@')?.0.split_once(':')?;
-        let from = start + user.len() + 1;
-        (!user.contains(['/', '['])).then_some(from..from + password.len())
-    })
+        last = c;
+    }
+    quote
+}
+
+/// The length of a secret option within an attribute's value: to the closing quote, and in doubt to the end of the line. `None`
+/// if it is rather an attribute after a missing quote.
+fn option_length(value: &str, quote: char) -> Option<usize> {
+    let line = value.split('\n').next().unwrap_or(value);
+    match line.find(quote) {
+        Some(end) if end > 0 && continues_as_markup(&value[end + 1..]) => Some(end),
+        _ if value.starts_with(['"', '\'']) => None,
+        _ => Some(line.len()),
+    }
 }
 
 /// The URI without a password. libvirt uses none, and would repeat it in errors that all users can read.
@@ -129,17 +121,6 @@ pub(crate) fn uri_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
 pub fn without_password(uri: &str) -> String {
     let password = uri_passwords(uri).next();
     password.map_or_else(|| uri.to_owned(), |password| [&uri[..password.start - 1], &uri[password.end..]].concat())
-}
-
-/// Returns the text with the passwords in URIs overwritten in place.
-pub(crate) fn mask_uris(text: &str) -> String {
-    let mut shown = text.to_owned();
-    uri_passwords(text).for_each(|password| shown.replace_range(password.clone(), &"*".repeat(password.len())));
-    shown
-}
-
-fn is_name(c: char) -> bool {
-    c.is_alphanumeric() || matches!(c, '_' | '-' | '.' | ':')
 }
 
 /// Replaces control characters, because a terminal would obey them.
@@ -195,18 +176,6 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn passwords_are_secrets_and_the_scripts_that_print_them_are_not() {
-        for secret in ["passwd", "password", "snmp_priv_passwd", "PASSWD", "community", "hexadecimal_kg", "secret_key"]
-        {
-            assert!(is_secret(secret), "{secret}");
-        }
-        for open in ["passwd_script", "password_script", "snmp_priv_passwd_script", "login", "ipaddr", "identity_file"]
-        {
-            assert!(!is_secret(open), "{open}");
-        }
-    }
-
-    #[test]
     fn secret_values_are_overwritten_in_place() {
         for (text, shown) in [
             (r#"<d login="a" passwd="s3cret" port="1"/>"#, r#"<d login="a" passwd=******** port="1"/>"#),
@@ -226,6 +195,23 @@ mod tests {
     }
 
     #[test]
+    fn a_secret_ends_with_its_attribute() {
+        for (text, shown) in [
+            (
+                r#"<parameter name="password" value="s3"/><ip a="1"/>"#,
+                r#"<parameter name="password" value=****/><ip a="1"/>"#,
+            ),
+            (r#"<parameter name="passwd" value=">s3"/>"#, r#"<parameter name="passwd" value=*****/>"#),
+            (r#"<parameter name='db_pw' value='s3'/>"#, r#"<parameter name='db_pw' value=****/>"#),
+            (r#"<fs options="ro,password=ab>s3" a="1"/>"#, r#"<fs options="ro,password=*****" a="1"/>"#),
+            (r#"<rm uri="ssh://root:ab>s3@b"/>"#, r#"<rm uri="ssh://root:*****@b"/>"#),
+            (r#"<a url="https://a/b?c=1&amp;token=s3" d="1"/>"#, r#"<a url="https://a/b?c=1&amp;token=**" d="1"/>"#),
+        ] {
+            assert_eq!(mask(text), shown);
+        }
+    }
+
+    #[test]
     fn a_missing_quote_does_not_reveal_a_password() {
         for text in [
             r#"<d passwd="s3"cret" port="1"/>"#,
@@ -233,6 +219,9 @@ mod tests {
             r#"<d passwd=s3 cret" port="1"/>"#,
             r#"<d passwd "s3cret" port="1"/>"#,
             r#"<d passwd="s3cret"#,
+            r#"<d passwd">s3cret"/>"#,
+            r#"<d login="a passwd="s3cret"/>"#,
+            r#"<d options="passwd=s3>cret"#,
             r#"<d passwd="s3<cret" port="1"/>"#,
         ] {
             let shown = mask(text);

@@ -9,7 +9,8 @@
 use crate::edit::{EditError, escaped};
 use crate::limits::parse_xml;
 use crate::model::Cluster;
-use crate::secret::{self, is_secret_of, mask_uris, uri_passwords};
+use crate::secret;
+use belay_proto::secret::{in_uris, inside, may_be_secret, replace, web_queries};
 use roxmltree::{Attribute, Node};
 use std::collections::BTreeSet;
 
@@ -35,6 +36,12 @@ const TEXTS: [&str; 12] = [
 /// Replaces a value.
 const HIDDEN: &str = "***";
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reader {
+    Simulation,
+    Report,
+}
+
 impl Cluster {
     /// Whether this is a copy without secrets. All its fence devices look alike, so they cannot be compared.
     #[must_use]
@@ -51,17 +58,24 @@ impl Cluster {
 ///
 /// If the text is not XML.
 pub fn without_secrets(text: &str) -> Result<String, EditError> {
-    cleared(text, &[])
+    cleared(text, &[], Reader::Simulation)
+}
+
+/// The same for a bug report. It also lacks what only may be secret, which a simulation compares.
+///
+/// If the text is not XML.
+pub fn for_report(text: &str) -> Result<String, EditError> {
+    cleared(text, &[], Reader::Report)
 }
 
 /// The definition of a VM without secrets, and without options for QEMU.
 ///
 /// If the text is not XML.
 pub fn definition_without_secrets(text: &str) -> Result<String, EditError> {
-    cleared(text, &TEXTS)
+    cleared(text, &TEXTS, Reader::Report)
 }
 
-/// The values of all attributes of a configuration or definition that must never be shown, and the passwords in its URIs. None if it is not XML.
+/// The values of all attributes of a configuration or definition that must never be shown, and the secrets in its options and URIs. None if it is not XML.
 #[must_use]
 pub fn secrets(text: &str) -> BTreeSet<String> {
     let Ok(document) = parse_xml(text) else { return BTreeSet::new() };
@@ -69,56 +83,50 @@ pub fn secrets(text: &str) -> BTreeSet<String> {
         let secret = element.attributes().flat_map(|attribute| {
             secret::parts(element, attribute).into_iter().map(move |part| attribute.value()[part].to_owned())
         });
-        let values = element.attributes().map(|attribute| attribute.value());
-        let in_uris = values.flat_map(|value| uri_passwords(value).map(|password| value[password].to_owned()));
-        secret.chain(in_uris).collect::<Vec<_>>()
+        let inside = element.attributes().flat_map(|attribute| inside(attribute.value())).map(str::to_owned);
+        secret.chain(inside).collect::<Vec<_>>()
     };
     document.descendants().filter(Node::is_element).flat_map(secret).collect()
 }
 
-fn cleared(text: &str, texts: &[&str]) -> Result<String, EditError> {
+fn cleared(text: &str, texts: &[&str], reader: Reader) -> Result<String, EditError> {
     let document = parse_xml(text).map_err(|error| EditError::Syntax(error.to_string()))?;
     let mut out = String::with_capacity(text.len());
-    write(document.root_element(), texts, &mut out);
+    write(document.root_element(), texts, reader, &mut out);
     Ok(out)
 }
 
-fn cleared_value(element: Node<'_, '_>, attribute: Attribute<'_, '_>) -> String {
-    let (text, mut cleared, mut end) = (attribute.value(), String::new(), 0);
-    for part in secret::parts(element, attribute) {
-        cleared.extend([&text[end..part.start], HIDDEN]);
-        end = part.end;
+fn cleared_value(element: Node<'_, '_>, attribute: Attribute<'_, '_>, reader: Reader) -> String {
+    let (kind, name, text) = (element.tag_name().name(), attribute.name(), attribute.value());
+    let is_of_fencing = matches!(kind, "fencedevice" | "device") && !CHECKED.contains(&name);
+    let is_doubtful = reader == Reader::Report && (kind, name) == ("parameter", "value") && may_be_secret(text);
+    if name == "query" || is_of_fencing || is_doubtful {
+        return HIDDEN.to_owned();
     }
-    cleared + &text[end..]
-}
-
-/// A URI can have a password after the user, and others among its parameters. Other values stay as they are.
-fn cleared_uri(value: &str) -> String {
-    let value = mask_uris(value);
-    let Some((uri, query)) = value.split_once('?').filter(|(uri, _)| uri.contains("://")) else { return value };
-    let cleared = |parameter: &str| match parameter.split_once('=') {
-        Some((name, _)) if is_secret_of("", name) => format!("{name}={HIDDEN}"),
-        _ => parameter.to_owned(),
-    };
-    format!("{uri}?{}", query.split('&').map(cleared).collect::<Vec<_>>().join("&"))
+    let mut secrets = secret::parts(element, attribute);
+    secrets.extend(in_uris(text));
+    if reader == Reader::Report {
+        secrets.extend(web_queries(text));
+    }
+    replace(text, secrets, |_| HIDDEN.to_owned())
 }
 
 /// Elements of other namespaces are left out. libvirt passes them on to QEMU.
-fn write(element: Node<'_, '_>, texts: &[&str], out: &mut String) {
+fn write(element: Node<'_, '_>, texts: &[&str], reader: Reader, out: &mut String) {
     let name = element.tag_name().name();
-    let fencing = matches!(name, "fencedevice" | "device");
     out.push_str(&format!("<{name}"));
     for attribute in element.attributes().filter(|attribute| attribute.namespace().is_none()) {
-        let hidden = attribute.name() == "query" || fencing && !CHECKED.contains(&attribute.name());
-        let value = if hidden { HIDDEN.to_owned() } else { escaped(&cleared_uri(&cleared_value(element, attribute))) };
+        let value = escaped(&cleared_value(element, attribute, reader));
         out.push_str(&format!(" {}=\"{value}\"", attribute.name()));
     }
     out.push('>');
-    out.push_str(&element.text().filter(|_| texts.contains(&name)).map(escaped).unwrap_or_default());
+    if texts.contains(&name) {
+        out.push_str(&element.text().map(escaped).unwrap_or_default());
+    }
     let children = element.children().filter(|child| child.is_element() && child.tag_name().namespace().is_none());
     for child in children {
         out.push('\n');
-        write(child, texts, out);
+        write(child, texts, reader, out);
     }
     out.push_str(&format!("</{name}>"));
 }
@@ -144,7 +152,7 @@ mod tests {
     #[test]
     fn passwords_in_uris_are_removed() {
         let text = r#"<rm migration_uri="qemu+ssh://root:s3cret@%s/system?no_tty=1&amp;password=s3cret"/>"#;
-        let cleared = r#"<rm migration_uri="qemu+ssh://root:******@%s/system?no_tty=1&amp;password=***"></rm>"#;
+        let cleared = r#"<rm migration_uri="qemu+ssh://root:***@%s/system?no_tty=1&amp;password=***"></rm>"#;
         assert_eq!(without_secrets(text).unwrap(), cleared);
         assert_eq!(secrets(text), BTreeSet::from(["s3cret".to_owned()]));
     }

@@ -93,6 +93,24 @@ async fn ready(agent: &Agent) {
 }
 
 #[tokio::test]
+async fn errors_of_libvirt_and_qemu_have_no_secrets() {
+    let said = "-drive file=ftp://user:SECRET1@a/b: cannot open 'https://a/b?sig=SECRET2' with SECRET3 or SECRET4";
+    let answer = format!(r#"{{"answer":{{"id":1,"result":{{"Err":{{"kind":"failed","message":"{said}"}}}}}}}}"#);
+    let event = r#"{"event":{"io_error":{"name":"web1","detail":"https://a/b?token=SECRET2"}}}"#;
+    let mut bench = Bench::with(&format!("{HELLO}; read a; cat <<'END'\n{answer}\n{event}\nEND\ncat >/dev/null"));
+    let agent = bench.agent();
+    ready(&agent).await;
+    let xml = "<domain xmlns:qemu='q'><graphics passwd='SECRET3'/><qemu:arg value='iscsi,password=SECRET4'/></domain>";
+    assert_eq!(
+        agent.call(start(xml), SOON).await.unwrap_err().message,
+        "-drive file=ftp://user:********@a/b: cannot open 'https://a/b?sig=********' with ******** or ********"
+    );
+    assert!(matches!(bench.notice().await, NoticeKind::Up));
+    let event = format!("{:?}", bench.notice().await);
+    assert!(event.contains("https://a/b?token=********"), "{event}");
+}
+
+#[tokio::test]
 async fn answers_may_arrive_in_any_order() {
     let answer = r#"printf '{"answer":{"id":%s,"result":{"Ok":%s}}}\n'"#;
     let script =

@@ -27,6 +27,7 @@ pub mod repair;
 pub mod request;
 pub mod resources;
 pub mod ring;
+pub mod secret;
 pub mod service;
 pub mod since;
 mod table;

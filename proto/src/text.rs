@@ -58,19 +58,10 @@ pub fn word(name: &str) -> String {
     if plain && !name.is_empty() { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
 }
 
-/// Parts of the names of secret attributes. `community` is SNMP's password, `_kg` IPMI's key, and anyone who knows the
-/// address of a webhook can use it. The list may hide a harmless value, but must not miss a password.
-const SECRET_PARTS: [&str; 9] = ["pass", "pwd", "secret", "community", "token", "credential", "key", "_kg", "webhook"];
-
-/// Ends of the names of attributes whose values are paths, to a file with a secret or to a script that prints one.
-const PATHS: [&str; 4] = ["_script", "_file", "_path", "keyfile"];
-
-/// Whether the value of an attribute or a parameter with this name must never be shown.
+/// Returns a command as an administrator types it into a shell.
 #[must_use]
-pub fn is_secret(attribute: &str) -> bool {
-    // Fence agents accept both spellings.
-    let name = attribute.to_ascii_lowercase().replace('-', "_");
-    !PATHS.iter().any(|end| name.ends_with(end)) && SECRET_PARTS.iter().any(|part| name.contains(part))
+pub fn command(words: &[impl AsRef<str>]) -> String {
+    words.iter().map(|it| word(it.as_ref())).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ pub mod mounts;
 pub mod ping;
 pub mod process;
 pub mod program;
+pub mod secrets;
 mod threads;
 mod waker;
 mod watchdog;

@@ -10,9 +10,10 @@ use crate::shared::names::host_name;
 use crate::shared::paths::{SOCKET_VARIABLE, cluster_conf};
 use crate::shared::times::to_the_minute;
 use belay_config::edit::escaped;
-use belay_config::{definition_without_secrets, is_secret, mask, secrets, without_secrets};
+use belay_config::{definition_without_secrets, for_report, is_secret, mask, secrets};
 use belay_proto::Span;
 use belay_system::Scratch;
+use belay_system::secrets::Secrets;
 use clap::Args;
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
@@ -23,8 +24,6 @@ use std::{io, thread};
 
 /// How many seconds each program may take.
 const LIMIT: &str = "30";
-/// Shorter passwords are not searched for in other texts: too many words contain them.
-const SECRET_MIN: usize = 4;
 /// The newest lines of the journal.
 const LINES_MAX: &str = "100000";
 
@@ -122,10 +121,8 @@ fn collect(socket: &Path, since: Span) -> (Vec<(String, String)>, Vec<String>) {
             }
         }
     });
-    // A password may contain another one.
-    let mut known: Vec<String> = known.into_iter().filter(|secret| secret.len() >= SECRET_MIN).collect();
-    known.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
-    let clean = |text: &str| mask(&known.iter().fold(text.to_owned(), |text, secret| text.replace(secret, "***")));
+    let known = Secrets::of_values(known);
+    let clean = |text: &str| mask(&known.hide(text));
     problems.iter_mut().for_each(|problem| *problem = clean(problem));
     files.iter_mut().for_each(|(_, text)| *text = clean(text));
     if !problems.is_empty() {
@@ -141,7 +138,7 @@ fn configurations(known: &mut BTreeSet<String>, problems: &mut Vec<String>) -> V
         |path: &Path| fs::read_to_string(path).map_err(|error| format!("{}: {}", path.display(), describe(&error)));
     let in_force = newest(&Versions::new(PathBuf::new()), known).ok_or_else(|| "this host has none".to_owned());
     let here = read(&cluster_conf()).inspect(|text| note(known, text));
-    let without = |text: String| without_secrets(&text).map_err(|problem| problem.to_string());
+    let without = |text: String| for_report(&text).map_err(|problem| problem.to_string());
     // It may have a key. A token is a time there.
     let public = |line: &&str| line.split_once(':').is_none_or(|(name, _)| !is_secret(name) || name.contains("token"));
     let corosync = read(Path::new("/etc/corosync/corosync.conf"));

@@ -10,7 +10,8 @@ use std::process::Command;
 const CONF: &str = r#"<cluster name="alpha" config_version="7"><!-- s3cret --><clusternodes><clusternode name="node1" nodeid="1">
 <fence><method name="1"><device name="bmc" odd="s3cret"/></method></fence></clusternode></clusternodes>
 <fencedevices><fencedevice name="bmc" agent="fence_x" passwd="s3cret&quot;&amp;1"/></fencedevices>
-<rm migration_uri="qemu+ssh://root:uri-s3cret@%s/system"/><notifications webhook="https://example.com/s3cret"/></cluster>"#;
+<rm migration_uri="qemu+ssh://root:uri-s3cret@%s/system"><resources><ocf name="a" agent="a"><parameter name="login" value="own-s3cret"/>
+<parameter name="config" value="/etc/a.conf"/></ocf></resources></rm><notifications webhook="https://example.com/s3cret"/></cluster>"#;
 
 #[test]
 fn a_report_has_what_a_bug_report_needs_and_no_password() {
@@ -28,7 +29,7 @@ fn a_report_has_what_a_bug_report_needs_and_no_password() {
     fs::write(folder.join("configurations/7"), CONF).unwrap();
     fs::write(folder.join("cluster.conf"), CONF.replace("s3cret&quot;", "new-s3cret")).unwrap();
     // Other programs may print the same passwords, and others.
-    let journal = "#!/bin/sh\necho \"$* new-s3cret&1 https://example.com/s3cret s3cret&quot;&amp;1 password=s3cret uri-s3cret http://a:other-s3cret@proxy\"\n";
+    let journal = "#!/bin/sh\necho \"$* new-s3cret&1 https://example.com/s3cret s3cret&quot;&amp;1 password=s3cret uri-s3cret http://a:other-s3cret@proxy https://a/b?sig=s3cret\"\n";
     fs::create_dir(folder.join("bin")).unwrap();
     fs::write(folder.join("bin/journalctl"), journal).unwrap();
     fs::set_permissions(folder.join("bin/journalctl"), Permissions::from_mode(0o755)).unwrap();
@@ -54,8 +55,14 @@ fn a_report_has_what_a_bug_report_needs_and_no_password() {
         assert!(output.out.contains(&name), "{output}");
         texts += &format!("{name}: {text}");
     }
-    let parts =
-        ["Cluster alpha: quorate", "failed with ***", "<name>web1</name>", "agent=\"fence_x\"", "--since=-3600s"];
+    let parts = [
+        "Cluster alpha: quorate",
+        "failed with ***",
+        "<name>web1</name>",
+        "agent=\"fence_x\"",
+        "--since=-3600s",
+        "/etc/a.conf",
+    ];
     for part in parts {
         assert!(texts.contains(part), "{part} is missing in {texts}");
     }

@@ -123,7 +123,7 @@ fn crates_depend_only_on_the_crates_below_them() {
     let allowed: BTreeMap<&str, &[&str]> = BTreeMap::from([
         ("belay-proto", &[][..]),
         ("belay-config", &["belay-proto"]),
-        ("belay-system", &[]),
+        ("belay-system", &["belay-proto"]),
         ("belay-engine", &["belay-proto", "belay-config"]),
         ("belay-driver", &["belay-proto", "belay-config", "belay-engine"]),
         ("belay-upgrade", &["belay-proto", "belay-config"]),

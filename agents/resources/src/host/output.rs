@@ -12,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 /// How much of the end of the output is kept, in bytes.
-const KEPT_MAX: usize = 64 << 10;
+pub(super) const KEPT_MAX: usize = 64 << 10;
 /// So many reads empty the largest usual pipe, of 1 MiB. A daemon may fill it again for ever.
 const LAST_READS: usize = 17;
 

@@ -1,11 +1,13 @@
 //! Runs programs with a time limit. Each begins as a copy of the agent (see `errand`), so that even its `exec` cannot block a thread.
 
 use super::group::{Group, KEPT, NOTES, STUCK};
-use super::output::Output;
+use super::output::{KEPT_MAX, Output};
 use super::processes::Process;
 use super::{kernel, systemd, wait};
 use crate::{Outcome, errand};
+use belay_proto::hash;
 use belay_system::Waker;
+use belay_system::secrets::Secrets;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
@@ -37,8 +39,8 @@ pub(crate) struct Program {
     pub(crate) title: String,
     pub(crate) words: Vec<String>,
     pub(crate) environment: Vec<(String, String)>,
-    /// Texts that its output must not show, each with a replacement.
-    pub(crate) secrets: Vec<(String, String)>,
+    /// What messages must not show of its output.
+    pub(crate) secrets: Secrets,
     pub(crate) role: Role,
 }
 
@@ -58,7 +60,9 @@ pub(crate) struct Ended {
     title: String,
     /// None after a signal.
     pub(crate) code: Option<i32>,
+    /// It may contain secrets.
     pub(crate) output: String,
+    secrets: Secrets,
 }
 
 impl Program {
@@ -80,11 +84,15 @@ impl Ended {
 
     /// The exit status, and the line of the output that most likely has the cause.
     pub(crate) fn describe(&self) -> String {
-        let lines = || self.output.lines().rev().filter(|line| !line.trim().is_empty());
+        // The tab that continues a line would be removed.
+        let output = self.output.replace("\n\t", "\n ");
+        let is_cut = output.len() >= KEPT_MAX;
+        let output = if is_cut { self.secrets.hide_tail(output.as_bytes()) } else { self.secrets.hide_output(&output) };
+        let lines = || output.lines().rev().filter(|line| !line.trim().is_empty());
         let cause = (lines().find_map(|line| line.strip_prefix("ocf-exit-reason:")))
             .or_else(|| lines().find_map(|line| Some(line.split_once("ERROR: ")?.1)))
-            .or_else(|| lines().find(|line| !line.starts_with([' ', '\t']) && !line.starts_with("See ")));
-        let cause: String = cause.unwrap_or_default().trim().chars().filter(|it| !it.is_control()).take(200).collect();
+            .or_else(|| lines().find(|line| !line.starts_with(' ') && !line.starts_with("See ")));
+        let cause: String = cause.unwrap_or_default().trim().chars().take(200).collect();
         let end = self.code.map_or_else(|| "was killed".to_owned(), |code| format!("ended with status {code}"));
         format!("{} {end}{}{}", self.title, if cause.is_empty() { "" } else { ": " }, cause.trim_end_matches('.'))
     }
@@ -93,9 +101,8 @@ impl Ended {
 impl<'a> Runner<'a> {
     /// The time begins now. `identity` says whose processes these are.
     pub(crate) fn new(folder: &Path, identity: &str, limit: Duration) -> Self {
-        // FNV-1a: later versions of the agent must compute the same.
-        let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-        let owner = format!("{:016x}.", identity.bytes().fold(0xcbf2_9ce4_8422_2325, mix));
+        // Later versions of the agent must compute the same.
+        let owner = format!("{:016x}.", hash::of(identity.as_bytes()));
         let limit = limit.min(LIMIT_MAX);
         let (notes, deadline) = (folder.join(NOTES), Instant::now() + limit);
         Self { notes, owner, limit, deadline, cancel: None, not_launched: Arc::default() }
@@ -200,19 +207,16 @@ impl<'a> Runner<'a> {
         };
         let scope =
             (program.role == Role::Start && systemd::is_there()).then(|| format!("belay-output-{number}.scope"));
-        let mut output = output.finish(scope.as_deref());
+        let output = output.finish(scope.as_deref());
         if status.code() == Some(errand::FAILED.into()) && !group.is_founded() {
             return Err(not_launched(output.trim()));
-        }
-        for (secret, replacement) in &program.secrets {
-            output = output.replace(secret, replacement);
         }
         match program.role {
             Role::Brief => group.forget(),
             Role::Start => group.give_role(KEPT),
             Role::Stop => {}
         }
-        Ok(Ended { title: program.title, code: status.code(), output })
+        Ok(Ended { title: program.title, code: status.code(), output, secrets: program.secrets })
     }
 
     /// Returns whether the wait was cancelled.
@@ -254,6 +258,13 @@ fn spawn(program: &Program, group: &Group, number: &str) -> io::Result<(Child, O
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn notes_have_the_names_that_earlier_versions_gave_them() {
+        let note = |identity| Runner::new(Path::new("/"), identity, Duration::ZERO).kept().0;
+        assert_eq!(note(""), Path::new("/processes/cbf29ce484222325.kept"));
+        assert_eq!(note("foobar"), Path::new("/processes/85944171f73967e8.kept"));
+    }
 
     #[test]
     fn an_attempt_that_the_limit_cuts_off_does_not_hide_the_cause() {

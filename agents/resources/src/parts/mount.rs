@@ -6,7 +6,7 @@ use crate::host::mounts::{self, Entry, Table};
 use crate::host::program::{Program, Role, Runner};
 use crate::host::systemd;
 use crate::{Outcome, errand, log};
-use belay_proto::text::{is_secret, word};
+use belay_proto::text::word;
 use belay_proto::tree::{self, Check, Claim};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -142,9 +142,12 @@ impl Mount {
         program.words.extend(fstype.iter().flat_map(|fstype| ["-t".to_owned(), (*fstype).to_owned()]));
         let mut options = Vec::new();
         for option in self.options() {
-            let secret = option.split_once('=').filter(|(name, value)| is_secret(name) && !value.is_empty());
-            program.secrets.extend(secret.map(|(name, value)| (value.to_owned(), format!("<{name}>"))));
-            match secret {
+            let setting = option.split_once('=').filter(|(_, value)| !value.is_empty());
+            if let Some((name, value)) = setting {
+                program.secrets.add_option(name, value);
+                program.secrets.add_option(name, &value.replace(",,", ","));
+            }
+            match setting {
                 // All users can read arguments.
                 Some(("password" | "pass", value)) if matches!(fstype, Some("cifs" | "smb3")) => {
                     program.environment.push(("PASSWD".to_owned(), value.replace(",,", ",")));

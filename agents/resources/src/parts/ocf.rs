@@ -6,11 +6,10 @@ use crate::host::mounts::{self, Table};
 use crate::host::program::{Ended, Program, Role, Runner};
 use crate::unmanaged::View;
 use crate::{Outcome, errand};
-use belay_proto::text::{is_secret, word};
+use belay_proto::text::word;
 use belay_proto::tree::{self, Check, Claim, ResourceKind};
 use serde::{Deserialize, Serialize};
 use std::fs;
-use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -70,17 +69,7 @@ impl Ocf {
             .environment
             .extend(parameters.iter().map(|(name, value)| (format!("OCF_RESKEY_{name}"), value.clone())));
         program.environment.extend(fixed.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        // Any parameter may be a password, except paths, addresses and short words.
-        let is_harmless = |value: &str| value.len() < 6 || value.starts_with('/') || value.parse::<IpAddr>().is_ok();
-        let hidden =
-            parameters.iter().filter(|(name, value)| !value.is_empty() && (is_secret(name) || !is_harmless(value)));
-        program.secrets = hidden.map(|(name, value)| (value.clone(), format!("<{name}>"))).collect();
-        // A value such as `user=a password=b` may be printed in parts.
-        let parts =
-            parameters.values().flat_map(|value| value.split([' ', ',', ';', '&'])).filter_map(|it| it.split_once('='));
-        let parts = parts.filter(|(name, value)| is_secret(name) && !value.is_empty());
-        program.secrets.extend(parts.map(|(name, value)| (value.to_owned(), format!("<{name}>"))));
-        program.secrets.sort_by_key(|(value, _)| std::cmp::Reverse(value.len()));
+        parameters.iter().for_each(|(name, value)| program.secrets.add_parameter(name, value));
         runner.run(Program { role, ..program })
     }
 

@@ -8,5 +8,6 @@ mod mounts;
 mod output;
 mod programs;
 mod protocol;
+mod secrets;
 mod subtrees;
 mod trees;

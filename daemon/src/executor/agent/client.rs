@@ -1,5 +1,6 @@
 //! The handle with which the daemon calls an agent.
 
+use super::secrets;
 use belay_driver::service::Listing;
 use belay_proto::agent::{Answer, CallKind, Fault, FaultKind};
 use std::sync::Arc;
@@ -49,8 +50,9 @@ impl Agent {
     pub async fn call(&self, what: CallKind, deadline: Duration) -> Result<Answer, Fault> {
         let (answer, answered) = oneshot::channel();
         let gone = || unreachable(&self.uri, "was ended");
+        let definition = secrets::definition_of(&what);
         self.calls.send(PendingCall { what, deadline, answer }).await.map_err(|_| gone())?;
-        answered.await.map_err(|_| gone())?
+        answered.await.map_err(|_| gone())?.map_err(|fault| secrets::hide_definition(fault, definition.as_deref()))
     }
 
     /// Lists all running domains.

@@ -17,6 +17,7 @@ mod client;
 pub mod fuzzing;
 mod lines;
 mod process;
+mod secrets;
 mod supervisor;
 
 pub use belay_driver::service::{Listing, NoticeKind};

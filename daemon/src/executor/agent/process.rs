@@ -5,9 +5,11 @@
 
 use super::client::{PendingCall, Status, unreachable};
 use super::lines::{LineError, Lines};
+use super::secrets;
 use super::supervisor::Supervisor;
 use super::{AgentSettings, NoticeKind};
 use belay_proto::agent::{AGENT_VERSION, AgentEvent, AgentLine, Answer, Call, Fault, FaultKind, MAX_LINE_BYTES};
+use belay_system::secrets::Secrets;
 use std::collections::BTreeMap;
 use std::io;
 use std::process::Stdio;
@@ -189,7 +191,9 @@ impl AgentProcess {
             Ok(None) => return Err(self.closed().await),
             Err(error) => return Err(error.to_string()),
         };
-        match (parse(&line)?, self.hello_by) {
+        let mut line = parse(&line)?;
+        secrets::hide_in_uris(&mut line);
+        match (line, self.hello_by) {
             (AgentLine::Hello { version, uri }, Some(_)) => self.hello(version, &uri, supervisor).await,
             (AgentLine::Hello { .. }, None) => Err("said hello twice".to_owned()),
             (_, Some(_)) => Err("did not begin with hello".to_owned()),
@@ -266,7 +270,9 @@ async fn log_lines(uri: Arc<str>, stderr: ChildStderr) {
     let mut lines = Lines::new(stderr, LOG_LINE);
     loop {
         match lines.next().await {
-            Ok(Some(line)) => tracing::info!(agent = %uri, "{}", String::from_utf8_lossy(&line)),
+            Ok(Some(line)) => {
+                tracing::info!(agent = %uri, "{}", Secrets::default().hide(&String::from_utf8_lossy(&line)))
+            }
             Ok(None) => return,
             Err(error) => {
                 // Reads on without logging: the agent would block on a full pipe.

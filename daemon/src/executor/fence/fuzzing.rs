@@ -1,15 +1,16 @@
 //! For the fuzz targets: removes the secrets from any output of a fence agent.
 
 use super::capture::Captured;
-use super::mask::Mask;
+use super::mask;
 use super::run::last_lines;
+use belay_system::secrets::Secrets;
 
 /// The output without the secrets among the arguments, and its last lines. The output arrives in pieces of this size.
 #[must_use]
 pub fn shown(arguments: &[(String, String)], output: &[u8], piece: usize) -> (String, String) {
     let mut captured = Captured::default();
     output.chunks(piece.max(1)).for_each(|piece| captured.take(piece));
-    let shown = Mask::new(arguments).apply(&captured);
+    let shown = mask::apply(&Secrets::of_arguments(arguments), &captured);
     let last = last_lines(&shown);
     (shown, last)
 }

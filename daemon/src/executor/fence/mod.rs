@@ -8,7 +8,6 @@
 
 mod answers;
 mod capture;
-mod forms;
 #[doc(hidden)]
 pub mod fuzzing;
 mod mask;

@@ -2,12 +2,13 @@
 
 use super::FenceSettings;
 use super::answers::Answers;
-use super::mask::Mask;
+use super::mask;
 use super::program::{self, Ended, ProgramError};
 use super::starter::Starter;
 use crate::ring::QuorumProbe;
 use belay_driver::fence::{Purpose, Run, RunEnd, Silence, input_text};
 use belay_proto::entry::{SignOfLife, What};
+use belay_system::secrets::Secrets;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
 
@@ -89,7 +90,7 @@ async fn attempt(
     let only_asks = matches!(run.purpose, Purpose::Status { .. });
     let kill_grace = if only_asks { settings.kill_grace.min(QUESTION_GRACE) } else { settings.kill_grace };
     let (ended, captured) = program::run(starter, &agent, input, run.within, kill_grace, cancelled).await?;
-    let output = Mask::new(&run.arguments).apply(&captured);
+    let output = mask::apply(&Secrets::of_arguments(&run.arguments), &captured);
     if let Purpose::Fence { device, .. } | Purpose::SwitchOn { device } | Purpose::Unfence { device } = &run.purpose {
         tracing::info!(
             belay_node = %victim, attempt = run.attempt, %device, agent = %name, result = %ended,

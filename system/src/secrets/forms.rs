@@ -1,8 +1,7 @@
-//! The forms in which a secret can appear in an agent's output: quoted for a shell, in a URL, as hexadecimal digits, in
+//! The forms in which a secret can appear in a program's output: quoted for a shell, in a URL, as hexadecimal digits, in
 //! base64.
 
-/// Shorter forms would also match ordinary words.
-const SHORTEST: usize = 4;
+use super::SHORTEST;
 
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
@@ -50,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_has_every_form_that_an_agent_may_print() {
+    fn the_list_has_every_form_that_a_program_may_print() {
         let forms = of("it's /7 \"x\"");
         for form in [
             "it's /7 \"x\"",

@@ -1,0 +1,205 @@
+//! Hides secrets in the output of programs. [`belay_proto::secret`] says what is secret.
+//!
+//! A program may print a secret that it was given in another form, or a part of it. It may also print a URI with a secret that
+//! Belay does not know.
+
+mod forms;
+
+use belay_proto::secret::{in_uris, inside, is_secret, may_be_secret, replace, web_queries};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+const MASKED: &str = "********";
+
+/// Shorter forms and parts of a secret would also match ordinary words.
+const SHORTEST: usize = 4;
+
+/// The secrets that a program knows. Without any, it still hides those in URIs.
+#[derive(Clone, Default)]
+pub struct Secrets {
+    /// The replacement for each text. The longest text comes first, because it may contain a shorter one.
+    known: BTreeMap<(Reverse<usize>, String), String>,
+}
+
+impl std::fmt::Debug for Secrets {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Secrets").finish_non_exhaustive()
+    }
+}
+
+impl Secrets {
+    /// Those among the arguments of a fence agent.
+    #[must_use]
+    pub fn of_arguments(arguments: &[(String, String)]) -> Self {
+        let mut secrets = Self::default();
+        for (name, value) in arguments.iter().filter(|(_, value)| !value.trim().is_empty()) {
+            // Agents print unknown options. One may be a password with a typing error in its name.
+            secrets.insert(&format!("{name}={}", value.trim()), &format!("{name}={MASKED}"));
+            secrets.add_setting(name, value, MASKED);
+        }
+        secrets
+    }
+
+    /// Those that a configuration or a definition has. They are searched for in texts about other things too, so short ones are left out.
+    #[must_use]
+    pub fn of_values(values: impl IntoIterator<Item = String>) -> Self {
+        let mut secrets = Self::default();
+        values.into_iter().filter(|value| value.len() >= SHORTEST).for_each(|value| secrets.add(&value, MASKED));
+        secrets
+    }
+
+    /// Adds an option of a mount, if it is secret. `<NAME>` replaces it.
+    pub fn add_option(&mut self, name: &str, value: &str) {
+        self.add_setting(name, value, &format!("<{name}>"));
+    }
+
+    /// Adds a parameter of an OCF agent, if it may be secret. `<NAME>` replaces it.
+    pub fn add_parameter(&mut self, name: &str, value: &str) {
+        self.add_option(name, value);
+        if may_be_secret(value) {
+            self.add_with_words(value, &format!("<{name}>"), may_be_secret);
+        }
+    }
+
+    fn add_setting(&mut self, name: &str, value: &str, shown: &str) {
+        if is_secret(name) {
+            self.add(value, shown);
+        }
+        inside(value).for_each(|secret| self.add(secret, shown));
+    }
+
+    fn add(&mut self, secret: &str, shown: &str) {
+        self.add_with_words(secret, shown, |word| word.len() >= SHORTEST);
+    }
+
+    fn add_with_words(&mut self, secret: &str, shown: &str, is_hidden: fn(&str) -> bool) {
+        // Programs remove quotes around a value, and a shell splits it into words.
+        let bare = secret.trim().trim_matches(['"', '\'']);
+        let words = Vec::from_iter(bare.split_whitespace());
+        for whole in [secret, secret.trim(), secret.trim().trim_matches('"'), bare, &words.join(" ")] {
+            forms::of(whole).iter().for_each(|form| self.insert(form, shown));
+        }
+        words.into_iter().filter(|word| is_hidden(word)).for_each(|word| self.insert(word, shown));
+    }
+
+    fn insert(&mut self, secret: &str, shown: &str) {
+        for secret in [secret.to_owned(), printable(secret)].into_iter().filter(|it| !it.trim().is_empty()) {
+            self.known.entry((Reverse(secret.len()), secret)).or_insert_with(|| shown.to_owned());
+        }
+    }
+
+    /// The text without secrets.
+    #[must_use]
+    pub fn hide(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        for ((_, secret), shown) in &self.known {
+            if text.contains(secret) {
+                text = text.replace(secret, shown);
+            }
+        }
+        replace(&text, in_uris(&text).chain(web_queries(&text)), |_| MASKED.to_owned())
+    }
+
+    /// The output without secrets, and without control characters but line breaks.
+    #[must_use]
+    pub fn hide_output(&self, output: &str) -> String {
+        self.hide(&printable(output))
+    }
+
+    /// The same for the beginning of a longer output. It drops the bytes that may be the first part of a secret. That cut must not
+    /// split a secret either.
+    #[must_use]
+    pub fn hide_head(&self, bytes: &[u8]) -> String {
+        let mut end = bytes.len().saturating_sub(self.longest());
+        while let Some((start, _)) = self.across(bytes, end) {
+            end = start;
+        }
+        self.hide_output(&String::from_utf8_lossy(&bytes[..end]))
+    }
+
+    /// The same for the end of a longer output.
+    #[must_use]
+    pub fn hide_tail(&self, bytes: &[u8]) -> String {
+        let mut start = self.longest().min(bytes.len());
+        while let Some((_, end)) = self.across(bytes, start) {
+            start = end;
+        }
+        self.hide_output(&String::from_utf8_lossy(&bytes[start..]))
+    }
+
+    fn longest(&self) -> usize {
+        self.known.keys().next().map_or(0, |(_, secret)| secret.len())
+    }
+
+    /// The start and end of a secret that a cut at this position would split.
+    fn across(&self, bytes: &[u8], cut: usize) -> Option<(usize, usize)> {
+        self.known.keys().find_map(|(_, secret)| {
+            let mut starts = (cut + 1).saturating_sub(secret.len())..cut;
+            let start = starts.find(|start| bytes[*start..].starts_with(secret.as_bytes()))?;
+            Some((start, start + secret.len()))
+        })
+    }
+}
+
+/// Removes control characters, which a terminal does not show. This must happen before the search for secrets: with
+/// such a character inside, a secret would not match, but would still be readable on a terminal.
+fn printable(text: &str) -> String {
+    text.chars().filter(|c| *c == '\n' || !c.is_control()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(arguments: &[(&str, &str)]) -> Secrets {
+        let arguments: Vec<_> = arguments.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
+        Secrets::of_arguments(&arguments)
+    }
+
+    #[test]
+    fn every_kind_of_secret_is_hidden_and_nothing_else() {
+        let secrets = of(&[
+            ("passwd", "hunter2"),
+            ("snmp_priv_passwd", "hunter2-longer"),
+            ("community", "private"),
+            ("api_token", "t0k"),
+            ("passwd_script", "/etc/pw.sh"),
+            ("ipaddr", "10.0.0.9"),
+            ("password", ""),
+        ]);
+        let shown = secrets.hide_output("hunter2 hunter2-longer private t0k /etc/pw.sh 10.0.0.9");
+        assert_eq!(shown, "******** ******** ******** ******** /etc/pw.sh 10.0.0.9");
+    }
+
+    #[test]
+    fn only_the_key_is_shown_of_an_unknown_option() {
+        let secrets = of(&[("pasword", "hunter2"), ("hexadecimal_kg", "00ff")]);
+        let shown = secrets.hide_output("unknown option 'pasword=hunter2', ipmitool -y 00ff");
+        assert_eq!(shown, "unknown option 'pasword=********', ipmitool -y ********");
+    }
+
+    #[test]
+    fn a_secret_with_control_characters_inside_is_hidden() {
+        let secrets = of(&[("passwd", "hunter2")]);
+        for apart in ["\0", "\r", "\t", "\u{1b}\u{7f}"] {
+            let shown = secrets.hide_output(&format!("with hun{apart}ter2\nfailed"));
+            assert_eq!(shown, "with ********\nfailed");
+        }
+    }
+
+    #[test]
+    fn the_words_of_a_secret_and_the_secrets_in_uris_are_hidden() {
+        let secrets = of(&[("passwd", "correct  horse is"), ("url", "https://a:hunter2@b")]);
+        let shown = secrets.hide_output("correct horse is; horse is hunter2 at ftp://a:other@b?sig=x");
+        assert_eq!(shown, "********; ******** is ******** at ftp://a:********@b?sig=********");
+    }
+
+    #[test]
+    fn paths_addresses_and_short_words_among_parameters_stay() {
+        let mut secrets = Secrets::default();
+        for (name, value) in [("config", "/etc/a.conf"), ("ip", "192.0.2.1"), ("port", "5432"), ("login", "hunter2")] {
+            secrets.add_parameter(name, value);
+        }
+        assert_eq!(secrets.hide("/etc/a.conf 192.0.2.1:5432 hunter2"), "/etc/a.conf 192.0.2.1:5432 <login>");
+    }
+}
