@@ -1,6 +1,7 @@
 //! Finds out what this host lacks for a tree, and what else would start its resources. It changes nothing.
 
-use crate::host::mounts::{self, unescape};
+use crate::host::mounts;
+use belay_system::mounts::unescape;
 use crate::host::program::{PATH, Runner};
 use crate::host::systemd;
 use crate::parts::{address, mount, nfs_server, ocf, script, unit};
@@ -61,7 +62,7 @@ fn lacks(resource: &Resource, earlier: &[Resource], runner: &Runner) -> Vec<Find
         ResourceKind::Script { file } => match script::unit_of(file, runner) {
             Ok(Some(name)) => of_unit(&name, runner),
             _ => {
-                let at_boot = script::unit_name(file).map(|name| starters(&name, runner)).unwrap_or_default();
+                let at_boot = script::unit_name(file).map(|name| autostarts(&name, runner)).unwrap_or_default();
                 script::Script::find(file, runner).err().map(missing).into_iter().chain(at_boot).collect()
             }
         },
@@ -74,7 +75,7 @@ fn lacks(resource: &Resource, earlier: &[Resource], runner: &Runner) -> Vec<Find
             }
             Err(text) => vec![missing(text)],
             Ok(_) if wanted.agent == nfs_server::AGENT => {
-                program_of_agent(&wanted.agent).into_iter().chain(starters(nfs_server::UNIT, runner)).collect()
+                program_of_agent(&wanted.agent).into_iter().chain(autostarts(nfs_server::UNIT, runner)).collect()
             }
             Ok(_) => program_of_agent(&wanted.agent).into_iter().collect(),
         },
@@ -117,7 +118,7 @@ fn of_mount(
 
 fn of_unit(name: &str, runner: &Runner) -> Vec<Finding> {
     match unit::Unit::find(name, runner) {
-        Ok(_) => starters(name, runner),
+        Ok(_) => autostarts(name, runner),
         Err(text) => match text.split_once("; run: ") {
             Some((text, fix)) => vec![missing(text.to_owned()).fixed_by(fix)],
             None => vec![missing(text)],
@@ -126,7 +127,7 @@ fn of_unit(name: &str, runner: &Runner) -> Vec<Finding> {
 }
 
 /// Findings if systemd starts a unit at boot, or through a socket or a timer.
-fn starters(name: &str, runner: &Runner) -> Vec<Finding> {
+fn autostarts(name: &str, runner: &Runner) -> Vec<Finding> {
     let Ok(unit) = systemd::Unit::read(name, runner) else { return Vec::new() };
     let is_enabled = |unit: &systemd::Unit| match unit.get("UnitFileState") {
         "enabled" => true,

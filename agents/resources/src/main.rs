@@ -4,14 +4,14 @@
 //! ```text
 //! server ──orders──► service (a thread for each) ──► parts ──► host
 //!   ▲                   │        └─► monitor (a thread for each resource)
-//!   └──conditions── board ◄──────────────┘
+//!   └──conditions── status ◄─────────────┘
 //! ```
 //!
 //! No thread touches a file system or a disk of a service. Child processes do that, because the kernel may never return.
 
-mod board;
+mod status;
 mod check;
-mod errand;
+mod child;
 mod host;
 mod log;
 mod parts;
@@ -20,7 +20,7 @@ mod service;
 mod unmanaged;
 
 use belay_proto::resources::{FOLDER, RECORDS, SOCKET};
-use board::Board;
+use status::StatusTable;
 use clap::Parser;
 use host::events::Events;
 use nix::fcntl::{Flock, FlockArg};
@@ -47,7 +47,7 @@ struct Settings {
 /// What all threads share.
 struct Agent {
     folder: PathBuf,
-    board: Board,
+    status: StatusTable,
     events: Events,
     services: service::Queues,
     locks: service::PartLocks,
@@ -64,8 +64,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
-    if let Some((_, rest)) = arguments.split_first().filter(|(first, _)| *first == errand::FLAG) {
-        return errand::main(rest);
+    if let Some((_, rest)) = arguments.split_first().filter(|(first, _)| *first == child::FLAG) {
+        return child::main(rest);
     }
     let settings = Settings::parse();
     // Without one of its threads the agent would report old conditions. The next agent continues from the records.
@@ -89,7 +89,7 @@ fn serve(folder: &Path) -> io::Result<std::convert::Infallible> {
     host::group::empty_old_output(&folder);
     let agent = Arc::new(Agent {
         folder,
-        board: Board::default(),
+        status: StatusTable::default(),
         events: Events::start()?,
         services: service::Queues::default(),
         locks: service::PartLocks::default(),
@@ -103,7 +103,7 @@ fn serve(folder: &Path) -> io::Result<std::convert::Infallible> {
     let _ = sd_notify::notify(&[NotifyState::Ready]);
     let pause = sd_notify::watchdog_enabled().map_or(Duration::from_secs(3600), |limit| limit / 3);
     while ends.recv_timeout(pause).is_err() {
-        agent.board.wait_for_lock();
+        agent.status.wait_for_lock();
         let _ = sd_notify::notify(&[NotifyState::Watchdog]);
     }
     // An interrupted order leaves remains. The agent takes new orders meanwhile, so that a long one delays no other service.

@@ -67,7 +67,7 @@ pub(crate) fn accept(agent: &Arc<Agent>, listener: UnixListener) {
                     log::warn(format_args!("closed the connection of a client: {error}"));
                     let _ = stream.shutdown(Shutdown::Both);
                 }
-                agent.board.unsubscribe(number);
+                agent.status.unsubscribe(number);
             });
         }
     });
@@ -124,17 +124,17 @@ fn write_to(mut stream: UnixStream) -> io::Result<Client> {
 fn dispatch(agent: &Arc<Agent>, number: u64, client: &Client, call: Call) {
     let reply = Reply::new(agent, client, call.id);
     // A client can learn one condition without replacing the watched trees.
-    if matches!(call.what, Order::Look { .. }) && !agent.board.has_client(number) {
-        agent.board.subscribe(number, client);
+    if matches!(call.what, Order::Look { .. }) && !agent.status.has_client(number) {
+        agent.status.subscribe(number, client);
     }
     let name = match call.what {
         Order::Watch { .. } | Order::Check { .. } if service::is_late(call.begin_by_ms) => {
             return reply.send(Answer::Late);
         }
         Order::Watch { trees } => {
-            agent.board.watch(trees);
-            unmanaged::survey(agent, None);
-            agent.board.subscribe(number, client);
+            agent.status.watch(trees);
+            unmanaged::scan(agent, None);
+            agent.status.subscribe(number, client);
             return reply.send(Answer::Done);
         }
         Order::Check { tree } => {

@@ -1,7 +1,8 @@
 //! Finds the addresses and mounts that a service claims, and that the agent has not started for it.
 
 use crate::host::events::Topic;
-use crate::host::mounts::{self, Table};
+use crate::host::mounts;
+use belay_system::mounts::Mounts;
 use crate::host::network::Network;
 use crate::host::program::Runner;
 use crate::host::wait;
@@ -22,7 +23,7 @@ const FIND_WITHIN: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct View {
     network: OnceCell<Outcome<Network>>,
-    mounts: OnceCell<Outcome<Table>>,
+    mounts: OnceCell<Outcome<Mounts>>,
 }
 
 impl View {
@@ -35,10 +36,10 @@ impl View {
             }
             Claim::Device(source) => {
                 let device = mounts::known_device(source, runner);
-                let table = self.mounts.get_or_init(Table::read).as_ref()?;
+                let table = self.mounts.get_or_init(mounts::read).as_ref()?;
                 let mut entries = table.0.iter().filter(|entry| !own.contains(&entry.point));
                 let found = entries.find(|entry| match device {
-                    Some(device) => entry.is_of(device),
+                    Some(device) => mounts::is_of(entry, device),
                     None => source.contains('/') && entry.source == *source,
                 });
                 Ok(found.map(|entry| format!("{source} is mounted on {}", entry.point.display())))
@@ -56,7 +57,7 @@ pub(crate) fn follow(agent: &Arc<Agent>) -> io::Result<()> {
         loop {
             wait(&[waker.as_fd()], None);
             waker.clear();
-            survey(&agent, None);
+            scan(&agent, None);
             // Many VMs or containers that start together cause many events.
             std::thread::sleep(Duration::from_millis(50));
         }
@@ -65,19 +66,19 @@ pub(crate) fn follow(agent: &Arc<Agent>) -> io::Result<()> {
 }
 
 /// Brings `unmanaged` of one service or of all up to date. Returns one of the things that it has found.
-pub(crate) fn survey(agent: &Agent, only: Option<&str>) -> Option<String> {
-    let mut names = only.map_or_else(|| agent.board.names(), |name| vec![name.to_owned()]);
+pub(crate) fn scan(agent: &Agent, only: Option<&str>) -> Option<String> {
+    let mut names = only.map_or_else(|| agent.status.names(), |name| vec![name.to_owned()]);
     let mut result = None;
     while !names.is_empty() {
-        let (survey, claims) = agent.board.begin_survey(&names);
+        let (scan, claims) = agent.status.begin_scan(&names);
         let view = View::default();
         for (name, claims) in std::mem::take(&mut names).into_iter().zip(claims) {
-            let own = agent.board.mountpoints(&name);
+            let own = agent.status.mountpoints(&name);
             let found = claims.iter().find_map(|claim| {
                 let runner = Runner::new(&agent.folder, "survey", FIND_WITHIN);
                 view.find(claim, &own, &runner).unwrap_or_else(Some)
             });
-            if agent.board.end_survey(survey, &name, found.clone()) {
+            if agent.status.end_scan(scan, &name, found.clone()) {
                 result = result.or(found);
             } else {
                 names.push(name);

@@ -40,7 +40,7 @@ impl Events {
         let netlink = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
         let groups = libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR;
         bind(netlink.as_raw_fd(), &NetlinkAddr::new(0, groups as u32))?;
-        let mounts = File::open("/proc/self/mountinfo")?;
+        let mounts = belay_system::mounts::changes()?;
         let events = Self::default();
         let (of_kernel, of_systemd) = (events.clone(), events.clone());
         std::thread::spawn(move || of_kernel.follow_kernel(&netlink, &mounts));

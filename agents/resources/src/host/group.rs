@@ -4,7 +4,8 @@
 //! the owner is a hash of the part's identity. The role is `kept` for what a start has left running, begins with `stuck` for
 //! what SIGKILL did not end, and is a number while the action runs.
 
-use super::processes::{self, Process};
+use super::processes;
+use belay_system::process::Stat;
 use crate::{Outcome, log};
 use std::fs::{self, File};
 use std::io;
@@ -31,15 +32,15 @@ impl Group {
     }
 
     /// The first process of the group calls this, before it starts any other.
-    pub(crate) fn found(&self, scope: &str) -> io::Result<()> {
-        let own = Process::read(nix::unistd::setsid()?.as_raw()).ok_or_else(|| io::Error::other("/proc is missing"))?;
-        fs::write(&self.0, format!("{} {} {scope}", own.pid, own.began)).map_err(|error| {
+    pub(crate) fn register(&self, scope: &str) -> io::Result<()> {
+        let own = processes::running(nix::unistd::setsid()?.as_raw()).ok_or_else(|| io::Error::other("/proc is missing"))?;
+        fs::write(&self.0, format!("{} {} {scope}", own.pid, own.started)).map_err(|error| {
             io::Error::other(format!("cannot write to {}: {error}", self.0.parent().unwrap_or(&self.0).display()))
         })
     }
 
     /// Whether the first process has written the note. Without it, it runs no program.
-    pub(crate) fn is_founded(&self) -> bool {
+    pub(crate) fn is_registered(&self) -> bool {
         self.0.metadata().is_ok_and(|note| note.len() > 0)
     }
 
@@ -53,15 +54,15 @@ impl Group {
         self.0.extension().is_some_and(|role| role == KEPT)
     }
 
-    pub(crate) fn members(&self) -> Vec<Process> {
+    pub(crate) fn members(&self) -> Vec<Stat> {
         let note = fs::read_to_string(&self.0).unwrap_or_default();
         let mut words = note.split(' ');
         let (Some(Ok(first)), Some(Ok(began))) = (words.next().map(str::parse), words.next().map(str::parse::<u64>))
         else {
             return Vec::new();
         };
-        let leader = Process::read(first);
-        let is_reused = leader.as_ref().is_some_and(|leader| leader.began != began);
+        let leader = processes::running(first);
+        let is_reused = leader.as_ref().is_some_and(|leader| leader.started != began);
         match words.next().filter(|scope| !scope.is_empty()) {
             Some(scope) => {
                 let mut members = processes::in_cgroup(&format!("/system.slice/{scope}"));
@@ -92,7 +93,7 @@ impl Group {
 }
 
 /// `su` and others give their children a new session.
-fn session_with_children(session: i32) -> Vec<Process> {
+fn session_with_children(session: i32) -> Vec<Stat> {
     let (mut members, mut others): (Vec<_>, Vec<_>) =
         processes::all().into_iter().partition(|it| it.session == session);
     loop {

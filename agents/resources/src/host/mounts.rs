@@ -1,69 +1,21 @@
 //! The table of mounts, and the block devices that sources name.
 
 use super::program::{Program, Runner};
-use crate::{Outcome, errand};
+use crate::{Outcome, child};
+use belay_system::mounts::{Mount, Mounts};
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-/// Later entries cover earlier ones on the same mountpoint.
-pub(crate) struct Table(pub(crate) Vec<Entry>);
-
-pub(crate) struct Entry {
-    pub(crate) device: u64,
-    /// The folder of the file system that is mounted.
-    pub(crate) root: String,
-    pub(crate) point: PathBuf,
-    pub(crate) source: String,
-    is_btrfs: bool,
+pub(crate) fn read() -> Outcome<Mounts> {
+    Mounts::read().map_err(|error| format!("cannot read the table of mounts: {error}"))
 }
 
-impl Table {
-    pub(crate) fn read() -> Outcome<Self> {
-        Self::of_process("self")
-    }
-
-    pub(crate) fn of_process(process: &str) -> Outcome<Self> {
-        let path = format!("/proc/{process}/mountinfo");
-        let bytes = fs::read(&path).map_err(|error| format!("cannot read {path}: {error}"))?;
-        Ok(Self(String::from_utf8_lossy(&bytes).lines().filter_map(Entry::parse).collect()))
-    }
-
-    /// What is visible on a mountpoint.
-    pub(crate) fn top(&self, point: &Path) -> Option<&Entry> {
-        self.0.iter().rfind(|entry| entry.point == point)
-    }
-
-    /// The mount that has a path.
-    pub(crate) fn containing(&self, path: &Path) -> Option<&Entry> {
-        path.ancestors().find_map(|folder| self.top(folder))
-    }
-}
-
-impl Entry {
-    fn parse(line: &str) -> Option<Self> {
-        let (mount, file_system) = line.split_once(" - ")?;
-        let mut fields = mount.split(' ').skip(2);
-        let (major, minor) = fields.next()?.split_once(':')?;
-        let mut words = file_system.split(' ');
-        let (kind, source, options) = (words.next()?, words.next()?, words.next().unwrap_or_default());
-        // Each user can mount with FUSE, and call the source `/dev/sdb1`.
-        let is_forgeable = kind.split('.').next() == Some("fuse") && !options.split(',').any(|it| it == "user_id=0");
-        Some(Self {
-            device: nix::sys::stat::makedev(major.parse().ok()?, minor.parse().ok()?),
-            is_btrfs: kind == "btrfs",
-            root: unescape(fields.next()?),
-            point: unescape(fields.next()?).into(),
-            source: if is_forgeable { "a user's FUSE file system".to_owned() } else { unescape(source) },
-        })
-    }
-
-    /// Whether it is a mount of this block device. Mounts of btrfs and FUSE have device numbers of their own.
-    pub(crate) fn is_of(&self, device: u64) -> bool {
-        let named = || self.source.starts_with("/dev/").then(|| block_device(&self.source)).flatten();
-        self.device == device
-            || named().is_some_and(|named| named == device || self.is_btrfs && share_btrfs(named, device))
-    }
+/// Whether it is a mount of this block device. Mounts of btrfs and FUSE have device numbers of their own.
+pub(crate) fn is_of(mount: &Mount, device: u64) -> bool {
+    let named = || mount.source.starts_with("/dev/").then(|| block_device(&mount.source)).flatten();
+    mount.device == device
+        || named().is_some_and(|named| named == device || mount.kind == "btrfs" && share_btrfs(named, device))
 }
 
 /// Whether two devices belong to one btrfs. The table names only one of its devices, which need not be the one that was mounted.
@@ -75,11 +27,6 @@ fn share_btrfs(one: u64, other: u64) -> bool {
             list(file_system.join("devices")).filter_map(|it| fs::read_to_string(it.join("dev")).ok()).collect();
         [one, other].iter().all(|it| numbers.contains(&format!("{}:{}\n", major(*it), minor(*it))))
     })
-}
-
-/// Reads a field of mountinfo, fstab or etab.
-pub(crate) fn unescape(field: &str) -> String {
-    field.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
 }
 
 /// The number of a block device. Outside of `/dev` this may block.
@@ -117,7 +64,7 @@ pub(crate) fn find_device(source: &str, runner: &Runner) -> Outcome<Option<(Stri
     };
     let number = match path.as_str() {
         path if path.starts_with("/dev/") => block_device(path),
-        path if path.starts_with('/') => runner.output(&[errand::DEVICE, path])?.trim().parse().ok(),
+        path if path.starts_with('/') => runner.output(&[child::DEVICE, path])?.trim().parse().ok(),
         _ => None,
     };
     Ok(number.map(|number| (path, number)))
@@ -129,20 +76,5 @@ pub(crate) fn known_device(source: &str, runner: &Runner) -> Option<u64> {
         Some(link) if Path::new("/run/udev/control").exists() => block_device(&link),
         None if source.starts_with("/dev/") => block_device(source),
         _ => runner.nothing_stuck().and_then(|()| find_device(source, runner)).ok()?.map(|(_, number)| number),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_root_names_the_source_of_a_fuse_mount() {
-        let source = |user: u32| {
-            Entry::parse(&format!("9 1 0:50 / /mnt rw - fuse.bindfs /dev/sdb1 rw,user_id={user},group_id=0"))
-                .unwrap()
-                .source
-        };
-        assert_eq!([source(0), source(1000)], ["/dev/sdb1", "a user's FUSE file system"]);
     }
 }

@@ -28,7 +28,7 @@ fn open(interface: &Interface, address: IpAddr) -> io::Result<File> {
 
 /// The MAC address of another machine that answers for the address.
 pub(crate) fn owner(interface: &Interface, address: IpAddr) -> io::Result<Option<String>> {
-    let Some(mac) = interface.mac.filter(|_| interface.has_link) else { return Ok(None) };
+    let (Some(mac), true) = (interface.mac, interface.has_link) else { return Ok(None) };
     let mut socket = open(interface, address)?;
     let mut frame = [0; 128];
     for _ in 0..PROBES {
@@ -113,5 +113,5 @@ fn claimant(frame: &[u8], address: IpAddr) -> Option<&[u8]> {
             frame.get(62..78)? == address.octets() && frame[20] == ICMPV6 && frame[54] == ADVERTISEMENT
         }
     };
-    frame.get(6..12).filter(|_| claims)
+    if claims { frame.get(6..12) } else { None }
 }

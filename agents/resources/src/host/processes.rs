@@ -1,6 +1,7 @@
 //! Lists and ends processes.
 
-use super::{kernel, wait};
+use super::wait;
+use belay_system::process::{Pidfd, Stat, pids};
 use crate::Outcome;
 use belay_proto::text::clean;
 use nix::sys::signal::{Signal, kill};
@@ -13,44 +14,20 @@ use std::time::{Duration, Instant};
 /// A process that has not ended so long after SIGKILL is stuck in the kernel.
 const DIES_WITHIN: Duration = Duration::from_secs(2);
 
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Process {
-    pub(crate) pid: i32,
-    pub(crate) name: String,
-    pub(crate) parent: i32,
-    pub(crate) session: i32,
-    /// When it began, in ticks since the boot. It tells two processes with the same id apart.
-    pub(crate) began: u64,
+/// A process that has not ended.
+pub(crate) fn running(pid: i32) -> Option<Stat> {
+    Stat::read(pid).filter(Stat::is_running)
 }
 
-impl Process {
-    /// A process that has not ended.
-    pub(crate) fn read(pid: i32) -> Option<Self> {
-        let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-        let stat = String::from_utf8_lossy(&stat);
-        let (name, rest) = stat.split_once('(')?.1.rsplit_once(") ")?;
-        let fields: Vec<&str> = rest.split(' ').collect();
-        // The first thread of a process can be a zombie while others run.
-        if matches!(*fields.first()?, "Z" | "X") && matches!(*fields.get(17)?, "0" | "1") {
-            return None;
-        }
-        let (parent, session) = (fields.get(1)?.parse().ok()?, fields.get(3)?.parse().ok()?);
-        Some(Self { pid, name: name.to_owned(), parent, session, began: fields.get(19)?.parse().ok()? })
-    }
-
-    pub(crate) fn signal(&self, signal: Signal) {
-        if self.pid > 1 && Self::read(self.pid).is_some_and(|now| now.began == self.began) {
-            let _ = kill(Pid::from_raw(self.pid), signal);
-        }
+/// Sends a signal, unless another process has the id by now.
+pub(crate) fn send(process: &Stat, signal: Signal) {
+    if process.pid > 1 && running(process.pid).is_some_and(|now| now.started == process.started) {
+        let _ = kill(Pid::from_raw(process.pid), signal);
     }
 }
 
-fn pids() -> impl Iterator<Item = i32> {
-    fs::read_dir("/proc").into_iter().flatten().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
-}
-
-pub(crate) fn all() -> Vec<Process> {
-    pids().filter_map(Process::read).collect()
+pub(crate) fn all() -> Vec<Stat> {
+    pids().filter_map(running).collect()
 }
 
 fn cgroups(pid: i32) -> Vec<PathBuf> {
@@ -60,29 +37,29 @@ fn cgroups(pid: i32) -> Vec<PathBuf> {
 
 /// The processes in a control group of systemd, and in those below it. The whole path counts, because users name the groups below
 /// their own. In a container, systemd's groups may begin below the root.
-pub(crate) fn in_cgroup(path: &str) -> Vec<Process> {
+pub(crate) fn in_cgroup(path: &str) -> Vec<Stat> {
     let of_systemd = cgroups(1).into_iter().filter(|own| own.ends_with("init.scope"));
     let wanted = of_systemd.map(|own| own.with_file_name(path.trim_start_matches('/')));
     let wanted: Vec<PathBuf> = wanted.chain([path.into()]).collect();
     let is_inside = |pid: &i32| cgroups(*pid).iter().any(|its| wanted.iter().any(|path| its.starts_with(path)));
-    pids().filter(is_inside).filter_map(Process::read).collect()
+    pids().filter(is_inside).filter_map(running).collect()
 }
 
 /// Names a few processes for a message.
-pub(crate) fn describe(processes: &[Process]) -> String {
+pub(crate) fn describe(processes: &[Stat]) -> String {
     let named: Vec<_> =
         processes.iter().take(3).map(|it| format!("{} (process {})", clean(&it.name), it.pid)).collect();
     named.join(", ") + if processes.len() > 3 { " and others" } else { "" }
 }
 
 /// Ends processes, and those that they start meanwhile. They get SIGTERM first, unless `grace` is zero.
-pub(crate) fn end(list: impl Fn() -> Vec<Process>, grace: Duration) -> Outcome {
+pub(crate) fn end(list: impl Fn() -> Vec<Stat>, grace: Duration) -> Outcome {
     let mut left = list();
     for (signal, limit) in [(Signal::SIGTERM, grace), (Signal::SIGKILL, DIES_WITHIN)] {
         let deadline = Instant::now() + limit;
         while !left.is_empty() && Instant::now() < deadline {
-            left.iter().for_each(|process| process.signal(signal));
-            for ended in left.iter().filter_map(|process| kernel::pidfd(process.pid).ok()) {
+            left.iter().for_each(|process| send(process, signal));
+            for ended in left.iter().filter_map(|process| Pidfd::open(process.pid).ok()) {
                 wait(&[ended.as_fd()], Some(deadline));
             }
             left = list();

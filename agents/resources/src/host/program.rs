@@ -1,13 +1,14 @@
-//! Runs programs with a time limit. Each begins as a copy of the agent (see `errand`), so that even its `exec` cannot block a thread.
+//! Runs programs with a time limit. Each begins as a copy of the agent (see `child`), so that even its `exec` cannot block a thread.
 
 use super::group::{Group, KEPT, NOTES, STUCK};
 use super::output::{KEPT_MAX, Output};
-use super::processes::Process;
-use super::{kernel, systemd, wait};
-use crate::{Outcome, errand};
+use super::processes;
+use super::{systemd, wait};
+use crate::{Outcome, child};
 use belay_proto::hash;
 use belay_system::Waker;
 use belay_system::secrets::Secrets;
+use belay_system::process::Pidfd;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
@@ -67,7 +68,7 @@ pub(crate) struct Ended {
 
 impl Program {
     pub(crate) fn new(words: &[&str]) -> Self {
-        let title = words.first().copied().unwrap_or_default().trim_start_matches(errand::MARK).to_owned();
+        let title = words.first().copied().unwrap_or_default().trim_start_matches(child::MARK).to_owned();
         Self { title, words: words.iter().map(|word| (*word).to_owned()).collect(), ..Self::default() }
     }
 
@@ -119,7 +120,7 @@ impl<'a> Runner<'a> {
     }
 
     /// One for work in the background, which belongs to no part.
-    pub(crate) fn apart(&self, limit: Duration) -> Runner<'static> {
+    pub(crate) fn in_background(&self, limit: Duration) -> Runner<'static> {
         Runner {
             notes: self.notes.clone(),
             owner: "host.".to_owned(),
@@ -179,8 +180,8 @@ impl<'a> Runner<'a> {
         static ACTIONS: AtomicU64 = AtomicU64::new(0);
         // The scopes of earlier agents still exist, and one of them may have had the same process id.
         static AGENT: LazyLock<String> = LazyLock::new(|| {
-            let own = Process::read(std::process::id() as i32);
-            format!("{}-{}", std::process::id(), own.map_or(0, |own| own.began))
+            let own = processes::running(std::process::id() as i32);
+            format!("{}-{}", std::process::id(), own.map_or(0, |own| own.started))
         });
         let number = format!("{}-{}", *AGENT, ACTIONS.fetch_add(1, Ordering::Relaxed));
         let group = Group(self.notes.join(format!("{}{number}", self.owner)));
@@ -208,7 +209,7 @@ impl<'a> Runner<'a> {
         let scope =
             (program.role == Role::Start && systemd::is_there()).then(|| format!("belay-output-{number}.scope"));
         let output = output.finish(scope.as_deref());
-        if status.code() == Some(errand::FAILED.into()) && !group.is_founded() {
+        if status.code() == Some(child::FAILED.into()) && !group.is_registered() {
             return Err(not_launched(output.trim()));
         }
         match program.role {
@@ -221,7 +222,7 @@ impl<'a> Runner<'a> {
 
     /// Returns whether the wait was cancelled.
     fn wait_for(&self, child: &mut Child, output: &mut Output) -> bool {
-        let ended = kernel::pidfd(child.id() as i32).ok();
+        let ended = Pidfd::open(child.id()).ok();
         while matches!(child.try_wait(), Ok(None)) && !self.left().is_zero() {
             let descriptors = self.cancel.iter().map(AsFd::as_fd).chain(ended.iter().map(AsFd::as_fd));
             let descriptors: Vec<_> = descriptors.chain(output.descriptor()).collect();
@@ -236,6 +237,7 @@ impl<'a> Runner<'a> {
     }
 }
 
+#[allow(clippy::disallowed_methods, reason = "the agent supervises its programs itself: they may hang in the kernel, or outlive it")]
 fn spawn(program: &Program, group: &Group, number: &str) -> io::Result<(Child, Output)> {
     let (output, writer) = Output::new()?;
     let has_scope = program.role != Role::Brief && systemd::is_there();
@@ -243,7 +245,7 @@ fn spawn(program: &Program, group: &Group, number: &str) -> io::Result<(Child, O
     let mut command = Command::new("/proc/self/exe");
     command
         .arg0("belay-agent-resources")
-        .arg(errand::FLAG)
+        .arg(child::FLAG)
         .arg(std::process::id().to_string())
         .arg(&group.0)
         .arg(&scope);

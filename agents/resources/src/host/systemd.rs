@@ -70,16 +70,16 @@ pub(crate) fn in_scope(scope: &str, title: &str, lasts: bool) -> Vec<String> {
 
 /// Makes systemd stop a unit only after `belayd` at shutdown. A transient unit stands between them until then, which needs no
 /// `daemon-reload`. The start of the resource does not wait for it.
-pub(crate) fn outlast_belayd(unit: &str, runner: &Runner) {
+pub(crate) fn stop_after_belayd(unit: &str, runner: &Runner) {
     let between = format!("belay-keeps-{}.service", unit.replace('@', "_"));
     if !is_there() || Path::new("/run/systemd/transient").join(&between).exists() {
         return;
     }
-    let (unit, runner) = (unit.to_owned(), runner.apart(Duration::from_secs(60)));
-    std::thread::spawn(move || stand_between(&between, &unit, &runner));
+    let (unit, runner) = (unit.to_owned(), runner.in_background(Duration::from_secs(60)));
+    std::thread::spawn(move || start_ordering_unit(&between, &unit, &runner));
 }
 
-fn stand_between(between: &str, unit: &str, runner: &Runner) {
+fn start_ordering_unit(between: &str, unit: &str, runner: &Runner) {
     let result = runner.output(&[
         "systemd-run",
         "--quiet",

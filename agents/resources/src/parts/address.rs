@@ -1,6 +1,7 @@
 //! An IP address on an interface.
 
-use super::{Actions, Past};
+use belay_proto::text::command;
+use super::{Actions, StopContext};
 use crate::host::events::Topic;
 use crate::host::neighbours;
 use crate::host::network::{Assigned, Network};
@@ -82,16 +83,16 @@ impl Actions for Address {
         Ok(())
     }
 
-    fn stop(&self, runner: &Runner, _past: Past) -> Outcome {
+    fn stop(&self, runner: &Runner, _context: StopContext) -> Outcome {
         let network = Network::read()?;
         network.find(self.address).try_for_each(|assigned| remove(assigned, &network, runner))
     }
 
-    fn is_gone(&self, _runner: &Runner, _past: Past) -> Outcome {
+    fn is_gone(&self, _runner: &Runner, _context: StopContext) -> Outcome {
         is_absent(self.address)
     }
 
-    fn glance(&self, _runner: &Runner) -> Outcome {
+    fn quick_check(&self, _runner: &Runner) -> Outcome {
         let network = Network::read()?;
         if !network.find(self.address).any(|found| found.interface == self.interface) {
             return Err(format!("{} is no longer on {}", self.address, self.interface));
@@ -111,7 +112,8 @@ impl Actions for Address {
 pub(super) fn is_absent(address: IpAddr) -> Outcome {
     match Network::read()?.find(address).next() {
         Some(Assigned { prefix, interface, .. }) => {
-            Err(format!("{address} is still on {interface}; run: ip address del {address}/{prefix} dev {interface}"))
+            let fix = command(&["ip", "address", "del", &format!("{address}/{prefix}"), "dev", interface]);
+Err(format!("{address} is still on {interface}; run: {fix}"))
         }
         None => Ok(()),
     }

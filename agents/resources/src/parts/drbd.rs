@@ -1,6 +1,7 @@
 //! The primary role of a DRBD resource.
 
-use super::{Actions, Past};
+use belay_proto::text::command;
+use super::{Actions, StopContext};
 use crate::Outcome;
 use crate::host::program::{Program, Runner};
 use belay_proto::tree::Check;
@@ -43,7 +44,8 @@ impl Drbd {
         let mut before = None;
         while let Err(error) = self.drbdadm(action, runner) {
             if !runner.pause(Duration::from_millis(250)) {
-                return Err(format!("{}; see: drbdadm status {}", runner.with_cause(error, before), self.resource));
+                let status = command(&["drbdadm", "status", &self.resource]);
+return Err(format!("{}; see: {status}", runner.with_cause(error, before)));
             }
             before = Some(error);
         }
@@ -63,13 +65,13 @@ impl Actions for Drbd {
         self.insist("primary", runner)
     }
 
-    fn stop(&self, runner: &Runner, _past: Past) -> Outcome {
+    fn stop(&self, runner: &Runner, _context: StopContext) -> Outcome {
         if self.is_primary(runner)? == Some(true) { self.insist("secondary", runner) } else { Ok(()) }
     }
 
-    fn is_gone(&self, runner: &Runner, _past: Past) -> Outcome {
+    fn is_gone(&self, runner: &Runner, _context: StopContext) -> Outcome {
         match self.is_primary(runner)? {
-            Some(true) => Err(format!("{0} is still primary; run: drbdadm secondary {0}", self.resource)),
+            Some(true) => Err(format!("{} is still primary; run: {}", self.resource, command(&["drbdadm", "secondary", &self.resource]))),
             _ => Ok(()),
         }
     }

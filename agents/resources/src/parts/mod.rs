@@ -47,18 +47,18 @@ pub(crate) trait Actions {
     fn start(&self, runner: &Runner) -> Outcome;
 
     /// Its result only explains why [`Self::is_gone`] fails afterwards.
-    fn stop(&self, runner: &Runner, past: Past) -> Outcome;
+    fn stop(&self, runner: &Runner, context: StopContext) -> Outcome;
 
     /// Fails unless the agent sees that nothing of the part is left. It changes nothing.
-    fn is_gone(&self, runner: &Runner, past: Past) -> Outcome;
+    fn is_gone(&self, runner: &Runner, context: StopContext) -> Outcome;
 
     /// A regular check.
     fn check(&self, runner: &Runner, _check: Check) -> Outcome {
-        self.glance(runner)
+        self.quick_check(runner)
     }
 
     /// A cheap check, after an event of [`Self::topic`].
-    fn glance(&self, _runner: &Runner) -> Outcome {
+    fn quick_check(&self, _runner: &Runner) -> Outcome {
         Ok(())
     }
 
@@ -77,7 +77,7 @@ pub(crate) trait Actions {
 
 /// What the record says about a part that is to stop.
 #[derive(Clone, Copy)]
-pub(crate) struct Past {
+pub(crate) struct StopContext {
     /// Whether its start succeeded.
     pub(crate) started: bool,
     /// Whether another resource of the service still has the same claim, as two subvolumes of one device do.
@@ -129,13 +129,13 @@ impl Part {
     }
 
     /// Fails unless the part and all its processes are gone. An action that is stuck could still bring it back.
-    pub(crate) fn confirm_gone(&self, runner: &Runner, past: Past) -> Outcome {
+    pub(crate) fn confirm_gone(&self, runner: &Runner, context: StopContext) -> Outcome {
         runner.end_actions()?;
         let left = if self.owns_processes() { runner.kept().members() } else { Vec::new() };
         if !left.is_empty() {
             return Err(format!("{} still runs", processes::describe(&left)));
         }
-        self.is_gone(runner, past)?;
+        self.is_gone(runner, context)?;
         runner.kept().forget();
         Ok(())
     }

@@ -1,12 +1,13 @@
 //! A mounted file system.
 
-use super::{Actions, Past};
+use super::{Actions, StopContext};
 use crate::host::events::Topic;
-use crate::host::mounts::{self, Entry, Table};
+use crate::host::mounts;
+use belay_system::mounts::{Mount as Entry, Mounts};
 use crate::host::program::{Program, Role, Runner};
 use crate::host::systemd;
-use crate::{Outcome, errand, log};
-use belay_proto::text::word;
+use crate::{Outcome, child, log};
+use belay_proto::text::{command, word};
 use belay_proto::tree::{self, Check, Claim};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -45,7 +46,7 @@ impl Mount {
             }
             device = mounts::find_device(source, runner)?;
         }
-        let mut mount = Self::on(errand::MOUNTPOINT, wanted, runner)?;
+        let mut mount = Self::on(child::MOUNTPOINT, wanted, runner)?;
         (mount.device, mount.exposed_source) = (device, mount.find_exposed_source(runner)?);
         Ok(mount)
     }
@@ -53,9 +54,9 @@ impl Mount {
     /// Fails if a start would refuse the mountpoint, or `with_source` the source of a bind mount. It changes nothing.
     pub(crate) fn check_paths(wanted: &tree::Mount, with_source: bool, runner: &Runner) -> Outcome {
         // What is mounted there may hang, and a change may be its repair.
-        let mount = match Table::read()?.top(Path::new(&wanted.mountpoint)) {
+        let mount = match mounts::read()?.top(Path::new(&wanted.mountpoint)) {
             Some(_) => Self::at(wanted, (wanted.mountpoint.clone(), false)),
-            None => Self::on(errand::FUTURE_MOUNTPOINT, wanted, runner)?,
+            None => Self::on(child::FUTURE_MOUNTPOINT, wanted, runner)?,
         };
         if with_source { mount.find_exposed_source(runner).map(drop) } else { Ok(()) }
     }
@@ -64,9 +65,9 @@ impl Mount {
         Self { wanted: wanted.clone(), point, device: None, is_exposed, exposed_source: None }
     }
 
-    /// The mount on the mountpoint that this errand finds, without its source.
-    fn on(errand: &str, wanted: &tree::Mount, runner: &Runner) -> Outcome<Self> {
-        let mount = Self::at(wanted, resolve(errand, &wanted.mountpoint, runner)?);
+    /// The mount on the mountpoint that this task of a child finds, without its source.
+    fn on(task: &str, wanted: &tree::Mount, runner: &Runner) -> Outcome<Self> {
+        let mount = Self::at(wanted, resolve(task, &wanted.mountpoint, runner)?);
         // `mount` sets the options of a bind mount with a second call, for which `.` is still the folder below the mount.
         let is_plain = |option| matches!(option, "bind" | "rbind" | "rw" | "defaults");
         if mount.is_exposed && mount.is_bind() && !mount.options().all(is_plain) {
@@ -80,7 +81,7 @@ impl Mount {
     }
 
     fn find_exposed_source(&self, runner: &Runner) -> Outcome<Option<String>> {
-        let found = self.is_bind().then(|| resolve(errand::SOURCE, &self.wanted.source, runner)).transpose()?;
+        let found = self.is_bind().then(|| resolve(child::SOURCE, &self.wanted.source, runner)).transpose()?;
         Ok(found.and_then(|(source, is_exposed)| is_exposed.then_some(source)))
     }
 
@@ -101,16 +102,16 @@ impl Mount {
 
     /// The mount that this part has made. Without a device any counts, since the mountpoint was free at the start, and the kernel
     /// may spell the source differently.
-    fn own<'a>(&self, table: &'a Table) -> Option<&'a Entry> {
-        let is_own = |entry: &&Entry| self.device.as_ref().is_none_or(|(_, number)| entry.is_of(*number));
+    fn own<'a>(&self, table: &'a Mounts) -> Option<&'a Entry> {
+        let is_own = |entry: &&Entry| self.device.as_ref().is_none_or(|(_, number)| mounts::is_of(entry, *number));
         table.0.iter().filter(|entry| entry.point == Path::new(&self.point)).find(is_own)
     }
 
     /// Whether a mount that was there before is the wanted one.
-    fn is_same(&self, entry: &Entry, table: &Table) -> bool {
+    fn is_same(&self, entry: &Entry, table: &Mounts) -> bool {
         let source = &self.wanted.source;
         match &self.device {
-            Some((_, number)) => entry.is_of(*number),
+            Some((_, number)) => mounts::is_of(entry, *number),
             None if self.is_bind() => table.containing(Path::new(source)).is_some_and(|outer| {
                 let inside = Path::new(source).strip_prefix(&outer.point).unwrap_or(Path::new(""));
                 outer.device == entry.device && Path::new(&outer.root).join(inside) == Path::new(&entry.root)
@@ -122,20 +123,20 @@ impl Mount {
     fn fsck(&self, runner: &Runner) -> Outcome {
         let has_no_journal = matches!(self.wanted.fstype.as_deref(), Some("ext2" | "vfat" | "msdos" | "minix"));
         let is_wanted = !self.wanted.shared && (self.wanted.force_fsck || has_no_journal);
-        let Some((path, _)) = self.device.as_ref().filter(|_| is_wanted) else { return Ok(()) };
+        let (Some((path, _)), true) = (&self.device, is_wanted) else { return Ok(()) };
         let ended = runner.run(Program::new(&["fsck", "-p", path]))?;
         // 1 and 2 mean that it has corrected errors.
-        if matches!(ended.code, Some(0..=3)) { Ok(()) } else { Err(format!("{}; run: fsck {path}", ended.describe())) }
+        if matches!(ended.code, Some(0..=3)) { Ok(()) } else { Err(format!("{}; run: {}", ended.describe(), command(&["fsck", path]))) }
     }
 
     fn mount_program(&self) -> Program {
         let source = self.device.as_ref().map_or(&self.wanted.source, |(path, _)| path);
-        let source = if self.exposed_source.is_some() { errand::PINNED_PATH } else { source };
+        let source = if self.exposed_source.is_some() { child::PINNED_PATH } else { source };
         let fstype = self.wanted.fstype.as_deref();
         let target = if self.is_exposed { "." } else { &self.point };
         let mut program = Program::new(&["mount", "--source", source, "--target", target]);
-        program.environment.extend(self.is_exposed.then(|| (errand::INSIDE.to_owned(), self.point.clone())));
-        program.environment.extend(self.exposed_source.clone().map(|source| (errand::PINNED.to_owned(), source)));
+        program.environment.extend(self.is_exposed.then(|| (child::INSIDE.to_owned(), self.point.clone())));
+        program.environment.extend(self.exposed_source.clone().map(|source| (child::PINNED.to_owned(), source)));
         if self.is_exposed || self.exposed_source.is_some() {
             program.words.push("--no-canonicalize".to_owned());
         }
@@ -172,7 +173,7 @@ impl Mount {
         let grace = USERS_END_WITHIN.min(runner.limit / 3);
         let (mut pause, mut before) = (FIRST_PAUSE, None);
         loop {
-            let table = Table::read()?;
+            let table = mounts::read()?;
             let Some(own) = self.own(&table) else { return Ok(()) };
             if let Some(top) = table.top(&own.point).filter(|top| top.device != own.device) {
                 return Err(format!("{} is mounted over it", top.source));
@@ -186,7 +187,7 @@ impl Mount {
                 true if runner.limit - runner.left() < grace => "SIGTERM",
                 true => "SIGKILL",
             };
-            let users = runner.output(&[errand::USERS, &self.point, signal]).unwrap_or_default();
+            let users = runner.output(&[child::USERS, &self.point, signal]).unwrap_or_default();
             if pause == FIRST_PAUSE && !users.trim().is_empty() {
                 log::warn(format_args!("{} is used by {}; the stop waits for that", self.point, users.trim()));
             }
@@ -200,18 +201,18 @@ impl Mount {
     }
 
     /// Fails while the file system is mounted elsewhere, also in another mount namespace.
-    fn is_released(&self, runner: &Runner, past: Past) -> Outcome {
-        let is_alone = !self.wanted.shared && !past.claim_stays;
-        let Some((path, number)) = self.device.as_ref().filter(|_| is_alone) else { return Ok(()) };
-        if let Some(entry) = Table::read()?.0.iter().find(|entry| entry.is_of(*number)) {
+    fn is_released(&self, runner: &Runner, context: StopContext) -> Outcome {
+        let is_alone = !self.wanted.shared && !context.claim_stays;
+        let (Some((path, number)), true) = (&self.device, is_alone) else { return Ok(()) };
+        if let Some(entry) = mounts::read()?.0.iter().find(|entry| mounts::is_of(entry, *number)) {
             return Err(format!(
                 "{path} is also mounted on {0}; run: umount {0}",
                 word(&entry.point.to_string_lossy())
             ));
         }
         // After a mount that failed, the holder is its cause and no remainder.
-        if past.started && runner.output(&[errand::HELD, path])?.trim() == "held" {
-            return Err(match runner.output(&[errand::HOLDERS, &number.to_string(), ""]).unwrap_or_default().trim() {
+        if context.started && runner.output(&[child::HELD, path])?.trim() == "held" {
+            return Err(match runner.output(&[child::HOLDERS, &number.to_string(), ""]).unwrap_or_default().trim() {
                 "" => format!("{path} is still in use, by a driver or in a mount namespace without a process"),
                 holders => format!("{path} is still mounted in another mount namespace, of {holders}"),
             });
@@ -220,10 +221,10 @@ impl Mount {
     }
 }
 
-/// The path without links that an errand prints, and whether another user than root can replace it.
-fn resolve(errand: &str, path: &str, runner: &Runner) -> Outcome<(String, bool)> {
-    let ended = runner.run(Program::new(&[errand, path]))?;
-    if ended.code == Some(errand::FAILED.into()) {
+/// The path without links that a child prints, and whether another user than root can replace it.
+fn resolve(task: &str, path: &str, runner: &Runner) -> Outcome<(String, bool)> {
+    let ended = runner.run(Program::new(&[task, path]))?;
+    if ended.code == Some(child::FAILED.into()) {
         return Err(format!("cannot use {path}: {}", ended.output.trim()));
     }
     let found = ended.success()?;
@@ -237,7 +238,7 @@ impl Actions for Mount {
     }
 
     fn may_start(&self, _runner: &Runner) -> Outcome {
-        let (table, point) = (Table::read()?, &self.point);
+        let (table, point) = (mounts::read()?, &self.point);
         match table.top(Path::new(point)) {
             Some(entry) if !(self.wanted.shared && self.is_same(entry, &table)) => Err(format!(
                 "{} is mounted on {point}, and Belay did not mount it; run: umount {}",
@@ -249,56 +250,56 @@ impl Actions for Mount {
     }
 
     fn start(&self, runner: &Runner) -> Outcome {
-        if self.own(&Table::read()?).is_none() {
+        if self.own(&mounts::read()?).is_none() {
             self.fsck(runner)?;
             runner.run(self.mount_program())?.success()?;
         }
-        systemd::outlast_belayd(&systemd::mount_unit(&self.point), runner);
-        self.glance(runner)
+        systemd::stop_after_belayd(&systemd::mount_unit(&self.point), runner);
+        self.quick_check(runner)
     }
 
-    fn stop(&self, runner: &Runner, past: Past) -> Outcome {
+    fn stop(&self, runner: &Runner, context: StopContext) -> Outcome {
         if self.wanted.stays {
             return Ok(());
         }
         self.unmount(runner)?;
         // The namespace of a process that is ending may hold it for a moment.
         let patience = runner.renewed(USERS_END_WITHIN.min(runner.left()));
-        while self.is_released(runner, past).is_err() && patience.pause(Duration::from_millis(100)) {
-            if let Some((_, number)) = self.device.as_ref().filter(|_| self.wanted.force_unmount) {
+        while self.is_released(runner, context).is_err() && patience.pause(Duration::from_millis(100)) {
+            if self.wanted.force_unmount && let Some((_, number)) = &self.device {
                 let signal = if patience.left() > patience.limit / 2 { "SIGTERM" } else { "SIGKILL" };
-                let _ = runner.output(&[errand::HOLDERS, &number.to_string(), signal]);
+                let _ = runner.output(&[child::HOLDERS, &number.to_string(), signal]);
             }
         }
         Ok(())
     }
 
-    fn is_gone(&self, runner: &Runner, past: Past) -> Outcome {
+    fn is_gone(&self, runner: &Runner, context: StopContext) -> Outcome {
         if self.wanted.stays {
             return Ok(());
         }
-        if self.own(&Table::read()?).is_some() {
+        if self.own(&mounts::read()?).is_some() {
             return Err(format!("{} is still mounted on {1}; run: umount {1}", self.wanted.source, word(&self.point)));
         }
-        self.is_released(runner, past)
+        self.is_released(runner, context)
     }
 
     fn check(&self, runner: &Runner, check: Check) -> Outcome {
-        self.glance(runner)?;
+        self.quick_check(runner)?;
         if check.depth >= 10 {
-            let mut words = vec![errand::READ, &self.point];
+            let mut words = vec![child::READ, &self.point];
             words.extend(self.device.iter().map(|(path, _)| path.as_str()));
             runner.output(&words)?;
         }
         if check.depth >= 20 && !self.options().any(|option| option == "ro") {
-            runner.output(&[errand::WRITE, &self.point])?;
+            runner.output(&[child::WRITE, &self.point])?;
         }
         Ok(())
     }
 
-    fn glance(&self, _runner: &Runner) -> Outcome {
+    fn quick_check(&self, _runner: &Runner) -> Outcome {
         let missing = || format!("{} is not mounted on {}", self.wanted.source, self.point);
-        self.own(&Table::read()?).map(drop).ok_or_else(missing)
+        self.own(&mounts::read()?).map(drop).ok_or_else(missing)
     }
 
     fn topic(&self) -> Option<Topic> {

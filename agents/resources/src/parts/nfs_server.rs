@@ -5,7 +5,7 @@
 //! disk busy. Before a start, it would keep the list on this host's own disk.
 
 use crate::Outcome;
-use crate::host::mounts::Table;
+use crate::host::mounts;
 use crate::host::program::Runner;
 use crate::host::systemd::{self, Unit};
 use std::path::Path;
@@ -37,7 +37,7 @@ pub(super) fn is_gone(state_moves: bool) -> Outcome {
     if runs() {
         return Err(format!("the NFS server still runs; run: systemctl stop {UNIT}"));
     }
-    if state_moves && Table::read()?.top(Path::new(STATE)).is_some() {
+    if state_moves && mounts::read()?.top(Path::new(STATE)).is_some() {
         return Err(format!("{STATE} is still mounted; end the programs that use it, and run: umount {STATE}"));
     }
     Ok(())

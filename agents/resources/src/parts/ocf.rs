@@ -1,12 +1,13 @@
 //! What an OCF agent runs (OCF 1.1). For some agents, Belay also looks at the host itself.
 
-use super::{Actions, Past, address, nfs_server};
+use super::{Actions, StopContext, address, nfs_server};
 use crate::host::events::Topic;
-use crate::host::mounts::{self, Table};
+use crate::host::mounts;
+use belay_system::mounts::unescape;
 use crate::host::program::{Ended, Program, Role, Runner};
 use crate::unmanaged::View;
-use crate::{Outcome, errand};
-use belay_proto::text::word;
+use crate::{Outcome, child};
+use belay_proto::text::command;
 use belay_proto::tree::{self, Check, Claim, ResourceKind};
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -74,15 +75,15 @@ impl Ocf {
     }
 
     /// Stops what would be in the way of a well-known agent.
-    fn make_way(&self, runner: &Runner) -> Outcome {
+    fn stop_conflicting_units(&self, runner: &Runner) -> Outcome {
         if self.wanted.agent == nfs_server::AGENT { nfs_server::stop_units(runner) } else { Ok(()) }
     }
 
     /// Fails if the host still has what a well-known agent makes. Returns whether the agent is one of those.
-    fn left_nothing(&self, runner: &Runner, past: Past) -> Outcome<bool> {
+    fn left_nothing(&self, runner: &Runner, context: StopContext) -> Outcome<bool> {
         let looked = match (self.claim(), self.wanted.agent.as_str()) {
             (Some(Claim::Address(address)), _) => address::is_absent(address),
-            (_, "Filesystem") => self.is_unmounted(runner, past),
+            (_, "Filesystem") => self.is_unmounted(runner, context),
             (_, "LVM-activate") => volumes_are_inactive(self.parameter("vgname"), self.parameter("lvname")),
             (_, "LVM") => volumes_are_inactive(self.parameter("volgrpname"), ""),
             (_, "exportfs") => {
@@ -95,17 +96,18 @@ impl Ocf {
         looked.map(|()| true)
     }
 
-    fn is_unmounted(&self, runner: &Runner, past: Past) -> Outcome {
+    fn is_unmounted(&self, runner: &Runner, context: StopContext) -> Outcome {
         let folder = self.parameter("directory");
-        if Table::read()?.top(Path::new(folder)).is_some() {
-            return Err(format!("{folder} is still mounted; run: umount {}", word(folder)));
+        if mounts::read()?.top(Path::new(folder)).is_some() {
+            return Err(format!("{folder} is still mounted; run: {}", command(&["umount", folder])));
         }
-        let Some(claim) = self.claim().filter(|_| !past.claim_stays) else { return Ok(()) };
+        if context.claim_stays { return Ok(()); }
+let Some(claim) = self.claim() else { return Ok(()) };
         if let Some(found) = View::default().find(&claim, &[], runner)? {
             return Err(format!("{found}; unmount it"));
         }
         match mounts::find_device(self.parameter("device"), runner)? {
-            Some((path, _)) if past.started && runner.output(&[errand::HELD, &path])?.trim() == "held" => {
+            Some((path, _)) if context.started && runner.output(&[child::HELD, &path])?.trim() == "held" => {
                 Err(format!("{path} is still in use, probably in another mount namespace; end its processes"))
             }
             _ => Ok(()),
@@ -126,7 +128,7 @@ impl Actions for Ocf {
         }
         let found = match self.claim() {
             Some(Claim::Device(_)) => self.mountpoint().and_then(|point| {
-                Some(format!("{} is mounted on {}", Table::read().ok()?.top(point)?.source, point.display()))
+                Some(format!("{} is mounted on {}", mounts::read().ok()?.top(point)?.source, point.display()))
             }),
             Some(claim) => View::default().find(&claim, &[], runner)?,
             None => None,
@@ -135,23 +137,23 @@ impl Actions for Ocf {
     }
 
     fn start(&self, runner: &Runner) -> Outcome {
-        self.make_way(runner)?;
+        self.stop_conflicting_units(runner)?;
         self.run("start", Role::Start, 0, 0, runner)?.success().map(drop)
     }
 
-    fn stop(&self, runner: &Runner, _past: Past) -> Outcome {
-        let way = self.make_way(runner);
-        self.run("stop", Role::Stop, 0, 0, runner)?.success().map(drop).or_else(|error| way.and(Err(error)))
+    fn stop(&self, runner: &Runner, _context: StopContext) -> Outcome {
+        let conflicts = self.stop_conflicting_units(runner);
+        self.run("stop", Role::Stop, 0, 0, runner)?.success().map(drop).or_else(|error| conflicts.and(Err(error)))
     }
 
-    fn is_gone(&self, runner: &Runner, past: Past) -> Outcome {
+    fn is_gone(&self, runner: &Runner, context: StopContext) -> Outcome {
         // Outside of a probe, LVM-activate calls an inactive volume an error. Others do so if they could never have started.
-        let is_probe = self.left_nothing(runner, past)? || !past.started;
+        let is_probe = self.left_nothing(runner, context)? || !context.started;
         let monitor = self.run("monitor", Role::Brief, 0, if is_probe { 0 } else { INTERVAL_MS }, runner)?;
         match monitor.code {
             Some(NOT_RUNNING) => Ok(()),
             // The agent refuses its parameters or misses a program, as it did at the start. That must not fence a host.
-            Some(2..=6 | 126 | 127) if !past.started => Ok(()),
+            Some(2..=6 | 126 | 127) if !context.started => Ok(()),
             Some(0 | DEGRADED) => {
                 Err(format!("{} monitor says that it still runs; stop it by hand", self.wanted.agent))
             }
@@ -160,7 +162,7 @@ impl Actions for Ocf {
     }
 
     fn check(&self, runner: &Runner, check: Check) -> Outcome {
-        self.glance(runner)?;
+        self.quick_check(runner)?;
         let interval_ms = if check.interval.is_zero() { INTERVAL_MS } else { check.interval.0 };
         let monitor = self.run("monitor", Role::Brief, check.depth, interval_ms, runner)?;
         match monitor.code {
@@ -170,13 +172,13 @@ impl Actions for Ocf {
         }
     }
 
-    fn glance(&self, runner: &Runner) -> Outcome {
+    fn quick_check(&self, runner: &Runner) -> Outcome {
         match self.claim() {
             Some(claim @ Claim::Address(_)) if View::default().find(&claim, &[], runner)?.is_none() => {
                 Err(format!("{claim} is gone"))
             }
             Some(Claim::Device(source)) => match mounts::known_device(&source, runner) {
-                Some(device) if !Table::read()?.0.iter().any(|entry| entry.is_of(device)) => {
+                Some(device) if !mounts::read()?.0.iter().any(|entry| mounts::is_of(entry, device)) => {
                     Err(format!("{source} is not mounted"))
                 }
                 _ => Ok(()),
@@ -217,10 +219,11 @@ fn is_volume(name: &str, group: &str, volume: &str) -> bool {
 fn is_not_exported(table: &str, folders: &str, clients: &str) -> Outcome {
     let plain = |client: &str| client.replace(['[', ']'], "").replace("<world>", "*").to_lowercase();
     for (folder, rest) in table.lines().filter_map(|line| line.split_once(char::is_whitespace)) {
-        let (folder, client) = (mounts::unescape(folder), rest.trim().split('(').next().unwrap_or_default());
+        let (folder, client) = (unescape(folder), rest.trim().split('(').next().unwrap_or_default());
         let has_folder = folders.split_whitespace().chain([folders]).any(|it| Path::new(it) == Path::new(&folder));
         if has_folder && clients.split_whitespace().any(|it| plain(it) == plain(client)) {
-            return Err(format!("{folder} is still exported; run: exportfs -u '{client}:{folder}'"));
+            let fix = command(&["exportfs", "-u", &format!("{client}:{folder}")]);
+return Err(format!("{folder} is still exported; run: {fix}"));
         }
     }
     Ok(())
@@ -234,6 +237,12 @@ mod tests {
     fn a_volume_group_is_told_from_one_with_a_longer_name() {
         assert!(is_volume("my--vg-data", "my-vg", "") && is_volume("vg-my--data", "vg", "my-data"));
         assert!(!is_volume("my--vg-data", "my", "") && !is_volume("vg-data2", "vg", "data"));
+    }
+
+    #[test]
+    fn the_command_that_ends_an_export_has_its_quotes() {
+        let error = is_not_exported("/srv/it's\t*(ro)\n", "/srv/it's", "*").unwrap_err();
+        assert!(error.ends_with(r"run: exportfs -u '*:/srv/it'\''s'"), "{error}");
     }
 
     #[test]

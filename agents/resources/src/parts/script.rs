@@ -1,6 +1,6 @@
 //! An init script, with the exit statuses of the LSB.
 
-use super::{Actions, Past};
+use super::{Actions, StopContext};
 use crate::Outcome;
 use crate::host::program::{Ended, Program, Role, Runner};
 use crate::host::systemd;
@@ -53,17 +53,17 @@ impl Actions for Script {
         self.run("start", Role::Start, runner)?.success().map(drop)
     }
 
-    fn stop(&self, runner: &Runner, _past: Past) -> Outcome {
+    fn stop(&self, runner: &Runner, _context: StopContext) -> Outcome {
         self.run("stop", Role::Stop, runner)?.success().map(drop)
     }
 
-    fn is_gone(&self, runner: &Runner, past: Past) -> Outcome {
+    fn is_gone(&self, runner: &Runner, context: StopContext) -> Outcome {
         let status = self.run("status", Role::Brief, runner)?;
         match status.code {
             Some(0) => Err(format!("{} status says that it still runs; stop it by hand", self.file)),
             Some(1..=3) => Ok(()),
             // A script that cannot run at all has started nothing.
-            Some(_) if !past.started => Ok(()),
+            Some(_) if !context.started => Ok(()),
             _ => Err(format!("{}; it must end with status 3 when it is stopped", status.describe())),
         }
     }

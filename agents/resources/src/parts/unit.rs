@@ -1,8 +1,10 @@
 //! A unit of systemd.
 
-use super::{Actions, LEFTOVERS_END_WITHIN, Past};
+use belay_proto::text::command;
+use super::{Actions, LEFTOVERS_END_WITHIN, StopContext};
 use crate::host::events::Topic;
-use crate::host::processes::{self, Process};
+use crate::host::processes;
+use belay_system::process::Stat;
 use crate::host::program::{Program, Runner};
 use crate::host::systemd;
 use crate::{Outcome, log};
@@ -37,7 +39,7 @@ impl Unit {
             }
             "not-found" => Err(format!("the unit {name} does not exist; install it on this host")),
             "masked" => Err(format!("the unit {name} is masked; run: systemctl unmask {}", systemd::argument(name))),
-            _ => Err(format!("systemd cannot load the unit {name}; see: systemctl status {name}")),
+            _ => Err(format!("systemd cannot load the unit {name}; see: systemctl status {}", systemd::argument(name))),
         }
     }
 
@@ -48,7 +50,7 @@ impl Unit {
     }
 }
 
-fn processes_of(unit: &systemd::Unit) -> Vec<Process> {
+fn processes_of(unit: &systemd::Unit) -> Vec<Stat> {
     match unit.get("ControlGroup") {
         "" | "/" => Vec::new(),
         // The whole path, because a container may have a unit of the same name.
@@ -65,17 +67,17 @@ impl Actions for Unit {
         if self.follows_belayd {
             log::warn(format_args!("{} starts after belayd, so at shutdown systemd stops it first", self.name));
         } else {
-            systemd::outlast_belayd(&self.name, runner);
+            systemd::stop_after_belayd(&self.name, runner);
         }
         // This also clears the start limit and `NRestarts`. It fails for a unit that systemd has not loaded.
         let _ = self.systemctl(&["reset-failed"], runner);
         // A unit that is active began before the resources that it needs.
         self.systemctl(&["restart"], runner)
-            .and_then(|()| self.glance(runner))
-            .map_err(|error| format!("{error}; see: journalctl -u {}", self.name))
+            .and_then(|()| self.quick_check(runner))
+            .map_err(|error| format!("{error}; see: {}", command(&["journalctl", "-u", &self.name])))
     }
 
-    fn stop(&self, runner: &Runner, _past: Past) -> Outcome {
+    fn stop(&self, runner: &Runner, _context: StopContext) -> Outcome {
         // During a shutdown the stop would wait for the end of belayd, which waits for the stop.
         let mode =
             if systemd::is_shutting_down(runner) { "--job-mode=ignore-dependencies" } else { "--job-mode=replace" };
@@ -104,17 +106,17 @@ impl Actions for Unit {
         }
     }
 
-    fn is_gone(&self, runner: &Runner, _past: Past) -> Outcome {
+    fn is_gone(&self, runner: &Runner, _context: StopContext) -> Outcome {
         let (name, unit) = (&self.name, systemd::Unit::read(&self.name, runner)?);
         let state = unit.get("ActiveState");
         if !matches!(state, "inactive" | "failed") || unit.has_job() {
-            return Err(format!("{name} is still {state}; see: systemctl status {name}"));
+            return Err(format!("{name} is still {state}; see: systemctl status {}", systemd::argument(name)));
         }
         let left = processes_of(&unit);
         if left.is_empty() { Ok(()) } else { Err(format!("{} of {name} still runs", processes::describe(&left))) }
     }
 
-    fn glance(&self, runner: &Runner) -> Outcome {
+    fn quick_check(&self, runner: &Runner) -> Outcome {
         let (name, unit) = (&self.name, systemd::Unit::read(&self.name, runner)?);
         if !matches!(unit.get("NRestarts"), "" | "0") || unit.get("SubState").starts_with("auto-restart") {
             return Err(format!("{name} has ended, and systemd restarts it"));

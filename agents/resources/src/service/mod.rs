@@ -61,10 +61,10 @@ pub(crate) fn resume(agent: &Arc<Agent>) -> io::Result<()> {
     for entry in fs::read_dir(agent.folder.join(RECORDS))? {
         let entry = entry?;
         let (name, record) = (entry.file_name().to_string_lossy().into_owned(), Record::read(&entry.path()));
-        agent.board.set_record(&name, Some(&record));
+        agent.status.set_record(&name, Some(&record));
         records.push((name, record));
     }
-    // Only now, because a thread asks the board who else has its parts.
+    // Only now, because a thread asks the status who else has its parts.
     for (name, record) in records {
         let queue = spawn(agent, &name, Some(record))?;
         lock(&agent.services.0).insert(name, queue);
@@ -117,9 +117,9 @@ impl Service {
                 reply.send(Answer::Late);
                 continue;
             }
-            let outcome = self.obey(call.what);
+            let outcome = self.execute(call.what);
             self.monitor_all();
-            unmanaged::survey(&self.agent, Some(&self.name));
+            unmanaged::scan(&self.agent, Some(&self.name));
             if let Err(error) = &outcome {
                 log::warn(format_args!("service:{}: {error}", self.name));
             }
@@ -139,7 +139,7 @@ impl Service {
     fn save(&mut self) -> Outcome {
         self.is_recorded = true;
         let written = self.record.write(&self.agent.folder, &self.name);
-        self.agent.board.set_record(&self.name, Some(&self.record));
+        self.agent.status.set_record(&self.name, Some(&self.record));
         written.map_err(|error| format!("cannot write to {}: {error}", self.agent.folder.display()))
     }
 
@@ -154,7 +154,7 @@ impl Service {
             log::warn(format_args!("cannot remove {}: {error}", path.display()));
         }
         (self.is_recorded, self.record) = (false, Record::default());
-        self.agent.board.set_record(&self.name, None);
+        self.agent.status.set_record(&self.name, None);
     }
 
     /// Gives each resource that should run a monitor, and no other.

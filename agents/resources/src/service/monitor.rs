@@ -3,14 +3,15 @@
 use super::limit;
 use super::record::Held;
 use crate::host::program::Runner;
-use crate::host::{kernel, wait};
+use crate::host::{wait};
 use crate::parts::Part;
 use crate::{Agent, Outcome, log};
 use belay_proto::time::Span;
 use belay_proto::tree::{Check, Resource};
 use belay_system::Waker;
+use belay_system::process::Pidfd;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -99,7 +100,7 @@ impl Monitor {
         (&own.id, &own.checks, own.tolerance) == (&resource.id, &resource.checks, resource.tolerance)
     }
 
-    /// The channel closes when the result is on the board.
+    /// The channel closes when the result is on the status.
     pub(super) fn check_now(&self) -> mpsc::Receiver<()> {
         let (done, receiver) = mpsc::channel();
         let _ = self.requests.send(done);
@@ -117,7 +118,7 @@ impl Drop for Monitor {
 
 impl Watcher {
     fn run(mut self, requests: &mpsc::Receiver<mpsc::Sender<()>>) {
-        let mut processes: Vec<OwnedFd> = Vec::new();
+        let mut processes: Vec<Pidfd> = Vec::new();
         loop {
             let times = self.schedule.iter().chain(&self.extra).map(|(_, due)| *due);
             let deadline = times.min();
@@ -148,8 +149,8 @@ impl Watcher {
                 processes = self.main_processes();
             }
         }
-        self.agent.board.set_health(&self.service, &self.resource.id, None);
-        self.agent.board.set_unchecked(&self.service, &self.resource.id, None);
+        self.agent.status.set_health(&self.service, &self.resource.id, None);
+        self.agent.status.set_unchecked(&self.service, &self.resource.id, None);
     }
 
     /// The deepest check that is due. It stands for the others that are due.
@@ -168,13 +169,13 @@ impl Watcher {
         Runner::new(&self.agent.folder, &part.identity(), limit(check.timeout)).cancelled_by(Some(&self.cancel))
     }
 
-    fn examine(&mut self, check: Check, only_glance: bool) {
+    fn examine(&mut self, check: Check, is_quick: bool) {
         let mut is_unknown = false;
         let outcome = self.parts.iter().try_for_each(|part| {
             let runner = self.runner(part, check);
             // Each further check of storage that hangs would leave another process.
-            let outcome = if only_glance {
-                part.glance(&runner)
+            let outcome = if is_quick {
+                part.quick_check(&runner)
             } else {
                 runner.nothing_stuck().and_then(|()| part.check(&runner, check))
             };
@@ -191,7 +192,7 @@ impl Watcher {
             }
             outcome => {
                 self.judge(check, outcome);
-                if !only_glance {
+                if !is_quick {
                     self.note_unchecked(None);
                 }
             }
@@ -207,7 +208,7 @@ impl Watcher {
             Some(reason) => log::warn(format_args!("service:{service}: cannot check {id}: {reason}")),
             None => log::info(format_args!("service:{service}: {id} is checked again")),
         }
-        self.agent.board.set_unchecked(service, id, reason.clone());
+        self.agent.status.set_unchecked(service, id, reason.clone());
         self.unchecked = reason;
     }
 
@@ -217,7 +218,7 @@ impl Watcher {
         let Err(reason) = outcome else {
             if had_failed {
                 log::info(format_args!("service:{service}: {id} works again"));
-                self.agent.board.set_health(service, id, None);
+                self.agent.status.set_health(service, id, None);
             }
             self.health = Health::Good;
             return;
@@ -239,15 +240,15 @@ impl Watcher {
         }
         self.health = Health::Failed(check);
         self.extra = Some((check, Instant::now() + AGAIN_AFTER));
-        self.agent.board.set_health(service, id, Some(reason));
+        self.agent.status.set_health(service, id, Some(reason));
     }
 
     /// The processes that a start has left, without their children: workers come and go.
-    fn main_processes(&self) -> Vec<OwnedFd> {
+    fn main_processes(&self) -> Vec<Pidfd> {
         let owners = self.parts.iter().filter(|part| part.owns_processes());
         let all: Vec<_> =
             owners.flat_map(|part| self.runner(part, lightest_check(&self.resource)).kept().members()).collect();
         let main = all.iter().filter(|process| all.iter().all(|other| other.pid != process.parent));
-        main.take(PROCESSES_MAX).filter_map(|process| kernel::pidfd(process.pid).ok()).collect()
+        main.take(PROCESSES_MAX).filter_map(|process| Pidfd::open(process.pid).ok()).collect()
     }
 }

@@ -11,7 +11,7 @@ use belay_system::Waker;
 use std::collections::BTreeSet;
 
 impl Service {
-    pub(super) fn obey(&mut self, order: Order) -> Outcome {
+    pub(super) fn execute(&mut self, order: Order) -> Outcome {
         match order {
             Order::Start { tree, .. } => self.start(tree),
             Order::Stop { .. } => self.stop(),
@@ -33,7 +33,7 @@ impl Service {
             return Ok(());
         }
         is_sound(&tree)?;
-        if let Some(found) = unmanaged::survey(&self.agent, Some(&self.name)) {
+        if let Some(found) = unmanaged::scan(&self.agent, Some(&self.name)) {
             return Err(foreign(&found));
         }
         if self.is_recorded {
@@ -64,7 +64,7 @@ impl Service {
         let view = View::default();
         for resource in tree.resources.iter().filter(|resource| !self.record.held.contains_key(&resource.id)) {
             let Some(claim) = resource.kind.claim() else { continue };
-            let own = self.agent.board.mountpoints(&self.name);
+            let own = self.agent.status.mountpoints(&self.name);
             let runner = Runner::new(&self.agent.folder, "survey", super::limit(resource.start_timeout));
             if let Some(found) = view.find(&claim, &own, &runner)? {
                 return Err(foreign(&found));
@@ -108,12 +108,12 @@ impl Service {
         if is_gone {
             log::info(format_args!("service:{}: nothing is left of it", self.name));
             self.drop_record();
-            unmanaged::survey(&self.agent, Some(&self.name));
+            unmanaged::scan(&self.agent, Some(&self.name));
         }
     }
 
     fn change(&mut self) -> Outcome {
-        let Some(new) = self.agent.board.watched(&self.name).filter(|new| *new != self.record.tree) else {
+        let Some(new) = self.agent.status.watched(&self.name).filter(|new| *new != self.record.tree) else {
             return Ok(());
         };
         is_sound(&new)?;

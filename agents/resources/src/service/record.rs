@@ -2,14 +2,15 @@
 //!
 //! Later versions must read it: each new field needs a default.
 
+use belay_proto::text::command;
 use crate::parts::Part;
 use belay_proto::resources::RECORDS;
 use belay_proto::tree::Tree;
-use belay_system::Scratch;
+use belay_system::file::{Access, replace_unsynced};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -54,8 +55,8 @@ impl Record {
         let read = fs::read(path).ok().and_then(|bytes| serde_json::from_slice::<Self>(&bytes).ok());
         let is_whole = |record: &Self| record.held.keys().all(|id| record.tree.position(id).is_some());
         let Some(mut record) = read.filter(is_whole) else {
-            let path = path.display();
-            let text = format!("its record is damaged; stop its resources by hand, and then run: rm {path}");
+            let fix = command(&["rm", &path.to_string_lossy()]);
+            let text = format!("its record is damaged; stop its resources by hand, and then run: {fix}");
             return Self { stage: Stage::Damaged(text), ..Self::default() };
         };
         if let Stage::Busy(what) = &record.stage {
@@ -67,9 +68,7 @@ impl Record {
     /// Replaces the file in one step. It need not reach a disk, since it ends with the boot.
     pub(super) fn write(&self, folder: &Path, name: &str) -> io::Result<()> {
         // `belayd` takes each file among the records for a service.
-        let draft = Scratch::file_in(folder)?;
-        draft.file().write_all(&serde_json::to_vec(self)?)?;
-        fs::rename(draft.path(), path(folder, name))
+        replace_unsynced(&path(folder, name), serde_json::to_vec(self)?, Access::PRIVATE, folder)
     }
 
     /// The position of a resource, and those of all that it contains.
@@ -84,5 +83,16 @@ impl Record {
     /// Whether a resource is stopped although the service runs.
     pub(super) fn is_off(&self, position: usize) -> bool {
         self.tree.path_up(position).any(|it| self.stopped.contains(&it.id) || self.not_restarted.contains_key(&it.id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_that_removes_a_damaged_record_has_its_quotes() {
+        let Stage::Damaged(text) = Record::read(Path::new("/missing/R&D;$(id)")).stage else { panic!() };
+        assert!(text.ends_with("run: rm '/missing/R&D;$(id)'"), "{text}");
     }
 }

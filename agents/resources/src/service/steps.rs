@@ -3,7 +3,7 @@
 use super::record::Held;
 use super::{Service, limit, monitor};
 use crate::host::program::Runner;
-use crate::parts::{Part, Past};
+use crate::parts::{Part, StopContext};
 use crate::{Outcome, lock, log};
 use belay_proto::tree::{Claim, Resource, ResourceKind};
 use belay_system::Waker;
@@ -54,7 +54,7 @@ impl Service {
     }
 
     fn start_part(&mut self, resource: &Resource, part: &Part, runner: &Runner) -> Outcome {
-        let shared = self.agent.board.alike(&part.identity()).pop().filter(|_| part.claim().is_none());
+        let shared = if part.claim().is_none() { self.agent.status.parts_with_identity(&part.identity()).pop() } else { None };
         // An OCF agent finds its state under the name of the instance that has started.
         let part = shared.as_ref().filter(|it| matches!(it, Part::Ocf(_))).unwrap_or(part);
         let runs = shared.is_some() && part.check(runner, monitor::lightest_check(resource)).is_ok();
@@ -117,7 +117,7 @@ impl Service {
                 continue;
             }
             let began = Instant::now();
-            match self.release_parts(&resource, |part, past, folder| stop_part(&resource, part, past, folder)) {
+            match self.release_parts(&resource, |part, context, folder| stop_part(&resource, part, context, folder)) {
                 Ok(()) => {
                     log::info(format_args!("service:{}: stopped {} in {:.0?}", self.name, resource.id, began.elapsed()))
                 }
@@ -147,16 +147,16 @@ impl Service {
     pub(super) fn release_what_is_gone(&mut self, cancel: Option<&Waker>) -> bool {
         for position in self.stop_order() {
             let resource = self.record.tree.resources[position].clone();
-            let _ = self.release_parts(&resource, |part, past, folder| {
+            let _ = self.release_parts(&resource, |part, context, folder| {
                 let runner = Runner::new(folder, &part.identity(), limit(monitor::lightest_check(&resource).timeout));
-                part.confirm_gone(&runner.cancelled_by(cancel), past)
+                part.confirm_gone(&runner.cancelled_by(cancel), context)
             });
         }
         self.record.held.is_empty()
     }
 
     /// Takes those parts of a resource out of the record for which `end` succeeds, or that another resource has too.
-    fn release_parts(&mut self, resource: &Resource, end: impl Fn(&Part, Past, &Path) -> Outcome) -> Outcome {
+    fn release_parts(&mut self, resource: &Resource, end: impl Fn(&Part, StopContext, &Path) -> Outcome) -> Outcome {
         let (agent, id) = (self.agent.clone(), &resource.id);
         let mut outcome = Ok(());
         let parts = self.record.held.get(id).cloned().unwrap_or_default();
@@ -165,8 +165,8 @@ impl Service {
             let others = self.record.held.iter().filter(|(other, _)| *other != id).flat_map(|(_, parts)| parts);
             let claim_stays = others.filter_map(|other| other.part.claim()).any(|claim| Some(claim) == part.claim());
             let released = agent.locks.with(&identity, || {
-                if agent.board.alike(&identity).len() <= 1 {
-                    end(&part, Past { started, claim_stays }, &agent.folder)?;
+                if agent.status.parts_with_identity(&identity).len() <= 1 {
+                    end(&part, StopContext { started, claim_stays }, &agent.folder)?;
                 }
                 if let Some(parts) = self.record.held.get_mut(id) {
                     parts.remove(at);
@@ -182,13 +182,13 @@ impl Service {
 }
 
 /// The agent's own look decides, whatever the stop has answered.
-fn stop_part(resource: &Resource, part: &Part, mut past: Past, folder: &Path) -> Outcome {
+fn stop_part(resource: &Resource, part: &Part, mut context: StopContext, folder: &Path) -> Outcome {
     let runner = Runner::new(folder, &part.identity(), limit(resource.stop_timeout));
     // A start that was interrupted or too slow may have mounted it all the same.
-    past.started |= matches!(part, Part::Mount(_)) && part.glance(&runner).is_ok();
-    let stopped = part.stop(&runner, past);
+    context.started |= matches!(part, Part::Mount(_)) && part.quick_check(&runner).is_ok();
+    let stopped = part.stop(&runner, context);
     let runner = runner.renewed(limit(monitor::lightest_check(resource).timeout));
-    let gone = part.end_processes(&runner).and_then(|()| part.confirm_gone(&runner.renewed(runner.limit), past));
+    let gone = part.end_processes(&runner).and_then(|()| part.confirm_gone(&runner.renewed(runner.limit), context));
     match (stopped, gone) {
         (Err(cause), Err(left)) => Err(format!("{cause}; {left}")),
         (Err(cause), Ok(())) => {

@@ -3,8 +3,10 @@
 //! A path alone proves nothing, since it means something else in another mount namespace. So each path of a process is looked up
 //! in the mount table of that process.
 
-use crate::host::mounts::{Entry, Table};
-use crate::host::processes::{self, Process};
+use crate::host::mounts;
+use belay_system::mounts::{Mount, Mounts};
+use crate::host::processes;
+use belay_system::process::Stat;
 use nix::sys::signal::Signal;
 use std::fs;
 use std::io;
@@ -17,12 +19,12 @@ const SPARED: [&str; 10] =
 
 /// Names the users for a message.
 pub(super) fn find(point: &Path, signal: Option<Signal>) -> io::Result<String> {
-    let table = Table::read().map_err(io::Error::other)?;
+    let table = Mounts::read()?;
     let Some(mount) = table.top(point) else { return Ok(String::new()) };
     let mut users = processes::all();
     users.retain(|process| uses(process, mount, &table));
     if let Some(signal) = signal {
-        users.iter().filter(|process| !is_spared(process)).for_each(|process| process.signal(signal));
+        users.iter().filter(|process| !is_spared(process)).for_each(|process| processes::send(process, signal));
         // The NFS server keeps the files open that its clients have locked. This drops the locks of a whole file system.
         if mount.root == "/" && table.0.iter().filter(|entry| entry.device == mount.device).count() == 1 {
             let _ = fs::write("/proc/fs/nfsd/unlock_filesystem", format!("{}\n", point.display()));
@@ -33,19 +35,18 @@ pub(super) fn find(point: &Path, signal: Option<Signal>) -> io::Result<String> {
 
 /// Names the processes whose mount namespaces keep a device that is not mounted here any more.
 pub(super) fn holders(device: u64, signal: Option<Signal>) -> String {
-    let has_it =
-        |process: &str| Table::of_process(process).is_ok_and(|table| table.0.iter().any(|it| it.is_of(device)));
+    let has_it = |table: io::Result<Mounts>| table.is_ok_and(|table| table.0.iter().any(|it| mounts::is_of(it, device)));
     // Otherwise each process of the host would count.
-    let mut holders = if has_it("self") || has_it("1") { Vec::new() } else { processes::all() };
-    holders.retain(|process| has_it(&process.pid.to_string()));
+    let mut holders = if has_it(Mounts::read()) || has_it(Mounts::of_process(1)) { Vec::new() } else { processes::all() };
+    holders.retain(|process| has_it(Mounts::of_process(process.pid)));
     if let Some(signal) = signal {
-        holders.iter().filter(|process| !is_spared(process)).for_each(|process| process.signal(signal));
+        holders.iter().filter(|process| !is_spared(process)).for_each(|process| processes::send(process, signal));
     }
     processes::describe(&holders)
 }
 
 /// Each user can give a process or a file any name, so the program must be root's.
-fn is_spared(process: &Process) -> bool {
+fn is_spared(process: &Stat) -> bool {
     let link = format!("/proc/{}/exe", process.pid);
     let program = fs::read_link(&link).unwrap_or_default();
     let program = program.file_name().unwrap_or_default().to_string_lossy();
@@ -53,7 +54,7 @@ fn is_spared(process: &Process) -> bool {
     SPARED.iter().any(|name| program.starts_with(name)) && fs::metadata(link).map_or(true, |file| file.uid() == 0)
 }
 
-fn uses(process: &Process, mount: &Entry, own_table: &Table) -> bool {
+fn uses(process: &Stat, mount: &Mount, own_table: &Mounts) -> bool {
     let folder = PathBuf::from(format!("/proc/{}", process.pid));
     let open = fs::read_dir(folder.join("fd")).into_iter().flatten().flatten().map(|entry| entry.path());
     let links = ["cwd", "root", "exe"].map(|name| folder.join(name)).into_iter().chain(open);
@@ -66,8 +67,8 @@ fn uses(process: &Process, mount: &Entry, own_table: &Table) -> bool {
         return false;
     }
     let is_here = fs::read_link(folder.join("ns/mnt")).ok() == fs::read_link("/proc/self/ns/mnt").ok();
-    let other_table = if is_here { None } else { Table::of_process(&process.pid.to_string()).ok() };
+    let other_table = if is_here { None } else { Mounts::of_process(process.pid).ok() };
     let Some(table) = other_table.as_ref().or(is_here.then_some(own_table)) else { return false };
-    let is_it = |entry: &Entry| (entry.device, &entry.root, &entry.point) == (mount.device, &mount.root, &mount.point);
+    let is_it = |entry: &Mount| (entry.device, &entry.root, &entry.point) == (mount.device, &mount.root, &mount.point);
     paths.iter().filter_map(|path| table.containing(path)).any(is_it)
 }

@@ -1,5 +1,5 @@
 //! The agent's program as a child process. It leaves the agent's session and settings behind, and then becomes another program, or
-//! does an errand that may hang in the kernel.
+//! does a task that may hang in the kernel.
 
 mod paths;
 mod users;
@@ -18,7 +18,7 @@ use std::process::{Command, ExitCode};
 
 /// The first argument. The agent's process id, the group's note, its scope and the command follow.
 pub(crate) const FLAG: &str = "--child";
-/// The names of errands begin with it.
+/// The names of tasks begin with it.
 pub(crate) const MARK: char = '@';
 /// Makes a mountpoint if it is missing, and prints its path without links. A second line follows if another user can replace
 /// it.
@@ -54,9 +54,10 @@ pub(crate) fn main(arguments: &[OsString]) -> ExitCode {
     ExitCode::from(FAILED)
 }
 
+#[allow(clippy::disallowed_methods, reason = "this process becomes the program, and the agent limits its time")]
 fn run(arguments: &[OsString]) -> io::Result<()> {
     let [agent, note, scope, program, rest @ ..] = arguments else { return Err(io::ErrorKind::InvalidInput.into()) };
-    Group(note.into()).found(&scope.to_string_lossy())?;
+    Group(note.into()).register(&scope.to_string_lossy())?;
     // The next agent may have read the notes already, and would not know of this process.
     if *agent != *nix::unistd::getppid().to_string() {
         return Err(io::Error::other("the agent has ended"));

@@ -1,4 +1,4 @@
-//! What the agent knows about each service. Each change goes to the clients at once and under one lock, so that no condition
+//! The table with the status of each service. Each change goes to the clients at once and under one lock, so that no condition
 //! overtakes another one or comes after an answer.
 
 use crate::lock;
@@ -11,14 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 #[derive(Default)]
-pub(crate) struct Board(Mutex<Contents>);
+pub(crate) struct StatusTable(Mutex<Contents>);
 
 #[derive(Default)]
 struct Contents {
     services: BTreeMap<String, Entry>,
     clients: BTreeMap<u64, Client>,
-    /// The number of surveys that have begun.
-    surveys: u64,
+    /// The number of scans that have begun.
+    scans: u64,
 }
 
 #[derive(Default)]
@@ -30,14 +30,14 @@ struct Entry {
     /// Why the monitors cannot launch their checks, by resource.
     unchecked: BTreeMap<String, String>,
     unmanaged: Option<String>,
-    /// The survey that `unmanaged` comes from.
-    surveyed: u64,
-    /// Surveys up to this one began before the record or the watched tree changed.
+    /// The scan that `unmanaged` comes from.
+    scanned: u64,
+    /// Scans up to this one began before the record or the watched tree changed.
     changed: u64,
     sent: Condition,
 }
 
-impl Board {
+impl StatusTable {
     /// Never returns if a thread hangs with the lock. systemd's watchdog then replaces the agent.
     pub(crate) fn wait_for_lock(&self) {
         drop(lock(&self.0));
@@ -46,11 +46,11 @@ impl Board {
     pub(crate) fn watch(&self, mut trees: BTreeMap<String, Tree>) {
         let mut contents = lock(&self.0);
         let names: BTreeSet<String> = contents.services.keys().chain(trees.keys()).cloned().collect();
-        let surveys = contents.surveys;
+        let scans = contents.scans;
         for name in names {
             contents.change(&name, |entry| {
                 entry.watched = trees.remove(&name);
-                entry.changed = surveys;
+                entry.changed = scans;
             });
         }
     }
@@ -78,10 +78,10 @@ impl Board {
 
     pub(crate) fn set_record(&self, name: &str, record: Option<&Record>) {
         let mut contents = lock(&self.0);
-        let surveys = contents.surveys;
+        let scans = contents.scans;
         contents.change(name, |entry| {
             entry.record = record.cloned();
-            entry.changed = surveys;
+            entry.changed = scans;
         });
     }
 
@@ -104,7 +104,7 @@ impl Board {
     }
 
     /// The parts with this identity in all records.
-    pub(crate) fn alike(&self, identity: &str) -> Vec<Part> {
+    pub(crate) fn parts_with_identity(&self, identity: &str) -> Vec<Part> {
         let contents = lock(&self.0);
         let records = contents.services.values().filter_map(|entry| entry.record.as_ref());
         records
@@ -127,20 +127,20 @@ impl Board {
         lock(&self.0).services.keys().cloned().collect()
     }
 
-    /// The number of a new survey, and for each service the watched claims that are not in its record.
-    pub(crate) fn begin_survey(&self, names: &[String]) -> (u64, Vec<Vec<Claim>>) {
+    /// The number of a new scan, and for each service the watched claims that are not in its record.
+    pub(crate) fn begin_scan(&self, names: &[String]) -> (u64, Vec<Vec<Claim>>) {
         let mut contents = lock(&self.0);
-        contents.surveys += 1;
+        contents.scans += 1;
         let claims = names.iter().map(|name| contents.services.get(name).map(Entry::open_claims).unwrap_or_default());
-        (contents.surveys, claims.collect())
+        (contents.scans, claims.collect())
     }
 
-    /// Returns false if the service has changed meanwhile: the survey may have seen what the agent itself has started.
-    pub(crate) fn end_survey(&self, survey: u64, name: &str, found: Option<String>) -> bool {
+    /// Returns false if the service has changed meanwhile: the scan may have seen what the agent itself has started.
+    pub(crate) fn end_scan(&self, scan: u64, name: &str, found: Option<String>) -> bool {
         lock(&self.0).change(name, |entry| {
-            let is_valid = survey > entry.changed;
-            if is_valid && survey > entry.surveyed {
-                (entry.unmanaged, entry.surveyed) = (found, survey);
+            let is_valid = scan > entry.changed;
+            if is_valid && scan > entry.scanned {
+                (entry.unmanaged, entry.scanned) = (found, scan);
             }
             is_valid
         })
@@ -151,7 +151,7 @@ impl Contents {
     fn change<T>(&mut self, name: &str, change: impl FnOnce(&mut Entry) -> T) -> T {
         let entry = self.services.entry(name.to_owned()).or_default();
         let result = change(entry);
-        let unmanaged = entry.unmanaged.clone().filter(|_| entry.watched.is_some());
+        let unmanaged = if entry.watched.is_some() { entry.unmanaged.clone() } else { None };
         let condition = Condition { presence: entry.presence(), unmanaged };
         if condition != entry.sent {
             let message = Message::Condition { name: name.to_owned(), condition: condition.clone() };
