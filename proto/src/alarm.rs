@@ -140,7 +140,7 @@ impl Alarm {
                 _ => Some(word),
             });
             let words = words.map(|word| word.map(str::to_owned)).collect::<Option<_>>()?;
-            Some(Command { words, on: host.filter(|_| there).cloned() })
+            Some(Command { words, on: if there { host.cloned() } else { None } })
         };
         hosts.iter().flat_map(|host| services.iter().filter_map(|service| command(*host, *service))).collect()
     }

@@ -27,7 +27,7 @@ number! {
     /// The number of times that this cluster became quorate. The state with the higher term is the more advanced one.
     Term(u64)
     /// Numbers the decisions about one service. Work carries the epoch of its decision. Reports for an older epoch have
-    /// no effect (design S9).
+    /// no effect (S9 in ARCHITECTURE.md).
     OwnershipEpoch(u64)
     /// Identifies one run of a daemon: its start time in microseconds. A restarted daemon has a higher one.
     Incarnation(u64)
@@ -125,9 +125,9 @@ macro_rules! token {
 }
 
 token! {
-    /// Identifies a request. The client chooses it. A repeated request with the same id changes nothing (design S12).
+    /// Identifies a request. The client chooses it. A repeated request with the same id changes nothing (S12 in ARCHITECTURE.md).
     RequestId
     /// Identifies one boot of a host, from `/proc/sys/kernel/random/boot_id`. A new boot id proves that all VMs of the
-    /// earlier boot are gone (design S2).
+    /// earlier boot are gone (S2 in ARCHITECTURE.md).
     BootId
 }

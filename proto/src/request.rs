@@ -107,7 +107,7 @@ pub enum ClusterRequest {
     },
     /// End the disarmed time early.
     Arm {},
-    /// An administrator confirms that this host is off (`belay ack-fence`). This counts as proof (design S2).
+    /// An administrator confirms that this host is off (`belay ack-fence`). This counts as proof (S2 in ARCHITECTURE.md).
     AcknowledgeFence {
         /// The host.
         node: NodeId,

@@ -281,7 +281,7 @@ impl Ocf {
             "IPv6addr" => address("ipv6addr"),
             "Filesystem" => {
                 let is_local = ["ext2", "ext3", "ext4", "xfs", "btrfs"].contains(&parameter("fstype")?.as_str());
-                parameter("device").filter(|_| is_local).cloned().map(Claim::Device)
+                if is_local { parameter("device").cloned().map(Claim::Device) } else { None }
             }
             _ => None,
         }

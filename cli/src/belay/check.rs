@@ -123,9 +123,10 @@ fn report_survival(rehearsal: &Rehearsal, hosts: usize, console: &mut Console) -
             let _ = writeln!(out, "without {names}: the others make no quorum, and nothing is recovered");
         } else if loss.without_a_place.is_empty() {
             let _ = writeln!(out, "without {names}: every service has a place");
-        }
-        for (name, reason) in loss.without_a_place.iter().filter(|_| loss.quorate) {
-            let _ = writeln!(out, "without {names}: {name} has no place: {reason}");
+        } else {
+            for (name, reason) in &loss.without_a_place {
+                let _ = writeln!(out, "without {names}: {name} has no place: {reason}");
+            }
         }
     }
     report_unknown_sizes(&survival, state, &mut out);

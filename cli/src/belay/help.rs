@@ -29,7 +29,8 @@ pub(super) fn topic(belay: Command, arguments: &[OsString]) -> Option<String> {
     let matches = open.try_get_matches_from(arguments).ok()?;
     let (_, help) = matches.subcommand().filter(|(name, _)| *name == "help")?;
     let mut words = help.try_get_many::<OsString>("").ok()??;
-    words.next().filter(|_| words.next().is_none()).map(|word| word.to_string_lossy().into_owned())
+    let (Some(word), None) = (words.next(), words.next()) else { return None };
+    Some(word.to_string_lossy().into_owned())
 }
 
 /// Prints the help about a word that is no command.

@@ -145,7 +145,9 @@ impl Invitation<'_> {
                 Some(_) => {}
                 None => sleep(Duration::from_millis(20)),
             }
-            if let Some(name) = self.added.as_ref().filter(|_| looked.elapsed() > LOOK_EVERY) {
+            if let Some(name) = &self.added
+                && looked.elapsed() > LOOK_EVERY
+            {
                 looked = Instant::now();
                 if self.greet(name, console)? {
                     return Ok(true);

@@ -68,14 +68,17 @@ pub(super) fn run(socket: &Path, options: &Join, console: &mut Console) -> Resul
     }
     let cluster = valid("cluster.conf", &configuration)?;
     // A member of an older version does not compare the certificates.
-    if let Some(given) = given.as_ref().filter(|_| authority.is_some() && needed(&cluster)) {
+    if let Some(given) = &given
+        && authority.is_some()
+        && needed(&cluster)
+    {
         console.print_error(&format!("warning: {}", given.stranger(&host.name)));
     }
     let membership = Membership {
         text: &configuration,
         cluster: &cluster,
         corosync_key: corosync_key.as_deref(),
-        authority: authority.as_ref().filter(|_| given.is_none()),
+        authority: if given.is_none() { authority.as_ref() } else { None },
         qemu_authority: qemu_authority.as_ref(),
     };
     prepare(&membership, console)?;

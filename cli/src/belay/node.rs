@@ -94,7 +94,7 @@ pub(super) fn run(socket: &Path, command: NodeCommand, console: &mut Console) ->
     let outcome = change::make(socket, change, approval, console)?;
     if outcome == Outcome::InForce {
         console.print(&steps)?;
-        if let Some(cluster) = cluster.filter(|_| changes_quorum) {
+        if changes_quorum && let Some(cluster) = cluster {
             console.print(&format!("{}\n", quorum::sentences(&cluster)))?;
         }
     }

@@ -84,7 +84,7 @@ pub(crate) fn ask(
     console: &mut Console,
 ) -> Result<String, Failure> {
     loop {
-        if let Some(default) = default.as_ref().filter(|_| silent) {
+        if silent && let Some(default) = &default {
             return Ok(default.clone());
         }
         if silent {

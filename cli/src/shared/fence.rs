@@ -29,7 +29,10 @@ pub(crate) fn run(
     }
     let began = Instant::now();
     let code = fence_now(client, socket, member, &status, console)?;
-    wait.filter(|_| code == 0).map_or(Ok(code), |wait| wait_until_back(socket, member, began, wait, console))
+    match wait {
+        Some(wait) if code == 0 => wait_until_back(socket, member, began, wait, console),
+        _ => Ok(code),
+    }
 }
 
 /// Asks for the host's name. Its running VMs are killed, and no administrator types a name by habit.

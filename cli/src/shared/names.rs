@@ -87,7 +87,8 @@ pub(crate) fn same_name_of_other_kind<'a>(status: &'a Status, text: &str) -> Opt
     let bare = text.strip_prefix("service:").unwrap_or(text);
     let is_named = |name: &&ServiceName| name.name() == bare || is_plain_name(name, bare);
     let mut named = status.services.iter().map(|service| &service.name).filter(is_named);
-    named.next().filter(|_| named.next().is_none())
+    let first = named.next();
+    if named.next().is_none() { first } else { None }
 }
 
 fn is_plain_name(name: &ServiceName, bare: &str) -> bool {

@@ -115,12 +115,12 @@ pub(crate) fn report(
     let because = if verdict.reason.is_empty() { String::new() } else { format!(" ({})", verdict.reason) };
     match verdict.code {
         Code::Success | Code::Running => {
-            let place = verdict
-                .owner
-                .filter(|_| service.is_some())
-                .map(|owner| format!("; it runs on {}", member_name(status, owner)));
+            let place = match verdict.owner {
+                Some(owner) if service.is_some() => format!("; it runs on {}", member_name(status, owner)),
+                _ => String::new(),
+            };
             let result = if verdict.code == Code::Running { "already running" } else { "done" };
-            let text = format!("{what}: {result}{}{because}\n", place.unwrap_or_default());
+            let text = format!("{what}: {result}{place}{because}\n");
             console.print_result(verdict, |_, _| text)?;
             Ok(0)
         }

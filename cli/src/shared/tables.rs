@@ -111,7 +111,9 @@ pub(crate) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, c
     shown.sort_by_key(|service| urgency(service));
     let mut waiting: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for service in &shown {
-        if let Some(reason) = service.waiting.as_ref().filter(|_| !runs_with_trouble(service)) {
+        if let Some(reason) = &service.waiting
+            && !runs_with_trouble(service)
+        {
             waiting.entry(reason).or_default().push(service.name.as_str());
         }
     }

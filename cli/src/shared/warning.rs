@@ -36,7 +36,10 @@ pub(crate) fn age(status: &Status) -> Option<Span> {
 
 /// The warning; none if the status is current, or shows by its missing quorum that it is not.
 pub(crate) fn old(status: &Status) -> Option<String> {
-    let age = rough(age(status).filter(|_| status.quorate)?);
+    if !status.quorate {
+        return None;
+    }
+    let age = rough(age(status)?);
     Some(format!(
         "This status is {age} OLD: corosync delivers nothing, and no VM is recovered; see why with: belay doctor"
     ))

@@ -85,7 +85,7 @@ impl Shell {
     pub(super) fn files(&self) -> HostFiles {
         let state = self.node.state();
         let (text, configured) = state.config_in_force();
-        let committed = state.config().filter(|_| configured <= self.node.committed());
+        let committed = if configured <= self.node.committed() { state.config() } else { None };
         // Clients have other working directories.
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         HostFiles {
@@ -150,7 +150,9 @@ pub(super) fn keep(folder: &Path, version: u64, text: &str) -> io::Result<()> {
     }
     // After a loss of the cluster's state the numbers begin again, and the file may be the only copy of the lost text.
     let mut former = (1..=u32::MAX).map(|number| file.with_extension(format!("former-{number}")));
-    if let Some(former) = former.find(|name| !name.exists()).filter(|_| file.exists()) {
+    if file.exists()
+        && let Some(former) = former.find(|name| !name.exists())
+    {
         fs::hard_link(&file, former)?;
     }
     replace_text(&file, text, None)?;

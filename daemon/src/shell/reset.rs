@@ -44,7 +44,7 @@ impl Shell {
         let state = self.node.state();
         // A longer token in cluster.conf counts before corosync has read it. corosync adds 1.2 tokens for the consensus.
         let is_written = state.corosync_file(self.node.identity().node).is_some_and(|file| file.by_hand.is_none());
-        let token = state.config().filter(|_| is_written).map_or(0, |config| config.totem.token_ms);
+        let token = if is_written { state.config().map_or(0, |config| config.totem.token_ms) } else { 0 };
         let coming = Duration::from_millis(token.into()) * 22 / 10;
         Some(Need::new(configured, self.ring.settles_within()?.max(coming)))
     }

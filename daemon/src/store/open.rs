@@ -64,7 +64,7 @@ pub(super) fn open(dir: &Path) -> Result<(Connection, PathBuf), StoreError> {
     }
     super::newer::check_layout(&conn, &file)?;
     check_whole(&conn, &file)?;
-    // With these settings, a commit returns only when its data is on disk (design S5).
+    // With these settings, a commit returns only when its data is on disk (S5 in ARCHITECTURE.md).
     conn.pragma_update(None, "journal_mode", "WAL").map_err(failed)?;
     conn.pragma_update(None, "synchronous", "FULL").map_err(failed)?;
     Ok((conn, file))

@@ -211,7 +211,10 @@ impl Watchdog {
 
     /// Feeds the device, but not after this time of the monotonic clock. Returns whether the reset was announced before.
     pub(crate) fn feed(&mut self, until_ms: u64) -> bool {
-        let Some(armed) = self.armed.as_mut().filter(|_| now().mono_ms < until_ms) else { return false };
+        let Some(armed) = &mut self.armed else { return false };
+        if now().mono_ms >= until_ms {
+            return false;
+        }
         match armed.timer.within(until_ms, || armed.device.feed()) {
             Ok(Ok(())) => {
                 armed.fed_ms = now().mono_ms;

@@ -200,7 +200,8 @@ fn wait_for_the_end(run: &Run, page: &Path) {
 }
 
 fn show_consoles(run: &Run, page: &Path) {
-    let Some(server) = console::server().filter(|_| page.exists()) else {
+    let server = if page.exists() { console::server() } else { None };
+    let Some(server) = server else {
         say("\nFor the console in a browser, install Cockpit and start the demo again: apt-get install cockpit");
         return;
     };

@@ -129,7 +129,7 @@ impl Definitions {
         let kept = rest.filter(|assigned| is_kept(&self.kind, assigned));
         let next: Vec<ServiceName> = kept.take(PER_CHECK).map(|assigned| assigned.service.clone()).collect();
         // After the last one, the next check begins with the first again.
-        self.checked = next.last().filter(|_| next.len() == PER_CHECK).cloned();
+        self.checked = if next.len() == PER_CHECK { next.last().cloned() } else { None };
         self.due.extend(next);
         true
     }
@@ -192,7 +192,10 @@ impl Definitions {
         own: &AssignedDefinition,
         domain: &DomainDefinition,
     ) -> Option<KnownDisks> {
-        let running = domain.running.as_ref().filter(|_| runs_here(assigned))?;
+        if !runs_here(assigned) {
+            return None;
+        }
+        let running = domain.running.as_ref()?;
         let before = own.disks.as_ref()?;
         let started_with = match own.in_file {
             true => self.files.get(&assigned.service),
@@ -251,7 +254,10 @@ impl Definitions {
         if !known {
             return Next::Report(What::FoundDefinition { vm: name.clone(), version: own.version, text: found });
         }
-        let Some(text) = own.text.as_ref().filter(|_| found.is_none() || own.reverted) else { return Next::Nothing };
+        if found.is_some() && !own.reverted {
+            return Next::Nothing;
+        }
+        let Some(text) = &own.text else { return Next::Nothing };
         let domain_name = name.name().to_owned();
         let up_to_date =
             written.is_some_and(|(version, _, words)| *version == own.version && *words == domain.persistent);
@@ -281,7 +287,7 @@ fn other_definition(
     runs_here: bool,
     written: Option<&DefinitionText>,
 ) -> Option<DefinitionText> {
-    let running = domain.running.as_ref().filter(|_| runs_here);
+    let running = if runs_here { domain.running.as_ref() } else { None };
     let Some(text) = &own.text else { return domain.persistent.as_ref().or(running).cloned() };
     let texts = || [Some(text), own.started_with.as_ref()].into_iter().flatten();
     let means_the_same = |found: &DefinitionText| texts().any(|text| same(text, found));

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The driver must never report "stopped" or "gone" because a call failed: the state stays unknown until an agent that
-//! sees all domains lists them (design S8). Every call that starts or migrates a domain is marked
+//! sees all domains lists them (S8 in ARCHITECTURE.md). Every call that starts or migrates a domain is marked
 //! [`Call::needs_quorum`]: the shell checks quorum right before it makes the call (S3).
 
 mod belongings;

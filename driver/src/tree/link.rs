@@ -45,7 +45,8 @@ pub(super) enum Sight<'a> {
 impl Link {
     pub(super) fn lost(&mut self, now: Moment, reason: String, records: Option<BTreeSet<String>>) {
         let since = if let Self::Down { since, .. } = self { *since } else { now };
-        *self = Self::Down { since, reason, records: records.filter(|_| now.since(since) >= BLIND_AFTER) };
+        let records = if now.since(since) >= BLIND_AFTER { records } else { None };
+        *self = Self::Down { since, reason, records };
     }
 
     /// `None` while nothing can be said.

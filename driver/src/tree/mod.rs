@@ -8,7 +8,7 @@
 //!
 //! The agent reports whole conditions and the state says what it knows, so each step compares the two. No event can be missed.
 //!
-//! The driver must never report "stopped" because the agent answered "done": only [`Presence::Absent`] says that (design S8).
+//! The driver must never report "stopped" because the agent answered "done": only [`Presence::Absent`] says that (S8 in ARCHITECTURE.md).
 //!
 //! [`Presence::Absent`]: belay_proto::resources::Presence::Absent
 
@@ -60,7 +60,7 @@ pub enum TreeAction {
         id: u64,
         /// The order.
         what: Order,
-        /// Whether the shell must check quorum right before, and limit the time in which the agent may begin (design S3).
+        /// Whether the shell must check quorum right before, and limit the time in which the agent may begin (S3 in ARCHITECTURE.md).
         needs_quorum: bool,
     },
     /// Propose this to the cluster. The order of reports matters.

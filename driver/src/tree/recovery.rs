@@ -1,4 +1,4 @@
-//! What recovers after a resource has failed (rgmanager.md §5.2), and when.
+//! What recovers after a resource has failed, and when.
 
 use crate::Moment;
 use belay_proto::tree::{Resource, Subtree, Tree};
@@ -59,7 +59,10 @@ impl Recoveries {
     pub(super) fn pause(&mut self, now: Moment) -> Option<Moment> {
         let last = self.last?;
         self.failed_soon |= now.since(last) < SOON;
-        let doublings = self.in_a_row.checked_sub(WITHOUT_PAUSE).filter(|_| self.failed_soon)?;
+        if !self.failed_soon {
+            return None;
+        }
+        let doublings = self.in_a_row.checked_sub(WITHOUT_PAUSE)?;
         Some(last + Duration::from_secs(1 << doublings.min(8)).min(LONGEST_PAUSE)).filter(|until| *until > now)
     }
 

@@ -113,9 +113,10 @@ impl Service {
         let decided = running.failed.iter().map(|it| (self.recoveries.decide(facts.now, facts.tree, &it.resource), it));
         // A parent comes before its children, and its recovery includes them.
         let first = decided.min_by_key(|(recovery, _)| *recovery != Recovery::Whole);
-        let Some((recovery, Failure { resource, reason })) = first.filter(|_| self.not_before.is_none()) else {
+        let Some((recovery, Failure { resource, reason })) = first else { return };
+        if self.not_before.is_some() {
             return;
-        };
+        }
         let (name, failure) = (facts.name(), format!("{resource}: {reason}"));
         match recovery {
             Recovery::Whole => self.fail(facts.assigned, failure, out),

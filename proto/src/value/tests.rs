@@ -105,7 +105,10 @@ fn released(text: &str) -> Option<Span> {
             total = total.checked_add(number.take()?.checked_mul(unit)?)?;
         }
     }
-    total.checked_add(number.unwrap_or(0))?.checked_mul(1000).map(Span).filter(|_| !text.trim().is_empty())
+    if text.trim().is_empty() {
+        return None;
+    }
+    total.checked_add(number.unwrap_or(0))?.checked_mul(1000).map(Span)
 }
 
 proptest! {

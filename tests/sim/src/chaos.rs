@@ -112,7 +112,7 @@ impl Mix {
         }
         let mut rng_of_shutdowns = stream(seed, 5, 0);
         if rng_of_shutdowns.chance(30) {
-            kinds.extend(SHUTDOWNS.iter().filter(|_| rng_of_shutdowns.chance(70)));
+            kinds.extend(rng_of_shutdowns.subset(SHUTDOWNS, 70));
         }
         // Drawn apart, so that the other seeds stay as they were.
         if stream(seed, 6, 0).chance(15) {

@@ -7,7 +7,7 @@
 //!  admins      └──────────┬──────────────┴──────────┬─────────────────┴───┬───┴──────┬──────┘
 //!                         ▼                         ▼                     ▼          ▼
 //!                  one a daemon: belay_engine::node::Node, and the drivers for VMs, trees and fencing
-//!                         └────────────► truth: the promises of the design, after every step
+//!                         └────────────► truth: the promises in ARCHITECTURE.md, after every step
 //! ```
 //!
 //! [`checks`] compares what the daemons do with what really runs in the simulated world. Nothing here reads a clock or

@@ -37,6 +37,17 @@ impl Rng {
         let place = usize::try_from(self.range(0, last as u64)).unwrap_or(0);
         among.get(place).cloned()
     }
+
+    /// Picks one element in `percent` of 100 calls.
+    pub fn maybe_pick<T: Clone>(&mut self, among: &[T], percent: u64) -> Option<T> {
+        let picked = self.pick(among)?;
+        self.chance(percent).then_some(picked)
+    }
+
+    /// Keeps each element in `percent` of 100 calls.
+    pub fn subset<T>(&mut self, among: impl IntoIterator<Item = T>, percent: u64) -> Vec<T> {
+        among.into_iter().filter_map(|element| self.chance(percent).then_some(element)).collect()
+    }
 }
 
 #[cfg(test)]

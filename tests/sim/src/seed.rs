@@ -165,7 +165,7 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     sim.odds = odds;
     sim.plan_upgrades(&mut Rng::new(!seed));
     // An upgrade needs all hosts.
-    let lasting = LastingFaults::draw(seed, hosts, &options.cut).filter(|_| !sim.upgrades);
+    let lasting = if sim.upgrades { None } else { LastingFaults::draw(seed, hosts, &options.cut) };
     let odds = sim.odds.present().into_iter().map(|(name, _)| name).chain(lasting.is_some().then_some(lasting::NAME));
     let odds = odds.chain(has_watchdogs.then_some(WATCHDOGS)).chain(names).collect();
     // The first protocol can lose entries when votes change. And the hosts that do not stay broken need a quorum.
@@ -290,8 +290,10 @@ impl Sim {
         let limits = states.flat_map(|state| {
             state.services().filter_map(move |(name, record)| {
                 let Phase::Starting { owner } = record.phase else { return None };
-                let policy =
-                    state.config()?.policy(name).filter(|_| name.is_tree() && self.has_working_daemon(owner))?;
+                if !name.is_tree() || !self.has_working_daemon(owner) {
+                    return None;
+                }
+                let policy = state.config()?.policy(name)?;
                 Some(policy.start_timeout.0 + policy.stop_timeout.0)
             })
         });

@@ -89,9 +89,14 @@ impl ServiceShape {
             }
             let resource = ResourceShape::draw(rng, &id);
             // An address stays directly below the service, from where an administrator may move it.
-            match resources.last_mut().filter(|_| id.starts_with("script:") && rng.chance(40)) {
-                Some(parent) if !parent.id.starts_with("ip:") => parent.children.push(resource),
-                _ => resources.push(resource),
+            if let Some(parent) = resources.last_mut()
+                && id.starts_with("script:")
+                && rng.chance(40)
+                && !parent.id.starts_with("ip:")
+            {
+                parent.children.push(resource);
+            } else {
+                resources.push(resource);
             }
         }
         Self { policy, resources }

@@ -164,10 +164,9 @@ impl Shape {
         if self.two_node || !rng.chance(40) {
             return;
         }
-        let some = |rng: &mut Rng| (1..=self.hosts).filter(|_| rng.chance(60)).collect::<Vec<u32>>();
-        self.watchdogs = if rng.chance(70) { (1..=self.hosts).collect() } else { some(rng) };
+        self.watchdogs = if rng.chance(70) { (1..=self.hosts).collect() } else { rng.subset(1..=self.hosts, 60) };
         if alone && rng.chance(60) {
-            self.unfenceable = self.watchdogs.iter().copied().filter(|_| rng.chance(70)).collect();
+            self.unfenceable = rng.subset(self.watchdogs.iter().copied(), 70);
         }
         self.fence_daemon =
             rng.pick(&["", " watchdog=\"always\"", " watchdog=\"always\""]).unwrap_or_default().to_owned();

@@ -390,7 +390,7 @@ impl Sim {
                 let corosync = matches!(what, DaemonEvent::Order);
                 if let Some(waiting) = &mut h.frozen {
                     waiting.push(SimEvent::Daemon { host, run_id, what });
-                } else if let Some(waiting) = daemon.frozen.as_mut().filter(|_| !corosync) {
+                } else if !corosync && let Some(waiting) = &mut daemon.frozen {
                     waiting.push(SimEvent::Daemon { host, run_id, what });
                 } else {
                     self.daemon_event(host, what);

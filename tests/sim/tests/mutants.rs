@@ -82,7 +82,10 @@ impl Place {
                 // A mutant must fail with every seed. A failure with only some seeds may have another reason.
                 let shown =
                     if mutant.is_some() { failures.len() == SCENARIO_SEEDS.count() } else { !failures.is_empty() };
-                let first = failures.first().filter(|_| shown)?;
+                if !shown {
+                    return None;
+                }
+                let first = failures.first()?;
                 Some(format!("line {}: {}", first.place.rsplit(':').next().unwrap_or_default(), first.why))
             }
         }
@@ -90,7 +93,8 @@ impl Place {
 
     /// The invariant that breaks there only because of the mutant.
     fn shows(&self, mutant: Mutant) -> Option<String> {
-        self.breaks(Some(mutant)).filter(|_| self.breaks(None).is_none())
+        let broken = self.breaks(Some(mutant))?;
+        self.breaks(None).is_none().then_some(broken)
     }
 }
 
@@ -141,7 +145,7 @@ fn below(path: &str) -> Vec<Place> {
 /// The new row of a mutant, or the message that no seed and no scenario shows it.
 fn find_place(mutant: Mutant, known: Option<&Place>) -> Result<String, String> {
     let hosts = var("MUTANT_HOSTS").ok().map(|hosts| hosts.parse().unwrap());
-    let known = known.filter(|_| var_os("MUTANT_ANEW").is_none());
+    let known = if var_os("MUTANT_ANEW").is_some() { None } else { known };
     let found = known.and_then(|place| Some((place.clone(), place.shows(mutant)?)));
     let shown = |place: Place| place.shows(mutant).map(|broken_links| (place, broken_links));
     let (place, broken_links) = found

@@ -117,6 +117,17 @@ fn the_code_contains_no_notes_about_later_work() {
     refuse("finish the work or leave it out", &broken);
 }
 
+/// At the end of a long expression, a condition that ignores the value hides the point of the line.
+#[test]
+fn conditions_are_written_with_if() {
+    let mut broken = Vec::new();
+    for file in files().iter().filter(|file| file.is(".rs")) {
+        let found = file.lines().filter(|(_, line)| line.contains(concat!(".filter(|", "_|")));
+        broken.extend(found.map(|(number, _)| format!("{}:{number}", file.path)));
+    }
+    refuse("write a condition that ignores the value with `if` or `&&`", &broken);
+}
+
 /// The crates of this workspace that each crate may use. Tests may use all.
 #[test]
 fn crates_depend_only_on_the_crates_below_them() {

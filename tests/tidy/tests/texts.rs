@@ -66,6 +66,27 @@ fn pages_that_other_files_name_exist() {
     refuse("a page that a file names exists", &broken);
 }
 
+/// A reader has only the repository.
+#[test]
+fn comments_cite_only_documents_of_the_repository() {
+    let files = files();
+    let exists = |name: &str| files.iter().any(|file| file.path.rsplit('/').next() == Some(name));
+    let mut broken = Vec::new();
+    for file in files.iter().filter(|file| !file.is(".md") && !file.is(".json")) {
+        for (number, line) in file.lines() {
+            let comment = line.split_once("//").or_else(|| line.split_once("# ")).map_or("", |(_, comment)| comment);
+            let words = comment.split(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c));
+            for word in words.map(|word| word.trim_matches('.')) {
+                let is_page = Path::new(word).extension().is_some_and(|ending| ending == "md");
+                if word.eq_ignore_ascii_case("design") || (is_page && !exists(word)) {
+                    broken.push(format!("{}:{number}: {word}", file.path));
+                }
+            }
+        }
+    }
+    refuse("give the fact, or name a page of this repository", &broken);
+}
+
 fn has_heading(file: &Path, anchor: &str) -> bool {
     let text = std::fs::read_to_string(file).unwrap_or_default();
     let slug = |heading: &str| -> String {

@@ -196,7 +196,8 @@ fn recovery<'a>(cib: Cib<'a>, of: &Managed<'a>, left_out: &mut Vec<String>) -> A
     // Pacemaker counts the failure that moves the resource, and Belay the restarts before that.
     let thresholds = policies.iter().filter_map(|(resource, policy)| {
         let failures = Some(score(policy.get("migration-threshold")?)).filter(|count| (1..INFINITY).contains(count))?;
-        Some((failures, *resource, policy.get("failure-timeout").filter(|_| failures > 1)))
+        let timeout = if failures > 1 { policy.get("failure-timeout") } else { None };
+        Some((failures, *resource, timeout))
     });
     let lowest = thresholds.min_by_key(|(failures, ..)| *failures);
     let failures = lowest.map_or(0, |(failures, ..)| failures);

@@ -35,7 +35,9 @@ pub(super) fn nested<'a>(cib: Cib<'a>, resources: &[Element<'a>], left_out: &mut
     if parts.len() > LEVELS {
         let found = parts.iter().take(LEVELS - 1).rposition(|(_, ((kind, _), _))| !matches!(*kind, "fs" | "clusterfs"));
         parents = found.map_or(LEVELS - 1, |at| at + 1);
-        if let Some((id, _)) = parts.get(parents).filter(|_| found.is_none()) {
+        if found.is_none()
+            && let Some((id, _)) = parts.get(parents)
+        {
             left_out.push(format!("the order from {id} on: file systems start before all other resources"));
         }
     }

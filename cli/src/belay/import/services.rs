@@ -88,7 +88,10 @@ fn service<'a>(cib: Cib<'a>, units: Vec<Element<'a>>, left_out: &mut Vec<String>
         left_out.extend(why.as_ref().map(|why| format!("{}{why}", id(*resource))));
         why.is_none()
     });
-    let name = id(*named_after.filter(|_| !resources.is_empty())?).to_owned();
+    if resources.is_empty() {
+        return None;
+    }
+    let name = id(*named_after?).to_owned();
     let is_whole = resources.len() == count;
     if !is_whole {
         left_out.push(format!("the start of service:{name}: it lacks a resource, and so has autostart=\"0\""));

@@ -167,8 +167,10 @@ fn draw_hosts(frame: &mut Frame, hosts: Vec<&MemberStatus>, view: &View, area: R
 /// The memory that the services need, and what the host has.
 fn memory(host: &MemberStatus) -> String {
     let gib = |mib: u64| format!("{}.{}", mib / 1024, mib % 1024 * 10 / 1024);
-    let total = host.memory_mib.filter(|_| host.online);
-    total.map_or_else(|| "-".to_owned(), |total| format!("{} of {}", gib(host.used_mib), gib(total)))
+    match host.memory_mib {
+        Some(total) if host.online => format!("{} of {}", gib(host.used_mib), gib(total)),
+        _ => "-".to_owned(),
+    }
 }
 
 fn heading<const N: usize>(titles: [String; N]) -> Row<'static> {

@@ -160,7 +160,9 @@ fn change(
     arguments: &Arguments,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    if let Some(warning) = warning::visible_password(operands.iter().copied()).filter(|_| console.hints) {
+    if console.hints
+        && let Some(warning) = warning::visible_password(operands.iter().copied())
+    {
         console.print_error(&warning);
     }
     let text = read(file)?;

@@ -127,7 +127,9 @@ fn show(status: &Status, options: &Options, console: &mut Console) -> Result<u8,
             // Scripts parse the layout, so show warnings only on a terminal.
             let no_daemon = status.members.iter().any(text::known_to_corosync_only);
             let no_daemon = no_daemon.then(|| NO_DAEMON.to_owned());
-            if let Some(warning) = warning::disarmed(status).or(no_daemon).filter(|_| console.hints) {
+            if console.hints
+                && let Some(warning) = warning::disarmed(status).or(no_daemon)
+            {
                 console.print_error(&warning);
             }
             warn_of_pauses(&status.services, console);

@@ -138,7 +138,10 @@ fn report(
 ) -> Result<u8, Failure> {
     console.print(&format!("{}\n", verdict.code.text()))?;
     let tells_owner = matches!(options.action, Action::Enable | Action::Relocate);
-    if let Some(owner) = verdict.owner.filter(|_| verdict.code == Code::Success && tells_owner) {
+    if verdict.code == Code::Success
+        && tells_owner
+        && let Some(owner) = verdict.owner
+    {
         let warning = if target.is_some_and(|target| target.id != owner) { "Warning: " } else { "" };
         console.print(&format!("{warning}{group} is now running on {}\n", names::member_name(status, owner)))?;
     }

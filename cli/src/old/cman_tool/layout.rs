@@ -55,8 +55,10 @@ pub(super) fn nodes(seen: &Seen, arguments: &Arguments, zone: &TimeZone) -> Resu
     for member in members {
         let (sign, generation, joined) = if seen.is_member(member) {
             // corosync alone does not know the time. Scripts count on two words.
-            let joined = member.since.filter(|_| member.online).map(|since| to_the_second(since, zone));
-            let joined = joined.unwrap_or_else(|| "-          -".to_owned());
+            let joined = match member.since {
+                Some(since) if member.online => to_the_second(since, zone),
+                _ => "-          -".to_owned(),
+            };
             ('M', seen.ring.generation, joined)
         } else {
             ('X', 0, String::new())

@@ -37,7 +37,8 @@ pub(crate) fn options_and_operands(arguments: &[String], known: &str) -> Vec<Fou
             continue;
         };
         for (at, letter) in bundle.char_indices() {
-            let Some(place) = known.find(letter).filter(|_| letter != ':') else {
+            let place = if letter == ':' { None } else { known.find(letter) };
+            let Some(place) = place else {
                 found.push(Found::Unknown(letter));
                 continue;
             };

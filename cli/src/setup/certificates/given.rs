@@ -42,8 +42,10 @@ impl Certificates {
         // libvirt also accepts an address that is written like a name.
         let by_address = || refused(&["-purpose", "sslserver", "-verify_ip", address], &server);
         let by_name = || refused(&["-purpose", "sslserver", "-verify_hostname", address], &server);
-        let (reason, file) =
-            by_address().filter(|_| by_name().is_some()).or_else(|| refused(&["-purpose", "sslclient"], &client))?;
+        let (reason, file) = match by_address() {
+            Some(refusal) if by_name().is_some() => refusal,
+            _ => refused(&["-purpose", "sslclient"], &client)?,
+        };
         Some(format!("{}: {reason} (the other hosts use the address {address})", file.display()))
     }
 }

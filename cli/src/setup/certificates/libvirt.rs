@@ -135,7 +135,10 @@ impl Certificates {
     }
 
     fn refuse_others(&self, pair: Pair) -> Result<(), Failure> {
-        let Some(file) = self.present(pair).next().filter(|_| !self.is_ours(pair)) else { return Ok(()) };
+        let Some(file) = self.present(pair).next() else { return Ok(()) };
+        if self.is_ours(pair) {
+            return Ok(());
+        }
         Err(Failure::of(format!("Belay did not make {}, and leaves it alone. Move it away first", file.display())))
     }
 }

@@ -33,7 +33,7 @@ pub(crate) fn with_present_addresses(text: &str) -> Result<String, Failure> {
 }
 
 pub(crate) fn with_addresses_of(present: &str, text: &str) -> Result<String, Failure> {
-    let cluster = belay_config::read("cluster.conf", text).cluster.filter(|_| !corosync::is_ours(present));
+    let cluster = if corosync::is_ours(present) { None } else { belay_config::read("cluster.conf", text).cluster };
     let edits = cluster.map(|cluster| corosync::keeping(&cluster, present, &addresses)).unwrap_or_default();
     edit::apply(text, &edits).map_err(Failure::of)
 }

@@ -33,7 +33,9 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
         problems.extend(this_host::services());
     }
     let silent = warning::age(&status);
-    if let Some(age) = silent.filter(|_| status.quorate) {
+    if status.quorate
+        && let Some(age) = silent
+    {
         let text = format!(
             "corosync has delivered nothing for {}, so no VM is recovered, and the hosts cannot check anew. Run belay doctor on \
              each host, which tests its MTU, and see: journalctl -u corosync",
@@ -159,13 +161,13 @@ fn of_kind(names: &[ServiceName], kind: &str) -> Vec<String> {
 fn of_report(report: &CheckReport, status: &Status) -> Problem {
     let finding = &report.finding;
     // A conflict is in the definitions, and not on a host.
-    let hosts = report.hosts.iter().filter(|_| finding.kind != FindingKind::Conflict);
+    let hosts = if finding.kind == FindingKind::Conflict { [].iter() } else { report.hosts.iter() };
     let (subject, concerned) = if report.services.is_empty() {
         (subject(finding.kind), &report.vms)
     } else {
         (subject_of_services(finding.kind), &report.services)
     };
-    let safe = finding.fix.as_deref().filter(|_| finding.safe);
+    let safe = if finding.safe { finding.fix.as_deref() } else { None };
     let repair = safe.and_then(|fix| Repair::with_command(&quoted(fix)));
     // Belay 0.2 has not quoted the name, and passes the command to a shell.
     let is_exposed = matches!(&repair, Some(repair @ Repair::Network(name)) if word(name) != *name && safe != Some(&repair.command()));

@@ -92,7 +92,8 @@ pub(crate) fn subject_of_services(kind: FindingKind) -> &'static str {
 /// The subjects of findings without any.
 pub(crate) fn fine(problems: &[Problem], has_services: bool) -> Vec<&'static str> {
     let checked = SUBJECTS.iter().filter(|(kind, _)| *kind != FindingKind::NotChecked).map(|(_, subject)| *subject);
-    let checked = checked.chain([NEEDS_OF_SERVICES, RISKS_OF_SERVICES].into_iter().filter(|_| has_services));
+    let of_services: &[_] = if has_services { &[NEEDS_OF_SERVICES, RISKS_OF_SERVICES] } else { &[] };
+    let checked = checked.chain(of_services.iter().copied());
     checked.filter(|subject| problems.iter().all(|problem| problem.subject != *subject)).collect()
 }
 

@@ -23,7 +23,7 @@ pub(super) struct Definitions {
     within: Duration,
 }
 
-/// Why a definition cannot be read. This says nothing about whether the domain runs (design S8).
+/// Why a definition cannot be read. This says nothing about whether the domain runs (S8 in ARCHITECTURE.md).
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum DefinitionError {
     #[error("the cluster has no definition of vm {0}; give it one with: belay vm define {typed} FILE", typed = word(.0))]

@@ -10,7 +10,7 @@
 //!
 //! One task owns the driver and sends all reports, so reports keep the order of events. Each call is a task of its own.
 //!
-//! This module must never turn a missing answer into anything but "unknown" (design S8), or make a call that needs
+//! This module must never turn a missing answer into anything but "unknown" (S8 in ARCHITECTURE.md), or make a call that needs
 //! quorum without checking quorum right before it (S3).
 
 mod actor;

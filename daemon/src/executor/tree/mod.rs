@@ -1,7 +1,7 @@
 //! The executor for trees of resources: carries out the decisions of [`TreeDriver`] with the resource agent.
 //!
 //! The agent is a systemd unit of its own, because `belayd` may neither mount nor change the network. This module must never
-//! make a call that needs quorum without checking quorum right before it (design S3).
+//! make a call that needs quorum without checking quorum right before it (S3 in ARCHITECTURE.md).
 
 mod connection;
 

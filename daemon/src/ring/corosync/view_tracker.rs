@@ -72,8 +72,10 @@ impl ViewTracker {
     }
 
     fn view(&self) -> Option<RingEvent> {
-        let ring = self.ring.filter(|_| self.is_member())?;
-        Some(RingEvent::View { ring, members: self.members.clone(), hosts: self.hosts.clone() })
+        if !self.is_member() {
+            return None;
+        }
+        Some(RingEvent::View { ring: self.ring?, members: self.members.clone(), hosts: self.hosts.clone() })
     }
 
     fn on_quorum(&mut self, ring: RingId, hosts: Vec<NodeId>, quorate: bool) -> Vec<RingEvent> {
@@ -93,7 +95,7 @@ impl ViewTracker {
         self.settled = true;
         let held = std::mem::take(&mut self.held);
         let has_members = held.iter().any(|arrival| matches!(arrival, Arrival::Members { .. }));
-        let same_members = self.view().filter(|_| !has_members);
+        let same_members = if has_members { None } else { self.view() };
         same_members.into_iter().chain(held.into_iter().filter_map(|arrival| self.deliver(arrival))).collect()
     }
 

@@ -1,5 +1,5 @@
 //! Migrates a domain with libvirt, and reports when the migration ended. Whether the domain moved is decided later, by
-//! looks at both hosts (design S10).
+//! looks at both hosts (S10 in ARCHITECTURE.md).
 
 use super::Target;
 use super::cancel_migration::MigrationCancel;

@@ -154,14 +154,15 @@ impl Hypervisor {
         let same = known.running && (domain.pid.is_none() || known.pid.is_none() || known.pid == domain.pid);
         if !same {
             known.guest = Guest::default();
+            known.pid = None;
         }
-        known.pid = domain.pid.or(known.pid.filter(|_| same));
+        known.pid = domain.pid.or(known.pid);
         (known.running, known.why) = (true, None);
         known.leaves = match domain.state {
             DomainState::Outgoing => Some(Leaves::UnderWay),
             DomainState::Halted => Some(Leaves::GivenUp),
             // Without libvirt's answer, nothing says that it has ended.
-            DomainState::Alive => known.leaves.filter(|_| same),
+            DomainState::Alive if same => known.leaves,
             _ => None,
         };
     }

@@ -91,8 +91,9 @@ impl DomainMonitor {
         let before = std::mem::replace(&mut self.assignments, Arc::clone(&assignments));
         let worked_on_before = std::mem::replace(&mut self.worked_on, worked_on);
         let (list, wanted_before) = (&assignments.services, before.inventory_wanted);
-        let known = self.to_review.replace(BTreeSet::new()).filter(|_| list.has_names_of(&before.services));
-        let known = known.filter(|names| names.iter().all(|name| list.get(name).is_some()));
+        let known = self.to_review.replace(BTreeSet::new());
+        let known = known
+            .filter(|names| list.has_names_of(&before.services) && names.iter().all(|name| list.get(name).is_some()));
         let is_complete = known.is_none();
         let mut names = known.unwrap_or_else(|| list.names().iter().cloned().collect());
         names.extend(list.changed_since(&before.services).into_iter().map(|assigned| assigned.service.clone()));

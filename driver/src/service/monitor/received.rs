@@ -45,7 +45,7 @@ impl DomainMonitor {
             // An earlier migration ended before this start.
             AgentEvent::Started { .. } => drop(known.received.take_if(|received| received.ended.is_some())),
             AgentEvent::Received { runs, .. } => {
-                known.received = Some(Received { ran: *runs, ended: ended.filter(|_| !runs) });
+                known.received = Some(Received { ran: *runs, ended: if *runs { None } else { ended } });
             }
             AgentEvent::Gone { why: GoneReason::Died | GoneReason::GuestShutdown, .. } if !adopted => {
                 if let Some(received) = known.received.as_mut().filter(|received| received.ended.is_none()) {

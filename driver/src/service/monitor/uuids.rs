@@ -26,7 +26,9 @@ impl DomainMonitor {
     /// Takes a list. It proves the end of a domain only if it is complete, and was `issued` after the domain was seen.
     pub(in crate::service) fn note_uuids(&mut self, uri: &str, issued: Option<u64>, list: &Listing) {
         self.clock += 1;
-        if let Some(issued) = issued.filter(|_| list.complete) {
+        if list.complete
+            && let Some(issued) = issued
+        {
             self.uuids.unprotected.retain(|(on, _), (_, seen)| on != uri || *seen > issued);
         }
         for domain in list.domains.iter().filter(|domain| !domain.uuid.is_empty()) {

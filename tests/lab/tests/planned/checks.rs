@@ -74,7 +74,7 @@ pub(crate) fn doctor_finds(host: &Host, what: &str, is_expected: impl Fn(&str) -
     let waited = until(&format!("doctor finds {what}"), PATIENCE, || {
         let output = host.run_within("belay doctor --wait 50s", PATIENCE).ok()?;
         said.clone_from(&output.stdout);
-        output.code.filter(|_| is_expected(&said))
+        if is_expected(&said) { output.code } else { None }
     });
     Ok(waited.context(said)?.0)
 }

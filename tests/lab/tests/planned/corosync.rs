@@ -113,7 +113,10 @@ pub(crate) fn remove_and_add(cluster: &Cluster) -> Result<()> {
     let refused = first.run("belay node remove h3 --yes")?;
     ensure!(!refused.ok() && refused.stderr.contains("belay standby h3"), "{refused:?}");
     first.must("belay standby h3 --wait 2m")?;
-    let left = || cluster.processes().ok().filter(|_| cluster.watch.on(&third.name).is_empty());
+    let left = || {
+        let processes = cluster.processes().ok()?;
+        cluster.watch.on(&third.name).is_empty().then_some(processes)
+    };
     let (before, _) = until("the watch sees that the VMs have left", PATIENCE, left)?;
     let said = first.must("belay node remove h3 --yes")?;
     ensure!(said.contains("ssh h3 systemctl disable --now belayd corosync"), "{said}");

@@ -189,7 +189,7 @@ impl Sim {
             Fault::MovedOutside => {
                 if let Some(name) = self.some_guest(host, rng) {
                     self.virsh_migrate_away(host, &name);
-                    let back = rng.pick(&self.ids()).filter(|_| rng.chance(70)).unwrap_or_default();
+                    let back = rng.maybe_pick(&self.ids(), 70).unwrap_or_default();
                     self.after(long, SimEvent::World(WorldEvent::StartByHand(back, name)));
                 }
             }
@@ -205,7 +205,9 @@ impl Sim {
             Fault::ShutsDown | Fault::PowerCutInShutdown if !self.can_be_asked(host) => {}
             Fault::ShutsDown if rng.chance(15) => self.ask_with_new_id(host, &ClusterRequest::ShutDown {}.into()),
             Fault::ShutsDown => {
-                if let Some(name) = self.some_guest(host, rng).filter(|_| rng.chance(30)) {
+                if let Some(name) = self.some_guest(host, rng)
+                    && rng.chance(30)
+                {
                     self.guest_gets_busy(host, name);
                 }
                 self.shut_down(host, Some(long));

@@ -46,7 +46,7 @@ impl Sim {
         let ids = self.ids();
         let names: Vec<String> = self.shape.all().map(|vm| vm.name.clone()).collect();
         let service = service_of(&rng.pick(&names)?).ok()?;
-        let some_host = rng.pick(&ids).filter(|_| rng.chance(60));
+        let some_host = rng.maybe_pick(&ids, 60);
         let request = match rng.range(0, 12) {
             0..=2 => {
                 let by_domain = some_host.is_none() && rng.chance(50);

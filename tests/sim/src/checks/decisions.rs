@@ -55,6 +55,12 @@ struct Change<'a> {
     entry: &'a What,
 }
 
+impl Change<'_> {
+    fn owner_if_it_was_started(&self) -> Option<NodeId> {
+        if self.before.phase.counts_as_started() { self.before.phase.owner() } else { None }
+    }
+}
+
 impl Sim {
     /// Checks the entry that a member has just applied, if it is the `first` member to do so.
     pub(crate) fn decided(&mut self, host: NodeId, entry: &What, first: bool) {
@@ -168,9 +174,7 @@ impl Sim {
 
     /// A VM that runs on its owner is not treated as dead (S8).
     fn check_death(&mut self, change: &Change<'_>) {
-        let Some(owner) = change.before.phase.owner().filter(|_| change.before.phase.counts_as_started()) else {
-            return;
-        };
+        let Some(owner) = change.owner_if_it_was_started() else { return };
         let taken = match &change.after.phase {
             Phase::Starting { .. } | Phase::Stopped { .. } | Phase::Disabled | Phase::Failed { .. } => true,
             Phase::Started { owner: other } => *other != owner,
@@ -247,9 +251,7 @@ impl Sim {
 
     /// A VM with `guest_shutdown="stop"` stays off after its guest shut down (S7).
     fn check_guest_shutdown(&mut self, change: &Change<'_>) {
-        let Some(owner) = change.before.phase.owner().filter(|_| change.before.phase.counts_as_started()) else {
-            return;
-        };
+        let Some(owner) = change.owner_if_it_was_started() else { return };
         let off = matches!(change.entry, What::Observation { seen: Seen::Gone { why: GoneReason::GuestShutdown }, service, .. }
             if service == change.service);
         let state = self.daemon(change.host).map(|daemon| daemon.node.state());
@@ -264,9 +266,7 @@ impl Sim {
 
     /// A VM with restarts left is restarted in place (S6).
     fn check_restarts_left(&mut self, change: &Change<'_>, now: Timestamp) {
-        let Some(owner) = change.before.phase.owner().filter(|_| change.before.phase.counts_as_started()) else {
-            return;
-        };
+        let Some(owner) = change.owner_if_it_was_started() else { return };
         let given_up = match &change.after.phase {
             Phase::Starting { owner: other } => *other != owner,
             Phase::Stopped { wanted: Wanted::Now } | Phase::Disabled => true,

@@ -30,7 +30,7 @@ impl Sim {
         // A domain that died on this host makes no second copy when it starts here again. With two hosts, an
         // administrator may have started it by hand on the one that had not heard of the other.
         let again = self.shape.two_node && self.facts.died.get(domain_of(service)) == Some(&host);
-        if let Some(other) = elsewhere.filter(|_| !again) {
+        if !again && let Some(other) = elsewhere {
             self.report_violation(
                 "S2",
                 format!("{service} is started on node{host}; nothing proves that it does not run on node{other}"),
@@ -158,7 +158,10 @@ impl Sim {
 
     /// A host that shuts down in order leaves no VM behind that its shutdown would kill (S14).
     pub(crate) fn check_left_behind(&mut self, host: NodeId, in_order: bool) {
-        let Some(h) = self.hosts.get(&host).filter(|_| in_order) else { return };
+        if !in_order {
+            return;
+        }
+        let Some(h) = self.hosts.get(&host) else { return };
         let Some(state) = h.daemon.as_ref().map(|daemon| daemon.node.state()) else { return };
         let ours = state.services().filter(|(_, record)| !record.frozen && record.phase.owner() == Some(host));
         // Belay needs a moment to notice what was started by hand.

@@ -33,8 +33,7 @@ impl Sim {
     /// Whether clients were told that the cluster is locked.
     pub(crate) fn is_locked(&self, host: NodeId) -> bool {
         // With `two_node`, each host may have a history of its own.
-        let state = self.daemon(host).map(|daemon| daemon.node.state()).filter(|_| !self.shape.two_node);
-        state.and_then(|state| self.lock_holds(state)) == Some(true)
+        !self.shape.two_node && self.daemon(host).and_then(|daemon| self.lock_holds(daemon.node.state())) == Some(true)
     }
 
     /// What a quorate member has forgotten of the lock or of the hosts' modes (S5, S7).
@@ -107,7 +106,7 @@ impl Sim {
         let takes = |node: NodeId| active(node) && self.is_usable(node);
         let home = record.home.filter(|home| *home != owner && takes(*home));
         let named = matches!(record.moves.waits, Some(MoveWait::Blocked(_)));
-        if let Some(home) = home.filter(|_| !named) {
+        if !named && let Some(home) = home {
             return Some(format!("{name} is not brought back to node{home}: {:?}", record.moves.waits));
         }
         let elsewhere = self.ids().into_iter().any(|node| takes(node) && self.allowed(name, node));

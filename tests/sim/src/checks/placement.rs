@@ -53,7 +53,9 @@ impl Shape {
             if rng.chance(12) {
                 let _ = write!(extra, " exclusive=\"{}\"", rng.range(1, 3));
             }
-            if let Some(other) = earlier.filter(|_| rng.chance(20)) {
+            if let Some(other) = earlier
+                && rng.chance(20)
+            {
                 let mode = rng.pick(&["hard", "soft"]).unwrap_or("hard");
                 let _ = write!(extra, " depend=\"vm:vm{}\" depend_mode=\"{mode}\"", other + 1);
             }
@@ -113,7 +115,8 @@ pub(crate) fn violated_rule(state: &State, name: &ServiceName, node: NodeId) -> 
     }
     let company = others(node).next().map(|(other, _)| other);
     let exclusive = others(node).find(|(other, _)| config.policy(other).is_some_and(|vm| vm.exclusive.is_some()));
-    if let Some(other) = company.filter(|_| vm.exclusive.is_some()).or(exclusive.map(|(other, _)| other)) {
+    let in_the_way = if vm.exclusive.is_some() { company } else { exclusive.map(|(other, _)| other) };
+    if let Some(other) = in_the_way {
         return Some(format!("it and {other} cannot be on one host"));
     }
     if let Some(room) = overfull(state, name, node) {
@@ -223,7 +226,10 @@ impl Sim {
                     return Some(format!("{name} is started on node{to} without what it depends on"));
                 }
                 let was_there = before.places.get(name).is_some_and(|places| places.contains(&to));
-                let why = violated_rule(state, name, to).filter(|_| !was_there)?;
+                if was_there {
+                    return None;
+                }
+                let why = violated_rule(state, name, to)?;
                 Some(format!("{name} is placed on node{to}: {why}"))
             })
         });

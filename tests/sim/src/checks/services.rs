@@ -85,8 +85,10 @@ impl Sim {
         let broken = match (before, &record.phase) {
             (Phase::Starting { .. }, Phase::Starting { .. }) => None,
             (_, Phase::Starting { owner }) => self.known_in_the_way(state, name, *owner).map(|what| ("S1", what)),
-            (Phase::Started { .. }, Phase::Stopping { then: AfterStop::Stop | AfterStop::Disable { .. }, .. }) => {
-                self.running_dependant(state, name).filter(|_| !has_failed).map(|what| ("dependants", what))
+            (Phase::Started { .. }, Phase::Stopping { then: AfterStop::Stop | AfterStop::Disable { .. }, .. })
+                if !has_failed =>
+            {
+                self.running_dependant(state, name).map(|what| ("dependants", what))
             }
             _ => None,
         };

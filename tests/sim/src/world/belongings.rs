@@ -74,7 +74,8 @@ impl Sim {
         }
         let own = self.kept(host, name, Part::Tpm);
         let known = had.carried.get(&Part::Tpm).and_then(number);
-        let tpm = own.filter(|_| had.ran_here).or(known).or(own).unwrap_or_else(|| self.next_number());
+        let tpm = if had.ran_here { own.or(known) } else { known.or(own) };
+        let tpm = tpm.unwrap_or_else(|| self.next_number());
         let newest = self.belongings.known.entry(name.to_owned()).or_default();
         *newest = known.max(Some(*newest)).unwrap_or_default();
         let newest = *newest;
@@ -163,8 +164,10 @@ impl Sim {
             // A migration hides the snapshots until both hosts have said how it ended.
             let healthy = phase.hosts().iter().flatten().chain([&owner]).all(|host| !self.broken.contains_key(host));
             let here = self.places(&vm.name) == [owner.0] && healthy;
-            let known =
-                state.assignments(owner, state.index()).services.get(&service).cloned().filter(|_| here)?.belongings?;
+            if !here {
+                return None;
+            }
+            let known = state.assignments(owner, state.index()).services.get(&service).cloned()?.belongings?;
             PARTS.into_iter().find_map(|part| {
                 let (present, known) = (self.kept(owner, &vm.name, part), known.carried.get(&part).and_then(number));
                 let text = || format!("{service} has {part:?} {present:?} on node{owner}, and the state has {known:?}");

@@ -97,7 +97,7 @@ impl Sim {
     fn definition_on(&self, host: NodeId, name: &str) -> DomainDefinition {
         let key = (host, name.to_owned());
         let runs = self.hosts.get(&host).is_some_and(|h| h.hypervisor.domains.contains_key(name));
-        let running = self.definitions.running.get(&key).filter(|_| runs).cloned();
+        let running = if runs { self.definitions.running.get(&key).cloned() } else { None };
         DomainDefinition {
             persistent: self.definitions.defined.get(&key).cloned(),
             running,
@@ -169,7 +169,10 @@ impl Sim {
     pub(crate) fn settle_definitions(&mut self) {
         let open = self.facts.requests.values().any(|asked| asked.answer.is_none());
         let host = self.ids().into_iter().find(|host| self.state_on(*host).is_some());
-        if let Some(host) = host.filter(|_| self.shape.keeps_definitions && !open) {
+        if self.shape.keeps_definitions
+            && !open
+            && let Some(host) = host
+        {
             self.decide_about_definitions(host, false);
         }
     }
@@ -206,8 +209,10 @@ impl Sim {
         let here = |owner: &NodeId| self.places(name) == [owner.0] && !self.broken.contains_key(owner);
         let owner = record.phase.owner().filter(here)?;
         // A host does not compare while the VM migrates, which lasts as long as the other host is broken.
-        let compares = record.phase == Phase::Started { owner };
-        let running = self.definitions.running.get(&(owner, name.to_owned())).filter(|_| compares)?;
+        if record.phase != (Phase::Started { owner }) {
+            return None;
+        }
+        let running = self.definitions.running.get(&(owner, name.to_owned()))?;
         let known = [own.text.as_ref(), record.started_with.as_ref(), own.found.get(&owner).map(|found| &found.text)];
         let same = |text: &&DefinitionText| number(text) == number(running);
         (!known.iter().flatten().any(same))

@@ -146,8 +146,8 @@ impl Sim {
     /// The agent says which domains hang.
     pub(crate) fn report_storage(&mut self, host: NodeId) {
         let Some(hypervisor) = self.hosts.get(&host).map(|h| &h.hypervisor) else { return };
-        let hanging = hypervisor.domains.keys().filter(|_| hypervisor.storage_hangs);
-        let domains = hanging.map(|name| (name.clone(), "/vms".to_owned())).collect();
+        let all = hypervisor.domains.keys().map(|name| (name.clone(), "/vms".to_owned()));
+        let domains = if hypervisor.storage_hangs { all.collect() } else { BTreeMap::new() };
         if let Some(agent) = self.agent_listens(host) {
             let what = NoticeKind::Event(AgentEvent::StorageHangs { domains });
             self.daemon_after(
@@ -295,7 +295,8 @@ impl Sim {
             return self.failed(host, 20, &caller, FaultKind::Failed, "cannot migrate domain with 1 snapshots");
         }
         let busy = self.hosts.get(&host).is_some_and(|h| h.hypervisor.ongoing.contains_key(name));
-        let Some(pid) = self.pid_of(host, name).filter(|_| !busy) else {
+        let pid = if busy { None } else { self.pid_of(host, name) };
+        let Some(pid) = pid else {
             return self.failed(host, 20, &caller, FaultKind::Failed, "the domain is not running or is busy");
         };
         let op = self.next_number();
@@ -329,10 +330,10 @@ impl Sim {
 
     fn cancel_migration(&mut self, host: NodeId, name: &str) -> Result<(), Outcome> {
         let ongoing = self.ongoing(host, name).filter(|call| matches!(call, OngoingCall::Migrating(_)));
-        match self.rules.of_vm(Operation::Cancellation, host, name).filter(|_| ongoing.is_some()) {
-            Some(outcome @ (Outcome::Fails | Outcome::Hangs)) => return Err(outcome),
+        match self.rules.of_vm(Operation::Cancellation, host, name) {
+            Some(outcome @ (Outcome::Fails | Outcome::Hangs)) if ongoing.is_some() => return Err(outcome),
             // QEMU has sent the last page. libvirt reports success, and completes the migration.
-            Some(Outcome::ReportsSuccess) => {
+            Some(Outcome::ReportsSuccess) if ongoing.is_some() => {
                 let (operation, vm, outcome) = (Operation::Migration, Some(name.to_owned()), Outcome::Works);
                 self.rules.add(Rule { operation, vm, host: Some(host), by: None, outcome });
             }
@@ -540,7 +541,7 @@ impl Sim {
     pub(crate) fn send_agent_event(&mut self, host: NodeId, event: AgentEvent) {
         let lost = self.rng.chance(self.odds.event_lost);
         let delay = self.rng.range(0, 20);
-        if let Some(agent) = self.agent_listens(host).filter(|_| !lost) {
+        if !lost && let Some(agent) = self.agent_listens(host) {
             self.daemon_after(
                 host,
                 delay,

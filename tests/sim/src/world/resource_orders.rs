@@ -100,7 +100,10 @@ impl Sim {
             Order::Convalesce { .. } => draft.convalesce(),
             Order::Watch { .. } | Order::Check { .. } => Err("this is no order for a service".to_owned()),
         };
-        let answer = ended.err().filter(|_| !draft.has_lied).map_or(Answer::Done, Answer::Failed);
+        let answer = match ended {
+            Err(why) if !draft.has_lied => Answer::Failed(why),
+            _ => Answer::Done,
+        };
         draft.add(1, Effect::Answer(answer));
         draft.steps
     }

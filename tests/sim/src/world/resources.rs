@@ -158,7 +158,9 @@ impl Sim {
                 record.phase.is_stuck_on(h.id) && matches!(h.resources.presence(name.name()), Presence::Running(_))
             };
             let idle = record.request.is_none() && record.queue.is_empty();
-            untouched.extend(self.hosts.values().find(runs_on).filter(|_| idle).map(|h| (h.id, name.clone())));
+            if idle {
+                untouched.extend(self.hosts.values().find(runs_on).map(|h| (h.id, name.clone())));
+            }
             let is_named =
                 |id: &NodeId| record.phase.is_stuck_on(*id) || record.extra_copies.contains_key(id) && !record.frozen;
             for h in self.hosts.values().filter(|h| is_named(&h.id) && h.resources.agent.has_remains(name.name())) {

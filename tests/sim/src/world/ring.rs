@@ -263,8 +263,10 @@ impl Sim {
     /// Tells the other members that a daemon has gone, unless its host is lost too.
     pub(crate) fn detached(&mut self, host: NodeId, mut gone: Daemon) {
         // Corosync still sends a part of what the daemon gave it.
-        let key = self.hosts.get(&host).and_then(|h| h.group);
-        let Some(key) = key.filter(|_| gone.attached) else { return };
+        let Some(key) = self.hosts.get(&host).and_then(|h| h.group) else { return };
+        if !gone.attached {
+            return;
+        }
         if !self.is_intact(key) {
             return self.members_changed(key);
         }
@@ -303,7 +305,9 @@ impl Sim {
     }
 
     fn propose_again_later(&mut self, host: NodeId, latest: u64, message: Option<RingMessage>) {
-        if let Some(message) = message.filter(|_| self.rng.chance(self.odds.duplicates)) {
+        if let Some(message) = message
+            && self.rng.chance(self.odds.duplicates)
+        {
             let again = self.rng.range(0, latest);
             self.daemon_after(host, again, DaemonEvent::ProposeAgain(Box::new(message)));
         }

@@ -99,7 +99,7 @@ impl Sim {
             (GuestEvent::IoError, GuestEvent::DiskWorks),
         ];
         let panics = [GuestEvent::Panics, GuestEvent::PanicsAndReboots];
-        match rng.pick(&pauses).filter(|_| rng.chance(60)) {
+        match rng.maybe_pick(&pauses, 60) {
             Some((begins, ends)) => {
                 self.guest_event(host, &name, begins);
                 self.after(for_ms, SimEvent::World(WorldEvent::Guest(host, name, ends)));
