@@ -159,7 +159,7 @@ fn the_ids_of_messages_are_documented() {
 fn each_old_command_is_known_to_belay_and_documented() {
     let files = files();
     let text = |path: &str| &files.iter().find(|file| file.path == path).unwrap().text;
-    let (_, list) = text("Makefile").split_once("\nOLD_NAMES :=").unwrap();
+    let (_, list) = text("packaging/install.mk").split_once("\nOLD_NAMES :=").unwrap();
     let list = list.replace("\\\n", " ");
     let names = list.lines().next().unwrap().split_whitespace();
     let code = text("cli/src/old/mod.rs");
