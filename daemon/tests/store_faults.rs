@@ -33,6 +33,7 @@ fn record(index: u64) -> Record {
         id: EventId { index: Index(index), part: 0 },
         time: Timestamp(index),
         kind: EventKind::Request,
+        name: None,
         severity: Severity::Info,
         node: None,
         service: None,

@@ -1,11 +1,14 @@
 //! The events that `belay events` lists and `belay why` links to their causes.
 
+mod names;
+
 use crate::control::MemberState;
 use crate::ids::{Index, NodeId};
 use crate::name::ServiceName;
 use crate::service::ServiceState;
 use crate::table::table;
 use crate::time::Timestamp;
+pub use names::EventName;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -87,6 +90,9 @@ pub struct HistoryEvent {
     pub time: Timestamp,
     /// The kind.
     pub kind: EventKind,
+    /// What happened. An event that the release 0.2.0 or an earlier one recorded has no name.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "names::if_known")]
+    pub name: Option<EventName>,
     /// The severity.
     pub severity: Severity,
     /// The member it is about.
@@ -111,5 +117,5 @@ crate::since! {
     enum Severity { FIRST: Critical, Error, Warning, Notice, Info; }
     enum EventKind { FIRST: Quorum, Config, Member, Fence, Request, Observation, Service, Blocked, Guard; }
     enum SubjectState { FIRST: Host(state), Service(state); }
-    struct HistoryEvent { FIRST: id, time, kind, severity, node, service, state, text, cause; }
+    struct HistoryEvent { FIRST: id, time, kind, severity, node, service, state, text, cause; V0_3: name; }
 }

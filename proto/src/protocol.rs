@@ -42,6 +42,12 @@ impl Protocol {
     /// Only builds for tests know it.
     #[cfg(feature = "next-protocol")]
     pub const NEXT: Self = Self(13);
+
+    /// Whether members with this protocol can read all of a value.
+    #[must_use]
+    pub fn carries(self, value: &impl crate::Since) -> bool {
+        value.since() <= self
+    }
 }
 
 impl fmt::Display for Protocol {

@@ -119,6 +119,7 @@ pub(crate) fn event(index: u64, text: &str, cause: Option<u64>, severity: Severi
         id: EventId { index: Index(index), part: 0 },
         time: NOW,
         kind: EventKind::Service,
+        name: None,
         severity,
         node: Some(NodeId(1)),
         service: Some("vm:guest1".parse().unwrap()),

@@ -142,6 +142,7 @@ mod tests {
             id: EventId { index: Index(index), part: 0 },
             time: Timestamp(index),
             kind: EventKind::Member,
+            name: None,
             severity: Severity::Notice,
             node: Some(NodeId(1)),
             service: None,

@@ -135,6 +135,7 @@ pub(super) fn event(row: &Row<'_>) -> Result<HistoryEvent, Box<dyn std::error::E
         id: id(row.get(0)?, row.get(1)?)?,
         time: Timestamp(number(row.get(2)?)?),
         kind: from_word(row.get(3)?)?,
+        name: None,
         severity: from_word(row.get(4)?)?,
         node: row.get::<_, Option<u32>>(5)?.map(NodeId),
         service: row.get::<_, Option<String>>(6)?.map(|name| name.parse()).transpose()?,

@@ -21,6 +21,7 @@ fn event(index: u64, part: u32, service: &str, cause: Option<(u64, u32)>) -> His
         id: id((index, part)),
         time: Timestamp(1000 * index),
         kind: EventKind::Service,
+        name: None,
         severity: Severity::Notice,
         node: Some(NodeId(2)),
         service: Some(service.parse().unwrap()),

@@ -76,6 +76,7 @@ pub(crate) fn event(index: u64, service: &str) -> HistoryEvent {
         id: EventId { index: Index(index), part: 0 },
         time: Timestamp(index),
         kind: EventKind::Service,
+        name: None,
         severity: Severity::Notice,
         node: None,
         service: Some(service.parse().unwrap()),

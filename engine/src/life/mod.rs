@@ -13,7 +13,7 @@ use crate::mutant::{self, Mutant};
 use belay_config::model::Policy;
 use belay_proto::NodeId;
 use belay_proto::entry::GoneReason;
-use belay_proto::history::Severity;
+use belay_proto::history::EventName;
 pub(crate) use phase::Task;
 pub use phase::{AfterStop, Failure, MigrationStage, Phase, Wanted};
 use recovery::Decision;
@@ -95,16 +95,16 @@ pub(crate) struct Next {
     /// Whether this is a new decision. It gets a new epoch, so that late reports about the former one have no effect.
     pub(crate) decides: bool,
     /// What the history says. `None` if the event has its own entry there.
-    pub(crate) reason: Option<(Severity, String)>,
+    pub(crate) reason: Option<(EventName, String)>,
 }
 
 impl Next {
-    fn decides(phase: Phase, reason: impl Into<String>) -> Self {
-        Self { phase, decides: true, reason: Some((Severity::Notice, reason.into())) }
+    fn decides(phase: Phase, name: EventName, reason: impl Into<String>) -> Self {
+        Self { phase, decides: true, reason: Some((name, reason.into())) }
     }
 
-    fn enters(phase: Phase, severity: Severity, reason: impl Into<String>) -> Self {
-        Self { phase, decides: false, reason: Some((severity, reason.into())) }
+    fn enters(phase: Phase, name: EventName, reason: impl Into<String>) -> Self {
+        Self { phase, decides: false, reason: Some((name, reason.into())) }
     }
 
     fn quietly(phase: Phase) -> Self {
@@ -119,11 +119,15 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
     let waiting = Phase::WAITING;
     Some(match (phase, event) {
         // It runs nowhere.
-        (Stopped { .. } | Disabled, Event::Enabled) => Next::decides(waiting, "enabled"),
-        (Stopped { .. }, Event::Relocated) => Next::decides(waiting, "to be started on another member"),
-        (Stopped { .. } | Failed { .. }, Event::Rests { disabled: true }) => Next::decides(Disabled, "disabled"),
+        (Stopped { .. } | Disabled, Event::Enabled) => Next::decides(waiting, EventName::Enabled, "enabled"),
+        (Stopped { .. }, Event::Relocated) => {
+            Next::decides(waiting, EventName::Relocates, "to be started on another member")
+        }
+        (Stopped { .. } | Failed { .. }, Event::Rests { disabled: true }) => {
+            Next::decides(Disabled, EventName::Disabled, "disabled")
+        }
         (Stopped { .. }, Event::Rests { disabled: false }) => {
-            Next::decides(Stopped { wanted: Wanted::AtNextView }, "stopped")
+            Next::decides(Stopped { wanted: Wanted::AtNextView }, EventName::Stopped, "stopped")
         }
         (Stopped { wanted: Wanted::AtNextView }, Event::ViewChanged)
         | (Stopped { wanted: Wanted::WhenArmed }, Event::Armed)
@@ -131,20 +135,20 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
         (Stopped { wanted: Wanted::Now }, Event::Queued) => Next::quietly(Stopped { wanted: Wanted::InTurn }),
         (Stopped { wanted: Wanted::InTurn }, Event::Unqueued) => Next::quietly(waiting),
         (Stopped { wanted: Wanted::Now | Wanted::InTurn }, Event::Placed { on }) => {
-            Next::decides(Starting { owner: *on }, format!("starting on {}", name(*on)))
+            Next::decides(Starting { owner: *on }, EventName::Starting, format!("starting on {}", name(*on)))
         }
 
         // Its owner starts it.
         (Starting { owner }, Event::Started) => {
-            Next::enters(Started { owner: *owner }, Severity::Notice, format!("started on {}", name(*owner)))
+            Next::enters(Started { owner: *owner }, EventName::Started, format!("started on {}", name(*owner)))
         }
         (Starting { owner }, Event::StartFailed { reason }) => {
-            Next::enters(waiting, Severity::Error, format!("could not be started on {}: {reason}", name(*owner)))
+            Next::enters(waiting, EventName::StartFailed, format!("could not be started on {}: {reason}", name(*owner)))
         }
         (Starting { owner }, Event::UndoFailed { reason }) => {
             let text = format!("could not be started on {}, and is partly left there: {reason}", name(*owner));
             let why = Failure::NotStopped { then: AfterStop::Start { prefer: None, avoid: Some(*owner) } };
-            Next::enters(Failed { at: *owner, why }, Severity::Critical, text)
+            Next::enters(Failed { at: *owner, why }, EventName::UndoFailed, text)
         }
 
         // Its owner stops it.
@@ -155,7 +159,11 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
             | Failed { at: owner, .. }
             | Migrating { from: owner, stage: MigrationStage::Looking { source: Some(true), target: None }, .. },
             Event::ToStop { then },
-        ) => Next::decides(Stopping { owner: *owner, then: *then }, format!("stopping on {}", name(*owner))),
+        ) => Next::decides(
+            Stopping { owner: *owner, then: *then },
+            EventName::Stopping,
+            format!("stopping on {}", name(*owner)),
+        ),
         (Stopping { then, .. }, Event::Stopped)
         | (Stopping { then: then @ AfterStop::Start { .. }, .. }, Event::NothingToStop)
         | (Seeking { then: Some(then), .. }, Event::FoundNowhere) => after_stop(phase, *then),
@@ -167,12 +175,12 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
             Event::StopFailed { reason } | Event::ResourcesLeft { reason },
         ) => {
             let text = format!("disabled, but a copy may be left on {}: {reason}", name(*owner));
-            Next::enters(Disabled, Severity::Critical, text)
+            Next::enters(Disabled, EventName::StopFailed, text)
         }
         (Stopping { owner, then }, Event::StopFailed { reason } | Event::ResourcesLeft { reason }) => {
             let advice = if let Event::StopFailed { .. } = event { "; check it there, then disable it" } else { "" };
             let text = format!("could not be stopped on {}{advice}: {reason}", name(*owner));
-            Next::enters(Failed { at: *owner, why: Failure::NotStopped { then: *then } }, Severity::Critical, text)
+            Next::enters(Failed { at: *owner, why: Failure::NotStopped { then: *then } }, EventName::StopFailed, text)
         }
 
         // It ended on its owner.
@@ -187,14 +195,14 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
                 Decision::Restart(_) | Decision::RelocateExceeded | Decision::Relocate => waiting,
                 Decision::DisableExceeded | Decision::Disable => Disabled,
             };
-            Next::decides(phase, decision.words(policy, &name(*owner)))
+            Next::decides(phase, EventName::RecoveryDecided, decision.words(policy, &name(*owner)))
         }
         (
             Started { .. } | EndedFrozen { .. } | Seeking { left: GoneReason::Missing, then: None, .. },
             Event::PoweredOff | Event::Saved,
         ) => {
             let why = if let Event::Saved = event { "it was saved" } else { "guest_shutdown=\"stop\" says" };
-            Next::decides(Disabled, format!("disabled, as {why}: it stays so until it is enabled"))
+            Next::decides(Disabled, EventName::Disabled, format!("disabled, as {why}: it stays so until it is enabled"))
         }
         (
             Started { owner }
@@ -206,7 +214,7 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
             Event::GoesOn,
         ) => {
             let text = format!("ran nowhere else; its guest goes on on {}", name(*owner));
-            Next::decides(Starting { owner: *owner }, text)
+            Next::decides(Starting { owner: *owner }, EventName::Starting, text)
         }
 
         // It may run on another host than its owner.
@@ -214,9 +222,11 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
         | (Seeking { owner, left: GoneReason::Missing, then: None }, Event::Left { how: how @ GoneReason::Migrated }) => {
             Next::quietly(Seeking { owner: *owner, left: *how, then: None })
         }
-        (Seeking { owner, left, then: None }, Event::FoundNowhere) if left.may_run_elsewhere() => {
-            Next::enters(Failed { at: *owner, why: Failure::MovedAway }, Severity::Critical, moved_away(&name(*owner)))
-        }
+        (Seeking { owner, left, then: None }, Event::FoundNowhere) if left.may_run_elsewhere() => Next::enters(
+            Failed { at: *owner, why: Failure::MovedAway },
+            EventName::MovedAway,
+            moved_away(&name(*owner)),
+        ),
         (Seeking { owner, then: None, .. } | EndedFrozen { owner, .. }, Event::RunsOnOwner) => {
             Next::quietly(Started { owner: *owner })
         }
@@ -227,7 +237,7 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
                     ", though its failover domain does not allow it: migrate it to a member that may have it",
                 );
             }
-            Next::decides(Started { owner: *on }, text)
+            Next::decides(Started { owner: *on }, EventName::Adopted, text)
         }
         (Stopped { .. } | Starting { .. } | Started { .. } | Seeking { .. }, Event::FoundElsewhere { on }) => {
             let then = match phase {
@@ -236,13 +246,13 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
                 _ => AfterStop::Start { prefer: None, avoid: None },
             };
             let text = format!("was found running on {}, and is stopped there", name(*on));
-            Next::decides(Stopping { owner: *on, then }, text)
+            Next::decides(Stopping { owner: *on, then }, EventName::Stopping, text)
         }
 
         // It migrates.
         (Started { owner: from }, Event::ToMigrate { to }) => {
             let text = format!("migrating from {} to {}", name(*from), name(*to));
-            Next::decides(Migrating { from: *from, to: *to, stage: MigrationStage::Moving }, text)
+            Next::decides(Migrating { from: *from, to: *to, stage: MigrationStage::Moving }, EventName::Migrating, text)
         }
         (Migrating { from, to, stage: MigrationStage::Moving }, Event::MigrationEnded) => {
             let stage = MigrationStage::Looking { source: None, target: None };
@@ -264,11 +274,15 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
         (Migrating { from, to, .. }, Event::Migrated { at_source, at_target }) => {
             let (here, there) = (name(*from), name(*to));
             match (at_source, at_target) {
-                (false, true) => Next::decides(Started { owner: *to }, format!("migrated to {there}")),
-                (true, false) => Next::decides(Started { owner: *from }, format!("stays on {here}, where it runs")),
+                (false, true) => {
+                    Next::decides(Started { owner: *to }, EventName::Migrated, format!("migrated to {there}"))
+                }
+                (true, false) => {
+                    Next::decides(Started { owner: *from }, EventName::Stays, format!("stays on {here}, where it runs"))
+                }
                 (true, true) => {
                     let text = format!("runs on {here}; the copy the migration left on {there} is being destroyed");
-                    Next::decides(Started { owner: *from }, text)
+                    Next::decides(Started { owner: *from }, EventName::Stays, text)
                 }
                 (false, false) => return None,
             }
@@ -292,7 +306,7 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
                 _ => format!("ran on {place}, which {proof}"),
             };
             let wanted = if *disarmed { Wanted::WhenArmed } else { Wanted::Now };
-            Next { phase: Stopped { wanted }, decides: true, reason: Some((Severity::Warning, text)) }
+            Next { phase: Stopped { wanted }, decides: true, reason: Some((EventName::EndedWithHost, text)) }
         }
         _ => return None,
     })
@@ -301,13 +315,15 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
 /// It stopped as planned.
 fn after_stop(phase: &Phase, then: AfterStop) -> Next {
     match then {
-        AfterStop::Stop => Next::enters(Phase::Stopped { wanted: Wanted::AtNextView }, Severity::Notice, "stopped"),
-        AfterStop::Disable { .. } => Next::enters(Phase::Disabled, Severity::Notice, "disabled"),
-        AfterStop::Start { .. } => Next::enters(Phase::WAITING, Severity::Info, "stopped, to be started again"),
+        AfterStop::Stop => Next::enters(Phase::Stopped { wanted: Wanted::AtNextView }, EventName::Stopped, "stopped"),
+        AfterStop::Disable { .. } => Next::enters(Phase::Disabled, EventName::Disabled, "disabled"),
+        AfterStop::Start { .. } => {
+            Next::enters(Phase::WAITING, EventName::StoppedForRestart, "stopped, to be started again")
+        }
         AfterStop::Return { until } => {
             let wanted = phase.owner().map_or(Wanted::Now, |of| Wanted::OnReturn { of, until });
             let text = "stopped, to be started again when its host is back";
-            Next::enters(Phase::Stopped { wanted }, Severity::Info, text)
+            Next::enters(Phase::Stopped { wanted }, EventName::StoppedForRestart, text)
         }
     }
 }

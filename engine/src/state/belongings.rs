@@ -22,7 +22,7 @@ use belay_config::model::Service;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::belongings::{Belongings, Carried, PackedFiles, Part};
 use belay_proto::disks::KnownDisks;
-use belay_proto::history::Severity;
+use belay_proto::history::EventName;
 use belay_proto::{NodeId, OwnershipEpoch, Protocol, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -201,7 +201,7 @@ impl State {
             && former.as_ref().and_then(only_there).is_none()
         {
             let text = format!("its {} cannot follow it to another host: {why}", part.words());
-            self.change(vm, |service| service.observe(from, Severity::Warning, text, Cause::Before));
+            self.change(vm, |service| service.observe(from, EventName::StateCannotFollow, text, Cause::Before));
         }
     }
 
@@ -225,7 +225,7 @@ impl State {
         };
         if self.belongings.refused.insert(vm.clone(), why.clone()).as_ref() != Some(why) {
             let text = format!("libvirt does not take its snapshots and checkpoints: {why}");
-            self.change(vm, |service| service.observe(from, Severity::Warning, text, Cause::Before));
+            self.change(vm, |service| service.observe(from, EventName::SnapshotsRefused, text, Cause::Before));
         }
     }
 }

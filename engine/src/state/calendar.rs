@@ -6,7 +6,7 @@
 
 use super::State;
 use super::journal::event;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{NodeId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -75,7 +75,7 @@ impl State {
         self.context.journal.set_date(self.date(self.context.time));
         let (way, by) = (if ahead < former { "back" } else { "forward" }, Span::seconds(ahead.abs_diff(former) / 1000));
         let text = format!("the date follows the clocks of the hosts, {by} {way}; earlier events keep their dates");
-        self.context.note(event(EventKind::Member, Severity::Info, text), None);
+        self.context.note(event(EventName::DateAdjusted, text), None);
     }
 }
 

@@ -10,7 +10,7 @@ use crate::life::{Phase, Wanted};
 use crate::overview::Overview;
 use belay_config::Validated;
 use belay_config::model::Node;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{Code, DefinitionText, Index, NodeId, Protocol, RequestId, ServiceName, Since};
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ impl State {
         }
         if let Err(why) = self.take_config(text, &NewDefinitions::new()) {
             let text = format!("the configuration from {} was ignored: {why}", self.context.node_name(from));
-            self.context.note(event(EventKind::Config, Severity::Warning, text), None);
+            self.context.note(event(EventName::ConfigIgnored, text), None);
         }
     }
 
@@ -61,7 +61,7 @@ impl State {
                     }
                 }
                 let words = format!("{by} changed the configuration");
-                self.context.note(event(EventKind::Config, Severity::Notice, words), None);
+                self.context.note(event(EventName::ConfigChanged, words), None);
                 self.answer(id, Code::Success, format!("version {version} is in force"));
             }
             Err(why) => self.answer(id, Code::Invalid, why),
@@ -116,7 +116,7 @@ impl State {
         self.context.configure(text, config);
         self.services.follow(&self.context);
         self.context.configured = self.context.index;
-        self.context.note(event(EventKind::Config, Severity::Notice, note), None);
+        self.context.note(event(EventName::ConfigInForce, note), None);
         nodes.iter().for_each(|node| self.membership.add(&self.context, *node));
         // The fence devices may be others now.
         nodes.iter().for_each(|node| self.membership.note_devices(*node, None));
@@ -157,7 +157,7 @@ impl State {
         record.epoch = self.services.first_epoch();
         record.unanswered = self.membership.may_run_new(&name);
         self.membership.manage_again(&name);
-        let seen = event(EventKind::Config, Severity::Info, text);
+        let seen = event(EventName::ServiceAdded, text);
         self.context.journal.note_service(&name, &mut record.chain, seen, Cause::Root);
         self.services.insert(name, record);
     }
@@ -186,7 +186,7 @@ impl State {
                 ),
                 None => "was removed from the configuration".to_owned(),
             };
-            let seen = event(EventKind::Config, Severity::Warning, text);
+            let seen = event(EventName::ServiceRemoved, text);
             self.context.journal.note_service(&name, &mut record.chain, seen, Cause::Root);
             for id in record.request.into_iter().chain(record.queue) {
                 self.answer(&id, Code::NoService, format!("{name} was removed from the configuration"));
@@ -204,7 +204,7 @@ impl State {
         let lost = removed.filter(|(_, record)| record.standing == Standing::Lost { host_alive: false });
         for node in lost.map(|(id, _)| id).collect::<Vec<_>>() {
             let text = format!("node {node} was removed from the configuration while it was lost, so it counts as off");
-            let event = self.context.note(node_event(EventKind::Fence, Severity::Warning, node, text), None);
+            let event = self.context.note(node_event(EventName::LostHostRemoved, node, text), None);
             if let Some(proof) = self.membership.standing(node).and_then(|lost| FencedProof::removed(lost, event)) {
                 self.mark_down(node, &proof);
             }

@@ -66,7 +66,7 @@ impl Context {
     pub(super) fn open(&mut self, time: Timestamp) {
         self.index = self.index.next();
         self.time = self.time.max(time);
-        self.journal.open(self.index, self.calendar.date(self.time));
+        self.journal.open(self.index, self.calendar.date(self.time), self.protocol);
     }
 
     /// Puts a configuration in force.

@@ -15,7 +15,7 @@ use super::journal::{event, node_event};
 use crate::overview::Overview;
 use belay_config::corosync;
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{Code, CorosyncFile, Index, NodeId, RequestId, hash};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,7 +132,7 @@ impl State {
         if let Some(trouble) = file.trouble.as_ref().filter(|_| old.is_none_or(|old| old.file.trouble != file.trouble))
         {
             let text = trouble_text(&self.context.node_name(from), trouble);
-            self.context.note(node_event(EventKind::Config, Severity::Error, from, text), None);
+            self.context.note(node_event(EventName::CorosyncConfNotWritten, from, text), None);
         }
         let unread = changed || old.is_some_and(|old| old.unread);
         let replace = file.by_hand.is_some() && old.is_some_and(|old| old.replace);
@@ -148,11 +148,11 @@ impl State {
                 self.corosync.encrypted = host.file.encrypted;
             }
         }
-        let (severity, words) = match trouble {
-            None => (Severity::Notice, "corosync uses the new corosync.conf on all hosts".to_owned()),
-            Some(trouble) => (Severity::Error, unread_text(trouble)),
+        let (happened, words) = match trouble {
+            None => (EventName::CorosyncConfInUse, "corosync uses the new corosync.conf on all hosts".to_owned()),
+            Some(trouble) => (EventName::CorosyncConfNotRead, unread_text(trouble)),
         };
-        self.context.note(event(EventKind::Config, severity, words), None);
+        self.context.note(event(happened, words), None);
         self.corosync.trouble = trouble.cloned();
         self.review_corosync();
     }
@@ -173,7 +173,7 @@ impl State {
             return self.answer(id, Code::Success, "Belay writes it already");
         }
         let text = format!("{by} let Belay write corosync.conf on {}", names.join(", "));
-        self.context.note(event(EventKind::Config, Severity::Notice, text), None);
+        self.context.note(event(EventName::CorosyncConfTakenOver, text), None);
         self.review_corosync();
         self.answer(id, Code::Success, format!("Belay writes corosync.conf on {}", names.join(", ")));
     }

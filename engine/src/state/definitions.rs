@@ -17,7 +17,7 @@ use belay_config::definition::VmDefinition;
 use belay_config::model::{Definition as Place, Service, Vm};
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::disks::KnownDisks;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::text::word;
 use belay_proto::{Code, DefinitionText, Index, NodeId, Protocol, RequestId, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -234,7 +234,7 @@ impl State {
         record.found.values_mut().for_each(|found| found.reverted = true);
         self.services.tell(vm);
         let text = format!("{by} decided to keep the definition in force");
-        self.change(vm, |service| service.note(EventKind::Config, Severity::Notice, text, Cause::Before));
+        self.change(vm, |service| service.note(EventName::DefinitionReverted, text, Cause::Before));
         self.answer(id, Code::Success, "");
     }
 
@@ -269,7 +269,7 @@ impl State {
         if in_force.is_none() && runs_there {
             let version = self.set_definition(vm, text, &place);
             let note = format!("the cluster keeps its definition now, version {version}, as it runs on {place}");
-            self.change(vm, |service| service.observe(from, Severity::Notice, note, Cause::Before));
+            self.change(vm, |service| service.observe(from, EventName::DefinitionKept, note, Cause::Before));
             return;
         }
         let differences = in_force.map_or_else(String::new, |own| differences(own, text));
@@ -280,7 +280,7 @@ impl State {
         let found = FoundDefinition { text: text.clone(), differences, reverted: false };
         self.definitions.records.entry(vm.clone()).or_default().found.insert(from, found);
         self.services.tell(vm);
-        self.change(vm, |service| service.observe(from, Severity::Warning, note, Cause::Before));
+        self.change(vm, |service| service.observe(from, EventName::DefinitionDiffers, note, Cause::Before));
     }
 
     /// Puts a definition into force, and returns its version.
@@ -316,7 +316,7 @@ impl State {
         }
         self.services.tell(vm);
         let note = format!("version {version} of its definition is in force, from {by}");
-        self.change(vm, |service| service.note(EventKind::Config, Severity::Notice, note, Cause::Before));
+        self.change(vm, |service| service.note(EventName::DefinitionInForce, note, Cause::Before));
         version
     }
 }

@@ -16,7 +16,7 @@ use super::membership::record::NodeRecord;
 use crate::overview::Overview;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::DomainName;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{Index, NodeId, Protocol, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,12 +70,12 @@ impl State {
         // A host may give up for another reason too.
         let gives_up = record.hanging_storage.gives_up.filter(|_| self.context.protocol >= Protocol::SERVICES);
         let (before, now) = (record.hanging_storage.places(), HangingStorage { services, gives_up });
-        let (severity, text) = if now.services.is_empty() {
-            (Severity::Notice, format!("{before} answers again on {name}"))
+        let (happened, text) = if now.services.is_empty() {
+            (EventName::StorageAnswers, format!("{before} answers again on {name}"))
         } else {
-            (Severity::Error, now.words(&name))
+            (EventName::StorageHangs, now.words(&name))
         };
-        self.context.note(node_event(EventKind::Member, severity, from, text), None);
+        self.context.note(node_event(happened, from, text), None);
         self.membership.note_hanging_storage(from, now);
         // The others find out whether they can use it.
         self.checks.begin(&self.context);

@@ -3,8 +3,8 @@
 //! Every event names its cause. Each service keeps the chain of events that led to its present state, so that `belay
 //! why` can print it after the general history has dropped those events.
 
-use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity, SubjectState};
-use belay_proto::{Index, NodeId, ServiceName, Timestamp};
+use belay_proto::history::{EventId, EventName, HistoryEvent, SubjectState};
+use belay_proto::{Index, NodeId, Protocol, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -44,12 +44,13 @@ impl From<Option<EventId>> for Cause {
 }
 
 /// An event without number, time and cause.
-pub(crate) fn event(kind: EventKind, severity: Severity, text: impl Into<String>) -> HistoryEvent {
+pub(crate) fn event(name: EventName, text: impl Into<String>) -> HistoryEvent {
     HistoryEvent {
         id: EventId { index: Index(0), part: 0 },
         time: Timestamp(0),
-        kind,
-        severity,
+        kind: name.kind(),
+        name: Some(name),
+        severity: name.severity(),
         node: None,
         service: None,
         state: None,
@@ -59,8 +60,8 @@ pub(crate) fn event(kind: EventKind, severity: Severity, text: impl Into<String>
 }
 
 /// The same, about a host.
-pub(crate) fn node_event(kind: EventKind, severity: Severity, node: NodeId, text: impl Into<String>) -> HistoryEvent {
-    HistoryEvent { node: Some(node), ..event(kind, severity, text) }
+pub(crate) fn node_event(name: EventName, node: NodeId, text: impl Into<String>) -> HistoryEvent {
+    HistoryEvent { node: Some(node), ..event(name, text) }
 }
 
 /// The newest events, and those of the entry that is being applied.
@@ -76,6 +77,8 @@ pub(crate) struct Journal {
     time: Timestamp,
     #[serde(skip)]
     events: Vec<HistoryEvent>,
+    #[serde(skip)]
+    protocol: Protocol,
 }
 
 /// A member that took a snapshot has the newest events, but not those of the last entry.
@@ -87,7 +90,8 @@ impl PartialEq for Journal {
 
 impl Journal {
     /// Begins an entry.
-    pub(super) fn open(&mut self, index: Index, time: Timestamp) {
+    pub(super) fn open(&mut self, index: Index, time: Timestamp, protocol: Protocol) {
+        self.protocol = protocol;
         self.index = index;
         self.time = time;
         self.events.clear();
@@ -146,12 +150,17 @@ impl Journal {
 
     fn write(&mut self, event: HistoryEvent) -> EventId {
         let id = event.id;
-        self.events.push(event.clone());
-        self.recent.push_back(event);
+        self.recent.push_back(self.copy_for_state(&event));
+        self.events.push(event);
         while self.recent.len() > RECENT_KEPT {
             self.recent.pop_front();
         }
         id
+    }
+
+    /// The history of each host has all names. The state has only those that all members know, because they compare its hash.
+    fn copy_for_state(&self, event: &HistoryEvent) -> HistoryEvent {
+        HistoryEvent { name: event.name.filter(|name| self.protocol.carries(name)), ..event.clone() }
     }
 
     fn get(&self, id: EventId) -> Option<&HistoryEvent> {
@@ -184,7 +193,7 @@ impl Journal {
             Some(cause) if !chain.iter().any(|link| link.id == cause) => *chain = self.causes_of(cause),
             Some(_) => {}
         }
-        chain.push(event.clone());
+        chain.push(self.copy_for_state(event));
         if chain.len() > CHAIN_KEPT {
             // Keep the first event, which is the root cause.
             chain.remove(1);
@@ -193,5 +202,5 @@ impl Journal {
 }
 
 belay_proto::since! {
-    struct Journal { FIRST: recent; [skipped: index, time, events] }
+    struct Journal { FIRST: recent; [skipped: index, time, events, protocol] }
 }

@@ -8,7 +8,7 @@ use super::journal::event;
 use super::services::record::ServiceRecord;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::What;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{Index, Protocol, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +52,7 @@ impl State {
         let is_new_file = matches!(what, What::Config { .. }) && self.context.configured == self.context.index;
         let Some(loss) = self.loss.as_mut().filter(|_| is_new_file) else { return };
         if loss.since.is_none() {
-            self.context.note(event(EventKind::Config, Severity::Critical, loss_alarm_text()), None);
+            self.context.note(event(EventName::StateLost, loss_alarm_text()), None);
         }
         if self.context.time < *loss.since.get_or_insert(self.context.time) + FILES_ARRIVE {
             self.services.change_each(|record| record.state_lost |= record.phase.needs_host());

@@ -3,7 +3,7 @@
 use super::State;
 use super::journal::event;
 use belay_proto::Protocol;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 
 impl State {
     /// The protocol that all members follow.
@@ -25,7 +25,7 @@ impl State {
         }
         if self.context.protocol != Protocol::default() {
             let text = format!("all hosts are upgraded: protocol {known} is in force");
-            self.context.note(event(EventKind::Config, Severity::Notice, text), None);
+            self.context.note(event(EventName::ProtocolInForce, text), None);
         }
         if self.context.protocol < Protocol::BELONGINGS && known >= Protocol::BELONGINGS {
             self.services.change_each(|record| record.ran_on = record.phase.owner().or(record.last_owner));

@@ -6,7 +6,7 @@
 use super::State;
 use super::journal::event;
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::renewal::{Progress, Renewal, RenewalReply, RenewalStep};
 use belay_proto::text::clean;
 use belay_proto::{Code, NodeId, RequestId, Span, Timestamp};
@@ -74,8 +74,7 @@ impl State {
         });
         if let Some(last) = self.renewal.as_mut().filter(|_| is_due) {
             last.finished = true;
-            self.context
-                .note(event(EventKind::Config, Severity::Notice, "all hosts have new secrets".to_owned()), None);
+            self.context.note(event(EventName::SecretsRenewed, "all hosts have new secrets".to_owned()), None);
         }
     }
 
@@ -131,7 +130,7 @@ impl State {
         };
         let old_key = files.first().and_then(|file| file.key);
         self.renewal = Some(LastRenewal { shared, begun: self.context.time, old_key, finished: false });
-        self.context.note(event(EventKind::Config, Severity::Notice, format!("{by} asked for new secrets")), None);
+        self.context.note(event(EventName::RenewalRequested, format!("{by} asked for new secrets")), None);
         self.review_corosync();
         self.answer(id, Code::Success, "");
     }
@@ -162,7 +161,7 @@ impl State {
         }
         self.finish_renewal();
         if let Some(Alarm { text, .. }) = self.renewal_alarm().filter(|_| !was_troubled) {
-            self.context.note(event(EventKind::Config, Severity::Error, text), None);
+            self.context.note(event(EventName::RenewalFailed, text), None);
         }
         self.answer(id, Code::Success, "");
     }

@@ -12,7 +12,7 @@ use super::context::Context;
 use super::journal::event;
 use belay_config::model::{DependMode, Policy};
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{BootId, Code, Index, NodeId, RequestId};
 use belay_proto::{ServiceName, Span, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -77,7 +77,7 @@ impl State {
             return shutdown.requests.push(id.clone());
         }
         let text = format!("{by} shuts the cluster down: first all VMs, then all hosts");
-        self.context.note(event(EventKind::Request, Severity::Warning, text), None);
+        self.context.note(event(EventName::ShutdownRequested, text), None);
         let (by, since, requests) = (by.to_owned(), self.context.time, vec![id.clone()]);
         let (boots, killed) = (self.membership.boots(), BTreeSet::new());
         self.context.shutdown = Some(Shutdown { by, since, requests, boots, stopped: None, killed });
@@ -96,7 +96,7 @@ impl State {
     pub(super) fn end_shutdown(&mut self, why: &str) {
         let Some(shutdown) = self.context.shutdown.take() else { return };
         let text = format!("the shutdown of the cluster is over: {why}");
-        self.context.note(event(EventKind::Request, Severity::Notice, text), None);
+        self.context.note(event(EventName::ShutdownOver, text), None);
         for id in shutdown.requests {
             self.answer(&id, Code::Aborted, why);
         }

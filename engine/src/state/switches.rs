@@ -20,7 +20,7 @@ use super::shutdown::GOES_DOWN;
 use crate::life::Event;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::Disarmed;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{Code, RequestId, Span};
 
 /// The longest time for which an administrator can disarm the cluster at once.
@@ -68,12 +68,12 @@ impl State {
     pub(super) fn set_locked(&mut self, id: &RequestId, by: &str, locked: bool) {
         if self.context.locked != locked {
             self.context.locked = locked;
-            let (severity, text) = if locked {
-                (Severity::Warning, format!("{by} locked the services: nothing is started until they are unlocked"))
+            let (happened, text) = if locked {
+                (EventName::Locked, format!("{by} locked the services: nothing is started until they are unlocked"))
             } else {
-                (Severity::Notice, format!("{by} unlocked the services"))
+                (EventName::Unlocked, format!("{by} unlocked the services"))
             };
-            self.context.note(event(EventKind::Request, severity, text), None);
+            self.context.note(event(happened, text), None);
         }
         self.answer(id, Code::Success, "");
     }
@@ -90,7 +90,7 @@ impl State {
             let until = self.context.time + span;
             self.context.disarmed = Some(Disarmed { until, reason: reason.to_owned(), by: by.to_owned() });
             let text = format!("{by} disarmed the cluster for {span}: nothing is fenced or recovered ({reason})");
-            self.context.note(event(EventKind::Request, Severity::Critical, text), None);
+            self.context.note(event(EventName::Disarmed, text), None);
             self.fencing.hold(&self.context);
             return self.answer(id, Code::Success, "");
         };
@@ -109,7 +109,7 @@ impl State {
 
     pub(super) fn arm_again(&mut self, text: &str) {
         self.context.disarmed = None;
-        self.context.note(event(EventKind::Request, Severity::Notice, text), None);
+        self.context.note(event(EventName::Armed, text), None);
         self.fencing.resume(&self.context, &self.membership);
         self.find_victims(false);
         self.services.change_each(|record| {

@@ -10,7 +10,7 @@ use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
 use belay_config::Validated;
 use belay_config::model::Cluster;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::tree::{Claim, Tree};
 use belay_proto::{NodeId, ServiceName};
 use std::collections::BTreeSet;
@@ -144,7 +144,7 @@ pub(super) fn confirm_off(state: &mut State, host: NodeId, by: &str) -> bool {
     }
     if !waiting.is_empty() {
         let text = format!("{by} confirmed that {} is off", state.context.node_name(host));
-        state.context.note(node_event(EventKind::Fence, Severity::Warning, host, text), None);
+        state.context.note(node_event(EventName::ConfirmedOff, host, text), None);
     }
     !waiting.is_empty()
 }
@@ -163,7 +163,7 @@ pub(super) fn after_upgrade(state: &mut State) {
         (record.epoch, record.tree.ignored) = (state.services.first_epoch(), true);
         let text =
             format!("was ignored by the former version of Belay, and is disabled; to run it: belay enable {name}");
-        let seen = event(EventKind::Config, Severity::Warning, text);
+        let seen = event(EventName::DisabledByUpgrade, text);
         state.context.journal.note_service(&name, &mut record.chain, seen, Cause::Root);
         state.services.insert(name, record);
     }

@@ -9,7 +9,7 @@ use super::{State, trees};
 use crate::life::{Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use belay_proto::entry::{Member, View};
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{Incarnation, NodeId, Protocol, ServiceName, Term, Timestamp};
 
 impl State {
@@ -23,7 +23,7 @@ impl State {
         }
         let names: Vec<String> = view.members.iter().map(|member| self.context.node_name(member.node)).collect();
         let text = format!("quorate with {} (ring {}, term {})", names.join(", "), view.ring, self.term);
-        self.context.note(event(EventKind::Quorum, Severity::Notice, text), None);
+        self.context.note(event(EventName::Quorate, text), None);
         let ring_stops = self.membership.has_ring_stops(view);
         let resumed = view.members.iter().any(|member| self.has_held_state(member));
         let joining: Vec<_> = view.members.iter().filter(|member| !self.membership.stays(member)).collect();
@@ -188,7 +188,7 @@ impl State {
             self.change(&name, |service| {
                 service.record.suspects.extend(&absent);
                 let text = "its start waits: the other host may have started it meanwhile";
-                service.note(EventKind::Blocked, Severity::Warning, text, Cause::Root);
+                service.note(EventName::StartWaits, text, Cause::Root);
                 service.record.waiting = Some(text.to_owned().into());
             });
         }

@@ -162,6 +162,7 @@ fn record(index: u64) -> Record {
         id: EventId { index: Index(index), part: 0 },
         time: Timestamp(1000 * index),
         kind: EventKind::Service,
+        name: None,
         severity: Severity::Notice,
         node: Some(NodeId(1)),
         service: "vm:a".parse().ok(),

@@ -172,6 +172,7 @@ fn a_vm_that_dies_again_and_again_does_not_fill_a_mailbox() {
             id: EventId { index: cluster.state().index(), part: 1000 + death },
             time: cluster.state().time(),
             kind: EventKind::Observation,
+            name: None,
             severity: Severity::Warning,
             node: Some(NodeId(1)),
             service: Some("vm:vm0".parse().unwrap()),

@@ -88,6 +88,7 @@ fn view() -> View {
         id: EventId { index: Index(5), part },
         time: NOW,
         kind: EventKind::Member,
+        name: None,
         severity,
         node: Some(NodeId(3)),
         service: None,

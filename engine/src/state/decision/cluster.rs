@@ -2,7 +2,7 @@
 
 use crate::state::State;
 use crate::state::journal::event;
-use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::history::{EventId, EventName};
 use belay_proto::{Code, NodeId, RequestId};
 use std::collections::BTreeSet;
 
@@ -43,7 +43,7 @@ pub(super) fn apply(state: &mut State, order: ClusterOrder, cause: Option<EventI
             let waiting = std::mem::take(&mut shutdown.requests);
             if shutdown.stopped.is_none() {
                 (shutdown.stopped, shutdown.boots) = (Some(context.index), membership.boots());
-                context.note(event(EventKind::Request, Severity::Warning, reason.clone()), cause);
+                context.note(event(EventName::HostsPowerOff, reason.clone()), cause);
             }
             waiting.iter().for_each(|id| requests.answer(context, id, code, reason.clone(), None));
         }

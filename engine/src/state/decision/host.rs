@@ -6,7 +6,7 @@ use crate::state::fencing::proof::FencedProof;
 use crate::state::journal::node_event;
 use crate::state::membership::record::Evacuation;
 use crate::state::services::Concern;
-use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::history::{EventId, EventName};
 use belay_proto::{Code, NodeId, ServiceName, Span};
 
 #[derive(Debug)]
@@ -80,19 +80,19 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
             let text = format!(
                 "{name} gives up its VMs, and has to be fenced: {place} does not answer there, and {other} could run {service}"
             );
-            context.note(node_event(EventKind::Member, Severity::Error, node, text), cause);
+            context.note(node_event(EventName::HostGivesUp, node, text), cause);
             membership.give_up(context, node);
         }
         HostOrder::GiveUpForStop(service) => {
             let text =
                 format!("{} gives up, and has to be fenced: it could not stop {service}", context.node_name(node));
-            context.note(node_event(EventKind::Member, Severity::Error, node, text), cause);
+            context.note(node_event(EventName::HostGivesUp, node, text), cause);
             membership.give_up(context, node);
             services.change(&service, |record| record.tree.cost_a_host = Some(context.time));
         }
         HostOrder::Stay => {
             let text = format!("{} does not give up: the other hosts would have no quorum", context.node_name(node));
-            context.note(node_event(EventKind::Member, Severity::Notice, node, text), cause);
+            context.note(node_event(EventName::HostStays, node, text), cause);
             membership.stay(node);
             let stuck = services.with(Concern::NotStopped).filter(|(_, record)| record.phase.is_stuck_on(node));
             for service in stuck.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
@@ -104,7 +104,7 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
                 let (name, time) = (context.node_name(node), until.since(context.time));
                 let text =
                     format!("{name} could not stop {service}: all else has {time} to leave, before {name} is fenced");
-                context.note(node_event(EventKind::Member, Severity::Error, node, text), cause);
+                context.note(node_event(EventName::HostEmptiedForFencing, node, text), cause);
             }
             membership.evacuate(node, evacuation);
         }

@@ -10,7 +10,7 @@ use crate::state::services::managed::ManagedService;
 use crate::state::services::record::{ExtraCopy, MoveWait, Moves, Search};
 use crate::state::services::wait::{Hindrance, Wait, Waiting};
 use crate::state::shutdown::GOES_DOWN;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{Code, NodeId, ServiceName, Span};
 use std::collections::BTreeSet;
 
@@ -139,7 +139,7 @@ pub(super) fn apply(service: &mut ManagedService<'_>, order: ServiceOrder, cause
         ServiceOrder::StayFailed { host, other } => {
             record.tree.stays_failed = true;
             let text = format!("stays failed: {} is not fenced, because {other} is still there", service.place(host));
-            service.note(EventKind::Blocked, Severity::Critical, text.clone(), cause);
+            service.note(EventName::StaysFailed, text.clone(), cause);
             service.record.waiting = Some(text.into());
         }
 
@@ -175,7 +175,7 @@ pub(super) fn apply(service: &mut ManagedService<'_>, order: ServiceOrder, cause
         ServiceOrder::FailBack { from, to } => {
             let mut others = std::mem::take(&mut record.failback_targets);
             others.retain(|host| *host != to || mutant::is(Mutant::FailbackRepeated));
-            service.note(EventKind::Service, Severity::Notice, is_better(service, to), cause);
+            service.note(EventName::FailsBack, is_better(service, to), cause);
             if !service.context.abilities(service.name).migrates {
                 return service.begin_stop(AfterStop::Start { prefer: Some(to), avoid: None });
             }
@@ -215,7 +215,7 @@ fn keep_waiting(service: &mut ManagedService<'_>, wait: Wait, cause: Cause) {
     // The history has each hindrance once, whichever numbers change in its details. A shutdown has an event of its own.
     let is_known = service.record.waiting.as_ref().is_some_and(|former| former.is_for(&wait.on, &text));
     if lasts && !is_known && wait.on != Hindrance::GoesDown {
-        service.note(EventKind::Blocked, Severity::Warning, format!("cannot be started: {text}"), cause);
+        service.note(EventName::StartWaits, format!("cannot be started: {text}"), cause);
     }
     if lasts && service.record.request.is_some() {
         service.answer(wait.code, format!("it will be started when it can: {text}"));
@@ -229,7 +229,7 @@ fn start_later(service: &mut ManagedService<'_>, failed_on: BTreeSet<NodeId>, me
     let pause = pause(START_AGAIN_AFTER, rounds);
     let failure = last_failure.unwrap_or_else(|| "no member could start it".into());
     let text = format!("no member could start it, trying again in {pause}: {failure}");
-    service.note(EventKind::Blocked, Severity::Error, text, cause);
+    service.note(EventName::NoHostCouldStart, text, cause);
     service.record.search = Search {
         failed_on,
         meets_at,
@@ -251,7 +251,7 @@ fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, caus
     // Its return would be a second outage.
     let returns = service.context.abilities(service.name).migrates;
     let record = &mut *service.record;
-    let (severity, text) = match why {
+    let (happened, text) = match why {
         StopReason::HostLeaves { host, comes_back } => {
             record.home = record.home.or((comes_back && returns).then_some(host));
             if let Phase::Migrating { to, .. } = record.phase {
@@ -263,22 +263,26 @@ fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, caus
         }
         StopReason::GoesDown => {
             record.home = record.home.or(record.phase.owner().filter(|_| returns));
-            (Severity::Notice, format!("is stopped: {GOES_DOWN}"))
+            (EventName::StopsForShutdown, format!("is stopped: {GOES_DOWN}"))
         }
         StopReason::Without(other) => {
-            (Severity::Warning, format!("is stopped, because {other}, which it depends on, is gone"))
+            (EventName::DependencyGone, format!("is stopped, because {other}, which it depends on, is gone"))
         }
-        StopReason::Before(other) => (Severity::Notice, format!("is stopped before {other}, which it depends on")),
-        StopReason::Relocates { to } => (Severity::Notice, format!("has to leave, and moves to {}", service.place(to))),
+        StopReason::Before(other) => {
+            (EventName::StopsBeforeDependency, format!("is stopped before {other}, which it depends on"))
+        }
+        StopReason::Relocates { to } => {
+            (EventName::Relocates, format!("has to leave, and moves to {}", service.place(to)))
+        }
         StopReason::MakesRoom { host, service: other } => {
             let here = service.place(host);
             (
-                Severity::Warning,
+                EventName::MakesRoom,
                 format!("has to make room on {here} for {other}, which is exclusive with a higher priority"),
             )
         }
     };
-    service.note(EventKind::Service, severity, text, cause);
+    service.note(happened, text, cause);
     service.begin_stop(then);
 }
 

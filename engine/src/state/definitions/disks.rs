@@ -6,7 +6,7 @@ use crate::life::Phase;
 use crate::state::journal::Cause;
 use belay_config::definition::{with_file, with_known_disks};
 use belay_proto::disks::{DiskFacts, KnownDisk, KnownDisks};
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::text::word;
 use belay_proto::{Code, DefinitionText, NodeId, RequestId, ServiceName};
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ impl State {
         let changes: Vec<String> = disks.iter().filter(|disk| disk.was != disk.now).map(words).collect();
         if !changes.is_empty() {
             let text = format!("it has other disks now: {}", changes.join(", "));
-            self.change(vm, |service| service.observe(from, Severity::Notice, text, Cause::Before));
+            self.change(vm, |service| service.observe(from, EventName::DisksChanged, text, Cause::Before));
         }
     }
 
@@ -110,7 +110,7 @@ impl State {
         self.take_disks(by, vm, &disks);
         self.services.change(vm, |record| record.search.begin_again());
         let text = format!("{by} chose {file} as its disk {target}, instead of {former}");
-        self.change(vm, |service| service.note(EventKind::Config, Severity::Notice, text, Cause::Before));
+        self.change(vm, |service| service.note(EventName::DiskChosen, text, Cause::Before));
         self.answer(id, Code::Success, format!("it starts with {file} as its disk {target}"));
     }
 }

@@ -12,7 +12,7 @@ use crate::state::journal::node_event;
 use crate::state::membership::ending::Fate;
 use crate::state::membership::record::Standing;
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{NodeId, Protocol, RequestId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -68,7 +68,7 @@ impl State {
         let name = self.context.node_name(node);
         let text = format!("the lock manager waits until {name} is proven down");
         let cause = self.membership.last_event(node);
-        self.context.note(node_event(EventKind::Request, Severity::Notice, node, text), cause);
+        self.context.note(node_event(EventName::LockManagerWaits, node, text), cause);
         // `failed_ago` comes from a wall clock, which may have jumped. For a lost host only a proof since its loss counts, and
         // `fate` wants one that is a second younger than the failure.
         let lost = self.membership.get(node).filter(|record| matches!(record.standing, Standing::Lost { .. }));

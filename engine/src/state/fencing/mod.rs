@@ -28,7 +28,7 @@ use awaited::Awaited;
 use belay_config::model::{Cluster, Device};
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::FenceOutcome;
-use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::history::{EventId, EventName};
 use belay_proto::{NodeId, RequestId, Span};
 use on_request::FenceRequest;
 use proof::FencedProof;
@@ -126,7 +126,7 @@ impl Fencing {
         let config = context.config()?.clone();
         if record.standing == Standing::Unknown && config.fence_daemon.clean_start {
             let text = format!("{name} is assumed to be off, as clean_start says");
-            let id = context.note(node_event(EventKind::Fence, Severity::Warning, node, text), None);
+            let id = context.note(node_event(EventName::HostAssumedOff, node, text), None);
             return FencedProof::clean_start(&config, &record.standing, id);
         }
         if context.disarmed.is_some() && !mutant::is(Mutant::DisarmedIsForgotten) {
@@ -143,7 +143,7 @@ impl Fencing {
         };
         let when = if delay.is_zero() { "now".to_owned() } else { format!("in {delay}, unless it comes back") };
         let text = format!("{name} is to be fenced {when}: {why}");
-        let id = context.note(node_event(EventKind::Fence, Severity::Warning, node, text), record.last_event);
+        let id = context.note(node_event(EventName::FencingDecided, node, text), record.last_event);
         let first_attempt = self.attempts(node).saturating_add(1);
         let victim = Victim::new(context.time, first_attempt, id);
         self.victims.insert(node, Victim { not_before: context.time + delay, ..victim });
@@ -170,7 +170,7 @@ impl Fencing {
     pub(super) fn cancel(&mut self, context: &mut Context, node: NodeId, cause: EventId) -> bool {
         let Some(victim) = self.victims.remove(&node) else { return false };
         let text = format!("fencing of {} is averted: it is back", context.node_name(node));
-        context.note(node_event(EventKind::Fence, Severity::Notice, node, text), Some(cause));
+        context.note(node_event(EventName::FencingAverted, node, text), Some(cause));
         self.attempts(node) >= victim.first_attempt
     }
 
@@ -228,7 +228,7 @@ impl Fencing {
         });
         let methods = methods_words(context, membership, node);
         let text = format!("{by_name} fences {name} (attempt {}): {methods}{waits}", victim.nth(number));
-        let id = context.note(node_event(EventKind::Fence, Severity::Warning, node, text), cause);
+        let id = context.note(node_event(EventName::FencingAttempted, node, text), cause);
         victim.no_method = false;
         victim.cause = Some(id);
         let reset_at = membership.get(node).and_then(watchdog::reset_within).map(|within| context.time + within);
@@ -247,7 +247,7 @@ impl Fencing {
                 "{name} has no fence method: its services stay down until it returns, or until you make sure that it is \
                  off and run: belay ack-fence {name}"
             );
-            context.note(node_event(EventKind::Blocked, Severity::Critical, node, text), cause);
+            context.note(node_event(EventName::NoFenceMethod, node, text), cause);
         }
     }
 
@@ -293,7 +293,7 @@ impl Fencing {
             }
             FenceOutcome::Failed { .. } | FenceOutcome::SwitchedOn | FenceOutcome::StaysOff { .. } => return None,
         };
-        let id = context.note(node_event(EventKind::Fence, Severity::Notice, node, text), victim.cause);
+        let id = context.note(node_event(EventName::HostFenced, node, text), victim.cause);
         let proof = FencedProof::confirmed(victim, tried, number, outcome, id);
         proof.or_else(|| FencedProof::forged(Mutant::LateFenceOutcomeProves, id))
     }
@@ -306,7 +306,7 @@ impl Fencing {
         }
         let (name, by) = (context.node_name(node), context.node_name(from));
         let text = format!("{by} could not fence {name}, trying again in {RETRY_AFTER}: {reason}");
-        let id = context.note(node_event(EventKind::Fence, Severity::Error, node, text), victim.cause);
+        let id = context.note(node_event(EventName::FencingFailed, node, text), victim.cause);
         victim.attempt = None;
         victim.failures = victim.failures.saturating_add(1);
         victim.not_before = context.time + RETRY_AFTER;

@@ -17,7 +17,7 @@ use crate::state::decision::FenceEnd;
 use crate::state::journal::node_event;
 use crate::state::membership::record::Standing;
 use belay_proto::entry::FenceOutcome;
-use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::history::{EventId, EventName};
 use belay_proto::{Code, NodeId, Protocol, RequestId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -83,11 +83,11 @@ impl State {
             self.answer(&former, Code::Again, "superseded by a later request");
         }
         let text = format!("{by} asked to fence {name}");
-        let event = self.context.note(node_event(EventKind::Fence, Severity::Warning, node, text), None);
+        let event = self.context.note(node_event(EventName::FencingRequested, node, text), None);
         if self.membership.is_present(node) {
             let text = format!("{name} does not count as a member any more, because it is to be fenced");
             let lost = Standing::Lost { host_alive: true };
-            self.membership.set_standing(&mut self.context, node, lost, Severity::Warning, text);
+            self.membership.set_standing(&mut self.context, node, lost, EventName::HostExcluded, text);
         }
         let now = self.context.time;
         let first_attempt = self.fencing.attempts(node).saturating_add(1);
@@ -157,7 +157,7 @@ impl State {
             FenceEnd::CameBack => (Code::Again, format!("{name} came back before it was fenced")),
         };
         self.context
-            .note(node_event(EventKind::Fence, Severity::Error, node, format!("{name} was not fenced: {text}")), cause);
+            .note(node_event(EventName::RequestedFencingFailed, node, format!("{name} was not fenced: {text}")), cause);
         if self.membership.standing(node) != Some(&Standing::Lost { host_alive: false }) {
             // Its next entry makes it a member again, or it still has its grace period.
             self.fencing.victims.remove(&node);

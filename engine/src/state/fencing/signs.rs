@@ -5,7 +5,7 @@ use super::super::context::Context;
 use super::super::journal::node_event;
 use super::{Evidence, Fencing};
 use belay_proto::entry::SignOfLife;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{NodeId, Protocol};
 
 impl Fencing {
@@ -30,10 +30,10 @@ impl Fencing {
         }
         let Some(victim) = self.victims.get_mut(&node).filter(|victim| attempt >= victim.first_attempt) else { return };
         let (name, by) = (context.node_name(node), context.node_name(from));
-        let (severity, text) = match sign {
+        let (happened, text) = match sign {
             SignOfLife::AfterOff => {
                 victim.answered = true;
-                (Severity::Warning, format!("{name} answers {by} after its fence device said that it is off"))
+                (EventName::AnswersAfterOff, format!("{name} answers {by} after its fence device said that it is off"))
             }
             // The member had no quorum, and so no new view, when the host left the ring.
             SignOfLife::StayedInRing { .. } if !membership.view().is_some_and(|view| view.hosts.contains(&node)) => {
@@ -46,13 +46,13 @@ impl Fencing {
                     "{name} still answers {by}, although method {method} says that it is off: look whether another \
                      machine has lost its power"
                 );
-                (Severity::Critical, text)
+                (EventName::WrongFenceDevice, text)
             }
             SignOfLife::PoweredOn { device } => {
-                (Severity::Notice, format!("{name} is lost, and its fence device {device} says that it is on"))
+                (EventName::LostHostIsOn, format!("{name} is lost, and its fence device {device} says that it is on"))
             }
             SignOfLife::Links { up, down } if up.is_empty() => {
-                (Severity::Notice, format!("corosync on {name} does not answer {by} on {}", links(down)))
+                (EventName::LinksDown, format!("corosync on {name} does not answer {by} on {}", links(down)))
             }
             SignOfLife::Links { up, down } => {
                 let except = if down.is_empty() { String::new() } else { format!(", but not on {}", links(down)) };
@@ -61,10 +61,10 @@ impl Fencing {
                      (see belay timing)",
                     links(up)
                 );
-                (Severity::Warning, text)
+                (EventName::LinksUp, text)
             }
         };
-        context.note(node_event(EventKind::Fence, severity, node, text), victim.cause);
+        context.note(node_event(happened, node, text), victim.cause);
     }
 }
 

@@ -15,7 +15,7 @@ use crate::state::journal::node_event;
 use crate::work::{SwitchOnWork, Work, WorkKind};
 use belay_config::model::Device;
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::history::{EventId, EventName};
 use belay_proto::{NodeId, Span, Timestamp};
 use std::collections::BTreeMap;
 
@@ -85,7 +85,7 @@ impl Fencing {
             0 => format!("{fencer} switches {name} on again"),
             tries => format!("{fencer} switches {name} on again (attempt {} of {SWITCH_ON_ATTEMPTS})", tries + 1),
         };
-        task.cause = Some(context.note(node_event(EventKind::Fence, Severity::Notice, node, text), cause));
+        task.cause = Some(context.note(node_event(EventName::SwitchingOn, node, text), cause));
         task.tries += 1;
         task.next = NodeId(by.0.saturating_add(1));
         let (decided, since) = (context.index, context.time);
@@ -106,18 +106,18 @@ impl Fencing {
             return;
         }
         let (name, by, last) = (context.node_name(node), context.node_name(from), task.tries >= SWITCH_ON_ATTEMPTS);
-        let (stage, severity, text) = match failure {
+        let (stage, happened, text) = match failure {
             None => {
                 let text = format!("{by} has switched {name} on again; it takes VMs once its belayd is back");
-                (SwitchOnStage::Done { by: from }, Severity::Notice, text)
+                (SwitchOnStage::Done { by: from }, EventName::SwitchedOn, text)
             }
             Some(reason) => {
                 let then = if last { String::new() } else { format!(", trying again in {AGAIN_AFTER}") };
                 let text = format!("{by} could not switch {name} on again{then}: {reason}");
-                (SwitchOnStage::Waits { not_before: context.time + AGAIN_AFTER }, Severity::Warning, text)
+                (SwitchOnStage::Waits { not_before: context.time + AGAIN_AFTER }, EventName::SwitchOnFailed, text)
             }
         };
-        task.cause = Some(context.note(node_event(EventKind::Fence, severity, node, text), task.cause));
+        task.cause = Some(context.note(node_event(happened, node, text), task.cause));
         task.stage = stage;
         task.last_failure = failure.map(str::to_owned);
         if failure.is_some() && last {
@@ -132,7 +132,7 @@ impl Fencing {
             "{} is fenced and stays off: {SWITCH_ON_ATTEMPTS} attempts to switch it on again failed; switch it on by hand",
             context.node_name(node)
         );
-        context.note(node_event(EventKind::Blocked, Severity::Error, node, text), task.cause);
+        context.note(node_event(EventName::SwitchOnGivenUp, node, text), task.cause);
     }
 
     /// Cancels the work: the host stays off.
@@ -140,7 +140,7 @@ impl Fencing {
         if let Some(task) = self.switch_ons.remove(&node) {
             let name = context.node_name(node);
             let text = format!("{name} is fenced and stays off: {because}; switch it on by hand");
-            context.note(node_event(EventKind::Fence, Severity::Warning, node, text), task.cause);
+            context.note(node_event(EventName::HostStaysOff, node, text), task.cause);
         }
     }
 
@@ -158,7 +158,7 @@ impl Fencing {
             context.node_name(node),
             task.method
         );
-        context.note(node_event(EventKind::Fence, Severity::Warning, node, text), task.cause);
+        context.note(node_event(EventName::PartlySwitchedOn, node, text), task.cause);
     }
 
     /// The devices of each host that must be switched on, before a new configuration is in force.

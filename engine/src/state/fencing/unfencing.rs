@@ -2,7 +2,7 @@
 
 use crate::state::State;
 use crate::state::journal::node_event;
-use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::history::{EventId, EventName};
 use belay_proto::{Code, NodeId, RequestId};
 
 impl State {
@@ -37,7 +37,7 @@ impl State {
             Some(false) => match self.membership.ask_to_unfence(&self.context, node, id) {
                 Ok(()) => {
                     let text = format!("{by} asked {name} to unfence itself");
-                    self.context.note(node_event(EventKind::Request, Severity::Notice, node, text), None);
+                    self.context.note(node_event(EventName::UnfencingRequested, node, text), None);
                 }
                 Err(reason) => self.answer(id, Code::Invalid, reason),
             },

@@ -19,7 +19,7 @@ use super::super::context::Context;
 use super::super::journal::node_event;
 use super::super::membership::record::NodeRecord;
 use super::Membership;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{Index, NodeId, Protocol, Span};
 use serde::{Deserialize, Serialize};
 
@@ -87,7 +87,7 @@ pub(in crate::state) fn note_armed(
     if membership.note_watchdog(from, asked, timeout) {
         let name = context.node_name(from);
         let text = format!("{name} resets itself if it is cut off: its watchdog fires after {timeout}");
-        context.note(node_event(EventKind::Fence, Severity::Info, from, text), None);
+        context.note(node_event(EventName::WatchdogArmed, from, text), None);
     }
 }
 
@@ -102,7 +102,7 @@ pub(in crate::state) fn note_outdated(context: &Context, membership: &mut Member
 /// A host was reset by its watchdog, and its next daemon says why.
 pub(in crate::state) fn note_reset(context: &mut Context, from: NodeId, reason: &str) {
     let text = format!("{} was reset by its own watchdog: {reason}", context.node_name(from));
-    context.note(node_event(EventKind::Fence, Severity::Warning, from, text), None);
+    context.note(node_event(EventName::ResetByWatchdog, from, text), None);
 }
 
 belay_proto::since! {

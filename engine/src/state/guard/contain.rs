@@ -9,7 +9,7 @@ use crate::state::State;
 use crate::state::journal::{Cause, event};
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_proto::entry::{What, WorkOutcome};
-use belay_proto::history::{EventKind, HistoryEvent, Severity};
+use belay_proto::history::{EventName, HistoryEvent};
 use belay_proto::{Code, NodeId, ServiceName};
 use std::collections::BTreeSet;
 
@@ -42,7 +42,7 @@ impl State {
             service.record.decided = service.context.index;
             let text = format!("frozen by Belay itself, as a decision would have broken {}", tripped.words());
             let node = service.record.phase.owner();
-            let seen = HistoryEvent { node, ..event(EventKind::Guard, Severity::Critical, text) };
+            let seen = HistoryEvent { node, ..event(EventName::FrozenByGuard, text) };
             service.context.journal.note_service(name, &mut service.record.chain, seen, Cause::Before);
             service.answer(Code::Frozen, format!("Belay has frozen it: {}", tripped.words()));
             service.record.tripped = Some(tripped);

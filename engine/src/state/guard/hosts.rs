@@ -9,7 +9,7 @@ use crate::state::fencing::Victim;
 use crate::state::journal::node_event;
 use crate::state::membership::record::Standing;
 use belay_proto::NodeId;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 
 impl State {
     /// Takes back decisions about hosts that break a promise.
@@ -74,7 +74,7 @@ impl State {
         let name = self.context.node_name(node);
         let text = format!("Belay refuses a decision of its own about {name}: {}", tripped.words());
         let cause = self.membership.last_event(node);
-        self.context.note(node_event(EventKind::Guard, Severity::Critical, node, text), cause);
+        self.context.note(node_event(EventName::DecisionRefused, node, text), cause);
         self.membership.refuse(node, standing, tripped);
     }
 }

@@ -7,7 +7,7 @@ use crate::state::fencing::proof::FencedProof;
 use crate::state::hanging_storage::HangingStorage;
 use crate::state::journal::node_event;
 use belay_proto::entry::{Departure, Member, View};
-use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::history::{EventId, EventName};
 use belay_proto::{NodeId, Protocol};
 
 impl Membership {
@@ -30,8 +30,8 @@ impl Membership {
         let former = record.boot.replace(member.boot.clone());
         let same_boot = former.as_ref() == Some(&member.boot) && !mutant::is(Mutant::SameBootIsNewBoot);
         let text = arrival_text(context, member, &record.standing, former.is_some(), same_boot);
-        let severity = if member.diverged { Severity::Error } else { Severity::Notice };
-        let id = context.note(node_event(EventKind::Member, severity, member.node, text), record.last_event);
+        let happened = if member.diverged { EventName::BackFromSplit } else { EventName::HostJoined };
+        let id = context.note(node_event(happened, member.node, text), record.last_event);
         if former.is_some() && !same_boot {
             record.ended_at = Some(context.time);
         }
@@ -71,28 +71,28 @@ impl Membership {
         let shuts_down = record.standing == Standing::Leaving { how: Departure::ShutDown };
         // With `two_node`, a host whose corosync returns is quorate alone, and its daemon starts services as before.
         let returns = context.two_node() && record.standing == Standing::Leaving { how: Departure::RingStops };
-        let (standing, severity, text) = match record.standing {
+        let (standing, happened, text) = match record.standing {
             Standing::Leaving { .. } if empty && !returns => {
-                (Standing::Left { stopped: true }, Severity::Notice, format!("{name} left; no VM runs there"))
+                (Standing::Left { stopped: true }, EventName::HostLeft, format!("{name} left; no VM runs there"))
             }
             Standing::Leaving { .. } if host_alive => (
                 Standing::Left { stopped: false },
-                Severity::Notice,
+                EventName::DaemonLeft,
                 format!("{name} left; its VMs keep running there without supervision"),
             ),
             Standing::Leaving { how: Departure::RingStops } => (
                 Standing::Lost { host_alive },
-                Severity::Notice,
+                EventName::CorosyncStopped,
                 format!("corosync has stopped on {name}; its VMs keep running there without supervision"),
             ),
             _ if host_alive => (
                 Standing::Lost { host_alive },
-                Severity::Warning,
+                EventName::DaemonLost,
                 format!("the daemon on {name} is gone, the host is alive"),
             ),
-            _ => (Standing::Lost { host_alive }, Severity::Error, format!("{name} is lost; its VMs may still run")),
+            _ => (Standing::Lost { host_alive }, EventName::HostLost, format!("{name} is lost; its VMs may still run")),
         };
-        self.set_standing(context, node, standing, severity, text);
+        self.set_standing(context, node, standing, happened, text);
         if let Some(record) = self.nodes.get_mut(&node).filter(|_| shuts_down && host_alive) {
             // Give it time to switch itself off, also if a VM is left there.
             record.announced = Some(context.time);
@@ -122,7 +122,7 @@ impl Membership {
             context.node_name(member.node)
         );
         let boot = record.boot.clone();
-        self.set_standing(context, member.node, standing, Severity::Error, text);
+        self.set_standing(context, member.node, standing, EventName::HostLeftOut, text);
         let event = self.last_event(member.node)?;
         let proof = if ended { FencedProof::new_boot(boot.as_ref(), &member.boot, event) } else { None };
         Some((event, proof))
@@ -148,7 +148,7 @@ impl Membership {
             };
             let name = context.node_name(node);
             let text = format!("{name} may have returned since it was last seen, so it does not count as down");
-            self.set_standing(context, node, standing, Severity::Warning, text);
+            self.set_standing(context, node, standing, EventName::HostMayBeBack, text);
         }
     }
 
@@ -164,7 +164,7 @@ impl Membership {
             .collect();
         for node in &dead {
             let text = format!("{} is lost; its VMs may still run", context.node_name(*node));
-            self.set_standing(context, *node, Standing::Lost { host_alive: false }, Severity::Error, text);
+            self.set_standing(context, *node, Standing::Lost { host_alive: false }, EventName::HostLost, text);
         }
         dead
     }

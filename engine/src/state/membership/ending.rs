@@ -5,7 +5,7 @@ use super::record::Standing;
 use crate::mutant::{self, Mutant};
 use crate::state::context::Context;
 use belay_proto::entry::View;
-use belay_proto::history::Severity;
+use belay_proto::history::EventName;
 use belay_proto::{NodeId, Span, Timestamp};
 
 /// A lock manager counts in seconds. No host boots and fails again within one.
@@ -57,7 +57,7 @@ impl Membership {
         let left = left.map(|record| record.since);
         let text =
             format!("{} has left the ring, and its lock manager had not stopped before", context.node_name(node));
-        self.set_standing(context, node, Standing::Lost { host_alive: false }, Severity::Warning, text);
+        self.set_standing(context, node, Standing::Lost { host_alive: false }, EventName::LeftWithLocks, text);
         if let Some(record) = self.nodes.get_mut(&node) {
             record.announced = left;
         }

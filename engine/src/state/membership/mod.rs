@@ -20,7 +20,7 @@ use super::journal::node_event;
 use crate::mutant::{self, Mutant};
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::entry::{Departure, DomainsByUuid, Member, View};
-use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::history::{EventId, EventName};
 use belay_proto::ring::Outlived;
 use belay_proto::{
     BootId, Delays, HostFacts, Incarnation, Index, NodeId, Protocol, ServiceName, Span, Term, Timestamp,
@@ -145,10 +145,10 @@ impl Membership {
         context: &mut Context,
         node: NodeId,
         standing: Standing,
-        severity: Severity,
+        happened: EventName,
         text: String,
     ) {
-        let id = context.note(node_event(EventKind::Member, severity, node, text), None);
+        let id = context.note(node_event(happened, node, text), None);
         let record = self.nodes.entry(node).or_insert_with(|| NodeRecord::new(context.time));
         record.standing = standing;
         record.since = context.time;
@@ -187,7 +187,7 @@ impl Membership {
             return false;
         }
         let text = format!("the daemon on {} does not answer, though it is in the ring", context.node_name(node));
-        self.set_standing(context, node, Standing::Lost { host_alive: true }, Severity::Warning, text);
+        self.set_standing(context, node, Standing::Lost { host_alive: true }, EventName::DaemonLost, text);
         true
     }
 
@@ -213,7 +213,7 @@ impl Membership {
         record.standing = Standing::Online;
         record.since = context.time;
         record.announced = None;
-        let event = context.note(node_event(EventKind::Member, Severity::Notice, node, text), None);
+        let event = context.note(node_event(EventName::DaemonAnswers, node, text), None);
         record.last_event = Some(event);
         self.inquire(term);
         Some(event)
@@ -235,7 +235,7 @@ impl Membership {
         };
         // What it has said about its services still counts.
         let said = self.nodes.get(&from).map(|record| (record.ready, record.reported.clone(), record.unverified));
-        self.set_standing(context, from, Standing::Leaving { how }, Severity::Notice, text);
+        self.set_standing(context, from, Standing::Leaving { how }, EventName::HostLeaves, text);
         if let Some((record, said)) = self.nodes.get_mut(&from).zip(said) {
             (record.ready, record.reported, record.unverified) = said;
             record.announced = how.keeps_services().then_some(context.time);
@@ -352,7 +352,7 @@ impl Membership {
         if kind == ServiceName::VM && record.unresponsive.take().is_some() {
             record.unheard = false;
             let text = format!("the hypervisor of {} answers again", context.node_name(node));
-            context.note(node_event(EventKind::Member, Severity::Notice, node, text), None);
+            context.note(node_event(EventName::HypervisorAnswers, node, text), None);
         }
         record.reported.insert(kind.to_owned());
         record.left_behind.retain(|name| name.kind() != kind || running.contains(name));
@@ -379,7 +379,7 @@ impl Membership {
         }
         if record.unresponsive.replace(reason.to_owned()).is_none() {
             let text = silence_text(&context.node_name(node), reason);
-            context.note(node_event(EventKind::Member, Severity::Error, node, text), None);
+            context.note(node_event(EventName::HypervisorSilent, node, text), None);
         }
         if record.unverified && !record.diverged {
             (record.unverified, record.unheard) = (false, true);
@@ -410,11 +410,11 @@ impl Membership {
         };
         record.store_trouble = trouble.cloned();
         let name = context.node_name(node);
-        let (severity, text) = match trouble {
-            Some(reason) => (Severity::Error, store_text(&name, reason)),
-            None => (Severity::Notice, format!("the store of {name} can be written again")),
+        let (happened, text) = match trouble {
+            Some(reason) => (EventName::StoreNotWritable, store_text(&name, reason)),
+            None => (EventName::StoreWritable, format!("the store of {name} can be written again")),
         };
-        context.note(node_event(EventKind::Member, severity, node, text), None);
+        context.note(node_event(happened, node, text), None);
     }
 
     /// The members whose hypervisors do not answer, whose stores cannot be written, that are cut off from their storage, or

@@ -5,7 +5,7 @@ use super::record::Drain;
 use crate::state::context::Context;
 use crate::state::decision::DrainState;
 use crate::state::journal::node_event;
-use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::history::{EventId, EventName};
 use belay_proto::{Code, NodeId, NodeMode, RequestId, Span};
 
 /// After this time without progress, a drain is reported as blocked. It is longer than the time limit of a migration
@@ -60,14 +60,14 @@ impl Membership {
             DrainState::Empty => {
                 drain.blocked = None;
                 let text = format!("{name} is empty: no VM is left there");
-                context.note(node_event(EventKind::Member, Severity::Notice, node, text), cause);
+                context.note(node_event(EventName::HostEmpty, node, text), cause);
                 (Code::Success, "no VM is left there".into())
             }
             DrainState::Blocked(left) => {
                 let (words, count) = (left.words(), left.count());
                 let text = format!("{name} cannot be emptied: {words}");
                 if drain.blocked.replace(text.clone()).as_ref() != Some(&text) {
-                    context.note(node_event(EventKind::Blocked, Severity::Warning, node, text), cause);
+                    context.note(node_event(EventName::DrainBlocked, node, text), cause);
                 }
                 let stay = if count == 1 { "stays" } else { "stay" };
                 (Code::Warning, format!("{} {stay} there: {words}", left.kinds.counted()))

@@ -18,7 +18,7 @@ use crate::state::fencing::Attempt;
 use crate::state::journal::node_event;
 use crate::work::{SwitchOnWork, Work, WorkKind};
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::history::{EventId, EventName};
 use belay_proto::{NodeId, Protocol, RequestId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -187,7 +187,7 @@ impl Membership {
         let text = format!("{} unfences itself", context.node_name(node));
         // After a failure, the history has said so.
         if record.storage.failures == 0 {
-            let event = node_event(EventKind::Fence, Severity::Info, node, text);
+            let event = node_event(EventName::Unfencing, node, text);
             record.storage.cause = Some(context.note(event, cause));
         }
         let (decided, since) = (context.index, context.time);
@@ -208,17 +208,17 @@ impl Membership {
             return None;
         }
         let name = context.node_name(node);
-        let (access, severity, text) = match failure {
-            None => (Access::Open, Severity::Notice, format!("{name} is unfenced: it has access to its storage")),
+        let (access, happened, text) = match failure {
+            None => (Access::Open, EventName::Unfenced, format!("{name} is unfenced: it has access to its storage")),
             Some(reason) => (
                 Access::Waits { not_before: context.time + AGAIN_AFTER },
-                Severity::Error,
+                EventName::UnfencingFailed,
                 format!("{name} could not unfence itself, trying again every {AGAIN_AFTER}: {reason}"),
             ),
         };
         // The same failure every few seconds would push all other events out of the history.
         if storage.last_failure.as_deref() != failure || failure.is_none() {
-            let event = node_event(EventKind::Fence, severity, node, text);
+            let event = node_event(happened, node, text);
             storage.cause = Some(context.note(event, storage.cause));
         }
         storage.access = access;
@@ -235,7 +235,7 @@ impl Membership {
             record.storage.access = Access::Doubtful;
             let name = context.node_name(node);
             let text = format!("{name} {}", record.storage.words(&name).unwrap_or_default());
-            context.note(node_event(EventKind::Fence, Severity::Warning, node, text), record.last_event);
+            context.note(node_event(EventName::MayBeCutOff, node, text), record.last_event);
         }
     }
 

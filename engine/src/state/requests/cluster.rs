@@ -5,7 +5,7 @@ use crate::state::fencing::proof::FencedProof;
 use crate::state::journal::node_event;
 use crate::state::membership::record::Standing;
 use belay_proto::entry::ClusterRequest;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{Code, NodeId, RequestId};
 
 impl State {
@@ -62,7 +62,7 @@ impl State {
             Standing::Unknown | Standing::Lost { .. } | Standing::Left { stopped: false } => {
                 let cause = self.fencing.victim(node).and_then(|victim| victim.cause);
                 let text = format!("{by} confirmed that {name} is off, so it is not fenced");
-                let event = self.context.note(node_event(EventKind::Fence, Severity::Warning, node, text), cause);
+                let event = self.context.note(node_event(EventName::ConfirmedOff, node, text), cause);
                 if let Some(proof) = FencedProof::acknowledged(standing, event) {
                     self.mark_down(node, &proof);
                 }

@@ -7,7 +7,7 @@ use crate::state::journal::Cause;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::ServiceRecord;
 use belay_proto::Code;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 
 impl ManagedService<'_> {
     pub(super) fn freeze(&mut self) -> Result<Progress, Refusal> {
@@ -16,7 +16,7 @@ impl ManagedService<'_> {
                 return Err(busy(self.record));
             }
             self.record.frozen = true;
-            self.note(EventKind::Service, Severity::Notice, "frozen: it is left untouched", Cause::Before);
+            self.note(EventName::Frozen, "frozen: it is left untouched", Cause::Before);
         }
         Ok(Progress::Done)
     }
@@ -38,7 +38,7 @@ impl ManagedService<'_> {
             }
             None => "unfrozen: it is managed again".to_owned(),
         };
-        self.note(EventKind::Service, Severity::Notice, text, Cause::Before);
+        self.note(EventName::Unfrozen, text, Cause::Before);
         self.recover_unfrozen();
         Ok(Progress::Done)
     }

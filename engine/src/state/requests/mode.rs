@@ -11,7 +11,7 @@ use crate::mutant::{self, Mutant};
 use crate::state::State;
 use crate::state::journal::node_event;
 use crate::state::services::record::Moves;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{Code, NodeId, NodeMode, RequestId};
 
 impl State {
@@ -30,7 +30,7 @@ impl State {
         } else {
             format!("{name} is {} by {by}{because}", mode.verb())
         };
-        let cause = self.context.note(node_event(EventKind::Request, Severity::Notice, node, text), None);
+        let cause = self.context.note(node_event(EventName::ModeChanged, node, text), None);
         self.membership.set_mode(&self.context, node, mode, reason, id, cause);
         self.set_homes(node, mode);
         if mode == NodeMode::Active {

@@ -9,7 +9,7 @@ use crate::state::journal::{Cause, event};
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::ServiceRecord;
 use belay_proto::entry::ServiceRequest;
-use belay_proto::history::{EventKind, HistoryEvent, Severity};
+use belay_proto::history::{EventName, HistoryEvent};
 use belay_proto::{Code, RequestId};
 
 /// How far an accepted request is.
@@ -43,7 +43,7 @@ impl ManagedService<'_> {
         // A refused request changes nothing, so it does not belong to the events that led to the service's state.
         let chain = self.record.chain.clone();
         let text = format!("{} asked to {what}", received.by);
-        self.note(EventKind::Request, Severity::Notice, text, Cause::Root);
+        self.note(EventName::Requested, text, Cause::Root);
         let former = self.record.request.take();
         match self.begin(&received, request) {
             Ok(progress) => {
@@ -57,7 +57,7 @@ impl ManagedService<'_> {
             Err((code, reason)) => {
                 self.record.request = former;
                 self.record.chain = chain;
-                let refused = event(EventKind::Request, Severity::Info, format!("{what}: {code} ({reason})"));
+                let refused = event(EventName::RequestRefused, format!("{what}: {code} ({reason})"));
                 self.context.note(HistoryEvent { service: Some(self.name.clone()), ..refused }, None);
                 self.answer_request(id, code, reason);
             }

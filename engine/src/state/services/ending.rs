@@ -26,7 +26,7 @@ use crate::state::journal::Cause;
 use crate::state::membership::record::Standing;
 use belay_config::model::GuestShutdown;
 use belay_proto::entry::GoneReason;
-use belay_proto::history::Severity;
+use belay_proto::history::EventName;
 use belay_proto::{Code, NodeId, Protocol};
 use std::collections::BTreeSet;
 
@@ -75,7 +75,7 @@ impl ManagedService<'_> {
     /// An administrator saved it, and wants it to stay off. Its host can load its memory again, until it starts elsewhere.
     fn accept_save(&mut self, owner: NodeId) {
         let place = self.place(owner);
-        self.observe(owner, Severity::Notice, format!("was saved with virsh on {place}"), Cause::Root);
+        self.observe(owner, EventName::Saved, format!("was saved with virsh on {place}"), Cause::Root);
         self.record.search = Search::default();
         self.record.restarts.clear();
         self.happens(&Event::Saved, Cause::Before);
@@ -86,7 +86,7 @@ impl ManagedService<'_> {
     /// The guest switched itself off, and its policy accepts that.
     fn accept_shutdown(&mut self, owner: NodeId) {
         let text = format!("its guest powered itself off on {}", self.place(owner));
-        self.observe(owner, Severity::Notice, text, Cause::Root);
+        self.observe(owner, EventName::PoweredOff, text, Cause::Root);
         self.record.search = Search::default();
         self.record.restarts.clear();
         self.happens(&Event::PoweredOff, Cause::Before);
@@ -96,7 +96,7 @@ impl ManagedService<'_> {
     /// The service died on its owner.
     fn recover(&mut self, owner: NodeId, how: GoneReason, why: &str) {
         let place = self.place(owner);
-        self.observe(owner, Severity::Warning, format!("died on {place}: {why}"), Cause::Root);
+        self.observe(owner, EventName::Died, format!("died on {place}: {why}"), Cause::Root);
         if self.record.frozen && !mutant::is(Mutant::FrozenIsRecovered) {
             self.happens(&Event::EndedFrozen { how }, Cause::Before);
             self.record.waiting =
@@ -134,7 +134,7 @@ impl ManagedService<'_> {
         };
         let text = format!("{text}; {others}");
         let trouble = if how.may_run_elsewhere() { "was migrated away by hand" } else { "is not where it should be" };
-        self.observe(owner, Severity::Warning, text, Cause::Root);
+        self.observe(owner, EventName::Missing, text, Cause::Root);
         let mut hosts = self.membership.may_have_taken(owner);
         if how == GoneReason::Missing {
             hosts.retain(|id| !self.membership.seems_not_to_run(*id, self.name));
@@ -161,7 +161,7 @@ impl ManagedService<'_> {
             return;
         }
         let text = format!("its last copy left {} by a migration; the members are asked again", self.place(from));
-        self.observe(from, Severity::Warning, text, Cause::Before);
+        self.observe(from, EventName::Missing, text, Cause::Before);
         self.happens(&Event::Left { how: GoneReason::Migrated }, Cause::Before);
         let mut hosts = self.membership.may_have_taken(from);
         // The end of the copy is this host's answer, and ends the search if no other host is asked.
@@ -199,7 +199,7 @@ impl ManagedService<'_> {
         let text = format!(
             "did not run on {place} when it was to be stopped; the other members are asked whether they have it"
         );
-        self.observe(owner, Severity::Notice, text, Cause::Before);
+        self.observe(owner, EventName::NothingToStop, text, Cause::Before);
         if let AfterStop::Start { prefer, avoid } = then {
             self.record.search = Search { prefer, avoid, ..Search::default() };
         } else {

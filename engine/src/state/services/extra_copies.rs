@@ -27,7 +27,7 @@ use crate::life::{Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
 use belay_proto::entry::ServiceRequest;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{Code, NodeId};
 
 pub(in crate::state) const CUT_OFF: &str = "though that host is cut off from its storage; it is destroyed";
@@ -102,7 +102,7 @@ impl ManagedService<'_> {
             self.record.epoch = self.record.epoch.next();
         }
         let text = format!("a copy runs on {} {words}", self.place(from));
-        self.observe(from, Severity::Critical, text, Cause::Before);
+        self.observe(from, EventName::CopyFound, text, Cause::Before);
     }
 
     /// The owner answered whether it has its own copy.
@@ -119,7 +119,7 @@ impl ManagedService<'_> {
         self.record.change_copies(ExtraCopy::AskingOwner, fate);
         self.record.decided = self.context.index;
         let text = format!("runs on {}; the second copy on {} {words}", self.place(owner), self.place(other));
-        self.observe(other, Severity::Critical, text, Cause::Before);
+        self.observe(other, EventName::RunsTwice, text, Cause::Before);
     }
 
     /// A host reports that its extra copy is gone.
@@ -127,7 +127,7 @@ impl ManagedService<'_> {
         if self.record.extra_copies.remove(&from).is_some() {
             self.record.suspects.remove(&from);
             let text = format!("the copy on {} is gone", self.place(from));
-            self.note(EventKind::Observation, Severity::Notice, text, Cause::Before);
+            self.note(EventName::CopyGone, text, Cause::Before);
             self.not_found_on(from);
         }
     }

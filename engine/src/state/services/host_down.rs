@@ -8,7 +8,7 @@ use crate::life::{Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::fencing::proof::FencedProof;
 use crate::state::journal::Cause;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{NodeId, Protocol};
 
 impl ManagedService<'_> {
@@ -38,7 +38,7 @@ impl ManagedService<'_> {
                 let is_cause = self.record.phase.is_stuck_on(host) && self.name.is_tree();
                 if is_cause {
                     let text = format!("had resources left on {}, which {}", self.place(host), proof.verb());
-                    self.note(EventKind::Service, Severity::Notice, text, Cause::Before);
+                    self.note(EventName::RemainsEndedWithHost, text, Cause::Before);
                 }
                 self.stopped(&event, if is_cause { Cause::Before } else { Cause::Event(proof.event()) });
             }

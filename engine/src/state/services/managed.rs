@@ -9,7 +9,7 @@ use crate::state::journal::{Cause, event};
 use crate::state::membership::Membership;
 use crate::state::requests::Requests;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
-use belay_proto::history::{EventKind, HistoryEvent, Severity};
+use belay_proto::history::{EventName, HistoryEvent};
 use belay_proto::{Code, NodeId, Protocol, ServiceName};
 
 /// A service that is being changed, and the parts of the state that such a change uses.
@@ -33,25 +33,19 @@ impl ManagedService<'_> {
     }
 
     /// Records an event about the service.
-    pub(in crate::state) fn note(
-        &mut self,
-        kind: EventKind,
-        severity: Severity,
-        text: impl Into<String>,
-        cause: Cause,
-    ) {
-        self.context.journal.note_service(self.name, &mut self.record.chain, event(kind, severity, text), cause);
+    pub(in crate::state) fn note(&mut self, happened: EventName, text: impl Into<String>, cause: Cause) {
+        self.context.journal.note_service(self.name, &mut self.record.chain, event(happened, text), cause);
     }
 
     /// Records what a host observed.
     pub(in crate::state) fn observe(
         &mut self,
         node: NodeId,
-        severity: Severity,
+        happened: EventName,
         text: impl Into<String>,
         cause: Cause,
     ) {
-        let seen = HistoryEvent { node: Some(node), ..event(EventKind::Observation, severity, text) };
+        let seen = HistoryEvent { node: Some(node), ..event(happened, text) };
         self.context.journal.note_service(self.name, &mut self.record.chain, seen, cause);
     }
 
@@ -63,14 +57,14 @@ impl ManagedService<'_> {
             self.record.epoch = self.record.epoch.next();
         }
         match next.reason {
-            Some((severity, text)) => self.enter(next.phase, severity, text, cause),
+            Some((happened, text)) => self.enter(next.phase, happened, text, cause),
             None => self.record.phase = next.phase,
         }
         true
     }
 
     /// Changes the phase, and resets what belongs to the former one.
-    fn enter(&mut self, phase: Phase, severity: Severity, text: String, cause: Cause) {
+    fn enter(&mut self, phase: Phase, happened: EventName, text: String, cause: Cause) {
         self.leave_phase();
         let record = &mut *self.record;
         let former = record.phase.owner();
@@ -119,7 +113,7 @@ impl ManagedService<'_> {
             // The question to the owner has no receiver any more.
             record.change_copies(ExtraCopy::AskingOwner, ExtraCopy::Tolerated);
         }
-        let seen = HistoryEvent { node: phase.owner().or(former), ..event(EventKind::Service, severity, text) };
+        let seen = HistoryEvent { node: phase.owner().or(former), ..event(happened, text) };
         record.phase = phase;
         self.context.journal.note_service(self.name, &mut record.chain, seen, cause);
     }

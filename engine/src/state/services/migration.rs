@@ -11,7 +11,7 @@ use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
 use crate::state::membership::record::Standing;
 use belay_proto::entry::GoneReason;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{Code, NodeId};
 
 impl ManagedService<'_> {
@@ -29,7 +29,7 @@ impl ManagedService<'_> {
     pub(in crate::state) fn cancel_move(&mut self, why: &str, cause: Cause) {
         let Phase::Migrating { to, .. } = self.record.phase else { return };
         let text = format!("the migration to {} is cancelled: {why}", self.place(to));
-        self.note(EventKind::Service, Severity::Warning, text, cause);
+        self.note(EventName::MigrationCancelled, text, cause);
         self.record.search.last_failure = Some(format!("the migration was cancelled: {why}"));
         self.ask_both_ends();
         self.skip_ends_that_are_down();
@@ -40,7 +40,7 @@ impl ManagedService<'_> {
         let Phase::Migrating { from, to, stage: MigrationStage::Moving } = self.record.phase else { return };
         if !ok {
             let text = format!("the migration to {} failed: {reason}", self.place(to));
-            self.note(EventKind::Service, Severity::Error, text, Cause::Before);
+            self.note(EventName::MigrationFailed, text, Cause::Before);
             self.record.search.last_failure = Some(reason.to_owned());
         }
         if mutant::is(Mutant::MigrationByExitCode) {
@@ -104,7 +104,7 @@ impl ManagedService<'_> {
         } else {
             let (here, there) = (self.place(from), self.place(to));
             let text = format!("runs neither on {here} nor on {there} after the migration");
-            self.observe(from, Severity::Error, text, Cause::Before);
+            self.observe(from, EventName::LostInMigration, text, Cause::Before);
             let text =
                 "it died or was moved by hand during the migration; the other members are asked whether they have it";
             self.answer(Code::Failure, text);

@@ -12,7 +12,7 @@ use crate::life::recovery::{self, Decision};
 use crate::life::{AfterStop, Phase};
 use crate::state::journal::Cause;
 use belay_config::model::Recovery;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{NodeId, Protocol};
 
 impl ManagedService<'_> {
@@ -27,11 +27,11 @@ impl ManagedService<'_> {
         if restarted && !counts {
             // Its definition wants this restart.
             let text = format!("its guest panicked on {place}, and has started again");
-            return self.observe(owner, Severity::Warning, text, Cause::Before);
+            return self.observe(owner, EventName::PanickedAndRestarted, text, Cause::Before);
         }
-        self.observe(owner, Severity::Warning, format!("its guest panicked on {place}"), Cause::Root);
+        self.observe(owner, EventName::Panicked, format!("its guest panicked on {place}"), Cause::Root);
         let decision = recovery::decide(&policy, &mut self.record.restarts, self.context.time);
-        self.note(EventKind::Service, Severity::Notice, decision.words(&policy, &place), Cause::Before);
+        self.note(EventName::RecoveryDecided, decision.words(&policy, &place), Cause::Before);
         let then = match decision {
             Decision::Restart(_) if restarted => {
                 // The report may arrive twice, and counts once.

@@ -11,7 +11,7 @@ use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
 use crate::state::membership::record::Standing;
 use belay_proto::entry::{GoneReason, Seen, WorkOutcome};
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{Code, NodeId, OwnershipEpoch, Protocol};
 
 impl ManagedService<'_> {
@@ -47,7 +47,7 @@ impl ManagedService<'_> {
     /// The administrator may want to check its file systems.
     fn note_killed(&mut self, owner: NodeId) {
         let text = format!("was switched off on {}, because its guest did not shut down", self.place(owner));
-        self.note(EventKind::Service, Severity::Warning, text, Cause::Before);
+        self.note(EventName::Killed, text, Cause::Before);
         if let Some(shutdown) = &mut self.context.shutdown {
             shutdown.killed.insert(self.name.clone());
         }
@@ -190,8 +190,8 @@ impl ManagedService<'_> {
             Seen::ResourceFailed { reason } if is_tree => self.resource_failed(from, reason),
             Seen::ResourcesStopped { ids } if is_tree => self.note_stopped_resources(from, ids),
             Seen::ResourcesTouched { what, failed } if is_tree => {
-                let severity = if *failed { Severity::Warning } else { Severity::Notice };
-                self.observe(from, severity, format!("on {}: {what}", self.place(from)), Cause::Root);
+                let happened = if *failed { EventName::ResourcesNotChanged } else { EventName::ResourcesChanged };
+                self.observe(from, happened, format!("on {}: {what}", self.place(from)), Cause::Root);
             }
             Seen::Unmanaged { .. }
             | Seen::ResourceFailed { .. }
@@ -211,7 +211,7 @@ impl ManagedService<'_> {
             Seen::IoError { detail } => self.show_trouble(from, Some(Trouble::IoError(detail.clone()))),
             Seen::Unknown { reason } => self.show_trouble(from, Some(Trouble::Unknown(reason.clone()))),
             Seen::Resumed => self.show_trouble(from, None),
-            Seen::Rebooted => self.observe(from, Severity::Info, "the guest rebooted itself", Cause::Before),
+            Seen::Rebooted => self.observe(from, EventName::Rebooted, "the guest rebooted itself", Cause::Before),
         }
     }
 
@@ -234,16 +234,16 @@ impl ManagedService<'_> {
         }
         self.record.trouble = trouble;
         let place = self.place(from);
-        let (severity, text) = match &self.record.trouble {
-            None => (Severity::Notice, format!("is running normally on {place}")),
+        let (happened, text) = match &self.record.trouble {
+            None => (EventName::RunsNormally, format!("is running normally on {place}")),
             Some(trouble) => {
                 // Nothing has failed if an administrator or the guest wanted it.
                 let is_wanted = self.record.standstill().is_some_and(Standstill::is_wanted);
-                let severity = if is_wanted { Severity::Notice } else { Severity::Warning };
-                (severity, format!("on {place}: {trouble}"))
+                let happened = if is_wanted { EventName::Paused } else { EventName::Troubled };
+                (happened, format!("on {place}: {trouble}"))
             }
         };
-        self.observe(from, severity, text, Cause::Before);
+        self.observe(from, happened, text, Cause::Before);
     }
 
     /// A host listed everything it runs, and this service is not in the list.

@@ -13,7 +13,7 @@ use crate::life::recovery::{self, Decision};
 use crate::life::{AfterStop, Event, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
-use belay_proto::history::{EventKind, Severity};
+use belay_proto::history::EventName;
 use belay_proto::{Code, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,10 +70,10 @@ impl ManagedService<'_> {
             return;
         }
         let place = self.place(owner);
-        self.observe(owner, Severity::Warning, format!("failed on {place}: {reason}"), Cause::Root);
+        self.observe(owner, EventName::ResourceFailed, format!("failed on {place}: {reason}"), Cause::Root);
         let policy = self.context.policy(self.name).cloned().unwrap_or_default();
         let decision = recovery::decide(&policy, &mut self.record.restarts, self.context.time);
-        self.note(EventKind::Service, Severity::Notice, decision.words(&policy, &place), Cause::Before);
+        self.note(EventName::RecoveryDecided, decision.words(&policy, &place), Cause::Before);
         self.begin_stop(match decision {
             Decision::Restart(_) => AfterStop::Start { prefer: Some(owner), avoid: None },
             Decision::RelocateExceeded | Decision::Relocate => AfterStop::Start { prefer: None, avoid: Some(owner) },
@@ -96,7 +96,7 @@ impl ManagedService<'_> {
     /// The resources that a failed stop had left are gone: they ended late, or an administrator removed them.
     pub(super) fn remains_are_gone(&mut self, host: NodeId) {
         let text = format!("nothing of it is left on {}", self.place(host));
-        self.observe(host, Severity::Notice, text, Cause::Before);
+        self.observe(host, EventName::RemainsGone, text, Cause::Before);
         self.record.suspects.remove(&host);
         self.stopped(&Event::Stopped, Cause::Before);
     }
@@ -108,11 +108,11 @@ impl ManagedService<'_> {
         }
         self.record.tree.stopped.clone_from(stopped);
         let place = self.place(owner);
-        let (severity, text) = match Vec::from_iter(stopped.iter().map(String::as_str)).join(", ") {
-            none if none.is_empty() => (Severity::Notice, format!("all its resources run again on {place}")),
-            ids => (Severity::Warning, format!("runs on {place} without {ids}")),
+        let (happened, text) = match Vec::from_iter(stopped.iter().map(String::as_str)).join(", ") {
+            none if none.is_empty() => (EventName::RunsWhole, format!("all its resources run again on {place}")),
+            ids => (EventName::RunsInPart, format!("runs on {place} without {ids}")),
         };
-        self.observe(owner, severity, text, Cause::Before);
+        self.observe(owner, happened, text, Cause::Before);
     }
 
     /// The owner has tried to start the stopped resources.
@@ -143,8 +143,15 @@ impl ManagedService<'_> {
         let place = self.place(host);
         match found {
             _ if before.as_ref() == found => {}
-            Some(found) => self.observe(host, Severity::Error, unmanaged_words(&place, found), Cause::Before),
-            None => self.observe(host, Severity::Notice, format!("{place} is not in its way any more"), Cause::Before),
+            Some(found) => {
+                self.observe(host, EventName::ResourceInTheWay, unmanaged_words(&place, found), Cause::Before)
+            }
+            None => self.observe(
+                host,
+                EventName::ResourceReleased,
+                format!("{place} is not in its way any more"),
+                Cause::Before,
+            ),
         }
     }
 
