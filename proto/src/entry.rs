@@ -14,6 +14,7 @@ use crate::disks::KnownDisks;
 use crate::facts::{Delays, HostFacts, Size};
 use crate::ids::{BootId, Incarnation, Index, NodeId, OwnershipEpoch, RequestId, Term};
 use crate::name::ServiceName;
+use crate::pause::{DiskError, PauseReason};
 use crate::protocol::{Protocol, Software};
 pub use crate::request::{ClusterRequest, NodeMode, Request, ServiceRequest};
 use crate::ring::{RingId, RoundId};
@@ -417,8 +418,8 @@ pub enum Seen {
     Running,
     /// The guest is paused.
     Paused {
-        /// libvirt's reason (`user`, `ioerror`, …).
-        why: String,
+        /// The reason.
+        why: PauseReason,
     },
     /// The guest runs again after a pause.
     Resumed,
@@ -433,7 +434,7 @@ pub enum Seen {
     /// A disk of the guest failed.
     IoError {
         /// The disk and libvirt's error.
-        detail: String,
+        detail: DiskError,
     },
     /// The hypervisor does not answer. The domain's state is unknown, which never means "stopped".
     Unknown {

@@ -21,6 +21,7 @@ pub mod hook;
 pub mod ids;
 pub mod kinds;
 pub mod name;
+pub mod pause;
 pub mod protocol;
 pub mod renewal;
 pub mod repair;

@@ -3,6 +3,7 @@
 use super::{
     Departure, DeviceProblem, Entry, FenceOutcome, GoneReason, Member, Seen, SignOfLife, View, What, WorkOutcome,
 };
+use crate::pause::PauseReason;
 use crate::{Protocol, Since};
 
 crate::since! {
@@ -72,7 +73,7 @@ impl What {
                 } => *why = GoneReason::Migrated,
                 Self::Observation { seen: seen @ Seen::Panicked { restarted: true }, .. } => *seen = Seen::Rebooted,
                 Self::Observation { seen: seen @ Seen::Panicked { restarted: false }, .. } => {
-                    *seen = Seen::Paused { why: "crashed".to_owned() };
+                    *seen = Seen::Paused { why: PauseReason::Crashed };
                 }
                 Self::Observation { seen: Seen::Gone { why: why @ GoneReason::Saved }, .. } => *why = GoneReason::Died,
                 _ => {}

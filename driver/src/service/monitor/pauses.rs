@@ -18,11 +18,12 @@ use belay_engine::work::Assigned;
 use belay_proto::OwnershipEpoch;
 use belay_proto::agent::{Answer, Domain, DomainState, Fault};
 use belay_proto::entry::Seen;
+use belay_proto::pause::{DiskError, PauseReason};
 use std::time::Duration;
 
-/// The operations of libvirt's that pause a guest, and end the pause themselves.
-const OPERATIONS: [&str; 8] =
-    ["migration", "save", "dump", "snapshot", "starting_up", "postcopy", "postcopy_failed", "shutting_down"];
+/// The operations of libvirt's besides a migration that pause a guest, and end the pause themselves.
+const OPERATIONS: [&str; 7] =
+    ["save", "dump", "snapshot", "starting_up", "postcopy", "postcopy_failed", "shutting_down"];
 /// An operation that lasts this long is reported.
 const LONG: Duration = Duration::from_secs(600);
 /// A shorter pause is not reported. In this time, libvirt restarts a guest that panicked, and the agent finds out whether a
@@ -42,13 +43,13 @@ pub(super) struct Guest {
     /// Its kernel panicked, and it has not restarted since.
     panicked: bool,
     /// The last error of a disk, in libvirt's words.
-    disk_error: Option<String>,
+    disk_error: Option<DiskError>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Pause {
     /// libvirt's reason.
-    why: String,
+    why: PauseReason,
     /// The disk whose storage is full.
     full: Option<String>,
     /// When to report it, or what changed about it.
@@ -73,12 +74,12 @@ impl Guest {
     }
 
     pub(super) fn rebooted(&mut self) -> Seen {
-        self.pause.take_if(|pause| pause.why == "crashed");
+        self.pause.take_if(|pause| pause.why == PauseReason::Crashed);
         if std::mem::take(&mut self.panicked) { Seen::Panicked { restarted: true } } else { Seen::Rebooted }
     }
 
     /// A disk failed. Returns what the cluster has to hear.
-    pub(super) fn disk_failed(&mut self, detail: String) -> Option<Seen> {
+    pub(super) fn disk_failed(&mut self, detail: DiskError) -> Option<Seen> {
         // Each attempt to resume the guest repeats the error.
         let is_known = self.pause.is_some() && self.disk_error.as_ref() == Some(&detail);
         self.disk_error = Some(detail.clone());
@@ -89,9 +90,9 @@ impl Guest {
     fn seen(&self, pause: &Pause) -> Seen {
         match (&pause.full, &self.disk_error) {
             _ if pause.runs_since.is_some() => Seen::Resumed,
-            _ if pause.why == "crashed" => Seen::Panicked { restarted: false },
-            (Some(file), _) => Seen::Paused { why: format!("enospc: {file}") },
-            (None, Some(detail)) if pause.why == "ioerror" => Seen::IoError { detail: detail.clone() },
+            _ if pause.why == PauseReason::Crashed => Seen::Panicked { restarted: false },
+            (Some(file), _) => Seen::Paused { why: PauseReason::DiskFull(file.clone()) },
+            (None, Some(detail)) if pause.why == PauseReason::IoError => Seen::IoError { detail: detail.clone() },
             (None, _) => Seen::Paused { why: pause.why.clone() },
         }
     }
@@ -123,7 +124,7 @@ impl Guest {
 
     /// A list shows the guest running. Returns whether its pause is over.
     fn runs(&mut self, now: Moment) -> bool {
-        let Some(pause) = self.pause.as_mut().filter(|pause| pause.why == "ioerror") else {
+        let Some(pause) = self.pause.as_mut().filter(|pause| pause.why == PauseReason::IoError) else {
             self.pause = None;
             return true;
         };
@@ -139,7 +140,7 @@ impl Guest {
     }
 
     /// A list shows that the guest stands still.
-    fn stands_still(&mut self, now: Moment, why: &str) {
+    fn stands_still(&mut self, now: Moment, why: PauseReason) {
         match self.pause.as_mut().filter(|pause| pause.why == why) {
             Some(pause) => {
                 if pause.runs_since.take().is_some() {
@@ -152,27 +153,32 @@ impl Guest {
 }
 
 impl Pause {
-    fn new(now: Moment, why: &str) -> Self {
+    fn new(now: Moment, why: PauseReason) -> Self {
+        let ends_by_itself = match &why {
+            PauseReason::Migration => true,
+            PauseReason::Other(word) => OPERATIONS.contains(&word.as_str()),
+            _ => false,
+        };
         Self {
-            why: why.to_owned(),
             full: None,
-            report_at: now + if OPERATIONS.contains(&why) { LONG } else { SETTLES },
+            report_at: now + if ends_by_itself { LONG } else { SETTLES },
             reported: None,
-            resume_at: (why == "ioerror").then_some(now),
+            resume_at: (why == PauseReason::IoError).then_some(now),
             interval: LOOK_EVERY,
             runs_since: None,
+            why,
         }
     }
 }
 
 /// Why a listed domain stands still. `Some(None)` if it runs, and `None` if its state does not say.
-fn standstill(listed: &Domain) -> Option<Option<&str>> {
+fn standstill(listed: &Domain) -> Option<Option<PauseReason>> {
     match listed.state {
         DomainState::Running => Some(None),
-        DomainState::Paused => Some(Some(listed.paused.as_deref().unwrap_or("unknown"))),
-        DomainState::Suspended => Some(Some("pmsuspended")),
-        DomainState::Crashed => Some(Some("crashed")),
-        DomainState::Outgoing => Some(Some("migration")),
+        DomainState::Paused => Some(Some(listed.paused.as_deref().map_or(PauseReason::Unknown, PauseReason::from))),
+        DomainState::Suspended => Some(Some(PauseReason::Sleeps)),
+        DomainState::Crashed => Some(Some(PauseReason::Crashed)),
+        DomainState::Outgoing => Some(Some(PauseReason::Migration)),
         DomainState::ShuttingDown | DomainState::Alive | DomainState::Incoming | DomainState::Halted => None,
     }
 }
@@ -193,14 +199,18 @@ impl DomainMonitor {
             hypervisor.paused.insert(listed.name.clone());
         }
         let guest = &mut hypervisor.known(&listed.name).guest;
-        if let Some(pause) = guest.pause.as_mut().filter(|_| was_unknown) {
+        if let Some(pause) = &mut guest.pause
+            && was_unknown
+        {
             pause.reported = None;
         }
         match standstill(listed) {
             None => was_unknown,
             Some(Some(why)) => {
                 guest.stands_still(now, why);
-                if let Some(pause) = guest.pause.as_mut().filter(|_| was_unknown) {
+                if let Some(pause) = &mut guest.pause
+                    && was_unknown
+                {
                     pause.report_at = now;
                 }
                 false

@@ -7,6 +7,7 @@ use crate::Moment;
 use belay_engine::work::Assigned;
 use belay_proto::agent::{AgentEvent, Domain, DomainState};
 use belay_proto::entry::{GoneReason, Seen};
+use belay_proto::pause::PauseReason;
 use belay_proto::{OwnershipEpoch, ServiceName, ServiceState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -162,7 +163,7 @@ impl DomainMonitor {
             }
             // A list has the reason.
             AgentEvent::Paused { why, .. } => {
-                if known.running && why == "migration" {
+                if known.running && PauseReason::from(why) == PauseReason::Migration {
                     known.leaves = Some(Leaves::UnderWay);
                 }
                 return hypervisor.list_now(now);
@@ -173,7 +174,7 @@ impl DomainMonitor {
             }
             AgentEvent::Panicked { .. } => return known.guest.panicked(),
             AgentEvent::Rebooted { .. } => Some(known.guest.rebooted()),
-            AgentEvent::IoError { detail, .. } => match known.guest.disk_failed(detail) {
+            AgentEvent::IoError { detail, .. } => match known.guest.disk_failed(detail.into()) {
                 Some(seen) => Some(seen),
                 None => return,
             },

@@ -64,7 +64,7 @@ fn a_pause_is_reported_with_the_reason_of_the_list_and_so_is_its_end() {
     let mut host = Host::with_web1(&[("web1", 10)]);
     host.event(AgentEvent::Resumed { name: "web1".into() });
     host.stands_still("watchdog");
-    assert_eq!(host.after(2), ["1 Paused { why: \"watchdog\" }"]);
+    assert_eq!(host.after(2), ["1 Paused { why: Watchdog }"]);
     assert_eq!(host.after(60), [""; 0], "it is reported once");
     host.continues();
     assert_eq!(host.reports(), ["1 Resumed"]);
@@ -86,7 +86,7 @@ fn an_operation_of_libvirt_is_reported_only_if_it_lasts() {
     let mut host = Host::with_web1(&[("web1", 10)]);
     host.stands_still("save");
     assert_eq!(host.after(599), [""; 0]);
-    assert_eq!(host.after(1), ["1 Paused { why: \"save\" }"]);
+    assert_eq!(host.after(1), ["1 Paused { why: Other(\"save\") }"]);
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_pause_without_an_event_is_found_in_a_list() {
     let mut host = Host::with_web1(&[("web1", 10)]);
     host.wait(Duration::from_secs(30));
     host.shows(DomainState::Suspended, None);
-    assert_eq!(host.after(2), ["1 Paused { why: \"pmsuspended\" }"]);
+    assert_eq!(host.after(2), ["1 Paused { why: Sleeps }"]);
     host.wait(Duration::from_secs(30));
     host.lists(&[("web1", 10)]);
     assert_eq!(host.reports(), ["1 Resumed"]);
@@ -113,12 +113,12 @@ fn a_daemon_that_has_just_started_reports_the_end_of_a_pause_that_the_cluster_kn
 fn a_guest_that_is_paused_before_and_after_an_outage_is_reported_again() {
     let mut host = Host::with_web1(&[("web1", 10)]);
     host.stands_still("user");
-    assert_eq!(host.after(2), ["1 Paused { why: \"user\" }"]);
+    assert_eq!(host.after(2), ["1 Paused { why: User }"]);
     host.event(AgentEvent::Disconnected { reason: "end of file".into() });
     assert_eq!(host.after(10), ["1 Unknown { reason: \"libvirt does not answer: end of file\" }"]);
     host.event(AgentEvent::Connected);
     host.shows(DomainState::Paused, Some("user"));
-    assert_eq!(host.after(0), ["1 Paused { why: \"user\" }"]);
+    assert_eq!(host.after(0), ["1 Paused { why: User }"]);
 }
 
 #[test]
@@ -126,10 +126,10 @@ fn a_guest_on_a_full_disk_is_resumed_when_there_is_room() {
     let mut host = Host::with_web1(&[("web1", 10)]);
     host.event(AgentEvent::IoError { name: "web1".into(), detail: "vda enospc paused".into() });
     host.stands_still("ioerror");
-    assert_eq!(host.reports(), ["1 IoError { detail: \"vda enospc paused\" }"]);
+    assert_eq!(host.reports(), ["1 IoError { detail: DiskError { error: \"vda enospc\", paused: true } }"]);
     assert_eq!(host.next_attempt(), Duration::ZERO);
     host.attempted(full());
-    assert_eq!(host.after(0), [format!("1 Paused {{ why: \"enospc: {FILE}\" }}")]);
+    assert_eq!(host.after(0), [format!("1 Paused {{ why: DiskFull(\"{FILE}\") }}")]);
     host.known(|assigned| assigned.paused = true);
     for _ in 0..20 {
         assert_eq!(host.next_attempt(), Duration::from_secs(10), "it looks at the same intervals");
@@ -161,7 +161,10 @@ fn a_guest_whose_disk_fails_again_is_resumed_less_and_less_often() {
     }
     assert_eq!(intervals, [0, 10, 20, 40, 80, 160, 300, 300]);
     let reports = host.reports();
-    assert!(reports.iter().all(|report| report == "1 IoError { detail: \"vda eio paused\" }"), "{reports:?}");
+    assert!(
+        reports.iter().all(|report| report == "1 IoError { detail: DiskError { error: \"vda eio\", paused: true } }"),
+        "{reports:?}"
+    );
     assert!(reports.len() <= 2, "{reports:?}");
 }
 
