@@ -1,4 +1,4 @@
-//! What the recovery policy says about a service that died (rgmanager.md §5.1).
+//! What the recovery policy says about a service that died.
 //!
 //! The window holds the times of restarts in place. It is exceeded if it holds `max_restarts` entries before the next
 //! is added. Entries as old as `restart_expire_time` do not count; with a time of zero, entries never expire.

@@ -18,7 +18,10 @@ use belay_proto::{Code, NodeId, Protocol, ServiceName};
 impl<'a> Overview<'a> {
     /// What a service must wait for because of its dependency.
     pub(crate) fn dependency_missing(self, policy: &Policy) -> Option<Wait> {
-        let other = policy.depend.as_ref().filter(|_| !mutant::is(Mutant::DependencyIgnored))?;
+        if mutant::is(Mutant::DependencyIgnored) {
+            return None;
+        }
+        let other = policy.depend.as_ref()?;
         // An unknown service counts as started, as in the original. The configuration's reader reports it.
         let phase = &self.services.get(other).filter(|record| !record.tree.ignored)?.phase;
         if let Some(host) = self.lost_host_of_tree(other, phase) {
@@ -84,7 +87,10 @@ impl<'a> Overview<'a> {
     /// The hard dependency that a running service lacks.
     pub(crate) fn hard_dependency_gone(self, name: &ServiceName) -> Option<ServiceName> {
         let policy = self.context.policy(name)?;
-        let other = policy.depend.as_ref().filter(|_| policy.depend_mode == DependMode::Hard)?;
+        if policy.depend_mode != DependMode::Hard {
+            return None;
+        }
+        let other = policy.depend.as_ref()?;
         // What runs before a new tree of resources has ever started does not need it.
         let has_run = |record: &&ServiceRecord| record.last_owner.is_some() || !other.is_tree();
         let gone = self.services.get(other).filter(has_run)?.phase.owner().is_none();

@@ -197,7 +197,7 @@ impl<'a> Overview<'a> {
             .filter(|(_, hosts)| !hosts.is_empty())
             .map(|(mode, hosts)| format!("{} in {}", self.context.node_names(&hosts), mode.word()))
             .collect();
-        let domain = policy.domain.clone().filter(|_| legal.len() < weighed.len());
+        let domain = if legal.len() < weighed.len() { policy.domain.clone() } else { None };
         let wait = Wait::new(Code::Domain, Hindrance::NoMember(domain));
         if kept.is_empty() { wait } else { wait.with(kept.join(", ")) }
     }

@@ -99,7 +99,7 @@ impl<'a> Overview<'a> {
         let config = self.context.config()?;
         let host = |(id, node): (NodeId, &NodeRecord)| {
             let (memory_mib, cpus) = self.capacity(id);
-            let memory_limit = memory_mib.filter(|_| !config.placement.overcommit);
+            let memory_limit = if config.placement.overcommit { None } else { memory_mib };
             let vcpu_limit = cpus.and_then(|cpus| config.placement.most_vcpus(cpus));
             let load = loads.of_host(id);
             let (unavailable, in_trouble) = (unavailable(node), node.store_trouble.is_some());

@@ -110,8 +110,10 @@ impl Overview<'_> {
             return Some(self.cannot_say(record)?.words(self.context));
         }
         let due = record.work_due(self.context.policy(name)?)?;
-        let mut hosts = record.awaited_hosts(self.context).filter(|_| due <= self.context.time);
-        hosts.find_map(|host| {
+        if self.context.time < due {
+            return None;
+        }
+        record.awaited_hosts(self.context).find_map(|host| {
             let reason = self.membership.get(host)?.cannot_report()?;
             Some(format!("{} cannot say whether it runs there: {reason}", self.context.node_name(host)))
         })
@@ -194,7 +196,8 @@ impl Overview<'_> {
         let joins = self.membership.iter().filter_map(|(id, _)| self.awaited_until(id, JOINING_HOST_TIMEOUT));
         let unseen = self.membership.iter().filter_map(|(_, node)| unseen_until(node));
         let preferred = self.membership.iter().filter_map(|(id, _)| {
-            self.awaited_until(id, PREFERRED_HOST_TIMEOUT).filter(|_| self.services.count(Concern::Prefers(id)) > 0)
+            let until = self.awaited_until(id, PREFERRED_HOST_TIMEOUT)?;
+            (self.services.count(Concern::Prefers(id)) > 0).then_some(until)
         });
         preferred.chain(joins).chain(unseen.filter(|until| *until > self.context.time)).min()
     }

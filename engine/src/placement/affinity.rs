@@ -21,7 +21,8 @@ impl Input {
             return None;
         }
         let its_rules = self.rules.of_service(wanted.name);
-        if let Some(group) = its_rules.group.filter(|_| !wanted.group_comes)
+        if !wanted.group_comes
+            && let Some(group) = its_rules.group
             && let Some((other, _)) = self.of_group(group).find(|(other, _)| *other != node)
         {
             return Some(Obstacle::Together(other));

@@ -128,13 +128,15 @@ impl Input {
     /// The first obstacle on a host.
     #[must_use]
     pub fn obstacle(&self, wanted: &Wanted<'_>, node: NodeId) -> Option<Obstacle> {
-        let of_host = |host: &Host| host.unavailable.filter(|_| !(host.takes_trees && wanted.name.is_tree()));
+        let of_host = |host: &Host| if host.takes_trees && wanted.name.is_tree() { None } else { host.unavailable };
         let unavailable = self.hosts.get(&node).map_or(Some(Obstacle::Offline), of_host);
         unavailable
             .or_else(|| (!self.allows(wanted.policy, node)).then_some(Obstacle::Domain))
             .or_else(|| {
-                let suspect = wanted.suspects.iter().find(|id| **id != node);
-                suspect.filter(|_| !mutant::is(Mutant::SuspectsIgnored)).map(|id| Obstacle::Suspect(*id))
+                if mutant::is(Mutant::SuspectsIgnored) {
+                    return None;
+                }
+                wanted.suspects.iter().find(|id| **id != node).map(|id| Obstacle::Suspect(*id))
             })
             .or_else(|| wanted.tried.contains(&node).then_some(Obstacle::Tried))
             .or_else(|| self.no_room(wanted, node))

@@ -112,7 +112,7 @@ mod tests {
         preference(config, &policy, NodeId(node), owner.map(NodeId), |id| available.contains(&id.0)).score
     }
 
-    /// The table of rgmanager.md §6.1. Hosts 1 and 2 are in the domain with priorities 1 and 2, host 3 is outside.
+    /// The preferences of the original. Hosts 1 and 2 are in the domain with priorities 1 and 2, host 3 is outside.
     #[test]
     fn scores_are_those_of_the_original() {
         use Score::{Best, Better, Good, Illegal};

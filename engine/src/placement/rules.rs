@@ -43,8 +43,10 @@ impl Rules {
         let affinities = &config.placement.affinities;
         let mut rules = Self::default();
         for (number, rule) in affinities.iter().enumerate() {
-            for name in rule.vms.iter().filter(|_| rule.required) {
-                rules.required.entry(name.clone()).or_default().push(number);
+            if rule.required {
+                for name in &rule.vms {
+                    rules.required.entry(name.clone()).or_default().push(number);
+                }
             }
             if makes_group(rule) {
                 rules.join(&rule.vms);

@@ -107,5 +107,5 @@ fn holds_up<'a>(overview: Overview<'_>, host: NodeId, all: &[Migration<'a>]) -> 
         && moving().all(|one| one.limits.is_some_and(|limits| limits.turn <= context.time))
         && services.index().lanes.keys(..).any(|((lane, _), _)| lane.from == host);
     let priority = |name: &&ServiceName| context.policy(name).map_or(0, |policy| policy.priority);
-    moving().map(|one| one.name).max_by_key(priority).filter(|_| is_stuck)
+    if is_stuck { moving().map(|one| one.name).max_by_key(priority) } else { None }
 }

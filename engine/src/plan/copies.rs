@@ -25,8 +25,9 @@ fn run(draft: &mut Draft<'_>) {
 }
 
 fn orders(Overview { membership, .. }: Overview<'_>, record: &ServiceRecord) -> Vec<ServiceOrder> {
-    let tolerated = record.tolerated_copies().into_iter().filter(|_| !record.frozen);
-    let (cut_off, others): (Vec<NodeId>, Vec<NodeId>) = tolerated.partition(|id| membership.is_cut_off(*id));
+    let tolerated = if record.frozen { Vec::new() } else { record.tolerated_copies() };
+    let (cut_off, others): (Vec<NodeId>, Vec<NodeId>) =
+        tolerated.into_iter().partition(|id| membership.is_cut_off(*id));
     let mut orders: Vec<_> = cut_off.into_iter().map(|on| ServiceOrder::DestroyCutOffCopy { on }).collect();
     if record.frozen && record.extra_copies.values().any(|copy| *copy == ExtraCopy::BeingStopped) {
         orders.push(ServiceOrder::SpareCopies);

@@ -52,8 +52,11 @@ fn run(draft: &mut Draft<'_>) {
     let may_end =
         |(name, record): &(&ServiceName, &ServiceRecord)| !record.frozen && (depends(name) || is_stuck(record));
     let insists = overview.context.tree(&service).is_some_and(|tree| tree.resources.iter().any(|it| it.self_fence));
-    let spared = left.iter().find(|left| !may_end(left)).map(|(name, _)| (*name).clone());
-    let spared = spared.filter(|_| !insists && !mutant::is(Mutant::FailedStopKillsVms));
+    let spared = if insists || mutant::is(Mutant::FailedStopKillsVms) {
+        None
+    } else {
+        left.iter().find(|left| !may_end(left)).map(|(name, _)| (*name).clone())
+    };
     draft.decide(Decision::Host(host, HostOrder::Evacuate(None)), cause);
     match spared {
         Some(other) => draft.decide(Decision::Service(service, ServiceOrder::StayFailed { host, other }), cause),

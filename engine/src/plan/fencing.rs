@@ -59,7 +59,7 @@ fn next_step(state: &State, node: NodeId, victim: &Victim, fencers: &[NodeId]) -
     let may_run = membership.standing(node) == Some(&Standing::Lost { host_alive: false });
     let is_first = state.fencing().attempts(node).saturating_add(1) == victim.first_attempt;
     let yields = may_run && is_first && !state.fencing().is_asked_for(node) && survivor(state.overview()) == Some(node);
-    let head_start = context.cluster().map(|config| config.fence_daemon.survivor_delay).filter(|_| yields);
+    let head_start = if yields { context.cluster().map(|config| config.fence_daemon.survivor_delay) } else { None };
     Some(HostOrder::Fence { by, head_start })
 }
 

@@ -69,7 +69,7 @@ pub(super) fn survivors(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
     let has_method = methods.iter().any(|method| !state.fencing().is_wrong(id, method));
     let can_be_proven_down = record.watchdog.timeout.is_some()
         || has_method && state.fencing().unusable(state.overview(), id, methods).is_none();
-    majority_without(state, id).filter(|_| can_be_proven_down)
+    if can_be_proven_down { majority_without(state, id) } else { None }
 }
 
 /// The other members, if they are a majority.

@@ -19,7 +19,10 @@ struct Due(BTreeSet<(Rank, ServiceName)>);
 
 /// Returns whether that was enough. If not, all waiting services must be weighed.
 pub(super) fn advance(draft: &mut Draft<'_>) -> bool {
-    let Some(changes) = draft.changes().filter(|_| !draft.overview().is_overbooked()) else { return false };
+    let Some(changes) = draft.changes() else { return false };
+    if draft.overview().is_overbooked() {
+        return false;
+    }
     let mut due = Due::after(draft.overview(), changes);
     let mut turns = Turns::of_starts(draft.overview());
     for (host, _) in draft.overview().membership.iter() {

@@ -64,7 +64,9 @@ enum NoTarget {
 
 fn run(draft: &mut Draft<'_>) {
     let is_long = |draft: &Draft<'_>| scope::is_long(draft.overview(), Concern::MoveWaits);
-    if let Some(changes) = draft.changes().filter(|_| is_long(draft)) {
+    if let Some(changes) = draft.changes()
+        && is_long(draft)
+    {
         let mut next = changed(draft.overview(), changes);
         let (mut seen, mut stuck) = (BTreeSet::new(), BTreeSet::new());
         loop {
@@ -149,7 +151,7 @@ fn review(draft: &mut Draft<'_>, names: &BTreeSet<ServiceName>) -> Vec<ServiceNa
 fn due(state: &State) -> Option<Timestamp> {
     let Overview { context, services, .. } = state.overview();
     // A pause that is over stays in the record while the migration is not wanted. Members would tick for ever.
-    services.index().move_pauses.first(context.time + Span(1)..).filter(|_| !context.goes_down())
+    if context.goes_down() { None } else { services.index().move_pauses.first(context.time + Span(1)..) }
 }
 
 /// The hosts that should be empty, each with the event that says so.
@@ -271,7 +273,9 @@ fn target(
     tried.insert(wanted.from);
     let search = Search { prefer: wanted.to, avoid: Some(wanted.from), tried, ..Search::default() };
     let mut probe = ServiceRecord { search, size: record.size, ..ServiceRecord::new(record.phase.clone()) };
-    probe.moves.follows = record.moves.follows.filter(|_| wanted.why == MoveReason::Follow);
+    if wanted.why == MoveReason::Follow {
+        probe.moves.follows = record.moves.follows;
+    }
     let (probe, companions) = overview.wanted_with_group(name, &probe, policy, wanted.from);
     let if_all_fit = |to: NodeId| {
         let too_small = "no host has room for it and for those that must run with it";

@@ -15,5 +15,5 @@ fn run(draft: &mut Draft<'_>) {
 }
 
 fn due(state: &State) -> Option<Timestamp> {
-    state.disarmed().map(|disarmed| disarmed.until).filter(|_| !mutant::is(Mutant::PlanIsNeverDue))
+    if mutant::is(Mutant::PlanIsNeverDue) { None } else { state.disarmed().map(|disarmed| disarmed.until) }
 }

@@ -24,7 +24,7 @@ fn due(state: &State) -> Option<Timestamp> {
         SwitchOnStage::Waits { not_before } if not_before > state.time() => Some(not_before),
         _ => None,
     });
-    moments.min().filter(|_| state.disarmed().is_none())
+    if state.disarmed().is_some() { None } else { moments.min() }
 }
 
 fn next_step(state: &State, node: NodeId, task: &SwitchOn) -> Option<HostOrder> {

@@ -53,7 +53,9 @@ impl State {
                 alarms.push(why.alarm_kind(record.frozen).alarm(text).on(owner()).of([name]));
             }
             let down = record.down_since.map(|since| context.time.since(since)).filter(|down| *down >= LONG_DOWN);
-            if let Some(down) = down.filter(|_| !matches!(record.phase, Phase::Failed { .. })) {
+            if let Some(down) = down
+                && !matches!(record.phase, Phase::Failed { .. })
+            {
                 let reason = waits_for(self, name, record).unwrap_or_else(|| record.phase.shown().to_string());
                 let place = owner().map(|owner| format!(" on {owner}")).unwrap_or_default();
                 let text = format!("{name} has been down for {down}{place}: {reason}");

@@ -14,12 +14,16 @@ pub(super) fn alarms(Overview { context, services, .. }: Overview<'_>) -> Vec<Al
         let Some(record) = services.get(name) else { continue };
         let is_disabled = record.phase == Phase::Disabled;
         // While a service is disabled or frozen, an administrator may use its address and its device.
-        for (host, found) in record.tree.unmanaged.iter().filter(|_| !is_disabled && !record.frozen) {
-            let host = context.node_name(*host);
-            let text = format!("{name} cannot start anywhere, because {}", unmanaged_words(&host, found));
-            alarms.push(AlarmKind::ResourceUnmanaged.alarm(text).on([host]).of([name]));
+        if !is_disabled && !record.frozen {
+            for (host, found) in &record.tree.unmanaged {
+                let host = context.node_name(*host);
+                let text = format!("{name} cannot start anywhere, because {}", unmanaged_words(&host, found));
+                alarms.push(AlarmKind::ResourceUnmanaged.alarm(text).on([host]).of([name]));
+            }
         }
-        if let Some(flaw) = tree.flaw.as_ref().filter(|_| !is_disabled) {
+        if let Some(flaw) = &tree.flaw
+            && !is_disabled
+        {
             alarms.push(AlarmKind::ServiceFlawed.alarm(format!("{name} cannot start: {flaw}")).of([name]));
         }
         if let Some((Trouble::Unknown(reason), owner)) = record.trouble.as_ref().zip(record.phase.owner()) {

@@ -136,7 +136,7 @@ impl State {
 
     /// The last change of votes, if the former hosts are still needed.
     pub(crate) fn votes_changed(&self) -> Option<Index> {
-        Some(self.former_electorates.changed).filter(|_| !self.former_electorates.is_empty())
+        (!self.former_electorates.is_empty()).then_some(self.former_electorates.changed)
     }
 
     /// Majorities of all have the change on disk.

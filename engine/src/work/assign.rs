@@ -146,7 +146,7 @@ fn assign_services(state: &State, me: NodeId, since: Option<u64>, list: &mut Ser
     };
     let mut changed = false;
     for name in names {
-        let Some(record) = services.get(name).filter(|_| list.get(name).is_some()) else {
+        let (Some(record), Some(_)) = (services.get(name), list.get(name)) else {
             // A service was added or removed.
             return assign_all_services(state, me, list) || changed;
         };
@@ -238,7 +238,7 @@ fn service_work(state: &State, me: NodeId, name: &ServiceName, record: &ServiceR
 /// Updates what a host has to check, and returns whether that changed.
 fn order_check(state: &State, me: NodeId, order: &mut Option<Arc<CheckOrder>>) -> bool {
     let Overview { context, membership, .. } = state.overview();
-    let round = state.checks().order(membership, me).filter(|_| context.config().is_some());
+    let round = if context.config().is_some() { state.checks().order(membership, me) } else { None };
     if order.as_ref().map(|order| order.round) == round {
         return false;
     }

@@ -48,7 +48,9 @@ impl Files {
     /// One host does its work.
     fn work(&mut self, id: NodeId) {
         let CorosyncWork { text, replace, read, .. } = self.cluster.state.corosync_work(id);
-        if let Some(text) = text.filter(|_| replace || !self.by_hand) {
+        if let Some(text) = text
+            && (replace || !self.by_hand)
+        {
             self.texts.insert(id, text);
         }
         self.report(id);

@@ -243,7 +243,7 @@ fn disk(was: &str, now: &str) -> KnownDisks {
         let file = now.trim_start_matches("file ");
         format!("<disk type='file'><source file='{file}'/><target dev='vda'/></disk>").into()
     };
-    let element = now.as_ref().filter(|_| changed).map(element);
+    let element = if changed { now.as_ref().map(element) } else { None };
     vec![KnownDisk { target: "vda".to_owned(), was, now, element, format: None, facts: DiskFacts::default() }].into()
 }
 

@@ -194,7 +194,7 @@ fn a_member_that_is_lost_or_was_never_there_is_no_target() {
             let before = cluster.does();
             let id = cluster.ask(request);
             let code = cluster.answer(&id).unwrap().code;
-            // §7.4 has different answers for an unknown target of a migration and a dead one.
+            // The original has different answers for an unknown target of a migration and a dead one.
             let expected = if of == "migrate" && target != THREE { Code::Invalid } else { Code::NoNode };
             assert_eq!(code, expected, "{of} to {target}");
             assert_eq!(cluster.does(), before, "nothing is done");

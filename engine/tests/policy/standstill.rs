@@ -78,10 +78,10 @@ fn after_panics(attributes: &str, seen: &Seen) -> Vec<String> {
     for _ in 0..4 {
         cluster.pass(10).reports(seen.clone());
         found.push(cluster.does());
-        let Some(owner) = cluster.record().phase.owner().filter(|_| found.last().unwrap().starts_with("stopping"))
-        else {
+        if !found.last().unwrap().starts_with("stopping") {
             continue;
-        };
+        }
+        let owner = cluster.record().phase.owner().unwrap();
         cluster.ends(owner, WorkOutcome::Stopped);
         let Some(owner) = cluster.record().phase.owner() else { break };
         cluster.ends(owner, WorkOutcome::Started);

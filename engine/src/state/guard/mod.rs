@@ -1,6 +1,6 @@
 //! Guards: checks of every decision, before any host acts on it.
 //!
-//! The rest of `state` is written to keep the promises of the design. The guards assume that it is wrong. After each
+//! The rest of `state` is written to keep the invariants of ARCHITECTURE.md. The guards assume that it is wrong. After each
 //! entry they look at the services and hosts that the entry changed. They judge by the record before, the record
 //! after, and what the entry itself proves. They call none of the deciding functions, because they would repeat their
 //! mistakes. If a promise is broken, they take the decision back before any host sees it, freeze the service

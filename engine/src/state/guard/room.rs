@@ -89,7 +89,7 @@ pub(super) fn placed(name: &ServiceName, before: &Before, after: &ServiceRecord)
 
 /// The places that break a rule, with the reason.
 pub(super) fn without_room(overview: Overview<'_>, placed: &[Placed]) -> Vec<(ServiceName, String)> {
-    let Some(config) = overview.context.cluster().filter(|_| !placed.is_empty()) else { return Vec::new() };
+    let Some(config) = overview.context.cluster() else { return Vec::new() };
     let Tally(loads) = &overview.services.index().tally;
     let broken = |placed: &Placed| Some((placed.name.clone(), broken(overview, config, placed, loads)?));
     placed.iter().filter_map(broken).collect()

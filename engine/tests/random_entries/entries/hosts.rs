@@ -118,8 +118,11 @@ impl EntryGenerator<'_, '_> {
         }
         let node = self.node();
         let present = state.view().and_then(|view| view.members.iter().find(|member| member.node == node));
-        let known = present.map(|member| member.incarnation).filter(|_| !self.dice.once_in(4));
-        What::Silent { node, incarnation: known.unwrap_or_else(|| self.incarnation()) }
+        let incarnation = match present {
+            Some(member) if !self.dice.once_in(4) => member.incarnation,
+            _ => self.incarnation(),
+        };
+        What::Silent { node, incarnation }
     }
 
     fn watchdog(&mut self, state: &State) -> What {

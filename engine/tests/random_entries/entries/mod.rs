@@ -389,10 +389,10 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             2 => Seen::Gone { why: GoneReason::Missing },
             3 => Seen::Gone { why: GoneReason::Migrated },
             4 => Seen::Running,
-            5 => Seen::Paused { why: self.text() },
+            5 => Seen::Paused { why: self.text().into() },
             6 => Seen::Resumed,
             7 => Seen::Rebooted,
-            8 => Seen::IoError { detail: self.text() },
+            8 => Seen::IoError { detail: self.text().into() },
             9 => Seen::Gone { why: GoneReason::Interrupted },
             10 => Seen::Gone { why: GoneReason::Halted },
             11 => Seen::Panicked { restarted: self.dice.once_in(2) },
@@ -422,7 +422,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         let file = |number: usize| format!("file /vms/{number}");
         let element = |now: &str| format!("<disk type='file'><source file='{now}'/><target dev='vda'/></disk>").into();
         let [was, now] = [(); 2].map(|()| Some(self.dice.below(4)).filter(|number| *number > 0).map(file));
-        let element = now.as_deref().filter(|_| was != now).map(element);
+        let element = if was == now { None } else { now.as_deref().map(element) };
         let disk = KnownDisk { target: "vda".to_owned(), was, now, element, format: None, facts: DiskFacts::default() };
         What::Disks { vm, disks: if self.dice.once_in(4) { Vec::new() } else { vec![disk] }.into() }
     }

@@ -51,17 +51,28 @@ impl EntryGenerator<'_, '_> {
         if let Some(inventory) = missing_inventory(state) {
             return inventory;
         }
-        let version = state.config().filter(|_| !self.dice.once_in(8)).map_or(0, |config| config.version);
+        let version = match state.config() {
+            Some(config) if !self.dice.once_in(8) => config.version,
+            _ => 0,
+        };
         let asked = state.services().find_map(|(name, record)| Some((name.clone(), *record.tree.unchecked.first()?)));
-        if let Some((service, from)) = asked.filter(|_| !self.dice.once_in(8)) {
+        if let Some((service, from)) = asked
+            && !self.dice.once_in(8)
+        {
             let (epoch, seen) = (self.epoch(state, &service), Seen::Unmanaged { version, found: None });
             return (from, What::Observation { service, epoch, seen });
         }
         let running = state.services().find(|(name, record)| name.is_tree() && record.phase.hosts()[0].is_some());
         let any: ServiceName = self.dice.pick(&["service:a", "service:b", "vm:a"]).parse().unwrap();
-        let service = running.filter(|_| !self.dice.once_in(4)).map_or(any, |(name, _)| name.clone());
+        let service = match running {
+            Some((name, _)) if !self.dice.once_in(4) => name.clone(),
+            _ => any,
+        };
         let there = state.service(&service).and_then(|record| record.phase.hosts()[0]);
-        let from = there.filter(|_| !self.dice.once_in(8)).unwrap_or_else(|| self.node());
+        let from = match there {
+            Some(host) if !self.dice.once_in(8) => host,
+            _ => self.node(),
+        };
         let seen = match self.dice.below(7) {
             0 | 1 => Seen::ResourceFailed { reason: self.text() },
             2 => Seen::ResourcesTouched { what: self.text(), failed: self.dice.once_in(2) },
