@@ -11,13 +11,13 @@ use crate::mutant::{self, Mutant};
 use crate::state::membership::record::{NodeRecord, Standing};
 use crate::state::services::Concern;
 use crate::state::services::record::ServiceRecord;
-use crate::state::services::wait::{Hindrance, Wait};
+use crate::state::services::wait::{CannotStart, Hindrance};
 use belay_config::model::{DependMode, Policy};
 use belay_proto::{Code, NodeId, Protocol, ServiceName};
 
 impl<'a> Overview<'a> {
     /// What a service must wait for because of its dependency.
-    pub(crate) fn dependency_missing(self, policy: &Policy) -> Option<Wait> {
+    pub(crate) fn dependency_missing(self, policy: &Policy) -> Option<CannotStart> {
         if mutant::is(Mutant::DependencyIgnored) {
             return None;
         }
@@ -25,7 +25,7 @@ impl<'a> Overview<'a> {
         // An unknown service counts as started, as in the original. The configuration's reader reports it.
         let phase = &self.services.get(other).filter(|record| !record.tree.ignored)?.phase;
         if let Some(host) = self.lost_host_of_tree(other, phase) {
-            return Some(Wait::new(Code::Fencing, Hindrance::DependencyLost { service: other.clone(), host }));
+            return Some(CannotStart::new(Code::Fencing, Hindrance::DependencyLost { service: other.clone(), host }));
         }
         let hindrance = match phase {
             _ if self.is_about_to_stop(other) => Hindrance::DependencyStops(other.clone()),
@@ -51,7 +51,7 @@ impl<'a> Overview<'a> {
         let is_soon = matches!(phase, Phase::Starting { .. })
             && (phase.owner().is_some_and(answers) || !self.context.follows(Protocol::BELONGINGS));
         let code = if is_soon { Code::Again } else { Code::Depend };
-        Some(Wait::new(code, hindrance))
+        Some(CannotStart::new(code, hindrance))
     }
 
     /// A tree counts as started on a lost host until that host is back or proven down. After a power failure it does not run there.

@@ -3,7 +3,7 @@
 use super::Overview;
 use crate::placement::{Obstacle, Weighed, makes_group};
 use crate::state::services::record::ServiceRecord;
-use crate::state::services::wait::{Hindrance, Wait};
+use crate::state::services::wait::{CannotStart, Hindrance};
 use belay_config::model::Policy;
 use belay_proto::control::HostVerdict;
 use belay_proto::{Code, NodeId, NodeMode, ServiceName};
@@ -146,16 +146,16 @@ impl<'a> Overview<'a> {
     }
 
     /// Why no host can take a service.
-    pub(crate) fn no_place(self, name: &ServiceName, policy: &Policy, weighed: &[Weighed]) -> Wait {
+    pub(crate) fn no_place(self, name: &ServiceName, policy: &Policy, weighed: &[Weighed]) -> CannotStart {
         let about_room: Vec<&Weighed> =
             weighed.iter().filter(|host| host.obstacle.is_some_and(Obstacle::is_about_room)).collect();
         let not_ready = kept_by(weighed, Obstacle::NotReady);
         if about_room.is_empty() && !not_ready.is_empty() {
-            return Wait::new(Code::Domain, Hindrance::Hypervisors(not_ready));
+            return CannotStart::new(Code::Domain, Hindrance::Hypervisors(not_ready));
         }
         let cut_off = kept_by(weighed, Obstacle::CutOff);
         if about_room.is_empty() && !cut_off.is_empty() {
-            return Wait::new(Code::Domain, Hindrance::Storage).with(self.context.node_names(&cut_off));
+            return CannotStart::new(Code::Domain, Hindrance::Storage).with(self.context.node_names(&cut_off));
         }
         let Some(first) = about_room.first().and_then(|host| host.obstacle) else {
             return self.no_member_available(policy, weighed);
@@ -184,11 +184,11 @@ impl<'a> Overview<'a> {
         }
         let rules_only = only(|what| what.code() == Code::Depend);
         let code = if rules_only { Code::Depend } else { Code::Domain };
-        Wait::new(code, hindrance).with(parts.join(", "))
+        CannotStart::new(code, hindrance).with(parts.join(", "))
     }
 
     /// No host that the failover domain allows is available.
-    fn no_member_available(self, policy: &Policy, weighed: &[Weighed]) -> Wait {
+    fn no_member_available(self, policy: &Policy, weighed: &[Weighed]) -> CannotStart {
         let legal: Vec<Weighed> =
             weighed.iter().filter(|host| self.context.allows(policy, host.node)).copied().collect();
         let kept: Vec<String> = [NodeMode::Maintenance, NodeMode::Standby]
@@ -198,7 +198,7 @@ impl<'a> Overview<'a> {
             .map(|(mode, hosts)| format!("{} in {}", self.context.node_names(&hosts), mode.word()))
             .collect();
         let domain = if legal.len() < weighed.len() { policy.domain.clone() } else { None };
-        let wait = Wait::new(Code::Domain, Hindrance::NoMember(domain));
+        let wait = CannotStart::new(Code::Domain, Hindrance::NoMember(domain));
         if kept.is_empty() { wait } else { wait.with(kept.join(", ")) }
     }
 }

@@ -3,7 +3,8 @@
 use super::Overview;
 use crate::life::Phase;
 use crate::state::membership::record::NodeRecord;
-use crate::state::services::record::{MoveWait, ServiceRecord};
+use crate::state::services::record::ServiceRecord;
+use crate::state::services::stored_waits::MoveWait;
 use belay_proto::kinds::Kinds;
 use belay_proto::{NodeId, NodeMode, ServiceName};
 

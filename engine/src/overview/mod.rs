@@ -15,7 +15,7 @@ use crate::state::membership::Membership;
 use crate::state::membership::record::{NodeRecord, Standing};
 use crate::state::services::Services;
 use crate::state::services::record::ServiceRecord;
-use crate::state::services::wait::{Hindrance, Wait};
+use crate::state::services::wait::{CannotStart, Hindrance};
 use belay_config::model::{Policy, Service};
 use belay_proto::{Code, NodeId, NodeMode, ServiceName, Size};
 pub(crate) use left::Left;
@@ -36,7 +36,7 @@ pub(crate) enum Place {
     /// Start it on this host.
     On(NodeId),
     /// Something else must happen first.
-    Wait(Wait),
+    Wait(CannotStart),
     /// All hosts that may run it have failed to start it.
     Exhausted,
 }
@@ -126,10 +126,10 @@ impl<'a> Overview<'a> {
     /// The host where a stopped service should start, and the rank of each host. The service must not be counted in the input.
     pub(crate) fn place(self, name: &ServiceName, record: &ServiceRecord, input: &Input) -> (Place, Vec<Weighed>) {
         let Some(policy) = self.context.policy(name) else {
-            return (Place::Wait(Wait::new(Code::NoService, Hindrance::NotConfigured)), Vec::new());
+            return (Place::Wait(CannotStart::new(Code::NoService, Hindrance::NotConfigured)), Vec::new());
         };
         let flaw = self.context.tree(name).and_then(|tree| tree.flaw.clone());
-        let wait = flaw.map(|flaw| Wait::new(Code::Invalid, Hindrance::Flaw).with(flaw));
+        let wait = flaw.map(|flaw| CannotStart::new(Code::Invalid, Hindrance::Flaw).with(flaw));
         let wait = wait.or_else(|| self.must_wait(name, record)).or_else(|| self.dependency_missing(policy));
         if let Some(wait) = wait.or_else(|| self.await_hypervisors(policy, record)) {
             return (Place::Wait(wait), Vec::new());

@@ -10,7 +10,7 @@ use crate::mutant::{self, Mutant};
 use crate::state::membership::record::{NodeRecord, Standing};
 use crate::state::services::Concern;
 use crate::state::services::record::ServiceRecord;
-use crate::state::services::wait::{Hindrance, NEW_HOST_TIMEOUT, Wait};
+use crate::state::services::wait::{CannotStart, Hindrance, NEW_HOST_TIMEOUT};
 use belay_config::model::Policy;
 use belay_proto::{Code, NodeId, NodeMode, ServiceName, Span, Timestamp};
 
@@ -21,10 +21,11 @@ const JOINING_HOST_TIMEOUT: Span = Span::seconds(5);
 
 impl Overview<'_> {
     /// What must be known before a service may start on any host.
-    pub(super) fn must_wait(self, name: &ServiceName, record: &ServiceRecord) -> Option<Wait> {
-        let (long, short) = (|on| Some(Wait::new(Code::Fencing, on)), |on| Some(Wait::new(Code::Again, on)));
+    pub(super) fn must_wait(self, name: &ServiceName, record: &ServiceRecord) -> Option<CannotStart> {
+        let (long, short) =
+            (|on| Some(CannotStart::new(Code::Fencing, on)), |on| Some(CannotStart::new(Code::Again, on)));
         if record.is_unknown() {
-            return Some(Wait::new(Code::Failure, Hindrance::StateLost));
+            return Some(CannotStart::new(Code::Failure, Hindrance::StateLost));
         }
         for (id, node) in self.membership.iter() {
             if self.is_other_half(id, node) {
@@ -68,38 +69,38 @@ impl Overview<'_> {
     }
 
     /// A host on which a VM runs under another name.
-    pub(crate) fn runs_renamed(self, record: &ServiceRecord) -> Option<Wait> {
+    pub(crate) fn runs_renamed(self, record: &ServiceRecord) -> Option<CannotStart> {
         let (host, domain) = self.renamed(record).next()?;
-        Some(Wait::new(Code::Depend, Hindrance::Renamed { host, domain: domain.to_owned() }))
+        Some(CannotStart::new(Code::Depend, Hindrance::Renamed { host, domain: domain.to_owned() }))
     }
 
     /// A host that has an address or a device of a service outside of it, or has not said whether it does.
-    pub(crate) fn in_the_way(self, record: &ServiceRecord) -> Option<Wait> {
+    pub(crate) fn in_the_way(self, record: &ServiceRecord) -> Option<CannotStart> {
         let tree = Some(&record.tree).filter(|tree| !tree.is_clear())?;
         if let Some((host, found)) = tree.unmanaged.first_key_value() {
-            return Some(Wait::new(Code::Depend, Hindrance::Unmanaged(*host)).with(found.clone()));
+            return Some(CannotStart::new(Code::Depend, Hindrance::Unmanaged(*host)).with(found.clone()));
         }
         let absent = tree.unchecked.iter().find(|host| !self.membership.is_present(**host));
         let code = if absent.is_some() { Code::Fencing } else { Code::Again };
-        Some(Wait::new(code, Hindrance::Unchecked(*absent.or(tree.unchecked.first())?)))
+        Some(CannotStart::new(code, Hindrance::Unchecked(*absent.or(tree.unchecked.first())?)))
     }
 
     /// Why a running service that cannot migrate would not start again after a stop.
-    pub(crate) fn keeps_from_relocation(self, name: &ServiceName, record: &ServiceRecord) -> Option<Wait> {
+    pub(crate) fn keeps_from_relocation(self, name: &ServiceName, record: &ServiceRecord) -> Option<CannotStart> {
         if self.context.locked {
-            return Some(Wait::new(Code::Depend, Hindrance::Locked));
+            return Some(CannotStart::new(Code::Depend, Hindrance::Locked));
         }
         self.must_wait(name, record).or_else(|| self.dependency_missing(self.context.policy(name)?))
     }
 
     /// Why one of the hosts that were asked for the service may not answer for a long time.
-    fn cannot_say(self, record: &ServiceRecord) -> Option<Wait> {
+    fn cannot_say(self, record: &ServiceRecord) -> Option<CannotStart> {
         record.unanswered.iter().find_map(|id| {
             if !self.membership.is_present(*id) {
-                return Some(Wait::new(Code::Fencing, Hindrance::AskedAbsent(*id)));
+                return Some(CannotStart::new(Code::Fencing, Hindrance::AskedAbsent(*id)));
             }
             let reason = self.membership.get(*id)?.unresponsive.clone()?;
-            Some(Wait::new(Code::Fencing, Hindrance::AskedSilent(*id)).with(reason))
+            Some(CannotStart::new(Code::Fencing, Hindrance::AskedSilent(*id)).with(reason))
         })
     }
 
@@ -166,12 +167,12 @@ impl Overview<'_> {
     }
 
     /// Whether a service should wait for a hypervisor that may answer at any moment.
-    pub(super) fn await_hypervisors(self, policy: &Policy, record: &ServiceRecord) -> Option<Wait> {
+    pub(super) fn await_hypervisors(self, policy: &Policy, record: &ServiceRecord) -> Option<CannotStart> {
         if let Some(prefer) = record.search.prefer
             && self.awaited_until(prefer, PREFERRED_HOST_TIMEOUT).is_some()
         {
             // An administrator who asked for this host does not want another one because of a second.
-            return Some(Wait::new(Code::Again, Hindrance::Hypervisors(vec![prefer])));
+            return Some(CannotStart::new(Code::Again, Hindrance::Hypervisors(vec![prefer])));
         }
         let preferred_is_there = record.search.prefer.is_some_and(|id| self.membership.takes_services(id));
         if preferred_is_there || !matches!(record.phase, Phase::Stopped { .. }) {
@@ -183,9 +184,10 @@ impl Overview<'_> {
         let (ready, silent): (Vec<NodeId>, Vec<NodeId>) =
             hosts.partition(|id| self.membership.get(*id).is_some_and(|node| node.ready));
         if !silent.is_empty() {
-            return Some(Wait::new(Code::Again, Hindrance::Hypervisors(silent)));
+            return Some(CannotStart::new(Code::Again, Hindrance::Hypervisors(silent)));
         }
-        (!ready.is_empty()).then(|| Wait::new(Code::Again, Hindrance::Storage).with(self.context.node_names(&ready)))
+        (!ready.is_empty())
+            .then(|| CannotStart::new(Code::Again, Hindrance::Storage).with(self.context.node_names(&ready)))
     }
 
     /// When the next wait for a hypervisor ends.

@@ -10,7 +10,8 @@ use crate::placement::{Input, Weighed};
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
 use crate::state::services::record::ServiceRecord;
-use crate::state::services::wait::{Hindrance, Wait, Waiting};
+use crate::state::services::stored_waits::StartWait;
+use crate::state::services::wait::{CannotStart, Hindrance};
 use crate::state::services::{Concern, Rank};
 use belay_proto::{Code, NodeId, Protocol, ServiceName, Size, Timestamp};
 
@@ -91,7 +92,7 @@ pub(super) fn place(
     record: &ServiceRecord,
     input: &Input,
 ) -> (Place, Vec<Weighed>) {
-    let waits_for = |hindrance| (Place::Wait(Wait::new(Code::Again, hindrance)), Vec::new());
+    let waits_for = |hindrance| (Place::Wait(CannotStart::new(Code::Again, hindrance)), Vec::new());
     if overview.context.goes_down() {
         waits_for(Hindrance::GoesDown)
     } else if overview.context.locked && !mutant::is(Mutant::LockIgnored) {
@@ -107,11 +108,11 @@ pub(super) fn decide(draft: &mut Draft<'_>, name: &ServiceName, order: ServiceOr
     let is_known = |record: &ServiceRecord| match &order {
         ServiceOrder::Queue { on } => record.queued_on() == Some(*on) && record.by_hand_on.is_none(),
         ServiceOrder::Wait(wait) => {
-            let has_words = |waiting: &Waiting| waiting.words() == wait.words(context);
-            record.hindrance() == Some(&wait.on)
+            let Some(StartWait::For { hindrance, text }) = &record.waiting else { return false };
+            *hindrance == wait.reason
                 && record.phase == Phase::WAITING
                 && record.request.is_none()
-                && record.waiting.as_ref().is_some_and(has_words)
+                && *text == wait.words(context)
         }
         _ => false,
     };
@@ -144,7 +145,7 @@ pub(super) fn order(
             None => ServiceOrder::Queue { on },
         },
         Place::Wait(wait) => match exclusive::make_room(draft, name, weighed, input) {
-            Some(hindrance) => ServiceOrder::Wait(Wait::new(wait.code, hindrance)),
+            Some(hindrance) => ServiceOrder::Wait(CannotStart::new(wait.code, hindrance)),
             None => ServiceOrder::Wait(wait),
         },
         Place::Exhausted => {

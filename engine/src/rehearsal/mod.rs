@@ -304,7 +304,7 @@ impl Rehearsal {
         let reason = |record: &ServiceRecord| match &record.phase {
             phase if record.frozen && !matches!(phase, Phase::EndedFrozen { .. }) => None,
             phase if phase.needs_host() => {
-                Some(record.waiting.as_ref().map_or("there is no place for it", |waiting| waiting.words()).to_owned())
+                Some(record.waiting.as_ref().map_or_else(|| "there is no place for it".to_owned(), ToString::to_string))
             }
             Phase::Failed { at, .. } => Some(format!("it could not be stopped on {}", self.state.node_name(*at))),
             phase => Some(self.why_lost_services_wait(phase.owner().filter(|owner| !self.online.contains(owner))?)),

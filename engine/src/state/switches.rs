@@ -40,12 +40,6 @@ impl Context {
         if self.goes_down() { Err((Code::Again, GOES_DOWN.into())) } else { Ok(()) }
     }
 
-    /// What the services of lost hosts wait for while the cluster is disarmed.
-    pub(super) fn disarmed_reason(&self) -> Option<String> {
-        let disarmed = self.disarmed.as_ref()?;
-        Some(format!("the cluster is disarmed ({}); enable it to start it now", disarmed.reason))
-    }
-
     /// The first of all alarms.
     pub(crate) fn switch_alarms(&self) -> impl Iterator<Item = Alarm> {
         let disarmed = self.disarmed.as_ref().map(|disarmed| {

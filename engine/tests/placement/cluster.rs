@@ -122,6 +122,6 @@ impl Cluster {
     /// What a VM waits for.
     pub(crate) fn waits(&self, name: &str) -> String {
         let waiting = self.rehearsal.state().service(&vm(name)).unwrap().waiting.as_ref();
-        waiting.map_or("", |waiting| waiting.words()).to_owned()
+        waiting.map(ToString::to_string).unwrap_or_default()
     }
 }

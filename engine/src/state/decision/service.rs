@@ -7,8 +7,10 @@ use crate::state::journal::Cause;
 use crate::state::requests::Refusal;
 use crate::state::services::extra_copies::{BESIDES_OWNER, CUT_OFF};
 use crate::state::services::managed::ManagedService;
-use crate::state::services::record::{ExtraCopy, MoveWait, Moves, Search};
-use crate::state::services::wait::{Hindrance, Wait, Waiting};
+use crate::state::services::record::{ExtraCopy, Moves, Search};
+use crate::state::services::stored_waits::MoveWait;
+use crate::state::services::stored_waits::StartWait;
+use crate::state::services::wait::{CannotStart, Hindrance};
 use crate::state::shutdown::GOES_DOWN;
 use belay_proto::history::EventName;
 use belay_proto::{Code, NodeId, ServiceName, Span};
@@ -28,7 +30,7 @@ pub(crate) enum ServiceOrder {
     /// This host must say first that it does not run there.
     AskFirst { host: NodeId },
     /// Something else must happen before it starts.
-    Wait(Wait),
+    Wait(CannotStart),
     /// All hosts have failed to start it. The rest of its group may go to a host where it has not failed.
     StartLater { failed_on: BTreeSet<NodeId>, meets_at: Option<NodeId> },
     /// The pause after that is over.
@@ -123,12 +125,12 @@ pub(super) fn apply(service: &mut ManagedService<'_>, order: ServiceOrder, cause
             record.by_hand_on = None;
             record.quietly(&Event::Queued);
             record.waiting =
-                Some(Waiting::new(service.context, Hindrance::Turn(on), Turns::no_start(service.context, on)));
+                Some(StartWait::new(service.context, Hindrance::Turn(on), Turns::no_start(service.context, on)));
         }
         ServiceOrder::AskFirst { host } => {
             record.by_hand_on = None;
             record.quietly(&Event::Unqueued);
-            record.waiting = Some("the host that ran it last is asked whether it runs already".to_owned().into());
+            record.waiting = Some(StartWait::LastHostAsked);
             service.ask_hosts(BTreeSet::from([host]));
         }
         ServiceOrder::Wait(wait) => keep_waiting(service, wait, cause),
@@ -138,9 +140,9 @@ pub(super) fn apply(service: &mut ManagedService<'_>, order: ServiceOrder, cause
         ServiceOrder::Stop { then, why } => stop(service, then, why, cause),
         ServiceOrder::StayFailed { host, other } => {
             record.tree.stays_failed = true;
-            let text = format!("stays failed: {} is not fenced, because {other} is still there", service.place(host));
-            service.note(EventName::StaysFailed, text.clone(), cause);
-            service.record.waiting = Some(text.into());
+            let wait = StartWait::StaysFailed { host: service.place(host), other: other.to_string() };
+            service.note(EventName::StaysFailed, wait.to_string(), cause);
+            service.record.waiting = Some(wait);
         }
 
         ServiceOrder::Move { from, to, returns } => {
@@ -207,20 +209,20 @@ pub(super) fn apply(service: &mut ManagedService<'_>, order: ServiceOrder, cause
     }
 }
 
-fn keep_waiting(service: &mut ManagedService<'_>, wait: Wait, cause: Cause) {
+fn keep_waiting(service: &mut ManagedService<'_>, wait: CannotStart, cause: Cause) {
     service.record.quietly(&Event::Unqueued);
     let text = wait.words(service.context);
     // A request waits if the hindrance passes in moments, and is answered if it may take long.
-    let lasts = wait.code != Code::Again || matches!(wait.on, Hindrance::Locked | Hindrance::GoesDown);
+    let lasts = wait.code != Code::Again || matches!(wait.reason, Hindrance::Locked | Hindrance::GoesDown);
     // The history has each hindrance once, whichever numbers change in its details. A shutdown has an event of its own.
-    let is_known = service.record.waiting.as_ref().is_some_and(|former| former.is_for(&wait.on, &text));
-    if lasts && !is_known && wait.on != Hindrance::GoesDown {
+    let is_known = service.record.waiting.as_ref().is_some_and(|former| former.is_for(&wait.reason, &text));
+    if lasts && !is_known && wait.reason != Hindrance::GoesDown {
         service.note(EventName::StartWaits, format!("cannot be started: {text}"), cause);
     }
     if lasts && service.record.request.is_some() {
         service.answer(wait.code, format!("it will be started when it can: {text}"));
     }
-    service.record.waiting = Some(Waiting::new(service.context, wait.on, text));
+    service.record.waiting = Some(StartWait::new(service.context, wait.reason, text));
 }
 
 fn start_later(service: &mut ManagedService<'_>, failed_on: BTreeSet<NodeId>, meets_at: Option<NodeId>, cause: Cause) {
@@ -239,7 +241,7 @@ fn start_later(service: &mut ManagedService<'_>, failed_on: BTreeSet<NodeId>, me
         last_failure: Some(failure.clone()),
         ..Search::default()
     };
-    service.record.waiting = Some(format!("no member could start it: {failure}").into());
+    service.record.waiting = Some(StartWait::StartsFailed(failure.clone()));
     service.answer(Code::Failure, failure);
 }
 

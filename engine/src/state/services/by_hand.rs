@@ -13,6 +13,7 @@
 //! What must never happen here: a guest goes on that has run elsewhere since. Its memory would be older than its disks.
 
 use super::managed::ManagedService;
+use super::stored_waits::StartWait;
 use crate::life::{Event, Phase};
 use crate::state::journal::Cause;
 use crate::state::membership::record::Standing;
@@ -41,9 +42,7 @@ impl ManagedService<'_> {
         self.record.trouble = None;
         if self.record.frozen {
             self.happens(&Event::EndedFrozen { how: GoneReason::Halted }, Cause::Before);
-            let place = self.place(owner);
-            self.record.waiting =
-                Some(format!("stands still on {place} while frozen; unfreeze it to have it resumed").into());
+            self.record.waiting = Some(StartWait::HaltedFrozen(self.place(owner)));
             return;
         }
         match self.membership.standing(owner) {

@@ -18,9 +18,10 @@
 
 use super::managed::ManagedService;
 use super::record::Search;
+use super::stored_waits::StartWait;
 use super::trouble::Trouble;
 use crate::life::recovery::{self, Decision};
-use crate::life::{AfterStop, Event, Phase, moved_away};
+use crate::life::{AfterStop, Event, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
 use crate::state::membership::record::Standing;
@@ -80,7 +81,7 @@ impl ManagedService<'_> {
         self.record.restarts.clear();
         self.happens(&Event::Saved, Cause::Before);
         self.record.saved_on = Some(owner);
-        self.record.waiting = Some(format!("to be enabled, since it was saved on {place}").into());
+        self.record.waiting = Some(StartWait::Saved(place));
     }
 
     /// The guest switched itself off, and its policy accepts that.
@@ -90,7 +91,7 @@ impl ManagedService<'_> {
         self.record.search = Search::default();
         self.record.restarts.clear();
         self.happens(&Event::PoweredOff, Cause::Before);
-        self.record.waiting = Some("to be enabled, since its guest powered itself off".to_owned().into());
+        self.record.waiting = Some(StartWait::PoweredOff);
     }
 
     /// The service died on its owner.
@@ -99,8 +100,7 @@ impl ManagedService<'_> {
         self.observe(owner, EventName::Died, format!("died on {place}: {why}"), Cause::Root);
         if self.record.frozen && !mutant::is(Mutant::FrozenIsRecovered) {
             self.happens(&Event::EndedFrozen { how }, Cause::Before);
-            self.record.waiting =
-                Some(format!("died on {place} while frozen; unfreeze it to have it recovered").into());
+            self.record.waiting = Some(StartWait::DiedFrozen(place));
             return;
         }
         let policy = self.context.policy(self.name).cloned().unwrap_or_default();
@@ -133,7 +133,7 @@ impl ManagedService<'_> {
             _ => format!("is not on {here} any more, for no known reason"),
         };
         let text = format!("{text}; {others}");
-        let trouble = if how.may_run_elsewhere() { "was migrated away by hand" } else { "is not where it should be" };
+        let trouble = if how.may_run_elsewhere() { Trouble::MigratedByHand } else { Trouble::Missing };
         self.observe(owner, EventName::Missing, text, Cause::Root);
         let mut hosts = self.membership.may_have_taken(owner);
         if how == GoneReason::Missing {
@@ -147,7 +147,7 @@ impl ManagedService<'_> {
         }
         self.ask_hosts(hosts);
         self.happens(&Event::Left { how }, Cause::Before);
-        self.record.trouble = Some(Trouble::Said(format!("{trouble}; {others}")));
+        self.record.trouble = Some(trouble);
         if self.record.unanswered.is_empty() {
             self.found_nowhere();
         }
@@ -241,7 +241,7 @@ impl ManagedService<'_> {
             // It was migrated, so it runs on a host that is no member. A start would run it twice.
             Phase::Seeking { owner, left, .. } if left.may_run_elsewhere() => {
                 self.happens(&Event::FoundNowhere, Cause::Before);
-                self.record.waiting = Some(moved_away(&self.place(owner)).into());
+                self.record.waiting = Some(StartWait::MovedAway(self.place(owner)));
             }
             Phase::Seeking { owner, left, .. } => self.end_is_certain(owner, left),
             _ => {}

@@ -4,10 +4,12 @@
 
 use super::managed::ManagedService;
 use super::record::{LostEnd, Search};
+use super::stored_waits::StartWait;
 use crate::life::{Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::fencing::proof::FencedProof;
 use crate::state::journal::Cause;
+use belay_proto::control::Disarmed;
 use belay_proto::history::EventName;
 use belay_proto::{NodeId, Protocol};
 
@@ -56,7 +58,10 @@ impl ManagedService<'_> {
         self.record.search = Search { avoid: self.record.search.avoid, ..Search::default() };
         let event = Event::HostDown { host, proof: proof.verb(), disarmed };
         self.happens(&event, Cause::Event(proof.event()));
-        self.record.waiting = self.context.disarmed_reason().filter(|_| disarmed).map(Into::into);
+        self.record.waiting = match &self.context.disarmed {
+            Some(Disarmed { reason, .. }) if disarmed => Some(StartWait::Disarmed(reason.clone())),
+            _ => None,
+        };
     }
 
     /// One end of the migration is proven to run nothing. If both are, the source counts, because the service ran there.

@@ -1,7 +1,8 @@
 //! Under which keys the [index](super::index) has a service. Most services run or stay off, and have few.
 
-use super::record::{MoveWait, Moves, ServiceRecord};
+use super::record::{Moves, ServiceRecord};
 use super::resources::TreeRecord;
+use super::stored_waits::MoveWait;
 use super::wait::Hindrance;
 use crate::life::{Phase, Wanted};
 use crate::overview::size_of;

@@ -5,7 +5,8 @@
 //! target was asked. If it has left the source by then, it runs at the target.
 
 use super::managed::ManagedService;
-use super::record::{ExtraCopy, LostEnd, MoveWait, Moves};
+use super::record::{ExtraCopy, LostEnd, Moves};
+use super::stored_waits::MoveWait;
 use crate::life::{Event, MigrationStage, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;

@@ -15,6 +15,7 @@ pub mod record;
 mod reports;
 pub mod resources;
 mod standstill;
+pub mod stored_waits;
 #[cfg(test)]
 mod tests;
 pub mod trouble;

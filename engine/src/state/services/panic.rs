@@ -13,13 +13,14 @@ use crate::life::{AfterStop, Phase};
 use crate::state::journal::Cause;
 use belay_config::model::Recovery;
 use belay_proto::history::EventName;
+use belay_proto::pause::PauseReason;
 use belay_proto::{NodeId, Protocol};
 
 impl ManagedService<'_> {
     /// Its guest panicked. `restarted`: libvirt or the guest itself has reset it since.
     pub(super) fn panicked(&mut self, owner: NodeId, restarted: bool) {
         if self.record.frozen && !restarted {
-            return self.show_trouble(owner, Some(Trouble::Paused("crashed".to_owned())));
+            return self.show_trouble(owner, Some(Trouble::Paused(PauseReason::Crashed)));
         }
         let place = self.place(owner);
         let policy = self.context.policy(self.name).cloned().unwrap_or_default();

@@ -1,8 +1,9 @@
 //! One service's record: its phase, its last decision, and what is left to try.
 
 use super::resources::TreeRecord;
+use super::stored_waits::{MoveWait, StartWait};
 use super::trouble::Trouble;
-use super::wait::{Hindrance, Waiting};
+use super::wait::Hindrance;
 use crate::life::{self, Event, Failure, MigrationStage, Phase};
 use crate::state::context::Context;
 use crate::state::fencing::proof::FencedProof;
@@ -77,25 +78,6 @@ pub struct Moves {
     pub given_up: bool,
 }
 
-/// Why a migration has not begun.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MoveWait {
-    /// It begins when its turn comes.
-    Turn(String),
-    /// Something else must happen first.
-    Blocked(String),
-}
-
-impl MoveWait {
-    /// The reason as text.
-    #[must_use]
-    pub fn words(&self) -> &str {
-        match self {
-            Self::Turn(text) | Self::Blocked(text) => text,
-        }
-    }
-}
-
 /// One end of a migration that is proven to run nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostEnd {
@@ -168,7 +150,7 @@ pub struct ServiceRecord {
     #[serde(default)]
     pub lost_end: Option<LostEnd>,
     /// Why it does not run although it should.
-    pub waiting: Option<Waiting>,
+    pub waiting: Option<StartWait>,
     /// What its hypervisor reports: paused, an I/O error, not answering.
     pub trouble: Option<Trouble>,
     /// The hosts that have yet to say whether they have it, because it left its owner or is new to the configuration.
@@ -242,8 +224,8 @@ impl ServiceRecord {
     /// What placement has found against its start.
     pub(crate) fn hindrance(&self) -> Option<&Hindrance> {
         match self.waiting.as_ref()? {
-            Waiting::For { hindrance, .. } => Some(hindrance),
-            Waiting::Said(_) => None,
+            StartWait::For { hindrance, .. } => Some(hindrance),
+            _ => None,
         }
     }
 
@@ -326,7 +308,7 @@ belay_proto::since! {
     enum ExtraCopy { FIRST: AskingOwner, BeingStopped, Tolerated; }
     struct Search { FIRST: tried, prefer, avoid, rounds, retry_at, last_failure; ELECTORATE: failed_on, meets_at; }
     struct Moves { FIRST: asked, follows, failed, failure, rounds, retry_at, waits; V0_3: given_up; }
-    enum MoveWait { FIRST: Turn(reason), Blocked(reason); }
+
     struct LostEnd { FIRST: node, proof; }
     struct ServiceRecord {
         FIRST: phase, frozen, tripped, last_owner, epoch, decided, transition, owned_since, down_since, restarts,

@@ -5,6 +5,7 @@
 use super::managed::ManagedService;
 use super::record::{ExtraCopy, Search, ServiceRecord};
 use super::standstill::Standstill;
+use super::stored_waits::StartWait;
 use super::trouble::Trouble;
 use crate::life::{AfterStop, Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
@@ -102,7 +103,7 @@ impl ManagedService<'_> {
             AfterStop::Return { .. } => {
                 self.record.search = Search { prefer: owner, ..Search::default() };
                 let place = owner.map(|owner| self.place(owner)).unwrap_or_default();
-                self.record.waiting = Some(format!("{place} shuts down; it starts when that host is back").into());
+                self.record.waiting = Some(StartWait::HostShutsDown(place));
             }
             AfterStop::Start { prefer, avoid } => {
                 self.record.search = Search { prefer, avoid, ..Search::default() };

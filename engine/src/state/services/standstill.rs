@@ -5,6 +5,7 @@ use super::trouble::Trouble;
 use crate::overview::Overview;
 use belay_proto::ServiceName;
 use belay_proto::alarm::AlarmKind;
+use belay_proto::pause::PauseReason;
 use belay_proto::text::word;
 
 /// Why a guest stands still. The texts are those of hosts and libvirt.
@@ -21,7 +22,7 @@ pub(crate) enum Standstill<'a> {
     /// Its watchdog stopped it.
     Watchdog,
     /// libvirt does something with it for a long time.
-    Operation(&'a str),
+    Operation(&'a PauseReason),
     /// An administrator or a program paused it.
     Suspended,
 }
@@ -30,17 +31,18 @@ impl ServiceRecord {
     /// Why its guest stands still, if it does.
     pub(crate) fn standstill(&self) -> Option<Standstill<'_>> {
         let why = match self.trouble.as_ref()? {
-            Trouble::Paused(why) => why.as_str(),
-            Trouble::IoError(detail) => return Some(Standstill::DiskFailed(Some(detail.strip_suffix(" paused")?))),
-            Trouble::Unknown(_) | Trouble::Said(_) => return None,
+            Trouble::Paused(why) => why,
+            Trouble::IoError(disk) if disk.has_paused() => return Some(Standstill::DiskFailed(Some(disk.error()))),
+            _ => return None,
         };
         Some(match why {
-            "crashed" => Standstill::Panicked,
-            "pmsuspended" => Standstill::Sleeps,
-            "ioerror" => Standstill::DiskFailed(None),
-            "watchdog" => Standstill::Watchdog,
-            "user" | "unknown" | "from_snapshot" => Standstill::Suspended,
-            other => other.strip_prefix("enospc: ").map_or(Standstill::Operation(other), Standstill::DiskFull),
+            PauseReason::Crashed => Standstill::Panicked,
+            PauseReason::Sleeps => Standstill::Sleeps,
+            PauseReason::IoError => Standstill::DiskFailed(None),
+            PauseReason::DiskFull(file) => Standstill::DiskFull(file),
+            PauseReason::Watchdog => Standstill::Watchdog,
+            PauseReason::User | PauseReason::Unknown | PauseReason::FromSnapshot => Standstill::Suspended,
+            PauseReason::Migration | PauseReason::Other(_) => Standstill::Operation(why),
         })
     }
 }

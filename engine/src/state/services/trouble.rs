@@ -1,5 +1,6 @@
 //! What is wrong with a service that has a host.
 
+use belay_proto::pause::{DiskError, PauseReason};
 use belay_proto::{Protocol, Since};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -8,19 +9,25 @@ use std::fmt;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum Trouble {
-    /// Its guest is paused, with libvirt's reason.
-    Paused(String),
+    /// Its guest is paused.
+    Paused(PauseReason),
     /// A disk failed.
-    IoError(String),
+    IoError(DiskError),
     /// Its hypervisor does not answer, with the error.
     Unknown(String),
-    /// Only a sentence.
-    Said(String),
+    /// It left its owner by a migration that Belay did not order, and the members are asked for it.
+    MigratedByHand,
+    /// It is not on its owner, and the members are asked for it.
+    Missing,
+    /// A sentence that only another version writes.
+    Other(String),
 }
 
 const PAUSED: &str = "paused (";
 const IO_ERROR: &str = "I/O error: ";
 const UNKNOWN: &str = "its state is unknown, so Belay leaves it alone: ";
+const MIGRATED_BY_HAND: &str = "was migrated away by hand; the other members are asked whether they have it";
+const MISSING: &str = "is not where it should be; the other members are asked whether they have it";
 
 impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -28,7 +35,9 @@ impl fmt::Display for Trouble {
             Self::Paused(why) => write!(f, "{PAUSED}{why})"),
             Self::IoError(detail) => write!(f, "{IO_ERROR}{detail}"),
             Self::Unknown(reason) => write!(f, "{UNKNOWN}{reason}"),
-            Self::Said(text) => f.write_str(text),
+            Self::MigratedByHand => f.write_str(MIGRATED_BY_HAND),
+            Self::Missing => f.write_str(MISSING),
+            Self::Other(text) => f.write_str(text),
         }
     }
 }
@@ -41,10 +50,19 @@ impl From<Trouble> for String {
 
 impl From<String> for Trouble {
     fn from(text: String) -> Self {
-        let after = |prefix| text.strip_prefix(prefix).map(str::to_owned);
-        let paused = after(PAUSED).and_then(|rest| Some(Self::Paused(rest.strip_suffix(')')?.to_owned())));
-        let known = paused.or_else(|| after(IO_ERROR).map(Self::IoError)).or_else(|| after(UNKNOWN).map(Self::Unknown));
-        known.unwrap_or(Self::Said(text))
+        if let Some(why) = text.strip_prefix(PAUSED).and_then(|rest| rest.strip_suffix(')')) {
+            Self::Paused(why.into())
+        } else if let Some(detail) = text.strip_prefix(IO_ERROR) {
+            Self::IoError(detail.into())
+        } else if let Some(reason) = text.strip_prefix(UNKNOWN) {
+            Self::Unknown(reason.to_owned())
+        } else {
+            match text.as_str() {
+                MIGRATED_BY_HAND => Self::MigratedByHand,
+                MISSING => Self::Missing,
+                _ => Self::Other(text),
+            }
+        }
     }
 }
 
@@ -62,13 +80,16 @@ mod tests {
     fn each_kind_is_stored_as_the_text_that_releases_have_written() {
         let of = |text: &str| text.to_owned();
         for (trouble, stored) in [
-            (Trouble::Paused(of("enospc: /vms/a (1).img")), r#""paused (enospc: /vms/a (1).img)""#),
-            (Trouble::IoError(of("vda eio paused")), r#""I/O error: vda eio paused""#),
-            (Trouble::Unknown(of("no answer")), r#""its state is unknown, so Belay leaves it alone: no answer""#),
-            (Trouble::Said(of("paused (without an end")), r#""paused (without an end""#),
+            (Trouble::Paused(PauseReason::DiskFull(of("/vms/a (1).img"))), "paused (enospc: /vms/a (1).img)"),
+            (Trouble::Paused(PauseReason::Crashed), "paused (crashed)"),
+            (Trouble::IoError("vda eio paused".into()), "I/O error: vda eio paused"),
+            (Trouble::Unknown(of("no answer")), "its state is unknown, so Belay leaves it alone: no answer"),
+            (Trouble::MigratedByHand, "was migrated away by hand; the other members are asked whether they have it"),
+            (Trouble::Missing, "is not where it should be; the other members are asked whether they have it"),
+            (Trouble::Other(of("paused (without an end")), "paused (without an end"),
         ] {
-            assert_eq!(serde_json::to_string(&trouble).unwrap(), stored);
-            assert_eq!(serde_json::from_str::<Trouble>(stored).unwrap(), trouble);
+            assert_eq!(serde_json::to_value(&trouble).unwrap(), stored);
+            assert_eq!(serde_json::from_value::<Trouble>(stored.into()).unwrap(), trouble);
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::state::requests::Refusal;
 use crate::state::shutdown::GOES_DOWN;
 use crate::state::switches::LOCKED;
 use belay_proto::text::clean;
-use belay_proto::{Code, NodeId, Protocol, ServiceName, ServiceState, Since, Span};
+use belay_proto::{Code, NodeId, ServiceName, ServiceState, Span};
 use serde::{Deserialize, Serialize};
 
 /// How long the first start of a service waits for hosts that are in the configuration and have never joined. On the first
@@ -106,19 +106,19 @@ impl Hindrance {
     }
 }
 
-/// A hindrance, with what a request gets as its answer.
+/// What placement answers if a service cannot start now: the hindrance, and what a request gets as its answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Wait {
-    pub(crate) on: Hindrance,
+pub(crate) struct CannotStart {
+    pub(crate) reason: Hindrance,
     /// [`Code::Again`] if the hindrance passes in moments.
     pub(crate) code: Code,
     /// More about it, which may change with each entry.
     pub(crate) details: Option<String>,
 }
 
-impl Wait {
-    pub(crate) fn new(code: Code, on: Hindrance) -> Self {
-        Self { on, code, details: None }
+impl CannotStart {
+    pub(crate) fn new(code: Code, reason: Hindrance) -> Self {
+        Self { reason, code, details: None }
     }
 
     pub(crate) fn with(self, details: String) -> Self {
@@ -131,7 +131,7 @@ impl Wait {
 
     pub(crate) fn words(&self, context: &Context) -> String {
         let name = |id: &NodeId| context.node_name(*id);
-        let first = match &self.on {
+        let first = match &self.reason {
             Hindrance::Locked => LOCKED.to_owned(),
             Hindrance::GoesDown => GOES_DOWN.to_owned(),
             Hindrance::NotConfigured => "it is not in the configuration".to_owned(),
@@ -193,58 +193,6 @@ impl Wait {
         match &self.details {
             Some(details) => format!("{first}: {details}"),
             None => first,
-        }
-    }
-}
-
-/// Why a service does not run, as its record has it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged)]
-pub enum Waiting {
-    /// Only a sentence.
-    Said(String),
-    /// Placement has found a hindrance.
-    For {
-        /// The hindrance.
-        hindrance: Hindrance,
-        /// The sentence about it.
-        text: String,
-    },
-}
-
-impl Waiting {
-    pub(crate) fn new(context: &Context, hindrance: Hindrance, text: String) -> Self {
-        if context.protocol >= hindrance.since() { Self::For { hindrance, text } } else { Self::Said(text) }
-    }
-
-    /// The sentence.
-    #[must_use]
-    pub fn words(&self) -> &str {
-        let (Self::Said(text) | Self::For { text, .. }) = self;
-        text
-    }
-
-    /// Whether this is about the same hindrance, which has this sentence now.
-    pub(crate) fn is_for(&self, on: &Hindrance, text: &str) -> bool {
-        match self {
-            Self::For { hindrance, .. } => hindrance == on,
-            // Members with an older protocol have only the sentence, and all must decide the same.
-            Self::Said(said) => said.split(": ").next() == text.split(": ").next(),
-        }
-    }
-}
-
-impl From<String> for Waiting {
-    fn from(text: String) -> Self {
-        Self::Said(text)
-    }
-}
-
-impl Since for Waiting {
-    fn since(&self) -> Protocol {
-        match self {
-            Self::Said(_) => Protocol::FIRST,
-            Self::For { hindrance, .. } => hindrance.since(),
         }
     }
 }
