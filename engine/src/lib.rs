@@ -5,6 +5,7 @@
 //! This crate has no I/O, clock, randomness, task or thread. Time arrives with entries and events, so the same input
 //! gives the same result on every host, in the simulator and in `belay simulate`.
 
+mod abilities;
 pub mod life;
 pub mod mutant;
 pub mod node;

@@ -6,6 +6,7 @@
 //! Belay starts the stopped dependants when the dependency is back.
 
 use super::Overview;
+use crate::abilities::Abilities;
 use crate::life::Phase;
 use crate::mutant::{self, Mutant};
 use crate::state::membership::record::{NodeRecord, Standing};
@@ -46,8 +47,9 @@ impl<'a> Overview<'a> {
         };
         // Without its hypervisor or its daemon, a host may not end the start for a long time.
         let is_present = |owner| self.membership.is_present(owner) || !self.context.follows(Protocol::ELECTORATE);
-        let answers =
-            |owner| is_present(owner) && self.membership.get(owner).is_some_and(|node| node.unresponsive.is_none());
+        let answers = |owner| {
+            is_present(owner) && self.membership.get(owner).is_some_and(|node| node.hypervisor_error().is_none())
+        };
         let is_soon = matches!(phase, Phase::Starting { .. })
             && (phase.owner().is_some_and(answers) || !self.context.follows(Protocol::BELONGINGS));
         let code = if is_soon { Code::Again } else { Code::Depend };
@@ -57,7 +59,7 @@ impl<'a> Overview<'a> {
     /// A tree counts as started on a lost host until that host is back or proven down. After a power failure it does not run there.
     fn lost_host_of_tree(self, name: &ServiceName, phase: &Phase) -> Option<NodeId> {
         let is_lost = |host: &NodeId| matches!(self.membership.standing(*host), Some(Standing::Lost { .. }));
-        phase.owner().filter(|host| name.is_tree() && phase.serves() && is_lost(host))
+        phase.owner().filter(|host| Abilities::of(name).serves_storage && phase.serves() && is_lost(host))
     }
 
     /// Whether a request waits to stop this service, or one that it depends on.
@@ -92,7 +94,7 @@ impl<'a> Overview<'a> {
         }
         let other = policy.depend.as_ref()?;
         // What runs before a new tree of resources has ever started does not need it.
-        let has_run = |record: &&ServiceRecord| record.last_owner.is_some() || !other.is_tree();
+        let has_run = |record: &&ServiceRecord| record.last_owner.is_some() || !Abilities::of(other).serves_storage;
         let gone = self.services.get(other).filter(has_run)?.phase.owner().is_none();
         let record = self.services.get(name)?;
         let stoppable = matches!(record.phase, Phase::Started { .. }) && !record.frozen;

@@ -189,7 +189,7 @@ fn unavailable(node: &NodeRecord) -> Option<Obstacle> {
         NodeMode::Active if node.takes_services() => None,
         NodeMode::Active if !node.storage.is_open() => Some(Obstacle::CutOff),
         NodeMode::Active => Some(Obstacle::NotReady),
-        _ if mutant::is(Mutant::MaintenanceIsForgotten) && node.ready => None,
+        _ if mutant::is(Mutant::MaintenanceIsForgotten) && node.has_reported() => None,
         mode => Some(Obstacle::Mode(mode)),
     }
 }

@@ -5,6 +5,7 @@
 //! migrates the service, or says in an alarm why it cannot.
 
 use super::Overview;
+use crate::abilities::Abilities;
 use crate::life::Phase;
 use crate::placement::{Input, Wanted, best};
 use crate::state::services::record::ServiceRecord;
@@ -34,7 +35,7 @@ impl<'a> Overview<'a> {
         let others: Vec<_> = self.group(name).filter(|(_, other)| other.phase.owner().is_some()).collect();
         let moves = |(other, record): &(&ServiceName, &ServiceRecord)| {
             let here = matches!(record.phase, Phase::Started { owner } if failed_on.contains(&owner));
-            here && !record.frozen && self.context.abilities(other).migrates
+            here && !record.frozen && Abilities::of(other).migrates
         };
         if others.is_empty() || !others.iter().all(moves) {
             return None;
@@ -87,7 +88,7 @@ impl<'a> Overview<'a> {
         let others: Vec<_> = self.group(name).filter(|(_, other)| other.phase.hosts() != [None, None]).collect();
         let comes = |(other, record): &(&ServiceName, &ServiceRecord)| {
             let runs_here = record.phase == Phase::Started { owner: from } && record.extra_copies.is_empty();
-            runs_here && !record.frozen && self.context.abilities(other).migrates
+            runs_here && !record.frozen && Abilities::of(other).migrates
         };
         if others.is_empty() || !others.iter().all(comes) {
             return (wanted, Vec::new());

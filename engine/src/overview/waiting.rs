@@ -7,7 +7,7 @@
 use super::Overview;
 use crate::life::Phase;
 use crate::mutant::{self, Mutant};
-use crate::state::membership::record::{NodeRecord, Standing};
+use crate::state::membership::record::{NodeRecord, Readiness, ReadyFor, Standing};
 use crate::state::services::Concern;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::{CannotStart, Hindrance, NEW_HOST_TIMEOUT};
@@ -27,19 +27,25 @@ impl Overview<'_> {
         if record.is_unknown() {
             return Some(CannotStart::new(Code::Failure, Hindrance::StateLost));
         }
+        let needs = ReadyFor::of(name);
         for (id, node) in self.membership.iter() {
             if self.is_other_half(id, node) {
                 return long(Hindrance::OtherHalf(id));
             }
-            if name.is_tree() && node.in_view() && node.has_listed_trees() {
+            if needs == ReadyFor::Trees && node.in_view() && node.readiness(needs) == Readiness::Ready {
                 continue;
             }
             if unseen_until(node).is_some_and(|until| until > self.context.time && record.last_owner.is_none()) {
-                return long(if node.unheard { Hindrance::Unheard(id) } else { Hindrance::NeverJoined(id) });
+                return long(if is_unheard(node) { Hindrance::Unheard(id) } else { Hindrance::NeverJoined(id) });
             }
-            if node.unverified && !mutant::is(Mutant::JoinersHaveNothing) {
-                let is_silent = node.unresponsive.is_some();
-                return if is_silent { long(Hindrance::Unresponsive(id)) } else { short(Hindrance::JustJoined(id)) };
+            if let Readiness::Unverified { error } = node.readiness(ReadyFor::All)
+                && !mutant::is(Mutant::JoinersHaveNothing)
+            {
+                return if error.is_some() {
+                    long(Hindrance::Unresponsive(id))
+                } else {
+                    short(Hindrance::JustJoined(id))
+                };
             }
         }
         if !record.unanswered.is_empty() {
@@ -99,7 +105,7 @@ impl Overview<'_> {
             if !self.membership.is_present(*id) {
                 return Some(CannotStart::new(Code::Fencing, Hindrance::AskedAbsent(*id)));
             }
-            let reason = self.membership.get(*id)?.unresponsive.clone()?;
+            let reason = self.membership.get(*id)?.hypervisor_error()?.to_owned();
             Some(CannotStart::new(Code::Fencing, Hindrance::AskedSilent(*id)).with(reason))
         })
     }
@@ -135,8 +141,9 @@ impl Overview<'_> {
         let Some(policy) = self.context.policy(name) else { return false };
         let node = self.membership.get(owner);
         // Whether a start has worked could not be found out on a host whose hypervisor does not answer.
-        let answers =
-            |node: &NodeRecord| node.standing == Standing::Online && (node.unresponsive.is_none() || name.is_tree());
+        let answers = |node: &NodeRecord| {
+            node.standing == Standing::Online && node.readiness(ReadyFor::of(name)).hypervisor_error().is_none()
+        };
         node.is_some_and(|node| answers(node) && node.storage.is_open() && node.mode == NodeMode::Active)
             && !self.context.goes_down()
             && self.context.allows(policy, owner)
@@ -182,7 +189,7 @@ impl Overview<'_> {
             |id: &NodeId| self.awaited_until(*id, JOINING_HOST_TIMEOUT).is_some() && self.context.allows(policy, *id);
         let hosts = self.membership.iter().map(|(id, _)| id).filter(coming);
         let (ready, silent): (Vec<NodeId>, Vec<NodeId>) =
-            hosts.partition(|id| self.membership.get(*id).is_some_and(|node| node.ready));
+            hosts.partition(|id| self.membership.get(*id).is_some_and(NodeRecord::has_reported));
         if !silent.is_empty() {
             return Some(CannotStart::new(Code::Again, Hindrance::Hypervisors(silent)));
         }
@@ -208,7 +215,7 @@ impl Overview<'_> {
     fn awaited_until(self, node: NodeId, patience: Span) -> Option<Timestamp> {
         let node = self.membership.get(node)?;
         let until = node.since + patience;
-        let comes = !node.ready || node.storage.is_about_to_open();
+        let comes = !node.has_reported() || node.storage.is_about_to_open();
         let awaited = node.standing == Standing::Online && node.mode == NodeMode::Active && comes;
         (awaited && until > self.context.time).then_some(until)
     }
@@ -216,6 +223,10 @@ impl Overview<'_> {
 
 /// Until when first starts wait for a host that has never joined, or has never said what it runs.
 fn unseen_until(node: &NodeRecord) -> Option<Timestamp> {
-    ((node.standing == Standing::Unknown || node.unheard) && !mutant::is(Mutant::UnseenHostsAreDown))
+    ((node.standing == Standing::Unknown || is_unheard(node)) && !mutant::is(Mutant::UnseenHostsAreDown))
         .then(|| node.since + NEW_HOST_TIMEOUT)
+}
+
+fn is_unheard(node: &NodeRecord) -> bool {
+    matches!(node.readiness(ReadyFor::All), Readiness::Unresponsive { since_first_join: true, .. })
 }

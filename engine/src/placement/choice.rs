@@ -7,6 +7,7 @@
 
 use super::domain::{Preference, permits};
 use super::input::{Host, Input, Wanted};
+use crate::abilities::Abilities;
 use crate::mutant::{self, Mutant};
 use belay_proto::{Code, NodeId, NodeMode};
 use std::cmp::Reverse;
@@ -128,7 +129,9 @@ impl Input {
     /// The first obstacle on a host.
     #[must_use]
     pub fn obstacle(&self, wanted: &Wanted<'_>, node: NodeId) -> Option<Obstacle> {
-        let of_host = |host: &Host| if host.takes_trees && wanted.name.is_tree() { None } else { host.unavailable };
+        let of_host = |host: &Host| {
+            if host.takes_trees && !Abilities::of(wanted.name).needs_hypervisor { None } else { host.unavailable }
+        };
         let unavailable = self.hosts.get(&node).map_or(Some(Obstacle::Offline), of_host);
         unavailable
             .or_else(|| (!self.allows(wanted.policy, node)).then_some(Obstacle::Domain))

@@ -4,6 +4,7 @@
 //! service also stays where an administrator moved it. While the better host has no room, the target is kept.
 
 use super::{Plan, never};
+use crate::abilities::Abilities;
 use crate::life::Phase;
 use crate::overview::{Overview, Turns};
 use crate::placement::Input;
@@ -104,7 +105,7 @@ fn of_service(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord
     if busy || record.trouble.is_some() || !overview.membership.is_online(from) {
         return Vec::new();
     }
-    if !overview.context.abilities(name).migrates && overview.keeps_from_relocation(name, record).is_some() {
+    if !Abilities::of(name).migrates && overview.keeps_from_relocation(name, record).is_some() {
         return Vec::new();
     }
     let is_better = |to: &NodeId| overview.is_better(name, from, *to) && overview.lacks(name, *to).is_none();

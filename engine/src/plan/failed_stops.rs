@@ -11,6 +11,7 @@
 //! everywhere takes one host after the other.
 
 use super::{Plan, give_up};
+use crate::abilities::Abilities;
 use crate::life::{AfterStop, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
@@ -40,8 +41,9 @@ fn run(draft: &mut Draft<'_>) {
     let overview = draft.overview();
     let is_stuck = |record: &ServiceRecord| matches!(record.phase, Phase::Failed { at, .. } if at == host);
     // Belay does not move a VM that runs although it is disabled or frozen, and fencing would kill it all the same.
-    let is_there =
-        |(name, record): &(&ServiceName, &ServiceRecord)| !name.is_tree() && record.extra_copies.contains_key(&host);
+    let is_there = |(name, record): &(&ServiceName, &ServiceRecord)| {
+        Abilities::of(name).needs_hypervisor && record.extra_copies.contains_key(&host)
+    };
     let copies = overview.services.with(Concern::Copies).filter(is_there);
     let left: Vec<_> = overview.services.on(host).chain(copies).filter(|(name, _)| **name != service).collect();
     let is_empty = left.iter().all(|(_, record)| is_stuck(record));

@@ -6,6 +6,7 @@
 //! take too long.
 
 use super::{Plan, never};
+use crate::abilities::Abilities;
 use crate::life::{AfterStop, MigrationStage, Phase};
 use crate::overview::Overview;
 use crate::state::State;
@@ -84,7 +85,7 @@ fn after_stop(
                 OnShutdown::Migrate => {
                     let blocked = matches!(record.moves.waits, Some(MoveWait::Blocked(_)));
                     let late = last_moment_to_migrate(overview, name, node) <= context.time;
-                    (blocked || late || !context.abilities(name).migrates).then_some(elsewhere)
+                    (blocked || late || !Abilities::of(name).migrates).then_some(elsewhere)
                 }
             }
         }

@@ -10,6 +10,7 @@
 //! stopped and started on the target. It needs no turn.
 
 use super::{Plan, never, scope};
+use crate::abilities::Abilities;
 use crate::life::{AfterStop, Phase};
 use crate::mutant::{self, Mutant};
 use crate::overview::{Overview, Turns};
@@ -213,7 +214,7 @@ fn next_step(
         overview.broken_by(&wanted.service, record)?;
     }
     // Without a free turn at the source, do not search for a target: the host may have a thousand services.
-    let migrates = overview.context.abilities(&wanted.service).migrates;
+    let migrates = Abilities::of(&wanted.service).migrates;
     let target = if turns.free([from]) || !migrates { target(overview, wanted, record, input) } else { Ok(from) };
     stuck.extend(target.is_err().then(|| wanted.service.clone()));
     let waits = match target {
@@ -259,11 +260,11 @@ fn target(
     let Some(policy) = context.policy(name) else {
         return wait(Code::NoService, "it is not in the configuration".into());
     };
-    if !context.abilities(name).migrates {
+    if !Abilities::of(name).migrates {
         if let Some(hindrance) = overview.keeps_from_relocation(name, record) {
             return wait(hindrance.code, hindrance.words(context));
         }
-    } else if membership.get(wanted.from).is_some_and(|node| node.unresponsive.is_some()) {
+    } else if membership.get(wanted.from).is_some_and(|node| node.hypervisor_error().is_some()) {
         return wait(Code::Depend, format!("the hypervisor of {} does not answer", context.node_name(wanted.from)));
     }
     if let Some(other) = record.extra_copies.keys().chain(&record.suspects).next() {

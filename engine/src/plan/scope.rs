@@ -11,6 +11,7 @@ use crate::mutant;
 use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{ClusterOrder, Decision, HostOrder};
+use crate::state::membership::record::{Readiness, ReadyFor};
 use crate::state::services::{Changes, Concern};
 use belay_proto::entry::{Entry, Request, What};
 use belay_proto::{Protocol, ServiceName};
@@ -54,7 +55,10 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
             sender.is_some_and(|sender| sender.facts == Some(*host) || !sender.takes_services())
         }
         What::Inventory { .. } => {
-            membership.takes_services(entry.from) && membership.iter().all(|(_, host)| !host.unverified)
+            membership.takes_services(entry.from)
+                && membership
+                    .iter()
+                    .all(|(_, host)| !matches!(host.readiness(ReadyFor::All), Readiness::Unverified { .. }))
         }
         What::Checked { found, .. } => found.as_ref().is_none_or(|new| {
             let old = sender.into_iter().flat_map(|sender| &sender.check.found);

@@ -3,6 +3,7 @@
 //! A restart on the same host does not use this plan: no change since the service's first start may keep it down.
 
 use super::{Plan, exclusive, long_queue, scope};
+use crate::abilities::Abilities;
 use crate::life::Phase;
 use crate::mutant::{self, Mutant};
 use crate::overview::{Overview, Place, Turns, size_of};
@@ -137,8 +138,7 @@ pub(super) fn order(
     Some(match place {
         Place::On(on) => match first_to_ask(overview, record, on) {
             Some(host) => ServiceOrder::AskFirst { host },
-            // The starts that have the turns may hang until this one serves their disks.
-            None if turns.free([on]) || name.is_tree() => {
+            None if turns.free([on]) || !Abilities::of(name).waits_for_turn => {
                 turns.take([on]);
                 ServiceOrder::Start { on }
             }

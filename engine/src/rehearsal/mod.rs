@@ -116,7 +116,7 @@ impl Rehearsal {
         // The state already contains the inventories of the members.
         for node in rehearsal.online.clone() {
             if let Some(wanted) = inventory_wanted(&rehearsal.state, node)
-                && rehearsal.state.node(node).is_some_and(|record| record.ready)
+                && rehearsal.state.node(node).is_some_and(NodeRecord::has_reported)
             {
                 rehearsal.inventories.insert(node, wanted);
             }

@@ -84,9 +84,11 @@ pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord) -> S
         return format!("left running there when taken out of the configuration: {}", names.join(", "));
     }
     match &record.standing {
-        Standing::Online if record.unresponsive.is_some() => "its hypervisor does not answer, so it gets no VMs".into(),
+        Standing::Online if record.hypervisor_error().is_some() => {
+            "its hypervisor does not answer, so it gets no VMs".into()
+        }
         Standing::Online if !record.storage.is_open() => membership.storage_words(context, id).unwrap_or_default(),
-        Standing::Online if !record.ready => "its hypervisor has not answered yet".into(),
+        Standing::Online if !record.has_reported() => "its hypervisor has not answered yet".into(),
         Standing::Down(proof) => proof.words().into(),
         Standing::Leaving { how: Departure::Keep } => "leaving, its VMs keep running".into(),
         Standing::Leaving { how: Departure::RingStops } => "corosync stops there, its VMs keep running".into(),

@@ -73,7 +73,7 @@ impl Checks {
     /// The round in which this host has to check its VMs.
     pub(crate) fn order(&self, membership: &Membership, node: NodeId) -> Option<u64> {
         // Without its hypervisor it could check no VM. An alarm says so, and it checks when the hypervisor answers again.
-        let record = membership.get(node).filter(|record| record.in_view() && record.unresponsive.is_none())?;
+        let record = membership.get(node).filter(|record| record.in_view() && record.hypervisor_error().is_none())?;
         let done = record.check.round >= self.round && record.check.by == record.incarnation;
         (!done).then_some(self.round)
     }

@@ -7,10 +7,10 @@ use super::shutdown::Shutdown;
 use crate::mutant::{self, Mutant};
 use crate::placement::{Rules, permits};
 use belay_config::Validated;
-use belay_config::model::{Abilities, Cluster, Node, Placement, Policy};
+use belay_config::model::{Cluster, Node, Placement, Policy};
 use belay_proto::control::Disarmed;
 use belay_proto::history::{EventId, HistoryEvent};
-use belay_proto::tree::Tree;
+
 use belay_proto::{Index, NodeId, Protocol, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -108,17 +108,6 @@ impl Context {
     /// The policy of a service.
     pub(crate) fn policy(&self, name: &ServiceName) -> Option<&Policy> {
         self.cluster()?.policy(name)
-    }
-
-    /// The resources of a service; none for a VM.
-    pub(crate) fn tree(&self, name: &ServiceName) -> Option<&Tree> {
-        self.cluster().filter(|_| name.is_tree())?.services.get(name)?.kind.tree()
-    }
-
-    /// The abilities of a service's kind. A service that the configuration does not have has none.
-    pub(crate) fn abilities(&self, name: &ServiceName) -> Abilities {
-        let service = self.cluster().and_then(|config| config.services.get(name));
-        service.map(|service| service.kind.abilities()).unwrap_or_default()
     }
 
     /// The kinds of service that each host must report: those in the configuration, and always VMs.

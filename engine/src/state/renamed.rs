@@ -10,6 +10,7 @@
 use super::definitions::Definitions;
 use super::services::record::ServiceRecord;
 use super::services::{Concern, Services};
+use crate::abilities::Abilities;
 use crate::life::Phase;
 use crate::overview::Overview;
 use belay_config::Cluster;
@@ -26,7 +27,7 @@ pub(super) fn note_uuids(
     from: NodeId,
     vms: &BTreeMap<ServiceName, String>,
 ) {
-    for (vm, uuid) in vms.iter().filter(|(vm, _)| !vm.is_tree()) {
+    for (vm, uuid) in vms.iter().filter(|(vm, _)| Abilities::of(vm).needs_hypervisor) {
         let may_change = definitions.text(vm).is_none();
         let counts = |record: &ServiceRecord| record.uuid.is_none() || may_change && record.phase.owner() == Some(from);
         if services.get(vm).is_some_and(counts) {

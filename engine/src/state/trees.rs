@@ -15,6 +15,14 @@ use belay_proto::tree::{Claim, Tree};
 use belay_proto::{NodeId, ServiceName};
 use std::collections::BTreeSet;
 
+impl Context {
+    /// The resources of a service; none for a VM.
+    pub(crate) fn tree(&self, name: &ServiceName) -> Option<&Tree> {
+        // The configuration may have thousands of VMs, and the name is quicker to ask.
+        if name.is_tree() { tree_of(self.cluster()?, name) } else { None }
+    }
+}
+
 /// Why a configuration cannot replace the one in force. Belay could not stop the resources of a service that it has forgotten.
 pub(super) fn refusal(Overview { context, services, .. }: Overview<'_>, new: &Cluster) -> Option<String> {
     context.cluster()?.trees().find_map(|(name, old)| match tree_of(new, name) {

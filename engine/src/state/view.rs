@@ -102,7 +102,7 @@ impl State {
         let has_left =
             |phase: &Phase| matches!(phase, Phase::Seeking { .. } | Phase::Failed { why: Failure::MovedAway, .. });
         // A host that leaves before it has said what it runs may run anything.
-        let said = self.membership.get(node).is_some_and(|record| record.ready);
+        let said = self.membership.get(node).is_some_and(NodeRecord::has_reported);
         // Only proof that the host is down could end a copy that was left alone, and an empty host needs no proof.
         let has_copy = self.ends_extra_copy(node)
             || self.overview().has_renamed(node)
@@ -137,7 +137,7 @@ impl State {
         // When all hosts shut down, the first must not take the quorum from those that still have services.
         let others = || self.membership.iter().filter(|(id, node)| *id != me && node.in_view());
         let quorate = self.are_majority(&others().map(|(id, _)| id).collect::<Vec<_>>());
-        let said = self.membership.get(me).is_some_and(|node| node.ready || node.unresponsive.is_some());
+        let said = self.membership.get(me).is_some_and(|node| node.has_reported() || node.hypervisor_error().is_some());
         let others_are_empty = || others().all(|(id, node)| node.departure().is_none() || is_empty(id));
         said && is_empty(me) && !self.ends_extra_copy(me) && (quorate || others_are_empty())
     }

@@ -186,7 +186,7 @@ fn assigned(
         uuid: record.uuid.clone(),
         definition: state.definitions().assigned(me, name, record, service),
         belongings: state.belongings().assigned(state.overview(), me, name, record, service),
-        tree: name.is_tree().then(|| AssignedTree::of(me, record)),
+        tree: AssignedTree::of(me, name, record),
     }
 }
 

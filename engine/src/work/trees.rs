@@ -3,7 +3,7 @@
 use crate::state::State;
 use crate::state::services::record::ServiceRecord;
 use belay_config::Validated;
-use belay_proto::{Index, NodeId};
+use belay_proto::{Index, NodeId, ServiceName};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -49,14 +49,14 @@ impl Trees {
 }
 
 impl AssignedTree {
-    pub(super) fn of(me: NodeId, record: &ServiceRecord) -> Self {
+    pub(super) fn of(me: NodeId, name: &ServiceName, record: &ServiceRecord) -> Option<Self> {
         let tree = &record.tree;
-        Self {
+        name.is_tree().then(|| Self {
             stopped: tree.stopped.clone(),
             unmanaged: tree.unmanaged.get(&me).cloned(),
             unchecked: tree.unchecked.contains(&me),
             is_clear: tree.is_clear(),
             failed_here: record.phase.is_stuck_on(me),
-        }
+        })
     }
 }

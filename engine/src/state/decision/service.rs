@@ -1,5 +1,6 @@
 //! Decisions about a service.
 
+use crate::abilities::Abilities;
 use crate::life::{AfterStop, Event, Phase};
 use crate::mutant::{self, Mutant};
 use crate::overview::Turns;
@@ -178,7 +179,7 @@ pub(super) fn apply(service: &mut ManagedService<'_>, order: ServiceOrder, cause
             let mut others = std::mem::take(&mut record.failback_targets);
             others.retain(|host| *host != to || mutant::is(Mutant::FailbackRepeated));
             service.note(EventName::FailsBack, is_better(service, to), cause);
-            if !service.context.abilities(service.name).migrates {
+            if !Abilities::of(service.name).migrates {
                 return service.begin_stop(AfterStop::Start { prefer: Some(to), avoid: None });
             }
             service.begin_move(from, to, Cause::Before);
@@ -251,7 +252,7 @@ fn pause(first: Span, rounds: u32) -> Span {
 
 fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, cause: Cause) {
     // Its return would be a second outage.
-    let returns = service.context.abilities(service.name).migrates;
+    let returns = Abilities::of(service.name).migrates;
     let record = &mut *service.record;
     let (happened, text) = match why {
         StopReason::HostLeaves { host, comes_back } => {

@@ -44,17 +44,13 @@ impl Membership {
         record.announced = None;
         record.watchdog.ask(context, false);
         record.since = context.time;
-        record.ready = false;
-        record.reported.clear();
+        record.await_inventories(former.is_none() || member.diverged);
         record.running.clear();
         record.refused = None;
-        record.unverified = former.is_none() || member.diverged;
         record.diverged = member.diverged;
-        record.unresponsive = None;
         record.devices = None;
         record.hanging_storage = HangingStorage::default();
         record.store_trouble = None;
-        record.unheard = false;
         record.last_event = Some(id);
         self.nodes.insert(member.node, record);
         let reports = self.nodes.values_mut().filter_map(|record| record.devices.as_mut());

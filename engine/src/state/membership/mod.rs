@@ -25,7 +25,7 @@ use belay_proto::ring::Outlived;
 use belay_proto::{
     BootId, Delays, HostFacts, Incarnation, Index, NodeId, Protocol, ServiceName, Span, Term, Timestamp,
 };
-use record::{Evacuation, NodeRecord, Standing};
+use record::{Evacuation, NodeRecord, ReadyFor, Standing};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,7 +74,7 @@ impl Membership {
 
     /// Whether the host can say what runs there: its daemon is in the view, and its hypervisor answers.
     pub(crate) fn can_look(&self, node: NodeId) -> bool {
-        self.nodes.get(&node).is_some_and(|record| record.in_view() && record.unresponsive.is_none())
+        self.nodes.get(&node).is_some_and(|record| record.in_view() && record.hypervisor_error().is_none())
     }
 
     /// The boots of the members.
@@ -148,14 +148,24 @@ impl Membership {
         happened: EventName,
         text: String,
     ) {
+        self.note_standing(context, node, standing, happened, text).forget_inventories();
+    }
+
+    /// The same, but what the host has said about its services still counts.
+    fn note_standing(
+        &mut self,
+        context: &mut Context,
+        node: NodeId,
+        standing: Standing,
+        happened: EventName,
+        text: String,
+    ) -> &mut NodeRecord {
         let id = context.note(node_event(happened, node, text), None);
         let record = self.nodes.entry(node).or_insert_with(|| NodeRecord::new(context.time));
         record.standing = standing;
         record.since = context.time;
-        record.ready = false;
-        record.reported.clear();
-        record.unverified = false;
         record.last_event = Some(id);
+        record
     }
 
     /// An absent host is proven to run nothing.
@@ -166,8 +176,7 @@ impl Membership {
         (record.ended, record.keeps_addresses) = (true, false);
         (record.ended_at, record.was_seen) = (Some(context.time), false);
         record.since = context.time;
-        record.ready = false;
-        record.unverified = false;
+        record.end_readiness();
         record.refused = None;
         record.last_event = Some(proof.event());
     }
@@ -233,15 +242,12 @@ impl Membership {
             Departure::ShutDown => format!("{name} is shutting down; its VMs leave it first"),
             Departure::RingStops => format!("corosync stops on {name}; its VMs keep running there"),
         };
+
         // What it has said about its services still counts.
-        let said = self.nodes.get(&from).map(|record| (record.ready, record.reported.clone(), record.unverified));
-        self.set_standing(context, from, Standing::Leaving { how }, EventName::HostLeaves, text);
-        if let Some((record, said)) = self.nodes.get_mut(&from).zip(said) {
-            (record.ready, record.reported, record.unverified) = said;
-            record.announced = how.keeps_services().then_some(context.time);
-            if how == Departure::ShutDown && context.follows(Protocol::V0_3) {
-                record.shutdown_began.get_or_insert(context.time);
-            }
+        let record = self.note_standing(context, from, Standing::Leaving { how }, EventName::HostLeaves, text);
+        record.announced = how.keeps_services().then_some(context.time);
+        if how == Departure::ShutDown && context.follows(Protocol::V0_3) {
+            record.shutdown_began.get_or_insert(context.time);
         }
     }
 
@@ -349,12 +355,10 @@ impl Membership {
         if !record.in_view() || record.boot.as_ref() != Some(boot) {
             return false;
         }
-        if kind == ServiceName::VM && record.unresponsive.take().is_some() {
-            record.unheard = false;
+        if record.note_inventory(kind) {
             let text = format!("the hypervisor of {} answers again", context.node_name(node));
             context.note(node_event(EventName::HypervisorAnswers, node, text), None);
         }
-        record.reported.insert(kind.to_owned());
         record.left_behind.retain(|name| name.kind() != kind || running.contains(name));
         record.running.retain(|name| name.kind() != kind);
         record.running.extend(running.iter().cloned());
@@ -377,12 +381,9 @@ impl Membership {
         if !record.in_view() || record.boot.as_ref() != Some(boot) {
             return false;
         }
-        if record.unresponsive.replace(reason.to_owned()).is_none() {
+        if record.note_unresponsive(reason) {
             let text = silence_text(&context.node_name(node), reason);
             context.note(node_event(EventName::HypervisorSilent, node, text), None);
-        }
-        if record.unverified && !record.diverged {
-            (record.unverified, record.unheard) = (false, true);
         }
         record.running.extend(running.iter().cloned());
         true
@@ -423,7 +424,7 @@ impl Membership {
         let of_members = self.nodes.iter().filter(|(_, record)| record.in_view()).flat_map(|(id, record)| {
             let name = context.node_name(*id);
             let silence =
-                record.unresponsive.as_ref().map(|why| AlarmKind::HypervisorSilent.alarm(silence_text(&name, why)));
+                record.hypervisor_error().map(|why| AlarmKind::HypervisorSilent.alarm(silence_text(&name, why)));
             let store =
                 record.store_trouble.as_ref().map(|why| AlarmKind::StoreNotWritable.alarm(store_text(&name, why)));
             silence.into_iter().chain(store).map(move |alarm| alarm.on([&name]))
@@ -476,8 +477,7 @@ impl Membership {
     pub(super) fn review_ready(&mut self, context: &Context) {
         let kinds = context.kinds();
         for node in self.nodes.values_mut().filter(|node| node.in_view()) {
-            node.ready = kinds.iter().all(|kind| node.reported.contains(*kind));
-            node.unverified &= !node.ready;
+            node.review_ready(&kinds);
         }
     }
 
@@ -519,7 +519,7 @@ impl Membership {
 
     /// Whether the hypervisor of a host does not answer, and the host does not see the service without it.
     pub(super) fn seems_not_to_run(&self, node: NodeId, name: &ServiceName) -> bool {
-        let is_silent = |node: &NodeRecord| node.unresponsive.is_some() && !name.is_tree();
+        let is_silent = |node: &NodeRecord| node.readiness(ReadyFor::of(name)).hypervisor_error().is_some();
         self.nodes.get(&node).is_some_and(|node| is_silent(node) && !node.running.contains(name))
     }
 

@@ -1,5 +1,7 @@
 //! The record of one host: whether its daemon is in the view, and if not, whether its services may still run.
 
+mod readiness;
+
 use super::storage::Storage;
 use crate::mutant::{self, Mutant};
 use crate::state::checks::HostCheck;
@@ -13,6 +15,7 @@ use belay_proto::control::MemberState;
 use belay_proto::entry::{Departure, DomainsByUuid};
 use belay_proto::history::EventId;
 use belay_proto::{BootId, HostFacts, Incarnation, NodeMode, RequestId, ServiceName, Software, Timestamp};
+pub use readiness::{Readiness, ReadyFor};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,24 +66,24 @@ pub struct NodeRecord {
     pub software: Option<Software>,
     /// Whether the host has sent the inventories of all kinds in the configuration since its daemon came into the
     /// view. Before that, no service is placed on it.
-    pub ready: bool,
+    ready: bool,
     /// The kinds of service whose inventories it has sent since its daemon came into the view.
     #[serde(default)]
-    pub reported: BTreeSet<String>,
+    reported: BTreeSet<String>,
     /// The host joined, its past is unknown, and it has not sent its inventories. It may run any service.
-    pub unverified: bool,
+    unverified: bool,
     /// It comes from the other side of a split, and has not sent its inventories.
     #[serde(default)]
     pub diverged: bool,
     /// The error of its hypervisor, which has not answered for a while.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unresponsive: Option<String>,
+    unresponsive: Option<String>,
     /// The error of its store, which cannot be written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store_trouble: Option<String>,
     /// It joined for the first time, and its hypervisor has never answered.
     #[serde(default)]
-    pub unheard: bool,
+    unheard: bool,
     /// The services in its last inventories.
     pub running: BTreeSet<ServiceName>,
     /// Services that ran here when they were removed from the configuration. They keep running, and Belay does not
@@ -233,29 +236,24 @@ impl NodeRecord {
     /// Why the host may not report the end of its work for days.
     pub(crate) fn cannot_report(&self) -> Option<&str> {
         let left = self.standing == Standing::Left { stopped: false };
-        left.then_some("belayd does not look after VMs there").or(self.unresponsive.as_deref())
+        left.then_some("belayd does not look after VMs there").or(self.hypervisor_error())
     }
 
     /// Whether services of all kinds may be placed on it.
     #[must_use]
     pub fn takes_services(&self) -> bool {
-        self.ready && self.unresponsive.is_none() && self.is_open()
+        self.readiness(ReadyFor::All) == Readiness::Ready && self.is_open()
     }
 
-    /// Whether trees of resources may. They do not need its hypervisor, which may hang until one of them serves its disks again.
+    /// Whether trees of resources may.
     #[must_use]
     pub fn takes_trees(&self) -> bool {
-        self.has_listed_trees() && self.is_open()
+        self.readiness(ReadyFor::Trees) == Readiness::Ready && self.is_open()
     }
 
     /// Whether this service may.
     pub(crate) fn takes(&self, name: &ServiceName) -> bool {
-        if name.is_tree() { self.takes_trees() } else { self.takes_services() }
-    }
-
-    /// Whether it has said which trees it has, since its daemon came into the view.
-    pub(crate) fn has_listed_trees(&self) -> bool {
-        self.reported.contains(ServiceName::TREE)
+        self.readiness(ReadyFor::of(name)) == Readiness::Ready && self.is_open()
     }
 
     fn is_open(&self) -> bool {

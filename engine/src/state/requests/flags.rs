@@ -2,6 +2,7 @@
 
 use super::Refusal;
 use super::service::Progress;
+use crate::abilities::Abilities;
 use crate::life::{Phase, Wanted};
 use crate::state::journal::Cause;
 use crate::state::services::managed::ManagedService;
@@ -45,7 +46,7 @@ impl ManagedService<'_> {
 
     /// Lets the owner start the resources that it has left stopped.
     pub(super) fn convalesce(&mut self) -> Result<Progress, Refusal> {
-        if !self.name.is_tree() {
+        if !Abilities::of(self.name).stops_in_part {
             return Err(without_parts(self.record));
         }
         let refusal = match self.record.phase {

@@ -2,6 +2,7 @@
 
 use super::Refusal;
 use super::service::Progress;
+use crate::abilities::Abilities;
 use crate::life::{AfterStop, Event, Phase, Wanted};
 use crate::overview::{Place, Turns};
 use crate::placement::Obstacle;
@@ -60,7 +61,7 @@ impl ManagedService<'_> {
     /// Checks in the order of rgmanager.md §7.4, which decides the code of the answer.
     pub(super) fn migrate(&mut self, to: NodeId) -> Result<Progress, Refusal> {
         let called = self.place(to);
-        if !self.context.abilities(self.name).migrates {
+        if !Abilities::of(self.name).migrates {
             let kind = self.name.kind();
             let reason = format!("a {kind} cannot move while it runs: relocate it, which stops it first");
             return Err((Code::Invalid, reason));

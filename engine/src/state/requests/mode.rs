@@ -7,6 +7,7 @@
 //! The mode does not change fencing: a host that disappears in maintenance may still run a VM. An empty host that
 //! leaves in an orderly way is not fenced.
 
+use crate::abilities::Abilities;
 use crate::mutant::{self, Mutant};
 use crate::state::State;
 use crate::state::journal::node_event;
@@ -42,7 +43,7 @@ impl State {
 
     fn set_homes(&mut self, node: NodeId, mode: NodeMode) {
         let on_host = self.services.on(node).map(|(name, _)| name);
-        let trees: Vec<_> = on_host.filter(|name| name.is_tree()).cloned().collect();
+        let trees: Vec<_> = on_host.filter(|name| !Abilities::of(name).migrates).cloned().collect();
         self.services.change_each(|record| {
             let here = record.phase.owner() == Some(node);
             match mode {

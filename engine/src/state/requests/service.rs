@@ -3,6 +3,7 @@
 use super::record::RequestRecord;
 use super::start::StartTarget;
 use super::{Refusal, Requests};
+use crate::abilities::Abilities;
 use crate::life::{AfterStop, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::{Cause, event};
@@ -111,7 +112,7 @@ impl ManagedService<'_> {
 
     fn must_stop_dependants(&self, request: &ServiceRequest) -> bool {
         matches!(request, ServiceRequest::Disable { .. } | ServiceRequest::Stop { .. })
-            && self.name.is_tree()
+            && Abilities::of(self.name).serves_storage
             && matches!(self.record.phase, Phase::Started { .. })
             && !self.record.frozen
             && !self.overview().running_dependants(self.name).is_empty()

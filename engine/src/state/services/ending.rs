@@ -20,6 +20,7 @@ use super::managed::ManagedService;
 use super::record::Search;
 use super::stored_waits::StartWait;
 use super::trouble::Trouble;
+use crate::abilities::Abilities;
 use crate::life::recovery::{self, Decision};
 use crate::life::{AfterStop, Event, Phase};
 use crate::mutant::{self, Mutant};
@@ -181,7 +182,7 @@ impl ManagedService<'_> {
     /// at this moment.
     pub(in crate::state) fn forbid_starts_by_hand(&mut self) {
         let place = self.record.only_place().filter(|_| self.context.protocol >= Protocol::BELONGINGS);
-        let place = place.filter(|_| !self.name.is_tree());
+        let place = place.filter(|_| Abilities::of(self.name).needs_hypervisor);
         self.record.by_hand_on = place.or(self.record.by_hand_on);
     }
 

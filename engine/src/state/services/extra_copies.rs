@@ -23,6 +23,7 @@
 
 use super::managed::ManagedService;
 use super::record::{ExtraCopy, Search, ServiceRecord};
+use crate::abilities::Abilities;
 use crate::life::{Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
@@ -52,7 +53,7 @@ impl ManagedService<'_> {
             // This host is already destroying it.
             _ if known == Some(ExtraCopy::BeingStopped) => {}
             Phase::Stopped { .. } if !self.record.frozen => {
-                if self.context.abilities(self.name).adoptable {
+                if Abilities::of(self.name).adoptable {
                     self.answer_unless_wanted_on(from);
                 }
                 self.adopt(from);
@@ -79,7 +80,7 @@ impl ManagedService<'_> {
 
     /// Whether a host has listed the service since it came into the view.
     fn has_listed_it(&self, node: NodeId) -> bool {
-        self.membership.get(node).is_some_and(|node| node.ready && node.running.contains(self.name))
+        self.membership.get(node).is_some_and(|node| node.has_reported() && node.running.contains(self.name))
     }
 
     /// The owner runs the service although Belay believed it gone: an administrator or libvirt started it again.
@@ -138,7 +139,7 @@ impl ManagedService<'_> {
     pub(super) fn adopt(&mut self, on: NodeId) {
         self.record.extra_copies.remove(&on);
         self.record.suspects.remove(&on);
-        if !self.context.abilities(self.name).adoptable && !self.record.frozen {
+        if !Abilities::of(self.name).adoptable && !self.record.frozen {
             self.happens(&Event::FoundElsewhere { on }, Cause::Root);
             return;
         }

@@ -5,6 +5,7 @@
 use super::managed::ManagedService;
 use super::record::{LostEnd, Search};
 use super::stored_waits::StartWait;
+use crate::abilities::Abilities;
 use crate::life::{Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::fencing::proof::FencedProof;
@@ -27,7 +28,7 @@ impl ManagedService<'_> {
         // Its first start may have worked, so what other hosts have of its TPM may be older. `ran_on` would say too much: a
         // start on that host does not check whether the disks are the newest.
         let is_first_start = self.record.phase == (Phase::Starting { owner: host }) && self.record.ran_on.is_none();
-        if is_first_start && !self.name.is_tree() && self.context.follows(Protocol::V0_3) {
+        if is_first_start && Abilities::of(self.name).needs_hypervisor && self.context.follows(Protocol::V0_3) {
             self.record.may_have_run_on.get_or_insert(host);
         }
         match self.record.phase {
@@ -37,7 +38,7 @@ impl ManagedService<'_> {
             {
                 let event = Event::HostDown { host, proof: proof.verb(), disarmed: false };
                 // The failed stop of a tree is why its host was fenced, so it stays in the story.
-                let is_cause = self.record.phase.is_stuck_on(host) && self.name.is_tree();
+                let is_cause = self.record.phase.is_stuck_on(host) && Abilities::of(self.name).stops_in_part;
                 if is_cause {
                     let text = format!("had resources left on {}, which {}", self.place(host), proof.verb());
                     self.note(EventName::RemainsEndedWithHost, text, Cause::Before);

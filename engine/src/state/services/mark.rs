@@ -4,6 +4,7 @@ use super::record::{Moves, ServiceRecord};
 use super::resources::TreeRecord;
 use super::stored_waits::MoveWait;
 use super::wait::Hindrance;
+use crate::abilities::Abilities;
 use crate::life::{Phase, Wanted};
 use crate::overview::size_of;
 use crate::placement::Demand;
@@ -163,7 +164,7 @@ impl Mark {
                 place: record.only_place(),
                 frozen: record.frozen,
                 paused: record.standstill().is_some(),
-                tree: name.is_tree().then(|| Box::new(record.tree.clone())),
+                tree: Abilities::of(name).stops_in_part.then(|| Box::new(record.tree.clone())),
             }),
             ..Self::default()
         };
@@ -210,7 +211,7 @@ fn concerns(context: &Context, name: &ServiceName, policy: Option<&Policy>, reco
         (Concern::Copies, has_copies),
         (Concern::InDoubt, is_doubted),
         (Concern::Tripped, record.tripped.is_some()),
-        (Concern::NotStopped, matches!(phase, Phase::Failed { .. }) && name.is_tree()),
+        (Concern::NotStopped, matches!(phase, Phase::Failed { .. }) && Abilities::of(name).stops_in_part),
         (Concern::DependantsFirst, record.tree.dependants_first),
         (Concern::NeedsHost, needs_host),
         (Concern::NeedsRoom, needs_host && record.hindrance().is_some_and(Hindrance::is_about_room)),

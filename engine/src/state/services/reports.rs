@@ -7,10 +7,11 @@ use super::record::{ExtraCopy, Search, ServiceRecord};
 use super::standstill::Standstill;
 use super::stored_waits::StartWait;
 use super::trouble::Trouble;
+use crate::abilities::Abilities;
 use crate::life::{AfterStop, Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
-use crate::state::membership::record::Standing;
+use crate::state::membership::record::{ReadyFor, Standing};
 use belay_proto::entry::{GoneReason, Seen, WorkOutcome};
 use belay_proto::history::EventName;
 use belay_proto::{Code, NodeId, OwnershipEpoch, Protocol};
@@ -116,8 +117,10 @@ impl ManagedService<'_> {
 
     /// Starts the service again on the host that just stopped it, without waiting for other hosts.
     fn restart_in_place(&mut self, owner: NodeId) {
-        let ready =
-            self.membership.get(owner).is_some_and(|node| node.ready || self.name.is_tree() && node.has_listed_trees());
+        let ready = self
+            .membership
+            .get(owner)
+            .is_some_and(|node| node.has_reported() || node.readiness(ReadyFor::of(self.name)).has_reported());
         if ready && self.overview().may_start_in_place(self.name, self.record, owner) {
             self.start_on(owner, Cause::Before);
         }
@@ -136,14 +139,15 @@ impl ManagedService<'_> {
     }
 
     fn stop_failed(&mut self, owner: NodeId, reason: &str) {
-        if matches!(self.record.phase, Phase::Starting { .. }) && self.name.is_tree() {
+        let Abilities { stops_in_part, .. } = Abilities::of(self.name);
+        if matches!(self.record.phase, Phase::Starting { .. }) && stops_in_part {
             return self.undo_failed(owner, reason);
         }
         let Phase::Stopping { then, .. } = self.record.phase else { return };
         if mutant::is(Mutant::FailedStopIsStopped) {
             return self.stopped(&Event::Stopped, Cause::Before);
         }
-        let event = if self.name.is_tree() { Event::ResourcesLeft { reason } } else { Event::StopFailed { reason } };
+        let event = if stops_in_part { Event::ResourcesLeft { reason } } else { Event::StopFailed { reason } };
         self.happens(&event, Cause::Before);
         self.record.suspects.insert(owner);
         match then {
@@ -172,10 +176,10 @@ impl ManagedService<'_> {
 
     /// A hypervisor observed something about the service.
     pub(in crate::state) fn apply_observation(&mut self, from: NodeId, epoch: OwnershipEpoch, seen: &Seen) {
-        let is_tree = self.name.is_tree();
+        let Abilities { stops_in_part, .. } = Abilities::of(self.name);
         match seen {
             // A host that is only cut off from its storage still reports. It could not be told to stop anything.
-            _ if is_tree && matches!(self.membership.standing(from), Some(Standing::Down(_))) => {}
+            _ if stops_in_part && matches!(self.membership.standing(from), Some(Standing::Down(_))) => {}
             Seen::Running => self.found_on(from),
             // A copy that its host reports gone is gone, in whichever epoch the host saw it.
             Seen::Gone { why } if self.record.extra_copies.contains_key(&from) => {
@@ -184,13 +188,13 @@ impl ManagedService<'_> {
                 }
                 self.extra_copy_gone(from);
             }
-            Seen::Unmanaged { version, found } if is_tree => self.note_unmanaged(from, *version, found.as_ref()),
+            Seen::Unmanaged { version, found } if stops_in_part => self.note_unmanaged(from, *version, found.as_ref()),
             _ if self.record.epoch != epoch => {}
-            Seen::Gone { .. } if is_tree && self.record.phase.is_stuck_on(from) => self.remains_are_gone(from),
+            Seen::Gone { .. } if stops_in_part && self.record.phase.is_stuck_on(from) => self.remains_are_gone(from),
             _ if self.record.phase.owner() != Some(from) => {}
-            Seen::ResourceFailed { reason } if is_tree => self.resource_failed(from, reason),
-            Seen::ResourcesStopped { ids } if is_tree => self.note_stopped_resources(from, ids),
-            Seen::ResourcesTouched { what, failed } if is_tree => {
+            Seen::ResourceFailed { reason } if stops_in_part => self.resource_failed(from, reason),
+            Seen::ResourcesStopped { ids } if stops_in_part => self.note_stopped_resources(from, ids),
+            Seen::ResourcesTouched { what, failed } if stops_in_part => {
                 let happened = if *failed { EventName::ResourcesNotChanged } else { EventName::ResourcesChanged };
                 self.observe(from, happened, format!("on {}: {what}", self.place(from)), Cause::Root);
             }

@@ -3,6 +3,7 @@
 use super::super::written::{Dice, file};
 use super::EntryGenerator;
 use belay_engine::state::State;
+use belay_engine::state::membership::record::ReadyFor;
 use belay_proto::entry::{GoneReason, Seen, What};
 use belay_proto::{NodeId, ServiceName};
 
@@ -37,8 +38,9 @@ pub(super) fn file_with_trees(dice: &mut Dice<'_>, version: u64) -> String {
 fn missing_inventory(state: &State) -> Option<(NodeId, What)> {
     state.config()?.trees().next()?;
     state.view()?.members.iter().find_map(|member| {
-        let reported = &state.node(member.node).filter(|record| record.in_view())?.reported;
-        let kind = [ServiceName::TREE, ServiceName::VM].into_iter().find(|kind| !reported.contains(*kind))?;
+        let record = state.node(member.node).filter(|record| record.in_view())?;
+        let kinds = [(ServiceName::TREE, ReadyFor::Trees), (ServiceName::VM, ReadyFor::All)];
+        let (kind, _) = kinds.into_iter().find(|(_, services)| !record.readiness(*services).has_reported())?;
         let here = state.services().filter(|(name, it)| name.kind() == kind && it.phase.owner() == Some(member.node));
         let running = here.map(|(name, _)| name.name().to_owned()).collect();
         Some((member.node, What::Inventory { kind: kind.to_owned(), boot: member.boot.clone(), running }))

@@ -10,6 +10,7 @@ use belay_config::model::Affinity;
 use belay_engine::life::Phase;
 use belay_engine::state::State;
 use belay_engine::state::membership::record::Standing;
+use belay_engine::state::membership::record::{Readiness, ReadyFor};
 use belay_engine::state::services::record::ServiceRecord;
 use belay_proto::{Index, NodeId, ServiceName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -192,7 +193,10 @@ pub(crate) fn must_wait(state: &State, name: &ServiceName, healthy: impl Fn(&Nod
     let hosts = || state.config().into_iter().flat_map(|config| config.nodes.keys()).copied();
     let able = hosts().filter(there).any(|id| violated_rule(state, name, id).is_none());
     let has_reason = state.service(name).is_some_and(|record| record.waiting.is_some());
-    let unheard = |id: NodeId| !healthy(&id) && state.node(id).is_some_and(|node| node.unverified);
+    let unheard = |id: NodeId| {
+        !healthy(&id)
+            && state.node(id).is_some_and(|node| matches!(node.readiness(ReadyFor::All), Readiness::Unverified { .. }))
+    };
     // With two hosts, one whose daemon was stopped or never seen may be quorate by itself. Belay fences neither.
     let two_node = state.config().is_some_and(|config| config.two_node);
     let left = |id: &NodeId| {
