@@ -163,7 +163,7 @@ impl State {
     pub(super) fn prefer_for_belongings(&mut self, host: NodeId) {
         for name in self.belongings.parts.keys().filter(|_| self.context.follows(Protocol::POWER)) {
             if self.services.get(name).is_some_and(|record| record.needs_host() && record.ran_on == Some(host)) {
-                self.services.change(name, |record| record.search.prefer = record.search.prefer.or(Some(host)));
+                self.services.prefer(name, host);
             }
         }
     }
@@ -192,7 +192,7 @@ impl State {
             return;
         }
         if !part.precedes_start() && !migrates {
-            self.services.change(vm, |record| record.moments_on = Some(from));
+            self.services.moments_are_on(vm, from);
         }
         let former = self.belongings.set(vm, part, carried.cloned(), MAX_BYTES);
         self.services.tell(vm);
@@ -220,7 +220,7 @@ impl State {
         }
         let Some(why) = trouble else {
             self.belongings.refused.remove(vm);
-            self.services.change(vm, |record| record.moments_on = Some(from));
+            self.services.moments_are_on(vm, from);
             return self.services.tell(vm);
         };
         if self.belongings.refused.insert(vm.clone(), why.clone()).as_ref() != Some(why) {

@@ -2,11 +2,11 @@
 
 use super::definitions::check;
 use super::fencing::proof::FencedProof;
-use super::journal::{Cause, event, node_event};
+use super::journal::{event, node_event};
 use super::membership::record::{NodeRecord, Standing};
-use super::services::record::ServiceRecord;
+
 use super::{State, renamed, trees};
-use crate::life::{Phase, Wanted};
+
 use crate::overview::Overview;
 use belay_config::Validated;
 use belay_config::model::Node;
@@ -57,7 +57,7 @@ impl State {
                     self.set_definition(vm, text, by);
                     if self.context.protocol >= Protocol::BELONGINGS {
                         // libvirt there had the VM until now, with its snapshots and its TPM.
-                        self.services.change(vm, |record| *record.ran_on.get_or_insert(via));
+                        self.services.was_defined_on(vm, via);
                     }
                 }
                 let words = format!("{by} changed the configuration");
@@ -129,7 +129,7 @@ impl State {
             self.membership.inquire(self.term);
         }
         for (name, autostart) in services {
-            self.add_service(name, autostart);
+            self.services.add(&mut self.context, &mut self.membership, name, autostart);
         }
         trees::review_claims(self, old.as_deref().map(std::ops::Deref::deref));
         self.membership.review_ready(&self.context);
@@ -144,31 +144,13 @@ impl State {
         self.doubt_all_places();
     }
 
-    fn add_service(&mut self, name: ServiceName, autostart: bool) {
-        if self.services.contains_key(&name) {
-            return;
-        }
-        let (phase, text) = if autostart {
-            (Phase::Stopped { wanted: Wanted::Now }, "is configured, to be started")
-        } else {
-            (Phase::Disabled, "is configured, and is not started automatically (autostart=0)")
-        };
-        let mut record = ServiceRecord::new(phase);
-        record.epoch = self.services.first_epoch();
-        record.unanswered = self.membership.may_run_new(&name);
-        self.membership.manage_again(&name);
-        let seen = event(EventName::ServiceAdded, text);
-        self.context.journal.note_service(&name, &mut record.chain, seen, Cause::Root);
-        self.services.insert(name, record);
-    }
-
     /// Looks at all running services again, since the rules may have changed.
     fn doubt_all_places(&mut self) {
         let has_rules = |config: &belay_config::model::Cluster| {
             !config.placement.affinities.is_empty() || config.failover_domains.values().any(|domain| domain.restricted)
         };
         if self.context.cluster().is_some_and(has_rules) {
-            self.services.change_each(|record| record.misplaced = record.phase.owner().is_some());
+            self.services.rules_changed();
         }
     }
 
@@ -177,18 +159,7 @@ impl State {
         let is_removed = |name: &&ServiceName| self.context.policy(name).is_none();
         let removed: Vec<ServiceName> = self.services.keys().filter(is_removed).cloned().collect();
         for name in removed {
-            let Some(mut record) = self.services.remove(&name) else { continue };
-            self.membership.leave_behind(&name, record.phase.hosts());
-            let text = match record.phase.owner() {
-                Some(owner) => format!(
-                    "was removed from the configuration; it keeps running on {}, and Belay does not manage it any more",
-                    self.context.node_name(owner)
-                ),
-                None => "was removed from the configuration".to_owned(),
-            };
-            let seen = event(EventName::ServiceRemoved, text);
-            self.context.journal.note_service(&name, &mut record.chain, seen, Cause::Root);
-            for id in record.request.into_iter().chain(record.queue) {
+            for id in self.services.drop_removed(&mut self.context, &mut self.membership, &name) {
                 self.answer(&id, Code::NoService, format!("{name} was removed from the configuration"));
             }
         }

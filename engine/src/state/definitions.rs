@@ -298,19 +298,7 @@ impl State {
         self.definitions.changed = self.context.index;
         self.checks.begin(&self.context);
         let size = VmDefinition::read(text).ok().and_then(|definition| definition.size);
-        self.services.change(vm, |service| {
-            service.size = size.or(service.size);
-            if service.needs_host() {
-                // The starts that failed had another definition, or none.
-                service.search.begin_again();
-            }
-            if runs_with_it || owner.is_none() {
-                service.started_with = None;
-            } else if service.started_with.is_none() {
-                // Also if the text comes from libvirt there: it may be the one for the next start.
-                service.started_with = former;
-            }
-        });
+        self.services.definition_changed(vm, size, former, runs_with_it || owner.is_none());
         if self.context.follows(Protocol::V0_3) {
             super::renamed::note_definition(&mut self.services, vm, text);
         }

@@ -1,8 +1,8 @@
 //! How long each host was held up at most, of the last days. From this follows how short corosync's token may be.
 
 use super::State;
-use super::membership::record::NodeRecord;
-use belay_proto::{Delays, NodeId, Timestamp};
+
+use belay_proto::{Delays, NodeId};
 use std::collections::BTreeMap;
 
 /// The longest delays by day, counted from the Unix epoch.
@@ -11,7 +11,7 @@ pub type DelaysByDay = BTreeMap<u64, Delays>;
 /// For how many days they are kept.
 pub const DAYS_KEPT: usize = 14;
 
-const DAY_MS: u64 = 24 * 3600 * 1000;
+pub(super) const DAY_MS: u64 = 24 * 3600 * 1000;
 
 impl State {
     /// The longest delays on each configured host, and of how many days they are.
@@ -22,16 +22,6 @@ impl State {
             let longest = record.delays.values().fold(Delays::default(), |longest, delays| longest.max(*delays));
             (id, record.delays.len(), longest)
         })
-    }
-}
-
-impl NodeRecord {
-    pub(super) fn note_delays(&mut self, now: Timestamp, delays: Delays) {
-        let day = self.delays.entry(now.0 / DAY_MS).or_default();
-        *day = day.max(delays);
-        while self.delays.len() > DAYS_KEPT {
-            self.delays.pop_first();
-        }
     }
 }
 

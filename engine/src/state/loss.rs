@@ -55,7 +55,7 @@ impl State {
             self.context.note(event(EventName::StateLost, loss_alarm_text()), None);
         }
         if self.context.time < *loss.since.get_or_insert(self.context.time) + FILES_ARRIVE {
-            self.services.change_each(|record| record.state_lost |= record.phase.needs_host());
+            self.services.state_was_lost();
         }
     }
 

@@ -361,7 +361,7 @@ impl State {
         self.membership.note_facts(from, host);
         for (domain, size) in domains {
             let Ok(name) = ServiceName::of_kind(kind, domain) else { continue };
-            self.services.change(&name, |record| record.size = Some(*size));
+            self.services.note_size(&name, *size);
         }
     }
 }

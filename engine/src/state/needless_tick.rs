@@ -57,7 +57,7 @@ fn pass_over_all(copy: &mut State) -> Option<String> {
     let queued: Vec<ServiceName> = index.lanes.names(..).chain(index.queues.names(..)).cloned().collect();
     let before: Vec<_> = names.iter().map(|name| waits(&copy, name)).collect();
     for name in names.iter().filter(|name| !queued.contains(name)) {
-        copy.services.change(name, |_| ());
+        copy.services.touch(name);
     }
     let is_unsettled = plan::pass(&mut Draft::of(&mut copy, Scope::Changes));
     let missed = names.iter().zip(before).find_map(|(name, old)| difference(name, &old, &waits(&copy, name)));

@@ -28,7 +28,7 @@ impl State {
             self.context.note(event(EventName::ProtocolInForce, text), None);
         }
         if self.context.protocol < Protocol::BELONGINGS && known >= Protocol::BELONGINGS {
-            self.services.change_each(|record| record.ran_on = record.phase.owner().or(record.last_owner));
+            self.services.guess_where_they_ran();
             self.services.mark_all_told();
         }
         let former = std::mem::replace(&mut self.context.protocol, known);

@@ -31,7 +31,7 @@ pub(super) fn note_uuids(
         let may_change = definitions.text(vm).is_none();
         let counts = |record: &ServiceRecord| record.uuid.is_none() || may_change && record.phase.owner() == Some(from);
         if services.get(vm).is_some_and(counts) {
-            set_uuid(services, vm, uuid.clone());
+            services.note_uuid(vm, uuid.clone());
         }
     }
 }
@@ -39,13 +39,8 @@ pub(super) fn note_uuids(
 /// Takes the UUID of a VM from its definition.
 pub(super) fn note_definition(services: &mut Services, vm: &ServiceName, text: &DefinitionText) {
     if let Some(uuid) = uuid_in(text) {
-        set_uuid(services, vm, uuid);
+        services.note_uuid(vm, uuid);
     }
-}
-
-fn set_uuid(services: &mut Services, vm: &ServiceName, uuid: String) {
-    services.change(vm, |record| record.uuid = Some(uuid));
-    services.tell(vm);
 }
 
 impl<'a> Overview<'a> {

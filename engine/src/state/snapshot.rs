@@ -4,7 +4,7 @@
 mod secrets;
 
 use super::State;
-use crate::mutant::{self, Mutant};
+
 use belay_proto::entry::Entry;
 use belay_proto::ring::{Progress, json_in_parts};
 use belay_proto::{Protocol, Software, hash};
@@ -119,16 +119,7 @@ impl State {
             state.context.configure(&text, config);
         }
         state.services.follow(&state.context);
-        let is_mutant = mutant::is(Mutant::SnapshotForgetsFrozen) || mutant::is(Mutant::SnapshotLosesRestarts);
-        state.services.change_where(
-            |_| is_mutant,
-            |record| {
-                record.frozen &= !mutant::is(Mutant::SnapshotForgetsFrozen);
-                if mutant::is(Mutant::SnapshotLosesRestarts) {
-                    record.restarts.clear();
-                }
-            },
-        );
+        state.services.damage_if_mutant();
         Ok(state)
     }
 

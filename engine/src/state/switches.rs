@@ -17,7 +17,7 @@ use super::context::Context;
 use super::journal::event;
 use super::requests::Refusal;
 use super::shutdown::GOES_DOWN;
-use crate::life::Event;
+
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::Disarmed;
 use belay_proto::history::EventName;
@@ -106,10 +106,6 @@ impl State {
         self.context.note(event(EventName::Armed, text), None);
         self.fencing.resume(&self.context, &self.membership);
         self.find_victims(false);
-        self.services.change_each(|record| {
-            if record.quietly(&Event::Armed) {
-                record.waiting = None;
-            }
-        });
+        self.services.armed_again();
     }
 }

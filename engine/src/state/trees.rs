@@ -2,10 +2,10 @@
 
 use super::State;
 use super::context::Context;
-use super::journal::{Cause, event, node_event};
+use super::journal::node_event;
 use super::membership::record::{NodeRecord, Standing};
 use super::services::record::ServiceRecord;
-use crate::life::Phase;
+
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
 use belay_config::Validated;
@@ -60,18 +60,14 @@ pub(super) fn review_claims(state: &mut State, old: Option<&Cluster>) {
         let had: BTreeSet<Claim> = old.and_then(|old| tree_of(old, name)).into_iter().flat_map(Tree::claims).collect();
         let has: BTreeSet<Claim> = tree.claims().collect();
         let is_changed = old.and_then(|old| tree_of(old, name)) != Some(tree);
-        state.services.change(name, |ServiceRecord { tree, search, .. }| {
-            // The change may be the repair.
-            if is_changed {
-                search.begin_again();
-            }
-            tree.unchecked.extend(hosts.iter().filter(|_| !has.is_subset(&had)));
-            if has.difference(&had).any(|claim| matches!(claim, Claim::Address(_))) {
-                tree.unmanaged.extend(cut_off.iter().cloned());
-            }
-            tree.unchecked.retain(|host| config.nodes.contains_key(host) && !has.is_empty());
-            tree.unmanaged.retain(|host, _| config.nodes.contains_key(host) && !has.is_empty());
-        });
+        let gains_address = has.difference(&had).any(|claim| matches!(claim, Claim::Address(_)));
+        let asked = if has.is_subset(&had) { &[][..] } else { &hosts };
+        let cut_off = if gains_address { &cut_off } else { &[][..] };
+        state.services.claims_changed(name, asked, cut_off, |host| config.nodes.contains_key(&host) && !has.is_empty());
+        // The change may be the repair.
+        if is_changed {
+            state.services.search_again(name);
+        }
     }
 }
 
@@ -81,7 +77,7 @@ pub(super) fn host_joins(state: &mut State, host: NodeId) {
         return;
     };
     for (name, _) in config.trees().filter(|(_, tree)| tree.claims().next().is_some()) {
-        state.services.change(name, |record| record.tree.unchecked.insert(host));
+        state.services.ask_for_claims(name, host);
     }
 }
 
@@ -89,7 +85,7 @@ pub(super) fn host_joins(state: &mut State, host: NodeId) {
 pub(super) fn host_has_left(state: &mut State, host: NodeId) {
     let Some(config) = state.context.config().cloned() else { return };
     for (name, _) in config.trees() {
-        state.services.change(name, |record| record.tree.unchecked.remove(&host));
+        state.services.stop_asking_for_claims(name, host);
     }
 }
 
@@ -131,7 +127,7 @@ pub(super) fn keep_addresses(state: &mut State, host: NodeId, services: Option<V
     state.membership.note_addresses(host, services.is_some());
     for name in services.iter().flatten() {
         let text = cut_off_words(state, host);
-        state.services.change(name, |record| record.tree.unmanaged.insert(host, text));
+        state.services.keeps_claims(name, host, text);
     }
 }
 
@@ -148,7 +144,7 @@ pub(super) fn confirm_off(state: &mut State, host: NodeId, by: &str) -> bool {
     let waiting = state.services.names_where(|record| record.tree.doubts(host));
     state.membership.note_addresses(host, false);
     for name in &waiting {
-        state.services.change(name, |record| record.tree.forget(host));
+        state.services.has_no_claims(name, host);
     }
     if !waiting.is_empty() {
         let text = format!("{by} confirmed that {} is off", state.context.node_name(host));
@@ -167,13 +163,7 @@ pub(super) fn after_upgrade(state: &mut State) {
     state.context.configure(&text, config);
     state.services.follow(&state.context);
     for name in names {
-        let mut record = ServiceRecord::new(Phase::Disabled);
-        (record.epoch, record.tree.ignored) = (state.services.first_epoch(), true);
-        let text =
-            format!("was ignored by the former version of Belay, and is disabled; to run it: belay enable {name}");
-        let seen = event(EventName::DisabledByUpgrade, text);
-        state.context.journal.note_service(&name, &mut record.chain, seen, Cause::Root);
-        state.services.insert(name, record);
+        state.services.add_ignored(&mut state.context, name);
     }
     review_claims(state, None);
     state.membership.inquire(state.term);

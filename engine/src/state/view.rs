@@ -1,12 +1,12 @@
 //! A new quorate view, and members that fall silent, answer again or leave.
 
 use super::fencing::proof::FencedProof;
-use super::journal::{Cause, event};
+use super::journal::event;
 use super::membership::record::{NodeRecord, Standing};
 use super::services::record::ExtraCopy;
 use super::services::{Concern, Services};
 use super::{State, trees};
-use crate::life::{Event, Failure, Phase};
+use crate::life::{Failure, Phase};
 use crate::mutant::{self, Mutant};
 use belay_proto::entry::{Member, View};
 use belay_proto::history::EventName;
@@ -64,12 +64,7 @@ impl State {
         // An administrator's stop lasts until the next change of membership (rgmanager.md §2). After a short failure of the
         // network, the same members meet again.
         if changed {
-            self.services.change_where(
-                |record| matches!(record.phase, Phase::Stopped { .. }),
-                |record| {
-                    record.quietly(&Event::ViewChanged);
-                },
-            );
+            self.services.members_changed();
         }
         self.find_victims(!joining.is_empty() || ring_stops);
     }
@@ -163,15 +158,9 @@ impl State {
             self.membership.expire_proofs(&mut self.context, view);
             self.hold_starts(view);
             // The other host may have had any service since.
-            self.services.change_each(|record| record.owned_since = None);
+            self.services.forget_owned_since(Timestamp::default());
         }
-        if mutant::is(Mutant::DisabledForgottenInPowerLoss) {
-            self.services.change_each(|record| {
-                if record.phase == Phase::Disabled {
-                    record.phase = Phase::WAITING;
-                }
-            });
-        }
+        self.services.enable_all_if_mutant();
     }
 
     /// With `two_node`, an old state may order a start that the other host has carried out since. The service may also
@@ -185,12 +174,7 @@ impl State {
         }
         let starts_here = |phase: &Phase| matches!(phase, Phase::Starting { owner } if here(owner));
         for name in self.services.names_where(|record| starts_here(&record.phase)) {
-            self.change(&name, |service| {
-                service.record.suspects.extend(&absent);
-                let text = "its start waits: the other host may have started it meanwhile";
-                service.note(EventName::StartWaits, text, Cause::Root);
-                service.record.waiting = Some(text.to_owned().into());
-            });
+            self.change(&name, |service| service.hold_start(&absent));
         }
     }
 
@@ -245,7 +229,7 @@ pub(super) fn keep_beginning_of_split(services: &mut Services, before: Option<Ti
     if let (Some(before), Some(after)) = (before, after)
         && before < after
     {
-        services.change_each(|record| record.owned_since = record.owned_since.filter(|since| *since < before));
+        services.forget_owned_since(before);
     }
 }
 
@@ -299,7 +283,7 @@ mod tests {
     fn with_two_nodes_what_came_during_a_split_is_not_older_than_it_when_the_other_host_gets_a_new_standing() {
         for (came, is_older) in [(0, true), (20, false)] {
             let (mut state, view) = two_is_lost_and_returns_too_old();
-            state.services.change_each(|record| record.owned_since = Some(Timestamp(came)));
+            state.services.set_owned_since(Timestamp(came));
             state.apply(&Entry::new(ONE, Timestamp(30), What::View(view)));
             let split = state.overview().split_since().unwrap();
             let record = state.services.get(&ServiceName::vm("a").unwrap()).unwrap();

@@ -88,7 +88,7 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
                 format!("{} gives up, and has to be fenced: it could not stop {service}", context.node_name(node));
             context.note(node_event(EventName::HostGivesUp, node, text), cause);
             membership.give_up(context, node);
-            services.change(&service, |record| record.tree.cost_a_host = Some(context.time));
+            services.costs_a_host(&service, Some(context.time));
         }
         HostOrder::Stay => {
             let text = format!("{} does not give up: the other hosts would have no quorum", context.node_name(node));
@@ -96,7 +96,7 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
             membership.stay(node);
             let stuck = services.with(Concern::NotStopped).filter(|(_, record)| record.phase.is_stuck_on(node));
             for service in stuck.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-                services.change(&service, |record| record.tree.cost_a_host = None);
+                services.costs_a_host(&service, None);
             }
         }
         HostOrder::Evacuate(evacuation) => {

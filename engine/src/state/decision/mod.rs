@@ -1,7 +1,7 @@
 //! The decisions of [plans](crate::plan) as data, and the one place that applies them.
 //!
 //! Plans get a [`Draft`], through which they can read the state and decide, and nothing else. A decision says what is to
-//! happen. Its effects on the records, its events and its sentences are here.
+//! happen. Its effects, its events and its sentences are here, and for a service in `services/orders.rs`.
 
 mod cluster;
 mod host;
@@ -9,7 +9,7 @@ mod service;
 
 use super::State;
 pub(crate) use super::journal::Cause;
-use super::services::Changes;
+use super::services::{Changes, orders};
 use crate::plan::scope::{self, Scope};
 use belay_proto::{NodeId, ServiceName};
 pub(crate) use cluster::ClusterOrder;
@@ -52,7 +52,7 @@ impl<'a> Draft<'a> {
         }
         match decision {
             Decision::Service(name, order) => {
-                self.state.change(&name, |service| service::apply(service, order, cause));
+                self.state.change(&name, |service| orders::apply(service, order, cause));
             }
             Decision::Host(node, order) => {
                 let cause = cause.or_last(self.state.membership.last_event(node));

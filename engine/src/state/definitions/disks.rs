@@ -45,10 +45,7 @@ impl State {
             (record.text, record.version) = (text, record.version + 1);
             (record.by, record.since, record.set) = (by.to_owned(), self.context.time, self.context.index);
             self.definitions.changed = self.context.index;
-            self.services.change(vm, |service| {
-                let newer = service.started_with.as_ref().and_then(|text| up_to_date(text, disks));
-                service.started_with = newer.or(service.started_with.take());
-            });
+            self.services.disks_changed(vm, |text| up_to_date(text, disks));
         }
         self.services.tell(vm);
         true
@@ -108,7 +105,7 @@ impl State {
         }
         let former = present.now.clone().unwrap_or_else(|| "nothing".to_owned());
         self.take_disks(by, vm, &disks);
-        self.services.change(vm, |record| record.search.begin_again());
+        self.services.search_again(vm);
         let text = format!("{by} chose {file} as its disk {target}, instead of {former}");
         self.change(vm, |service| service.note(EventName::DiskChosen, text, Cause::Before));
         self.answer(id, Code::Success, format!("it starts with {file} as its disk {target}"));

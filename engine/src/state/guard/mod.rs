@@ -39,15 +39,15 @@ pub use tripped::{Invariant, Tripped};
 /// The former version of a record that an entry changes.
 #[derive(Clone, Debug)]
 pub(crate) struct Before {
-    phase: Phase,
-    epoch: OwnershipEpoch,
+    pub(super) phase: Phase,
+    pub(super) epoch: OwnershipEpoch,
     frozen: bool,
     restarts: usize,
     /// Whether a request waits for its turn.
     queued: bool,
-    extra_copies: BTreeMap<NodeId, ExtraCopy>,
-    suspects: BTreeSet<NodeId>,
-    unanswered: BTreeSet<NodeId>,
+    pub(super) extra_copies: BTreeMap<NodeId, ExtraCopy>,
+    pub(super) suspects: BTreeSet<NodeId>,
+    pub(super) unanswered: BTreeSet<NodeId>,
 }
 
 impl Before {
@@ -109,7 +109,11 @@ impl Watch {
 }
 
 /// The hosts that may have a copy, as far as the state knows. After a failed stop, its host is among the suspects.
-fn holders(phase: &Phase, extra_copies: &BTreeMap<NodeId, ExtraCopy>, suspects: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+pub(super) fn holders(
+    phase: &Phase,
+    extra_copies: &BTreeMap<NodeId, ExtraCopy>,
+    suspects: &BTreeSet<NodeId>,
+) -> BTreeSet<NodeId> {
     let of_phase = match phase {
         Phase::Starting { owner } | Phase::Started { owner } | Phase::Stopping { owner, .. } => [Some(*owner), None],
         Phase::Migrating { from, to, stage } => {

@@ -1,6 +1,6 @@
 //! The hosts: which daemons are in the view, what each host runs, and what may still run on those that are absent.
 //!
-//! Only this part changes the records of hosts. Fencing and services learn from it whether a host is present, lost or
+//! Only this part can get the record of a host for writing. Fencing and services learn from it whether a host is present, lost or
 //! down.
 
 mod arrival;
@@ -11,6 +11,7 @@ pub mod storage;
 
 use super::checks::HostCheck;
 use super::context::Context;
+use super::delays::{DAY_MS, DAYS_KEPT};
 use super::fencing::proof::FencedProof;
 use super::fencing::protection::DeviceReport;
 use super::fencing::watchdog;
@@ -261,7 +262,11 @@ impl Membership {
     /// A host reports its longest delays of the day so far.
     pub(super) fn note_delays(&mut self, node: NodeId, now: Timestamp, delays: Delays) {
         if let Some(record) = self.nodes.get_mut(&node) {
-            record.note_delays(now, delays);
+            let day = record.delays.entry(now.0 / DAY_MS).or_default();
+            *day = day.max(delays);
+            while record.delays.len() > DAYS_KEPT {
+                record.delays.pop_first();
+            }
         }
     }
 

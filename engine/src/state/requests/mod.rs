@@ -1,16 +1,11 @@
 //! What administrators ask for, and the answers.
 //!
-//! Requests for one service are carried out one after another (`service.rs`). A request is answered when its work is
+//! Requests for one service are carried out one after another (`services/requests/`). A request is answered when its work is
 //! done. Repeating it with the same id gives the same answer and does nothing twice (design S12).
 
 mod cluster;
-mod flags;
-mod go_elsewhere;
 mod mode;
-mod record;
-mod service;
-mod start;
-mod stop;
+pub(super) mod record;
 
 use super::context::Context;
 use belay_proto::control::Verdict;

@@ -7,11 +7,9 @@
 //! The mode does not change fencing: a host that disappears in maintenance may still run a VM. An empty host that
 //! leaves in an orderly way is not fenced.
 
-use crate::abilities::Abilities;
-use crate::mutant::{self, Mutant};
 use crate::state::State;
 use crate::state::journal::node_event;
-use crate::state::services::record::Moves;
+
 use belay_proto::history::EventName;
 use belay_proto::{Code, NodeId, NodeMode, RequestId};
 
@@ -33,34 +31,11 @@ impl State {
         };
         let cause = self.context.note(node_event(EventName::ModeChanged, node, text), None);
         self.membership.set_mode(&self.context, node, mode, reason, id, cause);
-        self.set_homes(node, mode);
+        self.services.mode_changed(node, mode);
         if mode == NodeMode::Active {
             let back = self.services.iter().filter(|(_, record)| record.home == Some(node)).count();
             let reason = if back == 0 { String::new() } else { format!("{back} VMs are brought back") };
             self.answer(id, Code::Success, reason);
-        }
-    }
-
-    fn set_homes(&mut self, node: NodeId, mode: NodeMode) {
-        let on_host = self.services.on(node).map(|(name, _)| name);
-        let trees: Vec<_> = on_host.filter(|name| !Abilities::of(name).migrates).cloned().collect();
-        self.services.change_each(|record| {
-            let here = record.phase.owner() == Some(node);
-            match mode {
-                NodeMode::Maintenance if here && !mutant::is(Mutant::HomeForgotten) => {
-                    record.home.get_or_insert(node);
-                }
-                NodeMode::Standby if record.home == Some(node) => record.home = None,
-                _ => {}
-            }
-            if here || record.home == Some(node) {
-                // An administrator is looking after this host, so failed migrations are tried again.
-                record.moves = Moves { asked: record.moves.asked, ..Moves::default() };
-            }
-        });
-        // The return of a tree of resources would be a second outage.
-        for name in &trees {
-            self.services.change(name, |record| record.home = None);
         }
     }
 }

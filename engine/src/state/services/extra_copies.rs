@@ -31,8 +31,8 @@ use belay_proto::entry::ServiceRequest;
 use belay_proto::history::EventName;
 use belay_proto::{Code, NodeId};
 
-pub(in crate::state) const CUT_OFF: &str = "though that host is cut off from its storage; it is destroyed";
-pub(in crate::state) const BESIDES_OWNER: &str = "besides its owner; the owner is asked";
+pub(super) const CUT_OFF: &str = "though that host is cut off from its storage; it is destroyed";
+pub(super) const BESIDES_OWNER: &str = "besides its owner; the owner is asked";
 
 impl ManagedService<'_> {
     /// A host has a copy. The service's phase decides what that means.
@@ -189,7 +189,7 @@ impl ServiceRecord {
         self.copy_in_question().or_else(|| self.tolerated_copies().first().copied().filter(|_| self.frozen))
     }
 
-    pub(in crate::state) fn change_copies(&mut self, from: ExtraCopy, to: ExtraCopy) {
+    pub(super) fn change_copies(&mut self, from: ExtraCopy, to: ExtraCopy) {
         self.extra_copies.values_mut().filter(|copy| **copy == from).for_each(|copy| *copy = to);
     }
 }

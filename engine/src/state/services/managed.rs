@@ -14,13 +14,13 @@ use belay_proto::{Code, NodeId, Protocol, ServiceName};
 
 /// A service that is being changed, and the parts of the state that such a change uses.
 pub(crate) struct ManagedService<'a> {
-    pub(in crate::state) name: &'a ServiceName,
-    pub(in crate::state) record: &'a mut ServiceRecord,
-    pub(in crate::state) context: &'a mut Context,
-    pub(in crate::state) membership: &'a mut Membership,
-    pub(in crate::state) requests: &'a mut Requests,
+    pub(super) name: &'a ServiceName,
+    pub(super) record: &'a mut ServiceRecord,
+    pub(super) context: &'a mut Context,
+    pub(super) membership: &'a mut Membership,
+    pub(super) requests: &'a mut Requests,
     /// All other services.
-    pub(in crate::state) others: &'a Services,
+    pub(super) others: &'a Services,
 }
 
 impl ManagedService<'_> {

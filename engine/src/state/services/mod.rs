@@ -1,8 +1,11 @@
-//! All services. Only functions of this module change a record, and they keep the [`index`] up to date.
+//! All services. Only this module can get a record for writing, and it keeps the [`index`] up to date. The other parts of the state
+//! call the methods of [`Services`] and of [`ManagedService`], which are named after what happened.
 
 mod by_hand;
+mod cluster;
+mod configured;
 mod ending;
-pub(super) mod extra_copies;
+mod extra_copies;
 mod host_down;
 mod index;
 #[cfg(test)]
@@ -10,15 +13,19 @@ mod index_tests;
 pub(crate) mod managed;
 mod mark;
 mod migration;
+pub(super) mod orders;
 mod panic;
 pub mod record;
 mod reports;
+mod requests;
 pub mod resources;
 mod standstill;
 pub mod stored_waits;
+mod take_back;
 #[cfg(test)]
 mod tests;
 pub mod trouble;
+mod vm_facts;
 pub mod wait;
 
 use super::context::Context;
@@ -185,24 +192,19 @@ impl Services {
         self.get(name).map(|record| Mark::of(context, name, context.policy(name), record)).unwrap_or_default()
     }
 
-    pub(crate) fn insert(&mut self, name: ServiceName, record: ServiceRecord) {
+    fn insert(&mut self, name: ServiceName, record: ServiceRecord) {
         let before = self.mark(&name);
         self.records.insert(name.clone(), Arc::new(record));
         self.note_change(&name, &before, &self.mark(&name));
     }
 
     /// Removes a service for good.
-    pub(crate) fn remove(&mut self, name: &ServiceName) -> Option<ServiceRecord> {
+    fn remove(&mut self, name: &ServiceName) -> Option<ServiceRecord> {
         let before = self.mark(name);
         let record = self.records.remove(name)?;
         self.retired = self.retired.max(record.epoch);
         self.note_change(name, &before, &Mark::default());
         Some(Arc::unwrap_or_clone(record))
-    }
-
-    /// The epoch with which a new service begins.
-    pub(super) fn first_epoch(&self) -> OwnershipEpoch {
-        self.retired
     }
 
     /// All services get at least this epoch, also those that are configured later. No guard judges it, because only the
@@ -247,8 +249,13 @@ impl Services {
         Some(result)
     }
 
+    /// Makes the plans look at a service as if the entry had changed it.
+    pub(super) fn touch(&mut self, name: &ServiceName) {
+        self.change(name, |_| ());
+    }
+
     /// Changes one record in place.
-    pub(crate) fn change<R>(&mut self, name: &ServiceName, change: impl FnOnce(&mut ServiceRecord) -> R) -> Option<R> {
+    fn change<R>(&mut self, name: &ServiceName, change: impl FnOnce(&mut ServiceRecord) -> R) -> Option<R> {
         let before = self.mark(name);
         let result = change(Arc::make_mut(self.records.get_mut(name)?));
         self.note_change(name, &before, &self.mark(name));
@@ -256,11 +263,7 @@ impl Services {
     }
 
     /// Changes the records for which something holds, in place.
-    pub(crate) fn change_where(
-        &mut self,
-        holds: impl Fn(&ServiceRecord) -> bool,
-        mut change: impl FnMut(&mut ServiceRecord),
-    ) {
+    fn change_where(&mut self, holds: impl Fn(&ServiceRecord) -> bool, mut change: impl FnMut(&mut ServiceRecord)) {
         for name in self.names_where(holds) {
             let before = self.get(&name).and_then(Watch::before);
             self.change(&name, &mut change);
@@ -271,7 +274,7 @@ impl Services {
     }
 
     /// Changes all records in place.
-    pub(crate) fn change_each(&mut self, change: impl FnMut(&mut ServiceRecord)) {
+    fn change_each(&mut self, change: impl FnMut(&mut ServiceRecord)) {
         self.change_where(|_| true, change);
     }
 

@@ -50,7 +50,7 @@ pub struct Search {
 
 impl Search {
     /// The cause of the failed starts may be gone.
-    pub(in crate::state) fn begin_again(&mut self) {
+    pub(super) fn begin_again(&mut self) {
         (self.retry_at, self.rounds) = (None, 0);
         self.tried.clear();
     }
@@ -206,7 +206,7 @@ impl ServiceRecord {
     }
 
     /// Something happens that changes only the phase. Returns whether it does.
-    pub(in crate::state) fn quietly(&mut self, event: &Event<'_>) -> bool {
+    pub(super) fn quietly(&mut self, event: &Event<'_>) -> bool {
         let next = life::next(&self.phase, event, &|node| node.to_string());
         next.map(|next| self.phase = next.phase).is_some()
     }

@@ -8,13 +8,14 @@
 //!
 //! What must never happen here: a service starts while another host has its address or has mounted its device.
 
+use super::Services;
 use super::managed::ManagedService;
 use crate::life::recovery::{self, Decision};
 use crate::life::{AfterStop, Event, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
 use belay_proto::history::EventName;
-use belay_proto::{Code, NodeId, Timestamp};
+use belay_proto::{Code, NodeId, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,9 +58,53 @@ impl TreeRecord {
     }
 
     /// A host is proven to have nothing.
-    pub(in crate::state) fn forget(&mut self, host: NodeId) {
+    pub(super) fn forget(&mut self, host: NodeId) {
         self.unchecked.remove(&host);
         self.unmanaged.remove(&host);
+    }
+}
+
+impl Services {
+    /// A configuration is new. The hosts in `asked` look for the addresses and devices of a service, and those in `cut_off` may
+    /// have them. Of all hosts, only those matter for which `counts` holds.
+    pub(in crate::state) fn claims_changed(
+        &mut self,
+        name: &ServiceName,
+        asked: &[NodeId],
+        cut_off: &[(NodeId, String)],
+        counts: impl Fn(NodeId) -> bool,
+    ) {
+        self.change(name, |record| {
+            record.tree.unchecked.extend(asked);
+            record.tree.unmanaged.extend(cut_off.iter().cloned());
+            record.tree.unchecked.retain(|host| counts(*host));
+            record.tree.unmanaged.retain(|host, _| counts(*host));
+        });
+    }
+
+    /// A host has to say whether it has an address or a device of a service.
+    pub(in crate::state) fn ask_for_claims(&mut self, name: &ServiceName, host: NodeId) {
+        self.change(name, |record| record.tree.unchecked.insert(host));
+    }
+
+    /// It need not say that any more.
+    pub(in crate::state) fn stop_asking_for_claims(&mut self, name: &ServiceName, host: NodeId) {
+        self.change(name, |record| record.tree.unchecked.remove(&host));
+    }
+
+    /// An absent host may still have them, for this reason.
+    pub(in crate::state) fn keeps_claims(&mut self, name: &ServiceName, host: NodeId, reason: String) {
+        self.change(name, |record| record.tree.unmanaged.insert(host, reason));
+    }
+
+    /// It is proven to have none.
+    pub(in crate::state) fn has_no_claims(&mut self, name: &ServiceName, host: NodeId) {
+        self.change(name, |record| record.tree.forget(host));
+    }
+
+    /// A host gives up because of a service. With `None`, it stays after all.
+    pub(in crate::state) fn costs_a_host(&mut self, name: &ServiceName, time: Option<Timestamp>) {
+        self.change(name, |record| record.tree.cost_a_host = time);
     }
 }
 

@@ -1,9 +1,9 @@
 //! Disable and stop.
 
-use super::Refusal;
-use super::service::Progress;
+use super::Progress;
 use crate::life::{AfterStop, Event, Phase, Wanted};
 use crate::state::journal::Cause;
+use crate::state::requests::Refusal;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::Search;
 use belay_proto::Code;

@@ -1,21 +1,26 @@
 //! Requests about a service: which can begin now, which wait for their turn, and which replace an earlier one.
 
-use super::record::RequestRecord;
-use super::start::StartTarget;
-use super::{Refusal, Requests};
+mod flags;
+mod go_elsewhere;
+mod start;
+mod stop;
+
 use crate::abilities::Abilities;
 use crate::life::{AfterStop, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::{Cause, event};
+use crate::state::requests::record::RequestRecord;
+use crate::state::requests::{Refusal, Requests};
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::ServiceRecord;
 use belay_proto::entry::ServiceRequest;
 use belay_proto::history::{EventName, HistoryEvent};
 use belay_proto::{Code, RequestId};
+use start::StartTarget;
 
 /// How far an accepted request is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Progress {
+enum Progress {
     /// It is done, and succeeded.
     Done,
     /// The outcome of the work will answer it.

@@ -1,11 +1,11 @@
 //! Enable and restart: requests that start a service.
 
-use super::Refusal;
-use super::service::Progress;
+use super::Progress;
 use crate::life::{AfterStop, Event, Phase};
 use crate::overview::Overview;
 use crate::placement::Obstacle;
 use crate::state::journal::Cause;
+use crate::state::requests::Refusal;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::Search;
 use belay_proto::{Code, NodeId, NodeMode, ServiceName};

@@ -1,12 +1,12 @@
 //! Relocate and migrate: requests that bring a service to another member.
 
-use super::Refusal;
-use super::service::Progress;
+use super::Progress;
 use crate::abilities::Abilities;
 use crate::life::{AfterStop, Event, Phase, Wanted};
 use crate::overview::{Place, Turns};
 use crate::placement::Obstacle;
 use crate::state::journal::Cause;
+use crate::state::requests::Refusal;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::{Moves, Search, ServiceRecord};
 use belay_proto::{Code, NodeId};

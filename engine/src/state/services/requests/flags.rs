@@ -1,10 +1,10 @@
 //! Freeze, unfreeze and convalesce: requests that never wait in the queue.
 
-use super::Refusal;
-use super::service::Progress;
+use super::Progress;
 use crate::abilities::Abilities;
 use crate::life::{Phase, Wanted};
 use crate::state::journal::Cause;
+use crate::state::requests::Refusal;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::ServiceRecord;
 use belay_proto::Code;

@@ -1,0 +1,79 @@
+//! Services that a configuration adds or removes.
+
+use super::Services;
+use super::record::ServiceRecord;
+use crate::life::{Phase, Wanted};
+use crate::state::context::Context;
+use crate::state::journal::{Cause, event};
+use crate::state::membership::Membership;
+use belay_proto::history::EventName;
+use belay_proto::{RequestId, ServiceName};
+
+impl Services {
+    /// Adds a service of the configuration, unless it has a record.
+    pub(in crate::state) fn add(
+        &mut self,
+        context: &mut Context,
+        membership: &mut Membership,
+        name: ServiceName,
+        autostart: bool,
+    ) {
+        if self.contains_key(&name) {
+            return;
+        }
+        let (phase, text) = if autostart {
+            (Phase::Stopped { wanted: Wanted::Now }, "is configured, to be started")
+        } else {
+            (Phase::Disabled, "is configured, and is not started automatically (autostart=0)")
+        };
+        let mut record = ServiceRecord::new(phase);
+        record.epoch = self.retired;
+        record.unanswered = membership.may_run_new(&name);
+        membership.manage_again(&name);
+        let seen = event(EventName::ServiceAdded, text);
+        context.journal.note_service(&name, &mut record.chain, seen, Cause::Root);
+        self.insert(name, record);
+    }
+
+    /// Adds a tree of resources that an older version of Belay ignored.
+    pub(in crate::state) fn add_ignored(&mut self, context: &mut Context, name: ServiceName) {
+        let mut record = ServiceRecord::new(Phase::Disabled);
+        (record.epoch, record.tree.ignored) = (self.retired, true);
+        let text =
+            format!("was ignored by the former version of Belay, and is disabled; to run it: belay enable {name}");
+        let seen = event(EventName::DisabledByUpgrade, text);
+        context.journal.note_service(&name, &mut record.chain, seen, Cause::Root);
+        self.insert(name, record);
+    }
+
+    /// Drops a service that was removed from the configuration. Returns the requests that waited for it.
+    pub(in crate::state) fn drop_removed(
+        &mut self,
+        context: &mut Context,
+        membership: &mut Membership,
+        name: &ServiceName,
+    ) -> Vec<RequestId> {
+        let Some(mut record) = self.remove(name) else { return Vec::new() };
+        membership.leave_behind(name, record.phase.hosts());
+        let text = match record.phase.owner() {
+            Some(owner) => format!(
+                "was removed from the configuration; it keeps running on {}, and Belay does not manage it any more",
+                context.node_name(owner)
+            ),
+            None => "was removed from the configuration".to_owned(),
+        };
+        let seen = event(EventName::ServiceRemoved, text);
+        context.journal.note_service(name, &mut record.chain, seen, Cause::Root);
+        record.request.into_iter().chain(record.queue).collect()
+    }
+
+    /// The rules of placement may be others, so each service that has a host may break one.
+    pub(in crate::state) fn rules_changed(&mut self) {
+        self.change_each(|record| record.misplaced = record.phase.owner().is_some());
+    }
+
+    /// The cause of its failed starts may be gone.
+    pub(in crate::state) fn search_again(&mut self, name: &ServiceName) {
+        self.change(name, |record| record.search.begin_again());
+    }
+}

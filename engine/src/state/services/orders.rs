@@ -1,0 +1,213 @@
+//! What each decision of a plan does to a service: its record, its events and its sentences.
+
+use crate::abilities::Abilities;
+use crate::life::{AfterStop, Event, Phase};
+use crate::mutant::{self, Mutant};
+use crate::overview::Turns;
+use crate::state::journal::Cause;
+
+use crate::state::decision::{CancelReason, ServiceOrder, StopReason};
+use crate::state::services::extra_copies::{BESIDES_OWNER, CUT_OFF};
+use crate::state::services::managed::ManagedService;
+use crate::state::services::record::{ExtraCopy, Moves, Search};
+use crate::state::services::stored_waits::MoveWait;
+use crate::state::services::stored_waits::StartWait;
+use crate::state::services::wait::{CannotStart, Hindrance};
+use crate::state::shutdown::GOES_DOWN;
+use belay_proto::history::EventName;
+use belay_proto::{Code, NodeId, Span};
+use std::collections::BTreeSet;
+
+/// The pauses after the first round in which no member could start a service, or take it by migration. They double each time.
+const START_AGAIN_AFTER: Span = Span::seconds(10);
+const MOVE_AGAIN_AFTER: Span = Span::seconds(30);
+const LONGEST_PAUSE: Span = Span::seconds(300);
+
+pub(in crate::state) fn apply(service: &mut ManagedService<'_>, order: ServiceOrder, cause: Cause) {
+    let record = &mut *service.record;
+    match order {
+        ServiceOrder::Start { on } => {
+            record.by_hand_on = None;
+            service.start_on(on, cause);
+        }
+        ServiceOrder::Queue { on } => {
+            record.by_hand_on = None;
+            record.quietly(&Event::Queued);
+            record.waiting =
+                Some(StartWait::new(service.context, Hindrance::Turn(on), Turns::no_start(service.context, on)));
+        }
+        ServiceOrder::AskFirst { host } => {
+            record.by_hand_on = None;
+            record.quietly(&Event::Unqueued);
+            record.waiting = Some(StartWait::LastHostAsked);
+            service.ask_hosts(BTreeSet::from([host]));
+        }
+        ServiceOrder::Wait(wait) => keep_waiting(service, wait, cause),
+        ServiceOrder::StartLater { failed_on, meets_at } => start_later(service, failed_on, meets_at, cause),
+        ServiceOrder::SearchAgain => (record.search.retry_at, record.search.tried) = (None, BTreeSet::new()),
+        ServiceOrder::Resume => drop(record.quietly(&Event::WaitOver)),
+        ServiceOrder::Stop { then, why } => stop(service, then, why, cause),
+        ServiceOrder::StayFailed { host, other } => {
+            record.tree.stays_failed = true;
+            let wait = StartWait::StaysFailed { host: service.place(host), other: other.to_string() };
+            service.note(EventName::StaysFailed, wait.to_string(), cause);
+            service.record.waiting = Some(wait);
+        }
+
+        ServiceOrder::Move { from, to, returns } => {
+            record.home = record.home.or(returns.then_some(from));
+            service.begin_move(from, to, cause);
+        }
+        ServiceOrder::CancelMove(why) => cancel_move(service, why, cause),
+        ServiceOrder::MoveWaits(waits) => record.moves.waits = waits,
+        ServiceOrder::MoveLater => {
+            let moves = &mut record.moves;
+            if moves.retry_at.is_none() {
+                moves.retry_at = Some(service.context.time + pause(MOVE_AGAIN_AFTER, moves.rounds));
+                moves.rounds = moves.rounds.saturating_add(1);
+            }
+            let failure = moves.failure.as_deref().unwrap_or("no other member can take it");
+            moves.waits = Some(MoveWait::Blocked(format!("could not be migrated ({failure})")));
+        }
+        ServiceOrder::MoveAgain => (record.moves.retry_at, record.moves.failed) = (None, BTreeSet::new()),
+        ServiceOrder::DropMove(refusal) => {
+            record.moves.asked = None;
+            if let Some((code, reason)) = refusal {
+                service.answer(code, reason);
+            }
+        }
+        ServiceOrder::ForgetMoves => record.moves = Moves::default(),
+        ServiceOrder::ForgetHome => {
+            (record.home, record.moves) = (None, Moves { asked: record.moves.asked, ..Moves::default() });
+        }
+        ServiceOrder::Follow { to } => (record.misplaced, record.moves.follows) = (true, to),
+        ServiceOrder::KeepsRules => record.misplaced = false,
+        ServiceOrder::Better { host } => drop(record.failback_targets.insert(host)),
+        ServiceOrder::FailBack { from, to } => {
+            let mut others = std::mem::take(&mut record.failback_targets);
+            others.retain(|host| *host != to || mutant::is(Mutant::FailbackRepeated));
+            service.note(EventName::FailsBack, is_better(service, to), cause);
+            if !Abilities::of(service.name).migrates {
+                return service.begin_stop(AfterStop::Start { prefer: Some(to), avoid: None });
+            }
+            service.begin_move(from, to, Cause::Before);
+            service.record.failback_targets = others;
+        }
+
+        ServiceOrder::DestroyCutOffCopy { on } => service.note_extra_copy(on, ExtraCopy::BeingStopped, CUT_OFF),
+        ServiceOrder::SpareCopies => record.change_copies(ExtraCopy::BeingStopped, ExtraCopy::Tolerated),
+        ServiceOrder::OwnCopy { on } => drop(record.extra_copies.remove(&on)),
+        ServiceOrder::AskOwner { on } => service.note_extra_copy(on, ExtraCopy::AskingOwner, BESIDES_OWNER),
+        ServiceOrder::AskHosts(hosts) => service.ask_hosts(hosts),
+
+        ServiceOrder::BeginQueued => service.run_queue(),
+        ServiceOrder::DependantsDone { refusal } => {
+            record.tree.dependants_first = false;
+            if let Some(reason) = refusal.filter(|_| !record.queue.is_empty()) {
+                let id = record.queue.remove(0);
+                service.answer_request(&id, Code::Depend, reason);
+            }
+        }
+        ServiceOrder::FailRequests { reason } => {
+            record.tree.convalesces = None;
+            for id in std::mem::take(&mut record.queue) {
+                service.answer_request(&id, Code::Again, reason.clone());
+            }
+            service.answer(Code::Failure, reason);
+        }
+    }
+}
+
+fn keep_waiting(service: &mut ManagedService<'_>, wait: CannotStart, cause: Cause) {
+    service.record.quietly(&Event::Unqueued);
+    let text = wait.words(service.context);
+    // A request waits if the hindrance passes in moments, and is answered if it may take long.
+    let lasts = wait.code != Code::Again || matches!(wait.reason, Hindrance::Locked | Hindrance::GoesDown);
+    // The history has each hindrance once, whichever numbers change in its details. A shutdown has an event of its own.
+    let is_known = service.record.waiting.as_ref().is_some_and(|former| former.is_for(&wait.reason, &text));
+    if lasts && !is_known && wait.reason != Hindrance::GoesDown {
+        service.note(EventName::StartWaits, format!("cannot be started: {text}"), cause);
+    }
+    if lasts && service.record.request.is_some() {
+        service.answer(wait.code, format!("it will be started when it can: {text}"));
+    }
+    service.record.waiting = Some(StartWait::new(service.context, wait.reason, text));
+}
+
+fn start_later(service: &mut ManagedService<'_>, failed_on: BTreeSet<NodeId>, meets_at: Option<NodeId>, cause: Cause) {
+    service.record.quietly(&Event::Unqueued);
+    let Search { rounds, tried, last_failure, .. } = std::mem::take(&mut service.record.search);
+    let pause = pause(START_AGAIN_AFTER, rounds);
+    let failure = last_failure.unwrap_or_else(|| "no member could start it".into());
+    let text = format!("no member could start it, trying again in {pause}: {failure}");
+    service.note(EventName::NoHostCouldStart, text, cause);
+    service.record.search = Search {
+        failed_on,
+        meets_at,
+        tried,
+        rounds: rounds.saturating_add(1),
+        retry_at: Some(service.context.time + pause),
+        last_failure: Some(failure.clone()),
+        ..Search::default()
+    };
+    service.record.waiting = Some(StartWait::StartsFailed(failure.clone()));
+    service.answer(Code::Failure, failure);
+}
+
+fn pause(first: Span, rounds: u32) -> Span {
+    Span(first.0.saturating_mul(1 << rounds.min(10))).min(LONGEST_PAUSE)
+}
+
+fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, cause: Cause) {
+    // Its return would be a second outage.
+    let returns = Abilities::of(service.name).migrates;
+    let record = &mut *service.record;
+    let (happened, text) = match why {
+        StopReason::HostLeaves { host, comes_back } => {
+            record.home = record.home.or((comes_back && returns).then_some(host));
+            if let Phase::Migrating { to, .. } = record.phase {
+                // It may have a copy.
+                record.suspects.insert(to);
+            }
+            service.happens(&Event::ToStop { then }, cause);
+            return;
+        }
+        StopReason::GoesDown => {
+            record.home = record.home.or(record.phase.owner().filter(|_| returns));
+            (EventName::StopsForShutdown, format!("is stopped: {GOES_DOWN}"))
+        }
+        StopReason::Without(other) => {
+            (EventName::DependencyGone, format!("is stopped, because {other}, which it depends on, is gone"))
+        }
+        StopReason::Before(other) => {
+            (EventName::StopsBeforeDependency, format!("is stopped before {other}, which it depends on"))
+        }
+        StopReason::Relocates { to } => {
+            (EventName::Relocates, format!("has to leave, and moves to {}", service.place(to)))
+        }
+        StopReason::MakesRoom { host, service: other } => {
+            let here = service.place(host);
+            (
+                EventName::MakesRoom,
+                format!("has to make room on {here} for {other}, which is exclusive with a higher priority"),
+            )
+        }
+    };
+    service.note(happened, text, cause);
+    service.begin_stop(then);
+}
+
+fn cancel_move(service: &mut ManagedService<'_>, why: CancelReason, cause: Cause) {
+    service.record.moves.given_up = matches!(why, CancelReason::Late(_) | CancelReason::HoldsUp(_));
+    let text = match why {
+        CancelReason::GoesDown => GOES_DOWN.to_owned(),
+        CancelReason::TargetLeaves(host) => format!("{} shuts down", service.place(host)),
+        CancelReason::Late(host) => format!("{} shuts down, and the time for migrations is over", service.place(host)),
+        CancelReason::HoldsUp(host) => format!("{} shuts down, and other VMs wait for a turn", service.place(host)),
+    };
+    service.cancel_move(&text, cause);
+}
+
+fn is_better(service: &ManagedService<'_>, host: NodeId) -> String {
+    format!("{} is available, which is better for it by its failover domain", service.place(host))
+}
