@@ -8,7 +8,7 @@ use super::config_file::Stamp;
 use crate::settings::RingKind;
 use belay_config::{Validated, corosync};
 use belay_engine::node::Event;
-use belay_engine::state::corosync::CorosyncWork;
+use belay_engine::work::CorosyncWork;
 use belay_proto::entry::What;
 use belay_proto::{CorosyncFile, NodeId, Protocol, hash};
 use belay_system::{Scratch, addresses, is_own, keep, migration_keys, replace_text};

@@ -1,8 +1,8 @@
 //! The input and output of one step of the node: the whole interface between the node and its caller.
 
 use super::FileRefusal;
-use crate::state::corosync::CorosyncWork;
 use crate::work::Assignments;
+use crate::work::CorosyncWork;
 use belay_proto::control::Verdict;
 use belay_proto::entry::{Departure, Entry, Request, What};
 use belay_proto::history::{HistoryEvent, Severity};

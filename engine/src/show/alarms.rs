@@ -1,14 +1,15 @@
-//! What needs an administrator. A part of the state that has private records makes its own alarms.
+//! What needs an administrator.
 
 use super::status::{member_detail, waits_for};
+use super::{cluster, corosync, fencing, hosts, vms};
 use crate::life::{Failure, Phase, moved_away};
 use crate::overview::Overview;
+use crate::state::State;
 use crate::state::context::Context;
 use crate::state::membership::LONG_MISSING;
 use crate::state::services::Concern;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use crate::state::services::stored_waits::MoveWait;
-use crate::state::{State, hanging_storage, renamed};
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::{NodeId, ServiceName, Span};
 
@@ -20,38 +21,38 @@ impl State {
     #[must_use]
     pub fn alarms(&self) -> Vec<Alarm> {
         let overview @ Overview { context, membership, services } = self.overview();
-        let mut alarms: Vec<Alarm> = context.switch_alarms().collect();
-        alarms.extend(self.loss_alarms());
+        let mut alarms: Vec<Alarm> = cluster::switch_alarms(context).collect();
+        alarms.extend(cluster::loss_alarms(self));
         alarms.extend(guard_alarms(overview));
         for (name, record) in services.iter() {
             for (node, copy) in &record.extra_copies {
                 alarms.push(copy_alarm(context, name, record, *node, *copy));
             }
         }
-        alarms.extend(renamed::alarms(overview));
+        alarms.extend(vms::renamed_alarms(overview));
         alarms.extend(super::trees::alarms(overview));
-        alarms.extend(self.fencing().alarms(overview));
-        alarms.extend(self.fencing().device_alarms(overview));
-        alarms.extend(self.fencing().lock_manager_alarms(overview));
-        alarms.extend(hanging_storage::alarms(overview));
-        alarms.extend(membership.alarms(context));
-        alarms.extend(self.corosync().alarms(overview, self.renewal_runs()));
-        alarms.extend(self.renewal_alarm());
-        for (id, record) in membership.missing(context).filter(|(id, _)| !self.fencing().has_alarm(*id)) {
+        alarms.extend(fencing::victim_alarms(self.fencing(), overview));
+        alarms.extend(fencing::device_alarms(self.fencing(), overview));
+        alarms.extend(fencing::lock_manager_alarms(self.fencing(), overview));
+        alarms.extend(hosts::hanging_storage_alarms(overview));
+        alarms.extend(hosts::alarms(overview));
+        alarms.extend(corosync::alarms(self.corosync(), overview, self.renewal_runs()));
+        alarms.extend(cluster::renewal_alarm(self));
+        for (id, record) in membership.missing(context).filter(|(id, _)| !fencing::has_alarm(self.fencing(), *id)) {
             let (name, detail) = (context.node_name(id), member_detail(self, id, record));
             let detail = if detail.is_empty() { "start belayd there".to_owned() } else { detail };
             let text = format!("{name} has been missing for more than {LONG_MISSING}: {detail}");
             alarms.push(AlarmKind::HostMissing.alarm(text).on([name]));
         }
         alarms.extend(rule_alarms(overview));
-        alarms.extend(self.definitions().alarms(overview));
-        alarms.extend(self.belongings().alarms(overview));
+        alarms.extend(vms::definition_alarms(self.definitions(), overview));
+        alarms.extend(vms::belongings_alarms(self.belongings(), overview));
         alarms.extend(super::checks::alarms(overview));
         for (name, record) in services.iter() {
             let owner = || record.phase.owner().map(|owner| context.node_name(owner));
             if let Some((why, words)) = record.standstill().zip(overview.standstill_words(name, record)) {
                 let text = format!("{name} stands still: {words}");
-                alarms.push(why.alarm_kind(record.frozen).alarm(text).on(owner()).of([name]));
+                alarms.push(vms::standstill_alarm(why, record.frozen).alarm(text).on(owner()).of([name]));
             }
             let down = record.down_since.map(|since| context.time.since(since)).filter(|down| *down >= LONG_DOWN);
             if let Some(down) = down

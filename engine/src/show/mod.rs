@@ -2,8 +2,13 @@
 
 mod alarms;
 mod checks;
+mod cluster;
+mod corosync;
+mod fencing;
 mod forecast;
+mod hosts;
 mod status;
 mod trees;
+mod vms;
 
 pub(crate) use forecast::forecast;

@@ -11,17 +11,15 @@
 //! host does not know them.
 
 use super::State;
-use super::context::Context;
+
 use super::journal::Cause;
 use super::services::record::ServiceRecord;
 use crate::life::Phase;
-use crate::overview::Overview;
-use crate::work::AssignedBelongings;
+
 use belay_config::Cluster;
-use belay_config::model::Service;
-use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::belongings::{Belongings, Carried, PackedFiles, Part};
-use belay_proto::disks::KnownDisks;
+
+use belay_proto::belongings::{Carried, PackedFiles, Part};
+
 use belay_proto::history::EventName;
 use belay_proto::{NodeId, OwnershipEpoch, Protocol, ServiceName};
 use serde::{Deserialize, Serialize};
@@ -47,12 +45,27 @@ impl AllBelongings {
         self.parts.is_empty() && self.refused.is_empty()
     }
 
-    fn of(&self, name: &ServiceName) -> BTreeMap<Part, Carried> {
+    pub(crate) fn of(&self, name: &ServiceName) -> BTreeMap<Part, Carried> {
         self.parts.get(name).cloned().unwrap_or_default()
     }
 
+    /// The last files of a VM's parts whose present ones are only on its host.
+    pub(crate) fn older_of(&self, name: &ServiceName) -> BTreeMap<Part, PackedFiles> {
+        self.older.get(name).cloned().unwrap_or_default()
+    }
+
+    /// Each part of each VM.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ServiceName, Part, &Carried)> {
+        self.parts.iter().flat_map(|(vm, parts)| parts.iter().map(move |(part, carried)| (vm, *part, carried)))
+    }
+
+    /// The VMs whose snapshots or checkpoints libvirt does not take, and its reason.
+    pub(crate) fn refused(&self) -> impl Iterator<Item = (&ServiceName, &String)> {
+        self.refused.iter()
+    }
+
     /// Whether a VM has snapshots or checkpoints.
-    fn has_moments(&self, name: &ServiceName) -> bool {
+    pub(crate) fn has_moments(&self, name: &ServiceName) -> bool {
         self.parts.get(name).is_some_and(|parts| parts.keys().any(|part| !part.precedes_start()))
     }
 
@@ -97,63 +110,6 @@ impl AllBelongings {
         self.parts.retain(|name, _| config.services.contains_key(name));
         self.older.retain(|name, _| config.services.contains_key(name));
         self.refused.retain(|name, _| config.services.contains_key(name));
-    }
-
-    /// What would be missing if a host were lost, and what is missing already.
-    pub(crate) fn alarms(&self, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
-        let all = self.parts.iter();
-        let all = all.flat_map(|(vm, parts)| parts.iter().map(move |(part, carried)| (vm, *part, carried)));
-        let only_on_one_host = all.filter_map(|(vm, part, carried)| {
-            let (why, words) = (only_there(carried)?, part.words());
-            let record = overview.services.get(vm)?;
-            let host = overview.context.node_name(record.kept_on()?);
-            let text = if part.precedes_start() {
-                format!("{vm} cannot start without {host}, the only host that has its {words}: {why}")
-            } else {
-                format!("{vm} loses its {words} without {host}: {why}")
-            };
-            Some(AlarmKind::VmFilesOnOneHost.alarm(text).on([host]).of([vm]))
-        });
-        let refused = self.refused.iter().filter_map(|(vm, why)| {
-            let record = overview.services.get(vm)?;
-            let owner = record.phase.owner().filter(|owner| record.moments_on != Some(*owner))?;
-            let host = overview.context.node_name(owner);
-            let text = format!("libvirt on {host} does not take the snapshots and checkpoints of {vm}: {why}");
-            Some(AlarmKind::SnapshotsRefused.alarm(text).on([host]).of([vm]))
-        });
-        only_on_one_host.chain(refused)
-    }
-
-    /// What the host must know that runs a VM, or ran it last. The others learn nothing of it.
-    pub(crate) fn assigned(
-        &self,
-        overview: Overview<'_>,
-        me: NodeId,
-        name: &ServiceName,
-        record: &ServiceRecord,
-        configured: Option<&Service>,
-    ) -> Option<AssignedBelongings> {
-        configured?.kind.vm()?;
-        let reports = overview.context.protocol >= Protocol::BELONGINGS && record.kept_on() == Some(me);
-        let has_moments = knows_moments(record, me, self.has_moments(name));
-        reports.then(|| AssignedBelongings { carried: self.of(name), has_moments })
-    }
-
-    /// What a VM had last, for a start or a migration.
-    pub(crate) fn for_work(
-        &self,
-        context: &Context,
-        disks: KnownDisks,
-        me: NodeId,
-        name: &ServiceName,
-        record: &ServiceRecord,
-    ) -> Belongings {
-        let ran_here = record.ran_on == Some(me);
-        let ran_on = record.ran_on.filter(|_| !ran_here).map(|host| context.node_name(host));
-        let resumes = record.resumes || record.saved_on == Some(me);
-        let carried = self.of(name);
-        let older = self.older.get(name).cloned().unwrap_or_default();
-        Belongings { ran_here, resumes, ran_on, disks, carried, older, ..Belongings::default() }
     }
 }
 
@@ -236,12 +192,12 @@ fn bytes(carried: &Carried) -> usize {
 
 /// Whether libvirt on this host has the VM's snapshots and checkpoints, of which the cluster has `some` or none. A host that ran
 /// the VM earlier may still have old ones.
-fn knows_moments(record: &ServiceRecord, host: NodeId, some: bool) -> bool {
+pub(crate) fn knows_moments(record: &ServiceRecord, host: NodeId, some: bool) -> bool {
     record.moments_on.map_or(!some, |on| on == host)
 }
 
 /// Why only one host has it.
-fn only_there(carried: &Carried) -> Option<&str> {
+pub(crate) fn only_there(carried: &Carried) -> Option<&str> {
     carried.files.as_ref().err().filter(|_| carried.storage.is_none()).map(String::as_str)
 }
 

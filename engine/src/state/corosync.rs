@@ -13,8 +13,7 @@
 use super::State;
 use super::journal::{event, node_event};
 use crate::overview::Overview;
-use belay_config::corosync;
-use belay_proto::alarm::{Alarm, AlarmKind};
+
 use belay_proto::history::EventName;
 use belay_proto::{Code, CorosyncFile, Index, NodeId, RequestId, hash};
 use serde::{Deserialize, Serialize};
@@ -45,21 +44,6 @@ struct Host {
     replace: bool,
 }
 
-/// What a host has to do for corosync.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CorosyncWork {
-    /// What its `corosync.conf` has to be; none before all members have reported theirs.
-    pub text: Option<String>,
-    /// Whether to replace a file that was written by hand.
-    pub replace: bool,
-    /// Ask corosync on all hosts to read the file with this hash.
-    pub read: Option<u64>,
-    /// Stop corosync, because this host was removed from the cluster.
-    pub stop: bool,
-    /// Start the program that renews the secrets of this host, for this round.
-    pub renew: Option<u64>,
-}
-
 impl State {
     /// The last entry that could change [`State::corosync_work`].
     #[must_use]
@@ -71,21 +55,6 @@ impl State {
     #[must_use]
     pub fn corosync_file(&self, node: NodeId) -> Option<&CorosyncFile> {
         self.corosync.hosts.get(&node).map(|host| &host.file)
-    }
-
-    /// What this host has to do.
-    #[must_use]
-    pub fn corosync_work(&self, me: NodeId) -> CorosyncWork {
-        let Some(config) = self.context.cluster().filter(|config| config.nodes.contains_key(&me)) else {
-            return CorosyncWork { stop: self.corosync.removed.contains(&me), ..CorosyncWork::default() };
-        };
-        let all_reported = members(self.overview()).all(|id| self.corosync.hosts.contains_key(&id));
-        let text = all_reported
-            .then(|| corosync::write_for(self.protocol(), config, self.corosync.should_encrypt(self.overview())));
-        let first = members(self.overview()).next() == Some(me);
-        let replace = self.corosync.hosts.get(&me).is_some_and(|host| host.replace);
-        let read = text.as_ref().filter(|_| first).and_then(|text| self.corosync.readable(self.overview(), text));
-        CorosyncWork { text, replace, read, stop: false, renew: self.renewal_to_start(me) }
     }
 
     /// A new configuration comes into force. `quorum` is that of the old one, with which corosync still runs.
@@ -180,23 +149,43 @@ impl State {
 }
 
 impl Corosync {
+    /// The files that the hosts have reported.
+    pub(crate) fn files(&self) -> impl Iterator<Item = (NodeId, &CorosyncFile)> {
+        self.hosts.iter().map(|(id, host)| (*id, &host.file))
+    }
+
+    /// Whether the hosts encrypt now.
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.encrypted
+    }
+
+    /// Whether corosync has to stop on a host, because that was removed from the configuration.
+    pub(crate) fn is_removed(&self, node: NodeId) -> bool {
+        self.removed.contains(&node)
+    }
+
+    /// Whether the administrator wants Belay to replace the file of a host, which was written by hand.
+    pub(crate) fn is_to_be_replaced(&self, node: NodeId) -> bool {
+        self.hosts.get(&node).is_some_and(|host| host.replace)
+    }
+
     /// A host that is off could not join again if the others began or ended to encrypt, and neither could one with another
     /// key. So this waits until all hosts are there.
-    fn should_encrypt(&self, overview: Overview<'_>) -> bool {
+    pub(crate) fn should_encrypt(&self, overview: Overview<'_>) -> bool {
         let wanted = overview.context.cluster().is_some_and(|config| config.totem.secauth);
         let ready = all_hosts_are_members(overview) && (!wanted || self.common_key(overview));
         if ready { wanted } else { self.encrypted }
     }
 
     /// Whether all members have the same key.
-    fn common_key(&self, overview: Overview<'_>) -> bool {
+    pub(crate) fn common_key(&self, overview: Overview<'_>) -> bool {
         let keys: BTreeSet<Option<u64>> =
             members(overview).map(|id| self.hosts.get(&id).and_then(|host| host.file.key)).collect();
         keys.len() == 1 && !keys.contains(&None)
     }
 
     /// Why corosync did not take the last file.
-    pub(super) fn trouble(&self) -> Option<&str> {
+    pub(crate) fn trouble(&self) -> Option<&str> {
         self.trouble.as_deref()
     }
 
@@ -213,7 +202,7 @@ impl Corosync {
     }
 
     /// The hash of the text, if corosync has to read it and can do so now.
-    fn readable(&self, overview: Overview<'_>, text: &str) -> Option<u64> {
+    pub(crate) fn readable(&self, overview: Overview<'_>, text: &str) -> Option<u64> {
         let text = hash::of(text.as_bytes());
         let view = overview.membership.view()?;
         let hosts: Vec<&Host> = members(overview).filter_map(|id| self.hosts.get(&id)).collect();
@@ -229,70 +218,10 @@ impl Corosync {
         let may_change = encrypted == self.encrypted || all_hosts_are_members(overview);
         (settled && same && keys && may_change && hosts.iter().any(|host| host.unread)).then_some(text)
     }
-
-    /// What keeps corosync from doing what `cluster.conf` says.
-    pub(crate) fn alarms(&self, overview: Overview<'_>, renews: bool) -> Vec<Alarm> {
-        let mut differences: BTreeMap<&[String], Vec<String>> = BTreeMap::new();
-        let mut alarms = Vec::new();
-        for (id, Host { file, .. }) in &self.hosts {
-            let name = overview.context.node_name(*id);
-            let outdated = file.trouble.as_ref().map(|trouble| trouble_text(&name, trouble));
-            alarms.extend(outdated.map(|text| AlarmKind::CorosyncConfOutdated.alarm(text).on([&name])));
-            if let Some(found) = file.by_hand.as_ref().filter(|found| !found.is_empty()) {
-                differences.entry(found).or_default().push(name);
-            }
-        }
-        alarms.extend(differences.into_iter().map(|(found, hosts)| {
-            let text = format!(
-                "corosync.conf on {} was written by hand and differs from cluster.conf: {}; correct it, or let Belay write \
-                 it: belay config corosync",
-                hosts.join(", "),
-                found.join("; ")
-            );
-            AlarmKind::CorosyncConfDiffers.alarm(text).on(hosts)
-        }));
-        alarms.extend(self.trouble.as_deref().map(|why| AlarmKind::CorosyncConfNotUsed.alarm(unread_text(why))));
-        alarms.extend(self.key_alarm(overview).filter(|_| !renews));
-        let hosts = overview.membership.view().into_iter().flat_map(|view| &view.hosts);
-        alarms.extend(hosts.filter(|id| self.removed.contains(id)).map(|id| {
-            let text = format!(
-                "node {id} was removed, but corosync runs there: stop it with systemctl disable --now belayd corosync"
-            );
-            AlarmKind::RemovedHostRuns.alarm(text).on([overview.context.node_name(*id)])
-        }));
-        alarms
-    }
-
-    /// The hosts could encrypt, or could not after the next restart of corosync.
-    fn key_alarm(&self, overview: Overview<'_>) -> Option<Alarm> {
-        let ours = self.hosts.values().all(|host| host.file.by_hand.is_none());
-        let wanted = overview.context.cluster()?.totem.secauth || self.encrypted;
-        if !wanted || !ours || self.hosts.is_empty() || self.common_key(overview) {
-            return None;
-        }
-        let keys: Vec<(NodeId, Option<u64>)> = self.hosts.iter().map(|(id, host)| (*id, host.file.key)).collect();
-        let Some((from, key)) = keys.iter().find(|(_, key)| key.is_some()) else {
-            return Some(AlarmKind::AuthkeyMissing.alarm(
-                "the hosts do not encrypt what they send to each other, because they have no key: run corosync-keygen on one \
-                 host, and copy /etc/corosync/authkey to the others",
-            ));
-        };
-        let others: Vec<String> =
-            keys.iter().filter(|(_, other)| other != key).map(|(id, _)| overview.context.node_name(*id)).collect();
-        let risk = if self.encrypted { "do not restart corosync there before" } else { "then the hosts encrypt" };
-        (!others.is_empty()).then(|| {
-            let text = format!(
-                "{} has not the same /etc/corosync/authkey as {}: copy it there with scp -p; {risk}",
-                others.join(", "),
-                overview.context.node_name(*from)
-            );
-            AlarmKind::AuthkeyDiffers.alarm(text).on(others)
-        })
-    }
 }
 
 /// The members that are in the configuration, ascending.
-fn members(overview: Overview<'_>) -> impl Iterator<Item = NodeId> {
+pub(crate) fn members(overview: Overview<'_>) -> impl Iterator<Item = NodeId> {
     let nodes = overview.context.cluster().into_iter().flat_map(|config| config.nodes.keys().copied());
     nodes.filter(|id| overview.membership.is_present(*id))
 }
@@ -301,11 +230,11 @@ fn all_hosts_are_members(overview: Overview<'_>) -> bool {
     overview.context.cluster().is_some_and(|config| config.nodes.len() == members(overview).count())
 }
 
-fn trouble_text(name: &str, trouble: &str) -> String {
+pub(crate) fn trouble_text(name: &str, trouble: &str) -> String {
     format!("corosync.conf on {name} is not up to date: {trouble}")
 }
 
-fn unread_text(trouble: &str) -> String {
+pub(crate) fn unread_text(trouble: &str) -> String {
     format!(
         "corosync does not use the new corosync.conf: {trouble}; if only a restart helps, run this on all hosts at the same time, \
          which touches no VM: systemctl restart corosync"

@@ -8,14 +8,13 @@ mod disks;
 
 use super::State;
 use super::journal::Cause;
-use super::services::record::ServiceRecord;
+
 use crate::life::Phase;
-use crate::overview::Overview;
-use crate::work::AssignedDefinition;
+
 use belay_config::Cluster;
 use belay_config::definition::VmDefinition;
 use belay_config::model::{Definition as Place, Service, Vm};
-use belay_proto::alarm::{Alarm, AlarmKind};
+
 use belay_proto::disks::KnownDisks;
 use belay_proto::history::EventName;
 use belay_proto::text::word;
@@ -65,45 +64,12 @@ pub struct FoundDefinition {
 }
 
 impl Definitions {
-    /// What a host must know of a VM's definition; none if the cluster does not keep it.
-    pub(crate) fn assigned(
-        &self,
-        me: NodeId,
-        name: &ServiceName,
-        service: &ServiceRecord,
-        configured: Option<&Service>,
-    ) -> Option<AssignedDefinition> {
-        let define = service.ran_on == Some(me) || service.phase.may_run_on(me);
-        let disks = service.ran_on.map(|_| self.disks(name));
-        let lists_are_old = !define && service.moments_on.is_some_and(|host| host != me);
-        let Some(vm) = in_cluster(configured?) else {
-            // libvirt keeps a copy of the file's text where the VM ran last, and nowhere else. But a file of libvirt's own stays on all
-            // hosts.
-            let vm = configured?.kind.vm().filter(|_| service.ran_on.is_some())?;
-            let define = define || vm.definition.is_in_libvirt(name.name());
-            let lists_are_old = lists_are_old && !define;
-            let in_file =
-                AssignedDefinition { in_file: true, define, lists_are_old, disks, ..AssignedDefinition::default() };
-            return Some(in_file);
-        };
-        let record = self.records.get(name);
-        let found = record.and_then(|record| record.found.get(&me));
-        Some(AssignedDefinition {
-            version: record.map_or(0, |record| record.version),
-            text: record.and_then(|record| record.text.clone()),
-            started_with: service.started_with.clone(),
-            lists_are_old,
-            in_file: false,
-            disks,
-            define: vm.define || define,
-            found: found.map(|found| found.text.clone()),
-            reverted: found.is_some_and(|found| found.reverted),
-        })
+    pub(crate) fn get(&self, name: &ServiceName) -> Option<&Definition> {
+        self.records.get(name)
     }
 
-    /// The text with which a service starts; none if it is no VM, or `cluster.conf` names a file.
-    pub(crate) fn for_start(&self, name: &ServiceName, configured: &Service) -> Option<DefinitionText> {
-        in_cluster(configured).and_then(|_| self.text(name)).cloned()
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ServiceName, &Definition)> {
+        self.records.iter()
     }
 
     /// The disks of a VM as they were last.
@@ -117,7 +83,7 @@ impl Definitions {
     }
 
     /// The text in force.
-    pub(super) fn text(&self, name: &ServiceName) -> Option<&DefinitionText> {
+    pub(crate) fn text(&self, name: &ServiceName) -> Option<&DefinitionText> {
         self.records.get(name)?.text.as_ref()
     }
 
@@ -142,30 +108,6 @@ impl Definitions {
                 record.disks = KnownDisks::default();
             }
         }
-    }
-
-    /// What an administrator should decide about definitions.
-    pub(crate) fn alarms(&self, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
-        let found = self.records.iter().flat_map(|(vm, record)| {
-            let here = |id: &NodeId| overview.membership.is_present(*id);
-            let open = record.found.iter().filter(move |(id, found)| !found.reverted && here(id));
-            open.map(move |(id, found)| (vm, record, *id, found))
-        });
-        found.map(|(vm, record, id, found)| {
-            let (place, name) = (overview.context.node_name(id), word(vm.name()));
-            let alarm = if record.text.is_none() {
-                AlarmKind::DefinitionMissing.alarm(format!(
-                    "the cluster has no definition of {vm}, and libvirt on {place} has one; take it with: belay vm adopt {name}"
-                ))
-            } else {
-                AlarmKind::DefinitionDiffers.alarm(format!(
-                    "libvirt on {place} has another definition of {vm} than the cluster: {}. See belay vm diff {name}, \
-                     then belay vm adopt {name} or belay vm revert {name}",
-                    found.differences
-                ))
-            };
-            alarm.on([place]).of([vm])
-        })
     }
 }
 
@@ -310,7 +252,7 @@ impl State {
 }
 
 /// The VM, if the cluster keeps its definition.
-fn in_cluster(service: &Service) -> Option<&Vm> {
+pub(crate) fn in_cluster(service: &Service) -> Option<&Vm> {
     service.kind.vm().filter(|vm| vm.definition == Place::InCluster)
 }
 

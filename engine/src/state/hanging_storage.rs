@@ -12,9 +12,7 @@
 
 use super::State;
 use super::journal::node_event;
-use super::membership::record::NodeRecord;
-use crate::overview::Overview;
-use belay_proto::alarm::{Alarm, AlarmKind};
+
 use belay_proto::entry::DomainName;
 use belay_proto::history::EventName;
 use belay_proto::{Index, NodeId, Protocol, ServiceName};
@@ -44,7 +42,7 @@ impl HangingStorage {
         self.gives_up
     }
 
-    fn words(&self, host: &str) -> String {
+    pub(crate) fn words(&self, host: &str) -> String {
         let vms: Vec<&str> = self.services.keys().take(NAMED).map(ServiceName::as_str).collect();
         let more = self.services.len().saturating_sub(vms.len());
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
@@ -80,16 +78,6 @@ impl State {
         // The others find out whether they can use it.
         self.checks.begin(&self.context);
     }
-}
-
-/// Hosts on which storage hangs.
-pub(crate) fn alarms(overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
-    let hangs = |record: &&NodeRecord| record.in_view() && !record.hanging_storage.services.is_empty();
-    overview.membership.iter().filter(move |(_, record)| hangs(record)).map(|(id, record)| {
-        let name = overview.context.node_name(id);
-        let text = format!("{}; repair that, or run: belay fence {name}", record.hanging_storage.words(&name));
-        AlarmKind::StorageHangs.alarm(text).on([name]).of(record.hanging_storage.services.keys())
-    })
 }
 
 belay_proto::since! {

@@ -11,12 +11,12 @@ use super::definitions::Definitions;
 use super::services::record::ServiceRecord;
 use super::services::{Concern, Services};
 use crate::abilities::Abilities;
-use crate::life::Phase;
+
 use crate::overview::Overview;
 use belay_config::Cluster;
 use belay_config::definition::VmDefinition;
-use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::text::{clean, word};
+
+use belay_proto::text::word;
 use belay_proto::{DefinitionText, NodeId, ServiceName};
 use std::collections::BTreeMap;
 
@@ -94,26 +94,5 @@ pub(super) fn refusal(
              belay vm remove {}",
             word(vm.name())
         ))
-    })
-}
-
-/// VMs that run under another name.
-pub(crate) fn alarms(overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
-    overview.services.iter().flat_map(move |(vm, record)| {
-        overview.renamed(record).map(move |(id, domain)| {
-            let (host, domain) = (overview.context.node_name(id), clean(domain));
-            let (old, new) = (word(vm.name()), word(&domain));
-            let rest = match record.phase {
-                Phase::Started { owner } => format!(
-                    ", besides its copy on {}. Two copies destroy its disks: stop one of them now",
-                    overview.context.node_name(owner)
-                ),
-                _ => format!(
-                    ", so Belay does not start it. To finish the rename, type on {host}: belay vm remove {old}, then belay vm add \
-                     {new}. To undo it, shut {new} down, then type there: virsh domrename {new} {old}"
-                ),
-            };
-            AlarmKind::VmRenamed.alarm(format!("{vm} runs on {host} under the name {domain}{rest}")).on([host]).of([vm])
-        })
     })
 }

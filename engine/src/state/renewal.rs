@@ -5,7 +5,7 @@
 
 use super::State;
 use super::journal::event;
-use belay_proto::alarm::{Alarm, AlarmKind};
+
 use belay_proto::history::EventName;
 use belay_proto::renewal::{Progress, Renewal, RenewalReply, RenewalStep};
 use belay_proto::text::clean;
@@ -78,16 +78,17 @@ impl State {
         }
     }
 
-    pub(crate) fn renewal_alarm(&self) -> Option<Alarm> {
+    /// Why the last renewal did not finish, and what to do.
+    pub(crate) fn renewal_failure(&self) -> Option<String> {
         self.renewal_trouble().map(|trouble| {
-            AlarmKind::RenewalFailed.alarm(format!(
+            format!(
                 "the renewal of secrets did not finish, so old ones may still count ({trouble}); run again: belay renew"
-            ))
+            )
         })
     }
 
     /// The round for which this host has to start its program.
-    pub(super) fn renewal_to_start(&self, me: NodeId) -> Option<u64> {
+    pub(crate) fn renewal_to_start(&self, me: NodeId) -> Option<u64> {
         let Renewal { round, hosts, .. } = &self.renewal.as_ref().filter(|_| self.renewal_runs())?.shared;
         (hosts.get(&me)?.step == RenewalStep::Asked).then_some(*round)
     }
@@ -160,7 +161,7 @@ impl State {
             last.shared.reached = last.shared.reached.max(common);
         }
         self.finish_renewal();
-        if let Some(Alarm { text, .. }) = self.renewal_alarm().filter(|_| !was_troubled) {
+        if !was_troubled && let Some(text) = self.renewal_failure() {
             self.context.note(event(EventName::RenewalFailed, text), None);
         }
         self.answer(id, Code::Success, "");

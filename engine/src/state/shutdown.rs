@@ -11,7 +11,7 @@ use super::State;
 use super::context::Context;
 use super::journal::event;
 use belay_config::model::{DependMode, Policy};
-use belay_proto::alarm::{Alarm, AlarmKind};
+
 use belay_proto::history::EventName;
 use belay_proto::{BootId, Code, Index, NodeId, RequestId};
 use belay_proto::{ServiceName, Span, Timestamp};
@@ -24,7 +24,7 @@ pub(super) const GOES_DOWN: &str = "the cluster shuts down";
 /// A shutdown that an administrator or a UPS asked for.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Shutdown {
-    by: String,
+    pub(crate) by: String,
     pub(crate) since: Timestamp,
     /// The UPS program of each host may ask.
     pub(crate) requests: Vec<RequestId>,
@@ -100,13 +100,6 @@ impl State {
         for id in shutdown.requests {
             self.answer(&id, Code::Aborted, why);
         }
-    }
-
-    pub(crate) fn shutdown_alarm(&self) -> Option<Alarm> {
-        let by = &self.context.shutdown.as_ref()?.by;
-        let text =
-            format!("{by} shuts the cluster down, so no VM starts; take that back with: belay shutdown --cancel");
-        Some(AlarmKind::ClusterShutsDown.alarm(text))
     }
 
     /// The entry that told this boot of a host to switch itself off.

@@ -18,7 +18,6 @@ use super::journal::event;
 use super::requests::Refusal;
 use super::shutdown::GOES_DOWN;
 
-use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::Disarmed;
 use belay_proto::history::EventName;
 use belay_proto::{Code, RequestId, Span};
@@ -38,22 +37,6 @@ impl Context {
 
     pub(crate) fn refuse_while_going_down(&self) -> Result<(), Refusal> {
         if self.goes_down() { Err((Code::Again, GOES_DOWN.into())) } else { Ok(()) }
-    }
-
-    /// The first of all alarms.
-    pub(crate) fn switch_alarms(&self) -> impl Iterator<Item = Alarm> {
-        let disarmed = self.disarmed.as_ref().map(|disarmed| {
-            let left = Span::seconds(disarmed.until.since(self.time).0.div_ceil(1000));
-            AlarmKind::ClusterDisarmed.alarm(format!(
-                "the cluster is disarmed for another {left} by {}: nothing is fenced or recovered ({}); end it with: \
-                 belay arm",
-                disarmed.by, disarmed.reason
-            ))
-        });
-        let locked = self.locked.then(|| {
-            AlarmKind::ServicesLocked.alarm("the services are locked: nothing is started until: belay unlock")
-        });
-        disarmed.into_iter().chain(locked)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Derives the work of one host from the state.
 
 use super::{Assigned, AssignedTree, Assignments, CheckOrder, ServiceList, ServiceWork, Trees, Work, WorkKind};
+use super::{fencing, vms};
 use crate::life::{Phase, Task};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
@@ -44,7 +45,7 @@ impl State {
         assignments.trees = trees;
         changed |= assign_unprotected(self, me, assignments);
         changed |= order_check(self, me, &mut assignments.check);
-        changed |= self.fencing().order_devices(self.overview(), me, &mut assignments.devices);
+        changed |= fencing::order_devices(self.fencing(), self.overview(), me, &mut assignments.devices);
         let known = (assignments.facts_known, assignments.inventory_wanted, assignments.definitions_settled);
         (assignments.facts_known, assignments.inventory_wanted, assignments.definitions_settled) = rest;
         changed || rest != known
@@ -104,7 +105,7 @@ pub(crate) fn work_of(state: &State, me: NodeId, committed: Index) -> Vec<Work> 
 
 fn work_on_hosts(state: &State, me: NodeId, committed: Index) -> impl Iterator<Item = Work> {
     let Overview { context, membership, .. } = state.overview();
-    state.fencing().work(context, membership, me).into_iter().filter(move |work| work.decided <= committed)
+    fencing::work(state.fencing(), context, membership, me).into_iter().filter(move |work| work.decided <= committed)
 }
 
 /// When the whole cluster shuts down, each host has a long list, and most entries are about the work of others.
@@ -184,8 +185,8 @@ fn assigned(
         paused: record.standstill().is_some(),
         agent_uri: service.and_then(|service| service.kind.agent_uri()).cloned(),
         uuid: record.uuid.clone(),
-        definition: state.definitions().assigned(me, name, record, service),
-        belongings: state.belongings().assigned(state.overview(), me, name, record, service),
+        definition: vms::assigned_definition(state.definitions(), me, name, record, service),
+        belongings: vms::assigned_belongings(state.belongings(), state.overview(), me, name, record, service),
         tree: AssignedTree::of(me, name, record),
     }
 }
@@ -196,9 +197,16 @@ fn subject_of_work(state: &State, me: NodeId, name: &ServiceName, record: &Servi
     Some(ServiceWork {
         name: name.clone(),
         epoch: record.epoch,
-        definition: state.definitions().for_start(name, service),
+        definition: vms::definition_for_start(state.definitions(), name, service),
         service: service.clone(),
-        belongings: state.belongings().for_work(context, state.definitions().disks(name), me, name, record),
+        belongings: vms::belongings_for_work(
+            state.belongings(),
+            context,
+            state.definitions().disks(name),
+            me,
+            name,
+            record,
+        ),
     })
 }
 

@@ -2,10 +2,14 @@
 //! is not yet doing. So a daemon that dies loses no work.
 
 mod assign;
+mod corosync;
+mod fencing;
 mod list;
 mod trees;
+mod vms;
 
 pub(crate) use assign::{inventory_wanted, work_of};
+pub use corosync::CorosyncWork;
 pub use list::ServiceList;
 pub use trees::{AssignedTree, Trees};
 

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ONE, THREE, TWO};
 use belay_config::corosync::is_encrypted;
-use belay_engine::state::corosync::CorosyncWork;
+use belay_engine::work::CorosyncWork;
 use belay_proto::entry::{ClusterRequest, What};
 use belay_proto::renewal::{Progress, RenewalStep};
 use belay_proto::{Code, CorosyncFile, NodeId, RequestId, hash};

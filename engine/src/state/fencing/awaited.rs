@@ -6,12 +6,12 @@
 //! `plan/lock_managers.rs` gives the answers.
 
 use super::Fencing;
-use crate::overview::Overview;
+
 use crate::state::State;
 use crate::state::journal::node_event;
-use crate::state::membership::ending::Fate;
+
 use crate::state::membership::record::Standing;
-use belay_proto::alarm::{Alarm, AlarmKind};
+
 use belay_proto::history::EventName;
 use belay_proto::{NodeId, Protocol, RequestId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -42,22 +42,6 @@ impl Fencing {
 
     pub(in crate::state) fn stop_awaiting(&mut self, id: &RequestId) {
         self.awaited.remove(id);
-    }
-
-    /// Alarms for running hosts that must be restarted.
-    pub(crate) fn lock_manager_alarms(&self, overview: Overview<'_>) -> Vec<Alarm> {
-        let waits_long = |a: &&Awaited| {
-            a.since + ALARM_AFTER <= overview.context.time
-                && overview.membership.fate(a.node, a.failed) == Some(Fate::Runs)
-        };
-        let mut nodes: Vec<NodeId> = self.awaited.values().filter(waits_long).map(|a| a.node).collect();
-        nodes.sort_unstable();
-        nodes.dedup();
-        let alarm = |name: String| {
-            let text = format!("the lock manager on {name} has failed, and its locks wait: restart {name}");
-            AlarmKind::LockManagerFailed.alarm(text).on([name])
-        };
-        nodes.into_iter().map(|node| alarm(overview.context.node_name(node))).collect()
     }
 }
 

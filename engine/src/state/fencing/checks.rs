@@ -13,7 +13,7 @@ const SILENT_WITHIN: Span = Span::seconds(10);
 
 impl Fencing {
     /// What a member must mind when it fences a victim with these of its methods.
-    pub(super) fn checks(
+    pub(crate) fn checks(
         &self,
         context: &Context,
         membership: &Membership,

@@ -9,7 +9,7 @@ mod checks;
 mod lost_hosts;
 mod on_request;
 pub mod proof;
-pub(in crate::state) mod protection;
+pub(crate) mod protection;
 mod signs;
 mod switch_on;
 mod unfencing;
@@ -23,10 +23,9 @@ use super::membership::Membership;
 use super::membership::record::{NodeRecord, Standing};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
-use crate::work::{FenceWork, Work, WorkKind};
+
 use awaited::Awaited;
-use belay_config::model::{Cluster, Device};
-use belay_proto::alarm::{Alarm, AlarmKind};
+
 use belay_proto::entry::FenceOutcome;
 use belay_proto::history::{EventId, EventName};
 use belay_proto::{NodeId, RequestId, Span};
@@ -35,6 +34,7 @@ use proof::FencedProof;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 pub use switch_on::SWITCH_ON_ATTEMPTS;
+pub(crate) use switch_on::devices as switch_on_devices;
 use victim::SwitchOn;
 pub use victim::{Attempt, Victim};
 use wrong_devices::{Evidence, WrongDevices};
@@ -64,7 +64,7 @@ pub(crate) struct Fencing {
 }
 
 impl Fencing {
-    pub(super) fn victims(&self) -> impl Iterator<Item = (NodeId, &Victim)> {
+    pub(crate) fn victims(&self) -> impl Iterator<Item = (NodeId, &Victim)> {
         self.victims.iter().map(|(id, victim)| (*id, victim))
     }
 
@@ -329,47 +329,6 @@ impl Fencing {
         self.victims.insert(node, victim);
     }
 
-    /// The fence work of one member.
-    pub(crate) fn work(&self, context: &Context, membership: &Membership, me: NodeId) -> Vec<Work> {
-        let of_victims = self.victims.iter().filter_map(|(node, victim)| {
-            let both = mutant::is(Mutant::TwoFencers);
-            let helps = |attempt: &Attempt| {
-                let others = || membership.online().into_iter().find(|id| *id != attempt.by);
-                attempt.is_slow_at() <= context.time && others() == Some(me) && !victim.answered
-            };
-            let attempt = victim.attempt.as_ref().filter(|attempt| attempt.by == me || both || helps(attempt))?;
-            let config = context.cluster()?;
-            let only_ask = attempt.by != me && !both;
-            let mut methods = config.nodes.get(node).map(|n| n.methods.clone()).unwrap_or_default();
-            methods.sort_by_key(|method| !self.tests(*node, &method.name));
-            if only_ask {
-                // A device of several hosts is left to the member that fences, and so is one that says "off" too early.
-                let users =
-                    |device: &str| config.nodes.values().filter(|n| n.fence_devices().any(|d| d == device)).count();
-                let asked = |device: &Device| users(&device.fence_device) == 1 && !says_off_early(config, device);
-                methods.retain(|method| method.devices.iter().all(asked));
-                if methods.is_empty() {
-                    return None;
-                }
-            }
-            let work = FenceWork {
-                victim: *node,
-                victim_name: context.node_name(*node),
-                attempt: attempt.number,
-                only_ask,
-                head_start: attempt.head_start,
-                watchdog: membership.get(*node).and_then(watchdog::reset_within).filter(|_| !only_ask),
-                may_be_off: is_first_try(membership, victim, attempt)
-                    && membership.standing(*node) == Some(&Standing::Lost { host_alive: false }),
-                checks: self.checks(context, membership, *node, &methods),
-                methods,
-                devices: config.fence_devices.clone(),
-            };
-            Some(Work { decided: attempt.decided, what: WorkKind::Fence(work) })
-        });
-        of_victims.chain(self.switch_on_work(context, me)).chain(membership.unfence_work(context, me)).collect()
-    }
-
     /// The progress of fencing a host or switching it on again, and what an administrator can do.
     pub(crate) fn words(&self, context: &Context, node: NodeId) -> Option<String> {
         self.victim_words(context, node).or_else(|| self.switch_on_words(context, node))
@@ -403,43 +362,6 @@ impl Fencing {
             (None, None) => format!("to be fenced in {}", victim.not_before.since(context.time)),
         })
     }
-
-    /// Whether an alarm says what Belay cannot do about a host.
-    pub(crate) fn has_alarm(&self, node: NodeId) -> bool {
-        let failed = |victim: &Victim| victim.no_method || victim.last_failure.is_some();
-        self.victims.get(&node).is_some_and(failed) || self.stays_off(node)
-    }
-
-    /// What needs an administrator.
-    pub(crate) fn alarms(&self, Overview { context, services, .. }: Overview<'_>) -> Vec<Alarm> {
-        let of_victims = self.victims.iter().filter_map(|(node, victim)| {
-            let name = context.node_name(*node);
-            let waiting = services.on(*node).filter(|(_, record)| record.waits_for_proof(*node)).map(|(name, _)| name);
-            if victim.no_method {
-                let text = format!("{name} cannot be fenced: it has no fence method (belay ack-fence {name})");
-                return Some(AlarmKind::NoFenceMethod.alarm(text).on([name]).of(waiting));
-            }
-            let text = format!(
-                "fencing {name} failed {} times, and its services wait: {}; to end it by hand, make sure that {name} is \
-                 off, then: belay ack-fence {name}",
-                victim.failures,
-                victim.last_failure.as_ref()?
-            );
-            Some(AlarmKind::HostNotFenced.alarm(text).on([name]).of(waiting))
-        });
-        of_victims.chain(self.switch_on_alarms(context)).collect()
-    }
-}
-
-/// Whether no member has told a device yet to switch the victim off. An earlier attempt may have switched it off without a
-/// report, and so may this one, if its member's daemon was restarted since. Then Belay has to switch the host on again.
-fn is_first_try(membership: &Membership, victim: &Victim, attempt: &Attempt) -> bool {
-    let began = membership.get(attempt.by).map(|by| by.since);
-    attempt.number == victim.first_attempt && began.is_some_and(|began| began <= attempt.since)
-}
-
-fn says_off_early(config: &Cluster, used: &Device) -> bool {
-    config.fence_devices.get(&used.fence_device).is_some_and(|device| device.says_off_early(used))
 }
 
 /// How long to wait for an absent host before fencing it.

@@ -51,7 +51,7 @@ impl Fencing {
     }
 
     /// Whether that request tries this wrong method again.
-    pub(super) fn tests(&self, node: NodeId, method: &str) -> bool {
+    pub(crate) fn tests(&self, node: NodeId, method: &str) -> bool {
         self.asked.get(&node).is_some_and(|asked| asked.tests.contains(method))
     }
 

@@ -4,19 +4,17 @@
 use super::{Context, Fencing, Membership};
 use crate::overview::Overview;
 use crate::state::membership::record::NodeRecord;
-use crate::work::{DeviceOrder, DeviceTarget};
+
 use belay_config::model::{Cluster, FenceEffect, Method, Node};
-use belay_proto::alarm::{Alarm, AlarmKind};
+
 use belay_proto::entry::DeviceProblem;
 use belay_proto::{NodeId, Protocol};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// The last report of a member about the fence devices of the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::state) struct DeviceReport {
-    problems: Vec<DeviceProblem>,
+pub(crate) struct DeviceReport {
+    pub(crate) problems: Vec<DeviceProblem>,
 }
 
 impl DeviceReport {
@@ -28,32 +26,6 @@ impl DeviceReport {
 }
 
 impl Fencing {
-    /// Updates which fence devices a host has to check, and returns whether that changed. Nothing is checked while a host has
-    /// to be fenced or opens its storage, because a device may allow one session only.
-    pub(crate) fn order_devices(
-        &self,
-        overview: Overview<'_>,
-        me: NodeId,
-        order: &mut Option<Arc<DeviceOrder>>,
-    ) -> bool {
-        let opens = overview.membership.iter().any(|(_, record)| record.storage.is_about_to_open());
-        let idle = self.victims.is_empty() && self.switch_ons.is_empty() && !opens;
-        let record = overview.membership.get(me).filter(|record| idle && record.in_view());
-        let Some((record, config)) = record.zip(overview.context.cluster()) else { return order.take().is_some() };
-        let reported = record.devices.as_ref().map(|report| &report.problems);
-        if order.as_ref().is_some_and(|order| order.version == config.version && order.reported.as_ref() == reported) {
-            return false;
-        }
-        let place = config.nodes.keys().position(|id| *id == me).and_then(|place| u32::try_from(place).ok());
-        *order = Some(Arc::new(DeviceOrder {
-            version: config.version,
-            place: place.unwrap_or(0),
-            targets: targets(config, me),
-            reported: reported.cloned(),
-        }));
-        true
-    }
-
     /// Why the VMs of a member might not be recovered if it is lost, and what to do about that.
     pub(crate) fn unprotected(&self, overview: Overview<'_>, node: NodeId, record: &NodeRecord) -> Option<String> {
         let config = overview.context.cluster().filter(|config| config.nodes.len() > 1 && record.in_view())?;
@@ -109,23 +81,6 @@ impl Fencing {
         }
         first
     }
-
-    /// The fence devices that members cannot use.
-    pub(crate) fn device_alarms(&self, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
-        let mut members: BTreeMap<(NodeId, &str, &str), Vec<String>> = BTreeMap::new();
-        for (id, record) in overview.membership.iter().filter(|(_, record)| record.in_view()) {
-            let report = record.devices.iter();
-            for problem in report.flat_map(|r| r.problems.iter().filter(|problem| counts(overview, problem))) {
-                let alike = members.entry((problem.node, &problem.device, &problem.reason)).or_default();
-                alike.push(overview.context.node_name(id));
-            }
-        }
-        self.wrong_device_alarms(overview).chain(members.into_iter().map(|((node, device, reason), members)| {
-            let name = overview.context.node_name(node);
-            let text = format!("{} could not fence {name} with the device {device}: {reason}", members.join(", "));
-            AlarmKind::FenceDeviceFails.alarm(text).on([name])
-        }))
-    }
 }
 
 /// Whether a method works only for a host whose kernel has crashed.
@@ -158,38 +113,10 @@ pub(in crate::state) fn note_devices_checked(membership: &mut Membership, from: 
 
 /// Whether it is a problem that a device says "off", or does not answer. An absent host may be off. A device that cuts hosts off
 /// their storage says so of a host that runs, until the host has opened its storage.
-fn counts(overview: Overview<'_>, problem: &DeviceProblem) -> bool {
+pub(crate) fn counts(overview: Overview<'_>, problem: &DeviceProblem) -> bool {
     let config = overview.context.host(problem.node);
     let only_storage = config.is_some_and(|node| node.opens_with(&problem.device));
     !problem.says_off || overview.membership.is_present(problem.node) && !only_storage
-}
-
-/// Each fence device of the other hosts once, with the arguments for that host.
-fn targets(config: &Cluster, me: NodeId) -> Vec<DeviceTarget> {
-    let flaws = config.fence_flaws();
-    let mut targets: Vec<DeviceTarget> = Vec::new();
-    for Node { id, name, methods, .. } in config.nodes.values().filter(|node| node.id != me) {
-        let uses = methods.iter().enumerate().flat_map(|(at, method)| method.devices.iter().map(move |d| (at, d)));
-        for (at, device) in uses {
-            let Some(fence_device) = config.fence_devices.get(&device.fence_device) else { continue };
-            let port = |device: &belay_config::model::Device| {
-                let port = |(key, _): &&(String, String)| key != "action" && key != "option";
-                device.arguments.iter().filter(port).cloned().collect::<Vec<_>>()
-            };
-            let same = |target: &DeviceTarget| {
-                target.node == *id
-                    && target.fence_device.name == fence_device.name
-                    && port(&target.device) == port(device)
-            };
-            if !targets.iter().any(same) {
-                let flaw = flaws.iter().find(|flaw| (flaw.node.id, flaw.method, flaw.used) == (*id, Some(at), device));
-                let flaw = flaw.map(|flaw| flaw.kind.to_string());
-                let (device, fence_device) = (device.clone(), fence_device.clone());
-                targets.push(DeviceTarget { node: *id, name: name.clone(), device, fence_device, flaw });
-            }
-        }
-    }
-    targets
 }
 
 belay_proto::since! {

@@ -12,9 +12,9 @@
 use super::victim::{Attempt, SwitchOn, SwitchOnStage};
 use super::{Context, Fencing};
 use crate::state::journal::node_event;
-use crate::work::{SwitchOnWork, Work, WorkKind};
+
 use belay_config::model::Device;
-use belay_proto::alarm::{Alarm, AlarmKind};
+
 use belay_proto::history::{EventId, EventName};
 use belay_proto::{NodeId, Span, Timestamp};
 use std::collections::BTreeMap;
@@ -203,20 +203,6 @@ impl Fencing {
         self.switch_ons.get(&node)?.attempt()
     }
 
-    pub(super) fn switch_on_work(&self, context: &Context, me: NodeId) -> impl Iterator<Item = Work> {
-        self.switch_ons.iter().filter_map(move |(node, task)| {
-            let attempt = task.attempt().filter(|attempt| attempt.by == me)?;
-            let work = SwitchOnWork {
-                victim: *node,
-                victim_name: context.node_name(*node),
-                attempt: attempt.number,
-                uses: devices(context, *node, task)?,
-                devices: context.cluster()?.fence_devices.clone(),
-            };
-            Some(Work { decided: attempt.decided, what: WorkKind::SwitchOn(work) })
-        })
-    }
-
     /// A few words for the status of a fenced host.
     pub(super) fn switch_on_words(&self, context: &Context, node: NodeId) -> Option<String> {
         let task = self.switch_ons.get(&node)?;
@@ -233,25 +219,10 @@ impl Fencing {
             SwitchOnStage::GivenUp => format!("fenced; switch it on by hand{failed}"),
         })
     }
-
-    /// Whether all attempts to switch a host on failed.
-    pub(super) fn stays_off(&self, node: NodeId) -> bool {
-        self.switch_ons.get(&node).is_some_and(|task| task.stage == SwitchOnStage::GivenUp)
-    }
-
-    /// Alarms for hosts that could not be switched on.
-    pub(super) fn switch_on_alarms(&self, context: &Context) -> impl Iterator<Item = Alarm> {
-        self.switch_ons.iter().filter(|(node, _)| self.stays_off(**node)).map(|(node, task)| {
-            let said = task.last_failure.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-            let name = context.node_name(*node);
-            let text = format!("{name} was fenced and could not be switched on again, switch it on by hand{said}");
-            AlarmKind::HostStaysOff.alarm(text).on([name])
-        })
-    }
 }
 
 /// The devices that switch a host on again. `None` if the configuration lacks them.
-fn devices(context: &Context, node: NodeId, task: &SwitchOn) -> Option<Vec<Device>> {
+pub(crate) fn devices(context: &Context, node: NodeId, task: &SwitchOn) -> Option<Vec<Device>> {
     let mut named = context.host(node)?.methods.iter().filter(|method| method.name == task.method);
     // Two methods of the same name are ambiguous, and some devices must not be switched on.
     let (method, None) = (named.next()?, named.next()) else { return None };

@@ -48,7 +48,7 @@ impl Watchdog {
 }
 
 /// How long after the beginning of an attempt a lost host is certainly reset; `None` if it has no armed watchdog.
-pub(super) fn reset_within(record: &NodeRecord) -> Option<Span> {
+pub(crate) fn reset_within(record: &NodeRecord) -> Option<Span> {
     let timeout = record.watchdog.timeout?;
     // One percent for the difference of two clocks.
     let differ = timeout.0 / 100;

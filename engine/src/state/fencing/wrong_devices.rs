@@ -5,9 +5,9 @@
 
 use super::Membership;
 use super::{Context, Fencing, Victim};
-use crate::overview::Overview;
+
 use belay_config::model::{Cluster, Method};
-use belay_proto::alarm::{Alarm, AlarmKind};
+
 use belay_proto::{BootId, NodeId, Protocol, Span};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,23 +85,20 @@ impl WrongDevices {
 impl Fencing {
     /// Why Belay does not use this method now.
     pub(super) fn bars(&self, context: &Context, node: NodeId, method: &str) -> Option<String> {
-        self.wrong_devices.words(context, node, method).filter(|_| !self.tests(node, method))
+        if self.tests(node, method) { None } else { self.wrong_devices.words(context, node, method) }
+    }
+
+    /// Each wrong method with its host, and why Belay does not use it.
+    pub(crate) fn wrong_methods(&self, context: &Context) -> impl Iterator<Item = (NodeId, &str, String)> {
+        let wrong = &self.wrong_devices;
+        let all =
+            wrong.methods.iter().flat_map(|(node, methods)| methods.keys().map(|method| (*node, method.as_str())));
+        all.filter_map(|(node, method)| Some((node, method, wrong.words(context, node, method)?)))
     }
 
     /// Whether Belay would not use this method if its host were lost.
     pub(crate) fn is_wrong(&self, node: NodeId, method: &Method) -> bool {
         self.wrong_devices.methods.get(&node).is_some_and(|methods| methods.contains_key(&method.name))
-    }
-
-    /// One alarm for each wrong method.
-    pub(super) fn wrong_device_alarms(&self, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
-        let wrong = &self.wrong_devices;
-        let all = wrong.methods.iter().flat_map(|(node, methods)| methods.keys().map(|method| (*node, method)));
-        all.filter_map(|(node, method)| {
-            let (name, why) = (overview.context.node_name(node), wrong.words(overview.context, node, method)?);
-            let text = format!("Belay does not fence {name} by method {method}: {why}");
-            Some(AlarmKind::FenceMethodWrong.alarm(text).on([name]))
-        })
     }
 }
 

@@ -19,7 +19,7 @@ use super::guard::Tripped;
 use super::hanging_storage::HangingStorage;
 use super::journal::node_event;
 use crate::mutant::{self, Mutant};
-use belay_proto::alarm::{Alarm, AlarmKind};
+
 use belay_proto::entry::{Departure, DomainsByUuid, Member, View};
 use belay_proto::history::{EventId, EventName};
 use belay_proto::ring::Outlived;
@@ -423,48 +423,9 @@ impl Membership {
         context.note(node_event(happened, node, text), None);
     }
 
-    /// The members whose hypervisors do not answer, whose stores cannot be written, that are cut off from their storage, or
-    /// whose software is too old.
-    pub(crate) fn alarms(&self, context: &Context) -> impl Iterator<Item = Alarm> {
-        let of_members = self.nodes.iter().filter(|(_, record)| record.in_view()).flat_map(|(id, record)| {
-            let name = context.node_name(*id);
-            let silence =
-                record.hypervisor_error().map(|why| AlarmKind::HypervisorSilent.alarm(silence_text(&name, why)));
-            let store =
-                record.store_trouble.as_ref().map(|why| AlarmKind::StoreNotWritable.alarm(store_text(&name, why)));
-            silence.into_iter().chain(store).map(move |alarm| alarm.on([&name]))
-        });
-        of_members.chain(self.storage_alarms(context)).chain(self.software_alarms(context))
-    }
-
     /// The newest protocol that all hosts know that were ever members.
     pub(super) fn newest_common_protocol(&self) -> Option<Protocol> {
         self.nodes.values().filter_map(|record| Some(record.software.as_ref()?.newest)).min()
-    }
-
-    /// Hosts that cannot take part until they are upgraded, and hosts that keep new functions off.
-    fn software_alarms(&self, context: &Context) -> impl Iterator<Item = Alarm> {
-        let names = |ids: &mut dyn Iterator<Item = NodeId>| {
-            let names: Vec<String> = ids.map(|id| context.node_name(id)).collect();
-            (!names.is_empty()).then(|| (names.join(", "), names))
-        };
-        let newest = |record: &NodeRecord| record.software.as_ref().map(|software| software.newest);
-        let best = self.nodes.values().filter_map(newest).max();
-        let older = self.nodes.iter().filter(|(_, record)| newest(record).is_some_and(|newest| Some(newest) < best));
-        let older = names(&mut older.map(|(id, _)| *id));
-        let left_out = self.view.iter().flat_map(|view| &view.cannot_follow);
-        let left_out = names(&mut left_out.map(|member| member.node));
-        let cannot = |(names, hosts)| {
-            let text = format!(
-                "Belay on {names} cannot take part in this cluster: install the version of the other hosts there"
-            );
-            AlarmKind::HostLeftOut.alarm(text).on(hosts)
-        };
-        let keeps = |(names, hosts)| {
-            let text = format!("Belay is older on {names}, so new functions are off: upgrade it there");
-            AlarmKind::HostIsOlder.alarm(text).on(hosts)
-        };
-        left_out.map(cannot).into_iter().chain(older.map(keeps))
     }
 
     /// The hosts that should be members and have been absent for long, except those that were shut down in order.
@@ -541,11 +502,11 @@ impl Membership {
     }
 }
 
-fn silence_text(name: &str, reason: &str) -> String {
+pub(crate) fn silence_text(name: &str, reason: &str) -> String {
     format!("the hypervisor of {name} does not answer, so it gets no VMs: {reason}")
 }
 
-fn store_text(name: &str, reason: &str) -> String {
+pub(crate) fn store_text(name: &str, reason: &str) -> String {
     format!("the store of {name} cannot be written, free space there: {reason}")
 }
 

@@ -116,7 +116,7 @@ pub struct NodeRecord {
     pub check: HostCheck,
     /// What this host found when it asked the fence devices of the others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::state) devices: Option<DeviceReport>,
+    pub(crate) devices: Option<DeviceReport>,
     /// When this host was last fenced successfully.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fenced: Option<Timestamp>,

@@ -16,8 +16,7 @@ use crate::mutant::{self, Mutant};
 use crate::state::context::Context;
 use crate::state::fencing::Attempt;
 use crate::state::journal::node_event;
-use crate::work::{SwitchOnWork, Work, WorkKind};
-use belay_proto::alarm::{Alarm, AlarmKind};
+
 use belay_proto::history::{EventId, EventName};
 use belay_proto::{NodeId, Protocol, RequestId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -87,7 +86,12 @@ impl Storage {
 
     /// Whether an attempt is under way.
     pub(crate) fn is_tried(&self) -> bool {
-        matches!(self.access, Access::Tried(_))
+        self.attempt().is_some()
+    }
+
+    /// That attempt.
+    pub(crate) fn attempt(&self) -> Option<&Attempt> {
+        if let Access::Tried(attempt) = &self.access { Some(attempt) } else { None }
     }
 
     /// Whether only a restart of the host, or an administrator, gives it its storage back.
@@ -96,8 +100,13 @@ impl Storage {
         self.needed && matches!(self.access, Access::CutOff | Access::Doubtful)
     }
 
+    /// Whether it waits for help, or the last attempt has failed.
+    pub(crate) fn is_troubled(&self) -> bool {
+        self.waits_for_help() || self.last_failure.is_some()
+    }
+
     /// Whether a fence agent would look for another key than the one with which the host writes.
-    pub(in crate::state) fn has_old_key(&self) -> bool {
+    pub(crate) fn has_old_key(&self) -> bool {
         self.old_key
     }
 
@@ -276,22 +285,6 @@ impl Membership {
         Ok(())
     }
 
-    /// The work of a member that unfences itself.
-    pub(in crate::state) fn unfence_work(&self, context: &Context, me: NodeId) -> Option<Work> {
-        let Access::Tried(attempt) = &self.nodes.get(&me).filter(|record| record.in_view())?.storage.access else {
-            return None;
-        };
-        let config = context.cluster()?;
-        let work = SwitchOnWork {
-            victim: me,
-            victim_name: context.node_name(me),
-            attempt: attempt.number,
-            uses: config.nodes.get(&me)?.unfence.clone(),
-            devices: config.fence_devices.clone(),
-        };
-        Some(Work { decided: attempt.decided, what: WorkKind::Unfence(work) })
-    }
-
     /// Whether the host was fenced, and has not been restarted since.
     pub(crate) fn is_cut_off(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|record| record.storage.needed && record.storage.access == Access::CutOff)
@@ -300,20 +293,6 @@ impl Membership {
     /// What a present host lacks, to continue its name.
     pub(crate) fn storage_words(&self, context: &Context, node: NodeId) -> Option<String> {
         self.nodes.get(&node).filter(|record| record.in_view())?.storage.words(&context.node_name(node))
-    }
-
-    /// Alarms for members without access to their storage.
-    pub(super) fn storage_alarms(&self, context: &Context) -> impl Iterator<Item = Alarm> {
-        let troubled = |record: &NodeRecord| record.storage.waits_for_help() || record.storage.last_failure.is_some();
-        self.nodes.iter().filter(move |(_, record)| troubled(record)).filter_map(|(id, record)| {
-            let (name, words) = (context.node_name(*id), self.storage_words(context, *id)?);
-            let kind = if record.storage.access == Access::CutOff {
-                AlarmKind::HostCutOff
-            } else {
-                AlarmKind::HostNotUnfenced
-            };
-            Some(kind.alarm(format!("{name} {words}; it gets no VMs")).on([name]))
-        })
     }
 }
 

@@ -19,7 +19,7 @@ pub mod record;
 mod reports;
 mod requests;
 pub mod resources;
-mod standstill;
+pub(crate) mod standstill;
 pub mod stored_waits;
 mod take_back;
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::record::ServiceRecord;
 use super::trouble::Trouble;
 use crate::overview::Overview;
 use belay_proto::ServiceName;
-use belay_proto::alarm::AlarmKind;
+
 use belay_proto::pause::PauseReason;
 use belay_proto::text::word;
 
@@ -50,19 +50,6 @@ impl ServiceRecord {
 impl Standstill<'_> {
     pub(super) fn is_wanted(self) -> bool {
         matches!(self, Self::Sleeps | Self::Suspended)
-    }
-
-    /// The alarm that it raises. Belay neither restarts nor resumes a frozen service.
-    pub(crate) fn alarm_kind(self, frozen: bool) -> AlarmKind {
-        match self {
-            Self::Panicked | Self::DiskFull(_) | Self::DiskFailed(_) if frozen => AlarmKind::FrozenGuestStandsStill,
-            Self::Panicked => AlarmKind::GuestPanicked,
-            Self::Sleeps => AlarmKind::GuestSleeps,
-            Self::DiskFull(_) => AlarmKind::GuestDiskFull,
-            Self::DiskFailed(_) => AlarmKind::GuestDiskFailed,
-            Self::Watchdog | Self::Suspended => AlarmKind::GuestPaused,
-            Self::Operation(_) => AlarmKind::GuestHeld,
-        }
     }
 
     /// The reason, and what ends the pause. `place` is its host.

@@ -1,0 +1,69 @@
+//! Alarms about `corosync.conf` and the key of corosync.
+
+use crate::overview::Overview;
+use crate::state::corosync::{Corosync, trouble_text, unread_text};
+use belay_proto::NodeId;
+use belay_proto::alarm::{Alarm, AlarmKind};
+use std::collections::BTreeMap;
+
+/// What keeps corosync from doing what `cluster.conf` says.
+pub(super) fn alarms(corosync: &Corosync, overview: Overview<'_>, renews: bool) -> Vec<Alarm> {
+    let mut differences: BTreeMap<&[String], Vec<String>> = BTreeMap::new();
+    let mut alarms = Vec::new();
+    for (id, file) in corosync.files() {
+        let name = overview.context.node_name(id);
+        let outdated = file.trouble.as_ref().map(|trouble| trouble_text(&name, trouble));
+        alarms.extend(outdated.map(|text| AlarmKind::CorosyncConfOutdated.alarm(text).on([&name])));
+        if let Some(found) = file.by_hand.as_ref().filter(|found| !found.is_empty()) {
+            differences.entry(found).or_default().push(name);
+        }
+    }
+    alarms.extend(differences.into_iter().map(|(found, hosts)| {
+        let text = format!(
+            "corosync.conf on {} was written by hand and differs from cluster.conf: {}; correct it, or let Belay write \
+             it: belay config corosync",
+            hosts.join(", "),
+            found.join("; ")
+        );
+        AlarmKind::CorosyncConfDiffers.alarm(text).on(hosts)
+    }));
+    alarms.extend(corosync.trouble().map(|why| AlarmKind::CorosyncConfNotUsed.alarm(unread_text(why))));
+    if !renews {
+        alarms.extend(key_alarm(corosync, overview));
+    }
+    let hosts = overview.membership.view().into_iter().flat_map(|view| &view.hosts);
+    alarms.extend(hosts.filter(|id| corosync.is_removed(**id)).map(|id| {
+        let text = format!(
+            "node {id} was removed, but corosync runs there: stop it with systemctl disable --now belayd corosync"
+        );
+        AlarmKind::RemovedHostRuns.alarm(text).on([overview.context.node_name(*id)])
+    }));
+    alarms
+}
+
+/// The hosts could encrypt, or could not after the next restart of corosync.
+fn key_alarm(corosync: &Corosync, overview: Overview<'_>) -> Option<Alarm> {
+    let ours = corosync.files().all(|(_, file)| file.by_hand.is_none());
+    let wanted = overview.context.cluster()?.totem.secauth || corosync.is_encrypted();
+    if !wanted || !ours || corosync.files().next().is_none() || corosync.common_key(overview) {
+        return None;
+    }
+    let keys: Vec<(NodeId, Option<u64>)> = corosync.files().map(|(id, file)| (id, file.key)).collect();
+    let Some((from, key)) = keys.iter().find(|(_, key)| key.is_some()) else {
+        return Some(AlarmKind::AuthkeyMissing.alarm(
+            "the hosts do not encrypt what they send to each other, because they have no key: run corosync-keygen on one \
+             host, and copy /etc/corosync/authkey to the others",
+        ));
+    };
+    let others: Vec<String> =
+        keys.iter().filter(|(_, other)| other != key).map(|(id, _)| overview.context.node_name(*id)).collect();
+    let risk = if corosync.is_encrypted() { "do not restart corosync there before" } else { "then the hosts encrypt" };
+    (!others.is_empty()).then(|| {
+        let text = format!(
+            "{} has not the same /etc/corosync/authkey as {}: copy it there with scp -p; {risk}",
+            others.join(", "),
+            overview.context.node_name(*from)
+        );
+        AlarmKind::AuthkeyDiffers.alarm(text).on(others)
+    })
+}

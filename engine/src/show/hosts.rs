@@ -1,0 +1,63 @@
+//! Alarms about hosts that are members.
+
+use crate::overview::Overview;
+use crate::state::context::Context;
+use crate::state::membership::record::NodeRecord;
+use crate::state::membership::{Membership, silence_text, store_text};
+use belay_proto::NodeId;
+use belay_proto::alarm::{Alarm, AlarmKind};
+
+/// The members whose hypervisors do not answer, whose stores cannot be written, that are cut off from their storage, or
+/// whose software is too old.
+pub(super) fn alarms(Overview { context, membership, .. }: Overview<'_>) -> impl Iterator<Item = Alarm> {
+    let of_members = membership.iter().filter(|(_, record)| record.in_view()).flat_map(|(id, record)| {
+        let name = context.node_name(id);
+        let silence = record.hypervisor_error().map(|why| AlarmKind::HypervisorSilent.alarm(silence_text(&name, why)));
+        let store = record.store_trouble.as_ref().map(|why| AlarmKind::StoreNotWritable.alarm(store_text(&name, why)));
+        silence.into_iter().chain(store).map(move |alarm| alarm.on([&name]))
+    });
+    of_members.chain(storage_alarms(context, membership)).chain(software_alarms(context, membership))
+}
+
+/// Alarms for members without access to their storage.
+fn storage_alarms(context: &Context, membership: &Membership) -> impl Iterator<Item = Alarm> {
+    membership.iter().filter(|(_, record)| record.storage.is_troubled()).filter_map(|(id, _)| {
+        let (name, words) = (context.node_name(id), membership.storage_words(context, id)?);
+        let kind = if membership.is_cut_off(id) { AlarmKind::HostCutOff } else { AlarmKind::HostNotUnfenced };
+        Some(kind.alarm(format!("{name} {words}; it gets no VMs")).on([name]))
+    })
+}
+
+/// Hosts that cannot take part until they are upgraded, and hosts that keep new functions off.
+fn software_alarms(context: &Context, membership: &Membership) -> impl Iterator<Item = Alarm> {
+    let names = |ids: &mut dyn Iterator<Item = NodeId>| {
+        let names: Vec<String> = ids.map(|id| context.node_name(id)).collect();
+        (!names.is_empty()).then(|| (names.join(", "), names))
+    };
+    let newest = |record: &NodeRecord| record.software.as_ref().map(|software| software.newest);
+    let best = membership.iter().filter_map(|(_, record)| newest(record)).max();
+    let older = membership.iter().filter(|(_, record)| newest(record).is_some_and(|newest| Some(newest) < best));
+    let older = names(&mut older.map(|(id, _)| id));
+    let left_out = membership.view().into_iter().flat_map(|view| &view.cannot_follow);
+    let left_out = names(&mut left_out.map(|member| member.node));
+    let cannot = |(names, hosts)| {
+        let text =
+            format!("Belay on {names} cannot take part in this cluster: install the version of the other hosts there");
+        AlarmKind::HostLeftOut.alarm(text).on(hosts)
+    };
+    let keeps = |(names, hosts)| {
+        let text = format!("Belay is older on {names}, so new functions are off: upgrade it there");
+        AlarmKind::HostIsOlder.alarm(text).on(hosts)
+    };
+    left_out.map(cannot).into_iter().chain(older.map(keeps))
+}
+
+/// Hosts on which storage hangs.
+pub(super) fn hanging_storage_alarms(overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
+    let hangs = |record: &&NodeRecord| record.in_view() && !record.hanging_storage.services.is_empty();
+    overview.membership.iter().filter(move |(_, record)| hangs(record)).map(|(id, record)| {
+        let name = overview.context.node_name(id);
+        let text = format!("{}; repair that, or run: belay fence {name}", record.hanging_storage.words(&name));
+        AlarmKind::StorageHangs.alarm(text).on([name]).of(record.hanging_storage.services.keys())
+    })
+}

@@ -1,0 +1,93 @@
+//! Alarms that only VMs have: about their names, definitions and local state, and about guests that stand still.
+
+use crate::life::Phase;
+use crate::overview::Overview;
+use crate::state::belongings::{AllBelongings, only_there};
+use crate::state::definitions::Definitions;
+use crate::state::services::standstill::Standstill;
+use belay_proto::NodeId;
+use belay_proto::alarm::{Alarm, AlarmKind};
+use belay_proto::text::{clean, word};
+
+/// VMs that run under another name.
+pub(super) fn renamed_alarms(overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
+    overview.services.iter().flat_map(move |(vm, record)| {
+        overview.renamed(record).map(move |(id, domain)| {
+            let (host, domain) = (overview.context.node_name(id), clean(domain));
+            let (old, new) = (word(vm.name()), word(&domain));
+            let rest = match record.phase {
+                Phase::Started { owner } => format!(
+                    ", besides its copy on {}. Two copies destroy its disks: stop one of them now",
+                    overview.context.node_name(owner)
+                ),
+                _ => format!(
+                    ", so Belay does not start it. To finish the rename, type on {host}: belay vm remove {old}, then belay vm add \
+                     {new}. To undo it, shut {new} down, then type there: virsh domrename {new} {old}"
+                ),
+            };
+            AlarmKind::VmRenamed.alarm(format!("{vm} runs on {host} under the name {domain}{rest}")).on([host]).of([vm])
+        })
+    })
+}
+
+/// What an administrator should decide about definitions.
+pub(super) fn definition_alarms(definitions: &Definitions, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
+    let found = definitions.iter().flat_map(|(vm, record)| {
+        let here = |id: &NodeId| overview.membership.is_present(*id);
+        let open = record.found.iter().filter(move |(id, found)| !found.reverted && here(id));
+        open.map(move |(id, found)| (vm, record, *id, found))
+    });
+    found.map(|(vm, record, id, found)| {
+        let (place, name) = (overview.context.node_name(id), word(vm.name()));
+        let alarm = if record.text.is_none() {
+            AlarmKind::DefinitionMissing.alarm(format!(
+                "the cluster has no definition of {vm}, and libvirt on {place} has one; take it with: belay vm adopt {name}"
+            ))
+        } else {
+            AlarmKind::DefinitionDiffers.alarm(format!(
+                "libvirt on {place} has another definition of {vm} than the cluster: {}. See belay vm diff {name}, \
+                 then belay vm adopt {name} or belay vm revert {name}",
+                found.differences
+            ))
+        };
+        alarm.on([place]).of([vm])
+    })
+}
+
+/// What would be missing if a host were lost, and what is missing already.
+pub(super) fn belongings_alarms(belongings: &AllBelongings, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
+    let only_on_one_host = belongings.iter().filter_map(|(vm, part, carried)| {
+        let (why, words) = (only_there(carried)?, part.words());
+        let record = overview.services.get(vm)?;
+        let host = overview.context.node_name(record.kept_on()?);
+        let text = if part.precedes_start() {
+            format!("{vm} cannot start without {host}, the only host that has its {words}: {why}")
+        } else {
+            format!("{vm} loses its {words} without {host}: {why}")
+        };
+        Some(AlarmKind::VmFilesOnOneHost.alarm(text).on([host]).of([vm]))
+    });
+    let refused = belongings.refused().filter_map(|(vm, why)| {
+        let record = overview.services.get(vm)?;
+        let owner = record.phase.owner().filter(|owner| record.moments_on != Some(*owner))?;
+        let host = overview.context.node_name(owner);
+        let text = format!("libvirt on {host} does not take the snapshots and checkpoints of {vm}: {why}");
+        Some(AlarmKind::SnapshotsRefused.alarm(text).on([host]).of([vm]))
+    });
+    only_on_one_host.chain(refused)
+}
+
+/// The alarm for a guest that stands still. Belay neither restarts nor resumes a frozen service.
+pub(super) fn standstill_alarm(why: Standstill<'_>, frozen: bool) -> AlarmKind {
+    match why {
+        Standstill::Panicked | Standstill::DiskFull(_) | Standstill::DiskFailed(_) if frozen => {
+            AlarmKind::FrozenGuestStandsStill
+        }
+        Standstill::Panicked => AlarmKind::GuestPanicked,
+        Standstill::Sleeps => AlarmKind::GuestSleeps,
+        Standstill::DiskFull(_) => AlarmKind::GuestDiskFull,
+        Standstill::DiskFailed(_) => AlarmKind::GuestDiskFailed,
+        Standstill::Watchdog | Standstill::Suspended => AlarmKind::GuestPaused,
+        Standstill::Operation(_) => AlarmKind::GuestHeld,
+    }
+}

@@ -1,0 +1,41 @@
+//! The work of a host on its `corosync.conf`. `state/corosync.rs` shows the steps.
+
+use crate::state::State;
+use crate::state::corosync::members;
+use belay_config::corosync;
+use belay_proto::NodeId;
+
+/// What a host has to do for corosync.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CorosyncWork {
+    /// What its `corosync.conf` has to be; none before all members have reported theirs.
+    pub text: Option<String>,
+    /// Whether to replace a file that was written by hand.
+    pub replace: bool,
+    /// Ask corosync on all hosts to read the file with this hash.
+    pub read: Option<u64>,
+    /// Stop corosync, because this host was removed from the cluster.
+    pub stop: bool,
+    /// Start the program that renews the secrets of this host, for this round.
+    pub renew: Option<u64>,
+}
+
+impl State {
+    /// What this host has to do.
+    #[must_use]
+    pub fn corosync_work(&self, me: NodeId) -> CorosyncWork {
+        let (overview, files) = (self.overview(), self.corosync());
+        let Some(config) = overview.context.cluster().filter(|config| config.nodes.contains_key(&me)) else {
+            return CorosyncWork { stop: files.is_removed(me), ..CorosyncWork::default() };
+        };
+        let all_reported = members(overview).all(|id| self.corosync_file(id).is_some());
+        let text = all_reported.then(|| corosync::write_for(self.protocol(), config, files.should_encrypt(overview)));
+        let first = members(overview).next() == Some(me);
+        let replace = files.is_to_be_replaced(me);
+        let read = match &text {
+            Some(text) if first => files.readable(overview, text),
+            _ => None,
+        };
+        CorosyncWork { text, replace, read, stop: false, renew: self.renewal_to_start(me) }
+    }
+}

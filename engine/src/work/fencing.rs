@@ -1,0 +1,145 @@
+//! The work of a member on hosts: to fence them, to switch them on again, to unfence itself, and to check their fence devices.
+
+use super::{DeviceOrder, DeviceTarget, FenceWork, SwitchOnWork, Work, WorkKind};
+use crate::mutant::{self, Mutant};
+use crate::overview::Overview;
+use crate::state::context::Context;
+use crate::state::fencing::{Attempt, Fencing, Victim, switch_on_devices, watchdog};
+use crate::state::membership::Membership;
+use crate::state::membership::record::Standing;
+use belay_config::model::{Cluster, Device, Node};
+use belay_proto::NodeId;
+use std::sync::Arc;
+
+/// The fence work of one member.
+pub(super) fn work(fencing: &Fencing, context: &Context, membership: &Membership, me: NodeId) -> Vec<Work> {
+    let of_victims = fencing.victims().filter_map(|(node, victim)| {
+        let both = mutant::is(Mutant::TwoFencers);
+        let helps = |attempt: &Attempt| {
+            let others = || membership.online().into_iter().find(|id| *id != attempt.by);
+            attempt.is_slow_at() <= context.time && others() == Some(me) && !victim.answered
+        };
+        let attempt = victim.attempt.as_ref().filter(|attempt| attempt.by == me || both || helps(attempt))?;
+        let config = context.cluster()?;
+        let only_ask = attempt.by != me && !both;
+        let mut methods = config.nodes.get(&node).map(|n| n.methods.clone()).unwrap_or_default();
+        methods.sort_by_key(|method| !fencing.tests(node, &method.name));
+        if only_ask {
+            // A device of several hosts is left to the member that fences, and so is one that says "off" too early.
+            let users = |device: &str| config.nodes.values().filter(|n| n.fence_devices().any(|d| d == device)).count();
+            let asked = |device: &Device| users(&device.fence_device) == 1 && !says_off_early(config, device);
+            methods.retain(|method| method.devices.iter().all(asked));
+            if methods.is_empty() {
+                return None;
+            }
+        }
+        let work = FenceWork {
+            victim: node,
+            victim_name: context.node_name(node),
+            attempt: attempt.number,
+            only_ask,
+            head_start: attempt.head_start,
+            watchdog: if only_ask { None } else { membership.get(node).and_then(watchdog::reset_within) },
+            may_be_off: is_first_try(membership, victim, attempt)
+                && membership.standing(node) == Some(&Standing::Lost { host_alive: false }),
+            checks: fencing.checks(context, membership, node, &methods),
+            methods,
+            devices: config.fence_devices.clone(),
+        };
+        Some(Work { decided: attempt.decided, what: WorkKind::Fence(work) })
+    });
+    of_victims.chain(switch_on_work(fencing, context, me)).chain(unfence_work(context, membership, me)).collect()
+}
+
+/// Whether no member has told a device yet to switch the victim off. An earlier attempt may have switched it off without a
+/// report, and so may this one, if its member's daemon was restarted since. Then Belay has to switch the host on again.
+fn is_first_try(membership: &Membership, victim: &Victim, attempt: &Attempt) -> bool {
+    let began = membership.get(attempt.by).map(|by| by.since);
+    attempt.number == victim.first_attempt && began.is_some_and(|began| began <= attempt.since)
+}
+
+fn says_off_early(config: &Cluster, used: &Device) -> bool {
+    config.fence_devices.get(&used.fence_device).is_some_and(|device| device.says_off_early(used))
+}
+
+fn switch_on_work(fencing: &Fencing, context: &Context, me: NodeId) -> impl Iterator<Item = Work> {
+    fencing.switch_ons().iter().filter_map(move |(node, task)| {
+        let attempt = task.attempt().filter(|attempt| attempt.by == me)?;
+        let work = SwitchOnWork {
+            victim: *node,
+            victim_name: context.node_name(*node),
+            attempt: attempt.number,
+            uses: switch_on_devices(context, *node, task)?,
+            devices: context.cluster()?.fence_devices.clone(),
+        };
+        Some(Work { decided: attempt.decided, what: WorkKind::SwitchOn(work) })
+    })
+}
+
+/// The work of a member that unfences itself.
+fn unfence_work(context: &Context, membership: &Membership, me: NodeId) -> Option<Work> {
+    let attempt = membership.get(me).filter(|record| record.in_view())?.storage.attempt()?;
+    let config = context.cluster()?;
+    let work = SwitchOnWork {
+        victim: me,
+        victim_name: context.node_name(me),
+        attempt: attempt.number,
+        uses: config.nodes.get(&me)?.unfence.clone(),
+        devices: config.fence_devices.clone(),
+    };
+    Some(Work { decided: attempt.decided, what: WorkKind::Unfence(work) })
+}
+
+/// Updates which fence devices a host has to check, and returns whether that changed. Nothing is checked while a host has
+/// to be fenced or opens its storage, because a device may allow one session only.
+pub(super) fn order_devices(
+    fencing: &Fencing,
+    overview: Overview<'_>,
+    me: NodeId,
+    order: &mut Option<Arc<DeviceOrder>>,
+) -> bool {
+    let opens = overview.membership.iter().any(|(_, record)| record.storage.is_about_to_open());
+    let idle = fencing.victims().next().is_none() && fencing.switch_ons().is_empty() && !opens;
+    let record = overview.membership.get(me).filter(|record| idle && record.in_view());
+    let Some((record, config)) = record.zip(overview.context.cluster()) else { return order.take().is_some() };
+    let reported = record.devices.as_ref().map(|report| &report.problems);
+    if order.as_ref().is_some_and(|order| order.version == config.version && order.reported.as_ref() == reported) {
+        return false;
+    }
+    let place = config.nodes.keys().position(|id| *id == me).and_then(|place| u32::try_from(place).ok());
+    *order = Some(Arc::new(DeviceOrder {
+        version: config.version,
+        place: place.unwrap_or(0),
+        targets: targets(config, me),
+        reported: reported.cloned(),
+    }));
+    true
+}
+
+/// Each fence device of the other hosts once, with the arguments for that host.
+fn targets(config: &Cluster, me: NodeId) -> Vec<DeviceTarget> {
+    let flaws = config.fence_flaws();
+    let mut targets: Vec<DeviceTarget> = Vec::new();
+    for Node { id, name, methods, .. } in config.nodes.values().filter(|node| node.id != me) {
+        let uses = methods.iter().enumerate().flat_map(|(at, method)| method.devices.iter().map(move |d| (at, d)));
+        for (at, device) in uses {
+            let Some(fence_device) = config.fence_devices.get(&device.fence_device) else { continue };
+            let port = |device: &belay_config::model::Device| {
+                let port = |(key, _): &&(String, String)| key != "action" && key != "option";
+                device.arguments.iter().filter(port).cloned().collect::<Vec<_>>()
+            };
+            let same = |target: &DeviceTarget| {
+                target.node == *id
+                    && target.fence_device.name == fence_device.name
+                    && port(&target.device) == port(device)
+            };
+            if !targets.iter().any(same) {
+                let flaw = flaws.iter().find(|flaw| (flaw.node.id, flaw.method, flaw.used) == (*id, Some(at), device));
+                let flaw = flaw.map(|flaw| flaw.kind.to_string());
+                let (device, fence_device) = (device.clone(), fence_device.clone());
+                targets.push(DeviceTarget { node: *id, name: name.clone(), device, fence_device, flaw });
+            }
+        }
+    }
+    targets
+}

@@ -1,0 +1,91 @@
+//! What a host must know of the definition and the local state of a VM.
+
+use super::{AssignedBelongings, AssignedDefinition};
+use crate::overview::Overview;
+use crate::state::belongings::{AllBelongings, knows_moments};
+use crate::state::context::Context;
+use crate::state::definitions::{Definitions, in_cluster};
+use crate::state::services::record::ServiceRecord;
+use belay_config::model::Service;
+use belay_proto::Protocol;
+use belay_proto::belongings::Belongings;
+use belay_proto::disks::KnownDisks;
+use belay_proto::{DefinitionText, NodeId, ServiceName};
+
+/// What a host must know of a VM's definition; none if the cluster does not keep it.
+pub(super) fn assigned_definition(
+    definitions: &Definitions,
+    me: NodeId,
+    name: &ServiceName,
+    service: &ServiceRecord,
+    configured: Option<&Service>,
+) -> Option<AssignedDefinition> {
+    let define = service.ran_on == Some(me) || service.phase.may_run_on(me);
+    let disks = service.ran_on.map(|_| definitions.disks(name));
+    let lists_are_old = !define && service.moments_on.is_some_and(|host| host != me);
+    let Some(vm) = in_cluster(configured?) else {
+        // libvirt keeps a copy of the file's text where the VM ran last, and nowhere else. But a file of libvirt's own stays on all
+        // hosts.
+        service.ran_on?;
+        let vm = configured?.kind.vm()?;
+        let define = define || vm.definition.is_in_libvirt(name.name());
+        let lists_are_old = lists_are_old && !define;
+        let in_file =
+            AssignedDefinition { in_file: true, define, lists_are_old, disks, ..AssignedDefinition::default() };
+        return Some(in_file);
+    };
+    let record = definitions.get(name);
+    let found = record.and_then(|record| record.found.get(&me));
+    Some(AssignedDefinition {
+        version: record.map_or(0, |record| record.version),
+        text: record.and_then(|record| record.text.clone()),
+        started_with: service.started_with.clone(),
+        lists_are_old,
+        in_file: false,
+        disks,
+        define: vm.define || define,
+        found: found.map(|found| found.text.clone()),
+        reverted: found.is_some_and(|found| found.reverted),
+    })
+}
+
+/// The text with which a service starts; none if it is no VM, or `cluster.conf` names a file.
+pub(super) fn definition_for_start(
+    definitions: &Definitions,
+    name: &ServiceName,
+    configured: &Service,
+) -> Option<DefinitionText> {
+    in_cluster(configured).and_then(|_| definitions.text(name)).cloned()
+}
+
+/// What the host must know that runs a VM, or ran it last. The others learn nothing of it.
+pub(super) fn assigned_belongings(
+    belongings: &AllBelongings,
+    overview: Overview<'_>,
+    me: NodeId,
+    name: &ServiceName,
+    record: &ServiceRecord,
+    configured: Option<&Service>,
+) -> Option<AssignedBelongings> {
+    configured?.kind.vm()?;
+    let reports = overview.context.protocol >= Protocol::BELONGINGS && record.kept_on() == Some(me);
+    let has_moments = knows_moments(record, me, belongings.has_moments(name));
+    reports.then(|| AssignedBelongings { carried: belongings.of(name), has_moments })
+}
+
+/// What a VM had last, for a start or a migration.
+pub(super) fn belongings_for_work(
+    belongings: &AllBelongings,
+    context: &Context,
+    disks: KnownDisks,
+    me: NodeId,
+    name: &ServiceName,
+    record: &ServiceRecord,
+) -> Belongings {
+    let ran_here = record.ran_on == Some(me);
+    let ran_on = if ran_here { None } else { record.ran_on.map(|host| context.node_name(host)) };
+    let resumes = record.resumes || record.saved_on == Some(me);
+    let carried = belongings.of(name);
+    let older = belongings.older_of(name);
+    Belongings { ran_here, resumes, ran_on, disks, carried, older, ..Belongings::default() }
+}
