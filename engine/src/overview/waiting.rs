@@ -1,7 +1,7 @@
 //! What a start must wait for: first the certainty that the service runs on no host, then, for moments, hosts that are
 //! just joining.
 //!
-//! The first wait has no time limit (design S1, S2). The second one has. When a whole cluster is switched on, one
+//! The first wait has no time limit (invariants S1, S2). The second one has. When a whole cluster is switched on, one
 //! hypervisor answers milliseconds before the others, and would otherwise get all services.
 
 use super::Overview;

@@ -1,7 +1,7 @@
-//! Cancels the migrations that would keep a host from shutting down in time (design S14).
+//! Cancels the migrations that would keep a host from shutting down in time (invariant S14).
 //!
 //! A migration never ends if its guest changes its memory faster than the network transfers it, and libvirt cannot shut a guest
-//! down while it migrates. So the source cancels it. Both ends then say where the VM runs, as after each migration (design S10),
+//! down while it migrates. So the source cancels it. Both ends then say where the VM runs, as after each migration (invariant S10),
 //! and `leaving.rs` or `shutdown.rs` stops it.
 
 use super::Plan;

@@ -117,7 +117,10 @@ impl State {
     /// A host has booted before its VMs started elsewhere. It could not report what they wrote while it had no quorum, as the
     /// last host of a shutdown, so they start there if they can.
     pub(super) fn prefer_for_belongings(&mut self, host: NodeId) {
-        for name in self.belongings.parts.keys().filter(|_| self.context.follows(Protocol::POWER)) {
+        if !self.context.follows(Protocol::POWER) {
+            return;
+        }
+        for name in self.belongings.parts.keys() {
             if self.services.get(name).is_some_and(|record| record.needs_host() && record.ran_on == Some(host)) {
                 self.services.prefer(name, host);
             }
@@ -198,7 +201,10 @@ pub(crate) fn knows_moments(record: &ServiceRecord, host: NodeId, some: bool) ->
 
 /// Why only one host has it.
 pub(crate) fn only_there(carried: &Carried) -> Option<&str> {
-    carried.files.as_ref().err().filter(|_| carried.storage.is_none()).map(String::as_str)
+    match &carried.files {
+        Err(why) if carried.storage.is_none() => Some(why),
+        _ => None,
+    }
 }
 
 belay_proto::since! {

@@ -96,9 +96,10 @@ impl State {
             self.corosync.encrypted = file.encrypted;
         }
         let old = self.corosync.hosts.get(&from);
-        let used = |file: &CorosyncFile| (file.text, file.key.filter(|_| file.encrypted));
+        let used = |file: &CorosyncFile| (file.text, if file.encrypted { file.key } else { None });
         let changed = old.is_some_and(|old| used(&old.file) != used(file));
-        if let Some(trouble) = file.trouble.as_ref().filter(|_| old.is_none_or(|old| old.file.trouble != file.trouble))
+        if let Some(trouble) = &file.trouble
+            && old.is_none_or(|old| old.file.trouble != file.trouble)
         {
             let text = trouble_text(&self.context.node_name(from), trouble);
             self.context.note(node_event(EventName::CorosyncConfNotWritten, from, text), None);

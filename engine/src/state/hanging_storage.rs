@@ -66,7 +66,7 @@ impl State {
         }
         let name = self.context.node_name(from);
         // A host may give up for another reason too.
-        let gives_up = record.hanging_storage.gives_up.filter(|_| self.context.protocol >= Protocol::SERVICES);
+        let gives_up = if self.context.protocol >= Protocol::SERVICES { record.hanging_storage.gives_up } else { None };
         let (before, now) = (record.hanging_storage.places(), HangingStorage { services, gives_up });
         let (happened, text) = if now.services.is_empty() {
             (EventName::StorageAnswers, format!("{before} answers again on {name}"))

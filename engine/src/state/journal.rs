@@ -174,7 +174,9 @@ impl Journal {
         let mut chain = Vec::new();
         let mut next = Some(last);
         // A cause is older than its effect, so this ends. The limit is for a damaged state.
-        while let Some(event) = next.and_then(|id| self.get(id)).filter(|_| chain.len() < RECENT_KEPT) {
+        while let Some(event) = next.and_then(|id| self.get(id))
+            && chain.len() < RECENT_KEPT
+        {
             chain.push(event.clone());
             next = event.cause;
         }

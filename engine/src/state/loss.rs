@@ -51,9 +51,14 @@ impl State {
     /// Holds back the services that the files of the hosts bring.
     pub(super) fn review_loss(&mut self, what: &What) {
         // Members with an older protocol would start the services, and all must decide the same.
-        self.loss = self.loss.filter(|_| self.context.follows(Protocol::ELECTORATE));
+        if !self.context.follows(Protocol::ELECTORATE) {
+            self.loss = None;
+        }
         let is_new_file = matches!(what, What::Config { .. }) && self.context.configured == self.context.index;
-        let Some(loss) = self.loss.as_mut().filter(|_| is_new_file) else { return };
+        if !is_new_file {
+            return;
+        }
+        let Some(loss) = &mut self.loss else { return };
         if loss.since.is_none() {
             self.context.note(event(EventName::StateLost, STATE_LOST), None);
         }

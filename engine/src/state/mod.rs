@@ -1,7 +1,7 @@
 //! The replicated state: what every member knows, and how entries change it.
 //!
 //! [`State::apply`] takes the next entry of the replicated log and nothing else, so all members that have applied the
-//! same entries hold the same state (design S4). The entry changes the parts that it concerns, then the plans decide
+//! same entries hold the same state (invariant S4). The entry changes the parts that it concerns, then the plans decide
 //! what follows ([`decision`]), and last the [`guard`]s check it all.
 //!
 //! The state has these parts. Only a part itself changes its fields.
@@ -328,7 +328,10 @@ impl State {
         }
         let shown = |known: &&ServiceName| known.plain() == name.as_str() || clean(known.as_str()) == name.as_str();
         let mut meant = self.services.keys().filter(shown);
-        meant.next().filter(|_| meant.next().is_none()).unwrap_or(name).clone()
+        match (meant.next(), meant.next()) {
+            (Some(only), None) => only.clone(),
+            _ => name.clone(),
+        }
     }
 
     /// The services that these domains would be. A domain is not managed if its name is not valid for a service, or if members

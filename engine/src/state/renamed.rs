@@ -1,4 +1,4 @@
-//! VMs that run under another name (design S1).
+//! VMs that run under another name (invariant S1).
 //!
 //! `virsh domrename`, `virsh migrate --dname` and an edited copy of a definition keep the UUID and the disks. So a domain with the
 //! UUID of a protected VM is that VM. Each host reports the UUIDs of the domains that Belay does not protect, and a VM starts

@@ -52,9 +52,12 @@ impl State {
     fn renewal_trouble(&self) -> Option<String> {
         let last = self.renewal.as_ref().filter(|last| !last.finished)?;
         let cause = if last.shared.reached == RenewalStep::Done {
-            let refusal =
-                self.corosync.trouble().filter(|_| !self.corosync.awaits_other_key(self.overview(), last.old_key));
-            refusal.map(|refusal| format!("corosync has not taken the new key: {refusal}"))
+            match self.corosync.trouble() {
+                Some(refusal) if !self.corosync.awaits_other_key(self.overview(), last.old_key) => {
+                    Some(format!("corosync has not taken the new key: {refusal}"))
+                }
+                _ => None,
+            }
         } else {
             // The host that is furthest behind has the cause. The others only waited for it.
             let hosts = last.shared.hosts.iter();
@@ -72,7 +75,7 @@ impl State {
                 && last.shared.reached == RenewalStep::Done
                 && (!last.shared.with_key || uses_key(last.old_key))
         });
-        if let Some(last) = self.renewal.as_mut().filter(|_| is_due) {
+        if is_due && let Some(last) = &mut self.renewal {
             last.finished = true;
             self.context.note(event(EventName::SecretsRenewed, "all hosts have new secrets".to_owned()), None);
         }
@@ -89,7 +92,10 @@ impl State {
 
     /// The round for which this host has to start its program.
     pub(crate) fn renewal_to_start(&self, me: NodeId) -> Option<u64> {
-        let Renewal { round, hosts, .. } = &self.renewal.as_ref().filter(|_| self.renewal_runs())?.shared;
+        if !self.renewal_runs() {
+            return None;
+        }
+        let Renewal { round, hosts, .. } = &self.renewal.as_ref()?.shared;
         (hosts.get(&me)?.step == RenewalStep::Asked).then_some(*round)
     }
 
@@ -97,7 +103,9 @@ impl State {
     pub(super) fn renew(&mut self, id: &RequestId, by: &str) {
         let nodes: Vec<NodeId> =
             self.context.cluster().iter().flat_map(|config| config.nodes.keys().copied()).collect();
-        if let Some(running) = self.renewal.as_ref().filter(|_| self.renewal_runs()) {
+        if let Some(running) = &self.renewal
+            && self.renewal_runs()
+        {
             return if running.shared.hosts.keys().eq(&nodes) {
                 self.answer(id, Code::Success, "")
             } else {

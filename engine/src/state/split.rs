@@ -1,4 +1,4 @@
-//! Numbers that neither side of a split has used (design S9).
+//! Numbers that neither side of a split has used (invariant S9).
 //!
 //! With `two_node`, each of two separated hosts goes on alone. Both continue to count epochs, questions and attempts
 //! to fence from the same values. When they meet, one state wins, but messages of the other side may still arrive: a

@@ -26,7 +26,8 @@ impl Context {
 /// Why a configuration cannot replace the one in force. Belay could not stop the resources of a service that it has forgotten.
 pub(super) fn refusal(Overview { context, services, .. }: Overview<'_>, new: &Cluster) -> Option<String> {
     context.cluster()?.trees().find_map(|(name, old)| match tree_of(new, name) {
-        Some(tree) => tree.flaw.as_ref().filter(|_| old.flaw.is_none()).map(|flaw| format!("{name}: {flaw}")),
+        Some(_) if old.flaw.is_some() => None,
+        Some(tree) => tree.flaw.as_ref().map(|flaw| format!("{name}: {flaw}")),
         None => {
             let host = services.get(name)?.phase.hosts().into_iter().flatten().next()?;
             Some(format!(

@@ -61,7 +61,7 @@ impl State {
         self.membership.inquire(self.term);
         self.stop_asking_down_hosts();
         self.migrations_after_view();
-        // An administrator's stop lasts until the next change of membership (rgmanager.md §2). After a short failure of the
+        // An administrator's stop lasts until the next change of membership, as in the original. After a short failure of the
         // network, the same members meet again.
         if changed {
             self.services.members_changed();
@@ -108,9 +108,10 @@ impl State {
         if self.membership.standing(node) == Some(&Standing::Left { stopped: true }) {
             trees::host_has_left(self, node);
         }
-        let runs_on = self.membership.standing(node) == Some(&Standing::Left { stopped: false });
-        let event = self.membership.last_event(node).filter(|_| runs_on);
-        if let Some(proof) = event.and_then(|id| FencedProof::forged(Mutant::LeaveRunningIsClean, id)) {
+        if self.membership.standing(node) == Some(&Standing::Left { stopped: false })
+            && let Some(event) = self.membership.last_event(node)
+            && let Some(proof) = FencedProof::forged(Mutant::LeaveRunningIsClean, event)
+        {
             self.release(node, &proof);
         }
     }
@@ -217,7 +218,9 @@ impl State {
             return;
         }
         let event = self.membership.answers_again(&mut self.context, node, self.term);
-        if let Some(event) = event.filter(|_| !mutant::is(Mutant::FenceWhoAnswers)) {
+        if let Some(event) = event
+            && !mutant::is(Mutant::FenceWhoAnswers)
+        {
             self.avert_fencing(node, event);
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! The DLM gives the locks of a failed host to others only after that host can no longer write. Its program for fencing
 //! asks Belay, and gets an answer when the host is proven down. So the host is fenced even if no service waits for that.
-//! Belay never fences a host that answers (design S11): if only its lock manager has failed, an administrator restarts it.
+//! Belay never fences a host that answers (invariant S11): if only its lock manager has failed, an administrator restarts it.
 //! `plan/lock_managers.rs` gives the answers.
 
 use super::Fencing;
@@ -56,9 +56,11 @@ impl State {
         // `failed_ago` comes from a wall clock, which may have jumped. For a lost host only a proof since its loss counts, and
         // `fate` wants one that is a second younger than the failure.
         let lost = self.membership.get(node).filter(|record| matches!(record.standing, Standing::Lost { .. }));
-        let earliest =
-            lost.filter(|_| self.context.follows(Protocol::POWER)).map(|record| record.since - Span::seconds(1));
-        let failed = (time - failed_ago).max(earliest.unwrap_or_default());
+        let earliest = match lost {
+            Some(record) if self.context.follows(Protocol::POWER) => record.since - Span::seconds(1),
+            _ => Timestamp::default(),
+        };
+        let failed = (time - failed_ago).max(earliest);
         self.fencing.awaited.insert(id.clone(), Awaited { node, failed, since: time });
     }
 }

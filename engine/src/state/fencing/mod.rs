@@ -1,4 +1,4 @@
-//! Fencing: proving that a lost host runs nothing, before its services start on other hosts (design S2).
+//! Fencing: proving that a lost host runs nothing, before its services start on other hosts (invariant S2).
 //!
 //! A host that disappears without leaving becomes a [`Victim`]. After a delay, one member fences it. If that fails or
 //! that member dies, the next member tries, without a limit. Only the victim's services wait. A [`FencedProof`] ends
@@ -199,7 +199,7 @@ impl Fencing {
     /// The cluster is armed again: the delays of all victims begin anew.
     pub(super) fn resume(&mut self, context: &Context, membership: &Membership) {
         for (node, victim) in &mut self.victims {
-            let record = membership.get(*node).filter(|_| !mutant::is(Mutant::ArmedWithoutDelay));
+            let record = if mutant::is(Mutant::ArmedWithoutDelay) { None } else { membership.get(*node) };
             victim.not_before = context.time + record.map_or(Span::ZERO, |record| delay(context, record, false));
         }
     }

@@ -113,8 +113,8 @@ impl State {
         let counts = self.fencing.victim(node).is_some_and(|victim| victim.first_attempt <= attempt)
             && attempt <= self.fencing.attempts(node);
         let until = self.context.time + LEAVES_RING_WITHIN;
-        let Some(asked) = self.fencing.asked.get_mut(&node).filter(|_| in_ring && counts) else { return false };
-        if mutant::is(Mutant::DeviceIsBelieved) {
+        let Some(asked) = self.fencing.asked.get_mut(&node) else { return false };
+        if !in_ring || !counts || mutant::is(Mutant::DeviceIsBelieved) {
             return false;
         }
         if asked.off.is_none() {

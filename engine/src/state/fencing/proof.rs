@@ -1,4 +1,4 @@
-//! The proof that takes a service from a lost host, and all ways to get one (design S2).
+//! The proof that takes a service from a lost host, and all ways to get one (invariant S2).
 
 use super::victim::Victim;
 use crate::mutant::{self, Mutant};

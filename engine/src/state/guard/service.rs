@@ -88,7 +88,10 @@ fn judge_start(
             && !(overview.context.follows(Protocol::BELONGINGS)
                 && evidence.frees(overview.context, name, before, **node))
     };
-    let node = before.unanswered.iter().find(silent).filter(|_| matches!(before.phase, Phase::Stopped { .. }))?;
+    if !matches!(before.phase, Phase::Stopped { .. }) {
+        return None;
+    }
+    let node = before.unanswered.iter().find(silent)?;
     Some((Invariant::S2, format!("{} has not said whether it has it", overview.context.node_name(*node))))
 }
 

@@ -56,7 +56,7 @@ impl Membership {
         let reports = self.nodes.values_mut().filter_map(|record| record.devices.as_mut());
         reports.for_each(|report| report.host_is_back(member.node));
         let proof = FencedProof::new_boot(former.as_ref(), &member.boot, id);
-        let forged = || FencedProof::forged(Mutant::SameBootIsNewBoot, id).filter(|_| former.is_some());
+        let forged = || if former.is_some() { FencedProof::forged(Mutant::SameBootIsNewBoot, id) } else { None };
         (id, proof.or_else(forged))
     }
 
@@ -89,7 +89,10 @@ impl Membership {
             _ => (Standing::Lost { host_alive }, EventName::HostLost, format!("{name} is lost; its VMs may still run")),
         };
         self.set_standing(context, node, standing, happened, text);
-        if let Some(record) = self.nodes.get_mut(&node).filter(|_| shuts_down && host_alive) {
+        if shuts_down
+            && host_alive
+            && let Some(record) = self.nodes.get_mut(&node)
+        {
             // Give it time to switch itself off, also if a VM is left there.
             record.announced = Some(context.time);
         }
@@ -136,7 +139,8 @@ impl Membership {
             let left_out = view.cannot_follow.iter().find(|member| member.node == node);
             let same_boot = |member: &Member| self.get(node).is_some_and(|its| its.boot.as_ref() == Some(&member.boot));
             let clean_start = context.cluster().is_some_and(|config| config.fence_daemon.clean_start);
-            let standing = match left_out.filter(|_| context.follows(Protocol::ELECTORATE)) {
+            let left_out = if context.follows(Protocol::ELECTORATE) { left_out } else { None };
+            let standing = match left_out {
                 Some(member) if same_boot(member) => Standing::Left { stopped: false },
                 // It may have started services since it booted, so its new boot id must prove nothing in the next view.
                 Some(_) if !clean_start => Standing::Unknown,

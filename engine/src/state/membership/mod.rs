@@ -471,7 +471,7 @@ impl Membership {
     }
 
     /// All hosts except the owner and those known to run nothing. A host may have taken a service in before it was lost
-    /// (design S2).
+    /// (invariant S2).
     pub(super) fn may_have_taken(&self, owner: NodeId) -> BTreeSet<NodeId> {
         let may_have = |node: &NodeRecord| match node.standing {
             Standing::Down(_) | Standing::Left { .. } => false,

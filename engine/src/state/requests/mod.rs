@@ -1,7 +1,7 @@
 //! What administrators ask for, and the answers.
 //!
 //! Requests for one service are carried out one after another (`services/requests/`). A request is answered when its work is
-//! done. Repeating it with the same id gives the same answer and does nothing twice (design S12).
+//! done. Repeating it with the same id gives the same answer and does nothing twice (invariant S12).
 
 mod cluster;
 mod mode;

@@ -181,9 +181,9 @@ impl ManagedService<'_> {
     /// Belay is to start a service that rested. Until now libvirt could start it without Belay on one host, and may be doing so
     /// at this moment.
     pub(in crate::state) fn forbid_starts_by_hand(&mut self) {
-        let place = self.record.only_place().filter(|_| self.context.protocol >= Protocol::BELONGINGS);
-        let place = place.filter(|_| Abilities::of(self.name).needs_hypervisor);
-        self.record.by_hand_on = place.or(self.record.by_hand_on);
+        if Abilities::of(self.name).needs_hypervisor && self.context.protocol >= Protocol::BELONGINGS {
+            self.record.by_hand_on = self.record.only_place().or(self.record.by_hand_on);
+        }
     }
 
     /// The owner was to stop a service that did not run there. An administrator may have moved it with `virsh`, so the

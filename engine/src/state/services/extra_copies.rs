@@ -1,4 +1,4 @@
-//! Copies on hosts other than the owner, and what Belay does about each (design S1).
+//! Copies on hosts other than the owner, and what Belay does about each (invariant S1).
 //!
 //! A host reports a copy at any time: in an event, a list or an inventory. What the copy means depends on the phase of
 //! its service, which changes. So `plan/copies.rs` looks at every known copy again after each entry.
@@ -186,7 +186,7 @@ impl ServiceRecord {
 
     /// The copy that the service continues with if its owner has none.
     pub(super) fn surviving_copy(&self) -> Option<NodeId> {
-        self.copy_in_question().or_else(|| self.tolerated_copies().first().copied().filter(|_| self.frozen))
+        self.copy_in_question().or_else(|| if self.frozen { self.tolerated_copies().first().copied() } else { None })
     }
 
     pub(super) fn change_copies(&mut self, from: ExtraCopy, to: ExtraCopy) {

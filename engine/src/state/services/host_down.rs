@@ -1,4 +1,4 @@
-//! What follows for a service when a host that may have it is proven to run nothing (design S2).
+//! What follows for a service when a host that may have it is proven to run nothing (invariant S2).
 //!
 //! Belay starts a service that was lost with its host on another host, regardless of its recovery policy.
 

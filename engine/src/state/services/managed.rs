@@ -107,7 +107,7 @@ impl ManagedService<'_> {
             phase => runs_nowhere(phase) && runs_nowhere(&record.phase),
         });
         if let Phase::Started { owner } = phase {
-            record.ran_on = Some(owner).filter(|_| self.context.protocol >= Protocol::BELONGINGS);
+            record.ran_on = if self.context.protocol >= Protocol::BELONGINGS { Some(owner) } else { None };
             record.may_have_run_on = None;
         } else {
             // The question to the owner has no receiver any more.

@@ -85,7 +85,8 @@ impl Rank {
 
     pub(crate) fn of(context: &Context, name: &ServiceName, policy: Option<&Policy>) -> Self {
         let (exclusive, own) = policy.map_or((None, 0), |policy| (policy.exclusive, policy.priority));
-        let inherited = context.rules().priority_of_dependants(name).filter(|_| context.follows(Protocol::POWER));
+        let inherited =
+            if context.follows(Protocol::POWER) { context.rules().priority_of_dependants(name) } else { None };
         let importance = exclusive.and_then(|_| context.rules().importance(name));
         Self { shares_host: importance.is_none(), importance, priority: inherited.unwrap_or(own).min(own) }
     }
@@ -149,7 +150,7 @@ impl Mark {
             concerns: concerns(context, name, policy, record),
             queue: record.queued_on().map(|host| (host, Rank::of(context, name, policy))),
             start_pause: record.retry_at(),
-            move_pause: moves.retry_at.filter(|_| phase.counts_as_started()),
+            move_pause: if phase.counts_as_started() { moves.retry_at } else { None },
             demand: Demand {
                 size: size_of(policy, record),
                 exclusive: policy.is_some_and(|policy| policy.exclusive.is_some()),
@@ -169,8 +170,9 @@ impl Mark {
             ..Self::default()
         };
         record.each_host(|host| mark.hosts.push(host));
-        let runs = phase.counts_as_started() && !record.frozen;
-        mark.running = phase.owner().filter(|_| runs).map(|owner| (owner, context.time_before_stop_with(policy)));
+        if phase.counts_as_started() && !record.frozen {
+            mark.running = phase.owner().map(|owner| (owner, context.time_before_stop_with(policy)));
+        }
         match *phase {
             Phase::Starting { owner } => {
                 mark.start = record.transition.zip(policy).map(|(began, policy)| (owner, began + policy.start_timeout));
@@ -232,13 +234,18 @@ fn concerns(context: &Context, name: &ServiceName, policy: Option<&Policy>, reco
     let has_work = has_copies || record.tree.convalesces.is_some();
     all.extend(hosts().filter(|host| has_work || phase.task(*host).is_some()).map(Concern::Work));
     all.extend(record.extra_copies.keys().copied().map(Concern::Work));
-    all.extend(record.unanswered.iter().copied().filter(|_| record.transition.is_some()).map(Concern::Work));
-    all.extend(record.search.prefer.filter(|_| needs_host).map(Concern::Prefers));
+    if record.transition.is_some() {
+        all.extend(record.unanswered.iter().copied().map(Concern::Work));
+    }
+    if needs_host {
+        all.extend(record.search.prefer.map(Concern::Prefers));
+    }
     all.extend(record.failback_targets.iter().copied().map(Concern::Better));
-    let home = record.home.filter(|_| phase.counts_as_started());
-    all.extend(
-        home.map(|home| if phase.owner() == Some(home) { Concern::AtHome(home) } else { Concern::AwayFrom(home) }),
-    );
+    if let Some(home) = record.home
+        && phase.counts_as_started()
+    {
+        all.push(if phase.owner() == Some(home) { Concern::AtHome(home) } else { Concern::AwayFrom(home) });
+    }
     all
 }
 

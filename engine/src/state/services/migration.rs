@@ -1,4 +1,4 @@
-//! A migration as one transaction (design S10). The source moves the VM, then both ends are asked, and only their
+//! A migration as one transaction (invariant S10). The source moves the VM, then both ends are asked, and only their
 //! answers end the migration. The exit code is a hint.
 //!
 //! The source answers first. libvirt continues a migration whose daemon died: the VM may reach the target after the

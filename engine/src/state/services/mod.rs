@@ -51,7 +51,7 @@ pub(crate) struct Services {
     /// Records are large. Each change takes one out of the map, and a rehearsal changes few in its copy of the state.
     records: BTreeMap<ServiceName, Arc<ServiceRecord>>,
     /// The highest epoch of all removed services. A service that is added again continues after it, so that late
-    /// reports about its former life have no effect (design S9).
+    /// reports about its former life have no effect (invariant S9).
     retired: OwnershipEpoch,
     #[serde(skip)]
     index: Index,

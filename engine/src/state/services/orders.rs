@@ -103,7 +103,9 @@ pub(in crate::state) fn apply(service: &mut ManagedService<'_>, order: ServiceOr
         ServiceOrder::BeginQueued => service.run_queue(),
         ServiceOrder::DependantsDone { refusal } => {
             record.tree.dependants_first = false;
-            if let Some(reason) = refusal.filter(|_| !record.queue.is_empty()) {
+            if let Some(reason) = refusal
+                && !record.queue.is_empty()
+            {
                 let id = record.queue.remove(0);
                 service.answer_request(&id, Code::Depend, reason);
             }
@@ -173,7 +175,9 @@ fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, caus
             return;
         }
         StopReason::GoesDown => {
-            record.home = record.home.or(record.phase.owner().filter(|_| returns));
+            if returns {
+                record.home = record.home.or(record.phase.owner());
+            }
             (EventName::StopsForShutdown, format!("is stopped: {GOES_DOWN}"))
         }
         StopReason::Without(other) => {

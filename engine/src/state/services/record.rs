@@ -195,14 +195,15 @@ impl ServiceRecord {
     /// The host where a start by hand makes no second copy: the host that has the service, or that ran it last if Belay
     /// starts it nowhere.
     pub(crate) fn only_place(&self) -> Option<NodeId> {
-        let is_certain = self.extra_copies.is_empty() && self.suspects.is_empty() && self.tripped.is_none();
-        let place = match self.phase {
+        if !self.extra_copies.is_empty() || !self.suspects.is_empty() || self.tripped.is_some() {
+            return None;
+        }
+        match self.phase {
             Phase::Started { owner } | Phase::EndedFrozen { owner, .. } => Some(owner),
             Phase::Disabled => self.ran_on.or(self.last_owner),
             Phase::Stopped { .. } if self.frozen => self.ran_on.or(self.last_owner),
             _ => None,
-        };
-        place.filter(|_| is_certain)
+        }
     }
 
     /// Something happens that changes only the phase. Returns whether it does.
@@ -254,7 +255,7 @@ impl ServiceRecord {
 
     /// When its next round of starts begins.
     pub(crate) fn retry_at(&self) -> Option<Timestamp> {
-        self.search.retry_at.filter(|_| self.needs_host())
+        if self.needs_host() { self.search.retry_at } else { None }
     }
 
     /// The host that runs it, or will run it after its migration.
@@ -270,7 +271,7 @@ impl ServiceRecord {
         self.chain.last().map(|last| last.id)
     }
 
-    /// Whether a shutdown waits for it. A frozen one stays untouched (design S7), and a failed one needs an administrator.
+    /// Whether a shutdown waits for it. A frozen one stays untouched (invariant S7), and a failed one needs an administrator.
     pub(crate) fn is_to_stop(&self) -> bool {
         !self.frozen && self.phase.owner().is_some()
     }
@@ -283,7 +284,8 @@ impl ServiceRecord {
     /// The hosts that must report before its present work can end. A start also waits for hosts that may have a copy.
     pub(crate) fn awaited_hosts(&self, context: &Context) -> impl Iterator<Item = NodeId> {
         let starts = matches!(self.phase, Phase::Starting { .. }) && context.follows(Protocol::ELECTORATE);
-        self.phase.hosts().into_iter().flatten().chain(self.suspects.iter().copied().filter(move |_| starts))
+        let suspects = if starts { Some(&self.suspects) } else { None };
+        self.phase.hosts().into_iter().flatten().chain(suspects.into_iter().flatten().copied())
     }
 
     /// When the time for its present work is over.

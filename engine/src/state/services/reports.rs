@@ -1,6 +1,6 @@
 //! What hosts report of their work on a service, and what their hypervisors observe.
 //!
-//! A report counts only for the epoch it was made in, and only from the host that was asked (design S9).
+//! A report counts only for the epoch it was made in, and only from the host that was asked (invariant S9).
 
 use super::managed::ManagedService;
 use super::record::{ExtraCopy, Search, ServiceRecord};

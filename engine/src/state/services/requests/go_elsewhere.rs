@@ -58,7 +58,7 @@ impl ManagedService<'_> {
         }
     }
 
-    /// Checks in the order of rgmanager.md §7.4, which decides the code of the answer.
+    /// Checks in the order of the original, which decides the code of the answer.
     pub(super) fn migrate(&mut self, to: NodeId) -> Result<Progress, Refusal> {
         let called = self.place(to);
         if !Abilities::of(self.name).migrates {
