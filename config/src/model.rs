@@ -330,15 +330,6 @@ pub enum ServiceKind {
     Tree(Tree),
 }
 
-/// The abilities of a kind. The engine uses only these, never the kind itself.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Abilities {
-    /// Whether it can move to another host while it runs.
-    pub migrates: bool,
-    /// Whether the cluster can adopt one that it did not start.
-    pub adoptable: bool,
-}
-
 impl ServiceKind {
     /// The URI of the service's agent, if the configuration has one.
     #[must_use]
@@ -361,15 +352,6 @@ impl ServiceKind {
         match self {
             Self::Vm(_) => None,
             Self::Tree(tree) => Some(tree),
-        }
-    }
-
-    /// The abilities of this kind.
-    #[must_use]
-    pub fn abilities(&self) -> Abilities {
-        match self {
-            Self::Vm(_) => Abilities { migrates: true, adoptable: true },
-            Self::Tree(_) => Abilities::default(),
         }
     }
 }

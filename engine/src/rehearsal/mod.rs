@@ -19,6 +19,7 @@ pub use survival::{Loss, Survival, possible_losses};
 
 use crate::life::Phase;
 use crate::state::State;
+use crate::state::membership::record::NodeRecord;
 use crate::state::services::record::ServiceRecord;
 use crate::work::{inventory_wanted, work_of};
 use belay_config::Validated;

@@ -29,8 +29,8 @@ impl State {
 mod tests {
     use super::*;
     use crate::state::two_hosts::{CONF, ONE, TWO, meet};
-    use belay_proto::Span;
     use belay_proto::entry::{Entry, What};
+    use belay_proto::{Span, Timestamp};
 
     #[test]
     fn the_longest_delays_of_the_last_days_are_kept() {

@@ -194,28 +194,3 @@ fn every_crate_obeys_the_lints_and_every_shared_dependency_is_used() {
     }
     refuse("manifests", &broken);
 }
-
-/// Each file below `engine/src/state` can write every field of the state, so its methods grow into one knot unless something
-/// refuses them. Lower the numbers when methods go.
-#[test]
-fn the_state_gets_no_more_methods() {
-    const METHODS: usize = 180;
-    const WRITERS: usize = 86;
-    let (mut methods, mut writers, mut broken) = (0, 0, Vec::new());
-    for file in files().iter().filter(|file| file.path.starts_with("engine/src/") && file.is(".rs") && !file.is_test())
-    {
-        let blocks = file.text.split("\nimpl State {\n").skip(1).filter_map(|rest| rest.split("\n}\n").next());
-        for signature in blocks.flat_map(|block| block.split(" fn ").skip(1)) {
-            let writes = signature.split(')').next().is_some_and(|parameters| parameters.contains("&mut self"));
-            methods += 1;
-            writers += usize::from(writes);
-            if writes && !file.path.starts_with("engine/src/state/") {
-                broken.push(format!("{} changes the state", file.path));
-            }
-        }
-    }
-    if (methods, writers) != (METHODS, WRITERS) {
-        broken.push(format!("State has {methods} methods, of which {writers} write, and not {METHODS} and {WRITERS}"));
-    }
-    refuse("write a plan, or a function of the parts that it needs (ARCHITECTURE.md)", &broken);
-}

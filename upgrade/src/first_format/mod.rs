@@ -159,7 +159,9 @@ impl Stored {
         let software = Software::first_release();
         for host in self.nodes.values_mut() {
             host.software = host.boot.is_some().then(|| software.clone());
-            host.ready = false;
+            if host.has_reported() {
+                host.end_readiness();
+            }
             host.available &= host.standing == Standing::Online;
             host.drain.iter_mut().for_each(|drain| drain.request = None);
         }

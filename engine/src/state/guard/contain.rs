@@ -1,6 +1,9 @@
 //! What happens to a decision that breaks a promise: it is taken back, and the service is frozen in its former phase.
 //!
-//! The record again lists every host that may have a copy. What the entry itself proves is kept, because super::{Before, Evidence, Invariant};
+//! The record again lists every host that may have a copy. What the entry itself proves is kept, because it stays
+//! true. Work that was under way before continues, since it cannot be cancelled. No new work begins.
+
+use super::{Before, Evidence, Invariant};
 use crate::life::{Failure, MigrationStage, Phase};
 use crate::state::State;
 use belay_proto::entry::{What, WorkOutcome};

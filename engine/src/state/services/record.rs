@@ -237,7 +237,7 @@ impl ServiceRecord {
     }
 
     /// Whether it cannot continue before this absent host is back or proven down.
-    pub(in crate::state) fn waits_for_proof(&self, host: NodeId) -> bool {
+    pub(crate) fn waits_for_proof(&self, host: NodeId) -> bool {
         let may_have_it = match self.phase {
             Phase::Disabled | Phase::Failed { why: Failure::MovedAway, .. } => false,
             // It has left its owner, and hosts are asked for it.

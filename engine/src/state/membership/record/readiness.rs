@@ -100,7 +100,7 @@ impl NodeRecord {
     }
 
     /// It runs nothing, and takes nothing.
-    pub(in crate::state::membership) fn end_readiness(&mut self) {
+    pub(in crate::state) fn end_readiness(&mut self) {
         (self.ready, self.unverified) = (false, false);
     }
 
