@@ -4,6 +4,8 @@
 #[cfg(test)]
 mod alarms;
 #[cfg(test)]
+mod events;
+#[cfg(test)]
 mod overview;
 
 use crate::belay;

@@ -21,8 +21,7 @@ const RECONNECT_MS = 1000;
 const AT_ONCE_MS = 100;
 /** After this time without an answer, the daemon hangs. */
 const SILENT_MS = 10_000;
-const PAST_EVENTS = 1000;
-const EVENTS_KEPT = 10_000;
+const EVENTS_KEPT = 100;
 
 /** A connection that has answered. */
 interface Contact {
@@ -32,10 +31,8 @@ interface Contact {
 
 export class Cluster {
   status: Status | undefined;
-  /** The events that were fetched, oldest first. */
+  /** The newest events, oldest first. */
   events: HistoryEvent[] = [];
-  /** Whether there are older events. */
-  hasOlder = false;
   /** Why the daemon does not answer. */
   away: CallError | undefined;
   /** When the status came, in the browser's time. */
@@ -94,16 +91,6 @@ export class Cluster {
     return this.status?.members.find((member) => member.id === id);
   }
 
-  async fetchOlder() {
-    const { events } = await this.call<{ events: HistoryEvent[] }>("Events", {
-      last: PAST_EVENTS,
-      before: this.events[0]?.id,
-    });
-    this.events = [...events, ...this.events];
-    this.hasOlder = events.length > 0 && this.events.length < EVENTS_KEPT;
-    this.#changed();
-  }
-
   subscribe(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
@@ -136,9 +123,8 @@ export class Cluster {
     let first = true;
     const timer = setInterval(() => this.#refreshSoon(), WITHOUT_EVENT_MS);
     try {
-      await feed.follow<{ events: HistoryEvent[] }>("Events", { last: PAST_EVENTS }, ({ events }) => {
+      await feed.follow<{ events: HistoryEvent[] }>("Events", { last: EVENTS_KEPT }, ({ events }) => {
         this.events = first ? events : [...this.events, ...events].slice(-EVENTS_KEPT);
-        this.hasOlder = first ? events.length >= PAST_EVENTS : this.hasOlder;
         first = false;
         this.#refreshSoon();
       });

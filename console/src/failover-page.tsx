@@ -1,68 +1,95 @@
 /** The past failovers, and the picture of one. */
 
-import { useMemo, useState } from "preact/hooks";
+import { useEffect, useMemo, useState } from "preact/hooks";
 import { cockpit } from "./cockpit";
 import type { Cluster } from "./cluster";
-import { type Failover, failovers, phases, sentence } from "./failovers";
-import type { HistoryEvent } from "./interface";
+import { ask } from "./commands";
+import { idOf, phases, pictureOf, sentence } from "./failovers";
+import type { Failover, HistoryEvent } from "./interface";
 import { kindsIn } from "./kinds";
 import { Lanes } from "./lanes";
 import { usePaged } from "./paging";
-import { Button, Card, Cell, Label, Row, Table } from "./patternfly";
+import { Alert, Button, Card, Cell, Label, Row, Table } from "./patternfly";
 import { clock, exactClock, short } from "./words";
 
+/** The least time between two runs of the command, which reads the status and the history. */
+const PAUSE_MS = 500;
+/** The same for each VM of a large cluster. */
+const PER_VM_MS = 0.5;
+
+/** The failovers, newest first, again after new events. */
+function useFailovers(cluster: Cluster): { found?: Failover[]; problem?: string } {
+  const [result, setResult] = useState<{ found?: Failover[]; problem?: string }>({});
+  useEffect(() => {
+    let timer: number | undefined;
+    let closed = false;
+    let seen: HistoryEvent[] | undefined;
+    const again = async () => {
+      const { events } = cluster;
+      // If the daemon is away, the page says so already.
+      if (events !== seen && !cluster.away) {
+        try {
+          const found = await ask<Failover[]>(["events", "--failovers"], { asRoot: cluster.asRoot });
+          setResult({ found: found.reverse() });
+          seen = events;
+        } catch (error) {
+          setResult(({ found }) => ({ found, problem: (error as Error).message }));
+        }
+      }
+      const pause = Math.max(PAUSE_MS, (cluster.status?.services.length ?? 0) * PER_VM_MS);
+      if (!closed) timer = window.setTimeout(again, pause);
+    };
+    void again();
+    return () => {
+      closed = true;
+      clearTimeout(timer);
+    };
+  }, [cluster]);
+  return result;
+}
+
 export function FailoverPage({ cluster, id }: { cluster: Cluster; id: string | undefined }) {
-  const found = useMemo(() => failovers(cluster.events), [cluster.events]);
-  const [fetching, setFetching] = useState(false);
+  const { found, problem } = useFailovers(cluster);
+  const failed = problem && <Alert tone="danger" title={`The failovers cannot be read: ${problem}`} />;
+  if (!found) return failed || <p aria-live="polite">Reading the history …</p>;
   const name = (host: number | undefined) => cluster.host(host)?.name ?? `node ${host}`;
-  const shown = found.find((failover) => failover.id === id) ?? found[0];
-  const fetchOlder = async () => {
-    setFetching(true);
-    // If the daemon is away, the page says so already.
-    await cluster.fetchOlder().catch(() => {});
-    setFetching(false);
-  };
+  const shown = found.find((failover) => idOf(failover) === id) ?? found[0];
   return (
     <div class="stack">
+      {failed}
       {shown ? (
-        <Picture failover={shown} name={name} now={cluster.now} />
+        <Shown failover={shown} name={name} now={cluster.now} />
       ) : (
         <Card title="No failover">
-          <p>No host and no {kindsIn(cluster.status!).any} has failed in the events that this host has fetched.</p>
+          <p>No host and no {kindsIn(cluster.status!).any} has failed in the newest 10,000 events.</p>
         </Card>
       )}
       {found.length > 0 && (
         <Card title="All failovers">
           <Table label="All failovers" head={["When", "What happened", "How long it took"]}>
             {found.map((failover) => (
-              <Row key={failover.id} selected={failover === shown}>
+              <Row key={idOf(failover)} selected={failover === shown}>
                 <Cell label="When">
-                  <Button kind="link" onClick={() => cockpit.location.go(["failovers", failover.id])}>
-                    {clock(failover.from)}
+                  <Button kind="link" onClick={() => cockpit.location.go(["failovers", idOf(failover)])}>
+                    {clock(failover.began)}
                   </Button>
                 </Cell>
                 <Cell label="What happened">{sentence(failover, name)}</Cell>
-                <Cell label="How long it took">{failover.to ? phases(failover) : <Label tone="warning">goes on</Label>}</Cell>
+                <Cell label="How long it took">{failover.ended !== null ? phases(failover) : <Label tone="warning">goes on</Label>}</Cell>
               </Row>
             ))}
           </Table>
         </Card>
       )}
-      {cluster.hasOlder && (
-        <div>
-          <Button disabledBecause={fetching && "The events are being fetched"} onClick={fetchOlder}>
-            Look for older ones
-          </Button>
-        </div>
-      )}
     </div>
   );
 }
 
-function Picture({ failover, name, now }: { failover: Failover; name: (host?: number) => string; now: number }) {
+function Shown({ failover, name, now }: { failover: Failover; name: (host?: number) => string; now: number }) {
+  const picture = useMemo(() => pictureOf(failover), [failover]);
   return (
     <Card title={sentence(failover, name)}>
-      <Lanes key={failover.id} failover={failover} name={name} now={now} />
+      <Lanes key={idOf(failover)} picture={picture} name={name} now={now} />
       <Events events={failover.events} />
     </Card>
   );

@@ -94,12 +94,36 @@ export interface HistoryEvent {
   id: EventId;
   time: number;
   kind: "quorum" | "config" | "member" | "fence" | "request" | "observation" | "service" | "blocked" | "guard";
+  name?: string;
   severity: Severity;
   node?: number;
   service?: string;
   state?: HostState | ServiceState;
   text: string;
   cause?: EventId;
+}
+
+/** From `belay events --failovers`. */
+export interface Failover {
+  id: EventId;
+  began: number;
+  ended: number | null;
+  requested: boolean;
+  partial: boolean;
+  hosts: { node: number; event: EventId; since: number; until: number | null; alive: boolean }[];
+  services: Outage[];
+  events: HistoryEvent[];
+}
+
+export interface Outage {
+  name: string;
+  event: EventId;
+  host: number | null;
+  waits_for_fencing: boolean;
+  failures: number;
+  since: number;
+  until: number | null;
+  runs_on: number | null;
 }
 
 export interface Why {

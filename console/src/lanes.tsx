@@ -1,7 +1,7 @@
 /** A failover as a picture: a lane for each host and VM involved, all on one clock. */
 
 import { useState } from "preact/hooks";
-import { type Failover, type Lane, type Segment, type SegmentKind } from "./failovers";
+import { type Lane, type Picture, type Segment, type SegmentKind } from "./failovers";
 import { usePaged } from "./paging";
 import { clock, exactClock, short, span } from "./words";
 
@@ -18,24 +18,24 @@ const WORDS: Record<SegmentKind, string> = {
 };
 
 interface Props {
-  failover: Failover;
+  picture: Picture;
   name: (host: number | undefined) => string;
   now: number;
   /** A simulation knows only the order of events. */
   timed?: boolean;
 }
 
-export function Lanes({ failover, name, now, timed = true }: Props) {
+export function Lanes({ picture, name, now, timed = true }: Props) {
   const [chosen, choose] = useState<string>();
-  const [lanes, more] = usePaged(failover.lanes);
-  const to = failover.to ?? now;
-  const margin = Math.max(100, (to - failover.from) * 0.12);
-  const [first, last] = [failover.from - margin, to + margin];
+  const [lanes, more] = usePaged(picture.lanes);
+  const to = picture.to ?? now;
+  const margin = Math.max(100, (to - picture.from) * 0.12);
+  const [first, last] = [picture.from - margin, to + margin];
   const place = (time: number) => (Math.min(1, Math.max(0, (time - first) / (last - first))) * 100).toFixed(3);
 
   const describe = (segment: Segment) => {
     const word = segment.kind === "runs" ? `on ${name(segment.host)}` : WORDS[segment.kind];
-    const ended = segment.to ?? (failover.to === undefined ? now : undefined);
+    const ended = segment.to ?? (picture.to === undefined ? now : undefined);
     const measured = timed && ended !== undefined && Number.isFinite(segment.from) && segment.kind !== "runs";
     return measured && segment.kind !== "online" ? `${word} ${span(ended - segment.from)}` : word;
   };
@@ -76,10 +76,10 @@ export function Lanes({ failover, name, now, timed = true }: Props) {
       ))}
       {timed && (
         <div class="lane lane-clock" aria-hidden="true">
-          <span class="lane-name">{clock(failover.from)}</span>
+          <span class="lane-name">{clock(picture.from)}</span>
           <div class="lane-track">
-            {ticks(to - failover.from).map((tick) => (
-              <span class="tick" key={tick} style={{ left: `${place(failover.from + tick)}%` }}>
+            {ticks(to - picture.from).map((tick) => (
+              <span class="tick" key={tick} style={{ left: `${place(picture.from + tick)}%` }}>
                 {tick === 0 ? "0" : tick < 60_000 ? `${tick / 1000} s` : `${tick / 60_000} min`}
               </span>
             ))}

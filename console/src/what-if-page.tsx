@@ -3,7 +3,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { whyNot } from "./action";
 import type { Cluster } from "./cluster";
-import { type Failover, failover } from "./failovers";
+import { type Picture, pictureOfEvents } from "./failovers";
 import { type Kinds, kindsIn, kindsOf } from "./kinds";
 import { Lanes } from "./lanes";
 import { Alert, Button, Card, Checkbox, Select } from "./patternfly";
@@ -138,14 +138,15 @@ function Losses({ survival, hosts, kinds, name }: { survival: Survival; hosts: n
 }
 
 /** The simulation has no durations. The picture shows the order of its steps. */
-function inOrder(simulation: Simulation): Failover {
+function inOrder(simulation: Simulation): { picture: Picture; end: number } {
   const steps = simulation.steps.flatMap((step) => step.result.steps);
   const indices = [...new Set(steps.map((step) => step.event.id.index))];
-  return failover(steps.map(({ event }) => ({ ...event, time: indices.indexOf(event.id.index) * 1000 })));
+  const events = steps.map(({ event }) => ({ ...event, time: indices.indexOf(event.id.index) * 1000 }));
+  return { picture: pictureOfEvents(events), end: events.at(-1)?.time ?? 0 };
 }
 
 function Result({ hosts, simulation, name }: { hosts: string[]; simulation: Simulation; name: Name }) {
-  const picture = inOrder(simulation);
+  const { picture, end } = inOrder(simulation);
   const without = Object.entries(simulation.without_a_place);
   const quorate = simulation.steps.every((step) => step.result.quorate);
   const moved = Object.entries(simulation.places).filter(([vm, host]) => simulation.places_before[vm] !== host);
@@ -161,7 +162,7 @@ function Result({ hosts, simulation, name }: { hosts: string[]; simulation: Simu
       {quorate &&
         without.map(([vm, reason]) => <Alert key={vm} tone="danger" title={`${short(vm)} would have no host: ${reason}`} />)}
       {picture.lanes.length > 0 && (
-        <Lanes failover={picture} name={name} now={picture.events.at(-1)?.time ?? 0} timed={false} />
+        <Lanes picture={picture} name={name} now={end} timed={false} />
       )}
     </div>
   );

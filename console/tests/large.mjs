@@ -108,7 +108,7 @@ const daemon = createServer((client) => {
   });
 }).listen(socket);
 
-// The page's `belay` lists the resources of one service, and repeats the words of other commands.
+// The page's `belay` lists the resources of one service and the failovers, and repeats the words of other commands.
 const resources = [
   { id: "fs:www", parent: null, text: "/dev/sdb1 on /srv/www" },
   { id: "ip:10.0.0.5", parent: null, text: "10.0.0.5/24" },
@@ -116,7 +116,13 @@ const resources = [
   { id: "script:backup", parent: null, text: "/etc/init.d/backup" },
 ];
 const listed = JSON.stringify([{ name: "service:guest0", resources }]);
-const script = `#!/bin/sh\nif [ "$*" = "--json service list" ]; then echo '${listed}'; else echo "got: $*"; fi\n`;
+const script = `#!/bin/sh
+case "$*" in
+  "--json service list") echo '${listed}' ;;
+  "--json events --failovers") cat '${join(folder, "failovers")}' ;;
+  *) echo "got: $*" ;;
+esac
+`;
 writeFileSync(join(folder, "belay"), script, { mode: 0o755 });
 
 const data = join(folder, "cockpit/belay");
@@ -207,6 +213,18 @@ try {
   // A host with 1,250 VMs is lost.
   const lost = { ...event(2000), kind: "member", severity: "warning", service: undefined, state: "lost", text: "host1 is lost" };
   const ended = Array.from({ length: 1250 }, (_, at) => ({ ...event(2001 + at), time: lost.time, state: "stopped", cause: lost.id }));
+  const outage = { host: 1, waits_for_fencing: false, failures: 0, since: lost.time, until: null, runs_on: null };
+  const failover = {
+    id: lost.id,
+    began: lost.time,
+    ended: null,
+    requested: false,
+    partial: false,
+    hosts: [{ node: 1, event: lost.id, since: lost.time, until: lost.time, alive: false }],
+    services: ended.map(({ service, id }) => ({ ...outage, name: service, event: id })),
+    events: [lost, ...ended],
+  };
+  writeFileSync(join(folder, "failovers"), `${JSON.stringify([failover])}\n`);
   for (const feed of feeds) feed([lost, ...ended]);
   await page.getByRole("link", { name: "Failovers" }).click();
   await page.getByRole("button", { name: "Show more (1201 left)" }).waitFor();

@@ -361,6 +361,7 @@ impl EventsParameters {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventsReply {
     /// The events, oldest first.
+    #[serde(deserialize_with = "crate::history::with_released_names")]
     pub events: Vec<HistoryEvent>,
 }
 

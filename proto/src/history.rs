@@ -1,6 +1,10 @@
 //! The events that `belay events` lists and `belay why` links to their causes.
 
+pub mod failover;
 mod names;
+mod released;
+#[cfg(test)]
+mod tests;
 
 use crate::control::MemberState;
 use crate::ids::{Index, NodeId};
@@ -9,6 +13,7 @@ use crate::service::ServiceState;
 use crate::table::table;
 use crate::time::Timestamp;
 pub use names::EventName;
+pub(crate) use released::with_released_names;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -90,7 +95,7 @@ pub struct HistoryEvent {
     pub time: Timestamp,
     /// The kind.
     pub kind: EventKind,
-    /// What happened. An event that the release 0.2.0 or an earlier one recorded has no name.
+    /// What happened. Most events that the release 0.2.0 or an earlier one recorded have no name.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "names::if_known")]
     pub name: Option<EventName>,
     /// The severity.

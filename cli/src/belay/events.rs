@@ -1,4 +1,4 @@
-//! `belay events`: prints the history, and with `--follow` new events.
+//! `belay events`: prints the history, with `--follow` new events, and with `--failovers` the failovers in it.
 
 use crate::shared::client::{Client, ClientError};
 use crate::shared::console::{Console, Failure};
@@ -7,7 +7,9 @@ use crate::shared::submit::{Reconnect, Timeouts};
 use crate::shared::tables::{event_paint, paint};
 use crate::shared::times::precise;
 use belay_proto::control::{ControlError, EventsParameters, Status};
+use belay_proto::history::failover::{Failover, failovers};
 use belay_proto::history::{EventId, HistoryEvent, Severity};
+use belay_proto::kinds::Kinds;
 use belay_proto::{NodeId, Span};
 use clap::Args;
 use jiff::tz::TimeZone;
@@ -25,7 +27,7 @@ const CLUSTER: &str = "cluster";
 /// List events, oldest first
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  belay events --since 10m\n  belay events --service vm:web1\n  belay events --node node2 --last 20\n  belay events --follow --json | my-alert"
+    after_help = "Examples:\n  belay events --since 10m\n  belay events --service vm:web1\n  belay events --node node2 --last 20\n  belay events --failovers\n  belay events --follow --json | my-alert"
 )]
 pub(super) struct Events {
     /// Print new events as they happen, also after a restart of the daemon
@@ -40,12 +42,16 @@ pub(super) struct Events {
     /// Only events of the last SPAN (90, 10m, 1h30m)
     #[arg(long, value_name = "SPAN")]
     since: Option<Span>,
-    /// Only the newest N events
+    /// Only the newest N events; 10000 with --failovers
     #[arg(long, short = 'n', value_name = "N", default_value_t = 100)]
+    #[arg(default_value_if("failovers", "true", "10000"))]
     last: u32,
     /// Also show the id, kind and cause (another event's id) of each event
     #[arg(long)]
     causes: bool,
+    /// List the failovers in these events instead
+    #[arg(long, conflicts_with_all = ["follow", "service", "node", "causes"])]
+    failovers: bool,
 }
 
 pub(super) fn run(socket: &Path, options: &Events, console: &mut Console) -> Result<u8, Failure> {
@@ -58,7 +64,13 @@ pub(super) fn run(socket: &Path, options: &Events, console: &mut Console) -> Res
     if !options.follow {
         let reply = client.call(&parameters).map_err(refused)?;
         let events = with_earlier_events(reply.events, &mut client, &parameters, None).map_err(refused)?;
-        show(&events, &layout, &mut None, console)?;
+        if options.failovers {
+            console.print_result(&failovers(&events, &status), |found, console| {
+                found.iter().map(|failover| layout.failover_lines(failover, &console.zone)).collect()
+            })?;
+        } else {
+            show(&events, &layout, &mut None, console)?;
+        }
         return Ok(0);
     }
     let mut seen = None;
@@ -173,10 +185,37 @@ impl Layout {
         Self { causes, names, subject_width }
     }
 
+    fn host(&self, node: NodeId) -> String {
+        self.names.get(&node).cloned().unwrap_or_else(|| format!("node {node}"))
+    }
+
+    /// A line for the failover, and one for each of its VMs and services.
+    fn failover_lines(&self, failover: &Failover, zone: &TimeZone) -> String {
+        let hosts: Vec<String> = failover.hosts.iter().map(|host| self.host(host.node)).collect();
+        let what = match hosts.as_slice() {
+            [] => format!("{} failed", Kinds::of(failover.services.iter().map(|service| &service.name)).counted()),
+            [host] if failover.requested => format!("an administrator asked to fence {host}"),
+            [host] => format!("{host} was lost"),
+            several => format!("{} were lost", several.join(", ")),
+        };
+        let end =
+            failover.ended.map_or("goes on".to_owned(), |end| format!("over after {}", end.since(failover.began)));
+        let services = failover.services.iter().map(|service| {
+            let fate = match (service.until, service.runs_on) {
+                (Some(until), Some(node)) => format!("ran on {} after {}", self.host(node), until.since(service.since)),
+                (Some(_), None) => "was not started again".to_owned(),
+                (None, _) if service.waits_for_fencing => "waits until its host is fenced, or is back".to_owned(),
+                (None, _) => "does not run yet".to_owned(),
+            };
+            format!("  {:width$}  {fate}\n", service.name.as_str(), width = self.subject_width)
+        });
+        format!("{}  {what}; {end}\n{}", precise(failover.began, zone), services.collect::<String>())
+    }
+
     fn line(&self, event: &HistoryEvent, colour: bool, zone: &TimeZone) -> String {
         let subject = match (&event.service, event.node) {
             (Some(service), _) => service.to_string(),
-            (None, Some(node)) => self.names.get(&node).cloned().unwrap_or_else(|| format!("node {node}")),
+            (None, Some(node)) => self.host(node),
             (None, None) => CLUSTER.to_owned(),
         };
         let width = self.subject_width;

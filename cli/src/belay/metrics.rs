@@ -8,8 +8,8 @@ use crate::shared::client::{Client, ClientError};
 use crate::shared::console::{Console, Failure, json};
 use belay_proto::alarm::AlarmKind;
 use belay_proto::control::{EventsParameters, MAX_EVENTS, MemberState, MemberStatus, ServiceStatus, Status};
-use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
-use belay_proto::{ServiceName, ServiceState, Span, Timestamp};
+use belay_proto::history::failover::{Failover, failovers};
+use belay_proto::{ServiceState, Span, Timestamp};
 use clap::Args;
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -77,18 +77,18 @@ pub(super) fn run(socket: &Path, options: &MetricsOptions, console: &mut Console
     Ok(0)
 }
 
-/// The status, and the newest events.
-fn ask(socket: &Path) -> Result<(Status, Vec<HistoryEvent>), ClientError> {
+/// The status, and the failovers in the newest events.
+fn ask(socket: &Path) -> Result<(Status, Vec<Failover>), ClientError> {
     let mut client = Client::connect(socket)?;
     let status = client.status()?;
     let newest = EventsParameters { last: Some(MAX_EVENTS), ..EventsParameters::default() };
     // A history that is busy does not mean that the daemon is down.
-    let reply = client.call(&newest).ok();
-    Ok((status, reply.map(|reply| reply.events).unwrap_or_default()))
+    let failovers = client.call(&newest).map(|reply| failovers(&reply.events, &status)).unwrap_or_default();
+    Ok((status, failovers))
 }
 
 /// All metrics. Each one exists at all times, except that only the daemon knows the names of the hosts.
-fn metrics(known: Option<&(Status, Vec<HistoryEvent>)>) -> Result<String, Failure> {
+fn metrics(known: Option<&(Status, Vec<Failover>)>) -> Result<String, Failure> {
     let mut text = Text(String::new());
     let status = known.map(|(status, _)| status);
     let number = |of: &dyn Fn(&Status) -> u64| status.map_or(0, of);
@@ -107,7 +107,7 @@ fn metrics(known: Option<&(Status, Vec<HistoryEvent>)>) -> Result<String, Failur
     members(&mut text, status)?;
     for kind in [&VMS, &TREES] {
         services(&mut text, status, kind)?;
-        let last = known.and_then(|(_, events)| last_failover(events, kind)).unwrap_or_default();
+        let last = known.and_then(|(_, failovers)| last_failover(failovers, kind)).unwrap_or_default();
         let (name, word) = (kind.failover, kind.word);
         let help = format!("When a host with {word} last failed; 0 if unknown.");
         text.one(&format!("{name}_timestamp_seconds"), &help, seconds(last.0.0));
@@ -178,25 +178,16 @@ fn services(text: &mut Text, status: Option<&Status>, kind: &Kind) -> Result<(),
 }
 
 /// When the last host with services of this kind failed, and how long it took until they ran again.
-fn last_failover(events: &[HistoryEvent], kind: &Kind) -> Option<(Timestamp, Span)> {
-    let by_id: BTreeMap<EventId, &HistoryEvent> = events.iter().map(|event| (event.id, event)).collect();
-    let cause = |event: &HistoryEvent| event.cause.and_then(|id| by_id.get(&id).copied());
-    // A service that ended with its host is a warning. Its chain leads over the fencing to the loss of the host.
-    let loss = |event: &HistoryEvent| {
-        let ended = event.kind == EventKind::Service && event.severity == Severity::Warning;
-        let ended = ended && event.service.as_ref().is_some_and(ServiceName::is_tree) == kind.is_tree;
-        let mut chain = std::iter::successors(cause(event).filter(|_| ended), |event| cause(event));
-        chain.find(|event| event.kind != EventKind::Fence).filter(|event| event.kind == EventKind::Member)
-    };
-    let began = events.iter().filter_map(loss).max_by_key(|loss| loss.id)?;
-    let ended = events.iter().filter(|event| loss(event) == Some(began));
-    // It runs again when a start has succeeded: a notice that follows from another one.
-    let notice = |event: &HistoryEvent| event.kind == EventKind::Service && event.severity == Severity::Notice;
-    let started = |event: &&HistoryEvent| notice(event) && cause(event).is_some_and(notice);
-    let runs_again = ended.filter_map(|ended| {
-        events.iter().filter(|event| event.id > ended.id && event.service == ended.service).find(started)
-    });
-    Some((began.time, runs_again.map(|event| event.time).max()?.since(began.time)))
+fn last_failover(failovers: &[Failover], kind: &Kind) -> Option<(Timestamp, Span)> {
+    let mut failures = failovers.iter().rev().filter(|failover| !failover.requested && !failover.partial);
+    let last = failures.find(|failover| {
+        failover
+            .services
+            .iter()
+            .any(|it| it.host.is_some() && !it.waits_for_fencing && it.name.is_tree() == kind.is_tree)
+    })?;
+    let running = last.services.iter().filter(|it| it.name.is_tree() == kind.is_tree && it.runs_on.is_some());
+    Some((last.began, running.filter_map(|service| service.until).max()?.since(last.began)))
 }
 
 fn count<T>(items: &[T], is: impl Fn(&T) -> bool) -> u64 {

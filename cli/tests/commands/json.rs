@@ -2,7 +2,7 @@
 
 use crate::support::{Script, TestCluster, alpha, binary, event, run, said};
 use belay_engine::rehearsal::Rehearsal;
-use belay_proto::history::Severity;
+use belay_proto::history::{EventName, HistoryEvent, Severity};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ const CONF: &str = r#"<cluster name="alpha" config_version="7">
 </cluster>"#;
 
 /// The fields of a value in the documentation.
-fn documented(value: &str) -> BTreeSet<String> {
+pub(crate) fn documented(value: &str) -> BTreeSet<String> {
     let text = include_str!("../../../docs/json.md");
     let fields = text.lines().find_map(|line| line.strip_prefix(&format!("| `{value}` | "))).unwrap();
     let fields = fields.split(';').next().unwrap();
@@ -30,7 +30,8 @@ fn each_value_has_the_documented_fields() {
     status.forecast = Some(belay_proto::control::Forecast::default());
     let (rehearsal, _) = Rehearsal::cold(CONF, &BTreeSet::new()).unwrap();
     let mut script = Script { snapshot: rehearsal.state().snapshot(), ..Script::new(status) };
-    script.events = vec![event(11, "restarting", Some(10), Severity::Notice)];
+    let restarting = event(11, "restarting", Some(10), Severity::Notice);
+    script.events = vec![HistoryEvent { name: Some(EventName::RecoveryDecided), ..restarting }];
     let world = TestCluster::new(script);
     let versions = world.folder.path().join("configurations");
     std::fs::create_dir(&versions).unwrap();

@@ -9,6 +9,7 @@ mod clustat;
 mod clusvcadm;
 mod config;
 mod doctor;
+mod failovers;
 mod fence_node;
 mod forecast;
 mod hosts;

@@ -1,8 +1,9 @@
 //! `belay metrics`, and the documents, alerts and dashboard that name metrics.
 
 use crate::support::{Script, TestCluster, alpha, event, run, run_answering};
-use belay_proto::history::{EventKind, HistoryEvent, Severity};
-use belay_proto::{NodeId, Timestamp};
+use belay_proto::control::MemberState;
+use belay_proto::history::{EventName, HistoryEvent, SubjectState};
+use belay_proto::{NodeId, ServiceState, Timestamp};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -12,17 +13,27 @@ fn names(text: &str) -> BTreeSet<String> {
     words.filter(|word| word.starts_with("belay_")).map(str::to_owned).collect()
 }
 
-/// node3 was lost, fenced, and its VM ran again 2.5 s later.
-fn failover() -> Vec<HistoryEvent> {
-    let of = |kind, time: u64, event: HistoryEvent| HistoryEvent { kind, time: Timestamp(time), ..event };
-    vec![
-        of(EventKind::Member, 10_000, event(1, "node3 is lost", None, Severity::Error)),
-        of(EventKind::Fence, 11_000, event(2, "node3 is fenced", Some(1), Severity::Notice)),
-        of(EventKind::Service, 11_000, event(3, "ran on node3, which was fenced", Some(2), Severity::Warning)),
-        of(EventKind::Service, 11_000, event(4, "starting on node1", Some(3), Severity::Notice)),
-        of(EventKind::Service, 12_500, event(5, "started on node1", Some(4), Severity::Notice)),
-        of(EventKind::Service, 99_000, event(6, "migrated to node2", Some(5), Severity::Notice)),
-    ]
+/// node3 was lost, fenced, and this service ran again 2.5 s later.
+fn failover(service: &str) -> Vec<HistoryEvent> {
+    let (host, its) = (SubjectState::Host, SubjectState::Service);
+    let steps = [
+        (EventName::HostLost, 10_000, 3, host(MemberState::Lost)),
+        (EventName::HostFenced, 11_000, 3, host(MemberState::Down)),
+        (EventName::EndedWithHost, 11_000, 3, its(ServiceState::Starting)),
+        (EventName::Starting, 11_000, 1, its(ServiceState::Starting)),
+        (EventName::Started, 12_500, 1, its(ServiceState::Started)),
+        (EventName::Migrated, 99_000, 2, its(ServiceState::Started)),
+    ];
+    let step = |(index, (name, time, node, state)): (u64, (EventName, u64, u32, SubjectState))| HistoryEvent {
+        kind: name.kind(),
+        name: Some(name),
+        time: Timestamp(time),
+        node: Some(NodeId(node)),
+        service: matches!(state, SubjectState::Service(_)).then(|| service.parse().unwrap()),
+        state: Some(state),
+        ..event(index, "", (index > 1).then_some(index - 1), name.severity())
+    };
+    (1..).zip(steps).map(step).collect()
 }
 
 #[test]
@@ -31,7 +42,7 @@ fn prometheus_gets_the_state_of_the_cluster() {
     status.members[0].fenced = Some(Timestamp(5_000));
     status.members[1].unprotected = Some("it has no fence device".to_owned());
     status.services[4].owner = Some(NodeId(3));
-    let world = TestCluster::new(Script { events: failover(), ..Script::new(status) });
+    let world = TestCluster::new(Script { events: failover("vm:guest1"), ..Script::new(status) });
     let printed = run(world.socket(), 80, "belay metrics");
     insta::assert_snapshot!("metrics", printed.out);
     let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n";
@@ -47,9 +58,7 @@ fn prometheus_gets_the_state_of_the_cluster() {
 fn services_and_vms_are_counted_apart() {
     let mut status = alpha();
     status.services.iter_mut().for_each(|service| service.partial = service.name.as_str() == "service:web");
-    let of_web = |event| HistoryEvent { service: "service:web".parse().ok(), ..event };
-    let world =
-        TestCluster::new(Script { events: failover().into_iter().map(of_web).collect(), ..Script::new(status) });
+    let world = TestCluster::new(Script { events: failover("service:web"), ..Script::new(status) });
     let printed = run(world.socket(), 80, "belay metrics").out;
     for sample in [
         "belay_resource_groups_partial 1",

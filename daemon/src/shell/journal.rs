@@ -1,6 +1,6 @@
 //! The log: the systemd journal with structured fields, or standard error.
 //!
-//! Events of the cluster's history go to the journal with `BELAY_NODE=`, `BELAY_SERVICE=`, `BELAY_ENTRY=`,
+//! Events of the cluster's history go to the journal with `BELAY_EVENT=`, `BELAY_NODE=`, `BELAY_SERVICE=`, `BELAY_ENTRY=`,
 //! `BELAY_CAUSE=` and a `MESSAGE_ID=` per kind, so that administrators can filter and alert on them
 //! (systemd.journal-fields(7)).
 
@@ -52,6 +52,9 @@ pub(crate) fn write(node: &Node, event: &HistoryEvent) {
         ("BELAY_KIND", event.kind.word().to_owned()),
         ("BELAY_ENTRY", event.id.to_string()),
     ];
+    if let Some(name) = event.name {
+        fields.push(("BELAY_EVENT", name.word().to_owned()));
+    }
     if let Some(id) = event.node {
         fields.push(("BELAY_NODE", node.state().node_name(id)));
     }

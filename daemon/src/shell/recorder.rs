@@ -57,8 +57,11 @@ impl Recorder {
     /// late. The journal does not get them, because it would show them with the present time.
     pub(super) fn learn(&mut self, remembered: Vec<HistoryEvent>) {
         let known: BTreeMap<EventId, &Arc<HistoryEvent>> = self.recent.iter().map(|event| (event.id, event)).collect();
-        let news = |event: &HistoryEvent| known.get(&event.id).is_none_or(|known| ***known != *event);
-        let missed: Vec<HistoryEvent> = remembered.into_iter().filter(news).collect();
+        // While a member has the release 0.2.0, the state has no names. Its copy must not replace an event that has one.
+        let news = |event: &HistoryEvent| {
+            known.get(&event.id).is_none_or(|known| ***known != HistoryEvent { name: known.name, ..event.clone() })
+        };
+        let missed: Vec<_> = remembered.into_iter().map(HistoryEvent::with_released_name).filter(news).collect();
         if !missed.is_empty() {
             // No need to wait: if the write is lost with this daemon, a peer tells the next one again.
             drop(self.store.learn(missed.clone()));
@@ -173,6 +176,16 @@ mod tests {
         // The store has them, too.
         drop(store.learn(Vec::new()).await);
         assert_eq!(ask(&Recorder::new(store, Vec::new()), 9, None).await, remembered[1..]);
+    }
+
+    #[tokio::test]
+    async fn a_copy_without_a_name_from_a_peer_does_not_replace_an_event() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Arc::new(StoreHandle::spawn(Store::open(dir.path()).unwrap().0).unwrap());
+        let named = HistoryEvent { name: Some(belay_proto::history::EventName::HostLeft), ..event(1, "seen") };
+        let mut recorder = Recorder::new(store, vec![named.clone()]);
+        recorder.learn(vec![event(1, "seen")]);
+        assert_eq!(ask(&recorder, 9, None).await, [named]);
     }
 
     async fn ask(recorder: &Recorder, last: u32, before: Option<EventId>) -> Vec<HistoryEvent> {

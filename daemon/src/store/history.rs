@@ -2,9 +2,10 @@
 
 use super::error::StoreError;
 use super::row::{EVENT_COLUMNS, column, word};
+use super::schema::ADD_NAMES;
 use belay_proto::ServiceName;
 use belay_proto::control::EventsParameters;
-use belay_proto::history::{EventId, HistoryEvent};
+use belay_proto::history::{EventId, EventName, HistoryEvent};
 use rusqlite::{Connection, Params, ToSql, Transaction, params, params_from_iter};
 use std::path::Path;
 
@@ -12,8 +13,8 @@ use std::path::Path;
 pub(super) fn insert(tx: &Transaction<'_>, event: &HistoryEvent) -> rusqlite::Result<()> {
     tx.prepare_cached(
         "INSERT OR REPLACE INTO events \
-         (idx, part, time_ms, kind, severity, node, service, text, cause_idx, cause_part, state) \
-         VALUES (?,?,?,?,?,?,?,?,?,?,?)",
+         (idx, part, time_ms, kind, severity, node, service, text, cause_idx, cause_part, state, name) \
+         VALUES (?,?,?,?,?,?,?,?,?,?,?,?)",
     )?
     .execute(params![
         column(event.id.index.0)?,
@@ -27,8 +28,15 @@ pub(super) fn insert(tx: &Transaction<'_>, event: &HistoryEvent) -> rusqlite::Re
         event.cause.map(|cause| column(cause.index.0)).transpose()?,
         event.cause.map(|cause| cause.part),
         event.state.as_ref().map(word).transpose()?,
+        event.name.map(EventName::word),
     ])?;
     Ok(())
+}
+
+/// Adds the column for names to a store of the release 0.2.0 or an earlier one.
+pub(super) fn add_names(tx: &Transaction<'_>) -> rusqlite::Result<()> {
+    let has_names = "SELECT count(*) FROM pragma_table_info('events') WHERE name = 'name'";
+    if tx.query_row(has_names, [], |row| row.get(0))? { Ok(()) } else { tx.execute_batch(ADD_NAMES) }
 }
 
 /// Deletes the oldest events above the limit. Replaced events leave gaps in `seq`, so slightly fewer events may remain.
@@ -71,20 +79,19 @@ pub(super) fn read(
     // Ordered by id, because a host that was away writes older events late. A client that reads page by page must not
     // miss them.
     let rest = format!("WHERE {} ORDER BY idx DESC, part DESC LIMIT ?", conditions.join(" AND "));
-    let mut events = select(
+    let events = select(
         conn,
         file,
         &format!("SELECT {EVENT_COLUMNS} FROM events {rest}"),
         params_from_iter(values),
         wants_more,
     )?;
-    events.reverse();
-    Ok(events)
+    Ok(events.into_iter().rev().map(HistoryEvent::with_released_name).collect())
 }
 
-/// All events in the order in which they were written. The first layout lacks a column.
+/// All events in the order in which they were written. The first layout lacks two columns.
 pub(super) fn of_first_layout(conn: &Connection, file: &Path) -> Result<Vec<HistoryEvent>, StoreError> {
-    let columns = EVENT_COLUMNS.replace("state", "NULL");
+    let columns = EVENT_COLUMNS.replace("state, name", "NULL, NULL");
     select(conn, file, &format!("SELECT {columns} FROM events ORDER BY seq"), [], &mut |_| true)
 }
 

@@ -100,6 +100,7 @@ impl Store {
         let before = meta_number(&self.conn, &self.file, "incarnation")?.unwrap_or(0);
         let next = u64::try_from(now).unwrap_or(u64::MAX).max(before.saturating_add(1));
         self.commit(|tx| {
+            super::history::add_names(tx)?;
             put_meta(tx, newer::VERSION, &Software::this_build().version)?;
             put_meta(tx, "incarnation", &next.to_string())
         })?;

@@ -1,7 +1,7 @@
 //! Converts entries, snapshots and events to rows and back, and detects damaged rows.
 
 use belay_proto::entry::{Entry, What};
-use belay_proto::history::{EventId, HistoryEvent};
+use belay_proto::history::{EventId, EventName, HistoryEvent};
 use belay_proto::{Index, NodeId, Term, Timestamp};
 use rusqlite::Row;
 use serde::Serialize;
@@ -125,7 +125,7 @@ impl RawEntry {
 }
 
 pub(super) const EVENT_COLUMNS: &str =
-    "idx, part, time_ms, kind, severity, node, service, text, cause_idx, cause_part, state";
+    "idx, part, time_ms, kind, severity, node, service, text, cause_idx, cause_part, state, name";
 
 /// Reads a row with [`EVENT_COLUMNS`].
 pub(super) fn event(row: &Row<'_>) -> Result<HistoryEvent, Box<dyn std::error::Error>> {
@@ -135,7 +135,8 @@ pub(super) fn event(row: &Row<'_>) -> Result<HistoryEvent, Box<dyn std::error::E
         id: id(row.get(0)?, row.get(1)?)?,
         time: Timestamp(number(row.get(2)?)?),
         kind: from_word(row.get(3)?)?,
-        name: None,
+        // A later version may have stored a name that this one does not know.
+        name: row.get::<_, Option<String>>(11)?.and_then(|word| EventName::from_word(&word)),
         severity: from_word(row.get(4)?)?,
         node: row.get::<_, Option<u32>>(5)?.map(NodeId),
         service: row.get::<_, Option<String>>(6)?.map(|name| name.parse()).transpose()?,

@@ -57,13 +57,6 @@ CREATE TABLE events (
 
 CREATE INDEX events_of_service ON events (service, seq);
 
-CREATE VIEW history AS
-    SELECT idx || '.' || part AS id,
-           strftime('%Y-%m-%d %H:%M:%f', time_ms / 1000.0, 'unixepoch') AS time_utc,
-           kind, severity, node, service, text,
-           cause_idx || '.' || cause_part AS cause
-    FROM events ORDER BY seq;
-
 CREATE VIEW stream AS
     SELECT idx, term, strftime('%Y-%m-%d %H:%M:%f', time_ms / 1000.0, 'unixepoch') AS time_utc,
            kind, node, service, entry
@@ -72,3 +65,17 @@ CREATE VIEW stream AS
 
 /// Changes a store of the first layout into this one.
 pub(super) const UPGRADE: &str = "ALTER TABLE events ADD COLUMN state TEXT;";
+
+/// Adds the names of events and the view `history`, to a new store too. The layout stays the same: the release 0.2.0 names the columns that it reads
+/// and writes, so it can still use the file.
+pub(super) const ADD_NAMES: &str = "
+ALTER TABLE events ADD COLUMN name TEXT;
+
+DROP VIEW IF EXISTS history;
+CREATE VIEW history AS
+    SELECT idx || '.' || part AS id,
+           strftime('%Y-%m-%d %H:%M:%f', time_ms / 1000.0, 'unixepoch') AS time_utc,
+           kind, severity, node, service, text,
+           cause_idx || '.' || cause_part AS cause, name
+    FROM events ORDER BY seq;
+";

@@ -230,6 +230,20 @@ fn snapshots_keep_the_history_and_only_the_oldest_events_are_deleted() {
 }
 
 #[test]
+fn names_are_stored_and_the_last_release_can_still_write_events() {
+    let dir = TempDir::new().unwrap();
+    let named = HistoryEvent { name: Some(belay_proto::history::EventName::Migrated), ..event(1, 0, "vm:a", None) };
+    open(&dir).0.learn(std::slice::from_ref(&named)).unwrap();
+    tamper(
+        &dir,
+        "INSERT INTO events (idx, part, time_ms, kind, severity, text) VALUES (2, 0, 1, 'quorum', 'notice', ''); \
+         INSERT INTO events (idx, part, time_ms, kind, severity, text, name) VALUES (3, 0, 1, 'quorum', 'notice', '', 'newer')",
+    );
+    let names: Vec<_> = open(&dir).0.history(&all(10)).unwrap().iter().map(|event| event.name).collect();
+    assert_eq!(names, [named.name, None, None]);
+}
+
+#[test]
 fn a_new_event_replaces_one_of_a_history_that_was_given_up() {
     let dir = TempDir::new().unwrap();
     let (mut store, _) = open(&dir);

@@ -102,6 +102,7 @@ fn replies_match_the_declared_types() {
     service.waiting = Some("fencing".into());
     service.last_owner = Some(NodeId(2));
     let mut last = event(2, "vm:web1");
+    last.name = Some(belay_proto::history::EventName::Started);
     last.cause = Some(EventId { index: Index(1), part: 0 });
     last.node = Some(NodeId(1));
     replies("Why", &WhyReply { service, chain: vec![last.clone()], hosts: Vec::new() }).unwrap();

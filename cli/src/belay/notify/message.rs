@@ -1,12 +1,13 @@
 //! A message to the administrators, and its words.
 
-use super::failover::{Failover, Trouble};
+use super::incident::{Incident, Trouble};
 use crate::shared::checks::several;
 use crate::shared::names::{self, members_by_id};
 use crate::shared::tables::service_word;
 use crate::shared::times::clock;
 use belay_proto::alarm::Alarm;
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus, Status};
+use belay_proto::history::failover::{Failover, Outage};
 use belay_proto::kinds::Kinds;
 use belay_proto::text::word;
 use belay_proto::{NodeId, ServiceName, ServiceState, Timestamp};
@@ -106,20 +107,27 @@ impl Message {
     }
 }
 
-/// Describes a failover. `alarms` are the new ones.
-pub(super) fn about_failover(
-    failover: &Failover,
+/// Describes an incident. `alarms` are the new ones.
+pub(super) fn about_incident(
+    incident: &Incident,
+    failovers: &[Failover],
     over: bool,
     status: &Status,
     alarms: Vec<Alarm>,
     zone: &TimeZone,
 ) -> Message {
-    let hosts: Vec<&MemberStatus> = failover.failed_hosts(status).collect();
+    let hosts: Vec<&MemberStatus> = incident.failed_hosts(status).collect();
+    let waiting = incident.waiting(failovers);
     let mut details = String::new();
     for host in &hosts {
-        let _ = writeln!(details, "{}", host_words(host, failover, status, zone));
+        let at = incident.hosts.get(&host.id).map_or_else(String::new, |at| format!(" at {}", clock(*at, zone)));
+        let words = match host.state {
+            MemberState::Lost => lost_words(host, &waiting),
+            _ => host_words(host, incident, status, zone),
+        };
+        let _ = writeln!(details, "{} failed{at}{words}", host.name);
     }
-    let alone = failover.services.iter().filter(|(_, trouble)| trouble.with_host.is_none());
+    let alone = incident.services.iter().filter(|(_, trouble)| trouble.with_host.is_none());
     for (name, trouble) in alone.clone().take(LISTED) {
         let _ = writeln!(details, "{}", service_words(name, trouble, status, zone));
     }
@@ -127,32 +135,33 @@ pub(super) fn about_failover(
     if more.total() > 0 {
         let _ = writeln!(details, "The same for {} more {}.", more.total(), more.plural());
     }
-    let down: Vec<&ServiceStatus> = failover.services(status).filter(|service| !runs(service)).collect();
+    let down: Vec<&ServiceStatus> = incident.services(status).filter(|service| !runs(service)).collect();
     let (id, kind) = if over { ("over", Kind::Failed) } else { ("open", Kind::Failing) };
-    let summary = summary(&hosts, failover, down.len(), status);
-    let mut message = Message::new(format!("{}-{id}", failover.first), kind, status, summary, alarms);
+    let summary = summary(&hosts, incident, down.len(), &waiting);
+    let mut message = Message::new(format!("{}-{id}", incident.first), kind, status, summary, alarms);
     // The alarm of a service has the same words as its status.
     let has_alarm =
         |name: &ServiceName| name.is_tree() && message.alarms.iter().any(|alarm| alarm.services.contains(name));
     let actions = down.iter().filter(|service| !has_alarm(&service.name)).filter_map(|service| action(service));
     let actions: Vec<String> = actions.collect();
     message.to_do.splice(0..0, actions);
-    message.time = failover.began;
+    message.time = incident.began;
     message.hosts = hosts.iter().map(|host| host.name.clone()).collect();
-    message.services = failover.services.keys().map(ToString::to_string).collect();
+    let services: BTreeSet<_> = incident.services.keys().chain(waiting.iter().map(|service| &service.name)).collect();
+    message.services = services.into_iter().map(ToString::to_string).collect();
     message.with_text(details)
 }
 
-fn summary(hosts: &[&MemberStatus], failover: &Failover, down: usize, status: &Status) -> String {
+fn summary(hosts: &[&MemberStatus], incident: &Incident, down: usize, waiting: &[&Outage]) -> String {
     let names = hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
-    let kinds = Kinds::of(failover.services.keys());
+    let kinds = Kinds::of(incident.services.keys());
     let all = kinds.total();
-    let what = match (hosts, failover.services.first_key_value()) {
+    let what = match (hosts, incident.services.first_key_value()) {
         ([], Some((name, trouble))) if all == 1 => return format!("{name} {}", trouble.text),
         ([], None) => return "All hosts are back".to_owned(),
         ([], _) => format!("{} failed", kinds.counted()),
         _ if hosts.iter().any(|host| host.state == MemberState::Lost) => {
-            let waiting = owned(status, hosts).plural();
+            let waiting = Kinds::of(waiting.iter().map(|service| &service.name)).plural();
             return format!("{names} failed, and {waiting} wait until fencing succeeds");
         }
         _ => format!("{names} failed"),
@@ -165,45 +174,45 @@ fn summary(hosts: &[&MemberStatus], failover: &Failover, down: usize, status: &S
     }
 }
 
-/// What these hosts have.
-fn owned(status: &Status, hosts: &[&MemberStatus]) -> Kinds {
-    let is_there = |service: &&ServiceStatus| hosts.iter().any(|host| service.owner == Some(host.id));
-    Kinds::of(status.services.iter().filter(is_there).map(|service| &service.name))
+/// A service keeps its prefix, because a VM may have the same name.
+fn short(name: &ServiceName) -> String {
+    if name.is_tree() { name.as_str() } else { name.name() }.to_owned()
 }
 
-/// What happened to a host, and where its VMs and services are.
-fn host_words(host: &MemberStatus, failover: &Failover, status: &Status, zone: &TimeZone) -> String {
-    let at = failover.hosts.get(&host.id).map_or_else(String::new, |at| format!(" at {}", clock(*at, zone)));
-    let name = &host.name;
-    if host.state == MemberState::Lost {
-        let waiting = owned(status, &[host]);
-        let waiting = format!("{} that wait: {}", waiting.capital(), waiting.total());
-        return format!("{name} failed{at}, and is not proven to be off: {}. {waiting}.", host.detail);
-    }
-    let end = match host.fenced.is_some_and(|fenced| fenced >= failover.began) {
+/// Why a host is not fenced, and which VMs and services wait for that. It continues "node1 failed".
+fn lost_words(host: &MemberStatus, waiting: &[&Outage]) -> String {
+    let there: Vec<_> = waiting.iter().filter(|it| it.host == Some(host.id)).map(|it| &it.name).collect();
+    let kinds = Kinds::of(there.iter().copied());
+    let names: Vec<String> = there.into_iter().map(short).collect();
+    let names = if names.is_empty() { String::new() } else { format!(" ({})", several(&names)) };
+    format!(", and is not proven to be off: {}. {} that wait: {}{names}.", host.detail, kinds.capital(), kinds.total())
+}
+
+/// What became of a host, and where its VMs and services are. It continues "node1 failed".
+fn host_words(host: &MemberStatus, incident: &Incident, status: &Status, zone: &TimeZone) -> String {
+    let end = match host.fenced.is_some_and(|fenced| fenced >= incident.began) {
         true => " and was fenced".to_owned(),
         false if host.state == MemberState::Down => format!(" ({})", host.detail),
         false => String::new(),
     };
     let back = if host.online { ". It is online again" } else { "" };
     let ran_there = |service: &&ServiceStatus| {
-        failover.services.get(&service.name).is_some_and(|trouble| trouble.with_host == Some(host.id))
+        incident.services.get(&service.name).is_some_and(|trouble| trouble.with_host == Some(host.id))
     };
-    let running: Vec<&ServiceStatus> = failover.services(status).filter(ran_there).filter(|s| runs(s)).collect();
+    let running: Vec<&ServiceStatus> = incident.services(status).filter(ran_there).filter(|s| runs(s)).collect();
     let Some(last) = running.iter().filter_map(|service| service.transition).max() else {
-        return format!("{name} failed{at}{end}{back}.");
+        return format!("{end}{back}.");
     };
     let mut places: BTreeMap<Option<NodeId>, Vec<String>> = BTreeMap::new();
     for ServiceStatus { name, owner, .. } in &running {
-        // A service keeps its prefix, because a VM may have the same name.
-        places.entry(*owner).or_default().push(if name.is_tree() { name.as_str() } else { name.name() }.to_owned());
+        places.entry(*owner).or_default().push(short(name));
     }
     let place = |(owner, vms): (_, Vec<String>)| format!("{}: {}", name_of(owner, status), several(&vms));
     let places = places.into_iter().map(place).collect::<Vec<_>>().join("; ");
     let (kinds, last) = (Kinds::of(running.iter().map(|service| &service.name)), clock(last, zone));
     let its =
         if kinds.total() == 1 { format!("Its {} runs", kinds.word()) } else { format!("Its {} run", kinds.counted()) };
-    format!("{name} failed{at}{end}{back}. {its} since {last} ({places}).")
+    format!("{end}{back}. {its} since {last} ({places}).")
 }
 
 /// What happened to a VM or service whose host did not fail.

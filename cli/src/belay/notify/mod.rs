@@ -1,8 +1,8 @@
 //! `belay notify`: tells the administrators about failovers and problems. `belay-notify.service` runs it on every host.
 
 mod deliver;
-mod failover;
 mod feed;
+mod incident;
 mod message;
 #[cfg(test)]
 mod tests;

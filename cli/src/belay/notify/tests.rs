@@ -1,5 +1,6 @@
 //! Messages about events of the real engine.
 
+mod failovers;
 mod services;
 
 use super::message::{Kind, Message};
@@ -8,7 +9,7 @@ use belay_engine::rehearsal::{Played, Rehearsal, SimulatedEvent};
 use belay_engine::state::State;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{Phase, Status};
-use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
+use belay_proto::history::{EventId, EventKind, EventName, HistoryEvent, Severity};
 use belay_proto::{ClusterRequest, NodeId, Span, Timestamp};
 use jiff::tz::TimeZone;
 use std::collections::BTreeSet;
@@ -172,7 +173,7 @@ fn a_vm_that_dies_again_and_again_does_not_fill_a_mailbox() {
             id: EventId { index: cluster.state().index(), part: 1000 + death },
             time: cluster.state().time(),
             kind: EventKind::Observation,
-            name: None,
+            name: Some(EventName::Died),
             severity: Severity::Warning,
             node: Some(NodeId(1)),
             service: Some("vm:vm0".parse().unwrap()),

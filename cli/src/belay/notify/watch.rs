@@ -4,20 +4,21 @@
 //! others keep the message for a minute. If the sender fails, the next one sends it, perhaps a second time with the same
 //! id. A host that was away or has just booted does not know the matter, and sends nothing.
 
-use super::failover::Failover;
-use super::message::{Message, about_failover, runs};
+use super::incident::{Incident, Loss, is_trouble, losses};
+use super::message::{Message, about_incident, runs};
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::control::{MemberStatus, Status};
-use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
+use belay_proto::control::{MAX_EVENTS, MemberStatus, Status};
+use belay_proto::history::failover::{Failover, failovers};
+use belay_proto::history::{EventId, HistoryEvent};
 use belay_proto::kinds::Kinds;
 use belay_proto::{NodeId, ServiceName, Span, Timestamp, hash};
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A failover is over when nothing has happened for this long.
+/// An incident is over when nothing has happened for this long.
 const CALM: Span = Span::seconds(3);
-/// After this time there is a first message about a failover that goes on.
+/// After this time there is a first message about an incident that goes on.
 const LONG: Span = Span::seconds(60);
 /// Messages about VMs and services that failed and run again have this distance at least. A VM may die every few seconds.
 const PAUSE: Span = Span::seconds(600);
@@ -33,7 +34,11 @@ const KEPT: Span = Span::seconds(60);
 pub(super) struct Watch {
     seen: Option<EventId>,
     /// Those that are not over. The last one takes new failures until there is a message about it.
-    failovers: Vec<Failover>,
+    #[serde(rename = "failovers")]
+    incidents: Vec<Incident>,
+    /// The newest events, in which the failovers are. After a restart, the daemon sends them again.
+    #[serde(skip)]
+    recent: BTreeMap<EventId, HistoryEvent>,
     /// By their [`key`].
     problems: BTreeMap<String, Problem>,
     outbox: Vec<Ready>,
@@ -72,7 +77,7 @@ impl Watch {
 
     /// Whether a message may be ready within seconds, also without a new event.
     pub(super) fn is_busy(&self, now: Timestamp) -> bool {
-        self.failovers.iter().any(|failover| now.since(failover.active) < LONG) || !self.outbox.is_empty()
+        self.incidents.iter().any(|incident| now.since(incident.active) < LONG) || !self.outbox.is_empty()
     }
 
     /// Takes new events and the status after them. Returns the messages that this host has to send.
@@ -86,17 +91,23 @@ impl Watch {
         if status.quorate {
             self.forget_absent_witnesses(&online(status));
         }
+        self.recent.extend(events.iter().map(|event| (event.id, event.clone())));
+        let failovers = failovers(self.recent.values(), status);
+        while self.recent.len() > MAX_EVENTS as usize {
+            self.recent.pop_first();
+        }
+        let losses = losses(&failovers);
         for event in events {
-            self.take(event, status, now);
+            self.take(event, losses.get(&event.id).copied(), status, now);
         }
         self.note_problems(status, now);
-        let mut failovers = std::mem::take(&mut self.failovers);
-        failovers.retain_mut(|failover| self.review(failover, status, now, zone));
-        // The message about a failover also names new problems.
-        if failovers.iter().all(|failover| failover.told || now.since(failover.active) >= LONG) {
+        let mut incidents = std::mem::take(&mut self.incidents);
+        incidents.retain_mut(|incident| self.review(incident, &failovers, status, now, zone));
+        // The message about an incident also names new problems.
+        if incidents.iter().all(|incident| incident.told || now.since(incident.active) >= LONG) {
             self.review_problems(status, now);
         }
-        self.failovers = failovers;
+        self.incidents = incidents;
         self.outbox.retain(|ready| now.since(ready.since) < KEPT);
         let mine = self.outbox.extract_if(.., |ready| ready.witnesses.first() == Some(&status.node));
         mine.map(|ready| ready.message).collect()
@@ -104,15 +115,15 @@ impl Watch {
 
     /// A host that was away does not send, also when it is back: it may have rebooted.
     fn forget_absent_witnesses(&mut self, online: &BTreeSet<NodeId>) {
-        let of_failovers = self.failovers.iter_mut().map(|failover| &mut failover.witnesses);
+        let of_incidents = self.incidents.iter_mut().map(|incident| &mut incident.witnesses);
         let of_problems = self.problems.values_mut().map(|problem| &mut problem.witnesses);
         let of_messages = self.outbox.iter_mut().map(|ready| &mut ready.witnesses);
-        for witnesses in of_failovers.chain(of_problems).chain(of_messages) {
+        for witnesses in of_incidents.chain(of_problems).chain(of_messages) {
             witnesses.retain(|host| online.contains(host));
         }
     }
 
-    fn take(&mut self, event: &HistoryEvent, status: &Status, now: Timestamp) {
+    fn take(&mut self, event: &HistoryEvent, loss: Option<Loss<'_>>, status: &Status, now: Timestamp) {
         if self.seen.is_some_and(|seen| event.id <= seen) {
             return;
         }
@@ -121,44 +132,46 @@ impl Watch {
         if status.time.since(event.time) > KEPT {
             return;
         }
-        let about_host = matches!(event.kind, EventKind::Member | EventKind::Fence);
-        let about_service = matches!(event.kind, EventKind::Observation | EventKind::Service);
-        // An error that a host observes is an address or a device in a service's way. The service has not failed, and has an alarm.
-        let is_in_the_way = event.kind == EventKind::Observation
-            && event.severity == Severity::Error
-            && event.service.as_ref().is_some_and(ServiceName::is_tree);
-        let bad = event.severity <= Severity::Warning && (about_host || about_service) && !is_in_the_way;
-        let known = self.failovers.iter().position(|failover| failover.knows(event));
-        let open = self.failovers.iter().position(|failover| bad && !failover.told);
-        let at = known.or(open).unwrap_or(self.failovers.len());
-        if at == self.failovers.len() && bad {
-            self.failovers.push(Failover::new(event, online(status), now));
+        let bad = loss.is_some() || is_trouble(event);
+        let known = self.incidents.iter().position(|incident| incident.knows(event));
+        let open = self.incidents.iter().position(|incident| bad && !incident.told);
+        let at = known.or(open).unwrap_or(self.incidents.len());
+        if at == self.incidents.len() && bad {
+            let (first, began) = loss.map_or((event.id, event.time), |loss| (loss.failover.id, loss.failover.began));
+            self.incidents.push(Incident::new(first, began, online(status), now));
         }
-        let Some(failover) = self.failovers.get_mut(at) else { return };
-        if now.since(failover.active) >= LONG {
-            failover.noticed = now;
+        let Some(incident) = self.incidents.get_mut(at) else { return };
+        if now.since(incident.active) >= LONG {
+            incident.noticed = now;
         }
-        failover.active = now;
+        incident.active = now;
         if bad {
-            failover.note(event);
+            incident.note(event, loss);
         }
     }
 
-    /// Writes the messages that are due about a failover. Returns whether it goes on.
-    fn review(&mut self, failover: &mut Failover, status: &Status, now: Timestamp, zone: &TimeZone) -> bool {
-        let settled = failover.is_settled(status);
-        let due = if settled { now.since(failover.active) >= CALM } else { now.since(failover.noticed) >= LONG };
-        let hosts = failover.failed_hosts(status).count();
-        let all_run = settled && hosts == 0 && failover.services(status).all(runs);
+    /// Writes the messages that are due about an incident. Returns whether it goes on.
+    fn review(
+        &mut self,
+        incident: &mut Incident,
+        failovers: &[Failover],
+        status: &Status,
+        now: Timestamp,
+        zone: &TimeZone,
+    ) -> bool {
+        let settled = incident.is_settled(status);
+        let due = if settled { now.since(incident.active) >= CALM } else { now.since(incident.noticed) >= LONG };
+        let hosts = incident.failed_hosts(status).count();
+        let all_run = settled && hosts == 0 && incident.services(status).all(runs);
         let too_soon = all_run && self.told_of_vms.is_some_and(|told| now.since(told) < PAUSE);
-        if !due || too_soon || !settled && failover.told {
+        if !due || too_soon || !settled && incident.told {
             return true;
         }
         // A host that was only away for a moment is not worth a message.
-        if hosts > 0 || !failover.services.is_empty() || failover.told {
-            failover.told = true;
-            let message = about_failover(failover, settled, status, self.not_told(alarms(status)), zone);
-            self.outbox.push(Ready { message, witnesses: failover.witnesses.clone(), since: now });
+        if hosts > 0 || !incident.services.is_empty() || incident.told {
+            incident.told = true;
+            let message = about_incident(incident, failovers, settled, status, self.not_told(alarms(status)), zone);
+            self.outbox.push(Ready { message, witnesses: incident.witnesses.clone(), since: now });
             if all_run {
                 self.told_of_vms = Some(now);
             }

@@ -1,19 +1,20 @@
-//! One failover: all hosts, VMs and services that fail until the cluster is calm again.
+//! The subject of one message: the failovers and the other trouble of VMs and services, until the cluster is calm again.
 
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus, Status};
-use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
+use belay_proto::history::failover::{Failover, Outage};
+use belay_proto::history::{EventId, EventKind, EventName, HistoryEvent};
 use belay_proto::{NodeId, ServiceName, ServiceState, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Everything that fails until the cluster is calm again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Failover {
+pub(super) struct Incident {
     /// Its first event.
     pub(super) first: EventId,
     /// The time of that event, in cluster time.
     pub(super) began: Timestamp,
-    /// Hosts with a problem, and since when, in cluster time.
+    /// The lost hosts, and since when, in cluster time.
     pub(super) hosts: BTreeMap<NodeId, Timestamp>,
     /// What happened to services.
     pub(super) services: BTreeMap<ServiceName, Trouble>,
@@ -40,9 +41,40 @@ pub(super) struct Trouble {
     pub(super) times: u32,
 }
 
-impl Failover {
-    pub(super) fn new(event: &HistoryEvent, witnesses: BTreeSet<NodeId>, now: Timestamp) -> Self {
-        let (first, began) = (event.id, event.time);
+/// The loss of a host, or the end of a service with it.
+#[derive(Clone, Copy)]
+pub(super) struct Loss<'a> {
+    pub(super) failover: &'a Failover,
+    host: NodeId,
+}
+
+/// The losses in these failovers, by the events that say so.
+pub(super) fn losses(failovers: &[Failover]) -> BTreeMap<EventId, Loss<'_>> {
+    let mut losses = BTreeMap::new();
+    for failover in failovers {
+        let hosts = failover.hosts.iter().map(|host| (host.event, host.node));
+        let services = failover.services.iter().filter_map(|service| Some((service.event, service.host?)));
+        losses.extend(hosts.chain(services).map(|(event, host)| (event, Loss { failover, host })));
+    }
+    losses
+}
+
+/// Whether an event about a VM or service gets a message, also if its host is fine. An address or a device in a service's way does
+/// not: the service has not failed, and has an alarm.
+pub(super) fn is_trouble(event: &HistoryEvent) -> bool {
+    use EventName::*;
+    let failures =
+        [Died, Missing, Panicked, PanickedAndRestarted, ResourceFailed, EndedWithHost, LostInMigration, Killed];
+    let while_it_runs =
+        [Troubled, ResourcesNotChanged, RunsInPart, DefinitionDiffers, StateCannotFollow, SnapshotsRefused];
+    let of_work = [StartFailed, UndoFailed, StopFailed, MigrationFailed, MigrationCancelled];
+    let others = [CopyFound, RunsTwice, MovedAway, DependencyGone, MakesRoom];
+    let lists: [&[EventName]; 4] = [&failures, &while_it_runs, &of_work, &others];
+    event.name.is_some_and(|name| lists.iter().any(|list| list.contains(&name)))
+}
+
+impl Incident {
+    pub(super) fn new(first: EventId, began: Timestamp, witnesses: BTreeSet<NodeId>, now: Timestamp) -> Self {
         let (hosts, services) = (BTreeMap::new(), BTreeMap::new());
         Self { first, began, hosts, services, witnesses, noticed: now, active: now, told: false }
     }
@@ -53,21 +85,22 @@ impl Failover {
         service || event.node.is_some_and(|node| self.hosts.contains_key(&node))
     }
 
-    pub(super) fn note(&mut self, event: &HistoryEvent) {
-        let Some(service) = &event.service else {
-            if let Some(node) = event.node {
-                self.hosts.entry(node).or_insert(event.time);
-            }
-            return;
-        };
-        // A service that ended with its host is a warning. One that could not be started there is an error.
-        let ended = event.kind == EventKind::Service && event.severity == Severity::Warning;
-        let with_host = event.node.filter(|node| ended && self.hosts.contains_key(node));
+    pub(super) fn note(&mut self, event: &HistoryEvent, loss: Option<Loss<'_>>) {
+        if let Some(Loss { failover, host }) = loss {
+            self.hosts.entry(host).or_insert(failover.began);
+        }
+        let Some(service) = &event.service else { return };
+        let with_host = loss.map(|loss| loss.host);
         let new = || Trouble { at: event.time, text: event.text.clone(), with_host, times: 0 };
         let trouble = self.services.entry(service.clone()).or_insert_with(new);
-        // One failure of a resource can have further observations, such as that it stays stopped.
-        let follows = service.is_tree() && event.cause.is_some();
-        trouble.times += u32::from(event.kind == EventKind::Observation && !follows);
+        // That a resource stays stopped follows from its failure, which has an event of its own.
+        trouble.times += u32::from(event.kind == EventKind::Observation && event.name != Some(EventName::RunsInPart));
+    }
+
+    /// The VMs and services that wait until its hosts are fenced. It does not keep them: if a host comes back, they have not failed.
+    pub(super) fn waiting<'a>(&self, failovers: &'a [Failover]) -> Vec<&'a Outage> {
+        let waiting = failovers.iter().flat_map(|failover| &failover.services).filter(|it| it.waits_for_fencing);
+        waiting.filter(|service| service.host.is_some_and(|host| self.hosts.contains_key(&host))).collect()
     }
 
     /// The present status of its services.
