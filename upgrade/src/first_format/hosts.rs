@@ -55,7 +55,7 @@ impl Stored {
         let is_down = matches!(standing, Standing::Down(_));
         let host = self.host(id);
         (host.standing, host.since, host.last_event) = (standing, event.time, Some(event.id));
-        host.end_readiness();
+        host.unverified = false;
         if is_down {
             host.ended = true;
             self.release(id);

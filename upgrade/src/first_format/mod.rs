@@ -159,9 +159,7 @@ impl Stored {
         let software = Software::first_release();
         for host in self.nodes.values_mut() {
             host.software = host.boot.is_some().then(|| software.clone());
-            if host.has_reported() {
-                host.end_readiness();
-            }
+            host.ready = false;
             host.available &= host.standing == Standing::Online;
             host.drain.iter_mut().for_each(|drain| drain.request = None);
         }

@@ -36,7 +36,7 @@ impl Stored {
             What::Inventory { boot, running } if host.boot.as_ref() == Some(boot) => {
                 host.running = running.iter().filter_map(|domain| service_of(domain)).collect();
                 host.left_behind.retain(|name| host.running.contains(name));
-                host.end_readiness();
+                host.unverified = false;
                 for (name, service) in &mut self.services {
                     let learn = if host.running.contains(name) { runs_on } else { no_copy_on };
                     learn(service, entry.from);
