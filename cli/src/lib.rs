@@ -7,6 +7,8 @@
 //! `belay/` has the commands of `belay`, and `old/` those of the Cluster Suite. A command imports only its own files and
 //! `shared/`; an old one also `old/shared/`. `setup/` makes hosts members of a cluster, for the commands that do so.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod belay;
 #[doc(hidden)]
 pub mod documents;

@@ -2,6 +2,8 @@
 //!
 //! It carries out the actions of the engine's node and reports the results to it. It decides nothing.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 pub mod control;
 mod delays;
 pub mod executor;

@@ -1,5 +1,7 @@
 //! Reads the command line, sets up the log, and runs the daemon.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 use belayd::settings::Settings;
 use belayd::shell;
 use belayd::store::Store;

@@ -3,6 +3,8 @@
 //! There is one way each to run a [`program`], replace a [`file`](mod@file), read the [`mounts`], read a [`process`] and
 //! [`ping`] a host. Most calls can block, so the daemon's main loop makes only those that work in memory.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 pub mod address;
 pub mod file;
 pub mod migration_keys;

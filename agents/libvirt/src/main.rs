@@ -18,6 +18,8 @@
 //! Imports point downwards in this order: this file, [`calls`], [`link`], [`domains`], [`local_state`], and the small modules that
 //! they share, with [`threads`] and [`mod@log`] at the bottom.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod calls;
 mod direct_read;
 mod dispatcher;

@@ -1,12 +1,12 @@
 //! Finds out what this host lacks for a tree, and what else would start its resources. It changes nothing.
 
 use crate::host::mounts;
-use belay_system::mounts::unescape;
 use crate::host::program::{PATH, Runner};
 use crate::host::systemd;
 use crate::parts::{address, mount, nfs_server, ocf, script, unit};
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::tree::{Claim, Mount, Ocf, Resource, ResourceKind, Tree};
+use belay_system::mounts::unescape;
 use std::path::Path;
 use std::time::Duration;
 

@@ -9,7 +9,8 @@
 //!
 //! No thread touches a file system or a disk of a service. Child processes do that, because the kernel may never return.
 
-mod status;
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod check;
 mod child;
 mod host;
@@ -17,15 +18,16 @@ mod log;
 mod parts;
 mod server;
 mod service;
+mod status;
 mod unmanaged;
 
 use belay_proto::resources::{FOLDER, RECORDS, SOCKET};
-use status::StatusTable;
 use clap::Parser;
 use host::events::Events;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{SigSet, Signal};
 use sd_notify::NotifyState;
+use status::StatusTable;
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;

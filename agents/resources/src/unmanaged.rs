@@ -2,13 +2,13 @@
 
 use crate::host::events::Topic;
 use crate::host::mounts;
-use belay_system::mounts::Mounts;
 use crate::host::network::Network;
 use crate::host::program::Runner;
 use crate::host::wait;
 use crate::{Agent, Outcome};
 use belay_proto::tree::Claim;
 use belay_system::Waker;
+use belay_system::mounts::Mounts;
 use std::cell::OnceCell;
 use std::io;
 use std::os::fd::AsFd;

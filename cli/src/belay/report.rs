@@ -13,17 +13,20 @@ use belay_config::edit::escaped;
 use belay_config::{definition_without_secrets, for_report, is_secret, mask, secrets};
 use belay_proto::Span;
 use belay_system::Scratch;
+use belay_system::program::Program;
 use belay_system::secrets::Secrets;
 use clap::Args;
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::time::Duration;
 use std::{io, thread};
 
-/// How many seconds each program may take.
-const LIMIT: &str = "30";
+/// How long each program may take.
+const LIMIT: Duration = Duration::from_secs(30);
+/// The same for `tar`, which may write to a slow disk.
+const TAR_LIMIT: Duration = Duration::from_secs(600);
 /// The newest lines of the journal.
 const LINES_MAX: &str = "100000";
 
@@ -78,17 +81,20 @@ pub(super) fn run(socket: &Path, options: &ReportOptions, console: &mut Console)
     let failed = |error: io::Error| Failure::of_file("write", &archive, &error);
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&archive).map_err(failed)?;
     let (files, problems) = collect(socket, options.since);
-    let written = write(&name, &files).and_then(|folder| {
-        let mut tar = Command::new("tar");
-        tar.args(["--create", "--gzip", "--directory"]).arg(folder.path()).arg(&name).stdout(file).status()
+    let written = write(&name, &files).map_err(failed).and_then(|folder| {
+        let tar =
+            Program::new("tar", TAR_LIMIT).args(["--create", "--gzip", "--directory"]).arg(folder.path()).arg(&name);
+        let why = match tar.stdout_to(file).run() {
+            Ok(ended) if ended.status.success() => return Ok(()),
+            Ok(ended) => ended.stderr,
+            Err(error) => error.to_string(),
+        };
+        Err(Failure::of(format!("tar could not write {}: {}", archive.display(), why.trim())))
     });
-    if !written.as_ref().is_ok_and(ExitStatus::success) {
+    written.inspect_err(|_| {
         // It would keep the next attempt from using this name.
         let _ = fs::remove_file(&archive);
-    }
-    if !written.map_err(failed)?.success() {
-        return Err(Failure::of(format!("tar could not write {}", archive.display())));
-    }
+    })?;
     let names: Vec<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
     console.print_plain(&format!("{} has:\n  {}\n", archive.display(), names.join("\n  ")))?;
     if !problems.is_empty() {
@@ -186,14 +192,14 @@ fn note(known: &mut BTreeSet<String>, text: &str) {
 
 /// What a command prints, and whether it succeeded.
 fn output(command: &str, socket: &Path, since: Span) -> io::Result<(String, bool)> {
-    let mut shell = Command::new("timeout");
-    shell.args([LIMIT, "sh", "-c", &format!("exec 2>&1; {command}")]).stdin(Stdio::null());
-    shell.env("BELAY", std::env::current_exe()?).env(SOCKET_VARIABLE, socket).env("SYSTEMD_PAGER", "");
+    let shell = Program::new("sh", LIMIT).args(["-c", command]).merge_output().output_max(usize::MAX);
+    let shell = shell.env("BELAY", std::env::current_exe()?).env(SOCKET_VARIABLE, socket).env("SYSTEMD_PAGER", "");
     let since = format!("--since=-{}s --lines={LINES_MAX} --output=short-precise", since.0 / 1000);
-    let output = shell.env("SINCE", since).output()?;
-    // 3 means that a unit does not run, or that a host is unprotected.
-    let succeeded = matches!(output.status.code(), Some(0 | 3));
-    Ok((String::from_utf8_lossy(&output.stdout).into_owned(), succeeded))
+    Ok(match shell.env("SINCE", since).run() {
+        // 3 means that a unit does not run, or that a host is unprotected.
+        Ok(ended) => (ended.stdout, matches!(ended.status.code(), Some(0 | 3))),
+        Err(error) => (format!("{}\nit {}\n", error.stdout, error.cause), false),
+    })
 }
 
 /// Writes the files below a private folder.

@@ -11,6 +11,7 @@ use belay_engine::node::Event;
 use belay_engine::work::CorosyncWork;
 use belay_proto::entry::What;
 use belay_proto::{CorosyncFile, NodeId, Protocol, hash};
+use belay_system::program::Program;
 use belay_system::{Scratch, addresses, is_own, keep, migration_keys, replace_text};
 use std::fs;
 use std::io;
@@ -25,7 +26,7 @@ const KEY: &str = "/etc/corosync/authkey";
 const RENEWAL: &str = "belay-renew.service";
 
 /// Corosync's programs answer within milliseconds, or wait for a ring that has failed.
-const TIMEOUT_SECONDS: u32 = 10;
+const PROGRAM_LIMIT: Duration = Duration::from_secs(10);
 
 /// What `corosync-cfgtool` says while corosync does not run.
 const ABSENT: &str = "Could not initialize corosync configuration API";
@@ -190,12 +191,11 @@ fn check(text: &str, own_address: Option<&str>, folder: &Path) -> Result<(), Str
 
 /// Runs a program of corosync. The error is the first one that it prints.
 fn run(command: &[&str]) -> Result<(), String> {
-    let output = belay_system::program::run(TIMEOUT_SECONDS, command);
-    let output = output.map_err(|error| format!("{} cannot be run: {error}", command.join(" ")))?;
+    let output = Program::of_words(command, PROGRAM_LIMIT).run().map_err(|error| error.to_string())?;
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
+    let said = output.stderr;
     let error = said.lines().find(|line| line.to_ascii_lowercase().contains("error")).unwrap_or("it gives no reason");
     Err(format!("{}: {}", command.join(" "), error.trim()))
 }

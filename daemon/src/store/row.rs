@@ -35,10 +35,8 @@ pub struct SnapshotRow {
 
 /// The checksum of a row: FNV-1a over its parts. It detects damage, not manipulation.
 pub(super) fn checksum(parts: &[&str]) -> String {
-    let mut sum: u64 = 0xcbf2_9ce4_8422_2325;
-    for byte in parts.iter().flat_map(|part| part.bytes().chain([0])) {
-        sum = (sum ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    }
+    use belay_proto::hash::{START, extend};
+    let sum = parts.iter().fold(START, |sum, part| extend(extend(sum, part.as_bytes()), &[0]));
     format!("{sum:016x}")
 }
 

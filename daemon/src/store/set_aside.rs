@@ -95,6 +95,7 @@ fn free_name(dir: &Path, mut number: u32) -> (PathBuf, bool) {
 }
 
 /// Renames the files. The database is first: without it, the next start knows that the others are left over.
+#[expect(clippy::disallowed_methods, reason = "the folder is synchronised once, after all files")]
 fn set_aside(dir: &Path) -> Result<PathBuf, StoreError> {
     let (kept, _) = free_name(dir, 1);
     for suffix in SUFFIXES {

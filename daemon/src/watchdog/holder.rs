@@ -41,6 +41,7 @@ impl Holder {
         }
         // Also for writing, so that the holder never reads the end of the file.
         let pipe = OpenOptions::new().read(true).write(true).open(&self.pipe)?;
+        #[expect(clippy::disallowed_methods, reason = "the holder must outlive the daemon")]
         let mut command = Command::new("/bin/sh");
         command.args(["-c", SCRIPT, "belay-watchdog-holder"]).env_clear();
         let mut child = command.stdin(pipe).stdout(device.try_clone_to_owned()?).stderr(Stdio::null()).spawn()?;

@@ -5,6 +5,8 @@
 //!
 //! The agent reads `key=value` lines from standard input, and has only the actions and parameters that Belay uses.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod host;
 pub mod process;
 

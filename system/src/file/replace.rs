@@ -63,6 +63,7 @@ pub fn replace_text(path: &Path, text: &str, like: Option<&Metadata>) -> io::Res
 ///
 /// # Errors
 /// As [`replace`].
+#[expect(clippy::disallowed_methods, reason = "this is the one way")]
 pub fn replace_unsynced(path: &Path, content: impl AsRef<[u8]>, access: Access, drafts: &Path) -> io::Result<()> {
     fs::rename(draft(drafts, content.as_ref(), access)?.path(), path)
 }
@@ -84,6 +85,7 @@ fn draft(folder: &Path, content: &[u8], access: Access) -> io::Result<Scratch> {
 ///
 /// # Errors
 /// When one of the folders cannot be written, or the disk fails.
+#[expect(clippy::disallowed_methods, reason = "this is the one way")]
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     sync_folder_of(to)

@@ -92,6 +92,7 @@ fn describe(error: &io::Error) -> String {
 
 impl Program {
     /// A name without a slash is searched for in `PATH`.
+    #[expect(clippy::disallowed_methods, reason = "this is the one way")]
     pub fn new(program: impl AsRef<OsStr>, limit: Duration) -> Self {
         let (command, limit) = (Command::new(program), limit.min(LIMIT_MAX));
         Self {
@@ -227,15 +228,4 @@ fn wait(mut events: Vec<PollFd<'_>>, until: Instant) {
     // `poll` counts whole milliseconds.
     let left = until.saturating_duration_since(Instant::now()) + Duration::from_nanos(999_999);
     let _ = poll(&mut events, PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX));
-}
-
-/// Runs a program for at most this many seconds. `timeout` then also ends what the program has started.
-///
-/// # Errors
-/// When `timeout` cannot be started.
-pub fn run(seconds: u32, command: &[&str]) -> io::Result<std::process::Output> {
-    let mut limited = Command::new("timeout");
-    limited.args(["--kill-after=1", &seconds.to_string()]).args(command).stdin(std::process::Stdio::null());
-    // Only the daemon may notify systemd.
-    limited.env("LC_ALL", "C").env_remove("NOTIFY_SOCKET").output()
 }

@@ -194,3 +194,20 @@ fn every_crate_obeys_the_lints_and_every_shared_dependency_is_used() {
     }
     refuse("manifests", &broken);
 }
+
+/// Clippy refuses the other ways to run a program or to replace a file, but it cannot see a path.
+#[test]
+fn only_the_system_crate_reads_mounts_and_processes() {
+    let forbidden = ["mountinfo\"", "/mounts\"", "/stat\"", "/environ\"", "read_dir(\"/proc\")", "pidfd_open"];
+    let product = ["agents/", "cli/", "daemon/", "demo/fence-demo/"];
+    let mut broken = Vec::new();
+    for file in files().iter().filter(|file| file.is(".rs") && !file.is_test()) {
+        if product.iter().any(|folder| file.path.starts_with(folder)) {
+            for (number, line) in code(file) {
+                let found = forbidden.iter().filter(|word| line.contains(**word));
+                broken.extend(found.map(|word| format!("{}:{number}: {word}", file.path)));
+            }
+        }
+    }
+    refuse("use belay_system::mounts and belay_system::process", &broken);
+}

@@ -121,7 +121,7 @@ fn is_older_accepted(location: &Path) -> bool {
 fn set_aside(location: &Path) -> io::Result<()> {
     let aside = with_end(location, REPLACED);
     remove(&aside)?;
-    fs::rename(location, &aside)?;
+    file::rename(location, &aside)?;
     log!("note: the cluster has another {}; this host's own is now {}", location.display(), aside.display());
     Ok(())
 }

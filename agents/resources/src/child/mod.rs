@@ -54,7 +54,7 @@ pub(crate) fn main(arguments: &[OsString]) -> ExitCode {
     ExitCode::from(FAILED)
 }
 
-#[allow(clippy::disallowed_methods, reason = "this process becomes the program, and the agent limits its time")]
+#[expect(clippy::disallowed_methods, reason = "this process becomes the program, and the agent limits its time")]
 fn run(arguments: &[OsString]) -> io::Result<()> {
     let [agent, note, scope, program, rest @ ..] = arguments else { return Err(io::ErrorKind::InvalidInput.into()) };
     Group(note.into()).register(&scope.to_string_lossy())?;

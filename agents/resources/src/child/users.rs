@@ -4,8 +4,8 @@
 //! in the mount table of that process.
 
 use crate::host::mounts;
-use belay_system::mounts::{Mount, Mounts};
 use crate::host::processes;
+use belay_system::mounts::{Mount, Mounts};
 use belay_system::process::Stat;
 use nix::sys::signal::Signal;
 use std::fs;
@@ -35,9 +35,11 @@ pub(super) fn find(point: &Path, signal: Option<Signal>) -> io::Result<String> {
 
 /// Names the processes whose mount namespaces keep a device that is not mounted here any more.
 pub(super) fn holders(device: u64, signal: Option<Signal>) -> String {
-    let has_it = |table: io::Result<Mounts>| table.is_ok_and(|table| table.0.iter().any(|it| mounts::is_of(it, device)));
+    let has_it =
+        |table: io::Result<Mounts>| table.is_ok_and(|table| table.0.iter().any(|it| mounts::is_of(it, device)));
     // Otherwise each process of the host would count.
-    let mut holders = if has_it(Mounts::read()) || has_it(Mounts::of_process(1)) { Vec::new() } else { processes::all() };
+    let mut holders =
+        if has_it(Mounts::read()) || has_it(Mounts::of_process(1)) { Vec::new() } else { processes::all() };
     holders.retain(|process| has_it(Mounts::of_process(process.pid)));
     if let Some(signal) = signal {
         holders.iter().filter(|process| !is_spared(process)).for_each(|process| processes::send(process, signal));

@@ -5,8 +5,8 @@
 //! what SIGKILL did not end, and is a number while the action runs.
 
 use super::processes;
-use belay_system::process::Stat;
 use crate::{Outcome, log};
+use belay_system::process::Stat;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -33,7 +33,8 @@ impl Group {
 
     /// The first process of the group calls this, before it starts any other.
     pub(crate) fn register(&self, scope: &str) -> io::Result<()> {
-        let own = processes::running(nix::unistd::setsid()?.as_raw()).ok_or_else(|| io::Error::other("/proc is missing"))?;
+        let own =
+            processes::running(nix::unistd::setsid()?.as_raw()).ok_or_else(|| io::Error::other("/proc is missing"))?;
         fs::write(&self.0, format!("{} {} {scope}", own.pid, own.started)).map_err(|error| {
             io::Error::other(format!("cannot write to {}: {error}", self.0.parent().unwrap_or(&self.0).display()))
         })
@@ -87,6 +88,7 @@ impl Group {
         let _ = fs::remove_file(&self.0);
     }
 
+    #[expect(clippy::disallowed_methods, reason = "the note is in /run, and ends with the boot like its processes")]
     pub(crate) fn give_role(&self, role: &str) {
         let _ = fs::rename(&self.0, self.0.with_extension(role));
     }

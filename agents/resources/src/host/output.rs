@@ -69,7 +69,7 @@ fn discard(mut pipe: PipeReader, scope: Option<&str>) {
 
 /// It ends with the last process that has the pipe. It is no member of the daemon's group, whose stop would end it too early, and
 /// its scope protects it from `systemctl kill belay-resources`. Like the agent, it blocks SIGTERM and is spared if memory runs out.
-#[allow(clippy::disallowed_methods, reason = "it runs as long as the daemon, without a time limit")]
+#[expect(clippy::disallowed_methods, reason = "it runs as long as the daemon, without a time limit")]
 fn cat(pipe: &PipeReader, scope: Option<&str>) -> io::Result<Child> {
     let mut command = Command::new("env");
     command.args(

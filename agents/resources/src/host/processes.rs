@@ -1,9 +1,9 @@
 //! Lists and ends processes.
 
 use super::wait;
-use belay_system::process::{Pidfd, Stat, pids};
 use crate::Outcome;
 use belay_proto::text::clean;
+use belay_system::process::{Pidfd, Stat, pids};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs;

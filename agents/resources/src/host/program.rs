@@ -7,8 +7,8 @@ use super::{systemd, wait};
 use crate::{Outcome, child};
 use belay_proto::hash;
 use belay_system::Waker;
-use belay_system::secrets::Secrets;
 use belay_system::process::Pidfd;
+use belay_system::secrets::Secrets;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
@@ -237,7 +237,10 @@ impl<'a> Runner<'a> {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "the agent supervises its programs itself: they may hang in the kernel, or outlive it")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the agent supervises its programs itself: they may hang in the kernel, or outlive it"
+)]
 fn spawn(program: &Program, group: &Group, number: &str) -> io::Result<(Child, Output)> {
     let (output, writer) = Output::new()?;
     let has_scope = program.role != Role::Brief && systemd::is_there();

@@ -1,12 +1,12 @@
 //! An IP address on an interface.
 
-use belay_proto::text::command;
 use super::{Actions, StopContext};
 use crate::host::events::Topic;
 use crate::host::neighbours;
 use crate::host::network::{Assigned, Network};
 use crate::host::program::Runner;
 use crate::{Outcome, log};
+use belay_proto::text::command;
 use belay_proto::tree::{self, Claim};
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -113,7 +113,7 @@ pub(super) fn is_absent(address: IpAddr) -> Outcome {
     match Network::read()?.find(address).next() {
         Some(Assigned { prefix, interface, .. }) => {
             let fix = command(&["ip", "address", "del", &format!("{address}/{prefix}"), "dev", interface]);
-Err(format!("{address} is still on {interface}; run: {fix}"))
+            Err(format!("{address} is still on {interface}; run: {fix}"))
         }
         None => Ok(()),
     }

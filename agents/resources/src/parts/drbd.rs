@@ -1,9 +1,9 @@
 //! The primary role of a DRBD resource.
 
-use belay_proto::text::command;
 use super::{Actions, StopContext};
 use crate::Outcome;
 use crate::host::program::{Program, Runner};
+use belay_proto::text::command;
 use belay_proto::tree::Check;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -45,7 +45,7 @@ impl Drbd {
         while let Err(error) = self.drbdadm(action, runner) {
             if !runner.pause(Duration::from_millis(250)) {
                 let status = command(&["drbdadm", "status", &self.resource]);
-return Err(format!("{}; see: {status}", runner.with_cause(error, before)));
+                return Err(format!("{}; see: {status}", runner.with_cause(error, before)));
             }
             before = Some(error);
         }
@@ -71,7 +71,11 @@ impl Actions for Drbd {
 
     fn is_gone(&self, runner: &Runner, _context: StopContext) -> Outcome {
         match self.is_primary(runner)? {
-            Some(true) => Err(format!("{} is still primary; run: {}", self.resource, command(&["drbdadm", "secondary", &self.resource]))),
+            Some(true) => Err(format!(
+                "{} is still primary; run: {}",
+                self.resource,
+                command(&["drbdadm", "secondary", &self.resource])
+            )),
             _ => Ok(()),
         }
     }

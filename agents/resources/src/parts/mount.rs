@@ -3,12 +3,12 @@
 use super::{Actions, StopContext};
 use crate::host::events::Topic;
 use crate::host::mounts;
-use belay_system::mounts::{Mount as Entry, Mounts};
 use crate::host::program::{Program, Role, Runner};
 use crate::host::systemd;
 use crate::{Outcome, child, log};
 use belay_proto::text::{command, word};
 use belay_proto::tree::{self, Check, Claim};
+use belay_system::mounts::{Mount as Entry, Mounts};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::time::Duration;
@@ -126,7 +126,11 @@ impl Mount {
         let (Some((path, _)), true) = (&self.device, is_wanted) else { return Ok(()) };
         let ended = runner.run(Program::new(&["fsck", "-p", path]))?;
         // 1 and 2 mean that it has corrected errors.
-        if matches!(ended.code, Some(0..=3)) { Ok(()) } else { Err(format!("{}; run: {}", ended.describe(), command(&["fsck", path]))) }
+        if matches!(ended.code, Some(0..=3)) {
+            Ok(())
+        } else {
+            Err(format!("{}; run: {}", ended.describe(), command(&["fsck", path])))
+        }
     }
 
     fn mount_program(&self) -> Program {
@@ -266,7 +270,9 @@ impl Actions for Mount {
         // The namespace of a process that is ending may hold it for a moment.
         let patience = runner.renewed(USERS_END_WITHIN.min(runner.left()));
         while self.is_released(runner, context).is_err() && patience.pause(Duration::from_millis(100)) {
-            if self.wanted.force_unmount && let Some((_, number)) = &self.device {
+            if self.wanted.force_unmount
+                && let Some((_, number)) = &self.device
+            {
                 let signal = if patience.left() > patience.limit / 2 { "SIGTERM" } else { "SIGKILL" };
                 let _ = runner.output(&[child::HOLDERS, &number.to_string(), signal]);
             }

@@ -3,12 +3,12 @@
 use super::{Actions, StopContext, address, nfs_server};
 use crate::host::events::Topic;
 use crate::host::mounts;
-use belay_system::mounts::unescape;
 use crate::host::program::{Ended, Program, Role, Runner};
 use crate::unmanaged::View;
 use crate::{Outcome, child};
 use belay_proto::text::command;
 use belay_proto::tree::{self, Check, Claim, ResourceKind};
+use belay_system::mounts::unescape;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -101,8 +101,10 @@ impl Ocf {
         if mounts::read()?.top(Path::new(folder)).is_some() {
             return Err(format!("{folder} is still mounted; run: {}", command(&["umount", folder])));
         }
-        if context.claim_stays { return Ok(()); }
-let Some(claim) = self.claim() else { return Ok(()) };
+        if context.claim_stays {
+            return Ok(());
+        }
+        let Some(claim) = self.claim() else { return Ok(()) };
         if let Some(found) = View::default().find(&claim, &[], runner)? {
             return Err(format!("{found}; unmount it"));
         }
@@ -223,7 +225,7 @@ fn is_not_exported(table: &str, folders: &str, clients: &str) -> Outcome {
         let has_folder = folders.split_whitespace().chain([folders]).any(|it| Path::new(it) == Path::new(&folder));
         if has_folder && clients.split_whitespace().any(|it| plain(it) == plain(client)) {
             let fix = command(&["exportfs", "-u", &format!("{client}:{folder}")]);
-return Err(format!("{folder} is still exported; run: {fix}"));
+            return Err(format!("{folder} is still exported; run: {fix}"));
         }
     }
     Ok(())

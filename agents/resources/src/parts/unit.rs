@@ -1,13 +1,13 @@
 //! A unit of systemd.
 
-use belay_proto::text::command;
 use super::{Actions, LEFTOVERS_END_WITHIN, StopContext};
 use crate::host::events::Topic;
 use crate::host::processes;
-use belay_system::process::Stat;
 use crate::host::program::{Program, Runner};
 use crate::host::systemd;
 use crate::{Outcome, log};
+use belay_proto::text::command;
+use belay_system::process::Stat;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use super::limit;
 use super::record::Held;
 use crate::host::program::Runner;
-use crate::host::{wait};
+use crate::host::wait;
 use crate::parts::Part;
 use crate::{Agent, Outcome, log};
 use belay_proto::time::Span;

@@ -2,9 +2,9 @@
 //!
 //! Later versions must read it: each new field needs a default.
 
-use belay_proto::text::command;
 use crate::parts::Part;
 use belay_proto::resources::RECORDS;
+use belay_proto::text::command;
 use belay_proto::tree::Tree;
 use belay_system::file::{Access, replace_unsynced};
 use serde::{Deserialize, Serialize};

@@ -54,7 +54,8 @@ impl Service {
     }
 
     fn start_part(&mut self, resource: &Resource, part: &Part, runner: &Runner) -> Outcome {
-        let shared = if part.claim().is_none() { self.agent.status.parts_with_identity(&part.identity()).pop() } else { None };
+        let shared =
+            if part.claim().is_none() { self.agent.status.parts_with_identity(&part.identity()).pop() } else { None };
         // An OCF agent finds its state under the name of the instance that has started.
         let part = shared.as_ref().filter(|it| matches!(it, Part::Ocf(_))).unwrap_or(part);
         let runs = shared.is_some() && part.check(runner, monitor::lightest_check(resource)).is_ok();

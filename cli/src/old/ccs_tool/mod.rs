@@ -16,10 +16,10 @@ use crate::shared::warning;
 use belay_config::Cluster;
 use belay_config::edit::{self, Attributes, Edit, Subject, escaped};
 use belay_config::model::{Device, FenceDevice, Method, Node};
+use belay_system::program::{Cause, Program};
 use belay_system::replace_text;
-use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::time::Duration;
 
 const ADD: &str = "belay service add NAME, or belay config edit";
 
@@ -102,16 +102,13 @@ fn query(path: &str, socket: &Path, console: &mut Console) -> Result<u8, Failure
     let failed = |text: String| Failure::new(NO_RESULT, format!("Query failed: {text}"));
     let text = text_in_force(socket).map_err(|error| failed(error.to_string()))?;
     // The text has passwords, so it must not be on a command line.
-    let mut xmllint = Command::new("xmllint");
-    xmllint.args(["--xpath", &format!("string({path})"), "-"]).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let missing = |error| failed(format!("cannot run xmllint: {}; install libxml2-utils", describe(&error)));
-    let mut child = xmllint.spawn().map_err(missing)?;
-    if let Some(mut input) = child.stdin.take() {
-        // It ends early if the XPath is wrong.
-        let _ = input.write_all(text.as_bytes());
-    }
-    let found = child.wait_with_output()?;
-    let value = String::from_utf8_lossy(&found.stdout);
+    let xmllint = Program::new("xmllint", Duration::from_secs(60)).args(["--xpath", &format!("string({path})"), "-"]);
+    let found = xmllint.input(text).run().map_err(|error| match error.cause {
+        Cause::Missing => failed(format!("{error}; install libxml2-utils")),
+        _ => failed(error.to_string()),
+    })?;
+    found.stderr.lines().for_each(|line| console.print_error(line));
+    let value = found.stdout;
     if value.trim().is_empty() {
         return Err(failed(format!("the configuration has no {path}")));
     }

@@ -5,10 +5,11 @@ use crate::shared::console::Failure;
 use crate::shared::paths::{cluster_conf, corosync_conf};
 use belay_config::{Cluster, corosync, decode, edit};
 use belay_proto::NodeId;
+use belay_system::program::Program;
 use belay_system::{addresses, is_own};
 use std::fs::File;
 use std::io::{self, Read};
-use std::process::Command;
+use std::time::Duration;
 
 /// Corosync's own tool creates keys of this length.
 const KEY_BYTES: usize = 256;
@@ -55,8 +56,10 @@ pub(crate) fn refuse_here(text: &str, me: Option<NodeId>) -> Result<(), Failure>
         Some(format!("this host does not have the address {ip}: add it, or correct cluster.conf"))
     };
     let unencrypted = || {
-        let version = (!corosync::is_encrypted(text)).then(|| Command::new("corosync").arg("-v").output())?.ok()?;
-        let refuses = String::from_utf8_lossy(&version.stdout).contains("enforce_encryption");
+        let version = (!corosync::is_encrypted(text))
+            .then(|| Program::new("corosync", Duration::from_secs(60)).arg("-v").run())?
+            .ok()?;
+        let refuses = version.stdout.contains("enforce_encryption");
         refuses.then(|| {
             "corosync on this host starts only with encryption: the cluster needs a key, and secauth".to_owned()
         })

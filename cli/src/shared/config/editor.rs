@@ -12,6 +12,7 @@ use std::process::Command;
 pub(crate) fn open(file: &Path) -> Result<(), Failure> {
     let set = |variable: &str| std::env::var(variable).ok().filter(|editor| !editor.trim().is_empty());
     let editor = set("VISUAL").or_else(|| set("EDITOR")).unwrap_or_else(|| "vi".to_owned());
+    #[expect(clippy::disallowed_methods, reason = "an editor has no time limit, and $EDITOR is a command line")]
     let ended = Command::new("sh").args(["-c", &format!("{editor} \"$1\""), "sh"]).arg(file).status();
     match ended {
         Ok(status) if status.success() => Ok(()),

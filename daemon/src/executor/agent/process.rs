@@ -62,6 +62,7 @@ impl AgentProcess {
     /// Starts the program in a process group of its own. Otherwise Ctrl-C in a terminal would also end the agent, which
     /// the daemon still needs to stop VMs.
     pub(super) fn start(uri: &Arc<str>, settings: &AgentSettings) -> io::Result<Self> {
+        #[expect(clippy::disallowed_methods, reason = "the agent runs as long as the daemon, which supervises it")]
         let mut child = Command::new(&settings.program)
             .arg("--uri")
             .arg(&**uri)

@@ -138,6 +138,7 @@ async fn start_when_written(starter: &Starter, agent: &Path) -> std::io::Result<
 /// Starts the agent with one pipe for standard output and standard error, which keeps their order.
 async fn start(starter: &Starter, agent: &Path) -> std::io::Result<(Child, pipe::Receiver)> {
     let (reader, writer) = std::io::pipe()?;
+    #[expect(clippy::disallowed_methods, reason = "fence agents have their own rules for killing")]
     let mut command = Command::new(agent);
     command
         .stdin(Stdio::piped())
