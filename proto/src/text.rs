@@ -54,7 +54,7 @@ pub fn clean(text: &str) -> String {
 /// Returns a name as a shell reads it as one word.
 #[must_use]
 pub fn word(name: &str) -> String {
-    let plain = name.chars().all(|c| c.is_alphanumeric() || "-_.+:/".contains(c));
+    let plain = name.chars().all(|c| c.is_alphanumeric() || "-_.+:/@".contains(c));
     if plain && !name.is_empty() { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
 }
 
@@ -85,6 +85,12 @@ mod tests {
         for text in ["Lüfter tauschen", "替换风扇", "می\u{200c}خواهم", "שלום", "👩\u{200d}🔧"] {
             assert_eq!((check(text, 100), clean(text).as_str()), (Ok(()), text));
         }
+    }
+
+    #[test]
+    fn only_words_that_a_shell_would_change_get_quotes() {
+        let words = ["systemctl", "getty@tty1.service", r"a\x2db", "R&D;$(id)", "it's", ""];
+        assert_eq!(command(&words), r"systemctl getty@tty1.service 'a\x2db' 'R&D;$(id)' 'it'\''s' ''");
     }
 
     #[test]

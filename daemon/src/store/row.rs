@@ -1,6 +1,7 @@
 //! Converts entries, snapshots and events to rows and back, and detects damaged rows.
 
 use belay_proto::entry::{Entry, What};
+use belay_proto::hash::{START, extend};
 use belay_proto::history::{EventId, EventName, HistoryEvent};
 use belay_proto::{Index, NodeId, Term, Timestamp};
 use rusqlite::Row;
@@ -35,7 +36,6 @@ pub struct SnapshotRow {
 
 /// The checksum of a row: FNV-1a over its parts. It detects damage, not manipulation.
 pub(super) fn checksum(parts: &[&str]) -> String {
-    use belay_proto::hash::{START, extend};
     let sum = parts.iter().fold(START, |sum, part| extend(extend(sum, part.as_bytes()), &[0]));
     format!("{sum:016x}")
 }

@@ -11,6 +11,7 @@ use crate::state::services::Concern;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use crate::state::services::stored_waits::MoveWait;
 use belay_proto::alarm::{Alarm, AlarmKind};
+use belay_proto::text::command;
 use belay_proto::{NodeId, ServiceName, Span};
 
 /// A service that should run and is down for this long is an alarm.
@@ -138,8 +139,11 @@ fn failure_alarm(context: &Context, name: &ServiceName, record: &ServiceRecord) 
     let place = context.node_name(*at);
     let alarm = match why {
         Failure::MovedAway => AlarmKind::VmLeftCluster.alarm(format!("{name} {}", moved_away(&place))),
-        Failure::NotStopped { .. } if name.is_tree() => AlarmKind::ServiceNotStopped
-            .alarm(format!("{name} could not be stopped on {place}; see what is left there with: belay why {name}")),
+        Failure::NotStopped { .. } if name.is_tree() => {
+            let why = command(&["belay", "why", name.as_str()]);
+            AlarmKind::ServiceNotStopped
+                .alarm(format!("{name} could not be stopped on {place}; see what is left there with: {why}"))
+        }
         Failure::NotStopped { .. } => AlarmKind::VmNotStopped
             .alarm(format!("{name} could not be stopped on {place}: look there, then disable it")),
     };

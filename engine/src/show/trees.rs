@@ -7,6 +7,7 @@ use crate::state::services::resources::unmanaged_words;
 use crate::state::services::trouble::Trouble;
 use belay_proto::ServiceName;
 use belay_proto::alarm::{Alarm, AlarmKind};
+use belay_proto::text::command;
 
 pub(super) fn alarms(Overview { context, services, .. }: Overview<'_>) -> Vec<Alarm> {
     let mut alarms = Vec::new();
@@ -42,5 +43,6 @@ pub(super) fn alarms(Overview { context, services, .. }: Overview<'_>) -> Vec<Al
 /// Which resources of a running service are stopped.
 pub(super) fn partial_words(name: &ServiceName, record: &ServiceRecord) -> Option<String> {
     let ids = Vec::from_iter(record.tree.stopped.iter().map(String::as_str)).join(", ");
-    (!ids.is_empty()).then(|| format!("runs without {ids}; repair that, then run: clusvcadm -c {name}"))
+    let fix = || command(&["clusvcadm", "-c", name.as_str()]);
+    (!ids.is_empty()).then(|| format!("runs without {ids}; repair that, then run: {}", fix()))
 }

@@ -5,6 +5,7 @@ use super::context::Context;
 use super::journal::node_event;
 use super::membership::record::{NodeRecord, Standing};
 use super::services::record::ServiceRecord;
+use belay_proto::text::command;
 
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
@@ -31,8 +32,9 @@ pub(super) fn refusal(Overview { context, services, .. }: Overview<'_>, new: &Cl
         None => {
             let host = services.get(name)?.phase.hosts().into_iter().flatten().next()?;
             Some(format!(
-                "{name} is on {}, and this removes it: first run belay disable {name}",
-                context.node_name(host)
+                "{name} is on {}, and this removes it: first run {}",
+                context.node_name(host),
+                command(&["belay", "disable", name.as_str()])
             ))
         }
     })

@@ -65,7 +65,7 @@ pub(super) fn check(paths: &Paths, definition: &VmDefinition, had: &Belongings) 
             same_storage::check(paths, path, storage).map_err(failed)?;
         }
         let doubt = |other: &str, why: &str| {
-            let (name, target) = (word(&definition.name), &disk.target);
+            let (name, target) = (word(&definition.name), word(&disk.target));
             let path = word(&path.display().to_string());
             Err(failed(format!(
                 "Belay cannot tell which image of disk {target} is the newest: {why}. To keep what was written last: belay vm use-disk {name} \

@@ -6,6 +6,7 @@ use crate::shared::config::findings;
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{self, Console, Failure};
 use crate::shared::submit::new_id;
+use belay_proto::text::command;
 use std::path::{Path, PathBuf};
 
 pub(super) fn run(socket: &Path, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
@@ -20,8 +21,9 @@ pub(super) fn run(socket: &Path, approval: Approval, console: &mut Console) -> R
         let _ = std::fs::remove_dir_all(&folder);
     } else {
         console.print_error(&format!(
-            "Your text is kept in {file}\nCorrect it there, and put it into force with: belay config apply {file}",
-            file = file.display()
+            "Your text is kept in {file}\nCorrect it there, and put it into force with: {apply}",
+            file = file.display(),
+            apply = command(&["belay", "config", "apply", &file.to_string_lossy()])
         ));
     }
     result.map(Outcome::status)

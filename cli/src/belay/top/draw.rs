@@ -1,6 +1,6 @@
 //! Draws the view. The smallest terminal that shows everything has 80 columns and 24 lines.
 
-use super::view::{Popup, View, line};
+use super::view::{Popup, View};
 use crate::shared::forecast;
 use crate::shared::names::short_names;
 use crate::shared::tables::{Paint, event_paint, member_notes, service_notes, service_paint, service_word, state_word};
@@ -8,6 +8,7 @@ use crate::shared::times::{clock, rough};
 use crate::shared::warning;
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus};
 use belay_proto::history::HistoryEvent;
+use belay_proto::text::command as line;
 use belay_proto::{ServiceState, Span, Timestamp};
 use jiff::tz::TimeZone;
 use ratatui::Frame;

@@ -5,7 +5,7 @@ use crate::shared::names::members_by_id;
 use crate::shared::tables::{service_word, urgency};
 use belay_proto::control::{MemberStatus, ServiceStatus, Status};
 use belay_proto::history::HistoryEvent;
-use belay_proto::text::word;
+use belay_proto::text::command as line;
 use belay_proto::{NodeMode, ServiceName, ServiceState, Timestamp};
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
@@ -313,9 +313,4 @@ impl View {
             }
         }
     }
-}
-
-/// A command as an administrator types it.
-pub(super) fn line(words: &[String]) -> String {
-    words.iter().map(|text| word(text)).collect::<Vec<_>>().join(" ")
 }

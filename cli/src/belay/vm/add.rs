@@ -100,12 +100,13 @@ fn from_file(socket: &Path, name: &str, file: &Path, console: &mut Console) -> R
 }
 
 fn what_happens(name: &str, domain: &DomainDefinition, keeps_defined: bool) -> String {
-    let mut text = format!("The cluster keeps the definition of {name} now. See it with: belay vm show {name}\n");
+    let typed = word(name);
+    let mut text = format!("The cluster keeps the definition of {name} now. See it with: belay vm show {typed}\n");
     if domain.running.is_some() {
         text += &format!("{name} keeps running on this host, and Belay manages it.\n");
         if domain.persistent.is_none() {
             text +=
-                &format!("Its <cpu> lists the features of this host's CPU. Correct it with: belay vm edit {name}\n");
+                &format!("Its <cpu> lists the features of this host's CPU. Correct it with: belay vm edit {typed}\n");
         }
     }
     if !keeps_defined && domain.persistent.is_some() {

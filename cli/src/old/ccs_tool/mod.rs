@@ -16,6 +16,7 @@ use crate::shared::warning;
 use belay_config::Cluster;
 use belay_config::edit::{self, Attributes, Edit, Subject, escaped};
 use belay_config::model::{Device, FenceDevice, Method, Node};
+use belay_proto::text::word;
 use belay_system::program::{Cause, Program};
 use belay_system::replace_text;
 use std::path::{Path, PathBuf};
@@ -189,7 +190,10 @@ fn write(text: &str, file: &Path, arguments: &Arguments, console: &mut Console) 
     }
     replace_text(&target, text, like.as_ref()).map_err(|error| unwritable(&target, error))?;
     if console.hints {
-        console.print_error(&format!("To put it into force on all hosts: ccs_tool update {}", target.display()));
+        console.print_error(&format!(
+            "To put it into force on all hosts: ccs_tool update {}",
+            word(&target.to_string_lossy())
+        ));
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use crate::shared::console::{Console, Failure};
 use crate::shared::paths::path_from;
 use belay_proto::control::REPLY_TIMEOUT;
 use belay_proto::resources::{self, Answer, Call, Message, Order, Presence};
+use belay_proto::text::word;
 use belay_proto::tree::Tree;
 use belay_proto::{ServiceName, ServiceState, Span};
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};
@@ -74,12 +75,13 @@ fn ask_daemon(
     let Some(known) = status.services.iter().find(|known| known.name == *service) else {
         return Err(failed(format!("belayd runs and does not know {service}; add it with autostart=\"0\" first")));
     };
+    let typed = word(service.as_str());
     if !known.frozen && known.state != ServiceState::Disabled {
-        return Err(failed(format!("belayd manages {service}; first run: belay freeze {service} (or belay disable)")));
+        return Err(failed(format!("belayd manages {service}; first run: belay freeze {typed} (or belay disable)")));
     }
     let holder = if known.state == ServiceState::Failed { known.owner.or(known.last_owner) } else { known.owner };
     if operation == Operation::Start && holder.is_some_and(|holder| holder != status.node) {
-        return Err(failed(format!("another host may run {service}; start it there, or run: belay disable {service}")));
+        return Err(failed(format!("another host may run {service}; start it there, or run: belay disable {typed}")));
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use crate::shared::console::{Console, Failure};
 use belay_config::model::ServiceKind;
 use belay_config::{Severity, Validated, read_bytes};
 use belay_proto::ServiceName;
+use belay_proto::text::word;
 use belay_proto::tree::Tree;
 use operation::{FAILED, Operation, failed};
 use std::path::Path;
@@ -84,7 +85,9 @@ fn read(file: &str, console: &mut Console) -> Result<Validated, Failure> {
     let reading = read_bytes(file, &bytes);
     let serious = reading.diagnostics.iter().filter(|finding| finding.mistake || finding.severity == Severity::Error);
     serious.for_each(|finding| console.print_error(&finding.to_string()));
-    reading.cluster.ok_or_else(|| failed(format!("{file} cannot be used; see all findings with: belay check {file}")))
+    reading
+        .cluster
+        .ok_or_else(|| failed(format!("{file} cannot be used; see all findings with: belay check {}", word(file))))
 }
 
 /// A service and its resources. A VM has none.

@@ -14,6 +14,7 @@ use belay_config::{Cluster, Severity};
 use belay_engine::node::too_large;
 use belay_proto::control::Status;
 use belay_proto::entry::ClusterRequest;
+use belay_proto::text::word;
 use belay_proto::{Code, DefinitionText, Protocol, ServiceName};
 use clap::Args;
 use std::collections::BTreeMap;
@@ -278,7 +279,9 @@ pub(crate) fn apply(
 /// Puts the text of a file into force without a question, and prints errors only.
 pub(crate) fn apply_quietly(socket: &Path, file: &Path, text: String, console: &mut Console) -> Result<(), Failure> {
     match console.quietly(|console| apply(socket, file, text, Approval::GIVEN, console))? {
-        Outcome::Invalid => Err(Failure::new(1, format!("See all errors with: belay check {}", file.display()))),
+        Outcome::Invalid => {
+            Err(Failure::new(1, format!("See all errors with: belay check {}", word(&file.to_string_lossy()))))
+        }
         _ => Ok(()),
     }
 }

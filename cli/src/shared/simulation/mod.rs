@@ -11,6 +11,7 @@ use super::daemon::refused;
 use belay_engine::rehearsal::{Played, Rehearsal, RehearsalError, SimulatedEvent};
 use belay_engine::state::State;
 use belay_proto::control::SnapshotParameters;
+use belay_proto::text::word;
 use belay_proto::{NodeId, ServiceName};
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -80,7 +81,7 @@ pub(crate) fn begin(file: &Path) -> Result<(Rehearsal, Played), Failure> {
     let text = belay_config::decode(&bytes).map_err(|error| unreadable(&error.to_string()))?;
     let made = Rehearsal::cold(&text, &BTreeSet::new());
     made.map_err(|error| match error {
-        RehearsalError::Config(_) => Failure::of(format!("{error}\nSee all errors with: belay check {name}")),
+        RehearsalError::Config(_) => Failure::of(format!("{error}\nSee all errors with: belay check {}", word(&name))),
         other => Failure::of(other),
     })
 }

@@ -7,6 +7,7 @@ use crate::state::context::Context;
 use crate::state::journal::{Cause, event};
 use crate::state::membership::Membership;
 use belay_proto::history::EventName;
+use belay_proto::text::command;
 use belay_proto::{RequestId, ServiceName};
 
 impl Services {
@@ -39,8 +40,8 @@ impl Services {
     pub(in crate::state) fn add_ignored(&mut self, context: &mut Context, name: ServiceName) {
         let mut record = ServiceRecord::new(Phase::Disabled);
         (record.epoch, record.tree.ignored) = (self.retired, true);
-        let text =
-            format!("was ignored by the former version of Belay, and is disabled; to run it: belay enable {name}");
+        let enable = command(&["belay", "enable", name.as_str()]);
+        let text = format!("was ignored by the former version of Belay, and is disabled; to run it: {enable}");
         let seen = event(EventName::DisabledByUpgrade, text);
         context.journal.note_service(&name, &mut record.chain, seen, Cause::Root);
         self.insert(name, record);

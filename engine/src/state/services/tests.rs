@@ -1,9 +1,11 @@
 use crate::life::{AfterStop, Failure, MigrationStage, Phase, Wanted};
 use crate::state::State;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
+use crate::state::services::trouble::Trouble;
 use crate::work::WorkKind;
 use belay_proto::belongings::{Carried, Part};
 use belay_proto::entry::{Entry, GoneReason, Member, Seen, View, What, WorkOutcome};
+use belay_proto::pause::PauseReason;
 use belay_proto::ring::{RingId, RoundId};
 use belay_proto::{Incarnation, Index, NodeId, OwnershipEpoch, ServiceName, Term, Timestamp};
 
@@ -295,4 +297,40 @@ fn the_tpm_of_a_first_start_whose_host_was_lost_is_not_replaced_by_a_leftover() 
     let epoch = record(&state).epoch;
     apply(&mut state, ONE, What::Outcome { service: a(), epoch, outcome: WorkOutcome::Started });
     assert_eq!(record(&state).kept_on(), Some(ONE));
+}
+
+#[test]
+fn the_commands_in_alarms_and_refusals_quote_the_name() {
+    let name = "R&amp;D;$(id)";
+    let tree = format!(r#"<service name="{name}"><script name="s" file="/s" __independent_subtree="2"/></service>"#);
+    let conf = |version: &str, tree: &str| {
+        let text = CONF.replace(r#"version="1""#, &format!(r#"version="{version}""#));
+        What::Config { text: text.replace("</rm>", &format!(r#"<vm name="{name}" path="/vms"/>{tree}</rm>"#)) }
+    };
+    let mut state = cluster(&Phase::Disabled, false);
+    apply(&mut state, ONE, conf("2", &tree));
+    let (service, vm) = ("service:R&D;$(id)".parse().unwrap(), "vm:R&D;$(id)".parse().unwrap());
+    let mut raises = |name: &ServiceName, change: &dyn Fn(&mut ServiceRecord), end: &str| {
+        state.change(name, |service| {
+            service.record.phase = Phase::Started { owner: ONE };
+            change(service.record);
+        });
+        let alarms = state.alarms();
+        assert!(alarms.iter().any(|alarm| alarm.text.ends_with(end)), "{end}: {alarms:#?}");
+    };
+    let paused =
+        |why: PauseReason| move |record: &mut ServiceRecord| record.trouble = Some(Trouble::Paused(why.clone()));
+    raises(&vm, &paused(PauseReason::Crashed), "belay restart 'vm:R&D;$(id)'");
+    raises(&vm, &paused(PauseReason::Watchdog), "virsh resume 'R&D;$(id)'");
+    raises(
+        &service,
+        &|record| record.tree.stopped = ["script:s".to_owned()].into(),
+        "clusvcadm -c 'service:R&D;$(id)'",
+    );
+    let failed = Phase::Failed { at: ONE, why: Failure::NotStopped { then: AfterStop::Stop } };
+    raises(&service, &|record| record.phase = failed.clone(), "belay why 'service:R&D;$(id)'");
+
+    state.change(&service, |service| service.record.phase = Phase::Started { owner: ONE });
+    let events = state.apply(&Entry::new(ONE, Timestamp(1), conf("3", "")));
+    assert!(events.iter().any(|event| event.text.ends_with("belay disable 'service:R&D;$(id)'")), "{events:#?}");
 }

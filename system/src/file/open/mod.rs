@@ -4,6 +4,7 @@
 //! device might react when it is opened, and a file that another user can change would give that user the rights of
 //! root. This module opens only regular files, never waits, and reports which other users can change a file.
 
+use belay_proto::text::word;
 use nix::fcntl::{OFlag, open as open_at_once, openat, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat};
 use nix::unistd::{getegid, geteuid};
@@ -97,8 +98,8 @@ pub fn open_protected(path: &Path) -> Result<File, OpenError> {
 /// When the file's mode cannot be read.
 pub fn passwords_exposed(path: &Path, file: &File) -> io::Result<Option<String>> {
     let exposed = file.metadata()?.permissions().mode() & 0o004 != 0;
-    let path = path.display();
-    Ok(exposed.then(|| format!("{path} holds passwords, and its mode lets every user read it; run: chmod o= {path}")))
+    let (path, typed) = (path.display(), word(&path.to_string_lossy()));
+    Ok(exposed.then(|| format!("{path} holds passwords, and its mode lets every user read it; run: chmod o= {typed}")))
 }
 
 /// The parts of a path without the root, the last one first.

@@ -7,6 +7,7 @@ use super::program::{command, output};
 use crate::calls::migrate::address_in;
 use belay_proto::agent::{MigrationTarget, OtherHost};
 use belay_proto::check::{Finding, FindingKind};
+use belay_proto::text::word;
 use belay_system::side_by_side;
 use std::io::ErrorKind;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -46,7 +47,8 @@ fn problem(own: Option<&str>, host: &str, target: &MigrationTarget) -> Option<Fi
         Ok(said) => said,
         Err(why) => {
             return finding(format!(
-                "VMs cannot migrate to {host}: {why}. Try it with: virsh --connect {uri} hostname"
+                "VMs cannot migrate to {host}: {why}. Try it with: virsh --connect {} hostname",
+                word(uri)
             ));
         }
     };
