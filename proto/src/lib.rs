@@ -28,6 +28,7 @@ pub mod repair;
 pub mod request;
 pub mod resources;
 pub mod ring;
+mod rules;
 pub mod secret;
 pub mod service;
 pub mod since;
@@ -45,6 +46,7 @@ pub use ids::{BootId, Incarnation, Index, NodeId, OwnershipEpoch, RequestId, Ter
 pub use name::ServiceName;
 pub use protocol::{Protocol, Software};
 pub use request::{ClusterRequest, NodeMode, Request, ServiceRequest};
+pub use rules::Rule;
 pub use service::ServiceState;
 pub use since::Since;
 pub use time::{Span, Timestamp};

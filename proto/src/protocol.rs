@@ -3,7 +3,9 @@
 //! During an upgrade, two builds of Belay work in one cluster. Both must read each other's messages and draw the same
 //! conclusions from each entry. So the cluster has one [`Protocol`] in force, which the replicated state names. It is the
 //! newest that all hosts know. A build does not send a new variant or field, and does not apply a new rule, before the
-//! protocol that has it is in force.
+//! protocol that has it is in force. `since!` lists the former, and [`Rule`](crate::Rule) the latter.
+//!
+//! No release puts 5 to 10 into force. These numbers only say in messages what their reader must know.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -35,6 +37,8 @@ impl Protocol {
     pub const SERVICES: Self = Self(11);
     /// All that is new in the release 0.3. Each release opens one protocol at most.
     pub const V0_3: Self = Self(12);
+    /// The newest one that this build knows.
+    pub const NEWEST: Self = Self::V0_3;
     /// The newest one of each release: 0.1.0 and 0.2.0. A cluster can be upgraded from each of them.
     pub const RELEASES: [Self; 2] = [Self::FIRST, Self::SERVICES];
     /// The newest one of the last release.
@@ -46,7 +50,19 @@ impl Protocol {
     /// Whether members with this protocol can read all of a value.
     #[must_use]
     pub fn carries(self, value: &impl crate::Since) -> bool {
-        value.since() <= self
+        self.includes(value.since())
+    }
+
+    /// Whether members with this protocol can read what a message or a file says that it needs.
+    #[must_use]
+    pub fn includes(self, needed: Self) -> bool {
+        needed <= self
+    }
+
+    /// Whether members with this protocol decide by this rule.
+    #[must_use]
+    pub fn has(self, rule: crate::Rule) -> bool {
+        self.includes(rule.protocol())
     }
 }
 
@@ -75,7 +91,7 @@ impl Software {
         #[cfg(feature = "next-protocol")]
         let (version, newest) = (version + "+next", Protocol::NEXT);
         #[cfg(not(feature = "next-protocol"))]
-        let newest = Protocol::V0_3;
+        let newest = Protocol::NEWEST;
         Self { version, oldest: Protocol::FIRST, newest }
     }
 

@@ -5,7 +5,7 @@ mod difference;
 mod take_over;
 
 use crate::model::{Cluster, Node};
-use belay_proto::Protocol;
+use belay_proto::{Protocol, Rule};
 use std::fmt::Write;
 
 pub(crate) use addresses::conflicts;
@@ -61,7 +61,7 @@ pub fn mask(text: &str) -> String {
 /// The text of `corosync.conf`, the same on every host.
 #[must_use]
 pub fn write(cluster: &Cluster, encrypted: bool) -> String {
-    write_for(Protocol::WIRING, cluster, encrypted)
+    write_for(Protocol::NEWEST, cluster, encrypted)
 }
 
 /// The text that all members of this protocol write. Corosync reads a new file only when all hosts have the same.
@@ -114,7 +114,8 @@ pub fn write_for(protocol: Protocol, cluster: &Cluster, encrypted: bool) -> Stri
 /// Two links get corosync's defaults. They are written out, because up to 3.1.10 a reload derives them from the former token.
 fn link_settings(protocol: Protocol, token_ms: u32, second_link: bool) -> String {
     let (interval, timeout) = if second_link { (token_ms / 4, token_ms / 2) } else { (token_ms / 5, token_ms) };
-    let least = if protocol < Protocol::WIRING { SHORTEST_PING_TIMEOUT_MS } else { SAFE_PING_TIMEOUT_MS };
+    let is_safe = protocol.has(Rule::LinksHaveSafeTimeouts);
+    let least = if is_safe { SAFE_PING_TIMEOUT_MS } else { SHORTEST_PING_TIMEOUT_MS };
     let link = |number: u8| {
         format!(
             "  interface {{\n    linknumber: {number}\n    knet_ping_interval: {interval}\n    knet_ping_timeout: {}\n  }}\n",
@@ -122,7 +123,7 @@ fn link_settings(protocol: Protocol, token_ms: u32, second_link: bool) -> String
         )
     };
     // The text of older members is of no use if corosync does not start with it.
-    if protocol < Protocol::POWER && timeout >= SHORTEST_PING_TIMEOUT_MS {
+    if !is_safe && timeout >= SHORTEST_PING_TIMEOUT_MS {
         return if second_link { String::new() } else { link(0) };
     }
     let links: String = (0..=u8::from(second_link)).map(link).collect();

@@ -60,7 +60,7 @@ use crate::reading::Reading;
 use crate::source::Source;
 pub use agents::{FenceAgent, parameters_of_metadata};
 pub use attribute::Attribute;
-use belay_proto::Protocol;
+use belay_proto::{Protocol, Rule};
 use fields::Model;
 use findings::Findings;
 pub use relax_ng::relax_ng;
@@ -85,10 +85,10 @@ const LONGEST_NAME: usize = 15;
 /// Reads a configuration. Findings name the file `file_name`.
 #[must_use]
 pub fn read(file_name: &str, text: &str) -> Reading {
-    read_for(Protocol::SERVICES, file_name, text)
+    read_for(Protocol::NEWEST, file_name, text)
 }
 
-/// Reads a configuration as the members of a cluster with this protocol do. Before [`Protocol::SERVICES`] they ignore `<service>`.
+/// Reads a configuration as the members of a cluster with this protocol do. Without [`Rule::ServicesRun`] they ignore `<service>`.
 #[must_use]
 pub fn read_for(protocol: Protocol, file_name: &str, text: &str) -> Reading {
     if text.len() > MAX_BYTES {
@@ -195,7 +195,7 @@ fn cluster(root: Xml<'_>, protocol: Protocol, findings: &mut Findings<'_>) -> Cl
         placement,
         services,
         notifications: notifications::read(notifications, findings),
-        resources_have_passwords: protocol >= Protocol::SERVICES && services::have_passwords(&rm),
+        resources_have_passwords: protocol.has(Rule::ServicesRun) && services::have_passwords(&rm),
         ..Cluster::default()
     };
     rm.iter().for_each(|rm| cluster.read_all(&mut Values::of(*rm, findings)));

@@ -171,15 +171,15 @@ fn each_link_has_a_ping_timeout_that_libknet_takes() {
         let text = write_for(protocol, &model(&conf.replace("600", token)), false);
         text.lines().filter_map(|line| line.trim().strip_prefix("knet_ping_timeout: ")).collect::<Vec<_>>().join(" ")
     };
-    for protocol in [Protocol::FIRST, Protocol::POWER] {
+    for protocol in [Protocol::FIRST, Protocol::BELONGINGS] {
         assert_eq!(timeouts(protocol, &with("<totem token='600'/>"), "127"), "200");
         assert_eq!(timeouts(protocol, PAIR, "399"), "200 200");
     }
     assert_eq!(
-        [timeouts(Protocol::POWER, PAIR, "3000"), timeouts(Protocol::POWER, PAIR, "500")],
+        [timeouts(Protocol::RELEASED, PAIR, "3000"), timeouts(Protocol::RELEASED, PAIR, "500")],
         ["1500 1500", "250 250"]
     );
-    assert_eq!(timeouts(Protocol::WIRING, PAIR, "399"), "250 250");
+    assert_eq!(timeouts(Protocol::RELEASED, PAIR, "399"), "250 250");
 }
 
 #[test]

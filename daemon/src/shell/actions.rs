@@ -116,7 +116,7 @@ impl Shell {
         // A peer's history with an older protocol may have replaced this host's.
         self.snapshot_protocol = self.snapshot_protocol.min(protocol);
         // Without quorum the state may be a peer's, which the store does not have yet.
-        let is_due = self.node.quorate() && (self.store.wants_snapshot() || self.snapshot_protocol < protocol);
+        let is_due = self.node.quorate() && (self.store.wants_snapshot() || !self.snapshot_protocol.includes(protocol));
         if !is_due {
             return;
         }

@@ -10,7 +10,7 @@ use belay_config::{Validated, corosync};
 use belay_engine::node::Event;
 use belay_engine::work::CorosyncWork;
 use belay_proto::entry::What;
-use belay_proto::{CorosyncFile, NodeId, Protocol, hash};
+use belay_proto::{CorosyncFile, NodeId, Rule, hash};
 use belay_system::program::Program;
 use belay_system::{Scratch, addresses, is_own, keep, migration_keys, replace_text};
 use std::fs;
@@ -62,7 +62,7 @@ impl Shell {
         let me = self.node.identity().node;
         let (Some(config), known) = (state.config().cloned(), state.corosync_file(me).cloned()) else { return };
         let (reports, folder) = (self.persisted.clone(), self.settings.state_dir.clone());
-        let tells_keys = state.protocol() >= Protocol::TRUST;
+        let tells_keys = state.protocol().has(Rule::HostsReportTheirKeys);
         spawn_blocking(move || {
             if renew && let Err(error) = run(&["systemctl", "restart", "--no-block", RENEWAL]) {
                 tracing::error!("the secrets of this host cannot be renewed: {error}");

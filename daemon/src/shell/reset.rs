@@ -5,7 +5,7 @@ use super::{Shell, terminals};
 use crate::watchdog::{Need, note};
 use belay_engine::node::Event;
 use belay_proto::entry::What;
-use belay_proto::{Index, Protocol, Span};
+use belay_proto::{Index, Rule, Span};
 use std::time::Duration;
 
 /// After this status systemd does not start the daemon again before the next boot.
@@ -30,7 +30,7 @@ impl Shell {
         let state = self.node.state();
         let need = state.config().and_then(|config| self.need(config.fence_daemon.watchdog_timeout));
         let Some(asked) = need.and_then(|need| self.watchdog.outdated(need)) else { return };
-        if state.protocol() >= Protocol::POWER {
+        if state.protocol().has(Rule::WatchdogsChangeTheirTimeout) {
             drop(self.persisted.send(Event::Report(What::WatchdogOutdated { asked })));
         } else {
             let text = "the watchdog needs another timeout, or the loss of another host may reset this one: restart belayd \

@@ -2,10 +2,10 @@
 
 use belay_config::MAX_BYTES;
 use belay_proto::entry::{ClusterRequest, Request};
-use belay_proto::{DefinitionText, Protocol};
+use belay_proto::{DefinitionText, Protocol, Rule};
 use serde::Serialize;
 
-/// The longest JSON that members before [`Protocol::TRUST`] take.
+/// The longest JSON that members without [`Rule::LargeTextsTravelInParts`] take.
 const WHOLE_MAX: usize = 1_000_000;
 
 /// Why a cluster with this protocol does not take a request of this size, and what to do.
@@ -30,7 +30,7 @@ pub fn too_large(request: &Request, protocol: Protocol) -> Option<String> {
 
 /// Why members with an older build of Belay cannot get this content.
 pub(super) fn too_large_for_older_members(content: &impl Serialize, protocol: Protocol) -> Option<String> {
-    if protocol >= Protocol::TRUST {
+    if protocol.has(Rule::LargeTextsTravelInParts) {
         return None;
     }
     let bytes = serde_json::to_vec(content).map_or(0, |json| json.len());

@@ -14,7 +14,7 @@ use crate::state::services::Concern;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::{CannotStart, Hindrance};
 use belay_config::model::{DependMode, Policy};
-use belay_proto::{Code, NodeId, Protocol, ServiceName};
+use belay_proto::{Code, NodeId, Rule, ServiceName};
 
 impl<'a> Overview<'a> {
     /// What a service must wait for because of its dependency.
@@ -46,12 +46,13 @@ impl<'a> Overview<'a> {
             phase => Hindrance::Dependency { service: other.clone(), state: phase.shown() },
         };
         // Without its hypervisor or its daemon, a host may not end the start for a long time.
-        let is_present = |owner| self.membership.is_present(owner) || !self.context.follows(Protocol::ELECTORATE);
+        let is_present =
+            |owner| self.membership.is_present(owner) || !self.context.has(Rule::DependantsMindAbsentHosts);
         let answers = |owner| {
             is_present(owner) && self.membership.get(owner).is_some_and(|node| node.hypervisor_error().is_none())
         };
         let is_soon = matches!(phase, Phase::Starting { .. })
-            && (phase.owner().is_some_and(answers) || !self.context.follows(Protocol::BELONGINGS));
+            && (phase.owner().is_some_and(answers) || !self.context.has(Rule::DependantsMindHypervisors));
         let code = if is_soon { Code::Again } else { Code::Depend };
         Some(CannotStart::new(code, hindrance))
     }

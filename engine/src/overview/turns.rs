@@ -16,7 +16,7 @@ use crate::life::{MigrationStage, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::context::Context;
 use crate::state::services::Concern;
-use belay_proto::{NodeId, Protocol, Timestamp};
+use belay_proto::{NodeId, Rule, Timestamp};
 use std::collections::BTreeMap;
 
 /// How many starts or migrations are under way at each host, and how many may be.
@@ -81,8 +81,7 @@ impl Turns {
     /// When the next turn ends without an outcome, if a service waits for one.
     pub(crate) fn next_start_ends(overview: Overview<'_>) -> Option<Timestamp> {
         let services = overview.services;
-        // Before protocol 10, records do not say for which host they wait.
-        let waits = match overview.context.follows(Protocol::SCALE) {
+        let waits = match overview.context.has(Rule::LongQueuesKeepTheirHosts) {
             true => services.index().queues.first(..).is_some(),
             false => services.with(Concern::NeedsHost).any(|(_, record)| record.phase == Phase::IN_TURN),
         };

@@ -12,7 +12,7 @@ use crate::state::State;
 use crate::state::decision::{CancelReason, Cause, Decision, Draft, ServiceOrder, StopReason};
 use crate::state::membership::record::NodeRecord;
 use crate::state::services::Concern;
-use belay_proto::{NodeId, Protocol, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, Rule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -57,7 +57,7 @@ fn due(state: &State) -> Option<Timestamp> {
 /// All migrations, if anything shuts down. `max_migrations` keeps their number small.
 fn migrations(overview @ Overview { context, membership, services }: Overview<'_>) -> Vec<Migration<'_>> {
     let shuts_down = context.goes_down() || membership.iter().any(|(_, node)| node.shuts_down());
-    if !shuts_down || !context.follows(Protocol::V0_3) {
+    if !shuts_down || !context.has(Rule::ShutdownsCancelMigrations) {
         return Vec::new();
     }
     let all = services.with(Concern::Migrates).filter(|(_, record)| !record.frozen);

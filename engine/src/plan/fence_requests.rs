@@ -8,7 +8,7 @@ use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, FenceEnd, HostOrder};
 use crate::state::membership::record::{NodeRecord, Standing};
-use belay_proto::{NodeId, Protocol, Timestamp};
+use belay_proto::{NodeId, Rule, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -55,12 +55,13 @@ fn end(state: &State, node: NodeId) -> Option<FenceEnd> {
 fn lost_instead_of(state: &State, node: NodeId) -> Vec<NodeId> {
     let (Overview { context, membership, .. }, fencing) = (state.overview(), state.fencing());
     let now = context.time;
-    let ran_on = context.follows(Protocol::POWER) && state.node(node).is_some_and(|host| host.ended_at != Some(now));
+    let ran_on =
+        context.has(Rule::WrongVictimsAreNoticed) && state.node(node).is_some_and(|host| host.ended_at != Some(now));
     let others = membership.iter().filter(|(_, other)| ran_on && other.standing == GONE && other.since == now);
     // Belay has switched it off itself, or it said that it would leave.
     let is_explained = |id: NodeId, other: &NodeRecord| {
         let tried = fencing.victim(id).is_some_and(|victim| fencing.attempts(id) >= victim.first_attempt);
-        context.follows(Protocol::WIRING) && (tried || other.announced.is_some())
+        context.has(Rule::WrongDevicesAreRemembered) && (tried || other.announced.is_some())
     };
     others.filter(|(id, other)| !is_explained(*id, other)).map(|(id, _)| id).collect()
 }

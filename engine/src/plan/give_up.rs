@@ -9,7 +9,7 @@ use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, HostOrder};
 use crate::state::membership::record::{NodeRecord, Standing};
-use belay_proto::{NodeId, Protocol, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, Rule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -30,7 +30,7 @@ fn run(draft: &mut Draft<'_>) {
 fn needed_again(state: &State) -> Option<NodeId> {
     let Overview { context, membership, .. } = state.overview();
     let (id, _) = membership.iter().find(|(_, it)| it.in_view() && it.hanging_storage.gives_up().is_some())?;
-    (context.protocol >= Protocol::SERVICES && majority_without(state, id).is_none()).then_some(id)
+    (context.has(Rule::GivingUpCanBeTakenBack) && majority_without(state, id).is_none()).then_some(id)
 }
 
 /// Later, only another entry makes a difference.

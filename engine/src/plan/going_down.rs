@@ -9,7 +9,7 @@ use crate::state::State;
 use crate::state::decision::{Cause, ClusterOrder, Decision, Draft};
 use crate::state::membership::record::{NodeRecord, Standing};
 use crate::state::shutdown::Shutdown;
-use belay_proto::{NodeId, NodeMode, Protocol, Span, Timestamp};
+use belay_proto::{NodeId, NodeMode, Rule, Span, Timestamp};
 use std::collections::BTreeSet;
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -21,7 +21,7 @@ const EXPIRES_AFTER: Span = Span::seconds(600);
 
 fn run(draft: &mut Draft<'_>) {
     let Overview { context, membership, .. } = draft.overview();
-    if !context.follows(Protocol::POWER) {
+    if !context.has(Rule::ClustersShutDown) {
         return;
     }
     let stays_off = |id: &NodeId, node: &NodeRecord| {

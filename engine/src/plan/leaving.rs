@@ -16,7 +16,7 @@ use crate::state::services::record::ServiceRecord;
 use crate::state::services::stored_waits::MoveWait;
 use belay_config::model::OnShutdown;
 use belay_proto::entry::Departure;
-use belay_proto::{NodeId, Protocol, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, Rule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 pub(super) const AGAIN: Plan = Plan { run, due: never };
@@ -91,7 +91,7 @@ fn after_stop(
         }
         // Only members that stay could prove that the target is down, and there may be none. Its libvirt may never answer.
         Phase::Migrating { from, to, stage: MigrationStage::Looking { source: Some(true), target: None } }
-            if from == host && context.follows(Protocol::ELECTORATE) =>
+            if from == host && context.has(Rule::LeavingHostsEndLostMigrations) =>
         {
             let lost = matches!(membership.standing(to), Some(Standing::Lost { .. }));
             let silent = membership.get(to).is_some_and(|target| target.cannot_report().is_some());

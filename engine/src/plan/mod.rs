@@ -38,7 +38,7 @@ mod watchdogs;
 use crate::mutant::{self, Mutant};
 use crate::state::State;
 use crate::state::decision::Draft;
-use belay_proto::{Protocol, Timestamp};
+use belay_proto::{Rule, Timestamp};
 
 /// One kind of decision.
 #[derive(Clone, Copy)]
@@ -89,7 +89,7 @@ const PASSES_MAX: usize = 8;
 
 /// Decides all that follows from an entry. A plan may need what a later one decides, so they run until none has more to do.
 pub(crate) fn decide(draft: &mut Draft<'_>) {
-    let repeats = draft.protocol() >= Protocol::PLANS && !mutant::is(Mutant::PlansRunOnce);
+    let repeats = draft.protocol().has(Rule::PlansRepeat) && !mutant::is(Mutant::PlansRunOnce);
     for _ in 0..PASSES_MAX {
         if !pass(draft) || !repeats {
             return;

@@ -14,7 +14,7 @@ use crate::state::decision::{ClusterOrder, Decision, HostOrder};
 use crate::state::membership::record::{Readiness, ReadyFor};
 use crate::state::services::{Changes, Concern};
 use belay_proto::entry::{Entry, Request, What};
-use belay_proto::{Protocol, ServiceName};
+use belay_proto::{Rule, ServiceName};
 use std::collections::BTreeSet;
 
 /// Up to so many waiting services, a plan weighs all of them again after each entry.
@@ -68,7 +68,7 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
     };
     let moments = overview.hypervisor_wait_ends().into_iter().chain(leaving::next_moment(overview));
     let is_narrow = is_about_services
-        && context.protocol >= Protocol::SCALE
+        && context.has(Rule::LongQueuesKeepTheirHosts)
         // Any entry brings a silent host back.
         && sender.is_none_or(|sender| sender.in_view())
         // Guards change records after the plans.
@@ -90,7 +90,7 @@ pub(crate) fn widens(decision: &Decision) -> bool {
 /// Whether so many services have a concern that a plan must not weigh all of them after each entry.
 pub(crate) fn is_long(Overview { context, services, .. }: Overview<'_>, concern: Concern) -> bool {
     let most = if mutant::queues_are_long() { 0 } else { SHORT_QUEUE_MAX };
-    context.protocol >= Protocol::SCALE && services.count(concern) > most
+    context.has(Rule::LongQueuesKeepTheirHosts) && services.count(concern) > most
 }
 
 /// The services that have changed, and those that depend on them in up to so many steps.

@@ -14,7 +14,7 @@ use crate::state::services::record::ServiceRecord;
 use crate::state::services::stored_waits::StartWait;
 use crate::state::services::wait::{CannotStart, Hindrance};
 use crate::state::services::{Concern, Rank};
-use belay_proto::{Code, NodeId, Protocol, ServiceName, Size, Timestamp};
+use belay_proto::{Code, NodeId, Rule, ServiceName, Size, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -151,7 +151,7 @@ pub(super) fn order(
         Place::Exhausted => {
             let mut failed_on = record.search.failed_on.clone();
             let context = overview.context;
-            if context.follows(Protocol::ELECTORATE) && context.rules().of_service(name).group.is_some() {
+            if context.has(Rule::GroupsAvoidTriedHosts) && context.rules().of_service(name).group.is_some() {
                 failed_on.extend(&record.search.tried);
             }
             ServiceOrder::StartLater { meets_at: overview.place_for_group(name, record, input, &failed_on), failed_on }

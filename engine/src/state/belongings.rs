@@ -21,7 +21,7 @@ use belay_config::Cluster;
 use belay_proto::belongings::{Carried, PackedFiles, Part};
 
 use belay_proto::history::EventName;
-use belay_proto::{NodeId, OwnershipEpoch, Protocol, ServiceName};
+use belay_proto::{NodeId, OwnershipEpoch, Rule, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -117,7 +117,7 @@ impl State {
     /// A host has booted before its VMs started elsewhere. It could not report what they wrote while it had no quorum, as the
     /// last host of a shutdown, so they start there if they can.
     pub(super) fn prefer_for_belongings(&mut self, host: NodeId) {
-        if !self.context.follows(Protocol::POWER) {
+        if !self.context.has(Rule::RestartedHostsKeepTheirVms) {
             return;
         }
         for name in self.belongings.parts.keys() {

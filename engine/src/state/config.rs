@@ -11,7 +11,7 @@ use crate::overview::Overview;
 use belay_config::Validated;
 use belay_config::model::Node;
 use belay_proto::history::EventName;
-use belay_proto::{Code, DefinitionText, Index, NodeId, Protocol, RequestId, ServiceName, Since};
+use belay_proto::{Code, DefinitionText, Index, NodeId, Protocol, RequestId, Rule, ServiceName};
 use std::collections::BTreeMap;
 
 /// The definitions of VMs that come with a configuration.
@@ -55,7 +55,7 @@ impl State {
             Ok(version) => {
                 for (vm, text) in definitions {
                     self.set_definition(vm, text, by);
-                    if self.context.protocol >= Protocol::BELONGINGS {
+                    if self.context.has(Rule::LocalStateFollows) {
                         // libvirt there had the VM until now, with its snapshots and its TPM.
                         self.services.was_defined_on(vm, via);
                     }
@@ -72,7 +72,7 @@ impl State {
         let reading = belay_config::read_for(self.context.protocol, "cluster.conf", text);
         let refusal = reading.refusal().unwrap_or_default();
         let config = reading.cluster.ok_or(refusal)?;
-        if !self.context.follows(reading.protocol) {
+        if !self.context.knows(reading.protocol) {
             return Err(for_newer_members(&config));
         }
         let version = config.version;
@@ -215,7 +215,7 @@ pub(crate) fn contradiction(in_force: &Validated, file: &Validated) -> Option<Fi
 
 /// Members with an older build of Belay would refuse this configuration, so none takes it.
 fn for_newer_members(config: &Validated) -> String {
-    let new = |name: &&ServiceName| name.since() > Protocol::FIRST;
+    let new = |name: &&ServiceName| !Protocol::FIRST.carries(*name);
     let what = config.services.keys().find(new).map_or("this configuration", ServiceName::as_str);
     format!("Belay is older on some hosts, and cannot read {what}: upgrade it there first")
 }

@@ -11,7 +11,7 @@ use belay_config::model::{Cluster, Node, Placement, Policy};
 use belay_proto::control::Disarmed;
 use belay_proto::history::{EventId, HistoryEvent};
 
-use belay_proto::{Index, NodeId, Protocol, ServiceName, Timestamp};
+use belay_proto::{Index, NodeId, Protocol, Rule, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,8 +53,13 @@ pub(crate) struct Context {
 
 impl Context {
     /// Whether all members can read what came with this protocol. Without one in force, there are no members yet.
-    pub(crate) fn follows(&self, protocol: Protocol) -> bool {
-        protocol <= self.protocol || self.protocol == Protocol::default()
+    pub(crate) fn knows(&self, protocol: Protocol) -> bool {
+        self.protocol.includes(protocol) || self.protocol == Protocol::default()
+    }
+
+    /// Whether all members decide by this rule.
+    pub(crate) fn has(&self, rule: Rule) -> bool {
+        self.protocol.has(rule)
     }
 
     /// Whether the whole cluster shuts down, so that no service starts or moves.

@@ -18,7 +18,7 @@ use belay_config::model::{Definition as Place, Service, Vm};
 use belay_proto::disks::KnownDisks;
 use belay_proto::history::EventName;
 use belay_proto::text::word;
-use belay_proto::{Code, DefinitionText, Index, NodeId, Protocol, RequestId, ServiceName, Timestamp};
+use belay_proto::{Code, DefinitionText, Index, NodeId, RequestId, Rule, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -233,7 +233,7 @@ impl State {
         (record.by, record.since, record.set) = (by.to_owned(), self.context.time, self.context.index);
         let owner = self.services.get(vm).and_then(|service| service.phase.owner());
         // Older members take a text from the owner's libvirt for the one with which the VM runs.
-        let runs_with_it = !self.context.follows(Protocol::BELONGINGS)
+        let runs_with_it = !self.context.has(Rule::NewDefinitionsAreNotRunning)
             && owner.and_then(|owner| record.found.get(&owner)).is_some_and(|found| found.text == *text);
         record.found.retain(|_, found| found.text != *text);
         let version = record.version;
@@ -241,7 +241,7 @@ impl State {
         self.checks.begin(&self.context);
         let size = VmDefinition::read(text).ok().and_then(|definition| definition.size);
         self.services.definition_changed(vm, size, former, runs_with_it || owner.is_none());
-        if self.context.follows(Protocol::V0_3) {
+        if self.context.has(Rule::VmsAreKnownByUuid) {
             super::renamed::note_definition(&mut self.services, vm, text);
         }
         self.services.tell(vm);

@@ -12,7 +12,7 @@ use super::State;
 use crate::mutant::{self, Mutant};
 use belay_config::model::Cluster;
 use belay_proto::entry::What;
-use belay_proto::{Index, NodeId, Protocol};
+use belay_proto::{Index, NodeId, Rule};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ impl Electorate {
         Self { votes, quorum: config.quorum(), two_node: config.two_node }
     }
 
-    /// Before [`Protocol::ELECTORATE`], hosts did not count before they joined.
+    /// Without [`Rule::AllHostsVote`], hosts do not count before they have joined.
     fn of_joined(config: &Cluster, joined: impl Fn(NodeId) -> bool) -> Self {
         let Self { mut votes, two_node, .. } = Self::of(config);
         let sum = |votes: &[(NodeId, u32)]| votes.iter().map(|(_, votes)| votes).sum::<u32>();
@@ -97,7 +97,7 @@ impl State {
     fn electorate(&self) -> Option<Electorate> {
         let config = self.context.cluster()?;
         let joined = |id| self.membership.get(id).is_some_and(|record| record.boot.is_some());
-        let all = self.context.protocol >= Protocol::ELECTORATE;
+        let all = self.context.has(Rule::AllHostsVote);
         Some(if all { Electorate::of(config) } else { Electorate::of_joined(config, joined) })
     }
 
@@ -127,7 +127,7 @@ impl State {
     /// If others decide now, those who decided before are needed too, until both have the change on disk.
     pub(super) fn keep_former_electorate(&mut self, before: Option<Electorate>) {
         let changed = before.filter(|before| self.electorate().as_ref() != Some(before));
-        if self.context.protocol >= Protocol::ELECTORATE && !mutant::is(Mutant::FormerVotesForgotten) {
+        if self.context.has(Rule::AllHostsVote) && !mutant::is(Mutant::FormerVotesForgotten) {
             let Some(before) = changed else { return };
             self.former_electorates.electorates.push(before);
             self.former_electorates.changed = self.context.index;

@@ -15,7 +15,7 @@ use super::journal::node_event;
 
 use belay_proto::entry::DomainName;
 use belay_proto::history::EventName;
-use belay_proto::{Index, NodeId, Protocol, ServiceName};
+use belay_proto::{Index, NodeId, Rule, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,7 +66,8 @@ impl State {
         }
         let name = self.context.node_name(from);
         // A host may give up for another reason too.
-        let gives_up = if self.context.protocol >= Protocol::SERVICES { record.hanging_storage.gives_up } else { None };
+        let gives_up =
+            if self.context.has(Rule::GivingUpCanBeTakenBack) { record.hanging_storage.gives_up } else { None };
         let (before, now) = (record.hanging_storage.places(), HangingStorage { services, gives_up });
         let (happened, text) = if now.services.is_empty() {
             (EventName::StorageAnswers, format!("{before} answers again on {name}"))

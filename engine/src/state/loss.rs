@@ -9,7 +9,7 @@ use super::services::record::ServiceRecord;
 
 use belay_proto::entry::What;
 use belay_proto::history::EventName;
-use belay_proto::{Index, Protocol, Span, Timestamp};
+use belay_proto::{Index, Protocol, Rule, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The files of the hosts may differ. All of them arrive within this time after the first.
@@ -51,7 +51,7 @@ impl State {
     /// Holds back the services that the files of the hosts bring.
     pub(super) fn review_loss(&mut self, what: &What) {
         // Members with an older protocol would start the services, and all must decide the same.
-        if !self.context.follows(Protocol::ELECTORATE) {
+        if self.context.protocol != Protocol::default() && !self.context.has(Rule::ServicesWaitAfterLostState) {
             self.loss = None;
         }
         let is_new_file = matches!(what, What::Config { .. }) && self.context.configured == self.context.index;

@@ -63,7 +63,7 @@ use belay_proto::entry::{DomainName, Entry, Request, View, What};
 use belay_proto::history::{EventKind, HistoryEvent, SubjectState};
 use belay_proto::ring::{Outlived, RoundId};
 use belay_proto::text::clean;
-use belay_proto::{BootId, Code, HostFacts, Index, NodeId, RequestId, ServiceName, Since, Size, Term, Timestamp};
+use belay_proto::{BootId, Code, HostFacts, Index, NodeId, RequestId, Rule, ServiceName, Since, Size, Term, Timestamp};
 use belongings::AllBelongings;
 use checks::Checks;
 use context::Context;
@@ -142,7 +142,7 @@ impl State {
         self.note_alive(entry.from);
         match &entry.what {
             // Its proposer may have gone on from another state. Members that do not know it could not follow.
-            _ if !self.context.follows(entry.protocol) => {}
+            _ if !self.context.knows(entry.protocol) => {}
             What::View(view) => self.apply_view(view),
             What::Config { text } => self.apply_config(text, entry.from),
             What::Request { id, by, request } => self.apply_request(entry.from, id, by, request),
@@ -200,7 +200,7 @@ impl State {
         }
 
         self.keep_former_electorate(electorate);
-        if self.context.follows(belay_proto::Protocol::V0_3) {
+        if self.context.has(Rule::SplitsKeepTheirBeginning) {
             let split_now = self.overview().split_since();
             view::keep_beginning_of_split(&mut self.services, split, split_now);
         }
@@ -338,7 +338,7 @@ impl State {
     /// with an older protocol could not read it in the state.
     fn services_of(&self, kind: &str, domains: &[DomainName]) -> BTreeSet<ServiceName> {
         let names = domains.iter().filter_map(|domain| ServiceName::of_kind(kind, domain).ok());
-        names.filter(|name| self.context.follows(name.since())).collect()
+        names.filter(|name| self.context.knows(name.since())).collect()
     }
 
     /// The hypervisor of a host does not answer. What still runs there is known only in part, so nothing counts as gone.
@@ -482,7 +482,7 @@ impl State {
     /// histories.
     pub(crate) fn outlived(&self, me: NodeId) -> Option<Outlived> {
         let mut outlived = self.context.two_node().then(|| self.membership.outlived(me))??;
-        if self.context.follows(belay_proto::Protocol::TRUST) {
+        if self.context.has(Rule::SurvivorsNameTheirRounds) {
             outlived.passed = self.rounds.range(..self.term).map(|(_, round)| *round).collect();
         }
         Some(outlived)

@@ -2,8 +2,8 @@
 
 use super::State;
 use super::journal::event;
-use belay_proto::Protocol;
 use belay_proto::history::EventName;
+use belay_proto::{Protocol, Rule};
 
 impl State {
     /// The protocol that all members follow.
@@ -16,27 +16,29 @@ impl State {
     /// upgraded.
     pub(super) fn review_protocol(&mut self) {
         let Some(mut known) = self.membership.newest_common_protocol() else { return };
-        if known >= Protocol::ELECTORATE && !self.all_votes_suffice() {
+        if known.has(Rule::AllHostsVote) && !self.all_votes_suffice() {
             // The cluster would lose its quorum by an upgrade. It waits for a host that has never joined.
             known = Protocol::BELONGINGS;
         }
-        if known <= self.context.protocol {
+        if self.context.protocol.includes(known) {
             return;
         }
-        if self.context.protocol != Protocol::default() {
+        let former = self.context.protocol;
+        let (is_upgrade, gains) = (former != Protocol::default(), |rule| known.has(rule) && !former.has(rule));
+        if is_upgrade {
             let text = format!("all hosts are upgraded: protocol {known} is in force");
             self.context.note(event(EventName::ProtocolInForce, text), None);
         }
-        if self.context.protocol < Protocol::BELONGINGS && known >= Protocol::BELONGINGS {
+        if gains(Rule::LocalStateFollows) {
             self.services.guess_where_they_ran();
             self.services.mark_all_told();
         }
-        let former = std::mem::replace(&mut self.context.protocol, known);
+        self.context.protocol = known;
         self.services.follow(&self.context);
-        if former < Protocol::SERVICES && known >= Protocol::SERVICES {
+        if gains(Rule::ServicesRun) {
             super::trees::after_upgrade(self);
         }
-        if former != Protocol::default() && former < Protocol::V0_3 && known >= Protocol::V0_3 {
+        if is_upgrade && gains(Rule::VmsAreKnownByUuid) {
             for (vm, text) in self.definitions.texts() {
                 super::renamed::note_definition(&mut self.services, &vm, &text);
             }

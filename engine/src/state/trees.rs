@@ -179,6 +179,6 @@ pub(super) fn after_upgrade(state: &mut State) {
 pub(super) fn read_in_force(context: &Context, text: &str) -> Result<Validated, String> {
     let reading = belay_config::read_for(context.protocol, "cluster.conf", text);
     let refusal = reading.refusal().unwrap_or_default();
-    let without = || belay_config::read_for(belay_proto::Protocol::SCALE, "cluster.conf", text).cluster;
+    let without = || belay_config::read_for(belay_proto::Protocol::FIRST, "cluster.conf", text).cluster;
     reading.cluster.or_else(without).ok_or(refusal)
 }

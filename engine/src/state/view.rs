@@ -10,7 +10,7 @@ use crate::life::{Failure, Phase};
 use crate::mutant::{self, Mutant};
 use belay_proto::entry::{Member, View};
 use belay_proto::history::EventName;
-use belay_proto::{Incarnation, NodeId, Protocol, ServiceName, Term, Timestamp};
+use belay_proto::{Incarnation, NodeId, Rule, ServiceName, Term, Timestamp};
 
 impl State {
     /// Opens a term: the cluster is quorate with these members.
@@ -31,7 +31,7 @@ impl State {
             self.leave_out(member);
         }
         let gone = self.membership.change_view(view);
-        let changed = !gone.is_empty() || !joining.is_empty() || !self.context.follows(Protocol::ELECTORATE);
+        let changed = !gone.is_empty() || !joining.is_empty() || !self.context.has(Rule::SameMembersAreNoChange);
         for node in gone {
             self.member_gone(node, view.hosts.contains(&node));
         }
@@ -74,7 +74,7 @@ impl State {
     fn has_held_state(&self, member: &Member) -> bool {
         let was_there = |view: &View| view.members.iter().any(|old| old.same_run(member)) && !member.diverged;
         self.membership.stays(member)
-            || self.context.follows(Protocol::ELECTORATE) && self.membership.view().is_some_and(was_there)
+            || self.context.has(Rule::SameMembersAreNoChange) && self.membership.view().is_some_and(was_there)
     }
 
     /// The daemon of a host answers, but cannot follow the cluster's protocol.
@@ -84,7 +84,7 @@ impl State {
             Some((event, None)) => {
                 self.avert_fencing(member.node, event);
                 let armed = self.membership.get(member.node).is_some_and(|record| record.watchdog.wanted);
-                if armed && self.context.follows(Protocol::ELECTORATE) {
+                if armed && self.context.has(Rule::LeftOutHostsAreAskedForWatchdog) {
                     self.membership.ask_for_watchdog(&self.context, member.node, false);
                 }
             }
@@ -99,9 +99,8 @@ impl State {
         // A host that leaves before it has said what it runs may run anything.
         let said = self.membership.get(node).is_some_and(NodeRecord::has_reported);
         // Only proof that the host is down could end a copy that was left alone, and an empty host needs no proof.
-        let has_copy = self.ends_extra_copy(node)
-            || self.overview().has_renamed(node)
-            || self.context.follows(Protocol::TRUST)
+        let has_copy = self.overview().has_renamed(node)
+            || self.context.has(Rule::CopiesKeepHostsFromLeaving)
                 && self.services.with(Concern::Copies).any(|(_, record)| record.extra_copies.contains_key(&node));
         let empty = said && self.services.on(node).all(|(_, record)| has_left(&record.phase)) && !has_copy;
         self.membership.depart(&mut self.context, node, host_alive, empty);
@@ -141,7 +140,7 @@ impl State {
     /// Whether a host has a second copy of a service, and Belay is about to end that.
     fn ends_extra_copy(&self, host: NodeId) -> bool {
         let mut copies = self.services.with(Concern::Copies).filter_map(|(_, record)| record.extra_copies.get(&host));
-        self.context.follows(Protocol::WIRING) && copies.any(|copy| *copy != ExtraCopy::Tolerated)
+        self.context.has(Rule::CopiesKeepHostsFromLeaving) && copies.any(|copy| *copy != ExtraCopy::Tolerated)
     }
 
     /// A host that was removed from the configuration has left. A service that was found there needs proof of its end.

@@ -7,7 +7,7 @@ use crate::state::context::Context;
 use crate::state::definitions::{Definitions, in_cluster};
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::Service;
-use belay_proto::Protocol;
+use belay_proto::Rule;
 use belay_proto::belongings::Belongings;
 use belay_proto::disks::KnownDisks;
 use belay_proto::{DefinitionText, NodeId, ServiceName};
@@ -68,7 +68,7 @@ pub(super) fn assigned_belongings(
     configured: Option<&Service>,
 ) -> Option<AssignedBelongings> {
     configured?.kind.vm()?;
-    let reports = overview.context.protocol >= Protocol::BELONGINGS && record.kept_on() == Some(me);
+    let reports = overview.context.has(Rule::LocalStateFollows) && record.kept_on() == Some(me);
     let has_moments = knows_moments(record, me, belongings.has_moments(name));
     reports.then(|| AssignedBelongings { carried: belongings.of(name), has_moments })
 }

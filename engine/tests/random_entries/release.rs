@@ -6,12 +6,13 @@ use super::sequences::rolls;
 use super::written::Dice;
 use belay_engine::state::State;
 use belay_proto::entry::{Entry, What};
-use belay_proto::{Protocol, ServiceName, Since};
+use belay_proto::{Protocol, Rule, ServiceName, Since};
 
 /// The entry as a member sends it beside members that know no newer protocol, if it does.
 fn beside_the_release(entry: Entry, protocol: Protocol) -> Option<Entry> {
     // Without services in force, no driver lists them.
-    if protocol < Protocol::SERVICES && matches!(&entry.what, What::Inventory { kind, .. } if kind == ServiceName::TREE)
+    if !protocol.has(Rule::ServicesRun)
+        && matches!(&entry.what, What::Inventory { kind, .. } if kind == ServiceName::TREE)
     {
         return None;
     }
@@ -26,10 +27,10 @@ fn beside_the_release(entry: Entry, protocol: Protocol) -> Option<Entry> {
 #[test]
 fn the_last_release_draws_the_same_conclusions_from_random_entries() {
     let mut release = ReleasedEngine::start().unwrap();
-    // A protocol between two releases is in force only in rare cases, so it gets one seed.
+    // The protocol between the two releases is in force only in rare cases, so it gets fewer seeds.
     let seeds =
-        |protocol| (0..if Protocol::RELEASES.contains(&protocol) { 30 } else { 1 }).map(move |seed| (protocol, seed));
-    for (protocol, seed) in (Protocol::FIRST.0..=Protocol::RELEASED.0).map(Protocol).flat_map(seeds) {
+        |protocol| (0..if Protocol::RELEASES.contains(&protocol) { 30 } else { 7 }).map(move |seed| (protocol, seed));
+    for (protocol, seed) in [Protocol::FIRST, Protocol::BELONGINGS, Protocol::RELEASED].into_iter().flat_map(seeds) {
         let oldest_reader = Protocol::RELEASES.into_iter().find(|release| protocol <= *release).unwrap();
         let rolls = rolls(seed, 8000);
         let mut dice = Dice::new(&rolls);

@@ -55,14 +55,14 @@ impl What {
         self.drop_newer_fields(protocol);
         if let Self::Checked { found: Some(found), .. } = &mut self {
             // The round of checks would not end without the report.
-            found.retain(|found| found.since() <= protocol);
+            found.retain(|found| protocol.carries(found));
         }
         if let Self::Outcome { outcome: outcome @ WorkOutcome::Killed, .. } = &mut self
-            && protocol < Protocol::WIRING
+            && !protocol.carries(&*outcome)
         {
             *outcome = WorkOutcome::Stopped;
         }
-        if protocol < Protocol::BELONGINGS {
+        if !protocol.carries(&self) {
             match &mut self {
                 Self::Outcome { outcome: outcome @ WorkOutcome::Received { .. }, .. } => {
                     *outcome = WorkOutcome::Looked { running: false };

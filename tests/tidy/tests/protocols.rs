@@ -84,3 +84,24 @@ fn released_protocols_keep_their_parts() {
         was.map(|line| format!("released: {line}")).chain(is.map(|line| format!("now: {line}"))).collect();
     refuse(&format!("a new part needs the protocol that is not released; {present} differs from {RELEASED}"), &broken);
 }
+
+#[test]
+fn code_asks_for_a_rule_and_compares_no_protocols() {
+    let is_protocol = |word: &str| ["rotocol", "since()", ".newest"].iter().any(|part| word.contains(part));
+    let is_product = |path: &str| path.contains("/src/") && !path.starts_with("tests/") && path != CONSTANTS;
+    let mut broken = Vec::new();
+    for file in files().iter().filter(|file| file.is(".rs") && !file.is_test() && is_product(&file.path)) {
+        let code = file.text.split("#[cfg(test)]\nmod tests").next().unwrap();
+        for (number, line) in (1..).zip(code.lines()).filter(|(_, line)| !line.trim().starts_with("//")) {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            let compares = |it: &[&str]| ["<", "<=", ">", ">="].contains(&it[1]) && it.iter().copied().any(is_protocol);
+            if words.windows(3).any(compares)
+                || line.contains("includes(Protocol::")
+                || line.contains("knows(Protocol::")
+            {
+                broken.push(format!("{}:{number}: {}", file.path, line.trim()));
+            }
+        }
+    }
+    refuse("ask Protocol::has for a rule of proto/src/rules.rs, or Protocol::carries for a value", &broken);
+}

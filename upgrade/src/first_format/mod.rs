@@ -78,7 +78,7 @@ fn read_config(text: &str) -> Result<Validated, ConversionError> {
     let reading = belay_config::read_for(Protocol::FIRST, "cluster.conf", text);
     let refusal = reading.refusal().unwrap_or_else(|| "use new functions only after the upgrade".to_owned());
     match reading.cluster {
-        Some(config) if reading.protocol <= Protocol::FIRST => Ok(config),
+        Some(config) if Protocol::FIRST.includes(reading.protocol) => Ok(config),
         _ => Err(ConversionError::Config(refusal)),
     }
 }

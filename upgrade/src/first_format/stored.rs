@@ -71,7 +71,7 @@ fn update_service(service: &mut Object) {
 
 /// The service that a domain would be, if members with the first protocol can read its name.
 pub(super) fn service_of(domain: &str) -> Option<ServiceName> {
-    ServiceName::vm(domain).ok().filter(|name| belay_proto::Since::since(name) <= belay_proto::Protocol::FIRST)
+    ServiceName::vm(domain).ok().filter(|name| belay_proto::Protocol::FIRST.carries(name))
 }
 
 #[derive(Deserialize)]

@@ -13,7 +13,7 @@ use crate::shared::{names, service_check};
 use belay_config::edit::{Edit, Subject};
 use belay_proto::control::ServiceStatus;
 use belay_proto::text::word;
-use belay_proto::{Protocol, ServiceName, ServiceState, Span};
+use belay_proto::{Rule, ServiceName, ServiceState, Span};
 use clap::Subcommand;
 use resources::Resources;
 use std::path::Path;
@@ -127,7 +127,7 @@ fn add(
     let service =
         ServiceName::of_kind(ServiceName::TREE, name).map_err(|error| Failure::new(2, format!("belay: {error}")))?;
     let in_force = InForce::ask(socket)?;
-    if Versions::new(socket).kept()?.protocol < Protocol::SERVICES {
+    if !Versions::new(socket).kept()?.protocol.has(Rule::ServicesRun) {
         let text = "the cluster runs no services until all of its hosts have this version of Belay; see which \
                     are older with: belay status";
         return Err(Failure::of(text));

@@ -15,7 +15,7 @@ use belay_engine::node::too_large;
 use belay_proto::control::Status;
 use belay_proto::entry::ClusterRequest;
 use belay_proto::text::word;
-use belay_proto::{Code, DefinitionText, Protocol, ServiceName};
+use belay_proto::{Code, DefinitionText, Protocol, Rule, ServiceName};
 use clap::Args;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -224,7 +224,7 @@ pub(crate) fn make_checked(
 
 /// What the change does to the resources of services.
 fn of_services(old: &str, new: &str, protocol: Protocol) -> String {
-    if protocol >= Protocol::SERVICES {
+    if protocol.has(Rule::ServicesRun) {
         restarts::between(old, new)
     } else if cluster_of(new).is_ok_and(|cluster| cluster.trees().next().is_some()) {
         "\nThe cluster ignores each <service> until all of its hosts have this version of Belay.\n".to_owned()

@@ -1,6 +1,6 @@
 //! Reads `<service>`: trees of resources.
 //!
-//! Belay ignored these elements before [`Protocol::SERVICES`], and a file in force must stay readable. So nothing here
+//! Belay ignored these elements before [`Rule::ServicesRun`], and a file in force must stay readable. So nothing here
 //! refuses a file: within [`Findings::of_service`], an error becomes a mistake and the flaw of that service.
 //!
 //! [`catalog`] resolves references and defaults, and [`tree`] walks through a service in the [`order`] of its start. [`storage`],
@@ -27,7 +27,7 @@ use super::xml::{self, Xml};
 use crate::model::{FailoverDomain, Policy, Service, ServiceKind};
 use crate::secret;
 use belay_proto::tree::{Resource, Tree};
-use belay_proto::{Protocol, ServiceName, Span};
+use belay_proto::{Protocol, Rule, ServiceName, Span};
 use catalog::Catalog;
 use placed::Placed;
 use std::collections::BTreeMap;
@@ -46,7 +46,7 @@ pub(super) fn read<'a>(
     (services, elements): (&mut BTreeMap<ServiceName, Service>, &mut Elements<'a>),
     findings: &mut Findings<'_>,
 ) -> Option<Xml<'a>> {
-    if protocol < Protocol::SERVICES {
+    if !protocol.has(Rule::ServicesRun) {
         ignore(rm, findings);
         return None;
     }

@@ -2,7 +2,7 @@
 
 use crate::node::{HEARTBEAT_MS, Now, Replica, Step};
 use crate::state::membership::record::{NodeRecord, Standing};
-use belay_proto::Protocol;
+use belay_proto::Rule;
 use belay_proto::entry::What;
 
 #[derive(Debug)]
@@ -55,7 +55,7 @@ pub(crate) fn send_sign_of_life(replica: &Replica, step: &mut Step) {
 
 /// An entry says that this member is silent. A daemon that hung reads it late, and its grace may end before its next heartbeat.
 pub(super) fn counts_as_silent(replica: &Replica, step: &mut Step) {
-    if replica.state().protocol() >= Protocol::V0_3 {
+    if replica.state().protocol().has(Rule::SilentMembersAnswerAtOnce) {
         send_sign_of_life(replica, step);
     }
 }
@@ -71,6 +71,6 @@ pub(crate) fn report_wall_clock(replica: &Replica, step: &mut Step) {
 /// Something that only members with the next protocol understand.
 #[cfg(feature = "next-protocol")]
 pub(crate) fn greeting(replica: &Replica) -> Option<What> {
-    let knows = replica.state().protocol() >= Protocol::NEXT;
+    let knows = replica.state().protocol().carries(&What::Greeting);
     (replica.quorate() && knows && !replica.state().has_greeted(replica.me())).then_some(What::Greeting)
 }

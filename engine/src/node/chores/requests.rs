@@ -11,7 +11,7 @@ use crate::mutant::{self, Mutant};
 use crate::node::{Action, Replica, Step, too_large};
 use belay_proto::control::Verdict;
 use belay_proto::entry::{Request, What};
-use belay_proto::{Code, Protocol, RequestId, Since};
+use belay_proto::{Code, Protocol, RequestId};
 use std::collections::{BTreeSet, VecDeque};
 
 /// How long a request waits for the next quorate view before it is refused.
@@ -159,7 +159,7 @@ impl Requests {
 /// Why this host neither proposes a request nor lets it wait for quorum.
 fn refusal(replica: &Replica, request: &Request, leaving: bool) -> Option<(Code, String)> {
     // The next quorate view may have a newer protocol.
-    let protocol = if replica.quorate() { replica.state().protocol() } else { Protocol::TRUST };
+    let protocol = if replica.quorate() { replica.state().protocol() } else { Protocol::RELEASED };
     if let Some(reason) = too_large(request, protocol) {
         return Some((Code::Invalid, reason));
     }
@@ -172,9 +172,9 @@ fn refusal(replica: &Replica, request: &Request, leaving: bool) -> Option<(Code,
     if leaving {
         return Some((Code::Again, "this host is leaving; ask another one".to_owned()));
     }
-    (request.since() > protocol).then(|| match request.service() {
+    (!protocol.carries(request)).then(|| match request.service() {
         // The configuration cannot have it either.
-        Some(service) if service.since() > protocol => (Code::NoService, format!("there is no service {service}")),
+        Some(service) if !protocol.carries(service) => (Code::NoService, format!("there is no service {service}")),
         _ => (Code::Invalid, UNREADABLE.to_owned()),
     })
 }

@@ -3,7 +3,7 @@
 use super::round::Round;
 use crate::mutant::{self, Mutant};
 use crate::state::State;
-use belay_proto::{NodeId, Protocol, Term, Timestamp};
+use belay_proto::{NodeId, Rule, Term, Timestamp};
 
 #[derive(Debug)]
 pub(super) struct Election {
@@ -43,7 +43,7 @@ impl Election {
         let trusted = |node| staying.is_empty() || goes_on(node) || mutant::is(Mutant::JoinersSetTheClock);
         let mut clocks = self.votes.iter().filter(|(node, _)| trusted(node)).map(|(_, time)| *time);
         // Only wall clocks know for how long all daemons were down. With the earliest one, no wait ends too soon.
-        let was_down = staying.is_empty() && state.protocol() >= Protocol::POWER;
+        let was_down = staying.is_empty() && state.protocol().has(Rule::EarliestClockAfterOutage);
         let clock = if was_down { clocks.min() } else { clocks.next() };
         clock.unwrap_or(state.time())
     }

@@ -6,7 +6,7 @@ use crate::mutant::{self, Mutant};
 use crate::node::{Action, PersistRecord, Step};
 use belay_proto::entry::{Entry, What};
 use belay_proto::ring::RingMessage;
-use belay_proto::{NodeId, Protocol, Since};
+use belay_proto::{NodeId, Protocol, Rule};
 
 impl Replica {
     /// Sends an entry once. For those that are out of date if they get lost.
@@ -14,12 +14,12 @@ impl Replica {
     /// Members with an older build could not read an entry whose protocol is not in force. This host may have reported it in
     /// another history, where it was.
     pub(crate) fn send(&self, step: &mut Step, what: What) {
-        if what.since() > self.state.protocol() {
+        if !self.state.protocol().carries(&what) {
             return;
         }
         let entry = Entry::new(self.me(), self.time(step.now), what);
         match self.stage.round_id() {
-            Some(round) if self.state.protocol() >= Protocol::TRUST => large::send(step, round, entry),
+            Some(round) if self.state.protocol().has(Rule::LargeTextsTravelInParts) => large::send(step, round, entry),
             _ => step.broadcast(RingMessage::Entry(entry)),
         }
     }
@@ -36,7 +36,7 @@ impl Replica {
     pub(crate) fn report(&mut self, step: &mut Step, what: What) {
         let what = what.for_members_with(self.state.protocol().max(Protocol::FIRST));
         if matches!(what, What::SignOfLife { .. } | What::Unprotected { .. } | What::Uuids { .. })
-            && what.since() > self.state.protocol()
+            && !self.state.protocol().carries(&what)
         {
             return;
         }

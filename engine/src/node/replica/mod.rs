@@ -46,7 +46,7 @@ use belay_config::Validated;
 use belay_proto::control::Phase;
 use belay_proto::entry::Entry;
 use belay_proto::ring::{RingId, RoundId};
-use belay_proto::{Index, NodeId, Protocol, Timestamp};
+use belay_proto::{Index, NodeId, Protocol, Rule, Timestamp};
 use cached::CachedState;
 use clock::Clock;
 use commit::Commit;
@@ -221,7 +221,8 @@ impl Replica {
     /// Builds with only the first protocol do not say that they cannot read the state. They answer the round, and fall silent.
     pub(super) fn may_be_unable_to_read(&self, node: NodeId) -> bool {
         let newest = self.round().and_then(|round| round.hellos().get(&node)).map(|hello| hello.software.newest);
-        let is_older = newest == Some(Protocol::FIRST) && self.identity.software.newest > Protocol::FIRST;
+        let says = |newest: Protocol| newest.has(Rule::MembersSayWhatTheyCannotRead);
+        let is_older = newest.is_some_and(|newest| !says(newest)) && says(self.identity.software.newest);
         is_older && !self.commit.has_acknowledged(node)
     }
 

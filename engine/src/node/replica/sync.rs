@@ -17,7 +17,7 @@ use crate::state::State;
 use belay_proto::entry::Member;
 use belay_proto::history::Severity;
 use belay_proto::ring::{Hello, RingId, RingMessage, RoundId, SnapshotPart};
-use belay_proto::{NodeId, Protocol};
+use belay_proto::{NodeId, Protocol, Rule};
 
 /// The stage of synchronisation.
 #[derive(Debug)]
@@ -255,8 +255,9 @@ impl Replica {
         let Some(joined) = self.stage.joined(part.round) else { return };
         if part.parts > 1 {
             // An older build says nothing while it waits for a snapshot, and must not count as silent for that.
-            let waits =
-                |id, hello: &Hello| hello.software.newest < Protocol::SCALE && !self.commit.has_acknowledged(id);
+            let waits = |id, hello: &Hello| {
+                !hello.software.newest.has(Rule::SnapshotsAreCompressed) && !self.commit.has_acknowledged(id)
+            };
             joined.round.excuse(step.now, waits);
         }
         if let Some(outgoing) = &mut joined.outgoing {

@@ -13,7 +13,7 @@ use crate::state::journal::node_event;
 use crate::state::membership::record::Standing;
 
 use belay_proto::history::EventName;
-use belay_proto::{NodeId, Protocol, RequestId, Span, Timestamp};
+use belay_proto::{NodeId, RequestId, Rule, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ impl State {
         // `fate` wants one that is a second younger than the failure.
         let lost = self.membership.get(node).filter(|record| matches!(record.standing, Standing::Lost { .. }));
         let earliest = match lost {
-            Some(record) if self.context.follows(Protocol::POWER) => record.since - Span::seconds(1),
+            Some(record) if self.context.has(Rule::LockManagersNeedNewProof) => record.since - Span::seconds(1),
             _ => Timestamp::default(),
         };
         let failed = (time - failed_ago).max(earliest);

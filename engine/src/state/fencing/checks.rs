@@ -5,7 +5,7 @@ use crate::state::State;
 use crate::work::FenceChecks;
 use belay_config::Validated;
 use belay_config::model::{Cluster, FenceEffect, Method, Node};
-use belay_proto::{NodeId, Protocol, Span};
+use belay_proto::{NodeId, Rule, Span};
 use std::sync::Arc;
 
 /// How long a host may answer after "off", in addition to corosync's time to notice a loss. Some BMCs hold the power button.
@@ -72,7 +72,10 @@ fn addresses(config: &Cluster, node: &Node) -> Vec<String> {
 impl State {
     /// The configuration in force, unless a rehearsal has only a copy without secrets.
     fn comparable_config(&self) -> Option<Arc<Validated>> {
-        self.context.config().filter(|old| self.context.follows(Protocol::POWER) && !old.hides_fence_devices()).cloned()
+        self.context
+            .config()
+            .filter(|old| self.context.has(Rule::ChangesOfFencingAreChecked) && !old.hides_fence_devices())
+            .cloned()
     }
 
     /// Why a new configuration would make fencing unsafe.

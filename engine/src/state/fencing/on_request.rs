@@ -18,7 +18,7 @@ use crate::state::journal::node_event;
 use crate::state::membership::record::Standing;
 use belay_proto::entry::FenceOutcome;
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{Code, NodeId, Protocol, RequestId, Span, Timestamp};
+use belay_proto::{Code, NodeId, RequestId, Rule, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -161,7 +161,7 @@ impl State {
         if self.membership.standing(node) != Some(&Standing::Lost { host_alive: false }) {
             // Its next entry makes it a member again, or it still has its grace period.
             self.fencing.victims.remove(&node);
-        } else if self.context.follows(Protocol::ELECTORATE) {
+        } else if self.context.has(Rule::FailedRequestsRestoreFenceDelay) {
             self.fencing.restore_delay(&self.context, &self.membership, node);
         }
         self.answer(&asked.request, code, text);
@@ -170,7 +170,7 @@ impl State {
     /// Keeps Belay from fencing the lost host, whose device would switch this one off. Returns the answer to the request.
     fn hit_another_host(&mut self, node: NodeId, lost: &[NodeId]) -> String {
         let name = self.context.node_name(node);
-        if !self.context.follows(Protocol::WIRING) {
+        if !self.context.has(Rule::WrongDevicesAreRemembered) {
             return format!(
                 "{name} still runs, and another host is lost instead: the fence device may belong to that one. Stop all \
                  fencing at once with: belay disarm --for 1h --reason devices"

@@ -8,7 +8,7 @@ use crate::state::membership::record::NodeRecord;
 use belay_config::model::{Cluster, FenceEffect, Method, Node};
 
 use belay_proto::entry::DeviceProblem;
-use belay_proto::{NodeId, Protocol};
+use belay_proto::{NodeId, Rule};
 use serde::{Deserialize, Serialize};
 
 /// The last report of a member about the fence devices of the others.
@@ -86,12 +86,12 @@ impl Fencing {
 /// Whether a method works only for a host whose kernel has crashed.
 fn needs_crash(context: &Context, config: &Cluster, method: &Method) -> bool {
     let mut devices = method.devices.iter().filter_map(|used| config.fence_devices.get(&used.fence_device));
-    context.follows(Protocol::POWER) && devices.any(|device| device.effect() == FenceEffect::Dumps)
+    context.has(Rule::DumpsAreNoProtection) && devices.any(|device| device.effect() == FenceEffect::Dumps)
 }
 
 /// Before a new configuration is in force: a host with another outlet counts as never fenced.
 pub(super) fn forget_outdated_tests(context: &Context, membership: &mut Membership, old: &Cluster, new: &Cluster) {
-    if !context.follows(Protocol::WIRING) {
+    if !context.has(Rule::WrongDevicesAreRemembered) {
         return;
     }
     // The first method is the one that a test tries.

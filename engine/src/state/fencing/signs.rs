@@ -6,7 +6,7 @@ use super::super::journal::node_event;
 use super::{Evidence, Fencing};
 use belay_proto::entry::SignOfLife;
 use belay_proto::history::EventName;
-use belay_proto::{NodeId, Protocol};
+use belay_proto::{NodeId, Rule};
 
 impl Fencing {
     /// A member that fences a host has seen such a sign.
@@ -20,12 +20,15 @@ impl Fencing {
         sign: &SignOfLife,
     ) {
         // The administrator knows that it answers.
-        if matches!(sign, SignOfLife::Links { .. }) && self.is_asked_for(node) && context.follows(Protocol::WIRING) {
+        if matches!(sign, SignOfLife::Links { .. })
+            && self.is_asked_for(node)
+            && context.has(Rule::ExpectedSignsOfLifeAreIgnored)
+        {
             return;
         }
         // A host that has given up is not lost by mistake.
         let gave_up = membership.get(node).is_some_and(|record| record.hanging_storage.gives_up().is_some());
-        if matches!(sign, SignOfLife::Links { .. }) && gave_up && context.protocol >= Protocol::SERVICES {
+        if matches!(sign, SignOfLife::Links { .. }) && gave_up && context.has(Rule::ExpectedSignsOfLifeAreIgnored) {
             return;
         }
         let Some(victim) = self.victims.get_mut(&node).filter(|victim| attempt >= victim.first_attempt) else { return };

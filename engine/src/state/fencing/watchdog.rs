@@ -20,7 +20,7 @@ use super::super::journal::node_event;
 use super::super::membership::record::NodeRecord;
 use super::Membership;
 use belay_proto::history::EventName;
-use belay_proto::{Index, NodeId, Protocol, Span};
+use belay_proto::{Index, NodeId, Rule, Span};
 use serde::{Deserialize, Serialize};
 
 /// How old the proof may be with which a host feeds its watchdog.
@@ -94,7 +94,7 @@ pub(in crate::state) fn note_armed(
 /// A member needs another timeout. It may set it when a majority has the new question on disk.
 pub(in crate::state) fn note_outdated(context: &Context, membership: &mut Membership, from: NodeId, asked: Index) {
     let is_last = |record: &NodeRecord| record.in_view() && record.watchdog.wanted && record.watchdog.asked == asked;
-    if context.follows(Protocol::POWER) && membership.get(from).is_some_and(is_last) {
+    if context.has(Rule::WatchdogsChangeTheirTimeout) && membership.get(from).is_some_and(is_last) {
         membership.ask_for_watchdog(context, from, true);
     }
 }

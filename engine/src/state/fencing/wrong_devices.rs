@@ -8,7 +8,7 @@ use super::{Context, Fencing, Victim};
 
 use belay_config::model::{Cluster, Method};
 
-use belay_proto::{BootId, NodeId, Protocol, Span};
+use belay_proto::{BootId, NodeId, Rule, Span};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +36,7 @@ impl WrongDevices {
     }
 
     pub(super) fn add(&mut self, context: &Context, node: NodeId, method: &str, evidence: Evidence) {
-        if !context.follows(Protocol::WIRING) {
+        if !context.has(Rule::WrongDevicesAreRemembered) {
             return;
         }
         let methods = self.methods.entry(node).or_default();

@@ -9,7 +9,7 @@ use crate::state::membership::record::Standing;
 use crate::state::services::Services;
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::{Cluster, Policy};
-use belay_proto::{NodeId, NodeMode, Protocol, ServiceName};
+use belay_proto::{NodeId, NodeMode, Rule, ServiceName};
 use std::collections::BTreeMap;
 
 /// A place that an entry gave to a service.
@@ -100,7 +100,7 @@ fn broken(overview: Overview<'_>, config: &Cluster, placed: &Placed, loads: &BTr
     let place = overview.context.node_name(placed.to);
     // A guest that stands still after a migration goes on through the phase of a start. A refusal would leave it halted.
     let resumes = overview.services.get(&placed.name).is_some_and(|record| record.resumes);
-    let starts = placed.starts && !(resumes && overview.context.follows(Protocol::V0_3));
+    let starts = placed.starts && !(resumes && overview.context.has(Rule::HaltedGuestsResumeWithoutDependency));
     if let Some(other) = policy.depend.as_ref().filter(|other| starts && is_missing(overview.services, other)) {
         return Some(format!("it is to start on {place} without {other}, which it depends on"));
     }
@@ -168,7 +168,7 @@ fn against_rule(overview: Overview<'_>, config: &Cluster, placed: &Placed) -> Op
 /// Whether a service migrates to another one of its group. A group that is divided comes together one by one.
 fn joins_its_group(overview: Overview<'_>, placed: &Placed) -> bool {
     let mut others = overview.group(&placed.name);
-    overview.context.follows(Protocol::PLANS)
+    overview.context.has(Rule::GroupsGatherOneByOne)
         && placed.from.is_some()
         && others.any(|(_, other)| other.destination() == Some(placed.to))
 }

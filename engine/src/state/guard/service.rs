@@ -6,7 +6,7 @@ use crate::overview::Overview;
 use crate::state::membership::record::Standing;
 use crate::state::services::record::ServiceRecord;
 use belay_proto::entry::{Seen, What};
-use belay_proto::{NodeId, Protocol, ServiceName};
+use belay_proto::{NodeId, Rule, ServiceName};
 
 /// A broken promise, and how it is broken.
 type Broken = Option<(Invariant, String)>;
@@ -85,7 +85,7 @@ fn judge_start(
     // Whether a host that was asked for the service is absent, and not proven down. One that is to be fenced may still answer.
     let silent = |node: &&NodeId| {
         matches!(overview.membership.standing(**node), Some(Standing::Lost { .. }))
-            && !(overview.context.follows(Protocol::BELONGINGS)
+            && !(overview.context.has(Rule::GuardsTakeProofOfSilentHosts)
                 && evidence.frees(overview.context, name, before, **node))
     };
     if !matches!(before.phase, Phase::Stopped { .. }) {

@@ -8,7 +8,7 @@ use crate::state::hanging_storage::HangingStorage;
 use crate::state::journal::node_event;
 use belay_proto::entry::{Departure, Member, View};
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{NodeId, Protocol};
+use belay_proto::{NodeId, Rule};
 
 impl Membership {
     /// Takes a new view. Returns the members of the last view that are not in it.
@@ -107,7 +107,7 @@ impl Membership {
     ) -> Option<(EventId, Option<FencedProof>)> {
         let record = self.nodes.get(&member.node)?;
         // With `two_node`, it may have been quorate alone since it booted, and it cannot say what it has started.
-        let may_act_alone = context.two_node() && context.follows(Protocol::V0_3);
+        let may_act_alone = context.two_node() && context.has(Rule::PairsDistrustLeftOutHosts);
         let ended = record.boot.as_ref().is_some_and(|boot| *boot != member.boot) && !may_act_alone;
         let (standing, rest) = match record.standing {
             Standing::Unknown | Standing::Down(_) => return None,
@@ -139,7 +139,7 @@ impl Membership {
             let left_out = view.cannot_follow.iter().find(|member| member.node == node);
             let same_boot = |member: &Member| self.get(node).is_some_and(|its| its.boot.as_ref() == Some(&member.boot));
             let clean_start = context.cluster().is_some_and(|config| config.fence_daemon.clean_start);
-            let left_out = if context.follows(Protocol::ELECTORATE) { left_out } else { None };
+            let left_out = if context.has(Rule::LeftOutHostsAreNotDown) { left_out } else { None };
             let standing = match left_out {
                 Some(member) if same_boot(member) => Standing::Left { stopped: false },
                 // It may have started services since it booted, so its new boot id must prove nothing in the next view.

@@ -24,7 +24,7 @@ use belay_proto::entry::{Departure, DomainsByUuid, Member, View};
 use belay_proto::history::{EventId, EventName};
 use belay_proto::ring::Outlived;
 use belay_proto::{
-    BootId, Delays, HostFacts, Incarnation, Index, NodeId, Protocol, ServiceName, Span, Term, Timestamp,
+    BootId, Delays, HostFacts, Incarnation, Index, NodeId, Protocol, Rule, ServiceName, Span, Term, Timestamp,
 };
 use record::{Evacuation, NodeRecord, ReadyFor, Standing};
 use serde::{Deserialize, Serialize};
@@ -247,7 +247,7 @@ impl Membership {
         // What it has said about its services still counts.
         let record = self.note_standing(context, from, Standing::Leaving { how }, EventName::HostLeaves, text);
         record.announced = how.keeps_services().then_some(context.time);
-        if how == Departure::ShutDown && context.follows(Protocol::V0_3) {
+        if how == Departure::ShutDown && context.has(Rule::ShutdownsCancelMigrations) {
             record.shutdown_began.get_or_insert(context.time);
         }
     }

@@ -18,7 +18,7 @@ use crate::state::fencing::Attempt;
 use crate::state::journal::node_event;
 
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{NodeId, Protocol, RequestId, Span, Timestamp};
+use belay_proto::{NodeId, RequestId, Rule, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The pause after a failed attempt. A switch may need a moment to start, and an administrator to correct a password.
@@ -251,7 +251,7 @@ impl Membership {
     /// A host is back while a member fences it. If it opened its storage at once, that member's agent could close it afterwards.
     pub(in crate::state) fn delay_unfencing(&mut self, context: &Context, node: NodeId) {
         let Some(storage) = self.nodes.get_mut(&node).map(|record| &mut record.storage) else { return };
-        if storage.needed && storage.access == Access::Unknown && context.follows(Protocol::ELECTORATE) {
+        if storage.needed && storage.access == Access::Unknown && context.has(Rule::UnfencingWaitsForFencing) {
             storage.access = Access::Waits { not_before: context.time + FENCING_ENDS_WITHIN };
         }
     }

@@ -29,7 +29,7 @@ use crate::state::membership::record::Standing;
 use belay_config::model::GuestShutdown;
 use belay_proto::entry::GoneReason;
 use belay_proto::history::EventName;
-use belay_proto::{Code, NodeId, Protocol};
+use belay_proto::{Code, NodeId, Rule};
 use std::collections::BTreeSet;
 
 impl ManagedService<'_> {
@@ -143,7 +143,7 @@ impl ManagedService<'_> {
         // The source of a migration may have answered long before the target. If the service has come back since, the source
         // has reported that already, and the report had no effect during the migration.
         let migrates = matches!(self.record.phase, Phase::Migrating { .. });
-        if migrates && self.membership.can_look(owner) && self.context.follows(Protocol::V0_3) {
+        if migrates && self.membership.can_look(owner) && self.context.has(Rule::MigratedCopiesAreSought) {
             hosts.insert(owner);
         }
         self.ask_hosts(hosts);
@@ -158,7 +158,7 @@ impl ManagedService<'_> {
     /// host now. So earlier answers do not count, and a search without result does not mean that the service died.
     pub(super) fn seek_migrated_copy(&mut self, from: NodeId) {
         let is_missing = matches!(self.record.phase, Phase::Seeking { left: GoneReason::Missing, then: None, .. });
-        if !is_missing || !self.context.follows(Protocol::V0_3) {
+        if !is_missing || !self.context.has(Rule::MigratedCopiesAreSought) {
             return;
         }
         let text = format!("its last copy left {} by a migration; the members are asked again", self.place(from));
@@ -181,7 +181,7 @@ impl ManagedService<'_> {
     /// Belay is to start a service that rested. Until now libvirt could start it without Belay on one host, and may be doing so
     /// at this moment.
     pub(in crate::state) fn forbid_starts_by_hand(&mut self) {
-        if Abilities::of(self.name).needs_hypervisor && self.context.protocol >= Protocol::BELONGINGS {
+        if Abilities::of(self.name).needs_hypervisor && self.context.has(Rule::StartsByHandAreForbidden) {
             self.record.by_hand_on = self.record.only_place().or(self.record.by_hand_on);
         }
     }

@@ -12,7 +12,7 @@ use crate::state::fencing::proof::FencedProof;
 use crate::state::journal::Cause;
 use belay_proto::control::Disarmed;
 use belay_proto::history::EventName;
-use belay_proto::{NodeId, Protocol};
+use belay_proto::{NodeId, Rule};
 
 impl ManagedService<'_> {
     /// A host is proven to run nothing.
@@ -28,7 +28,8 @@ impl ManagedService<'_> {
         // Its first start may have worked, so what other hosts have of its TPM may be older. `ran_on` would say too much: a
         // start on that host does not check whether the disks are the newest.
         let is_first_start = self.record.phase == (Phase::Starting { owner: host }) && self.record.ran_on.is_none();
-        if is_first_start && Abilities::of(self.name).needs_hypervisor && self.context.follows(Protocol::V0_3) {
+        if is_first_start && Abilities::of(self.name).needs_hypervisor && self.context.has(Rule::FirstStartsMayHaveRun)
+        {
             self.record.may_have_run_on.get_or_insert(host);
         }
         match self.record.phase {

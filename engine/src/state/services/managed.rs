@@ -10,7 +10,7 @@ use crate::state::membership::Membership;
 use crate::state::requests::Requests;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_proto::history::{EventName, HistoryEvent};
-use belay_proto::{Code, NodeId, Protocol, ServiceName};
+use belay_proto::{Code, NodeId, Rule, ServiceName};
 
 /// A service that is being changed, and the parts of the state that such a change uses.
 pub(crate) struct ManagedService<'a> {
@@ -107,7 +107,7 @@ impl ManagedService<'_> {
             phase => runs_nowhere(phase) && runs_nowhere(&record.phase),
         });
         if let Phase::Started { owner } = phase {
-            record.ran_on = if self.context.protocol >= Protocol::BELONGINGS { Some(owner) } else { None };
+            record.ran_on = if self.context.has(Rule::LocalStateFollows) { Some(owner) } else { None };
             record.may_have_run_on = None;
         } else {
             // The question to the owner has no receiver any more.

@@ -11,7 +11,7 @@ use crate::placement::Demand;
 use crate::state::context::Context;
 use crate::state::guard::Claim;
 use belay_config::model::Policy;
-use belay_proto::{NodeId, OwnershipEpoch, Protocol, ServiceName, ServiceState, Span, Timestamp};
+use belay_proto::{NodeId, OwnershipEpoch, Rule, ServiceName, ServiceState, Span, Timestamp};
 
 /// Why a plan or a host may have to look at a service that an entry does not name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,7 +86,7 @@ impl Rank {
     pub(crate) fn of(context: &Context, name: &ServiceName, policy: Option<&Policy>) -> Self {
         let (exclusive, own) = policy.map_or((None, 0), |policy| (policy.exclusive, policy.priority));
         let inherited =
-            if context.follows(Protocol::POWER) { context.rules().priority_of_dependants(name) } else { None };
+            if context.has(Rule::DependantsLendPriority) { context.rules().priority_of_dependants(name) } else { None };
         let importance = exclusive.and_then(|_| context.rules().importance(name));
         Self { shares_host: importance.is_none(), importance, priority: inherited.unwrap_or(own).min(own) }
     }

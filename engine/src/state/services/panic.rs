@@ -14,7 +14,7 @@ use crate::state::journal::Cause;
 use belay_config::model::Recovery;
 use belay_proto::history::EventName;
 use belay_proto::pause::PauseReason;
-use belay_proto::{NodeId, Protocol};
+use belay_proto::{NodeId, Rule};
 
 impl ManagedService<'_> {
     /// Its guest panicked. `restarted`: libvirt or the guest itself has reset it since.
@@ -51,7 +51,7 @@ impl ManagedService<'_> {
     pub(super) fn recover_panicked(&mut self) {
         if let Phase::Started { owner } = self.record.phase
             && self.record.standstill() == Some(Standstill::Panicked)
-            && self.context.protocol >= Protocol::BELONGINGS
+            && self.context.has(Rule::PanicsAreRecoveredAfterFreeze)
         {
             self.panicked(owner, false);
         }

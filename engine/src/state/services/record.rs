@@ -10,7 +10,7 @@ use crate::state::fencing::proof::FencedProof;
 use crate::state::guard::tripped::Tripped;
 use belay_config::model::Policy;
 use belay_proto::history::{EventId, HistoryEvent};
-use belay_proto::{DefinitionText, Index, NodeId, OwnershipEpoch, Protocol, RequestId, Size, Span, Timestamp};
+use belay_proto::{DefinitionText, Index, NodeId, OwnershipEpoch, RequestId, Rule, Size, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -283,7 +283,7 @@ impl ServiceRecord {
 
     /// The hosts that must report before its present work can end. A start also waits for hosts that may have a copy.
     pub(crate) fn awaited_hosts(&self, context: &Context) -> impl Iterator<Item = NodeId> {
-        let starts = matches!(self.phase, Phase::Starting { .. }) && context.follows(Protocol::ELECTORATE);
+        let starts = matches!(self.phase, Phase::Starting { .. }) && context.has(Rule::StartsAwaitSuspects);
         let suspects = if starts { Some(&self.suspects) } else { None };
         self.phase.hosts().into_iter().flatten().chain(suspects.into_iter().flatten().copied())
     }

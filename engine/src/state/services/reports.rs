@@ -14,7 +14,7 @@ use crate::state::journal::Cause;
 use crate::state::membership::record::{ReadyFor, Standing};
 use belay_proto::entry::{GoneReason, Seen, WorkOutcome};
 use belay_proto::history::EventName;
-use belay_proto::{Code, NodeId, OwnershipEpoch, Protocol};
+use belay_proto::{Code, NodeId, OwnershipEpoch, Rule};
 
 impl ManagedService<'_> {
     /// A host finished a piece of work.
@@ -56,7 +56,9 @@ impl ManagedService<'_> {
     }
 
     fn was_stopped_alone(&self, owner: NodeId) -> bool {
-        self.record.phase == (Phase::Started { owner }) && !self.record.frozen && self.context.follows(Protocol::POWER)
+        self.record.phase == (Phase::Started { owner })
+            && !self.record.frozen
+            && self.context.has(Rule::ClustersShutDown)
     }
 
     fn started(&mut self, owner: NodeId) {

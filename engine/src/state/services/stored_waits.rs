@@ -59,7 +59,7 @@ pub enum StartWait {
 
 impl StartWait {
     pub(crate) fn new(context: &Context, hindrance: Hindrance, text: String) -> Self {
-        if context.protocol >= hindrance.since() { Self::For { hindrance, text } } else { Self::sentence(&text) }
+        if context.protocol.carries(&hindrance) { Self::For { hindrance, text } } else { Self::sentence(&text) }
     }
 
     fn sentence(text: &str) -> Self {

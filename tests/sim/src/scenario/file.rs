@@ -133,9 +133,9 @@ impl Scenario {
             self.real = true;
             words.end("'also on real hosts' stands alone")?;
         } else if words.take("protocol") {
-            let protocol = number(words.need("its number", "write: protocol 10")?)?;
+            let protocol = number(words.need("its number", "write: protocol 11")?)?;
             self.protocol = Some(Protocol(u16::try_from(protocol).unwrap_or(u16::MAX)));
-            words.end("write: protocol 10")?;
+            words.end("write: protocol 11")?;
         } else if words.take("pending") {
             self.pending = Some(words.quoted("say what for, in quotes: pending \"failback\"")?);
         } else if words.take("warning") {

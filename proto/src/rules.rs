@@ -1,0 +1,160 @@
+//! Each rule that members of an older release lack, with what they do instead.
+//!
+//! All members must draw the same conclusions from an entry, and a daemon must replay its store as it was written. So code that
+//! decides differently than a release asks [`Protocol::has`] first. Nothing else compares protocols to choose a behaviour.
+//!
+//! A rule ends when the oldest protocol of [`Software::this_build`](crate::Software::this_build) has it. Then delete its line
+//! here, and the old behaviour with it.
+
+use crate::Protocol;
+
+macro_rules! rules {
+    ($($protocol:ident { $($(#[doc = $old:literal])+ $rule:ident,)+ })+) => {
+        /// A way to decide that came with a protocol. The description of each says what happened without it.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Rule {
+            $($($(#[doc = $old])+ $rule,)+)+
+        }
+
+        impl Rule {
+            #[cfg(test)]
+            const ALL: &[Self] = &[$($(Self::$rule,)+)+];
+
+            /// The first protocol that has it.
+            pub(crate) const fn protocol(self) -> Protocol {
+                match self {
+                    $($(Self::$rule)|+ => Protocol::$protocol,)+
+                }
+            }
+        }
+    };
+}
+
+rules! {
+    // Of the release 0.2.0. Its cluster has only these while it would lose its quorum by `AllHostsVote`.
+    BELONGINGS {
+        /// A dependant waited for any start of the service that it needs, also on a host whose libvirt does not answer.
+        DependantsMindHypervisors,
+        /// The cluster did not record where a VM ran last, and a TPM, UEFI variables and snapshots stayed there.
+        LocalStateFollows,
+        /// A text from the owner's libvirt counted as the one with which the VM runs.
+        NewDefinitionsAreNotRunning,
+        /// The guard refused a start while a host that was asked for the service counted as lost, whatever it had answered.
+        GuardsTakeProofOfSilentHosts,
+        /// Belay started a resting VM while libvirt might start it by hand on its last host.
+        StartsByHandAreForbidden,
+        /// A guest that panicked while it was frozen stayed so.
+        PanicsAreRecoveredAfterFreeze,
+        /// A member that could not read the state answered the round, and fell silent.
+        MembersSayWhatTheyCannotRead,
+    }
+    // The other rules of the release 0.2.0.
+    SERVICES {
+        /// A host did not vote before it had joined, and a change of votes needed only the new majority.
+        AllHostsVote,
+        /// A dependant waited for a start on a host whose daemon is away.
+        DependantsMindAbsentHosts,
+        /// A host that leaves waited for the lost or silent target of a migration.
+        LeavingHostsEndLostMigrations,
+        /// After a search without result, a group could meet on a host that had been tried.
+        GroupsAvoidTriedHosts,
+        /// After a fencing on request had failed, a lost host was fenced without its delay.
+        FailedRequestsRestoreFenceDelay,
+        /// After the loss of all stores, the services of the hosts' files started at once.
+        ServicesWaitAfterLostState,
+        /// A host that was proven down kept that proof when it came back with a daemon that cannot follow.
+        LeftOutHostsAreNotDown,
+        /// The watchdog of a host that cannot follow still counted as armed.
+        LeftOutHostsAreAskedForWatchdog,
+        /// A host that was back opened its storage while a member still fenced it.
+        UnfencingWaitsForFencing,
+        /// The hosts that may have a copy were not among those that a start waits for.
+        StartsAwaitSuspects,
+        /// Each view counted as a change of the membership, and a member that had been silent as one that joins.
+        SameMembersAreNoChange,
+        /// A fence test did not notice that another host was lost in place of its victim.
+        WrongVictimsAreNoticed,
+        /// The cluster went on using a fence method that had not switched its host off, and trusted a test of another outlet.
+        WrongDevicesAreRemembered,
+        /// The links of a host that is fenced on request, or has given up, counted as a sign that it was lost by mistake.
+        ExpectedSignsOfLifeAreIgnored,
+        /// A wall clock that had jumped could let a proof from before a host's loss answer the lock manager.
+        LockManagersNeedNewProof,
+        /// A new configuration was not compared with the old one for what it does to fencing.
+        ChangesOfFencingAreChecked,
+        /// A method that works only after a crash of the kernel counted as protection.
+        DumpsAreNoProtection,
+        /// A watchdog got another timeout only with a restart of the daemon.
+        WatchdogsChangeTheirTimeout,
+        /// The cluster knew no shutdown of all hosts, and ignored a stop that a host had made alone.
+        ClustersShutDown,
+        /// A VM did not prefer the restarted host that may have its newest TPM and UEFI variables.
+        RestartedHostsKeepTheirVms,
+        /// A service started with its own priority, also if a more important one depends on it.
+        DependantsLendPriority,
+        /// After all daemons were down, the clock of any member set the time, and waits could end too soon.
+        EarliestClockAfterOutage,
+        /// A host with an extra copy of a VM could leave as an empty one.
+        CopiesKeepHostsFromLeaving,
+        /// With `two_node`, a host did not say through which rounds it had passed.
+        SurvivorsNameTheirRounds,
+        /// An entry had to fit into one message.
+        LargeTextsTravelInParts,
+        /// A snapshot travelled as it is, and its receiver said nothing meanwhile.
+        SnapshotsAreCompressed,
+        /// A host did not say which keys its corosync has.
+        HostsReportTheirKeys,
+        /// `corosync.conf` had shorter timeouts for pings, and left a second link to corosync's defaults.
+        LinksHaveSafeTimeouts,
+        /// The plans ran once for each entry.
+        PlansRepeat,
+        /// The guard refused a migration to one service of a group that is divided.
+        GroupsGatherOneByOne,
+        /// Records did not say for which host a start waits, and the plans weighed all services after each entry.
+        LongQueuesKeepTheirHosts,
+        /// A host gave up also if the others had come to need its vote, and a report on its storage ended that decision.
+        GivingUpCanBeTakenBack,
+        /// The cluster ignored each `<service>`.
+        ServicesRun,
+    }
+    // Of the release 0.3.
+    V0_3 {
+        /// A migration could use up the time of a shutdown.
+        ShutdownsCancelMigrations,
+        /// Belay did not recognise a VM that was renamed in libvirt.
+        VmsAreKnownByUuid,
+        /// The guard refused to resume a guest after a migration while the service that it needs was down.
+        HaltedGuestsResumeWithoutDependency,
+        /// With `two_node`, the new boot of a host that cannot follow proved that it runs nothing.
+        PairsDistrustLeftOutHosts,
+        /// The time at which a split began could move while the split lasted.
+        SplitsKeepTheirBeginning,
+        /// A search trusted answers from before a migration of the VM.
+        MigratedCopiesAreSought,
+        /// A VM whose host was lost during its first start counted as never run, so an older TPM could be used.
+        FirstStartsMayHaveRun,
+        /// A member that was called silent waited for its next heartbeat.
+        SilentMembersAnswerAtOnce,
+        /// The arrival of a host named any earlier event of that host as its cause, and a start after `belay stop` named the
+        /// stop.
+        CausesAreDirect,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Software;
+
+    #[test]
+    fn no_rule_outlives_the_last_protocol_that_lacks_it() {
+        let oldest = Software::this_build().oldest;
+        assert_eq!(Rule::ALL.iter().find(|rule| oldest.has(**rule)), None);
+    }
+
+    #[test]
+    fn rules_begin_only_with_protocols_that_can_be_in_force() {
+        let in_force = [&Protocol::RELEASES[..], &[Protocol::BELONGINGS, Protocol::NEWEST]].concat();
+        assert_eq!(Rule::ALL.iter().find(|rule| !in_force.contains(&rule.protocol())), None);
+    }
+}
