@@ -177,7 +177,7 @@ impl Table {
                 let guest = guest_named_by(&process::arguments(pid), &self.run);
                 let known = Known { started: stat.started, first_seen, looked_at: now, guest: guest.clone() };
                 self.known.insert(pid, known);
-                guest.filter(|_| !stat.is_zombie())
+                if stat.is_zombie() { None } else { guest }
             }
         }
     }

@@ -60,7 +60,7 @@ pub enum What {
     },
     /// A client's request.
     Request {
-        /// The client's id for the request. A repeated request changes nothing (design S12).
+        /// The client's id for the request. A repeated request changes nothing (S12 in ARCHITECTURE.md).
         id: RequestId,
         /// The client's user, for the history (`root`, `uid 1000`).
         by: String,
@@ -355,7 +355,7 @@ impl Member {
 }
 
 /// The outcome of work on a service. There is no "unknown" outcome: a host that does not know the result looks again
-/// (design S8).
+/// (S8 in ARCHITECTURE.md).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WorkOutcome {
@@ -379,7 +379,7 @@ pub enum WorkOutcome {
         reason: String,
     },
     /// The migration call returned. `ok` is only a hint: the cluster looks at both hosts before it decides where the
-    /// domain runs (design S10).
+    /// domain runs (S10 in ARCHITECTURE.md).
     MigrateEnded {
         /// Whether libvirt reported success.
         ok: bool,

@@ -217,7 +217,10 @@ mod tests {
         while read("BELAY_MARK").is_none() && child.try_wait().unwrap().is_none() {
             std::thread::yield_now();
         }
-        let missed = (0..1000).filter(|_| read("BELAY_MARK").is_none_or(|value| value != "a=b")).count();
+        let missed = (0..1000)
+            .map(|_| read("BELAY_MARK"))
+            .filter(|value| value.as_ref().is_none_or(|value| value != "a=b"))
+            .count();
         let shorter_name = read("BELAY_MAR");
         child.kill().unwrap();
         child.wait().unwrap();

@@ -53,8 +53,8 @@ impl DeviceChecks {
 
     /// When to call [`DeviceChecks::resume`].
     pub(super) fn due(&self) -> Option<Moment> {
-        let order = self.order.as_ref().filter(|order| !order.targets.is_empty());
-        order.filter(|_| self.run.is_none()).map(|_| self.next_at)
+        let has_targets = self.order.as_ref().is_some_and(|order| !order.targets.is_empty());
+        (has_targets && self.run.is_none()).then_some(self.next_at)
     }
 
     /// Does what is due: reports a result, or asks the next device.

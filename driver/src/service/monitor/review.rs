@@ -190,7 +190,7 @@ impl DomainMonitor {
         // The cluster believes that the domain is gone. It is back, because an administrator migrated or started it.
         let back = began && watched.gone.take().is_some_and(|reported| reported.epoch == assigned.epoch);
         let seen = if back { Some(Seen::Running) } else { seen };
-        if let Some(seen) = seen.filter(|_| ours) {
+        if ours && let Some(seen) = seen {
             self.observe(&assigned, seen);
         }
     }
@@ -218,7 +218,7 @@ impl DomainMonitor {
         } else {
             hypervisor.list_now(now);
         }
-        let Some(assigned) = assigned.filter(|_| expected) else {
+        let (true, Some(assigned)) = (expected, assigned) else {
             return self.review_domain(now, domain);
         };
         if certain {
