@@ -135,8 +135,8 @@ rules! {
         FirstStartsMayHaveRun,
         /// A member that was called silent waited for its next heartbeat.
         SilentMembersAnswerAtOnce,
-        /// The arrival of a host named any earlier event of that host as its cause, and a start after `belay stop` named the
-        /// stop.
+        /// The return of a VM to its host named the host's last maintenance as its cause. A stop for a host that leaves, and a start
+        /// after `belay stop`, named only the VM's own last event.
         CausesAreDirect,
     }
 }

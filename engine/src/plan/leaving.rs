@@ -32,15 +32,17 @@ fn run(draft: &mut Draft<'_>) {
             }
             None => overview.services.on(host).collect(),
         };
+        let is_direct = overview.context.has(Rule::CausesAreDirect) && node.departure().is_some();
+        let cause = if is_direct { Cause::from(node.last_event) } else { Cause::Before };
         for (name, record) in there {
             let why = StopReason::HostLeaves { host, comes_back: node.shuts_down() };
             let then = after_stop(overview, name, record, (host, node));
-            stops.extend(then.map(|then| (name.clone(), ServiceOrder::Stop { then, why })));
+            stops.extend(then.map(|then| (name.clone(), ServiceOrder::Stop { then, why }, cause)));
         }
     }
     stops.sort_by(|one, other| one.0.cmp(&other.0));
-    for (name, stop) in stops {
-        draft.decide(Decision::Service(name, stop), Cause::Before);
+    for (name, stop, cause) in stops {
+        draft.decide(Decision::Service(name, stop), cause);
     }
 }
 

@@ -16,13 +16,14 @@ use crate::mutant::{self, Mutant};
 use crate::overview::{Overview, Turns};
 use crate::placement::{Input, Obstacle, best};
 use crate::state::State;
+use crate::state::context::Context;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder, StopReason};
 use crate::state::membership::record::NodeRecord;
 use crate::state::services::record::{Search, ServiceRecord};
 use crate::state::services::stored_waits::MoveWait;
 use crate::state::services::{Changes, Concern};
 use belay_proto::history::EventId;
-use belay_proto::{Code, NodeId, NodeMode, ServiceName, Span, Timestamp};
+use belay_proto::{Code, NodeId, NodeMode, Rule, ServiceName, Span, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -165,6 +166,11 @@ fn draining(Overview { membership, .. }: Overview<'_>) -> BTreeMap<NodeId, Optio
     drained.map(|(id, node)| (id, node.drain.as_ref().map(|drain| drain.cause).or(node.last_event))).collect()
 }
 
+/// The event since which a host takes its services back: the end of its maintenance, or its return.
+fn took_services(context: &Context, node: &NodeRecord) -> Option<EventId> {
+    if context.has(Rule::CausesAreDirect) { node.mode_event.max(node.last_event) } else { node.mode_event }
+}
+
 /// The wanted migrations of these services, in order.
 fn wanted(overview: Overview<'_>, names: &BTreeSet<ServiceName>) -> Vec<WantedMove> {
     let Overview { context, membership, services } = overview;
@@ -188,7 +194,7 @@ fn wanted(overview: Overview<'_>, names: &BTreeSet<ServiceName>) -> Vec<WantedMo
         } else if let Some(cause) = draining.get(&from) {
             (MoveReason::Drain, home, *cause)
         } else if let Some(home) = home {
-            (MoveReason::Home, Some(home), membership.get(home).and_then(|node| node.mode_event))
+            (MoveReason::Home, Some(home), membership.get(home).and_then(|node| took_services(context, node)))
         } else if record.misplaced && !context.locked && context.disarmed.is_none() {
             (MoveReason::Rule, None, None)
         } else {

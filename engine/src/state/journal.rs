@@ -195,6 +195,17 @@ impl Journal {
             Some(cause) if !chain.iter().any(|link| link.id == cause) => *chain = self.causes_of(cause),
             Some(_) => {}
         }
+        self.push(chain, event);
+    }
+
+    /// Adds a recent event about something else to a service's chain. It is the cause of the service's next event.
+    pub(super) fn add_cause(&self, chain: &mut Vec<HistoryEvent>, cause: EventId) {
+        if let Some(cause) = self.get(cause).filter(|cause| chain.last().is_none_or(|last| last.id < cause.id)) {
+            self.push(chain, cause);
+        }
+    }
+
+    fn push(&self, chain: &mut Vec<HistoryEvent>, event: &HistoryEvent) {
         chain.push(self.copy_for_state(event));
         if chain.len() > CHAIN_KEPT {
             // Keep the first event, which is the root cause.

@@ -32,6 +32,7 @@ impl State {
         }
         let gone = self.membership.change_view(view);
         let changed = !gone.is_empty() || !joining.is_empty() || !self.context.has(Rule::SameMembersAreNoChange);
+        let moved = gone.first().copied().or(joining.first().map(|member| member.node));
         for node in gone {
             self.member_gone(node, view.hosts.contains(&node));
         }
@@ -64,7 +65,7 @@ impl State {
         // An administrator's stop lasts until the next change of membership, as in the original. After a short failure of the
         // network, the same members meet again.
         if changed {
-            self.services.members_changed();
+            self.services.members_changed(&self.context, moved.and_then(|node| self.membership.last_event(node)));
         }
         self.find_victims(!joining.is_empty() || ring_stops);
     }

@@ -7,17 +7,24 @@ use super::stored_waits::StartWait;
 use crate::abilities::Abilities;
 use crate::life::{Event, Phase};
 use crate::mutant::{self, Mutant};
+use crate::state::context::Context;
 use crate::state::journal::Cause;
-use belay_proto::history::EventName;
-use belay_proto::{NodeId, NodeMode, Timestamp};
+use belay_proto::history::{EventId, EventName};
+use belay_proto::{NodeId, NodeMode, Rule, Timestamp};
 
 impl Services {
-    /// The services start again that were stopped until the next change of membership.
-    pub(in crate::state) fn members_changed(&mut self) {
+    /// The services start again that were stopped until the next change of membership. `cause` is the event of a host that came or
+    /// went.
+    pub(in crate::state) fn members_changed(&mut self, context: &Context, cause: Option<EventId>) {
         self.change_where(
             |record| matches!(record.phase, Phase::Stopped { .. }),
             |record| {
-                record.quietly(&Event::ViewChanged);
+                if record.quietly(&Event::ViewChanged)
+                    && context.has(Rule::CausesAreDirect)
+                    && let Some(cause) = cause
+                {
+                    context.journal.add_cause(&mut record.chain, cause);
+                }
             },
         );
     }
