@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 use belay_proto::agent::{Answer, CallKind, FaultKind};
-use belay_proto::belongings::Belongings;
+use belay_proto::local_state::LocalState;
 use belayd::executor::agent::{Agent, AgentSettings, Agents, Notice, NoticeKind, Status};
 use std::fs;
 use std::path::Path;
@@ -21,7 +21,7 @@ const SOON: Duration = Duration::from_secs(60);
 const EXITS_SLOWLY: &str = "closed its output";
 
 fn start(xml: &str) -> CallKind {
-    CallKind::Start { name: "web1".into(), xml: xml.into(), belongings: Belongings::default() }
+    CallKind::Start { name: "web1".into(), xml: xml.into(), local_state: LocalState::default() }
 }
 
 /// Long enough for a script to write its hello on a busy machine.

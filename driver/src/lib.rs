@@ -1,15 +1,15 @@
 //! Carries out the work that the engine assigns to this host.
 //!
 //! The engine decides what a host has to do. A driver decides how: which call to make when, how long to wait for its
-//! answer, when to retry, and what to report. [`service`] works on virtual machines through libvirt agents, [`tree`] on
-//! addresses, file systems and programs through the resource agent, [`fence`] on lost hosts through fence agents.
+//! answer, when to retry, and what to report. [`vm`] works on virtual machines through libvirt agents, [`resources`] on the
+//! addresses, file systems and programs of services through the resource agent, [`fence`] on lost hosts through fence agents.
 //!
 //! Drivers are pure functions of events and time: no I/O, no clock, no randomness. The daemon runs them with real agents,
 //! the simulator with simulated ones.
 
 pub mod fence;
-pub mod service;
-pub mod tree;
+pub mod resources;
+pub mod vm;
 
 use std::ops::Add;
 use std::time::Duration;

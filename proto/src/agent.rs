@@ -1,13 +1,13 @@
 //! The protocol between the daemon and its libvirt agent: one JSON object per line, calls on stdin, answers and events
 //! on stdout. `agents/PROTOCOL.md` describes it.
 
-use crate::belongings::{Belongings, Carried, Part};
 use crate::check::{Finding, Found};
 use crate::definition::DefinitionText;
 use crate::disks::{DiskFacts, KnownDisks};
 use crate::entry::{DomainName, GoneReason};
 use crate::facts::{HostFacts, Size};
 use crate::ids::NodeId;
+use crate::local_state::{Carried, LocalState, Part};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -41,8 +41,8 @@ pub enum CallKind {
         /// The definition, verbatim.
         xml: DefinitionText,
         /// What the domain had last.
-        #[serde(default)]
-        belongings: Belongings,
+        #[serde(default, rename = "belongings")]
+        local_state: LocalState,
     },
     /// Ask the guest to shut down, and destroy it after `grace_ms`. A grace of 0 destroys it at once. The answer is
     /// [`Answer::NothingToStop`] if the domain does not run.

@@ -83,6 +83,6 @@ impl Since for KnownDisks {
 }
 
 crate::since! {
-    struct KnownDisk { BELONGINGS: target, was, now, element, format, facts; }
-    struct DiskFacts { BELONGINGS: storage, becomes, becomes_format, chosen; }
+    struct KnownDisk { LOCAL_STATE: target, was, now, element, format, facts; }
+    struct DiskFacts { LOCAL_STATE: storage, becomes, becomes_format, chosen; }
 }

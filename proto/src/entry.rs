@@ -6,13 +6,13 @@
 
 mod protocols;
 
-use crate::belongings::{Carried, Part};
 use crate::check::Found;
 use crate::corosync::CorosyncFile;
 use crate::definition::DefinitionText;
 use crate::disks::KnownDisks;
 use crate::facts::{Delays, HostFacts, Size};
 use crate::ids::{BootId, Incarnation, Index, NodeId, OwnershipEpoch, RequestId, Term};
+use crate::local_state::{Carried, Part};
 use crate::name::ServiceName;
 use crate::pause::{DiskError, PauseReason};
 use crate::protocol::{Protocol, Software};

@@ -6,7 +6,6 @@
 
 pub mod agent;
 pub mod alarm;
-pub mod belongings;
 pub mod check;
 pub mod code;
 pub mod control;
@@ -20,6 +19,7 @@ pub mod history;
 pub mod hook;
 pub mod ids;
 pub mod kinds;
+pub mod local_state;
 pub mod name;
 pub mod pause;
 pub mod protocol;

@@ -61,7 +61,7 @@ impl ServiceName {
     /// The longest name in bytes. libvirt cannot write the files of a VM with a longer one.
     pub const MAX_BYTES: usize = 255;
 
-    /// The longest name in rgmanager, and before [`Protocol::BELONGINGS`].
+    /// The longest name in rgmanager, and before [`Protocol::LOCAL_STATE`].
     const MAX_BYTES_BEFORE: usize = 63;
 
     /// The longest [`plain`](Self::plain) form of a name that has none as it is. `clustat` shows all of it in 80 columns.
@@ -117,7 +117,7 @@ impl ServiceName {
     }
 
     /// The whole name as the commands of the Cluster Suite show it. Scripts know the names that could be managed before
-    /// [`Protocol::BELONGINGS`], so these stay as they are. A `%` that could begin an escape is the only exception.
+    /// [`Protocol::LOCAL_STATE`], so these stay as they are. A `%` that could begin an escape is the only exception.
     #[must_use]
     pub fn shown(&self) -> String {
         let is_known =
@@ -170,7 +170,7 @@ impl Since for ServiceName {
     fn since(&self) -> Protocol {
         let is_new =
             self.0.len() > Self::MAX_BYTES_BEFORE || self.0.contains(|c: char| c.is_control() || c.is_whitespace());
-        if is_new { Protocol::BELONGINGS } else { Protocol::FIRST }
+        if is_new { Protocol::LOCAL_STATE } else { Protocol::FIRST }
     }
 }
 
@@ -208,7 +208,7 @@ mod tests {
         }
     }
 
-    /// Names that libvirt accepts. Before [`Protocol::BELONGINGS`], the second half could not be managed.
+    /// Names that libvirt accepts. Before [`Protocol::LOCAL_STATE`], the second half could not be managed.
     const NAMES: [&str; 20] = [
         "web1",
         "日本語",
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn each_name_that_libvirt_accepts_can_be_managed_and_no_other_one() {
         for (number, name) in NAMES.iter().enumerate() {
-            let since = if number < 10 { Protocol::FIRST } else { Protocol::BELONGINGS };
+            let since = if number < 10 { Protocol::FIRST } else { Protocol::LOCAL_STATE };
             assert_eq!((vm(name).name(), vm(name).since()), (*name, since), "{name:?}");
         }
         for bad in [":x", "vm:", "", "vm:a\nb", "vm:a\u{1b}[2Jb", "vm:a\0b"] {
@@ -253,7 +253,7 @@ mod tests {
         }
         assert!(ServiceName::vm("a/b").is_err());
         assert_eq!(vm(&"x".repeat(60)).since(), Protocol::FIRST);
-        assert_eq!(vm(&"x".repeat(61)).since(), Protocol::BELONGINGS);
+        assert_eq!(vm(&"x".repeat(61)).since(), Protocol::LOCAL_STATE);
         assert!(ServiceName::vm(&"x".repeat(253)).is_err());
     }
 

@@ -20,7 +20,7 @@ impl Protocol {
     /// The first one. Members of all builds can read the messages that open a round.
     pub const FIRST: Self = Self(3);
     /// Members share what belongs to a VM besides its definition, and what guests that stand still need.
-    pub const BELONGINGS: Self = Self(4);
+    pub const LOCAL_STATE: Self = Self(4);
     /// All hosts of the configuration vote, also before they join, and a change of votes needs the former majority too.
     pub const ELECTORATE: Self = Self(5);
     /// Stricter proof that a host is down, and the shutdown of a whole cluster.

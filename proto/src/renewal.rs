@@ -28,12 +28,12 @@ pub enum RenewalStep {
 pub struct Progress {
     /// The last step that it has taken.
     pub step: RenewalStep,
-    /// The key for which its parcel is sealed, in Base64.
+    /// The key for which its copy of the secrets is sealed, in Base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub public_key: Option<String>,
     /// From the host that makes the secrets: a sealed copy for each host, in Base64.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub parcels: Vec<String>,
+    #[serde(default, rename = "parcels", skip_serializing_if = "Vec::is_empty")]
+    pub sealed: Vec<String>,
     /// Why it does not go on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
@@ -66,6 +66,6 @@ pub struct RenewalReply {
 
 crate::since! {
     enum RenewalStep { TRUST: Asked, Ready, Trusts, Uses, Done; }
-    struct Progress { TRUST: step, public_key, parcels, trouble; }
+    struct Progress { TRUST: step, public_key, sealed, trouble; }
     struct Renewal { TRUST: round, with_key, reached, hosts; }
 }

@@ -366,7 +366,7 @@ crate::since! {
             AcknowledgeFence { node }, Fence { node }, AwaitDown { node, failed_ago }, Unfence { node }, CheckVms {},
             Configure { text, replaces, definitions }, Define { vm, text, replaces }, RevertDefinition { vm },
             WriteCorosync {};
-        BELONGINGS: UseDisk { vm, target, file, format };
+        LOCAL_STATE: UseDisk { vm, target, file, format };
         POWER: ShutDown {}, CancelShutdown {};
         TRUST: Renew {}, ReportRenewal { round, progress };
     }

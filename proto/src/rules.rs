@@ -32,7 +32,7 @@ macro_rules! rules {
 
 rules! {
     // Of the release 0.2.0. Its cluster has only these while it would lose its quorum by `AllHostsVote`.
-    BELONGINGS {
+    LOCAL_STATE {
         /// A dependant waited for any start of the service that it needs, also on a host whose libvirt does not answer.
         DependantsMindHypervisors,
         /// The cluster did not record where a VM ran last, and a TPM, UEFI variables and snapshots stayed there.
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn rules_begin_only_with_protocols_that_can_be_in_force() {
-        let in_force = [&Protocol::RELEASES[..], &[Protocol::BELONGINGS, Protocol::NEWEST]].concat();
+        let in_force = [&Protocol::RELEASES[..], &[Protocol::LOCAL_STATE, Protocol::NEWEST]].concat();
         assert_eq!(Rule::ALL.iter().find(|rule| !in_force.contains(&rule.protocol())), None);
     }
 }

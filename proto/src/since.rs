@@ -29,8 +29,8 @@ pub trait Since {
 /// struct Host { name: String, rack: Option<u32>, cache: Vec<u8> }
 /// enum Power { Off, On { watts: u32, capped: bool }, Asleep(u32) }
 /// belay_proto::since! {
-///     struct Host { FIRST: name; BELONGINGS: rack; [skipped: cache] }
-///     enum Power { FIRST: Off, On { watts; ELECTORATE: capped }; BELONGINGS: Asleep(depth); }
+///     struct Host { FIRST: name; LOCAL_STATE: rack; [skipped: cache] }
+///     enum Power { FIRST: Off, On { watts; ELECTORATE: capped }; LOCAL_STATE: Asleep(depth); }
 /// }
 /// ```
 ///
@@ -231,8 +231,8 @@ mod tests {
     }
 
     since! {
-        struct Host { FIRST: supplies; BELONGINGS: rack; }
-        enum Power { FIRST: On { watts; ELECTORATE: capped }; BELONGINGS: Asleep; }
+        struct Host { FIRST: supplies; LOCAL_STATE: rack; }
+        enum Power { FIRST: On { watts; ELECTORATE: capped }; LOCAL_STATE: Asleep; }
     }
 
     fn host(rack: Option<u32>, capped: bool) -> Host {
@@ -242,15 +242,15 @@ mod tests {
     #[test]
     fn a_value_is_as_new_as_its_newest_part_at_any_depth() {
         assert_eq!(host(None, false).since(), Protocol::FIRST);
-        assert_eq!(host(Some(1), false).since(), Protocol::BELONGINGS);
+        assert_eq!(host(Some(1), false).since(), Protocol::LOCAL_STATE);
         assert_eq!(host(None, true).since(), Protocol::ELECTORATE);
-        assert_eq!(Host { supplies: vec![Power::Asleep], rack: None }.since(), Protocol::BELONGINGS);
+        assert_eq!(Host { supplies: vec![Power::Asleep], rack: None }.since(), Protocol::LOCAL_STATE);
     }
 
     #[test]
     fn only_the_fields_that_are_too_new_are_dropped() {
         let mut value = host(Some(1), true);
-        value.drop_newer_fields(Protocol::BELONGINGS);
+        value.drop_newer_fields(Protocol::LOCAL_STATE);
         assert_eq!(value, host(Some(1), false));
         value.drop_newer_fields(Protocol::FIRST);
         assert_eq!(value, host(None, false));

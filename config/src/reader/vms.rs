@@ -63,12 +63,12 @@ fn name(element: Xml<'_>, findings: &mut Findings<'_>) -> Option<ServiceName> {
     match ServiceName::vm(name.value) {
         Ok(service) => {
             values.warn_of_blanks(&name);
-            findings.needs(if matches!(name.value, "." | "..") { Protocol::BELONGINGS } else { service.since() });
+            findings.needs(if matches!(name.value, "." | "..") { Protocol::LOCAL_STATE } else { service.since() });
             Some(service)
         }
         // Not an error: belayd would not start, and protect none of the other VMs.
         Err(_) => {
-            findings.needs(Protocol::BELONGINGS);
+            findings.needs(Protocol::LOCAL_STATE);
             findings
                 .warning(name.at, format!("{} cannot be the name of a VM: it is not managed", quoted(name.value)))
                 .help("write the name that virsh list shows; libvirt accepts no '/' and no line break in it");

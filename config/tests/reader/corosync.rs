@@ -171,7 +171,7 @@ fn each_link_has_a_ping_timeout_that_libknet_takes() {
         let text = write_for(protocol, &model(&conf.replace("600", token)), false);
         text.lines().filter_map(|line| line.trim().strip_prefix("knet_ping_timeout: ")).collect::<Vec<_>>().join(" ")
     };
-    for protocol in [Protocol::FIRST, Protocol::BELONGINGS] {
+    for protocol in [Protocol::FIRST, Protocol::LOCAL_STATE] {
         assert_eq!(timeouts(protocol, &with("<totem token='600'/>"), "127"), "200");
         assert_eq!(timeouts(protocol, PAIR, "399"), "200 200");
     }

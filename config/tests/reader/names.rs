@@ -20,7 +20,7 @@ fn a_vm_with_any_name_of_libvirt_is_managed_once_no_member_has_an_older_build() 
         let text = with_rm(&element(name, ""));
         assert_eq!(said(&text).len(), usize::from(name.contains('\u{a0}')), "only that blank misleads: {name:?}");
         assert_eq!(model(&text).services.into_keys().collect::<Vec<_>>(), [vm(name)]);
-        assert_eq!(read("f", &text).protocol, Protocol::BELONGINGS, "older builds refuse it: {name:?}");
+        assert_eq!(read("f", &text).protocol, Protocol::LOCAL_STATE, "older builds refuse it: {name:?}");
     }
     for name in ["web1", "日本語", "it's", &long[..60]] {
         assert_eq!(read("f", &with_rm(&element(name, ""))).protocol, Protocol::FIRST, "{name}");
@@ -33,7 +33,7 @@ fn a_name_that_no_vm_can_have_does_not_keep_the_others_from_being_managed() {
         let text = with_rm(&(element(name, "") + &element("web", "")));
         assert_eq!(said(&text), [format!("warning: '{shown}' cannot be the name of a VM: it is not managed")]);
         assert_eq!(model(&text).services.into_keys().collect::<Vec<_>>(), [vm("web")]);
-        assert_eq!(read("f", &text).protocol, Protocol::BELONGINGS, "older builds refuse it");
+        assert_eq!(read("f", &text).protocol, Protocol::LOCAL_STATE, "older builds refuse it");
     }
     assert_eq!(said(&with_rm("<vm path='/vms'/>")), ["error: <vm> has no name"]);
     assert_eq!(said(&with_rm(&element("web ", ""))), ["warning: 'web ' begins or ends with a blank"]);
@@ -55,5 +55,5 @@ fn rules_and_dependencies_can_name_a_vm_whose_name_has_blanks_and_commas() {
     assert_eq!(["web1", "vm:web1", "it's"].map(listed), ["web1", "vm:web1", "it's"]);
     // Older builds leave this VM out of the rule.
     let text = with_rm("<placement><affinity name='r' vms='a it%27s'/></placement><vm name='a'/><vm name=\"it's\"/>");
-    assert_eq!(read("f", &text).protocol, Protocol::BELONGINGS);
+    assert_eq!(read("f", &text).protocol, Protocol::LOCAL_STATE);
 }

@@ -4,5 +4,5 @@
 pub mod agent;
 mod clock;
 pub mod fence;
-pub mod service;
-pub mod tree;
+pub mod resources;
+pub mod vm;

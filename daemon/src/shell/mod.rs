@@ -23,8 +23,8 @@ use crate::control::{self, ControlQuery};
 use crate::delays::DelayMeter;
 use crate::executor::agent::AgentSettings;
 use crate::executor::fence::{FenceExecutor, FenceSettings};
-use crate::executor::service::{ServiceExecutor, ServiceSettings};
-use crate::executor::tree::TreeExecutor;
+use crate::executor::resources::ResourceExecutor;
+use crate::executor::vm::{VmExecutor, VmSettings};
 use crate::hook::HookFiles;
 use crate::redundancy::Redundancy;
 use crate::ring::corosync::{self, TokenMeter};
@@ -75,8 +75,8 @@ struct Shell {
     /// What `cluster.conf` was when it was last looked at.
     seen_file: Option<Stamp>,
     corosync: CorosyncConf,
-    vms: ServiceExecutor,
-    trees: TreeExecutor,
+    vms: VmExecutor,
+    trees: ResourceExecutor,
     /// `None` if the hypervisor has no hooks.
     hook: Option<HookUpdater>,
     fencing: FenceExecutor,
@@ -155,11 +155,11 @@ pub async fn run(settings: Settings) -> Result<()> {
     let agent = AgentSettings::new(&settings.agent);
     let hook = (settings.hypervisor == HOOKED)
         .then(|| HookFiles::new(settings.socket.parent().unwrap_or(Path::new("/")), &settings.state_dir));
-    let driver = belay_driver::service::Settings::new(&settings.hypervisor, host.identity.boot.clone());
-    let service_settings = ServiceSettings { agent, driver, hook: hook.clone(), resources: settings.resources.clone() };
-    let vms = ServiceExecutor::spawn(service_settings, report.clone(), probe.clone());
+    let driver = belay_driver::vm::Settings::new(&settings.hypervisor, host.identity.boot.clone());
+    let service_settings = VmSettings { agent, driver, hook: hook.clone(), resources: settings.resources.clone() };
+    let vms = VmExecutor::spawn(service_settings, report.clone(), probe.clone());
     let trees =
-        TreeExecutor::spawn(settings.resources.clone(), host.identity.boot.clone(), report.clone(), probe.clone());
+        ResourceExecutor::spawn(settings.resources.clone(), host.identity.boot.clone(), report.clone(), probe.clone());
     let mark = Some(settings.state_dir.clone().into_os_string());
     let links = (settings.ring == RingKind::Corosync).then_some(corosync::links as fn(_) -> _);
     let mut fence = FenceSettings { mark, links, ..FenceSettings::default() };

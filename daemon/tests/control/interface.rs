@@ -133,7 +133,7 @@ fn replies_match_the_declared_types() {
 
 fn progress() -> Progress {
     let text = || Some("text".to_owned());
-    Progress { step: RenewalStep::Ready, public_key: text(), parcels: vec!["sealed".into()], trouble: text() }
+    Progress { step: RenewalStep::Ready, public_key: text(), sealed: vec!["sealed".into()], trouble: text() }
 }
 
 fn requests() -> Vec<Request> {

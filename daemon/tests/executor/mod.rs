@@ -4,11 +4,11 @@
 
 use belay_config::model::{Definition, Policy, Service, ServiceKind, Vm};
 use belay_engine::work::{Assigned, Assignments, ServiceWork, Work, WorkKind};
-use belay_proto::belongings::Belongings;
 use belay_proto::entry::What;
+use belay_proto::local_state::LocalState;
 use belay_proto::{Index, NodeId, OwnershipEpoch, ServiceName, ServiceState, Span};
 use belayd::executor::agent::AgentSettings;
-use belayd::executor::service::{ServiceExecutor, ServiceSettings};
+use belayd::executor::vm::{VmExecutor, VmSettings};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub const PATIENCE: Duration = Duration::from_secs(180);
 
 /// An executor under test.
 pub struct Host {
-    pub executor: ServiceExecutor,
+    pub executor: VmExecutor,
     pub reports: mpsc::UnboundedReceiver<What>,
     pub quorate: Arc<AtomicBool>,
     pub assignments: Assignments,
@@ -29,17 +29,17 @@ pub struct Host {
 }
 
 impl Host {
-    pub fn new(agent: AgentSettings, uri: &str, adjust: impl FnOnce(&mut ServiceSettings)) -> Self {
-        let mut driver = belay_driver::service::Settings::new(uri, "boot-1".parse().unwrap());
+    pub fn new(agent: AgentSettings, uri: &str, adjust: impl FnOnce(&mut VmSettings)) -> Self {
+        let mut driver = belay_driver::vm::Settings::new(uri, "boot-1".parse().unwrap());
         // No test is about these limits, and a busy machine can exceed their defaults.
         (driver.unknown_after, driver.definition_within) = (PATIENCE, PATIENCE);
         let agent = AgentSettings { hello_within: PATIENCE, ..agent };
-        let mut settings = ServiceSettings { agent, driver, hook: None, resources: "/nowhere".into() };
+        let mut settings = VmSettings { agent, driver, hook: None, resources: "/nowhere".into() };
         adjust(&mut settings);
         let quorate = Arc::new(AtomicBool::new(true));
         let asked = Arc::clone(&quorate);
         let (sender, reports) = mpsc::unbounded_channel();
-        let executor = ServiceExecutor::spawn(settings, sender, move || asked.load(Ordering::SeqCst));
+        let executor = VmExecutor::spawn(settings, sender, move || asked.load(Ordering::SeqCst));
         Self { executor, reports, quorate, assignments: Assignments::default(), facts: Vec::new() }
     }
 
@@ -136,6 +136,6 @@ pub fn vm(name: &str, xmlfile: &str) -> ServiceWork {
         epoch: OwnershipEpoch(0),
         service: Service { policy, kind },
         definition: None,
-        belongings: Belongings::default(),
+        local_state: LocalState::default(),
     }
 }

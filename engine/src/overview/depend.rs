@@ -10,7 +10,7 @@ use crate::abilities::Abilities;
 use crate::life::Phase;
 use crate::mutant::{self, Mutant};
 use crate::state::membership::record::{NodeRecord, Standing};
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::{CannotStart, Hindrance};
 use belay_config::model::{DependMode, Policy};
@@ -66,7 +66,7 @@ impl<'a> Overview<'a> {
     /// Whether a request waits to stop this service, or one that it depends on.
     fn is_about_to_stop(self, name: &ServiceName) -> bool {
         let waits = |name| self.services.get(name).is_some_and(|record| record.tree.dependants_first);
-        self.services.count(Concern::DependantsFirst) > 0 && self.context.chain_from(name, |_| true).any(waits)
+        self.services.count(IndexKey::DependantsFirst) > 0 && self.context.chain_from(name, |_| true).any(waits)
     }
 
     /// The trees of resources that run, and that other services depend on.

@@ -15,7 +15,7 @@ use super::Overview;
 use crate::life::{MigrationStage, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::context::Context;
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use belay_proto::{NodeId, Rule, Timestamp};
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ impl Turns {
         let max = overview.context.limit(|placement| placement.max_migrations);
         let unlimited = mutant::is(Mutant::MigrationTurnsIgnored);
         let mut turns = Self { max, taken: BTreeMap::new(), unlimited };
-        for (_, record) in overview.services.with(Concern::Migrates) {
+        for (_, record) in overview.services.with(IndexKey::Migrates) {
             if let Phase::Migrating { from, to, stage: MigrationStage::Moving } = record.phase {
                 turns.take([from, to]);
             }
@@ -83,7 +83,7 @@ impl Turns {
         let services = overview.services;
         let waits = match overview.context.has(Rule::LongQueuesKeepTheirHosts) {
             true => services.index().queues.first(..).is_some(),
-            false => services.with(Concern::NeedsHost).any(|(_, record)| record.phase == Phase::IN_TURN),
+            false => services.with(IndexKey::NeedsHost).any(|(_, record)| record.phase == Phase::IN_TURN),
         };
         waits.then(|| starts(overview).map(|((_, end), _)| end).min())?
     }

@@ -8,7 +8,7 @@ use super::Overview;
 use crate::life::Phase;
 use crate::mutant::{self, Mutant};
 use crate::state::membership::record::{NodeRecord, Readiness, ReadyFor, Standing};
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::{CannotStart, Hindrance, NEW_HOST_TIMEOUT};
 use belay_config::model::Policy;
@@ -199,14 +199,14 @@ impl Overview<'_> {
 
     /// When the next wait for a hypervisor ends.
     pub(crate) fn hypervisor_wait_ends(self) -> Option<Timestamp> {
-        if self.services.count(Concern::NeedsHost) == 0 {
+        if self.services.count(IndexKey::NeedsHost) == 0 {
             return None;
         }
         let joins = self.membership.iter().filter_map(|(id, _)| self.awaited_until(id, JOINING_HOST_TIMEOUT));
         let unseen = self.membership.iter().filter_map(|(_, node)| unseen_until(node));
         let preferred = self.membership.iter().filter_map(|(id, _)| {
             let until = self.awaited_until(id, PREFERRED_HOST_TIMEOUT)?;
-            (self.services.count(Concern::Prefers(id)) > 0).then_some(until)
+            (self.services.count(IndexKey::Prefers(id)) > 0).then_some(until)
         });
         preferred.chain(joins).chain(unseen.filter(|until| *until > self.context.time)).min()
     }

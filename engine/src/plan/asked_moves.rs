@@ -3,14 +3,14 @@
 
 use super::{Plan, never};
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use belay_proto::Code;
 
 pub(super) const PLAN: Plan = Plan { run, due: never };
 
 fn run(draft: &mut Draft<'_>) {
     let overview = draft.overview();
-    let impossible = overview.services.with(Concern::AskedToMove).filter_map(|(name, record)| {
+    let impossible = overview.services.with(IndexKey::AskedToMove).filter_map(|(name, record)| {
         let to = record.moves.asked?;
         let refusal = if record.phase.counts_as_started() && !record.frozen {
             overview.context.refuse_while_going_down().and(overview.refuse_migration_to(name, to)).err()
@@ -22,7 +22,7 @@ fn run(draft: &mut Draft<'_>) {
     for (name, refusal) in impossible.collect::<Vec<_>>() {
         draft.decide(Decision::Service(name, ServiceOrder::DropMove(refusal)), Cause::Before);
     }
-    for name in draft.overview().services.names_with(Concern::OldMoves) {
+    for name in draft.overview().services.names_with(IndexKey::OldMoves) {
         draft.decide(Decision::Service(name, ServiceOrder::ForgetMoves), Cause::Before);
     }
 }

@@ -11,7 +11,7 @@ use crate::overview::{Overview, Turns};
 use crate::state::State;
 use crate::state::decision::{CancelReason, Cause, Decision, Draft, ServiceOrder, StopReason};
 use crate::state::membership::record::NodeRecord;
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use belay_proto::{NodeId, Rule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -60,7 +60,7 @@ fn migrations(overview @ Overview { context, membership, services }: Overview<'_
     if !shuts_down || !context.has(Rule::ShutdownsCancelMigrations) {
         return Vec::new();
     }
-    let all = services.with(Concern::Migrates).filter(|(_, record)| !record.frozen);
+    let all = services.with(IndexKey::Migrates).filter(|(_, record)| !record.frozen);
     all.filter_map(|(name, record)| {
         let Phase::Migrating { from, to, stage } = record.phase else { return None };
         let limits = membership.get(from).filter(|source| source.shuts_down()).map(|source| {

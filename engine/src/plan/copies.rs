@@ -8,7 +8,7 @@ use super::{Plan, never};
 use crate::life::Phase;
 use crate::overview::Overview;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_proto::NodeId;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 pub(super) const PLAN: Plan = Plan { run, due: never };
 
 fn run(draft: &mut Draft<'_>) {
-    for name in draft.overview().services.names_with(Concern::Copies) {
+    for name in draft.overview().services.names_with(IndexKey::Copies) {
         let Some(record) = draft.service(&name) else { continue };
         for order in orders(draft.overview(), record) {
             draft.decide(Decision::Service(name.clone(), order), Cause::Before);

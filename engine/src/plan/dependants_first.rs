@@ -5,13 +5,13 @@ use super::{Plan, never};
 use crate::life::{AfterStop, Phase};
 use crate::overview::Overview;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder, StopReason};
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use belay_proto::ServiceName;
 
 pub(super) const PLAN: Plan = Plan { run, due: never };
 
 fn run(draft: &mut Draft<'_>) {
-    for name in draft.overview().services.names_with(Concern::DependantsFirst) {
+    for name in draft.overview().services.names_with(IndexKey::DependantsFirst) {
         let overview = draft.overview();
         let running = overview.running_dependants(&name);
         let refusal = running.iter().find_map(|other| cannot_stop(overview, other));

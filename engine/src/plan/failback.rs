@@ -10,7 +10,7 @@ use crate::overview::{Overview, Turns};
 use crate::placement::Input;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
 use crate::state::services::record::ServiceRecord;
-use crate::state::services::{Changes, Concern};
+use crate::state::services::{Changes, IndexKey};
 use belay_proto::{NodeId, ServiceName};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -88,7 +88,7 @@ fn wanted(overview: Overview<'_>, turns: &Turns) -> Vec<Move> {
         return Vec::new();
     }
     let hosts = membership.iter().map(|(id, _)| id).filter(|id| turns.free([*id]));
-    let services: BTreeMap<_, _> = hosts.flat_map(|id| services.with(Concern::Better(id))).collect();
+    let services: BTreeMap<_, _> = hosts.flat_map(|id| services.with(IndexKey::Better(id))).collect();
     let mut moves: Vec<Move> =
         services.into_iter().flat_map(|(name, record)| of_service(overview, name, record)).collect();
     // A stable sort keeps each service's hosts in their order.

@@ -18,7 +18,7 @@ use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, HostOrder, ServiceOrder};
 use crate::state::membership::record::Evacuation;
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
 use crate::state::trees::leaves_addresses;
 use belay_proto::{NodeId, ServiceName, Span, Timestamp};
@@ -44,7 +44,7 @@ fn run(draft: &mut Draft<'_>) {
     let is_there = |(name, record): &(&ServiceName, &ServiceRecord)| {
         Abilities::of(name).needs_hypervisor && record.extra_copies.contains_key(&host)
     };
-    let copies = overview.services.with(Concern::Copies).filter(is_there);
+    let copies = overview.services.with(IndexKey::Copies).filter(is_there);
     let left: Vec<_> = overview.services.on(host).chain(copies).filter(|(name, _)| **name != service).collect();
     let is_empty = left.iter().all(|(_, record)| is_stuck(record));
     if draft.time() < if is_empty { earliest(until) } else { until } {
@@ -68,7 +68,7 @@ fn run(draft: &mut Draft<'_>) {
 
 fn due(state: &State) -> Option<Timestamp> {
     let until = evacuation(state.overview()).map(|(_, evacuation)| evacuation.until);
-    let failed = state.overview().services.with(Concern::NotStopped);
+    let failed = state.overview().services.with(IndexKey::NotStopped);
     let again = failed.filter_map(|(_, record)| Some(record.tree.cost_a_host? + ONCE_WITHIN));
     until.into_iter().chain(again.chain(until.map(earliest)).filter(|at| *at > state.time())).min()
 }
@@ -83,7 +83,7 @@ fn evacuation(Overview { membership, .. }: Overview<'_>) -> Option<(NodeId, Evac
 }
 
 fn begin(draft: &mut Draft<'_>) {
-    let mut failed = draft.overview().services.with(Concern::NotStopped);
+    let mut failed = draft.overview().services.with(IndexKey::NotStopped);
     let found = failed.find_map(|(name, record)| Some((name.clone(), stuck_on(draft, name)?, record.last_event())));
     drop(failed);
     if let Some((service, host, cause)) = found {

@@ -6,7 +6,7 @@ use super::{Plan, never};
 use crate::life::Phase;
 use crate::overview::Overview;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
 use belay_proto::{NodeId, ServiceName};
 use std::cmp::Reverse;
@@ -24,7 +24,7 @@ fn run(draft: &mut Draft<'_>) {
     }
     let overview = draft.overview();
     let right =
-        overview.services.with(Concern::Misplaced).filter(|(name, r)| r.misplaced && keeps_rules(overview, name, r));
+        overview.services.with(IndexKey::Misplaced).filter(|(name, r)| r.misplaced && keeps_rules(overview, name, r));
     for name in right.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
         draft.decide(Decision::Service(name, ServiceOrder::KeepsRules), Cause::Before);
     }
@@ -37,19 +37,19 @@ fn keeps_rules(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecor
 /// The services that may have to follow their group, each with the host to which it has to go.
 fn followers(overview: Overview<'_>) -> BTreeMap<ServiceName, Option<NodeId>> {
     let mut follow = BTreeMap::new();
-    for (name, record) in overview.services.with(Concern::Migrates) {
+    for (name, record) in overview.services.with(IndexKey::Migrates) {
         if let Phase::Migrating { from, to, .. } = record.phase {
             let others = overview.group(name).filter(|(_, other)| other.phase == Phase::Started { owner: from });
             follow.extend(others.map(|(other, _)| (other.clone(), Some(to))));
         }
     }
-    for (name, record) in overview.services.with(Concern::Meets) {
+    for (name, record) in overview.services.with(IndexKey::Meets) {
         let Some(to) = record.search.meets_at else { continue };
         let elsewhere = |phase: &Phase| matches!(phase, Phase::Started { owner } if *owner != to);
         let others = overview.group(name).filter(|(_, other)| elsewhere(&other.phase));
         follow.extend(others.map(|(other, _)| (other.clone(), Some(to))));
     }
-    for (name, record) in overview.services.with(Concern::Misplaced) {
+    for (name, record) in overview.services.with(IndexKey::Misplaced) {
         if !follow.contains_key(name) {
             follow.insert(name.clone(), meeting_place(overview, name, record));
         }

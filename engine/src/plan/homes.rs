@@ -4,7 +4,7 @@
 use super::{Plan, never};
 use crate::overview::Overview;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use belay_proto::NodeMode;
 
 pub(super) const PLAN: Plan = Plan { run, due: never };
@@ -12,7 +12,7 @@ pub(super) const PLAN: Plan = Plan { run, due: never };
 fn run(draft: &mut Draft<'_>) {
     let Overview { membership, services, .. } = draft.overview();
     let staying = membership.iter().filter(|(_, node)| node.mode == NodeMode::Active && !node.shuts_down());
-    let over = staying.map(|(id, _)| Concern::AtHome(id)).chain([Concern::HomeForbidden]);
+    let over = staying.map(|(id, _)| IndexKey::AtHome(id)).chain([IndexKey::HomeForbidden]);
     for name in over.flat_map(|concern| services.names_with(concern)).collect::<Vec<_>>() {
         draft.decide(Decision::Service(name, ServiceOrder::ForgetHome), Cause::Before);
     }

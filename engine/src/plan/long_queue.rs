@@ -9,7 +9,7 @@ use crate::overview::{Overview, Place, Turns};
 use crate::placement::Obstacle;
 use crate::state::decision::{Draft, ServiceOrder};
 use crate::state::services::wait::Hindrance;
-use crate::state::services::{Changes, Concern, Rank};
+use crate::state::services::{Changes, IndexKey, Rank};
 use belay_proto::{NodeId, ServiceName};
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ pub(super) fn advance(draft: &mut Draft<'_>) -> bool {
 }
 
 fn room_is_contested(draft: &Draft<'_>) -> bool {
-    draft.changes().is_none_or(|changes| changes.frees_room) && draft.overview().services.count(Concern::NeedsRoom) > 0
+    draft.changes().is_none_or(|changes| changes.frees_room) && draft.overview().services.count(IndexKey::NeedsRoom) > 0
 }
 
 /// `None` if the service finds no room beside those that wait for their turns. It may be more important than they are.
@@ -74,7 +74,7 @@ impl Due {
         due.add(overview, &scope::with_dependants(overview, changes, 2));
         due.add(overview, services.index().start_pauses.names(..=context.time));
         // The service that an exclusive one could displace may have changed.
-        due.add(overview, &services.names_with(Concern::NeedsEmptyHost));
+        due.add(overview, &services.names_with(IndexKey::NeedsEmptyHost));
         due
     }
 

@@ -21,7 +21,7 @@ use crate::state::decision::{Cause, Decision, Draft, ServiceOrder, StopReason};
 use crate::state::membership::record::NodeRecord;
 use crate::state::services::record::{Search, ServiceRecord};
 use crate::state::services::stored_waits::MoveWait;
-use crate::state::services::{Changes, Concern};
+use crate::state::services::{Changes, IndexKey};
 use belay_proto::history::EventId;
 use belay_proto::{Code, NodeId, NodeMode, Rule, ServiceName, Span, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +66,7 @@ enum NoTarget {
 }
 
 fn run(draft: &mut Draft<'_>) {
-    let is_long = |draft: &Draft<'_>| scope::is_long(draft.overview(), Concern::MoveWaits);
+    let is_long = |draft: &Draft<'_>| scope::is_long(draft.overview(), IndexKey::MoveWaits);
     if let Some(changes) = draft.changes()
         && is_long(draft)
     {
@@ -96,9 +96,9 @@ fn run_for_trees(draft: &mut Draft<'_>) {
 
 /// The services that may have to move, or waited for that.
 fn all_concerned(overview @ Overview { membership, services, .. }: Overview<'_>) -> BTreeSet<ServiceName> {
-    let homes = membership.iter().filter(|(_, node)| node.takes_services()).map(|(id, _)| Concern::AwayFrom(id));
-    let concerns = draining(overview).into_keys().map(Concern::On).chain(homes);
-    let concerns = concerns.chain([Concern::AskedToMove, Concern::Misplaced, Concern::MoveWaits]);
+    let homes = membership.iter().filter(|(_, node)| node.takes_services()).map(|(id, _)| IndexKey::AwayFrom(id));
+    let concerns = draining(overview).into_keys().map(IndexKey::On).chain(homes);
+    let concerns = concerns.chain([IndexKey::AskedToMove, IndexKey::Misplaced, IndexKey::MoveWaits]);
     concerns.flat_map(|concern| services.names_with(concern)).collect()
 }
 
@@ -106,7 +106,7 @@ fn all_concerned(overview @ Overview { membership, services, .. }: Overview<'_>)
 fn changed(Overview { context, services, .. }: Overview<'_>, changes: &Changes) -> BTreeSet<ServiceName> {
     let groups = changes.services.iter().flat_map(|name| context.rules().group_of(name));
     let again = services.index().move_pauses.names(..=context.time);
-    let blocked = services.with(Concern::MoveBlocked).map(|(name, _)| name).take_while(|_| changes.frees_room);
+    let blocked = services.with(IndexKey::MoveBlocked).map(|(name, _)| name).take_while(|_| changes.frees_room);
     changes.services.iter().chain(groups).chain(again).chain(blocked).cloned().collect()
 }
 

@@ -5,7 +5,7 @@ use super::{Plan, asked_moves, drains, failback, groups, homes, moves, starts};
 use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use belay_proto::{ServiceName, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -39,11 +39,13 @@ fn due(state: &State) -> Option<Timestamp> {
 
 /// The services whose next queued request can begin.
 fn ready_queues(state: &State) -> Vec<ServiceName> {
-    let asked = state.overview().services.with(Concern::Requests);
+    let asked = state.overview().services.with(IndexKey::Requests);
     asked.filter(|(_, record)| state.requests().next_is_ready(record)).map(|(name, _)| name.clone()).collect()
 }
 
 fn anything_moves(Overview { membership, services, .. }: Overview<'_>) -> bool {
     membership.iter().any(|(_, node)| node.drain.is_some() || node.shuts_down() || node.evacuation.is_some())
-        || [Concern::HasMoves, Concern::Meets, Concern::Migrates].into_iter().any(|concern| services.count(concern) > 0)
+        || [IndexKey::HasMoves, IndexKey::Meets, IndexKey::Migrates]
+            .into_iter()
+            .any(|concern| services.count(concern) > 0)
 }

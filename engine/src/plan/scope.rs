@@ -12,7 +12,7 @@ use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{ClusterOrder, Decision, HostOrder};
 use crate::state::membership::record::{Readiness, ReadyFor};
-use crate::state::services::{Changes, Concern};
+use crate::state::services::{Changes, IndexKey};
 use belay_proto::entry::{Entry, Request, What};
 use belay_proto::{Rule, ServiceName};
 use std::collections::BTreeSet;
@@ -72,7 +72,7 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
         // Any entry brings a silent host back.
         && sender.is_none_or(|sender| sender.in_view())
         // Guards change records after the plans.
-        && services.count(Concern::Tripped) == 0
+        && services.count(IndexKey::Tripped) == 0
         && moments.chain(shutdown::next_moment(overview)).all(|moment| moment > entry.time);
     if is_narrow { Scope::Changes } else { Scope::All }
 }
@@ -88,7 +88,7 @@ pub(crate) fn widens(decision: &Decision) -> bool {
 }
 
 /// Whether so many services have a concern that a plan must not weigh all of them after each entry.
-pub(crate) fn is_long(Overview { context, services, .. }: Overview<'_>, concern: Concern) -> bool {
+pub(crate) fn is_long(Overview { context, services, .. }: Overview<'_>, concern: IndexKey) -> bool {
     let most = if mutant::queues_are_long() { 0 } else { SHORT_QUEUE_MAX };
     context.has(Rule::LongQueuesKeepTheirHosts) && services.count(concern) > most
 }

@@ -7,7 +7,7 @@ use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, ClusterOrder, Decision, Draft, ServiceOrder, StopReason};
 use crate::state::membership::record::{NodeRecord, Standing};
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use crate::state::shutdown::Shutdown;
 use belay_config::model::{DependMode, OnShutdown};
 use belay_proto::{Code, ServiceName, Timestamp};
@@ -25,7 +25,7 @@ fn run(draft: &mut Draft<'_>) {
             names.extend(context.needed_by(changes.services.iter()).into_iter().cloned());
             Vec::from_iter(names)
         }
-        None => overview.services.names_with(Concern::ToStop),
+        None => overview.services.names_with(IndexKey::ToStop),
     };
     let stop = |name: ServiceName| {
         let then = after_stop(overview, &name)?;
@@ -39,7 +39,7 @@ fn run(draft: &mut Draft<'_>) {
     let Some(shutdown) = &context.shutdown else { return };
     let is_due = match shutdown.stopped {
         Some(_) => !shutdown.requests.is_empty(),
-        None => shutdown.since + context.shutdown_timeout() <= context.time || services.count(Concern::ToStop) == 0,
+        None => shutdown.since + context.shutdown_timeout() <= context.time || services.count(IndexKey::ToStop) == 0,
     };
     if is_due {
         let (code, reason) = result(draft, shutdown);
@@ -53,10 +53,10 @@ fn due(state: &State) -> Option<Timestamp> {
         return None;
     }
     let end = context.shutdown.as_ref().map(|shutdown| shutdown.since + context.shutdown_timeout());
-    let next = if scope::is_long(overview, Concern::ToStop) {
+    let next = if scope::is_long(overview, IndexKey::ToStop) {
         next_moment(overview)
     } else {
-        let moments = overview.services.with(Concern::ToStop).filter_map(|(name, _)| last_moment(overview, name));
+        let moments = overview.services.with(IndexKey::ToStop).filter_map(|(name, _)| last_moment(overview, name));
         moments.filter(|at| *at > context.time).min()
     };
     next.into_iter().chain(end.filter(|at| *at > context.time)).min()

@@ -13,13 +13,13 @@ use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::stored_waits::StartWait;
 use crate::state::services::wait::{CannotStart, Hindrance};
-use crate::state::services::{Concern, Rank};
+use crate::state::services::{IndexKey, Rank};
 use belay_proto::{Code, NodeId, Rule, ServiceName, Size, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
 fn run(draft: &mut Draft<'_>) {
-    let is_long = |draft: &Draft<'_>| scope::is_long(draft.overview(), Concern::NeedsHost);
+    let is_long = |draft: &Draft<'_>| scope::is_long(draft.overview(), IndexKey::NeedsHost);
     if is_long(draft) && !long_queue::advance(draft) {
         let guess = draft.overview().services.index().placed.mean_size();
         weigh_all(draft, guess);
@@ -39,7 +39,7 @@ fn due(state: &State) -> Option<Timestamp> {
 /// Finds a host for each waiting service, in their order. Services of unknown size count with the `guess`.
 fn weigh_all(draft: &mut Draft<'_>, guess: Size) {
     let overview = draft.overview();
-    let waiting = overview.services.with(Concern::NeedsHost);
+    let waiting = overview.services.with(IndexKey::NeedsHost);
     let due = waiting.filter(|(_, record)| is_due(overview, record));
     let context = overview.context;
     let mut pending: Vec<_> =

@@ -5,7 +5,7 @@ use super::Plan;
 use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use belay_proto::{NodeId, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -14,7 +14,7 @@ fn run(draft: &mut Draft<'_>) {
     if draft.overview().membership.iter().all(|(_, node)| node.in_view() && node.cannot_report().is_none()) {
         return;
     }
-    for name in draft.overview().services.names_with(Concern::Requests) {
+    for name in draft.overview().services.names_with(IndexKey::Requests) {
         if let Some(reason) = draft.service(&name).and_then(|record| draft.overview().cannot_end(&name, record)) {
             draft.decide(Decision::Service(name, ServiceOrder::FailRequests { reason }), Cause::Before);
         }
@@ -24,7 +24,7 @@ fn run(draft: &mut Draft<'_>) {
 fn due(state: &State) -> Option<Timestamp> {
     let Overview { context, membership, services } = state.overview();
     let silent = |id: NodeId| membership.get(id).is_some_and(|node| node.cannot_report().is_some());
-    let asked = services.with(Concern::Requests);
+    let asked = services.with(IndexKey::Requests);
     let stuck = asked.filter(|(_, record)| record.awaited_hosts(context).any(silent));
     let due = stuck.filter_map(|(name, record)| record.work_due(context.policy(name)?));
     due.filter(|due| *due > context.time).min()

@@ -7,7 +7,7 @@ use crate::overview::Overview;
 use crate::state::State;
 use crate::state::context::Context;
 use crate::state::membership::LONG_MISSING;
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use crate::state::services::stored_waits::MoveWait;
 use belay_proto::alarm::{Alarm, AlarmKind};
@@ -47,7 +47,7 @@ impl State {
         }
         alarms.extend(rule_alarms(overview));
         alarms.extend(vms::definition_alarms(self.definitions(), overview));
-        alarms.extend(vms::belongings_alarms(self.belongings(), overview));
+        alarms.extend(vms::local_state_alarms(self.local_state(), overview));
         alarms.extend(super::checks::alarms(overview));
         for (name, record) in services.iter() {
             let owner = || record.phase.owner().map(|owner| context.node_name(owner));
@@ -88,7 +88,7 @@ fn guard_alarms(overview: Overview<'_>) -> Vec<Alarm> {
 
 /// Running services that break a required rule and cannot be migrated.
 fn rule_alarms(overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
-    let misplaced = overview.services.with(Concern::Misplaced).filter(|(_, record)| record.misplaced);
+    let misplaced = overview.services.with(IndexKey::Misplaced).filter(|(_, record)| record.misplaced);
     misplaced.filter_map(move |(name, record)| {
         let Phase::Started { owner } = record.phase else { return None };
         let why = match &record.moves.waits {

@@ -2,8 +2,8 @@
 
 use crate::life::Phase;
 use crate::overview::Overview;
-use crate::state::belongings::{AllBelongings, only_there};
 use crate::state::definitions::Definitions;
+use crate::state::local_state::{AllLocalState, only_there};
 use crate::state::services::standstill::Standstill;
 use belay_proto::NodeId;
 use belay_proto::alarm::{Alarm, AlarmKind};
@@ -55,8 +55,8 @@ pub(super) fn definition_alarms(definitions: &Definitions, overview: Overview<'_
 }
 
 /// What would be missing if a host were lost, and what is missing already.
-pub(super) fn belongings_alarms(belongings: &AllBelongings, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
-    let only_on_one_host = belongings.iter().filter_map(|(vm, part, carried)| {
+pub(super) fn local_state_alarms(local_state: &AllLocalState, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
+    let only_on_one_host = local_state.iter().filter_map(|(vm, part, carried)| {
         let (why, words) = (only_there(carried)?, part.words());
         let record = overview.services.get(vm)?;
         let host = overview.context.node_name(record.kept_on()?);
@@ -67,9 +67,9 @@ pub(super) fn belongings_alarms(belongings: &AllBelongings, overview: Overview<'
         };
         Some(AlarmKind::VmFilesOnOneHost.alarm(text).on([host]).of([vm]))
     });
-    let refused = belongings.refused().filter_map(|(vm, why)| {
+    let refused = local_state.refused().filter_map(|(vm, why)| {
         let record = overview.services.get(vm)?;
-        let owner = record.phase.owner().filter(|owner| record.moments_on != Some(*owner))?;
+        let owner = record.phase.owner().filter(|owner| record.snapshots_on != Some(*owner))?;
         let host = overview.context.node_name(owner);
         let text = format!("libvirt on {host} does not take the snapshots and checkpoints of {vm}: {why}");
         Some(AlarmKind::SnapshotsRefused.alarm(text).on([host]).of([vm]))

@@ -123,7 +123,7 @@ impl State {
         self.drop_removed(&nodes);
         if let Some(config) = self.context.cluster() {
             self.definitions.drop_unused(config);
-            self.belongings.drop_unused(config);
+            self.local_state.drop_unused(config);
         }
         if services.iter().any(|(name, _)| !self.services.contains_key(name)) {
             self.membership.inquire(self.term);

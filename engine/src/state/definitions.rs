@@ -280,6 +280,6 @@ fn differences(own: &str, found: &str) -> String {
 
 belay_proto::since! {
     struct Definitions { FIRST: records, changed; }
-    struct Definition { FIRST: version, text, by, since, set, found; BELONGINGS: disks; }
+    struct Definition { FIRST: version, text, by, since, set, found; LOCAL_STATE: disks; }
     struct FoundDefinition { FIRST: text, differences, reverted; }
 }

@@ -14,7 +14,7 @@
 //! | [`fencing`] | the hosts that must be fenced, and those that must be switched on again |
 //! | [`services`] | the services: phase, copies, search for a host |
 //! | [`definitions`] | the definitions of VMs |
-//! | [`belongings`] | the TPMs, UEFI variables, snapshots and checkpoints of VMs |
+//! | [`local_state`] | the TPMs, UEFI variables, snapshots and checkpoints of VMs |
 //! | [`checks`] | which VMs seem to lack something on which host |
 //! | [`hanging_storage`] | the hosts on which storage hangs, and which of them give up |
 //! | [`renamed`] | which VMs run under another name |
@@ -23,7 +23,6 @@
 //! What must never happen here: Belay starts a service that may still run on a lost host. Only
 //! [`fencing::proof::FencedProof`] takes a service from a lost host.
 
-pub(crate) mod belongings;
 mod calendar;
 pub mod checks;
 pub mod config;
@@ -37,6 +36,7 @@ pub mod fencing;
 pub mod guard;
 pub mod hanging_storage;
 mod journal;
+pub(crate) mod local_state;
 pub(crate) mod loss;
 pub mod membership;
 mod needless_tick;
@@ -64,7 +64,6 @@ use belay_proto::history::{EventKind, HistoryEvent, SubjectState};
 use belay_proto::ring::{Outlived, RoundId};
 use belay_proto::text::clean;
 use belay_proto::{BootId, Code, HostFacts, Index, NodeId, RequestId, Rule, ServiceName, Since, Size, Term, Timestamp};
-use belongings::AllBelongings;
 use checks::Checks;
 use context::Context;
 use corosync::Corosync;
@@ -74,6 +73,7 @@ pub(crate) use electorate::Electorate;
 use electorate::FormerElectorates;
 use fencing::watchdog;
 use fencing::{Attempt, Fencing, Victim};
+use local_state::AllLocalState;
 use membership::Membership;
 use membership::record::NodeRecord;
 use requests::Requests;
@@ -101,8 +101,8 @@ pub struct State {
     services: Services,
     #[serde(default)]
     definitions: Definitions,
-    #[serde(default, skip_serializing_if = "AllBelongings::is_empty")]
-    belongings: AllBelongings,
+    #[serde(default, rename = "belongings", skip_serializing_if = "AllLocalState::is_empty")]
+    local_state: AllLocalState,
     requests: Requests,
     #[serde(default)]
     corosync: Corosync,
@@ -255,8 +255,8 @@ impl State {
         &self.definitions
     }
 
-    pub(crate) fn belongings(&self) -> &AllBelongings {
-        &self.belongings
+    pub(crate) fn local_state(&self) -> &AllLocalState {
+        &self.local_state
     }
 
     pub(crate) fn corosync(&self) -> &Corosync {
@@ -549,7 +549,7 @@ impl State {
 belay_proto::since! {
     struct State {
         FIRST: term, chain, rounds, context, membership, fencing, services, definitions, requests, corosync, checks;
-        BELONGINGS: belongings;
+        LOCAL_STATE: local_state;
         ELECTORATE: former_electorates, loss;
         TRUST: renewal;
         NEXT: #[cfg(feature = "next-protocol")] greeted;

@@ -5,7 +5,7 @@
 
 use super::State;
 use super::decision::Draft;
-use super::services::Concern;
+use super::services::IndexKey;
 use crate::plan;
 use crate::plan::scope::{self, Scope};
 use belay_proto::entry::{Entry, What};
@@ -37,7 +37,7 @@ impl State {
 fn pass_over_all(copy: &mut State) -> Option<String> {
     let is_long = |concern| scope::is_long(copy.overview(), concern);
     let unsettled = || "plans undo each other's decisions, or repeat one that has no effect".to_owned();
-    if !is_long(Concern::NeedsHost) && !is_long(Concern::MoveWaits) {
+    if !is_long(IndexKey::NeedsHost) && !is_long(IndexKey::MoveWaits) {
         return plan::pass(&mut Draft::of(copy, Scope::All)).then(unsettled);
     }
     // In long queues a service is weighed again only when its turn comes, and the numbers in reasons may be old.

@@ -18,7 +18,7 @@ impl State {
         let Some(mut known) = self.membership.newest_common_protocol() else { return };
         if known.has(Rule::AllHostsVote) && !self.all_votes_suffice() {
             // The cluster would lose its quorum by an upgrade. It waits for a host that has never joined.
-            known = Protocol::BELONGINGS;
+            known = Protocol::LOCAL_STATE;
         }
         if self.context.protocol.includes(known) {
             return;

@@ -9,7 +9,7 @@
 
 use super::definitions::Definitions;
 use super::services::record::ServiceRecord;
-use super::services::{Concern, Services};
+use super::services::{IndexKey, Services};
 use crate::abilities::Abilities;
 
 use crate::overview::Overview;
@@ -60,7 +60,7 @@ impl<'a> Overview<'a> {
 
     /// Whether such a VM is to be started.
     pub(crate) fn waits_for_renamed(self, host: NodeId) -> bool {
-        self.any_is_renamed_on(host, self.services.with(Concern::NeedsHost))
+        self.any_is_renamed_on(host, self.services.with(IndexKey::NeedsHost))
     }
 
     fn any_is_renamed_on(

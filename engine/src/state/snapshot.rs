@@ -52,7 +52,7 @@ impl Serialize for ForSimulation<'_> {
         }
         fields!(
             term, chain, rounds, former_electorates, loss, context, membership, fencing, services, requests, corosync, checks,
-            renewal; without definitions, belongings, #[cfg(feature = "next-protocol")] greeted
+            renewal; without definitions, local_state, #[cfg(feature = "next-protocol")] greeted
         );
         map.end()
     }
@@ -76,7 +76,7 @@ impl State {
         text.unwrap_or_default()
     }
 
-    /// The same without the definitions and belongings of VMs. A simulation does not need them, and in a large cluster they
+    /// The same without the definitions and the local state of VMs. A simulation does not need them, and in a large cluster they
     /// take seconds to write.
     #[must_use]
     pub fn snapshot_for_simulation(&self) -> String {

@@ -4,7 +4,7 @@ use super::fencing::proof::FencedProof;
 use super::journal::event;
 use super::membership::record::{NodeRecord, Standing};
 use super::services::record::ExtraCopy;
-use super::services::{Concern, Services};
+use super::services::{IndexKey, Services};
 use super::{State, trees};
 use crate::life::{Failure, Phase};
 use crate::mutant::{self, Mutant};
@@ -50,7 +50,7 @@ impl State {
                     self.membership.delay_unfencing(&self.context, member.node);
                 }
                 self.release(member.node, &proof);
-                self.prefer_for_belongings(member.node);
+                self.prefer_for_local_state(member.node);
             } else {
                 self.avert_fencing(member.node, event);
             }
@@ -102,7 +102,7 @@ impl State {
         // Only proof that the host is down could end a copy that was left alone, and an empty host needs no proof.
         let has_copy = self.overview().has_renamed(node)
             || self.context.has(Rule::CopiesKeepHostsFromLeaving)
-                && self.services.with(Concern::Copies).any(|(_, record)| record.extra_copies.contains_key(&node));
+                && self.services.with(IndexKey::Copies).any(|(_, record)| record.extra_copies.contains_key(&node));
         let empty = said && self.services.on(node).all(|(_, record)| has_left(&record.phase)) && !has_copy;
         self.membership.depart(&mut self.context, node, host_alive, empty);
         if self.membership.standing(node) == Some(&Standing::Left { stopped: true }) {
@@ -140,7 +140,7 @@ impl State {
 
     /// Whether a host has a second copy of a service, and Belay is about to end that.
     fn ends_extra_copy(&self, host: NodeId) -> bool {
-        let mut copies = self.services.with(Concern::Copies).filter_map(|(_, record)| record.extra_copies.get(&host));
+        let mut copies = self.services.with(IndexKey::Copies).filter_map(|(_, record)| record.extra_copies.get(&host));
         self.context.has(Rule::CopiesKeepHostsFromLeaving) && copies.any(|copy| *copy != ExtraCopy::Tolerated)
     }
 
@@ -183,7 +183,7 @@ impl State {
     fn migrations_after_view(&mut self) {
         let cut_off =
             |phase: &Phase| matches!(phase, Phase::Migrating { from, .. } if !self.membership.is_present(*from));
-        let names = self.services.with(Concern::Migrates).filter(|(_, record)| cut_off(&record.phase));
+        let names = self.services.with(IndexKey::Migrates).filter(|(_, record)| cut_off(&record.phase));
         for name in names.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.change(&name, |service| service.ask_both_ends());
         }
@@ -195,7 +195,7 @@ impl State {
         let over = |id: &NodeId| {
             matches!(self.membership.standing(*id), None | Some(Standing::Down(_) | Standing::Left { .. }))
         };
-        let asked = self.services.with(Concern::InDoubt);
+        let asked = self.services.with(IndexKey::InDoubt);
         let asked = asked.flat_map(|(name, record)| record.unanswered.iter().map(move |id| (name, *id)));
         let gone: Vec<(ServiceName, NodeId)> =
             asked.filter(|(_, id)| over(id)).map(|(name, id)| (name.clone(), id)).collect();

@@ -6,7 +6,7 @@ use crate::life::{Phase, Task};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
 use crate::state::State;
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_config::model::Service;
 use belay_proto::{Index, NodeId, OwnershipEpoch, ServiceName, Span};
@@ -93,7 +93,7 @@ pub(crate) fn inventory_wanted(state: &State, me: NodeId) -> Option<u64> {
 
 /// All work of a host, as far as `committed` allows.
 pub(crate) fn work_of(state: &State, me: NodeId, committed: Index) -> Vec<Work> {
-    let services = state.overview().services.with(Concern::Work(me));
+    let services = state.overview().services.with(IndexKey::Work(me));
     services
         .filter(|(_, record)| record.decided <= committed || mutant::is(Mutant::ActBeforeCommit))
         .filter_map(|(name, record)| {
@@ -118,7 +118,7 @@ fn assign_work(state: &State, me: NodeId, committed: Index, assignments: &mut As
     if assignments.as_of.work == Some(services.work_changes(me)) && !has_hosts {
         return false;
     }
-    let is_complete = services.with(Concern::Work(me)).all(|(_, record)| record.decided <= committed);
+    let is_complete = services.with(IndexKey::Work(me)).all(|(_, record)| record.decided <= committed);
     assignments.as_of.work = is_complete.then(|| services.work_changes(me));
     let work = work_of(state, me, committed);
     let changed = work != *assignments.work;
@@ -186,7 +186,7 @@ fn assigned(
         agent_uri: service.and_then(|service| service.kind.agent_uri()).cloned(),
         uuid: record.uuid.clone(),
         definition: vms::assigned_definition(state.definitions(), me, name, record, service),
-        belongings: vms::assigned_belongings(state.belongings(), state.overview(), me, name, record, service),
+        local_state: vms::assigned_local_state(state.local_state(), state.overview(), me, name, record, service),
         tree: AssignedTree::of(me, name, record),
     }
 }
@@ -199,8 +199,8 @@ fn subject_of_work(state: &State, me: NodeId, name: &ServiceName, record: &Servi
         epoch: record.epoch,
         definition: vms::definition_for_start(state.definitions(), name, service),
         service: service.clone(),
-        belongings: vms::belongings_for_work(
-            state.belongings(),
+        local_state: vms::local_state_for_work(
+            state.local_state(),
             context,
             state.definitions().disks(name),
             me,

@@ -15,10 +15,10 @@ pub use trees::{AssignedTree, Trees};
 
 use belay_config::Validated;
 use belay_config::model::{Device, FenceDevice, Method, Service};
-use belay_proto::belongings::{Belongings, Carried, Part};
 use belay_proto::check::Found;
 use belay_proto::disks::KnownDisks;
 use belay_proto::entry::{DeviceProblem, DomainsByUuid};
+use belay_proto::local_state::{Carried, LocalState, Part};
 use belay_proto::{DefinitionText, Index, NodeId, OwnershipEpoch, ServiceName, ServiceState, Span};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,7 +79,7 @@ pub struct ServiceWork {
     /// The definition with which a VM starts, if the cluster keeps it.
     pub definition: Option<DefinitionText>,
     /// What a VM had last.
-    pub belongings: Belongings,
+    pub local_state: LocalState,
 }
 
 /// One attempt to fence a host.
@@ -162,7 +162,7 @@ pub struct Assigned {
     /// Set for a VM whose definition the cluster keeps.
     pub definition: Option<AssignedDefinition>,
     /// Set for a VM that this host runs, or ran last.
-    pub belongings: Option<AssignedBelongings>,
+    pub local_state: Option<AssignedLocalState>,
     /// Set for a tree of resources.
     pub tree: Option<AssignedTree>,
 }
@@ -182,7 +182,7 @@ impl Assigned {
             agent_uri: None,
             uuid: None,
             definition: None,
-            belongings: None,
+            local_state: None,
             tree: None,
         }
     }
@@ -190,11 +190,11 @@ impl Assigned {
 
 /// What a host must know to tell whether the cluster has the newest of what belongs to a VM.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AssignedBelongings {
+pub struct AssignedLocalState {
     /// What the cluster has.
     pub carried: BTreeMap<Part, Carried>,
     /// Whether libvirt on this host has the VM's snapshots and checkpoints. If not, it gets those of the cluster.
-    pub has_moments: bool,
+    pub has_snapshots: bool,
 }
 
 /// What a host must know to compare libvirt's definition of a VM with the cluster's.

@@ -1,15 +1,15 @@
 //! What a host must know of the definition and the local state of a VM.
 
-use super::{AssignedBelongings, AssignedDefinition};
+use super::{AssignedDefinition, AssignedLocalState};
 use crate::overview::Overview;
-use crate::state::belongings::{AllBelongings, knows_moments};
 use crate::state::context::Context;
 use crate::state::definitions::{Definitions, in_cluster};
+use crate::state::local_state::{AllLocalState, knows_snapshots};
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::Service;
 use belay_proto::Rule;
-use belay_proto::belongings::Belongings;
 use belay_proto::disks::KnownDisks;
+use belay_proto::local_state::LocalState;
 use belay_proto::{DefinitionText, NodeId, ServiceName};
 
 /// What a host must know of a VM's definition; none if the cluster does not keep it.
@@ -22,7 +22,7 @@ pub(super) fn assigned_definition(
 ) -> Option<AssignedDefinition> {
     let define = service.ran_on == Some(me) || service.phase.may_run_on(me);
     let disks = service.ran_on.map(|_| definitions.disks(name));
-    let lists_are_old = !define && service.moments_on.is_some_and(|host| host != me);
+    let lists_are_old = !define && service.snapshots_on.is_some_and(|host| host != me);
     let Some(vm) = in_cluster(configured?) else {
         // libvirt keeps a copy of the file's text where the VM ran last, and nowhere else. But a file of libvirt's own stays on all
         // hosts.
@@ -59,33 +59,33 @@ pub(super) fn definition_for_start(
 }
 
 /// What the host must know that runs a VM, or ran it last. The others learn nothing of it.
-pub(super) fn assigned_belongings(
-    belongings: &AllBelongings,
+pub(super) fn assigned_local_state(
+    local_state: &AllLocalState,
     overview: Overview<'_>,
     me: NodeId,
     name: &ServiceName,
     record: &ServiceRecord,
     configured: Option<&Service>,
-) -> Option<AssignedBelongings> {
+) -> Option<AssignedLocalState> {
     configured?.kind.vm()?;
     let reports = overview.context.has(Rule::LocalStateFollows) && record.kept_on() == Some(me);
-    let has_moments = knows_moments(record, me, belongings.has_moments(name));
-    reports.then(|| AssignedBelongings { carried: belongings.of(name), has_moments })
+    let has_snapshots = knows_snapshots(record, me, local_state.has_snapshots(name));
+    reports.then(|| AssignedLocalState { carried: local_state.of(name), has_snapshots })
 }
 
 /// What a VM had last, for a start or a migration.
-pub(super) fn belongings_for_work(
-    belongings: &AllBelongings,
+pub(super) fn local_state_for_work(
+    local_state: &AllLocalState,
     context: &Context,
     disks: KnownDisks,
     me: NodeId,
     name: &ServiceName,
     record: &ServiceRecord,
-) -> Belongings {
+) -> LocalState {
     let ran_here = record.ran_on == Some(me);
     let ran_on = if ran_here { None } else { record.ran_on.map(|host| context.node_name(host)) };
     let resumes = record.resumes || record.saved_on == Some(me);
-    let carried = belongings.of(name);
-    let older = belongings.older_of(name);
-    Belongings { ran_here, resumes, ran_on, disks, carried, older, ..Belongings::default() }
+    let carried = local_state.of(name);
+    let older = local_state.older_of(name);
+    LocalState { ran_here, resumes, ran_on, disks, carried, older, ..LocalState::default() }
 }

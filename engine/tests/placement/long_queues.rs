@@ -11,7 +11,7 @@ fn vms(count: u64, mut attributes: impl FnMut(u64) -> String) -> String {
 
 #[test]
 fn each_vm_gets_the_host_and_the_turn_that_it_gets_if_all_are_weighed_after_each_entry() {
-    let [before, now] = [Protocol::BELONGINGS, Protocol::RELEASED].map(|protocol| {
+    let [before, now] = [Protocol::LOCAL_STATE, Protocol::RELEASED].map(|protocol| {
         let mut storm = Storm::new(1, 4, protocol, |storm| {
             vms(100, |_| format!("memory='{}' priority='{}'", 512 << storm.below(5), 1 + storm.below(4)))
         });

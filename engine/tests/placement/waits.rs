@@ -54,9 +54,9 @@ fn older_members_get_only_the_sentence_and_an_upgrade_does_not_repeat_it() {
     let with_sentence = |protocol: Protocol| {
         tick_after(|all| (all["protocol"], *all.pointer_mut(WAITING).unwrap()) = (json!(protocol), json!(NO_ROOM)))
     };
-    let (events, old) = with_sentence(Protocol::BELONGINGS);
+    let (events, old) = with_sentence(Protocol::LOCAL_STATE);
     assert_eq!((events, stored(&old)), (0, json!(NO_ROOM)));
-    assert!(old.since() <= Protocol::BELONGINGS);
+    assert!(old.since() <= Protocol::LOCAL_STATE);
     let (events, upgraded) = with_sentence(Protocol::RELEASED);
     assert_eq!((events, upgraded.since()), (0, Protocol::PLANS));
 }

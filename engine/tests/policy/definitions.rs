@@ -302,9 +302,9 @@ fn a_vm_that_waits_starts_with_the_disk_that_an_administrator_chose() {
         let start = work.iter().find_map(|work| if let WorkKind::Start(vm) = &work.what { Some(vm) } else { None });
         let start = start.unwrap();
         let text = start.definition.clone().unwrap_or_else(|| on("/a"));
-        let text = with_known_disks(&text, &start.belongings.disks).map_or(text, DefinitionText::from);
+        let text = with_known_disks(&text, &start.local_state.disks).map_or(text, DefinitionText::from);
         assert!(text.contains("file='/a'"), "{}", &*text);
-        assert!(start.belongings.disks[0].facts.chosen, "its host need not ask again");
+        assert!(start.local_state.disks[0].facts.chosen, "its host need not ask again");
     }
 }
 
@@ -318,6 +318,6 @@ fn a_host_that_reads_a_file_learns_which_disks_the_vm_had_last() {
     cluster.pass(10).fenced(ONE, 1);
     let work = [TWO, THREE].map(|node| cluster.state.assignments(node, cluster.state.index()).work.to_vec()).concat();
     let start = work.iter().find_map(|work| if let WorkKind::Start(vm) = &work.what { Some(vm) } else { None });
-    let had = &start.unwrap().belongings;
+    let had = &start.unwrap().local_state;
     assert_eq!((had.ran_here, &had.disks), (false, &disk("/a", "/a.snap")));
 }

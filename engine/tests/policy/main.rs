@@ -2,7 +2,6 @@
 //! blocks.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // The tests' own tools stop a test that cannot go on.
 
-mod belongings;
 mod checks;
 mod cluster;
 mod configuration;
@@ -10,6 +9,7 @@ mod corosync;
 mod definitions;
 mod events;
 mod fencing;
+mod local_state;
 mod lock;
 mod recovery;
 mod requests;

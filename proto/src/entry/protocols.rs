@@ -17,7 +17,7 @@ crate::since! {
             DevicesChecked { problems }, FenceOutcome { victim, attempt, outcome },
             SignOfLife { victim, attempt, sign }, Watchdog { asked, timeout }, WasReset { reason }, Leave { how },
             RingRuns, Silent { node, incarnation }, Tick;
-        BELONGINGS: Disks { vm, disks }, Carried { vm, epoch, part, carried }, PutBack { vm, epoch, trouble };
+        LOCAL_STATE: Disks { vm, disks }, Carried { vm, epoch, part, carried }, PutBack { vm, epoch, trouble };
         ELECTORATE: VotesStored { changed };
         POWER: WatchdogOutdated { asked }, WallClock { ahead };
         V0_3: Unprotected { domains }, Uuids { vms };
@@ -29,17 +29,17 @@ crate::since! {
     enum WorkOutcome {
         FIRST: Started, StartFailed { reason }, Stopped, NothingToStop, StopFailed { reason },
             MigrateEnded { ok, reason }, Looked { running }, StrayStopped;
-        BELONGINGS: Received { ran };
+        LOCAL_STATE: Received { ran };
         WIRING: Killed;
         SERVICES: Convalesced { trouble };
     }
     enum Seen {
         FIRST: Gone { why }, Running, Paused { why }, Resumed, Rebooted, IoError { detail }, Unknown { reason };
-        BELONGINGS: Panicked { restarted };
+        LOCAL_STATE: Panicked { restarted };
         SERVICES: ResourceFailed { reason }, ResourcesTouched { what, failed }, ResourcesStopped { ids },
             Unmanaged { version, found };
     }
-    enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; BELONGINGS: Saved, Interrupted, Halted; }
+    enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; LOCAL_STATE: Saved, Interrupted, Halted; }
     struct DeviceProblem { FIRST: node, device, says_off, reason; }
     enum SignOfLife { FIRST: PoweredOn { device }, Links { up, down }; POWER: AfterOff, Outlived { method }, StayedInRing { method }; }
     enum FenceOutcome {

@@ -3,9 +3,7 @@
 use belay_agent_libvirt::emulator::{embed_root, identity};
 use belay_agent_libvirt::wire::{Line, Lines};
 use belay_driver::Moment;
-use belay_driver::service::{
-    Call, Listing, NoticeKind, Question, Reply, ServiceAction, ServiceDriver, ServiceEvent, Settings,
-};
+use belay_driver::vm::{Call, Listing, NoticeKind, Question, Reply, Settings, VmAction, VmDriver, VmEvent};
 use belay_engine::state::State;
 use belay_proto::agent::{AgentLine, Answer, CallKind};
 use belay_proto::entry::{Entry, Member, View, What};
@@ -38,7 +36,7 @@ pub(crate) fn lines(bytes: &[u8]) {
 /// A driver, the state that gives it work, and its open calls.
 struct Host {
     state: State,
-    driver: ServiceDriver,
+    driver: VmDriver,
     now: Moment,
     open: Vec<Call>,
 }
@@ -49,7 +47,7 @@ impl Host {
         let mut settings = Settings::new(URI, boot.clone());
         settings.unknown_after = Duration::from_secs(1);
         let now = Moment(1000);
-        let mut host = Self { state: State::new(), driver: ServiceDriver::new(settings, now), now, open: Vec::new() };
+        let mut host = Self { state: State::new(), driver: VmDriver::new(settings, now), now, open: Vec::new() };
         let me = NodeId(1);
         let member = Member::new(me, boot.clone(), Incarnation(1));
         let (round, ring) = (RoundId::default(), RingId::default());
@@ -74,7 +72,7 @@ impl Host {
 
     fn assigned(&mut self) {
         let assignments = self.state.assignments(NodeId(1), self.state.index());
-        self.step(ServiceEvent::Assigned(assignments));
+        self.step(VmEvent::Assigned(assignments));
     }
 
     fn hears(&mut self, line: AgentLine) {
@@ -92,11 +90,11 @@ impl Host {
                     }
                     (_, result) => Reply::Answer(result),
                 };
-                self.step(ServiceEvent::Answered { call: call.id, reply });
+                self.step(VmEvent::Answered { call: call.id, reply });
             }
             AgentLine::Answer { .. } => {
                 self.now = self.driver.wake_at().max(self.now);
-                self.step(ServiceEvent::Woken);
+                self.step(VmEvent::Woken);
                 assert!(self.driver.wake_at() > self.now, "it is woken again and again and does nothing");
             }
         }
@@ -104,19 +102,19 @@ impl Host {
 
     fn notice(&mut self, what: NoticeKind) {
         self.now = self.now + Duration::from_millis(10);
-        self.step(ServiceEvent::Notice { uri: URI.to_owned(), what });
+        self.step(VmEvent::Notice { uri: URI.to_owned(), what });
     }
 
-    fn step(&mut self, event: ServiceEvent) {
+    fn step(&mut self, event: VmEvent) {
         let mut news = false;
         for action in self.driver.step(self.now, event) {
             match action {
-                ServiceAction::Call(call) => self.open.push(call),
-                ServiceAction::Report(what) => {
+                VmAction::Call(call) => self.open.push(call),
+                VmAction::Report(what) => {
                     self.applies(what);
                     news = true;
                 }
-                ServiceAction::EnsureAgent(_) | ServiceAction::Warn { .. } => {}
+                VmAction::EnsureAgent(_) | VmAction::Warn { .. } => {}
             }
         }
         if news {

@@ -202,7 +202,7 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
     while sim.steps() < most && sim.now() < until {
         if sim.shape.keeps_definitions {
             sim.change_definitions(&mut rng_of_definitions);
-            sim.change_belongings(&mut rng_of_definitions);
+            sim.change_local_state(&mut rng_of_definitions);
         }
         if !sim.step() {
             break;
@@ -403,7 +403,7 @@ impl Sim {
             return Some(format!("request {id} was not answered: known {}, {left:?}", state.knows_request(id)));
         }
         if self.shape.keeps_definitions
-            && let Some(what) = self.definitions_not_converged(state).or_else(|| self.belongings_not_converged(state))
+            && let Some(what) = self.definitions_not_converged(state).or_else(|| self.local_state_not_converged(state))
         {
             return Some(what);
         }

@@ -14,17 +14,17 @@ use crate::shape::Shape;
 use crate::tables::Hosts;
 use crate::trace::Trace;
 use crate::upgrades::Build;
-use crate::world::belongings::Belongings;
 use crate::world::definitions::Definitions;
 use crate::world::disk::Disk;
 use crate::world::fence_executor::{FenceExecutor, FenceExecutorEvent};
 use crate::world::hypervisor::{Hypervisor, HypervisorEvent};
+use crate::world::local_state::LocalState;
 use crate::world::resource_agent::ResourceAgentEvent;
+use crate::world::resource_executor::{ResourceExecutor, ResourceExecutorEvent};
 use crate::world::resources::Resources;
 use crate::world::ring::{Delivery, Group, Link};
-use crate::world::service_executor::{ServiceExecutor, ServiceExecutorEvent};
-use crate::world::tree_executor::{TreeExecutor, TreeExecutorEvent};
 use crate::world::virsh_migration::VirshMigration;
+use crate::world::vm_executor::{VmExecutor, VmExecutorEvent};
 use crate::world::watchdog::SimWatchdog;
 use belay_engine::node::{Event, Node};
 use belay_engine::state::State;
@@ -57,8 +57,8 @@ pub(crate) enum DaemonEvent {
     Timer { generation: u64 },
     Report,
     Config,
-    ServiceExecutor(Box<ServiceExecutorEvent>),
-    TreeExecutor(Box<TreeExecutorEvent>),
+    VmExecutor(Box<VmExecutorEvent>),
+    ResourceExecutor(Box<ResourceExecutorEvent>),
     Fence(Box<FenceExecutorEvent>),
 }
 
@@ -122,8 +122,8 @@ pub(crate) struct Daemon {
     pub(crate) timer_generation: u64,
     pub(crate) reports: VecDeque<What>,
     pub(crate) last_report: u64,
-    pub(crate) service_executor: ServiceExecutor,
-    pub(crate) tree_executor: TreeExecutor,
+    pub(crate) vm_executor: VmExecutor,
+    pub(crate) resource_executor: ResourceExecutor,
     pub(crate) fence_executor: FenceExecutor,
     pub(crate) frozen: Option<Vec<SimEvent>>,
     /// Recent proposals that the ring may deliver a second time.
@@ -222,7 +222,7 @@ pub struct Sim {
     /// What the hosts' libvirt keeps.
     pub(crate) definitions: Definitions,
     pub(crate) virsh_migrations: Vec<VirshMigration>,
-    pub(crate) belongings: Belongings,
+    pub(crate) local_state: LocalState,
 }
 
 impl Sim {
@@ -287,7 +287,7 @@ impl Sim {
             unknown: BTreeSet::new(),
             definitions: Definitions::default(),
             virsh_migrations: Vec::new(),
-            belongings: Belongings::default(),
+            local_state: LocalState::default(),
         }
     }
 
@@ -429,8 +429,8 @@ impl Sim {
                     self.node_event(host, Event::ConfigFile { version, text });
                 }
             }
-            DaemonEvent::ServiceExecutor(event) => self.service_executor_event(host, *event),
-            DaemonEvent::TreeExecutor(event) => self.tree_executor_event(host, *event),
+            DaemonEvent::VmExecutor(event) => self.service_executor_event(host, *event),
+            DaemonEvent::ResourceExecutor(event) => self.tree_executor_event(host, *event),
             DaemonEvent::Fence(event) => self.fence_event(host, *event),
         }
     }

@@ -1,20 +1,20 @@
 //! The simulated world around the nodes and drivers of the daemons.
 
-pub(crate) mod belongings;
 pub(crate) mod daemon;
 pub(crate) mod definitions;
 pub(crate) mod disk;
 pub(crate) mod fence_executor;
 pub(crate) mod hosts;
 pub(crate) mod hypervisor;
+pub(crate) mod local_state;
 pub(crate) mod network;
 pub(crate) mod resource_agent;
+pub(crate) mod resource_executor;
 pub(crate) mod resource_orders;
 pub(crate) mod resources;
 pub(crate) mod ring;
-pub(crate) mod service_executor;
 pub(crate) mod standstill;
 pub(crate) mod storage;
-pub(crate) mod tree_executor;
 pub(crate) mod virsh_migration;
+pub(crate) mod vm_executor;
 pub(crate) mod watchdog;

@@ -7,8 +7,8 @@ use crate::qcow2::header;
 use crate::same_storage;
 use belay_config::definition::{Disk, VmDefinition, known_disks, ready_block_jobs, with_known_disks, without_chains};
 use belay_proto::agent::Fault;
-use belay_proto::belongings::Belongings;
 use belay_proto::disks::{DiskFacts, KnownDisk};
+use belay_proto::local_state::LocalState;
 use belay_proto::text::word;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -47,7 +47,7 @@ pub(super) fn on_other_storage(paths: &Paths, definition: &VmDefinition, known: 
 }
 
 /// Refuses a start if the disks are not those that the domain had last, or if they may not be the newest ones.
-pub(super) fn check(paths: &Paths, definition: &VmDefinition, had: &Belongings) -> Result<(), Fault> {
+pub(super) fn check(paths: &Paths, definition: &VmDefinition, had: &LocalState) -> Result<(), Fault> {
     let known: &[KnownDisk] = &had.disks;
     if had.ran_here {
         // libvirt here knows the newest images. But the host may have booted without its storage since.
@@ -210,17 +210,17 @@ mod tests {
 
     fn checked_beside(disk: &Path, facts: DiskFacts, others: &[&Path]) -> Result<(), String> {
         let beside = others.iter().map(|path| path.display().to_string()).collect();
-        checked_with(disk, &Belongings { beside, ..had(disk, facts) })
+        checked_with(disk, &LocalState { beside, ..had(disk, facts) })
     }
 
-    fn had(disk: &Path, facts: DiskFacts) -> Belongings {
+    fn had(disk: &Path, facts: DiskFacts) -> LocalState {
         let source = Some(format!("file {}", disk.display()));
         let target = "vda".to_owned();
         let known = KnownDisk { target, was: source.clone(), now: source, element: None, format: None, facts };
-        Belongings { disks: vec![known].into(), ..Belongings::default() }
+        LocalState { disks: vec![known].into(), ..LocalState::default() }
     }
 
-    fn checked_with(disk: &Path, had: &Belongings) -> Result<(), String> {
+    fn checked_with(disk: &Path, had: &LocalState) -> Result<(), String> {
         let definition = VmDefinition::read(&domain(disk)).expect("a definition");
         check(&Paths::default(), &definition, had).map_err(|fault| fault.message)
     }
@@ -254,7 +254,7 @@ mod tests {
                 .is_err_and(|error| error.contains("a block job") && error.contains("/a --format raw"))
         );
         assert!(
-            checked_with(&base, &Belongings::default()).is_err_and(|error| error.contains("would ruin it")),
+            checked_with(&base, &LocalState::default()).is_err_and(|error| error.contains("would ruin it")),
             "its first start"
         );
     }
@@ -264,7 +264,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let disk = create(folder.path(), "a", None);
         let storage = same_storage::identity(&Paths::default(), &disk);
-        let had = Belongings { ran_here: true, ..had(&disk, DiskFacts { storage, ..DiskFacts::default() }) };
+        let had = LocalState { ran_here: true, ..had(&disk, DiskFacts { storage, ..DiskFacts::default() }) };
         assert_eq!(checked_with(&disk, &had), Ok(()));
         fs::remove_file(folder.path().join(".belay-storage")).expect("the marker");
         assert!(checked_with(&disk, &had).is_err_and(|error| error.contains("mount that storage here")));

@@ -9,7 +9,7 @@ use super::standstill::wake;
 use crate::dispatcher::OpenCall;
 use crate::native;
 use belay_proto::agent::{Answer, Fault, FaultKind};
-use belay_proto::belongings::Carried;
+use belay_proto::local_state::Carried;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -24,8 +24,8 @@ use std::sync::Arc;
 pub(crate) fn carry_out(context: &Context, what: &CallKind, open_call: &Arc<OpenCall>) -> Result<Answer, Fault> {
     match what {
         CallKind::List => list::list(context, open_call),
-        CallKind::Start { name, xml, belongings } => {
-            start::start(context, open_call, &start::Vm { name, xml, belongings })
+        CallKind::Start { name, xml, local_state } => {
+            start::start(context, open_call, &start::Vm { name, xml, local_state })
         }
         CallKind::Stop { name, grace_ms, destroy } => stop::stop(context, open_call, name, *grace_ms, *destroy),
         CallKind::Resume { name } => standstill::resume(context, open_call, name),

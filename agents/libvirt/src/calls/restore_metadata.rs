@@ -9,7 +9,7 @@ use crate::dispatcher::OpenCall;
 use crate::local_state::metadata::{Differences, Metadata};
 use crate::native;
 use belay_proto::agent::{Answer, Fault};
-use belay_proto::belongings::{Carried, Part};
+use belay_proto::local_state::{Carried, Part};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use virt::domain::Domain;

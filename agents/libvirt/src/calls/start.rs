@@ -16,7 +16,7 @@ use crate::log::log;
 use crate::native;
 use belay_config::definition::VmDefinition;
 use belay_proto::agent::{Answer, DomainState, Fault};
-use belay_proto::belongings::Belongings;
+use belay_proto::local_state::LocalState;
 use belay_proto::text::word;
 use std::sync::Arc;
 use std::thread;
@@ -34,7 +34,7 @@ const RELEASE_WITHIN: Duration = Duration::from_secs(2);
 pub(super) struct Vm<'a> {
     pub(super) name: &'a str,
     pub(super) xml: &'a str,
-    pub(super) belongings: &'a Belongings,
+    pub(super) local_state: &'a LocalState,
 }
 
 pub(super) fn start(context: &Context, open_call: &Arc<OpenCall>, vm: &Vm<'_>) -> Result<Answer, Fault> {
@@ -48,10 +48,10 @@ pub(super) fn start(context: &Context, open_call: &Arc<OpenCall>, vm: &Vm<'_>) -
         let Some(active) = session.active(name)? else {
             refuse_unknown_process(context, name)?;
             refuse_renamed(&session, &definition)?;
-            disks::check(&context.paths, &definition, vm.belongings)?;
+            disks::check(&context.paths, &definition, vm.local_state)?;
             let patient = released.get_or_insert_with(Instant::now).elapsed() < RELEASE_WITHIN;
             if let Some(local_state) = &context.domains.local_state {
-                local_state.restore(&definition, vm.belongings).map_err(failed)?;
+                local_state.restore(&definition, vm.local_state).map_err(failed)?;
             }
             if let Some(answer) = create(&session, vm, patient)? {
                 return Ok(answer);
@@ -71,7 +71,7 @@ pub(super) fn start(context: &Context, open_call: &Arc<OpenCall>, vm: &Vm<'_>) -
             return already(context, name, &active, &definition);
         }
         let result = open_call.in_libvirt("ending what a migration left", || match (active.state, active.paused) {
-            (DomainState::Halted, _) if vm.belongings.resumes => active.domain.resume(),
+            (DomainState::Halted, _) if vm.local_state.resumes => active.domain.resume(),
             (_, Some("starting_up")) if !native::is_incoming(&active.domain) => Ok(()),
             _ => active.domain.destroy(),
         })?;
@@ -128,7 +128,7 @@ fn create(session: &Session<'_>, vm: &Vm<'_>, patient: bool) -> Result<Option<An
     let (Session { context, open_call, connection }, name) = (session, vm.name);
     let created = match define(session, vm)? {
         // The deadline may have passed, and another host may start the domain.
-        Ok(domain) => open_call.in_libvirt("starting the domain", || boot(&domain, vm.belongings.resumes))?,
+        Ok(domain) => open_call.in_libvirt("starting the domain", || boot(&domain, vm.local_state.resumes))?,
         Err(error) => Err(error),
     };
     match created {
@@ -164,9 +164,9 @@ fn define(session: &Session<'_>, vm: &Vm<'_>) -> Result<Result<Domain, Error>, F
         Err(error) => return Ok(Err(error)),
     };
     if let Some((uuid, persistent)) = known {
-        if vm.belongings.ran_here {
-            xml =
-                disks::with_newer_disks(&context.paths, &xml, persistent.as_str(), &vm.belongings.disks).unwrap_or(xml);
+        if vm.local_state.ran_here {
+            xml = disks::with_newer_disks(&context.paths, &xml, persistent.as_str(), &vm.local_state.disks)
+                .unwrap_or(xml);
         }
         if VmDefinition::read(&xml).is_ok_and(|definition| definition.uuid.is_none()) {
             // libvirt would give it another one, and refuses a second domain with this name.

@@ -3,7 +3,7 @@
 //! Firmware's variables are half a megabyte or more, of which almost all bytes are alike. So the text is compressed.
 
 use base64ct::{Base64, Encoding};
-use belay_proto::belongings::PackedFiles;
+use belay_proto::local_state::PackedFiles;
 use miniz_oxide::deflate::compress_to_vec_zlib;
 use miniz_oxide::inflate::decompress_to_vec_zlib_with_limit;
 use std::collections::BTreeMap;

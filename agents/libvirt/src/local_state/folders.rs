@@ -2,7 +2,7 @@
 
 use belay_agent_libvirt::emulator::embed_root;
 use belay_config::definition::VmDefinition;
-use belay_proto::belongings::Part;
+use belay_proto::local_state::Part;
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;

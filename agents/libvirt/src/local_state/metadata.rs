@@ -3,7 +3,7 @@
 use super::LocalStateFiles;
 use super::files::{Files, pack, unpack};
 use super::reading::read_metadata;
-use belay_proto::belongings::{Carried, Part};
+use belay_proto::local_state::{Carried, Part};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A snapshot or a checkpoint that libvirt has to learn again.

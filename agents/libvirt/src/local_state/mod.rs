@@ -28,7 +28,7 @@ use crate::paths::Paths;
 use crate::same_storage;
 use crate::threads::{lock, spawn};
 use belay_proto::agent::AgentEvent;
-use belay_proto::belongings::{Carried, Part};
+use belay_proto::local_state::{Carried, Part};
 use disks::SeenDisks;
 use files::pack;
 use folders::{Change, Folders, create_folder};

@@ -3,7 +3,7 @@
 use super::files::{Files, MAX_BYTES};
 use super::folders::{Folders, state_of_tpm};
 use super::links::open;
-use belay_proto::belongings::Part;
+use belay_proto::local_state::Part;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;

@@ -12,7 +12,7 @@ use crate::log::log;
 use crate::same_storage;
 use crate::threads::lock;
 use belay_config::definition::VmDefinition;
-use belay_proto::belongings::{Belongings, Carried, PackedFiles, Part};
+use belay_proto::local_state::{Carried, LocalState, PackedFiles, Part};
 use belay_proto::text::word;
 use belay_system::file::{self, Access};
 use std::ffi::OsString;
@@ -34,7 +34,7 @@ impl LocalStateFiles {
     ///
     /// # Errors
     /// What is missing, and where it is. The domain must not start without it.
-    pub(crate) fn restore(&self, domain: &VmDefinition, had: &Belongings) -> Result<(), String> {
+    pub(crate) fn restore(&self, domain: &VmDefinition, had: &LocalState) -> Result<(), String> {
         let tpm = self.folders.tpm(domain).map(|location| (Part::Tpm, location));
         // A definition that leaves the place to libvirt does not name it.
         let has_variables = domain.nvram.is_some() || had.carried.contains_key(&Part::Variables);
@@ -187,7 +187,7 @@ mod tests {
                 .expect("written");
         }
 
-        fn restore(&self, had: &Belongings) -> Result<(), String> {
+        fn restore(&self, had: &LocalState) -> Result<(), String> {
             let variables = self.path("qemu/nvram/web1_VARS.fd");
             let xml = format!(
                 "<domain><name>web1</name><uuid>{UUID}</uuid><os><nvram>{}</nvram></os><devices><tpm model='tpm-crb'>
@@ -208,11 +208,11 @@ mod tests {
     }
 
     /// The domain ran on another host.
-    fn from_node1() -> Belongings {
+    fn from_node1() -> LocalState {
         let tpm = (Part::Tpm, carried("tpm2-00.permall", "keys"));
         let variables = (Part::Variables, carried("web1_VARS.fd", "boot order"));
         let carried = BTreeMap::from([tpm, variables]);
-        Belongings { ran_on: Some("node1".to_owned()), carried, ..Belongings::default() }
+        LocalState { ran_on: Some("node1".to_owned()), carried, ..LocalState::default() }
     }
 
     #[test]
@@ -235,7 +235,7 @@ mod tests {
     fn the_host_that_ran_the_domain_last_has_the_newest_and_gets_only_what_it_lacks() {
         let host = Host::new();
         host.write(&tpm(), "newer keys");
-        let had = Belongings { ran_here: true, ran_on: None, ..from_node1() };
+        let had = LocalState { ran_here: true, ran_on: None, ..from_node1() };
         assert_eq!(host.restore(&had), Ok(()));
         assert_eq!(host.read(&tpm()).as_deref(), Some("newer keys"));
         assert_eq!(host.read("qemu/nvram/web1_VARS.fd").as_deref(), Some("boot order"));

@@ -1,8 +1,8 @@
 //! Drives one agent process.
 
 use belay_proto::agent::{AgentEvent, AgentLine, Answer, Call, CallKind, Domain, DomainState, Fault, Witness};
-use belay_proto::belongings::Belongings;
 use belay_proto::entry::GoneReason;
+use belay_proto::local_state::LocalState;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Condvar, Mutex};
@@ -171,7 +171,7 @@ impl Agent {
     }
 
     pub(crate) fn start_domain(&mut self, name: &str, xml: &str) -> u32 {
-        match self.call(CallKind::Start { name: name.into(), xml: xml.into(), belongings: Belongings::default() }) {
+        match self.call(CallKind::Start { name: name.into(), xml: xml.into(), local_state: LocalState::default() }) {
             Ok(Answer::Started { pid: Some(pid), already: false }) => pid,
             other => panic!("a start gave {other:?}"),
         }

@@ -5,8 +5,8 @@ use crate::embedded::{Embedded, kill};
 use crate::guest::Guest;
 use crate::libvirtd::Host;
 use belay_proto::agent::{AgentEvent, Answer, CallKind, DomainState};
-use belay_proto::belongings::Belongings;
 use belay_proto::entry::GoneReason;
+use belay_proto::local_state::LocalState;
 use std::process::Child;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -143,8 +143,8 @@ fn a_guest_that_stands_still_since_its_migration_goes_on_only_if_it_ran_nowhere_
         assert_eq!(wait_for(&mut hosts.source, DomainState::Halted), pid);
         assert!(!hosts.target.expect("end of the migration", received));
 
-        let belongings = Belongings { resumes, ..Belongings::default() };
-        let start = CallKind::Start { name: "web1".into(), xml: hosts.xml.clone().into(), belongings };
+        let local_state = LocalState { resumes, ..LocalState::default() };
+        let start = CallKind::Start { name: "web1".into(), xml: hosts.xml.clone().into(), local_state };
         let Ok(Answer::Started { pid: Some(now), already }) = hosts.source.call(start) else { panic!("no start") };
         assert_eq!((now == pid, already), (resumes, resumes));
         assert_eq!(wait_for(&mut hosts.source, DomainState::Running), now);

@@ -7,8 +7,8 @@ use crate::libvirtd::{Host, path};
 use belay_config::definition::VmDefinition;
 use belay_proto::DefinitionText;
 use belay_proto::agent::{AgentEvent, AgentLine, Answer, CallKind, DomainDefinition, FaultKind};
-use belay_proto::belongings::Belongings;
 use belay_proto::entry::GoneReason;
+use belay_proto::local_state::LocalState;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -99,8 +99,8 @@ fn a_domain_that_an_administrator_saved_goes_on_where_it_stopped() {
     let mut agent = host.agent();
     let xml = hypervisor.definition("web1", Guest::Idle);
     for paused_first in [false, true] {
-        let belongings = Belongings { ran_here: true, resumes: paused_first, ..Belongings::default() };
-        let start = CallKind::Start { name: "web1".into(), xml: xml.as_str().into(), belongings };
+        let local_state = LocalState { ran_here: true, resumes: paused_first, ..LocalState::default() };
+        let start = CallKind::Start { name: "web1".into(), xml: xml.as_str().into(), local_state };
         agent.call(start).expect("it starts");
         if paused_first {
             let reason = host.virsh(&["domstate", "web1", "--reason"]);
@@ -184,8 +184,8 @@ fn a_snapshot_is_reported_at_once_and_the_next_start_uses_it() {
 
     // The cluster has not heard of the snapshot.
     agent.call(stop("web1", 0, true)).expect("it stops");
-    let belongings = Belongings { ran_here: true, ..Belongings::default() };
-    agent.call(CallKind::Start { name: "web1".into(), xml: xml.as_str().into(), belongings }).expect("it starts");
+    let local_state = LocalState { ran_here: true, ..LocalState::default() };
+    agent.call(CallKind::Start { name: "web1".into(), xml: xml.as_str().into(), local_state }).expect("it starts");
     let running = read(&mut agent).running.expect("it runs");
     assert!(running.contains(path(&newest)), "an old image was started");
 }

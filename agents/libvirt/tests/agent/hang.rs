@@ -4,7 +4,7 @@ use crate::agent::{PATIENCE, gone, stop};
 use crate::embedded::{Embedded, kill};
 use crate::guest::Guest;
 use belay_proto::agent::{Answer, CallKind, FaultKind};
-use belay_proto::belongings::Belongings;
+use belay_proto::local_state::LocalState;
 use std::time::{Duration, Instant};
 
 #[test]
@@ -31,7 +31,7 @@ fn a_hung_emulator_delays_no_other_domain() {
     let start = CallKind::Start {
         name: "web3".into(),
         xml: hypervisor.definition("web3", Guest::Idle).into(),
-        belongings: Belongings::default(),
+        local_state: LocalState::default(),
     };
     assert!(matches!(agent.call(start), Ok(Answer::Started { already: false, .. })));
     // `Agent::destroy` explains the second answer.

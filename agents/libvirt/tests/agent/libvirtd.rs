@@ -5,8 +5,8 @@ use crate::agent::{Agent, PATIENCE, gone, stop};
 use crate::embedded::{Embedded, kill};
 use crate::guest::Guest;
 use belay_proto::agent::{AgentEvent, Answer, CallKind, DomainState, FaultKind, Witness};
-use belay_proto::belongings::Belongings;
 use belay_proto::entry::GoneReason;
+use belay_proto::local_state::LocalState;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -175,7 +175,7 @@ fn start(hypervisor: &Embedded, name: &str) -> CallKind {
     CallKind::Start {
         name: name.into(),
         xml: hypervisor.definition(name, Guest::Idle).into(),
-        belongings: Belongings::default(),
+        local_state: LocalState::default(),
     }
 }
 

@@ -5,7 +5,7 @@ use crate::embedded::{Embedded, kill};
 use crate::guest::{Guest, uuid, with_disk};
 use crate::libvirtd::{Host, path};
 use belay_proto::agent::{AgentEvent, Answer, CallKind, Fault, FaultKind};
-use belay_proto::belongings::{Belongings, Carried, Part};
+use belay_proto::local_state::{Carried, LocalState, Part};
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
@@ -25,13 +25,13 @@ fn carried(agent: &mut Agent, wanted: Part) -> Carried {
     })
 }
 
-fn from_node1(part: Part, carried: Carried) -> Belongings {
+fn from_node1(part: Part, carried: Carried) -> LocalState {
     let carried = BTreeMap::from([(part, carried)]);
-    Belongings { ran_on: Some("node1".to_owned()), carried, ..Belongings::default() }
+    LocalState { ran_on: Some("node1".to_owned()), carried, ..LocalState::default() }
 }
 
-fn start(xml: String, belongings: Belongings) -> CallKind {
-    CallKind::Start { name: "web1".into(), xml: xml.into(), belongings }
+fn start(xml: String, local_state: LocalState) -> CallKind {
+    CallKind::Start { name: "web1".into(), xml: xml.into(), local_state }
 }
 
 /// The certificate of the TPM's own key. Each new TPM has another one.
@@ -198,7 +198,7 @@ fn the_first_definition_of_a_running_domain_keeps_its_snapshots_and_checkpoints(
     let mut agent = host.agent();
     assert_eq!(agent.call(CallKind::Define { name: "web1".into(), xml: xml.as_str().into() }), Ok(Answer::Defined));
     agent.call(stop("web1", 0, true)).expect("it stops");
-    let start = start(xml, Belongings { ran_here: true, ..Belongings::default() });
+    let start = start(xml, LocalState { ran_here: true, ..LocalState::default() });
     agent.call(start).expect("it starts");
     for list in ["snapshot-list", "checkpoint-list"] {
         assert_eq!(host.virsh(&[list, "web1", "--name"]).split_whitespace().count(), 1, "{list}");

@@ -2,7 +2,7 @@
 
 use crate::agent::{Agent, LONG_GRACE_MS, PATIENCE, stop};
 use belay_proto::agent::{AGENT_VERSION, AgentEvent, AgentLine, Answer, CallKind, FaultKind, MAX_LINE_BYTES, Witness};
-use belay_proto::belongings::Belongings;
+use belay_proto::local_state::LocalState;
 use belay_proto::{HostFacts, Size};
 use std::time::Duration;
 
@@ -39,11 +39,17 @@ fn at_the_end_of_its_input_the_agent_answers_open_calls_and_exits() {
 #[test]
 fn a_domain_is_started_listed_and_stopped() {
     let mut agent = Agent::connected(URI, &[]);
-    let started =
-        agent.call(CallKind::Start { name: "web1".into(), xml: xml("web1").into(), belongings: Belongings::default() });
+    let started = agent.call(CallKind::Start {
+        name: "web1".into(),
+        xml: xml("web1").into(),
+        local_state: LocalState::default(),
+    });
     assert_eq!(started, Ok(Answer::Started { pid: None, already: false }));
-    let again =
-        agent.call(CallKind::Start { name: "web1".into(), xml: xml("web1").into(), belongings: Belongings::default() });
+    let again = agent.call(CallKind::Start {
+        name: "web1".into(),
+        xml: xml("web1").into(),
+        local_state: LocalState::default(),
+    });
     assert_eq!(again, Ok(Answer::Started { pid: None, already: true }), "a repeated start changes nothing");
     assert!(agent.list().iter().any(|domain| domain.name == "web1"));
     assert_eq!(agent.call(stop("web1", LONG_GRACE_MS, true)), Ok(Answer::Stopped { destroyed: false }));
@@ -71,7 +77,7 @@ fn the_agent_reports_the_sizes_of_the_host_and_its_domains() {
     assert_eq!(agent.list()[0].size, Some(Size { memory_mib: 8192, vcpus: 2 }));
     let xml = xml("web1").replace("<memory>", "<vcpu current='1'>3</vcpu><memory>");
     agent
-        .call(CallKind::Start { name: "web1".into(), xml: xml.into(), belongings: Belongings::default() })
+        .call(CallKind::Start { name: "web1".into(), xml: xml.into(), local_state: LocalState::default() })
         .expect("it starts");
     let web1 = agent.list().into_iter().find(|domain| domain.name == "web1").expect("it is listed");
     assert_eq!(web1.size.map(|size| size.vcpus), Some(3), "the most it may have");
@@ -89,7 +95,7 @@ fn a_definition_of_no_domain_or_of_another_one_is_refused() {
     ];
     for (xml, kind) in cases {
         let fault = agent
-            .call(CallKind::Start { name: "web1".into(), xml: xml.clone().into(), belongings: Belongings::default() })
+            .call(CallKind::Start { name: "web1".into(), xml: xml.clone().into(), local_state: LocalState::default() })
             .expect_err(&xml);
         assert_eq!(fault.kind, kind, "{xml}: {fault}");
     }
@@ -103,7 +109,7 @@ fn a_start_beside_a_renamed_domain_says_how_to_undo_the_rename() {
     let renamed = with_uuid("my shop", "be1a0000-0000-4000-8000-00000000000a");
     assert_eq!(agent.call(CallKind::Define { name: "my shop".into(), xml: renamed }), Ok(Answer::Defined));
     let xml = with_uuid("web1", "BE1A000000004000800000000000000A");
-    let start = CallKind::Start { name: "web1".into(), xml, belongings: Belongings::default() };
+    let start = CallKind::Start { name: "web1".into(), xml, local_state: LocalState::default() };
     let fault = agent.call(start).expect_err("libvirt has one domain with each UUID");
     assert_eq!(fault.kind, FaultKind::Failed);
     assert!(fault.message.ends_with("virsh domrename 'my shop' web1"), "{fault}");
@@ -114,7 +120,7 @@ fn a_running_domain_with_the_same_name_and_another_uuid_is_an_error() {
     let mut agent = Agent::connected(URI, &[]);
     let other = xml("test").replace("<memory>", "<uuid>be1a0000-0000-4000-8000-000000000001</uuid><memory>");
     let fault = agent
-        .call(CallKind::Start { name: "test".into(), xml: other.into(), belongings: Belongings::default() })
+        .call(CallKind::Start { name: "test".into(), xml: other.into(), local_state: LocalState::default() })
         .expect_err("the fake one runs 'test'");
     assert_eq!(fault.kind, FaultKind::Failed);
     assert!(fault.message.contains("another UUID"), "{fault}");
@@ -171,7 +177,7 @@ fn a_hypervisor_that_is_not_there_is_unreachable_and_tried_again() {
         _ => None,
     });
     assert!(reason.contains("/nonexistent/belay-test"), "{reason}");
-    let start = CallKind::Start { name: "web1".into(), xml: xml("web1").into(), belongings: Belongings::default() };
+    let start = CallKind::Start { name: "web1".into(), xml: xml("web1").into(), local_state: LocalState::default() };
     assert_eq!(agent.call(start).expect_err("no libvirt").kind, FaultKind::Unreachable);
     assert_eq!(agent.call(stop("web1", 0, true)).expect_err("no libvirt").kind, FaultKind::Unreachable);
 }

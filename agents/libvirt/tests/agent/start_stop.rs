@@ -4,8 +4,8 @@ use crate::agent::{LONG_GRACE_MS, gone, stop};
 use crate::embedded::{Embedded, emulators_of};
 use crate::guest::Guest;
 use belay_proto::agent::{AgentEvent, Answer, CallKind, FaultKind};
-use belay_proto::belongings::Belongings;
 use belay_proto::entry::GoneReason;
+use belay_proto::local_state::LocalState;
 use std::time::{Duration, Instant};
 
 #[test]
@@ -58,7 +58,7 @@ fn a_definition_that_qemu_refuses_fails_and_leaves_nothing() {
     let mut agent = hypervisor.agent();
     let xml = hypervisor.definition("web1", Guest::Idle).replace("Idle.img", "missing.img");
     let fault = agent
-        .call(CallKind::Start { name: "web1".into(), xml: xml.into(), belongings: Belongings::default() })
+        .call(CallKind::Start { name: "web1".into(), xml: xml.into(), local_state: LocalState::default() })
         .expect_err("there is no such disk");
     assert_eq!(fault.kind, FaultKind::Failed);
     assert!(fault.message.contains("missing.img"), "{fault}");

@@ -4,7 +4,7 @@ use crate::agent::{Agent, PATIENCE, wait_until};
 use crate::embedded::{Embedded, emulators_of, kill};
 use crate::guest::Guest;
 use belay_proto::agent::{AgentEvent, Answer, CallKind, DomainState};
-use belay_proto::belongings::Belongings;
+use belay_proto::local_state::LocalState;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ fn take_over_and_kill_a_guest() -> bool {
     let again = agent.call(CallKind::Start {
         name: "web1".into(),
         xml: hypervisor.definition("web1", Guest::Idle).into(),
-        belongings: Belongings::default(),
+        local_state: LocalState::default(),
     });
     assert!(matches!(again, Ok(Answer::Started { already: true, .. })), "{again:?}");
     let victim = agent.list()[0].clone();
@@ -72,7 +72,8 @@ fn an_agent_killed_during_a_start_leaves_one_guest_or_none() {
         let hypervisor = Embedded::new();
         let mut agent = hypervisor.agent();
         let xml = hypervisor.definition("web1", Guest::Idle);
-        let start = CallKind::Start { name: "web1".into(), xml: xml.clone().into(), belongings: Belongings::default() };
+        let start =
+            CallKind::Start { name: "web1".into(), xml: xml.clone().into(), local_state: LocalState::default() };
         agent.send(start.clone(), PATIENCE);
         std::thread::sleep(Duration::from_millis(delay_ms));
         agent.kill();

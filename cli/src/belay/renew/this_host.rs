@@ -91,7 +91,7 @@ impl Part<'_> {
         }
         self.qemu.store(&secrets.qemu)?;
         self.qemu.certify_again(&secrets.qemu, holder)?;
-        self.progress.parcels.clear();
+        self.progress.sealed.clear();
         self.reach(RenewalStep::Uses)?;
         // The daemon shows entries that may still be lost. It answers a request only when those before it are committed.
         self.reach(RenewalStep::Uses)?;
@@ -119,12 +119,12 @@ impl Part<'_> {
         if first == me {
             let secrets = Secrets::new()?;
             let keys = renewal.hosts.values().filter_map(|host| host.public_key.as_deref());
-            self.progress.parcels = keys.map(|key| secrets.seal(key)).collect::<Result<_, _>>()?;
+            self.progress.sealed = keys.map(|key| secrets.seal(key)).collect::<Result<_, _>>()?;
             self.report()?;
             return Ok(secrets);
         }
         let open =
-            |renewal: &Renewal| renewal.hosts.get(&first)?.parcels.iter().find_map(|sealed| receiver.open(sealed));
+            |renewal: &Renewal| renewal.hosts.get(&first)?.sealed.iter().find_map(|sealed| receiver.open(sealed));
         self.wait(|_| vec![first], open)
     }
 

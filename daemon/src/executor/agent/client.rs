@@ -1,7 +1,7 @@
 //! The handle with which the daemon calls an agent.
 
 use super::secrets;
-use belay_driver::service::Listing;
+use belay_driver::vm::Listing;
 use belay_proto::agent::{Answer, CallKind, Fault, FaultKind};
 use std::sync::Arc;
 use std::time::Duration;

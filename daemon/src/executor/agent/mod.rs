@@ -20,7 +20,7 @@ mod process;
 mod secrets;
 mod supervisor;
 
-pub use belay_driver::service::{Listing, NoticeKind};
+pub use belay_driver::vm::{Listing, NoticeKind};
 pub use client::{Agent, Status};
 
 use std::collections::BTreeMap;

@@ -101,17 +101,17 @@ fn parts_of_an_earlier_round_and_parts_with_a_gap_have_no_effect() {
 
 #[test]
 fn older_members_get_no_parts_and_a_change_that_needs_them_is_refused() {
-    let mut host = host_with(Protocol::BELONGINGS);
+    let mut host = host_with(Protocol::LOCAL_STATE);
     let refusal = verdict(host.step(configure(conf(2, 700_000)))).unwrap();
     assert!(refusal.code == Code::Invalid && refusal.reason.contains("Belay is older on some hosts"), "{refusal:?}");
     host.step(configure(conf(2, 500_000)));
-    assert!(host.sent.iter().all(|message| message.protocol() <= Protocol::BELONGINGS));
+    assert!(host.sent.iter().all(|message| message.protocol() <= Protocol::LOCAL_STATE));
     assert_eq!(verdict(host.deliver()).unwrap().code, Code::Success);
 }
 
 #[test]
 fn a_file_that_is_too_large_for_older_members_is_an_alarm_and_does_not_follow_the_upgrade() {
-    let mut host = host_with(Protocol::BELONGINGS);
+    let mut host = host_with(Protocol::LOCAL_STATE);
     host.step(Event::ConfigFile { version: 2, text: conf(2, 700_000) });
     let alarms = host.node.status(Now { mono_ms: 0, wall: Timestamp(1000) }).alarms;
     assert!(alarms[0].contains("version 1 stays in force; Belay is older on some hosts"), "{alarms:?}");

@@ -42,7 +42,7 @@ fn reply(actions: &[Action]) -> Option<Code> {
 
 #[test]
 fn a_vm_with_a_blank_in_its_name_is_managed_when_all_members_can_read_it() {
-    let mut host = host_with(Protocol::BELONGINGS);
+    let mut host = host_with(Protocol::LOCAL_STATE);
     finds_it_running(&mut host);
     let name = ServiceName::vm(STRANGE).unwrap();
     assert!(host.node.state().service(&name).is_some());

@@ -5,7 +5,7 @@ use crate::state::State;
 use crate::state::fencing::proof::FencedProof;
 use crate::state::journal::node_event;
 use crate::state::membership::record::Evacuation;
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use belay_proto::history::{EventId, EventName};
 use belay_proto::{Code, NodeId, ServiceName, Span};
 
@@ -94,7 +94,7 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
             let text = format!("{} does not give up: the other hosts would have no quorum", context.node_name(node));
             context.note(node_event(EventName::HostStays, node, text), cause);
             membership.stay(node);
-            let stuck = services.with(Concern::NotStopped).filter(|(_, record)| record.phase.is_stuck_on(node));
+            let stuck = services.with(IndexKey::NotStopped).filter(|(_, record)| record.phase.is_stuck_on(node));
             for service in stuck.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
                 services.costs_a_host(&service, None);
             }

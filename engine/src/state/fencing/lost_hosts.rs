@@ -2,7 +2,7 @@
 
 use super::proof::FencedProof;
 use crate::state::membership::record::Standing;
-use crate::state::services::Concern;
+use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
 use crate::state::{State, trees};
 use belay_proto::NodeId;
@@ -93,7 +93,7 @@ impl State {
             || self.context.two_node()
             || self.fencing.is_awaited_by_lock_manager(host)
             || self.services.on(host).any(waits)
-            || self.services.with(Concern::InDoubt).any(waits)
+            || self.services.with(IndexKey::InDoubt).any(waits)
             || self.overview().waits_for_renamed(host)
     }
 

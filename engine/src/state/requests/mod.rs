@@ -48,7 +48,7 @@ impl Requests {
                 definitions.clear();
             }
             Request::Cluster(ClusterRequest::Define { text, .. }) => *text = DefinitionText::default(),
-            Request::Cluster(ClusterRequest::ReportRenewal { progress, .. }) => progress.parcels.clear(),
+            Request::Cluster(ClusterRequest::ReportRenewal { progress, .. }) => progress.sealed.clear(),
             _ => {}
         }
         let received = RequestRecord {

@@ -3,7 +3,7 @@
 //! The index follows from the records and the configuration. Members do not exchange, store or compare it. If it lacked a
 //! service, Belay would never start that one, so debug builds and the simulator build it again and compare.
 
-use super::mark::{Concern, Lane, Mark, Rank};
+use super::mark::{IndexKey, Lane, Mark, Rank};
 use crate::placement::{Loads, Rules};
 use crate::state::guard::Tally;
 use belay_proto::{NodeId, ServiceName, Span, Timestamp};
@@ -13,7 +13,7 @@ use std::ops::RangeBounds;
 /// Each field has the services whose [`Mark`] has that key.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Index {
-    pub(super) concerns: Sets<Concern>,
+    pub(super) concerns: Sets<IndexKey>,
     pub(crate) starts: Sets<(NodeId, Timestamp)>,
     pub(crate) queues: Sets<(NodeId, Rank)>,
     pub(crate) start_pauses: Sets<Timestamp>,

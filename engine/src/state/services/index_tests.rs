@@ -55,7 +55,7 @@ proptest! {
                         &mut membership,
                         &mut Requests::default(),
                         |service| {
-                            let mut others = service.others.with(Concern::NeedsHost).chain(service.others.on(NodeId(host)));
+                            let mut others = service.others.with(IndexKey::NeedsHost).chain(service.others.on(NodeId(host)));
                             assert!(others.all(|(other, _)| *other != name));
                             disturb(service.record, which, host);
                         },

@@ -99,7 +99,7 @@ impl ManagedService<'_> {
             record.started_with = None;
         }
         if let Phase::Migrating { .. } = phase {
-            record.moments_on = None;
+            record.snapshots_on = None;
         }
         record.saved_on = record.saved_on.filter(|host| match &phase {
             Phase::Starting { owner } => owner == host,

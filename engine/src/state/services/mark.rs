@@ -15,7 +15,7 @@ use belay_proto::{NodeId, OwnershipEpoch, Rule, ServiceName, ServiceState, Span,
 
 /// Why a plan or a host may have to look at a service that an entry does not name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Concern {
+pub(crate) enum IndexKey {
     /// It may run on this host.
     On(NodeId),
     /// This host may have work on it.
@@ -104,7 +104,7 @@ pub(crate) struct Lane {
 /// All keys of one service.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Mark {
-    pub(super) concerns: Vec<Concern>,
+    pub(super) concerns: Vec<IndexKey>,
     /// The host that starts it, and when the start gives up its turn at the latest.
     pub(super) start: Option<(NodeId, Timestamp)>,
     /// The host on which it waits for its turn to start.
@@ -200,7 +200,7 @@ impl Mark {
     }
 }
 
-fn concerns(context: &Context, name: &ServiceName, policy: Option<&Policy>, record: &ServiceRecord) -> Vec<Concern> {
+fn concerns(context: &Context, name: &ServiceName, policy: Option<&Policy>, record: &ServiceRecord) -> Vec<IndexKey> {
     let (phase, moves) = (&record.phase, &record.moves);
     let (needs_host, migrates) = (record.needs_host(), matches!(phase, Phase::Migrating { .. }));
     let has_copies = !record.extra_copies.is_empty();
@@ -208,43 +208,43 @@ fn concerns(context: &Context, name: &ServiceName, policy: Option<&Policy>, reco
     let is_doubted = has_copies || is_asked || !record.suspects.is_empty() && is_busy(record);
     let forbidden = |home| !policy.is_some_and(|policy| context.allows(policy, home));
     let plain = [
-        (Concern::ToStop, record.is_to_stop()),
-        (Concern::Requests, record.has_requests()),
-        (Concern::Copies, has_copies),
-        (Concern::InDoubt, is_doubted),
-        (Concern::Tripped, record.tripped.is_some()),
-        (Concern::NotStopped, matches!(phase, Phase::Failed { .. }) && Abilities::of(name).stops_in_part),
-        (Concern::DependantsFirst, record.tree.dependants_first),
-        (Concern::NeedsHost, needs_host),
-        (Concern::NeedsRoom, needs_host && record.hindrance().is_some_and(Hindrance::is_about_room)),
-        (Concern::NeedsEmptyHost, needs_host && policy.is_some_and(|policy| policy.exclusive.is_some())),
-        (Concern::Meets, needs_host && record.search.meets_at.is_some()),
-        (Concern::Migrates, migrates),
-        (Concern::HasMoves, record.has_moves()),
-        (Concern::AskedToMove, moves.asked.is_some()),
-        (Concern::Misplaced, record.misplaced || moves.follows.is_some()),
-        (Concern::MoveWaits, moves.waits.is_some()),
-        (Concern::MoveBlocked, matches!(moves.waits, Some(MoveWait::Blocked(_)))),
-        (Concern::OldMoves, !phase.counts_as_started() && !migrates && *moves != Moves::default()),
-        (Concern::HomeForbidden, record.home.is_some_and(forbidden)),
+        (IndexKey::ToStop, record.is_to_stop()),
+        (IndexKey::Requests, record.has_requests()),
+        (IndexKey::Copies, has_copies),
+        (IndexKey::InDoubt, is_doubted),
+        (IndexKey::Tripped, record.tripped.is_some()),
+        (IndexKey::NotStopped, matches!(phase, Phase::Failed { .. }) && Abilities::of(name).stops_in_part),
+        (IndexKey::DependantsFirst, record.tree.dependants_first),
+        (IndexKey::NeedsHost, needs_host),
+        (IndexKey::NeedsRoom, needs_host && record.hindrance().is_some_and(Hindrance::is_about_room)),
+        (IndexKey::NeedsEmptyHost, needs_host && policy.is_some_and(|policy| policy.exclusive.is_some())),
+        (IndexKey::Meets, needs_host && record.search.meets_at.is_some()),
+        (IndexKey::Migrates, migrates),
+        (IndexKey::HasMoves, record.has_moves()),
+        (IndexKey::AskedToMove, moves.asked.is_some()),
+        (IndexKey::Misplaced, record.misplaced || moves.follows.is_some()),
+        (IndexKey::MoveWaits, moves.waits.is_some()),
+        (IndexKey::MoveBlocked, matches!(moves.waits, Some(MoveWait::Blocked(_)))),
+        (IndexKey::OldMoves, !phase.counts_as_started() && !migrates && *moves != Moves::default()),
+        (IndexKey::HomeForbidden, record.home.is_some_and(forbidden)),
     ];
-    let mut all: Vec<Concern> = plain.into_iter().filter_map(|(concern, holds)| holds.then_some(concern)).collect();
+    let mut all: Vec<IndexKey> = plain.into_iter().filter_map(|(concern, holds)| holds.then_some(concern)).collect();
     let hosts = || phase.hosts().into_iter().flatten();
-    all.extend(hosts().map(Concern::On));
+    all.extend(hosts().map(IndexKey::On));
     let has_work = has_copies || record.tree.convalesces.is_some();
-    all.extend(hosts().filter(|host| has_work || phase.task(*host).is_some()).map(Concern::Work));
-    all.extend(record.extra_copies.keys().copied().map(Concern::Work));
+    all.extend(hosts().filter(|host| has_work || phase.task(*host).is_some()).map(IndexKey::Work));
+    all.extend(record.extra_copies.keys().copied().map(IndexKey::Work));
     if record.transition.is_some() {
-        all.extend(record.unanswered.iter().copied().map(Concern::Work));
+        all.extend(record.unanswered.iter().copied().map(IndexKey::Work));
     }
     if needs_host {
-        all.extend(record.search.prefer.map(Concern::Prefers));
+        all.extend(record.search.prefer.map(IndexKey::Prefers));
     }
-    all.extend(record.failback_targets.iter().copied().map(Concern::Better));
+    all.extend(record.failback_targets.iter().copied().map(IndexKey::Better));
     if let Some(home) = record.home
         && phase.counts_as_started()
     {
-        all.push(if phase.owner() == Some(home) { Concern::AtHome(home) } else { Concern::AwayFrom(home) });
+        all.push(if phase.owner() == Some(home) { IndexKey::AtHome(home) } else { IndexKey::AwayFrom(home) });
     }
     all
 }

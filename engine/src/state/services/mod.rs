@@ -38,7 +38,7 @@ use belay_proto::{NodeId, OwnershipEpoch, ServiceName};
 use index::Index;
 use managed::ManagedService;
 use mark::Mark;
-pub(crate) use mark::{Concern, Rank};
+pub(crate) use mark::{IndexKey, Rank};
 use record::ServiceRecord;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -120,23 +120,23 @@ impl Services {
     }
 
     /// The services with a concern, by name.
-    pub(crate) fn with(&self, concern: Concern) -> impl Iterator<Item = (&ServiceName, &ServiceRecord)> {
+    pub(crate) fn with(&self, concern: IndexKey) -> impl Iterator<Item = (&ServiceName, &ServiceRecord)> {
         self.index.concerns.names(concern..=concern).filter_map(|name| Some((name, self.get(name)?)))
     }
 
     /// Their names.
-    pub(crate) fn names_with(&self, concern: Concern) -> Vec<ServiceName> {
+    pub(crate) fn names_with(&self, concern: IndexKey) -> Vec<ServiceName> {
         self.with(concern).map(|(name, _)| name.clone()).collect()
     }
 
     /// Their number.
-    pub(crate) fn count(&self, concern: Concern) -> usize {
+    pub(crate) fn count(&self, concern: IndexKey) -> usize {
         self.index.concerns.keys(concern..=concern).map(|(_, count)| count).sum()
     }
 
     /// The services that may run on a host, by name.
     pub(crate) fn on(&self, node: NodeId) -> impl Iterator<Item = (&ServiceName, &ServiceRecord)> {
-        self.with(Concern::On(node))
+        self.with(IndexKey::On(node))
     }
 
     pub(crate) fn index(&self) -> &Index {
@@ -281,7 +281,7 @@ impl Services {
     fn note_change(&mut self, name: &ServiceName, before: &Mark, after: &Mark) {
         self.changes.services.insert(name.clone());
         for concern in before.concerns.iter().chain(&after.concerns) {
-            if let Concern::Work(host) = concern {
+            if let IndexKey::Work(host) = concern {
                 *self.work_changes.entry(*host).or_default() += 1;
             }
         }

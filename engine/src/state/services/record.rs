@@ -114,8 +114,8 @@ pub struct ServiceRecord {
     pub by_hand_on: Option<NodeId>,
     /// The host whose libvirt has the list of its snapshots and checkpoints. None since a migration, until its host has the
     /// list again.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub moments_on: Option<NodeId>,
+    #[serde(default, rename = "moments_on", skip_serializing_if = "Option::is_none")]
+    pub snapshots_on: Option<NodeId>,
     /// The host whose libvirt has its memory, since an administrator saved it there. None when it starts elsewhere, or has
     /// started: the disks are newer then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -316,7 +316,7 @@ belay_proto::since! {
         FIRST: phase, frozen, tripped, last_owner, epoch, decided, transition, owned_since, down_since, restarts,
             search, request, queue, extra_copies, suspects, lost_end, waiting, trouble, unanswered, size, started_with,
             home, misplaced, moves, failback_targets, chain;
-        BELONGINGS: ran_on, by_hand_on, moments_on, saved_on, resumes;
+        LOCAL_STATE: ran_on, by_hand_on, snapshots_on, saved_on, resumes;
         ELECTORATE: state_lost;
         SERVICES: tree;
         V0_3: uuid, may_have_run_on;

@@ -3,8 +3,8 @@ use crate::state::State;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use crate::state::services::trouble::Trouble;
 use crate::work::WorkKind;
-use belay_proto::belongings::{Carried, Part};
 use belay_proto::entry::{Entry, GoneReason, Member, Seen, View, What, WorkOutcome};
+use belay_proto::local_state::{Carried, Part};
 use belay_proto::pause::PauseReason;
 use belay_proto::ring::{RingId, RoundId};
 use belay_proto::{Incarnation, Index, NodeId, OwnershipEpoch, ServiceName, Term, Timestamp};
@@ -291,7 +291,7 @@ fn the_tpm_of_a_first_start_whose_host_was_lost_is_not_replaced_by_a_leftover() 
     reports(&mut state, ONE, "left over");
     let work = state.assignments(ONE, Index(u64::MAX)).work;
     let had =
-        work.iter().find_map(|work| if let WorkKind::Start(vm) = &work.what { Some(&vm.belongings) } else { None });
+        work.iter().find_map(|work| if let WorkKind::Start(vm) = &work.what { Some(&vm.local_state) } else { None });
     assert_eq!(had.unwrap().carried.get(&Part::Tpm), Some(&tpm("keys")));
 
     let epoch = record(&state).epoch;

@@ -62,8 +62,8 @@ impl Services {
     }
 
     /// libvirt on this host has the list of its snapshots and checkpoints.
-    pub(in crate::state) fn moments_are_on(&mut self, vm: &ServiceName, host: NodeId) {
-        self.change(vm, |record| record.moments_on = Some(host));
+    pub(in crate::state) fn snapshots_are_on(&mut self, vm: &ServiceName, host: NodeId) {
+        self.change(vm, |record| record.snapshots_on = Some(host));
     }
 
     /// It starts on this host if it can, unless it prefers another one already.

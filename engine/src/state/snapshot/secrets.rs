@@ -1,8 +1,8 @@
 //! Copies a snapshot without its secrets, in one pass over its text. A tree of its values would take ten times its size.
 
 use super::SnapshotError;
-use crate::state::belongings::AllBelongings;
 use crate::state::definitions::Definitions;
+use crate::state::local_state::AllLocalState;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
@@ -40,7 +40,7 @@ impl<'a> Copier<'a> {
             ["state", "definitions"] => self.replace(&Definitions::default()),
             ["state", "services", "records", _, "started_with"] => self.replace(&()),
             // The state of a TPM contains keys.
-            ["state", "belongings"] => self.replace(&AllBelongings::default()),
+            ["state", "belongings"] => self.replace(&AllLocalState::default()),
             []
             | ["state"]
             | ["state", "context" | "services"]

@@ -11,9 +11,9 @@ use super::written::{Dice, NONSENSE, file};
 use belay_engine::state::State;
 use belay_engine::work::WorkKind;
 use belay_proto::DefinitionText;
-use belay_proto::belongings::{Carried, Part};
 use belay_proto::disks::{DiskFacts, KnownDisk};
 use belay_proto::entry::{Entry, FenceOutcome, GoneReason, Member, Seen, SignOfLife, View, What, WorkOutcome};
+use belay_proto::local_state::{Carried, Part};
 use belay_proto::renewal::{Progress, RenewalStep};
 use belay_proto::ring::{RingId, RoundId};
 use belay_proto::{
@@ -106,7 +106,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             12 => self.inventory(state),
             13 | 14 => (self.node(), self.view(state)),
             15 => (self.node(), self.config()),
-            16 if self.dice.once_in(3) => (self.node(), self.belongings(state)),
+            16 if self.dice.once_in(3) => (self.node(), self.local_state(state)),
             16..=18 => (self.node(), self.request()),
             19 => (self.node(), self.outcome(state)),
             20 if self.dice.once_in(3) => (self.node(), self.found_definition(state)),
@@ -427,7 +427,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         What::Disks { vm, disks: if self.dice.once_in(4) { Vec::new() } else { vec![disk] }.into() }
     }
 
-    fn belongings(&mut self, state: &State) -> What {
+    fn local_state(&mut self, state: &State) -> What {
         let vm = self.service();
         let epoch = self.epoch(state, &vm);
         if self.dice.once_in(3) {

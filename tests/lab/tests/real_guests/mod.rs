@@ -1,8 +1,8 @@
 //! Guests with something of their own: a disk that they write to, a TPM, UEFI variables. They keep it in all scenes.
 
-mod belongings;
 mod disks;
 mod everything;
+mod local_state;
 mod virsh;
 
 use anyhow::{Context, Result};
@@ -26,7 +26,7 @@ pub(crate) fn tests() -> Vec<Trial> {
     let linux = suite("linux_guests")
         .scene(
             "the TPM, the UEFI variables and the checkpoints of a Linux guest follow it to each host",
-            belongings::follow,
+            local_state::follow,
         )
         .scene(
             "a Linux guest with snapshots survives a migration, a kill, a reboot and a power cut",

@@ -25,7 +25,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .step("the second host is upgraded", |(cluster, _)| second_host(cluster))
         .step("the first host returns to the release, and is upgraded again", |(cluster, _)| way_back(cluster))
         .step("the last host is upgraded", |(cluster, _)| last_host(cluster))
-        .step("VMs that the release started keep their TPMs and UEFI variables", |(cluster, _)| belongings(cluster))
+        .step("VMs that the release started keep their TPMs and UEFI variables", |(cluster, _)| local_state(cluster))
         .tests()
 }
 
@@ -106,7 +106,7 @@ fn last_host(cluster: &Cluster) -> Result<()> {
 }
 
 /// libvirt deletes the TPM of a transient domain when the domain ends. [`Cluster::check_guests`] compares what the guests find at each boot.
-fn belongings(cluster: &Cluster) -> Result<()> {
+fn local_state(cluster: &Cluster) -> Result<()> {
     let ([killed, moved], other) = (LINUX, cluster.host("h3")?);
     let second_copy = other.run_within(&format!("virsh create {SHARED}/{killed}.xml"), PATIENCE)?;
     ensure!(second_copy.stderr.contains("belay migrate"), "libvirt's hook does not protect it: {second_copy:?}");

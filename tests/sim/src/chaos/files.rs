@@ -19,7 +19,7 @@ impl Sim {
         match rng.range(0, 3) {
             0 if self.shape.vms.len() < 8 => {
                 // The release 0.1.0 cannot read a blank in a name.
-                let blank = if self.begins_without(belay_proto::Protocol::BELONGINGS) { "" } else { " " };
+                let blank = if self.begins_without(belay_proto::Protocol::LOCAL_STATE) { "" } else { " " };
                 let name = format!("new{blank}{}", self.shape.version);
                 self.shape.vms.push(VmShape::draw(rng, &name, self.shape.hosts));
             }

@@ -107,10 +107,12 @@ impl Sim {
                 node.in_view() && node.incarnation == Some(daemon.node.identity().incarnation)
             };
             state.node(h.id).filter(is_member)?;
-            let hears =
-                daemon.quorate_since.zip(daemon.tree_executor.connected_since()).map(|(a, b)| a.max(b).max(h.thawed));
+            let hears = daemon
+                .quorate_since
+                .zip(daemon.resource_executor.connected_since())
+                .map(|(a, b)| a.max(b).max(h.thawed));
             let is_known = |since: u64| {
-                daemon.tree_executor.never_blind_since.is_some_and(|began| since < began)
+                daemon.resource_executor.never_blind_since.is_some_and(|began| since < began)
                     || hears.is_some_and(|hears| hears.max(since) + KNOWN_AFTER < self.now)
             };
             let mut known = h.resources.by_hand.iter().filter(|(_, since)| is_known(**since));

@@ -5,8 +5,8 @@
 use crate::sim::{Daemon, DaemonEvent, EPOCH_MS, HostEvent, Sim};
 use crate::world::disk::Write;
 use crate::world::fence_executor::FenceExecutor;
-use crate::world::service_executor::ServiceExecutor;
-use crate::world::tree_executor::TreeExecutor;
+use crate::world::resource_executor::ResourceExecutor;
+use crate::world::vm_executor::VmExecutor;
 use belay_engine::node::{Action, Event, Identity, Node, Now};
 use belay_engine::state::State;
 use belay_proto::entry::What;
@@ -246,8 +246,8 @@ impl Sim {
             Ok(boot) => boot,
             Err(error) => return self.report_violation("the simulator", error.to_string()),
         };
-        let service_executor = ServiceExecutor::new(&boot, self.now);
-        let tree_executor = TreeExecutor::new(boot.clone(), self.now);
+        let vm_executor = VmExecutor::new(&boot, self.now);
+        let resource_executor = ResourceExecutor::new(boot.clone(), self.now);
         let identity = Identity { node: host, boot, incarnation: Incarnation(h.incarnations), software };
         self.facts.placed.remove(&host);
         self.trace.note(self.now, host, || format!("daemon starts with entry {}", state.index()));
@@ -266,8 +266,8 @@ impl Sim {
             timer_generation: 0,
             reports: VecDeque::new(),
             last_report: 0,
-            service_executor,
-            tree_executor,
+            vm_executor,
+            resource_executor,
             fence_executor: FenceExecutor::default(),
             frozen: None,
             before: None,

@@ -6,7 +6,7 @@ use super::hypervisor::Caller;
 use crate::rng::Rng;
 use crate::shape::service_of;
 use crate::sim::Sim;
-use crate::world::service_executor::done;
+use crate::world::vm_executor::done;
 use belay_config::definition::VmDefinition;
 use belay_engine::life::Phase;
 use belay_engine::state::State;
@@ -61,7 +61,7 @@ impl Sim {
 
     /// A domain moves with its definition.
     pub(crate) fn definition_moves(&mut self, from: NodeId, name: &str, to: NodeId) {
-        self.belongings_move(from, name, to);
+        self.local_state_move(from, name, to);
         for kept in [&mut self.definitions.running, &mut self.definitions.defined] {
             if let Some(text) = kept.get(&(from, name.to_owned())).cloned() {
                 kept.insert((to, name.to_owned()), text);
@@ -192,7 +192,7 @@ impl Sim {
                 let defines = self.definitions.defined.contains_key(&(*host, vm.name.clone()));
                 // Only that host may list its snapshots.
                 let lists =
-                    self.has_snapshots(*host, &vm.name) && record.moments_on.is_none_or(|newest| newest == *host);
+                    self.has_snapshots(*host, &vm.name) && record.snapshots_on.is_none_or(|newest| newest == *host);
                 let has_it = record.ran_on == Some(*host) || record.phase.may_run_on(*host);
                 defines && !lists && !has_it && !self.broken.contains_key(host)
             };

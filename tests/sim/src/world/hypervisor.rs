@@ -6,13 +6,13 @@ use crate::chaos::lasting::Broken;
 use crate::scenario::rules::{Operation, Outcome, Rule};
 use crate::sim::{DaemonEvent, HostEvent, Sim};
 use crate::tables::Watched;
-use crate::world::service_executor::{GUEST, ServiceExecutorEvent, done, unknown};
 use crate::world::standstill::Still;
-use belay_driver::service::{CallId, Listing, NoticeKind, Reply};
+use crate::world::vm_executor::{GUEST, VmExecutorEvent, done, unknown};
+use belay_driver::vm::{CallId, Listing, NoticeKind, Reply};
 use belay_proto::NodeId;
 use belay_proto::agent::{AgentEvent, Answer, Domain, DomainState, FaultKind, Witness};
-use belay_proto::belongings::Carried;
 use belay_proto::entry::GoneReason;
+use belay_proto::local_state::Carried;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a migration that does not converge takes for one more round through the guest's memory.
@@ -150,11 +150,7 @@ impl Sim {
         let domains = if hypervisor.storage_hangs { all.collect() } else { BTreeMap::new() };
         if let Some(agent) = self.agent_listens(host) {
             let what = NoticeKind::Event(AgentEvent::StorageHangs { domains });
-            self.daemon_after(
-                host,
-                0,
-                DaemonEvent::ServiceExecutor(Box::new(ServiceExecutorEvent::Said { agent, what })),
-            );
+            self.daemon_after(host, 0, DaemonEvent::VmExecutor(Box::new(VmExecutorEvent::Said { agent, what })));
         }
     }
 
@@ -545,10 +541,7 @@ impl Sim {
             self.daemon_after(
                 host,
                 delay,
-                DaemonEvent::ServiceExecutor(Box::new(ServiceExecutorEvent::Said {
-                    agent,
-                    what: NoticeKind::Event(event),
-                })),
+                DaemonEvent::VmExecutor(Box::new(VmExecutorEvent::Said { agent, what: NoticeKind::Event(event) })),
             );
         }
     }

@@ -5,8 +5,8 @@ use crate::scenario::GuestEvent;
 use crate::shape::service_of;
 use crate::sim::{Sim, SimEvent, WorldEvent};
 use crate::world::hypervisor::{Caller, Hypervisor};
-use crate::world::service_executor::{done, unknown};
-use belay_driver::service::{Listing, Reply};
+use crate::world::vm_executor::{done, unknown};
+use belay_driver::vm::{Listing, Reply};
 use belay_engine::life::Phase;
 use belay_engine::state::State;
 use belay_proto::agent::{AgentEvent, Answer, DomainState, FaultKind};
@@ -146,7 +146,7 @@ impl Sim {
         let forgotten = |host: &NodeId, name: &String, why| {
             let record = state.service(&service_of(name).ok()?)?;
             let ours = record.phase == Phase::Started { owner: *host } && !record.frozen;
-            let ends = why == Why::HasRoom || why == Why::Panicked && state.protocol() >= Protocol::BELONGINGS;
+            let ends = why == Why::HasRoom || why == Why::Panicked && state.protocol() >= Protocol::LOCAL_STATE;
             (ours && ends).then(|| format!("{name} stands still on node{host}: {why:?}"))
         };
         self.hosts.iter().find_map(|(host, h)| {

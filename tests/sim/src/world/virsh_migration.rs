@@ -13,7 +13,7 @@
 use crate::rng::Rng;
 use crate::sim::{Sim, SimEvent, WorldEvent};
 use crate::world::hypervisor::{Caller, OngoingCall, Origin, ROUND_MS};
-use crate::world::service_executor::done;
+use crate::world::vm_executor::done;
 use belay_proto::NodeId;
 use belay_proto::agent::{AgentEvent, Answer, DomainState, Witness};
 use belay_proto::entry::GoneReason;

@@ -1,0 +1,217 @@
+//! The task that owns the driver: it passes events to the driver, makes the driver's calls, and sends its reports in
+//! order.
+
+use super::definition::Definitions;
+use super::{DomainQuestion, VmSettings};
+use crate::executor::agent::{Agent, Agents, Notice};
+use crate::executor::clock::Clock;
+use crate::executor::resources;
+use crate::hook::HookFiles;
+use crate::host::HostChecks;
+use crate::ring::QuorumProbe;
+use belay_config::model::ServiceKind;
+use belay_driver::vm::{Call, CallId, Question, Reply, VmAction, VmDriver, VmEvent};
+use belay_engine::work::Assignments;
+use belay_proto::agent::{Answer, CallKind, Fault, FaultKind};
+use belay_proto::check::{Finding, FindingKind};
+use belay_proto::entry::What;
+use belay_proto::repair::Repair;
+use belay_proto::tree::Tree;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{self, JoinError, JoinSet};
+use tokio::time::{Instant, sleep_until};
+
+/// The hypervisor that systemd starts. Only this one is that of a whole host.
+const SYSTEM: &str = "qemu:///system";
+/// How many notices may wait.
+const NOTICES: usize = 1024;
+/// How long libvirt may take for the definition of a domain.
+const DOMAIN_WITHIN: Duration = Duration::from_secs(5);
+
+pub(super) struct Actor {
+    clock: Clock,
+    driver: VmDriver,
+    reports: mpsc::UnboundedSender<What>,
+    quorate: QuorumProbe,
+    agents: Agents,
+    notices: mpsc::Receiver<Notice>,
+    definitions: Definitions,
+    hook: Option<HookFiles>,
+    /// `None` with a private hypervisor: such hosts share a machine.
+    host: Option<HostChecks>,
+    resources: PathBuf,
+    /// The default hypervisor, where administrators ask for domains.
+    hypervisor: String,
+    domain_questions: mpsc::Receiver<DomainQuestion>,
+    domain_answers: JoinSet<()>,
+    tasks: JoinSet<(CallId, Reply)>,
+    calls: BTreeMap<task::Id, CallId>,
+}
+
+impl Actor {
+    pub(super) fn new(
+        settings: VmSettings,
+        reports: mpsc::UnboundedSender<What>,
+        quorate: QuorumProbe,
+        domain_questions: mpsc::Receiver<DomainQuestion>,
+    ) -> Self {
+        let (sender, notices) = mpsc::channel(NOTICES);
+        let clock = Clock::start();
+        Self {
+            definitions: Definitions::new(settings.driver.definition_within),
+            hook: settings.hook,
+            resources: settings.resources,
+            host: settings
+                .driver
+                .hypervisor
+                .starts_with(SYSTEM)
+                .then(|| HostChecks::new(settings.agent.program.clone())),
+            hypervisor: settings.driver.hypervisor.clone(),
+            domain_questions,
+            domain_answers: JoinSet::new(),
+            driver: VmDriver::new(settings.driver, clock.now()),
+            clock,
+            reports,
+            quorate,
+            agents: Agents::new(settings.agent, sender),
+            notices,
+            tasks: JoinSet::new(),
+            calls: BTreeMap::new(),
+        }
+    }
+
+    /// Runs until the handle is dropped.
+    pub(super) async fn run(mut self, mut incoming: watch::Receiver<Assignments>) {
+        self.serve(&mut incoming).await;
+        // The tasks hold handles of agents, and `end` needs all handles to be dropped.
+        self.tasks.shutdown().await;
+        self.domain_answers.shutdown().await;
+        // No task reads notices any more. With a full queue, an agent would not end.
+        drop(self.notices);
+        self.agents.end().await;
+    }
+
+    async fn serve(&mut self, incoming: &mut watch::Receiver<Assignments>) {
+        loop {
+            let wake_at = self.clock.instant(self.driver.wake_at());
+            let event = tokio::select! {
+                changed = incoming.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    VmEvent::Assigned(incoming.borrow_and_update().clone())
+                }
+                Some(Notice { uri, what }) = self.notices.recv() => VmEvent::Notice { uri: uri.to_string(), what },
+                Some((what, reply)) = self.domain_questions.recv() => {
+                    let agent = self.agents.get(&self.hypervisor);
+                    self.domain_answers.spawn(async move { reply(agent.call(what, DOMAIN_WITHIN).await) });
+                    continue;
+                }
+                Some(_) = self.domain_answers.join_next() => continue,
+                Some(done) = self.tasks.join_next_with_id() => match self.answer(done) {
+                    Some(event) => event,
+                    None => continue,
+                },
+                () = sleep_until(wake_at) => VmEvent::Woken,
+            };
+            for action in self.driver.step(self.clock.now(), event) {
+                self.carry_out(action);
+            }
+        }
+    }
+
+    fn carry_out(&mut self, action: VmAction) {
+        match action {
+            VmAction::EnsureAgent(uri) => drop(self.agents.get(&uri)),
+            VmAction::Call(call) => {
+                if let Some(work) = &call.work {
+                    tracing::debug!(service = %work.service, kind = ?work.kind, call = call.id.0, "calling");
+                }
+                let id = call.id;
+                let (agent, quorate) = (self.agents.get(&call.uri), self.quorate.clone());
+                let (definitions, hook, host) = (self.definitions.clone(), self.hook.clone(), self.host.clone());
+                let asking = ask(call, agent, quorate, definitions, hook, host, self.resources.clone());
+                let task = self.tasks.spawn(async move { (id, asking.await) });
+                self.calls.insert(task.id(), id);
+            }
+            VmAction::Report(report) => {
+                tracing::debug!(?report, "report");
+                // Fails only when the main loop has ended.
+                let _ = self.reports.send(report);
+            }
+            VmAction::Warn { service, text } => tracing::warn!(%service, "{text}"),
+        }
+    }
+
+    fn answer(&mut self, done: Result<(task::Id, (CallId, Reply)), JoinError>) -> Option<VmEvent> {
+        let (call, reply) = match done {
+            Ok((task, answered)) => {
+                self.calls.remove(&task);
+                answered
+            }
+            // The task panicked, which is a defect of belayd. The outcome of the call is unknown.
+            Err(error) => {
+                tracing::error!("a call of the vm executor failed: {error}");
+                let message = format!("belayd failed during the call: {error}");
+                let fault = Fault { kind: FaultKind::Unreachable, message };
+                (self.calls.remove(&error.id())?, Reply::Answer(Err(fault)))
+            }
+        };
+        Some(VmEvent::Answered { call, reply })
+    }
+}
+
+async fn ask(
+    call: Call,
+    agent: Agent,
+    quorate: QuorumProbe,
+    definitions: Definitions,
+    hook: Option<HookFiles>,
+    host: Option<HostChecks>,
+    resources: PathBuf,
+) -> Reply {
+    // Checked here, because the task may start some time after the driver's decision.
+    if call.needs_quorum && !quorate() {
+        return Reply::NotQuorate;
+    }
+    match call.question {
+        Question::Agent(CallKind::List) => Reply::List(agent.list(call.within).await),
+        Question::Agent(CallKind::CheckHost { others, watchdog }) => {
+            let calling = agent.call(CallKind::CheckHost { others: others.clone(), watchdog }, call.within);
+            let Some(host) = host else { return Reply::Answer(calling.await) };
+            Reply::Answer(Ok(host.beside(calling, others, watchdog, call.within).await))
+        }
+        Question::Agent(what) => {
+            let starts = if let CallKind::Start { name, .. } = &what { Some(name.clone()) } else { None };
+            let calling = agent.call(what, call.within);
+            let (Some(hook), Some(vm)) = (hook, starts) else { return Reply::Answer(calling.await) };
+            let answer = hook.permit(&vm, calling).await;
+            Reply::Answer(
+                answer.unwrap_or_else(|error| Err(Fault { kind: FaultKind::Failed, message: error.to_string() })),
+            )
+        }
+        Question::Resources(tree) => Reply::Answer(check_resources(&resources, tree, call.within).await),
+        Question::Definition { name, kind } => {
+            let ServiceKind::Vm(vm) = *kind else { return Reply::Definition(Err(format!("{name} is no VM"))) };
+            Reply::Definition(definitions.read(&name, &vm).await.map_err(|error| error.to_string()))
+        }
+    }
+}
+
+/// No service starts without the resource agent, so one that cannot be reached is a finding. A slow one has only not checked.
+async fn check_resources(folder: &Path, tree: Tree, within: Duration) -> Result<Answer, Fault> {
+    let began = Instant::now();
+    let reason = match resources::check(folder, tree, within).await {
+        Ok(findings) => return Ok(Answer::Checked(findings)),
+        Err(reason) => reason,
+    };
+    let message = format!("the resource agent does not answer: {reason}");
+    if began.elapsed() >= within {
+        return Err(Fault { kind: FaultKind::Deadline, message });
+    }
+    let finding = Finding::new(FindingKind::Resource, message).fixed_safely_by(&Repair::ResourceAgent);
+    Ok(Answer::Checked(vec![finding]))
+}

@@ -1,0 +1,214 @@
+//! Keeps the agent's view of the configuration current, routes its answers, and reviews each service after each event.
+
+use super::link::Link;
+use super::service::{Facts, Output, Purpose, Service, Topic};
+use super::work::Task;
+use super::{ResourceAction, ResourceEvent};
+use crate::Moment;
+use belay_engine::work::Assignments;
+use belay_proto::entry::What;
+use belay_proto::resources::{Answer, Message, Order};
+use belay_proto::tree::Tree;
+use belay_proto::{BootId, ServiceName};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// When the driver repeats a call that was not made, mostly for lack of quorum.
+const AGAIN_AFTER: Duration = Duration::from_millis(200);
+
+/// Carries out one host's work on trees of resources.
+#[derive(Debug)]
+pub struct ResourceDriver {
+    boot: BootId,
+    assignments: Assignments,
+    tasks: BTreeMap<ServiceName, Task>,
+    /// The trees that the agent was told of last.
+    watched: BTreeMap<String, Tree>,
+    link: Link,
+    /// The services with orders that are older than `watched`. Such an order may yet add an address that another service has now.
+    behind: BTreeSet<String>,
+    /// Whether the agent has yet to say which services those are.
+    learns: bool,
+    services: BTreeMap<ServiceName, Service>,
+    /// The question for an inventory that was answered last.
+    answered: Option<u64>,
+    out: Output,
+}
+
+impl ResourceDriver {
+    /// Creates a driver. It needs no agent until the configuration has a tree.
+    #[must_use]
+    pub fn new(boot: BootId) -> Self {
+        let (assignments, tasks, watched, link, behind, services, out) = Default::default();
+        Self { boot, assignments, tasks, watched, link, behind, learns: false, services, answered: None, out }
+    }
+
+    /// Handles an event. Returns the actions in order.
+    pub fn step(&mut self, now: Moment, event: ResourceEvent) -> Vec<ResourceAction> {
+        match event {
+            ResourceEvent::Assigned(assignments) => self.assign(now, assignments),
+            ResourceEvent::Said(Message::Hello { .. }) => {
+                self.drop_calls();
+                self.link = Link::Up { conditions: BTreeMap::new(), watch: None };
+                self.watch();
+            }
+            ResourceEvent::Said(Message::Condition { name, condition }) => {
+                if let Link::Up { conditions, .. } = &mut self.link {
+                    conditions.insert(name, condition);
+                }
+            }
+            ResourceEvent::Said(Message::Answer { id, answer }) => self.answered(now, id, answer),
+            ResourceEvent::NotQuorate(id) => self.answered(now, id, Answer::Late),
+            ResourceEvent::Down { reason, records } => {
+                self.drop_calls();
+                self.link.lost(now, reason, records);
+            }
+            ResourceEvent::Woken => {}
+        }
+        self.catch_up();
+        self.review(now);
+        self.inventory();
+        std::mem::take(&mut self.out.actions)
+    }
+
+    /// When to send the next [`ResourceEvent::Woken`].
+    #[must_use]
+    pub fn wake_at(&self) -> Option<Moment> {
+        self.services.values().filter_map(|service| service.not_before).min()
+    }
+
+    fn assign(&mut self, now: Moment, assignments: Assignments) {
+        let before = std::mem::replace(&mut self.assignments, assignments);
+        let tasks: BTreeMap<_, _> = self.assignments.work.iter().filter_map(Task::of).collect();
+        for (name, service) in &mut self.services {
+            // New work does not wait for the pause of a recovery.
+            if tasks.get(name).map(Task::job) != self.tasks.get(name).map(Task::job) {
+                service.not_before = None;
+            }
+        }
+        self.tasks = tasks;
+        if self.assignments.inventory_wanted != before.inventory_wanted {
+            // Reports without quorum were dropped.
+            self.answered = None;
+            self.services.values_mut().for_each(|service| service.told.clear());
+        }
+        if self.assignments.trees == before.trees {
+            return;
+        }
+        let configured = self.assignments.trees.iter().flat_map(|trees| trees.config.trees());
+        let trees: BTreeMap<_, _> = configured.map(|(name, tree)| (name.name().to_owned(), tree.clone())).collect();
+        self.services.retain(|name, _| trees.contains_key(name.name()));
+        if matches!(self.link, Link::Unused) {
+            self.link.lost(now, "it has not answered yet".to_owned(), None);
+            self.out.actions.push(ResourceAction::Connect);
+        }
+        if trees != self.watched {
+            self.watched = trees;
+            self.watch();
+        }
+    }
+
+    fn watch(&mut self) {
+        let asking = self.services.iter().filter(|(_, service)| service.call.is_some());
+        self.behind.extend(asking.map(|(name, _)| name.name().to_owned()));
+        self.learns = true;
+        self.survey();
+    }
+
+    /// When the last older order has ended, the agent looks at the addresses and mounts again.
+    fn catch_up(&mut self) {
+        if !matches!(self.link, Link::Up { watch: None, .. }) {
+            return;
+        }
+        if std::mem::take(&mut self.learns) {
+            self.behind.extend(self.link.busy().cloned());
+        }
+        if self.behind.is_empty() {
+            return;
+        }
+        let asking = self.services.iter().filter(|(_, service)| service.call.is_some()).map(|(name, _)| name.name());
+        let under_way: BTreeSet<&str> = asking.chain(self.link.busy().map(String::as_str)).collect();
+        self.behind.retain(|name| under_way.contains(name.as_str()));
+        if self.behind.is_empty() {
+            self.survey();
+        }
+    }
+
+    fn survey(&mut self) {
+        if let Link::Up { watch, .. } = &mut self.link {
+            *watch = Some(self.out.call(Order::Watch { trees: self.watched.clone() }));
+        }
+    }
+
+    /// The agent goes on with its orders. Their results show in its conditions.
+    fn drop_calls(&mut self) {
+        for service in self.services.values_mut() {
+            service.interruptions += u32::from(matches!(service.call.take(), Some((_, Purpose::Work(_)))));
+        }
+    }
+
+    fn answered(&mut self, now: Moment, id: u64, answer: Answer) {
+        if let Link::Up { watch, .. } = &mut self.link {
+            watch.take_if(|call| *call == id);
+        }
+        let is_asking = |service: &Service| service.call.as_ref().is_some_and(|(call, _)| *call == id);
+        let Some((name, service)) = self.services.iter_mut().find(|(_, service)| is_asking(service)) else { return };
+        let Some(((_, purpose), presence)) = service.call.take().zip(self.link.presence(name.name())) else { return };
+        match (purpose, answer) {
+            (_, Answer::Late) => service.not_before = Some(now + AGAIN_AFTER),
+            (Purpose::Work(job), answer) => service.work_answered(now, (name, job), (answer, presence), &mut self.out),
+            (purpose, answer) => {
+                if matches!(answer, Answer::Failed(_)) {
+                    service.not_before = Some(now + AGAIN_AFTER);
+                }
+                let seen = service.touched(now, self.watched.get(name.name()), purpose, answer);
+                if let Some((assigned, seen)) = self.assignments.services.get(name).zip(seen) {
+                    self.out.observe(assigned, seen);
+                }
+            }
+        }
+    }
+
+    fn review(&mut self, now: Moment) {
+        for service in self.services.values_mut() {
+            service.not_before.take_if(|at| *at <= now);
+        }
+        let Some(trees) = &self.assignments.trees else { return };
+        let (version, settled, out) = (trees.config.version, trees.settled, &mut self.out);
+        for (name, tree) in trees.config.trees() {
+            let Some((assigned, sight)) = self.assignments.services.get(name).zip(self.link.sight(name.name())) else {
+                continue;
+            };
+            let Some(state) = &assigned.tree else { continue };
+            let facts = Facts { now, assigned, state, tree, version, settled, sight };
+            let (service, task) = (self.services.entry(name.clone()).or_default(), self.tasks.get(name));
+            // A copy first: the report after it may let the service start elsewhere.
+            if task.is_none() && service.call.is_none() {
+                service.review_copy(facts, out);
+            }
+            service.review_unmanaged(facts, !self.behind.is_empty(), out);
+            match task {
+                _ if service.call.is_some() || service.not_before.is_some() => {}
+                Some(task) => service.work(facts, task, out),
+                None => service.supervise(facts, out),
+            }
+        }
+    }
+
+    fn inventory(&mut self) {
+        let wanted = self.assignments.inventory_wanted;
+        if wanted.is_none() || wanted == self.answered || self.assignments.trees.is_none() {
+            return;
+        }
+        if let Some(running) = self.link.inventory() {
+            self.answered = wanted;
+            self.out.report(What::Inventory { kind: ServiceName::TREE.to_owned(), boot: self.boot.clone(), running });
+            // An inventory ends the alarm about checks that cannot be launched.
+            for (name, service) in &self.services {
+                if let Some((epoch, seen)) = service.told.get(&Topic::Unchecked).cloned() {
+                    self.out.report(What::Observation { service: name.clone(), epoch, seen });
+                }
+            }
+        }
+    }
+}

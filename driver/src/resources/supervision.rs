@@ -1,0 +1,180 @@
+//! Compares what the agent sees of a service with what the state says, while there is no work on it.
+
+use super::link::{Sight, no_agent};
+use super::recovery::Recovery;
+use super::service::{Facts, Output, Purpose, Service, Topic};
+use crate::Moment;
+use crate::vm::shorten;
+use belay_engine::work::Assigned;
+use belay_proto::ServiceState;
+use belay_proto::entry::{GoneReason, Seen};
+use belay_proto::resources::{Answer, Failure, Order, Presence, Running};
+use belay_proto::tree::Tree;
+
+const GONE: Seen = Seen::Gone { why: GoneReason::Died };
+
+impl Service {
+    /// Reports resources that should not be here, and their end.
+    pub(super) fn review_copy(&mut self, facts: Facts<'_>, out: &mut Output) {
+        let Facts { assigned, state, .. } = facts;
+        match facts.sight.may_run() {
+            _ if assigned.mine => self.is_copy = false,
+            true if state.failed_here => {}
+            true => {
+                self.is_copy = true;
+                self.tell(Topic::Presence, assigned, Seen::Running, out);
+            }
+            false if std::mem::take(&mut self.is_copy) || state.failed_here => {
+                self.tell(Topic::Presence, assigned, GONE, out);
+            }
+            false => {}
+        }
+    }
+
+    /// Reports addresses and devices of the service that are here outside of it. Without the agent, the last report stays.
+    /// While the agent `is_behind` the configuration, what it does not have now may still come.
+    pub(super) fn review_unmanaged(&mut self, facts: Facts<'_>, is_behind: bool, out: &mut Output) {
+        let found = match facts.sight {
+            Sight::Clear(condition) if condition.unmanaged.is_none() && is_behind => return,
+            Sight::Clear(condition) => condition.unmanaged.clone().map(shorten),
+            Sight::Blind { has_others: true, reason, .. }
+                if facts.state.unchecked && facts.state.unmanaged.is_none() =>
+            {
+                Some(shorten(no_agent(reason)))
+            }
+            Sight::Blind { .. } => facts.state.unmanaged.clone(),
+        };
+        let is_shown = found == facts.state.unmanaged && !facts.state.unchecked;
+        self.keep_current(Topic::Unmanaged, facts, Seen::Unmanaged { version: facts.version, found }, is_shown, out);
+    }
+
+    /// Looks after a service that is started here.
+    pub(super) fn supervise(&mut self, facts: Facts<'_>, out: &mut Output) {
+        let assigned = facts.assigned;
+        if !assigned.mine || assigned.state != ServiceState::Started {
+            return;
+        }
+        let presence = match facts.sight {
+            sight if !sight.may_run() => return self.tell(Topic::Presence, assigned, GONE, out),
+            Sight::Blind { reason, .. } if !self.told.contains_key(&Topic::Agent) => {
+                return self.tell(Topic::Agent, assigned, Seen::Unknown { reason: no_agent(reason) }, out);
+            }
+            Sight::Blind { .. } => return,
+            Sight::Clear(condition) => &condition.presence,
+        };
+        if self.told.remove(&Topic::Agent).is_some() {
+            self.told.remove(&Topic::Unchecked);
+            out.observe(assigned, Seen::Resumed);
+        }
+        if let Presence::Running(running) = presence {
+            self.review_checks(assigned, running, out);
+        }
+        if self.told.get(&Topic::Presence) == Some(&(assigned.epoch, GONE)) {
+            self.tell(Topic::Presence, assigned, Seen::Running, out);
+        }
+        if assigned.frozen {
+            // The cluster has ignored a failure that it heard of after the freeze.
+            self.told.retain(|_, (_, seen)| !matches!(seen, Seen::ResourceFailed { .. }));
+            return self.was_frozen = true;
+        }
+        match presence {
+            _ if self.has_failed(assigned) => {}
+            Presence::Absent | Presence::Busy => {}
+            _ if self.was_frozen => self.call(Purpose::Look, Order::Look { name: facts.name() }, out),
+            Presence::Remains(reason) => self.fail(assigned, reason.clone(), out),
+            Presence::Running(running) => self.review_running(facts, running, out),
+        }
+    }
+
+    /// A check that the agent cannot launch is an alarm, and no reason for a recovery: the stop could not be launched either.
+    fn review_checks(&mut self, assigned: &Assigned, running: &Running, out: &mut Output) {
+        if let Some(reason) = &running.unchecked {
+            self.tell(Topic::Unchecked, assigned, Seen::Unknown { reason: shorten(reason.clone()) }, out);
+        } else if self.told.remove(&Topic::Unchecked).is_some() {
+            out.observe(assigned, Seen::Resumed);
+        }
+    }
+
+    fn review_running(&mut self, facts: Facts<'_>, running: &Running, out: &mut Output) {
+        let Facts { state, version, .. } = facts;
+        let stopped = Seen::ResourcesStopped { ids: running.stopped.clone() };
+        self.keep_current(Topic::Stopped, facts, stopped, running.stopped == state.stopped, out);
+        let may_change = facts.settled && state.is_clear && facts.tree.flaw.is_none();
+        // The change may be the repair of a failure, so it comes first.
+        if running.outdated && may_change && self.changed_to != Some(version) {
+            self.call(Purpose::Change { version }, Order::Change { name: facts.name() }, out);
+        } else if !running.failed.is_empty() {
+            self.recover(facts, running, out);
+        }
+    }
+
+    fn recover(&mut self, facts: Facts<'_>, running: &Running, out: &mut Output) {
+        self.not_before = self.recoveries.pause(facts.now);
+        let decided = running.failed.iter().map(|it| (self.recoveries.decide(facts.now, facts.tree, &it.resource), it));
+        // A parent comes before its children, and its recovery includes them.
+        let first = decided.min_by_key(|(recovery, _)| *recovery != Recovery::Whole);
+        let Some((recovery, Failure { resource, reason })) = first else { return };
+        if self.not_before.is_some() {
+            return;
+        }
+        let (name, failure) = (facts.name(), format!("{resource}: {reason}"));
+        match recovery {
+            Recovery::Whole => self.fail(facts.assigned, failure, out),
+            // It would start resources of an earlier configuration, which another service may have now.
+            Recovery::Restart(_) if running.outdated && self.changed_to != Some(facts.version) => {}
+            // The agent has refused the change, so waiting does not help.
+            Recovery::Restart(_) if running.outdated => self.fail(facts.assigned, failure, out),
+            Recovery::Restart(id) => {
+                let order = Order::Restart { name, resource: id.to_owned() };
+                self.call(Purpose::Restart { resource: id.to_owned(), failure }, order, out);
+            }
+            Recovery::LeaveStopped(id) => {
+                let order = Order::LeaveStopped { name, resource: id.to_owned() };
+                self.call(Purpose::LeaveStopped { resource: id.to_owned(), failure }, order, out);
+            }
+        }
+    }
+
+    fn has_failed(&self, assigned: &Assigned) -> bool {
+        matches!(self.told.get(&Topic::Presence), Some((epoch, Seen::ResourceFailed { .. })) if *epoch == assigned.epoch)
+    }
+
+    fn fail(&mut self, assigned: &Assigned, reason: String, out: &mut Output) {
+        self.tell(Topic::Presence, assigned, Seen::ResourceFailed { reason: shorten(reason) }, out);
+    }
+
+    /// The agent has answered a call that belongs to no work. Returns what the history should say.
+    pub(super) fn touched(
+        &mut self,
+        now: Moment,
+        tree: Option<&Tree>,
+        purpose: Purpose,
+        answer: Answer,
+    ) -> Option<Seen> {
+        let trouble = if let Answer::Failed(reason) = answer { Some(reason) } else { None };
+        let (what, failed) = match (purpose, trouble) {
+            (Purpose::Look | Purpose::Work(_), _) => {
+                self.was_frozen = false;
+                return None;
+            }
+            (Purpose::Change { version }, trouble) => {
+                self.changed_to = Some(version);
+                let new = format!("version {version} of the configuration");
+                match trouble {
+                    None => (format!("its resources follow {new}"), false),
+                    Some(why) => (format!("it was not changed to {new}: {why}"), true),
+                }
+            }
+            (Purpose::Restart { resource, failure }, trouble) => {
+                self.recoveries.restarted(now, tree, &resource);
+                let end = trouble.map_or("was restarted".to_owned(), |why| format!("could not be restarted: {why}"));
+                (format!("{failure}; {resource} {end}"), true)
+            }
+            (Purpose::LeaveStopped { resource, failure }, trouble) => {
+                let end = trouble.map_or("stays stopped".to_owned(), |why| format!("could not be stopped: {why}"));
+                (format!("{failure}; {resource} is not critical, and {end}"), true)
+            }
+        };
+        Some(Seen::ResourcesTouched { what: shorten(what), failed })
+    }
+}

@@ -1,0 +1,175 @@
+//! The work that the engine lists for a service, and its outcome.
+
+use super::link::{Sight, no_agent};
+use super::service::{Facts, Output, Purpose, Service};
+use crate::Moment;
+use crate::vm::shorten;
+use belay_engine::mutant::{self, Mutant};
+use belay_engine::work::{Work, WorkKind};
+use belay_proto::entry::{What, WorkOutcome};
+use belay_proto::resources::{Answer, Condition, Order, Presence};
+use belay_proto::tree::Tree;
+use belay_proto::{OwnershipEpoch, ServiceName};
+use std::time::Duration;
+
+/// How long work on resources that are here waits for an agent that is away.
+const WITHOUT_AGENT_FOR: Duration = Duration::from_secs(60);
+/// An order that ends the agent so often has failed.
+const INTERRUPTIONS_MAX: u32 = 3;
+/// How long a start waits for all hosts to say that they have nothing of the service, and how often it looks.
+const HELD_FOR: Duration = Duration::from_secs(10);
+const HELD_AGAIN_AFTER: Duration = Duration::from_millis(100);
+/// The pause between attempts to stop a copy.
+const STRAY_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+const IN_THE_WAY: &str = "another host may have its address or its device";
+
+/// Identifies a piece of work. The driver reports one outcome for each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Job {
+    epoch: OwnershipEpoch,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Start,
+    Stop,
+    StopStray,
+    Look,
+    Convalesce,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Task {
+    job: Job,
+    tree: Tree,
+}
+
+impl Task {
+    pub(super) fn job(&self) -> Job {
+        self.job
+    }
+
+    /// `None` if the work is not about a tree.
+    pub(super) fn of(work: &Work) -> Option<(ServiceName, Self)> {
+        let (kind, of) = match &work.what {
+            WorkKind::Start(of) => (Kind::Start, of),
+            WorkKind::Stop(of) => (Kind::Stop, of),
+            WorkKind::StopStray(of) => (Kind::StopStray, of),
+            WorkKind::Look(of) => (Kind::Look, of),
+            WorkKind::Convalesce(of) => (Kind::Convalesce, of),
+            WorkKind::Migrate { .. } | WorkKind::Fence(_) | WorkKind::SwitchOn(_) | WorkKind::Unfence(_) => {
+                return None;
+            }
+        };
+        let tree = of.service.kind.tree()?.clone();
+        Some((of.name.clone(), Self { job: Job { epoch: of.epoch, kind }, tree }))
+    }
+}
+
+impl Service {
+    /// Begins the work, or ends it if it needs no call.
+    pub(super) fn work(&mut self, facts: Facts<'_>, Task { job, tree }: &Task, out: &mut Output) {
+        let (service, name) = (&facts.assigned.service, facts.name());
+        if self.done.iter().any(|done| done == job || done.epoch > job.epoch) {
+            return;
+        }
+        let may_run = facts.sight.may_run();
+        let failure = match facts.sight {
+            _ if job.kind == Kind::Look => {
+                return self.finish(service, *job, WorkOutcome::Looked { running: may_run }, out);
+            }
+            Sight::Blind { since, .. } if may_run && facts.now.since(since) < WITHOUT_AGENT_FOR => return,
+            Sight::Blind { reason, .. } => no_agent(reason),
+            Sight::Clear(condition) if condition.presence == Presence::Busy => return,
+            Sight::Clear(_) if self.interruptions >= INTERRUPTIONS_MAX => {
+                "the resource agent has ended each time; see: journalctl -u belay-resources".to_owned()
+            }
+            Sight::Clear(Condition { presence: Presence::Running(running), .. })
+                if job.kind == Kind::Convalesce && running.outdated =>
+            {
+                "its resources do not follow the configuration yet; try again when they do".to_owned()
+            }
+            // Since the decision, the service may have gained an address that another host still has.
+            Sight::Clear(Condition { presence: Presence::Absent | Presence::Remains(_), .. })
+                if job.kind == Kind::Start && !(facts.settled && facts.state.is_clear) =>
+            {
+                let since = self.held.filter(|(held, _)| held == job).map_or(facts.now, |(_, since)| since);
+                self.held = Some((*job, since));
+                if facts.now.since(since) < HELD_FOR {
+                    return self.not_before = Some(facts.now + HELD_AGAIN_AFTER);
+                }
+                if may_run {
+                    return self.call(Purpose::Work(*job), Order::Stop { name }, out);
+                }
+                IN_THE_WAY.to_owned()
+            }
+            Sight::Clear(_) => {
+                let order = match job.kind {
+                    Kind::Start => Order::Start { name, tree: tree.clone() },
+                    Kind::Convalesce => Order::Convalesce { name },
+                    Kind::Stop | Kind::StopStray | Kind::Look => Order::Stop { name },
+                };
+                return self.call(Purpose::Work(*job), order, out);
+            }
+        };
+        self.conclude(facts.now, (service, *job), Err(failure), may_run, out);
+    }
+
+    /// The agent has answered the call for a piece of work.
+    pub(super) fn work_answered(
+        &mut self,
+        now: Moment,
+        work: (&ServiceName, Job),
+        (answer, presence): (Answer, &Presence),
+        out: &mut Output,
+    ) {
+        let is_believed = answer == Answer::Done && work.1.kind == Kind::Stop && mutant::is(Mutant::StopIsBelieved);
+        let result = match (answer, presence) {
+            (Answer::Failed(reason), _) => Err(reason),
+            (_, Presence::Remains(reason)) => Err(reason.clone()),
+            (Answer::Done, Presence::Running(_)) if !matches!(work.1.kind, Kind::Stop | Kind::StopStray) => Ok(()),
+            (_, Presence::Absent) if self.held.is_some_and(|(held, _)| held == work.1) => Err(IN_THE_WAY.to_owned()),
+            _ => Err("the resource agent has left it in another condition than it should".to_owned()),
+        };
+        self.conclude(now, work, result, *presence != Presence::Absent && !is_believed, out);
+    }
+
+    fn conclude(
+        &mut self,
+        now: Moment,
+        (service, job): (&ServiceName, Job),
+        result: Result<(), String>,
+        may_run: bool,
+        out: &mut Output,
+    ) {
+        self.interruptions = 0;
+        let outcome = match (job.kind, result.map_err(shorten)) {
+            (Kind::Start, Ok(())) => {
+                self.changed_to = None;
+                self.recoveries.begin(now);
+                WorkOutcome::Started
+            }
+            (Kind::Convalesce, result) => {
+                self.recoveries.begin(now);
+                WorkOutcome::Convalesced { trouble: result.err() }
+            }
+            (Kind::Start, Err(reason)) if !may_run => WorkOutcome::StartFailed { reason },
+            (Kind::Stop, _) if !may_run => WorkOutcome::Stopped,
+            (Kind::StopStray, _) if !may_run => WorkOutcome::StrayStopped,
+            (Kind::Start | Kind::Stop, Err(reason)) => WorkOutcome::StopFailed { reason },
+            // A copy may write to the owner's device, so the driver never gives up.
+            _ => return self.not_before = Some(now + STRAY_AGAIN_AFTER),
+        };
+        self.is_copy &= may_run;
+        self.finish(service, job, outcome, out);
+    }
+
+    fn finish(&mut self, service: &ServiceName, job: Job, outcome: WorkOutcome, out: &mut Output) {
+        self.done.retain(|done| done.epoch >= job.epoch);
+        self.done.push(job);
+        self.is_copy |= outcome == WorkOutcome::Looked { running: true };
+        out.report(What::Outcome { service: service.clone(), epoch: job.epoch, outcome });
+    }
+}

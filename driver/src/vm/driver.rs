@@ -1,0 +1,395 @@
+//! Keeps one job per service running, and routes events to the jobs and to the monitor.
+
+use super::checks::{Checks, Step};
+use super::definitions::{Definitions, Next};
+use super::job::{
+    CallOwner, EndedJob, Input, Job, JobContext, Kind, PendingCalls, Task, WakeCause, WorkId, WorkStatus,
+};
+use super::local_state::LocalStateReports;
+use super::monitor::{DomainMonitor, uri_of};
+use super::slots::Slots;
+use super::{Call, CallId, NoticeKind, Question, Reply, Settings, VmAction, VmEvent};
+use crate::Moment;
+use belay_engine::work::{Assigned, Assignments};
+use belay_proto::agent::{AgentEvent, CallKind};
+use belay_proto::{OwnershipEpoch, ServiceName};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// When the driver retries work that ended without an outcome, mostly for lack of quorum.
+const RETRY_DROPPED_AFTER: Duration = Duration::from_millis(200);
+
+/// Carries out one host's work on the services of one kind.
+#[derive(Debug)]
+pub struct VmDriver {
+    settings: Arc<Settings>,
+    monitor: DomainMonitor,
+    definitions: Definitions,
+    local_state: LocalStateReports,
+    /// The last list.
+    assignments: Arc<Assignments>,
+    tasks: Vec<Task>,
+    /// The services of these tasks.
+    worked_on: Arc<BTreeSet<ServiceName>>,
+    /// The requested agents by URI, and whether each takes calls.
+    agents: BTreeMap<String, bool>,
+    jobs: BTreeMap<ServiceName, Job>,
+    /// Jobs to run next.
+    ready: VecDeque<ServiceName>,
+    calls: PendingCalls,
+    /// The kinds of work done in each service's newest epoch.
+    done: BTreeMap<ServiceName, (OwnershipEpoch, BTreeSet<Kind>)>,
+    /// Dropped work, not started again before `retry_dropped_at`.
+    postponed: BTreeSet<WorkId>,
+    retry_dropped_at: Option<Moment>,
+    starts: Slots,
+    stops: Slots,
+    checks: Checks,
+    out: Vec<VmAction>,
+}
+
+impl VmDriver {
+    /// Creates a driver. Its first [`VmDriver::wake_at`] is already due, to list the domains.
+    #[must_use]
+    pub fn new(settings: Settings, now: Moment) -> Self {
+        let settings = Arc::new(settings);
+        Self {
+            monitor: DomainMonitor::new(Arc::clone(&settings), now),
+            definitions: Definitions::new(&settings.kind, settings.check_every, now),
+            local_state: LocalStateReports::new(&settings.kind),
+            assignments: Arc::default(),
+            tasks: Vec::new(),
+            worked_on: Arc::default(),
+            agents: BTreeMap::new(),
+            jobs: BTreeMap::new(),
+            ready: VecDeque::new(),
+            calls: PendingCalls::default(),
+            done: BTreeMap::new(),
+            postponed: BTreeSet::new(),
+            retry_dropped_at: None,
+            starts: Slots::new(settings.starts_at_once),
+            stops: Slots::new(settings.stops_at_once),
+            checks: Checks::default(),
+            out: Vec::new(),
+            settings,
+        }
+    }
+
+    /// Handles an event and all timers that are due. Returns the actions in order.
+    pub fn step(&mut self, now: Moment, event: VmEvent) -> Vec<VmAction> {
+        match event {
+            VmEvent::Assigned(assignments) => self.assign(now, assignments),
+            VmEvent::Notice { uri, what } => self.notice(now, &uri, what),
+            VmEvent::Answered { call, reply } => self.answered(now, call, reply),
+            VmEvent::Woken => {}
+        }
+        // Before the reports of jobs that end now: what a VM had at its end counts only until then.
+        self.out.extend(self.local_state.reports().into_iter().map(VmAction::Report));
+        self.run_jobs(now);
+        self.run_timers(now);
+        self.call_for_lists(now);
+        self.call_about_idle_vms();
+        self.call_for_checks();
+        self.out.extend(std::iter::from_fn(|| self.monitor.next_report()).map(VmAction::Report));
+        std::mem::take(&mut self.out)
+    }
+
+    /// When to send the next [`VmEvent::Woken`].
+    #[must_use]
+    pub fn wake_at(&self) -> Moment {
+        let jobs = self.jobs.values().filter_map(Job::due);
+        jobs.chain(self.retry_dropped_at).chain([self.definitions.next_check]).fold(self.monitor.wake_at(), Moment::min)
+    }
+
+    fn assign(&mut self, now: Moment, assignments: Assignments) {
+        let assignments = Arc::new(assignments);
+        let before = std::mem::replace(&mut self.assignments, Arc::clone(&assignments));
+        let (list, older) = (&assignments.services, &before.services);
+        let changed = list.changed_since(older);
+        let is_worked_on = |assigned: &&Assigned| self.worked_on.contains(&assigned.service);
+        let has_same_tasks = Arc::ptr_eq(&assignments.work, &before.work) && !changed.iter().any(is_worked_on);
+        let to_wake = if has_same_tasks { Vec::new() } else { self.take_tasks() };
+        if !list.has_names_of(older) {
+            // Keep the record of finished work that is not listed. The engine hides work while an entry about its service
+            // waits to be committed, and lists it again afterwards. A second start would then overtake the report that the
+            // first one failed.
+            self.done.retain(|service, _| list.get(service).is_some() || self.worked_on.contains(service));
+        }
+        if self.settings.kind == ServiceName::VM {
+            self.checks.assign(now, assignments.check.as_ref());
+        }
+        self.definitions.assign(Arc::clone(&assignments));
+        self.local_state.assign(Arc::clone(&assignments));
+        self.monitor.assign(now, Arc::clone(&assignments), Arc::clone(&self.worked_on));
+        for service in to_wake {
+            self.wake_job(now, &service, WakeCause::StatusChanged);
+        }
+        if !has_same_tasks {
+            self.start_jobs();
+        }
+    }
+
+    /// Takes the work of the last list, and returns the services whose jobs have another status now.
+    fn take_tasks(&mut self) -> Vec<ServiceName> {
+        let Assignments { work, services, .. } = &*self.assignments;
+        let tasks = work.iter().filter_map(|work| Task::of(work, services));
+        self.tasks = tasks.filter(|task| task.id.service.kind() == self.settings.kind).collect();
+        let listed: BTreeSet<&WorkId> = self.tasks.iter().map(|task| &task.id).collect();
+        self.worked_on = Arc::new(self.tasks.iter().map(|task| task.id.service.clone()).collect());
+        let mut changed = Vec::new();
+        for (service, job) in &mut self.jobs {
+            let status = if listed.contains(job.id()) {
+                WorkStatus::Listed
+            } else if self.worked_on.contains(service) {
+                WorkStatus::Superseded
+            } else {
+                WorkStatus::Unlisted
+            };
+            if job.set_status(status) {
+                changed.push(service.clone());
+            }
+        }
+        changed
+    }
+
+    fn notice(&mut self, now: Moment, uri: &str, what: NoticeKind) {
+        match &what {
+            NoticeKind::Up => {
+                self.agents.insert(uri.to_owned(), true);
+                let here = self.jobs.iter().filter(|(_, job)| job.uri() == uri);
+                for service in here.map(|(service, _)| service.clone()).collect::<Vec<_>>() {
+                    self.wake_job(now, &service, WakeCause::AgentUp);
+                }
+            }
+            NoticeKind::Down { .. } => {
+                self.agents.insert(uri.to_owned(), false);
+            }
+            NoticeKind::Event(AgentEvent::Redefined { name }) => return self.definitions.redefined(name),
+            NoticeKind::Event(AgentEvent::Connected) => self.definitions.look_at_all(),
+            NoticeKind::Event(AgentEvent::Carried { name, part, carried }) => {
+                return self.local_state.changed(name, *part, carried.clone());
+            }
+            NoticeKind::Event(_) => {}
+        }
+        self.monitor.notice(now, uri, what);
+    }
+
+    fn answered(&mut self, now: Moment, call: CallId, mut reply: Reply) {
+        match self.calls.end(call) {
+            Some(CallOwner::DomainMonitor { uri, issued }) => self.monitor.listed(now, &uri, issued, reply.listing()),
+            Some(CallOwner::Resume { uri, domain }) => self.monitor.attempted(now, &uri, &domain, reply.answer()),
+            Some(CallOwner::Definitions { uri }) => self.definition_answered(uri, reply),
+            Some(CallOwner::LocalState) => {
+                self.out.extend(self.local_state.answered(reply.answer()).map(VmAction::Report));
+            }
+            Some(CallOwner::Job(service)) => {
+                match &reply {
+                    Reply::Definition(Ok(text)) => {
+                        self.monitor.defined(service.name(), text);
+                        self.definitions.read_from_file(service.clone(), text);
+                        // The cluster has ordered this start without the file, so it may not have known the UUID.
+                        if let Some(domain) = self.monitor.note_uuid_in_file(&service, text) {
+                            self.monitor.report_uuids();
+                            reply = Reply::Definition(Err(format!("it runs on another host under the name {domain}")));
+                        }
+                    }
+                    Reply::List(Ok(list)) => {
+                        if let Some(job) = self.jobs.get(&service) {
+                            self.monitor.note_uuids(job.uri(), None, list);
+                        }
+                    }
+                    Reply::Answer(Ok(_)) => {
+                        if let Some(job) = self.jobs.get(&service) {
+                            self.monitor.carried_out_a_call(now, job.uri());
+                        }
+                    }
+                    _ => {}
+                }
+                self.with_job(now, &service, |job, context| job.answered(context, call, reply));
+            }
+            Some(CallOwner::Check { round, step }) => {
+                if let (Step::Read(vm), Reply::Definition(Ok(text))) = (&step, &reply) {
+                    self.monitor.note_uuid_in_file(vm, text);
+                }
+                if let Some(checked) = self.checks.answered(now, round, step, reply) {
+                    // A client that waits for the round must see the VMs that run under another name.
+                    self.monitor.report_uuids();
+                    let uuids = std::iter::from_fn(|| self.monitor.next_report());
+                    self.out.extend(uuids.chain([checked]).map(VmAction::Report));
+                }
+            }
+            None => {}
+        }
+    }
+
+    /// Queues a job if it waits for this cause.
+    fn wake_job(&mut self, now: Moment, service: &ServiceName, cause: WakeCause) {
+        if self.jobs.get(service).is_some_and(|job| job.wakes_on(now, cause)) {
+            self.ready.push_back(service.clone());
+        }
+    }
+
+    /// Starts a job for each listed piece of work that is not done and whose service has no job.
+    fn start_jobs(&mut self) {
+        for task in &self.tasks {
+            let id = &task.id;
+            if self.jobs.contains_key(&id.service) || already_done(&self.done, id) || self.postponed.contains(id) {
+                continue;
+            }
+            self.monitor.job_began(&id.service);
+            let uri = task.service.kind.agent_uri().unwrap_or(&self.settings.hypervisor);
+            ensure_agent(&mut self.agents, uri, &mut self.out);
+            match id.kind {
+                Kind::Start => self.starts.ask(id.service.clone()),
+                Kind::Stop => self.stops.ask(id.service.clone()),
+                // These are cheap or urgent, so they have no limit.
+                Kind::Migrate | Kind::Look | Kind::StopStray => self.ready.push_back(id.service.clone()),
+            }
+            let mut task = task.clone();
+            if task.id.kind == Kind::Start {
+                task.local_state.beside = self.definitions.files_beside(&task.id.service, &task.local_state.disks);
+            }
+            self.jobs.insert(task.id.service.clone(), Job::new(task, uri.clone()));
+        }
+    }
+
+    /// Runs the queued jobs, then fills the free slots, until no job can continue.
+    fn run_jobs(&mut self, now: Moment) {
+        loop {
+            while let Some(service) = self.ready.pop_front() {
+                self.with_job(now, &service, |job, context| job.step(context, Input::Wake));
+            }
+            // Take slots only when the queue is empty: jobs that ended while they waited have left it by then.
+            let Some(service) = self.starts.next().or_else(|| self.stops.next()) else { return };
+            self.wake_job(now, &service, WakeCause::Slot);
+        }
+    }
+
+    /// Runs a step of a service's job, and handles its end.
+    fn with_job(
+        &mut self,
+        now: Moment,
+        service: &ServiceName,
+        act: impl FnOnce(&mut Job, &mut JobContext<'_>) -> Option<EndedJob>,
+    ) {
+        let Self { jobs, agents, settings, calls, out, monitor, .. } = self;
+        let Some(job) = jobs.get_mut(service) else { return };
+        let agent_up = agents.get(job.uri()).is_some_and(|up| *up);
+        let Some(ended) = act(job, &mut JobContext { now, settings, agent_up, calls, out, monitor }) else { return };
+        let Some(job) = self.jobs.remove(&ended.service) else { return };
+        self.starts.leave(&ended.service);
+        self.stops.leave(&ended.service);
+        if ended.outcome.is_some() {
+            let WorkId { service, epoch, kind } = job.id().clone();
+            let (newest, kinds) = self.done.entry(service).or_insert_with(|| (epoch, BTreeSet::new()));
+            if *newest < epoch {
+                (*newest, *kinds) = (epoch, BTreeSet::new());
+            }
+            kinds.insert(kind);
+        } else {
+            self.retry_dropped_at.get_or_insert(now + RETRY_DROPPED_AFTER);
+            self.postponed.insert(job.id().clone());
+        }
+        self.monitor.job_ended(now, ended);
+        self.start_jobs();
+    }
+
+    /// Runs the timers that are due.
+    fn run_timers(&mut self, now: Moment) {
+        let due = self.jobs.iter().filter(|(_, job)| job.wakes_on(now, WakeCause::Time));
+        self.ready.extend(due.map(|(service, _)| service.clone()));
+        if self.retry_dropped_at.is_some_and(|at| at <= now) {
+            self.retry_dropped_at = None;
+            self.postponed.clear();
+            self.start_jobs();
+        }
+        self.run_jobs(now);
+        if self.definitions.timers(now) {
+            self.local_state.regular_check();
+        }
+        self.monitor.timers(now);
+    }
+
+    fn call_for_lists(&mut self, now: Moment) {
+        for uri in self.monitor.uris() {
+            ensure_agent(&mut self.agents, uri, &mut self.out);
+        }
+        for (uri, issued) in self.monitor.due_lists(now) {
+            self.call_agent(CallOwner::DomainMonitor { uri: uri.clone(), issued }, uri, CallKind::List);
+        }
+        for (uri, domain) in self.monitor.due_attempts(now) {
+            let owner = CallOwner::Resume { uri: uri.clone(), domain: domain.clone() };
+            self.call_agent(owner, uri, CallKind::Resume { name: domain });
+        }
+    }
+
+    /// Makes a short call that belongs to no job.
+    fn call_agent(&mut self, owner: CallOwner, uri: String, what: CallKind) {
+        // Without quorum, another host may have the service.
+        let needs_quorum = matches!(what, CallKind::Resume { .. });
+        let (id, question, within) = (self.calls.begin(owner), Question::Agent(what), self.settings.list_within);
+        self.out.push(VmAction::Call(Call { id, uri, question, within, needs_quorum, work: None }));
+    }
+
+    /// Looks at the next VM whose definition may have changed in libvirt, and lets libvirt know the snapshots of the next VM
+    /// that came from another host. Both leave out VMs on which a job works.
+    fn call_about_idle_vms(&mut self) {
+        let Self { jobs, agents, settings, .. } = self;
+        let uri_of = |assigned: &Assigned| uri_of(assigned, &settings.hypervisor).to_owned();
+        let ready = |assigned: &Assigned| {
+            !jobs.contains_key(&assigned.service) && agents.get(&uri_of(assigned)).is_some_and(|up| *up)
+        };
+        let look = self.definitions.next(ready).map(|assigned| (uri_of(&assigned), assigned.service));
+        let put_back = self.local_state.next(ready).map(|(assigned, what)| (uri_of(&assigned), what));
+        if let Some((uri, service)) = look {
+            self.call_about_definition(uri, CallKind::Definition { name: service.name().to_owned() });
+        }
+        if let Some((uri, what)) = put_back {
+            self.call_agent(CallOwner::LocalState, uri, what);
+        }
+    }
+
+    fn call_about_definition(&mut self, uri: String, what: CallKind) {
+        self.call_agent(CallOwner::Definitions { uri: uri.clone() }, uri, what);
+    }
+
+    fn definition_answered(&mut self, uri: String, reply: Reply) {
+        match self.definitions.answered(reply.answer()) {
+            Next::Report(what) => self.out.push(VmAction::Report(what)),
+            Next::Call(what) => self.call_about_definition(uri, what),
+            Next::Warn(service, text) => self.out.push(VmAction::Warn { service, text }),
+            Next::Nothing => {}
+        }
+    }
+
+    /// Goes on with the checks, unless VMs are being started here.
+    fn call_for_checks(&mut self) {
+        if !self.starts.idle() || !self.agents.get(&self.settings.hypervisor).is_some_and(|up| *up) {
+            return;
+        }
+        while let Some((round, step, uri, question)) = self.checks.next(&self.settings) {
+            ensure_agent(&mut self.agents, &uri, &mut self.out);
+            let id = self.calls.begin(CallOwner::Check { round, step });
+            let within = match question {
+                Question::Agent(_) | Question::Resources(_) => self.settings.check_within,
+                Question::Definition { .. } => self.settings.definition_within + self.settings.slack,
+            };
+            self.out.push(VmAction::Call(Call { id, uri, question, within, needs_quorum: false, work: None }));
+        }
+    }
+}
+
+/// Whether this work, or work of a newer epoch, was done and reported.
+fn already_done(done: &BTreeMap<ServiceName, (OwnershipEpoch, BTreeSet<Kind>)>, id: &WorkId) -> bool {
+    done.get(&id.service)
+        .is_some_and(|(epoch, kinds)| id.epoch < *epoch || id.epoch == *epoch && kinds.contains(&id.kind))
+}
+
+/// Requests an agent when a hypervisor is used for the first time.
+fn ensure_agent(agents: &mut BTreeMap<String, bool>, uri: &str, out: &mut Vec<VmAction>) {
+    if !agents.contains_key(uri) {
+        agents.insert(uri.to_owned(), false);
+        out.push(VmAction::EnsureAgent(uri.to_owned()));
+    }
+}

@@ -1,0 +1,147 @@
+//! What all jobs share: their data, and the calls they make.
+
+use super::{Backoff, JobEnd, Presence, Task, Wait, WorkId, WorkStatus, shorten};
+use crate::Moment;
+use crate::vm::checks::Step;
+use crate::vm::monitor::DomainMonitor;
+use crate::vm::{Call, CallId, Question, Reply, Settings, VmAction};
+use belay_engine::mutant::{self, Mutant};
+use belay_proto::ServiceName;
+use belay_proto::agent::{CallKind, Domain, DomainState};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The part of the driver that made a call.
+#[derive(Clone, Debug)]
+pub(in crate::vm) enum CallOwner {
+    /// The monitor listed the domains of `uri`, at this reading of its logical clock.
+    DomainMonitor { uri: String, issued: u64 },
+    /// The monitor resumes a domain whose disk failed.
+    Resume { uri: String, domain: String },
+    /// The comparison of definitions asked this hypervisor.
+    Definitions { uri: String },
+    /// The reports of what belongs to VMs asked.
+    LocalState,
+    /// The job of this service.
+    Job(ServiceName),
+    /// This step of a round of checks.
+    Check { round: u64, step: Step },
+}
+
+/// The driver's data that a job may use during one step.
+#[derive(Debug)]
+pub(in crate::vm) struct JobContext<'a> {
+    pub(in crate::vm) now: Moment,
+    pub(in crate::vm) settings: &'a Settings,
+    /// Whether the job's agent takes calls.
+    pub(in crate::vm) agent_up: bool,
+    pub(in crate::vm) calls: &'a mut PendingCalls,
+    pub(in crate::vm) out: &'a mut Vec<VmAction>,
+    pub(in crate::vm) monitor: &'a mut DomainMonitor,
+}
+
+/// The calls without an answer.
+#[derive(Debug, Default)]
+pub(in crate::vm) struct PendingCalls {
+    last: u64,
+    owners: BTreeMap<CallId, CallOwner>,
+}
+
+impl PendingCalls {
+    /// Returns the id for a new call.
+    pub(in crate::vm) fn begin(&mut self, asker: CallOwner) -> CallId {
+        self.last += 1;
+        self.owners.insert(CallId(self.last), asker);
+        CallId(self.last)
+    }
+
+    /// Removes the call. Returns none for an unknown id, so a second answer has no effect.
+    pub(in crate::vm) fn end(&mut self, call: CallId) -> Option<CallOwner> {
+        self.owners.remove(&call)
+    }
+}
+
+/// The data that all kinds of jobs have.
+#[derive(Debug)]
+pub(super) struct JobState {
+    pub(super) task: Task,
+    pub(super) uri: String,
+    pub(super) status: WorkStatus,
+    pub(super) wait: Wait,
+}
+
+impl JobState {
+    pub(super) fn is_listed(&self) -> bool {
+        self.status == WorkStatus::Listed
+    }
+
+    pub(super) fn domain(&self) -> String {
+        self.task.id.service.name().to_owned()
+    }
+
+    /// Calls the agent, and waits for the answer.
+    pub(super) fn ask(&mut self, context: &mut JobContext<'_>, what: CallKind, within: Duration) {
+        self.wait = Wait::Call(self.call(context, Question::Agent(what), within, false));
+    }
+
+    /// Calls the agent with a request that needs quorum, and waits for the answer.
+    pub(super) fn call_agent_with_quorum(&mut self, context: &mut JobContext<'_>, what: CallKind, within: Duration) {
+        let needs_quorum = !mutant::is(Mutant::QuorumNotAsked);
+        self.wait = Wait::Call(self.call(context, Question::Agent(what), within, needs_quorum));
+    }
+
+    pub(super) fn read_definition(&mut self, context: &mut JobContext<'_>) {
+        let question = Question::Definition { name: self.domain(), kind: Box::new(self.task.service.kind.clone()) };
+        self.wait = Wait::Call(self.call(context, question, context.settings.definition_within, false));
+    }
+
+    /// Makes a call, and does not wait for it.
+    pub(super) fn call(
+        &self,
+        context: &mut JobContext<'_>,
+        question: Question,
+        within: Duration,
+        needs_quorum: bool,
+    ) -> CallId {
+        let work = self.task.id.clone();
+        let id = context.calls.begin(CallOwner::Job(work.service.clone()));
+        let uri = self.uri.clone();
+        context.out.push(VmAction::Call(Call { id, uri, question, within, needs_quorum, work: Some(work) }));
+        id
+    }
+
+    /// Lists the domains, to find out whether this one runs.
+    pub(super) fn look(&mut self, context: &mut JobContext<'_>) {
+        self.ask(context, CallKind::List, context.settings.list_within);
+    }
+
+    /// What the answer to [`JobState::look`] says about the domain.
+    pub(super) fn presence(&self, reply: Reply) -> Presence {
+        match reply.listing() {
+            Ok(list) => match list.domains.into_iter().find(|domain| domain.name == self.task.id.service.name()) {
+                // Its end says where it runs.
+                Some(Domain { state: DomainState::Incoming | DomainState::Outgoing, .. }) => {
+                    Presence::Unknown("a start or a migration is under way".to_owned())
+                }
+                Some(Domain { state: DomainState::Halted, .. }) => Presence::Halted,
+                Some(domain) => Presence::Running(domain.pid),
+                None if list.complete || mutant::is(Mutant::UnknownIsStopped) => Presence::Absent,
+                None => Presence::Unknown("libvirt does not answer".to_owned()),
+            },
+            Err(fault) => Presence::Unknown(fault.message),
+        }
+    }
+
+    pub(super) fn pause(&mut self, context: &JobContext<'_>, backoff: &mut Backoff) {
+        self.wait = Wait::Pause(context.now + backoff.next());
+    }
+
+    /// Makes `belay status` show that the domain's state is unknown.
+    pub(super) fn report_unknown(&self, context: &mut JobContext<'_>, reason: String) {
+        let WorkId { service, epoch, .. } = self.task.id.clone();
+        context.monitor.unknown(service, epoch, shorten(reason));
+    }
+}
+
+/// A step's result while the job waits.
+pub(super) const WAITING: Option<JobEnd> = None;

@@ -1,0 +1,164 @@
+//! Starts a domain, or makes sure that it does not run.
+//!
+//! ```text
+//!  definition ──► Start ──► answered ───────────────────────────► Started
+//!      │            ▲  │ refused ──► look ─┬─ runs ─────────────► Started
+//!      │ none       │  │                   └─ does not ──────────► StartFailed
+//!      └──► look    │  └ unknown ──► look ─┬─ runs ─────────────► Started
+//!                   └─── does not, time ◄──┤
+//!                                          └─ time is over: Stop by force ──► StartFailed
+//! ```
+
+use super::context::{JobContext, JobState, WAITING};
+use super::stop::Stop;
+use super::{Backoff, DROPPED, Input, JobEnd, Presence, RepeatedLook, Wait, may_have_worked};
+use crate::Moment;
+use crate::vm::{Reply, unexpected_answer};
+use belay_config::definition::with_known_disks;
+use belay_engine::mutant::{self, Mutant};
+use belay_proto::DefinitionText;
+use belay_proto::agent::{Answer, CallKind, Fault};
+use belay_proto::entry::WorkOutcome;
+use std::time::Duration;
+
+pub(super) fn started(pid: Option<u32>) -> JobEnd {
+    (Some(WorkOutcome::Started), pid)
+}
+
+pub(super) fn failed(reason: String) -> JobEnd {
+    (Some(WorkOutcome::StartFailed { reason }), None)
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Start {
+    /// The deadline, counted from the moment the job got its slot.
+    until: Moment,
+    xml: DefinitionText,
+    backoff: Backoff,
+    last_error: String,
+    stage: Stage,
+}
+
+#[derive(Debug, Default)]
+enum Stage {
+    #[default]
+    WaitsForSlot,
+    ReadsDefinition,
+    /// The job waits for an agent before it asks for quorum, so that the call follows the check at once.
+    WaitsForAgent,
+    CallsStart,
+    /// The call may have started the domain.
+    LooksAfterUnknownResult(RepeatedLook),
+    Pauses,
+    /// The agent refused the start. A copy may run already, so the job looks before it reports.
+    LooksAfterRefusal(RepeatedLook, String),
+    /// The deadline passed.
+    Undoes(Stop),
+}
+
+impl Start {
+    pub(super) fn step(&mut self, state: &mut JobState, context: &mut JobContext<'_>, input: Input) -> Option<JobEnd> {
+        match (&mut self.stage, input) {
+            (Stage::WaitsForSlot, _) if !state.is_listed() => Some(DROPPED),
+            (Stage::WaitsForSlot, _) => {
+                self.until = context.now + timeout(state);
+                if let Some(text) = &state.task.definition {
+                    self.xml = text.clone();
+                    return self.attempt(state, context);
+                }
+                self.stage = Stage::ReadsDefinition;
+                state.read_definition(context);
+                WAITING
+            }
+            (Stage::ReadsDefinition, Input::Reply(reply)) => match reply.definition() {
+                Ok(xml) => {
+                    self.xml = with_known_disks(&xml, &state.task.local_state.disks).unwrap_or(xml).into();
+                    self.attempt(state, context)
+                }
+                Err(reason) => self.refused(state, context, reason),
+            },
+            (Stage::CallsStart, Input::Reply(Reply::NotQuorate)) => Some(DROPPED),
+            (Stage::CallsStart, Input::Reply(reply)) => match reply.answer().and_then(started_pid) {
+                Ok(pid) => Some(started(pid)),
+                Err(fault) if mutant::is(Mutant::FailedStartIsNotLookedAt) => Some(failed(fault.message)),
+                Err(fault) if !may_have_worked(&fault) => self.refused(state, context, fault.message),
+                Err(fault) => {
+                    self.last_error = fault.message;
+                    self.stage = Stage::LooksAfterUnknownResult(RepeatedLook::begin(state, context, Some(self.until)));
+                    WAITING
+                }
+            },
+            (Stage::LooksAfterUnknownResult(look), input) => {
+                match look.step(state, context, input)? {
+                    Presence::Running(pid) => return Some(started(pid)),
+                    Presence::Absent | Presence::Halted => {}
+                    Presence::Unknown(reason) => self.last_error = reason,
+                }
+                self.pause(state, context)
+            }
+            (Stage::LooksAfterRefusal(look, reason), input) => Some(match look.step(state, context, input)? {
+                Presence::Running(pid) => started(pid),
+                Presence::Absent | Presence::Halted => failed(std::mem::take(reason)),
+                Presence::Unknown(_) => DROPPED,
+            }),
+            (Stage::Undoes(undo_start), input) => undo_start.step(state, context, input),
+            (Stage::Pauses | Stage::WaitsForAgent, _) => self.attempt(state, context),
+            (Stage::ReadsDefinition | Stage::CallsStart, Input::Wake) => WAITING,
+        }
+    }
+
+    fn pause(&mut self, state: &mut JobState, context: &mut JobContext<'_>) -> Option<JobEnd> {
+        if !state.is_listed() {
+            // Do not pause: other work waits until this job ends.
+            return self.attempt(state, context);
+        }
+        self.stage = Stage::Pauses;
+        state.pause(context, &mut self.backoff);
+        WAITING
+    }
+
+    /// Calls the agent, if the deadline has not passed and the work is still listed.
+    fn attempt(&mut self, state: &mut JobState, context: &mut JobContext<'_>) -> Option<JobEnd> {
+        if context.now >= self.until {
+            let reason = format!("did not start within {:?}: {}", timeout(state), self.last_error);
+            if mutant::is(Mutant::LateStartIsNoStart) {
+                return Some(failed(reason));
+            }
+            self.stage = Stage::Undoes(Stop::undo_start(state, context, reason));
+            return WAITING;
+        }
+        // If the work is not listed any more, another host may be about to start the domain.
+        if !state.is_listed() {
+            return Some(DROPPED);
+        }
+        if !context.agent_up {
+            "there is no libvirt agent".clone_into(&mut self.last_error);
+            self.stage = Stage::WaitsForAgent;
+            state.wait = Wait::Agent(self.until);
+            return WAITING;
+        }
+        let mut local_state = state.task.local_state.clone();
+        // libvirt learns the others when the domain runs.
+        local_state.carried.retain(|part, _| part.precedes_start());
+        let what = CallKind::Start { name: state.domain(), xml: self.xml.clone(), local_state };
+        self.stage = Stage::CallsStart;
+        state.call_agent_with_quorum(context, what, self.until.since(context.now));
+        WAITING
+    }
+
+    fn refused(&mut self, state: &mut JobState, context: &mut JobContext<'_>, reason: String) -> Option<JobEnd> {
+        self.stage = Stage::LooksAfterRefusal(RepeatedLook::begin(state, context, None), reason);
+        WAITING
+    }
+}
+
+fn timeout(state: &JobState) -> Duration {
+    Duration::from(state.task.service.policy.start_timeout)
+}
+
+fn started_pid(answer: Answer) -> Result<Option<u32>, Fault> {
+    match answer {
+        Answer::Started { pid, .. } => Ok(pid),
+        other => Err(unexpected_answer(&other)),
+    }
+}

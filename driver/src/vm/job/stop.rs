@@ -1,0 +1,180 @@
+//! Stops a domain. The outcome is `Stopped` or `Killed` only if an agent ended it. A domain that is gone for another reason
+//! may run on another host, so it has an outcome of its own.
+
+use super::context::{JobContext, JobState, WAITING};
+use super::start::{failed, started};
+use super::{Backoff, DROPPED, Input, JobEnd, Presence};
+use crate::Moment;
+use crate::vm::{Reply, unexpected_answer};
+use belay_engine::mutant::{self, Mutant};
+use belay_proto::Span;
+use belay_proto::agent::{Answer, CallKind, Fault};
+use belay_proto::entry::WorkOutcome;
+use std::time::Duration;
+
+/// The time limit for all attempts, as a multiple of the guest's own `stop_timeout`.
+const TOTAL_LIMIT_FACTOR: u32 = 3;
+/// The shortest time limit for all attempts: an agent that restarts needs some seconds, even if `stop_timeout` is
+/// short.
+const TOTAL_LIMIT_MIN: Duration = Duration::from_secs(15);
+
+/// Why a domain is stopped. That decides when the job gives up, and what it reports.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Goal {
+    /// Shuts the guest down. Destroys it after `stop_timeout`, unless the configuration forbids it.
+    ShutDown,
+    /// Destroys a copy that must not run here. It never gives up: the copy may share its disks with the owner's VM.
+    DestroyStray,
+    /// Undoes a start that ran out of time with this error. An attempt may still be under way, and nothing may be left
+    /// running here when another host starts the domain. If a look shows that it runs, the start succeeded.
+    UndoStart(String),
+}
+
+#[derive(Debug)]
+enum Stage {
+    WaitsForSlot,
+    /// Only before a start is undone.
+    LooksFirst,
+    CallsStop,
+    /// The stop failed with this error. The domain may have ended nevertheless.
+    Looks(String),
+    Pauses,
+}
+
+/// Calls the agent to stop the domain, and looks at the domain after each call that fails.
+#[derive(Debug)]
+pub(super) struct Stop {
+    goal: Goal,
+    /// When the job got its slot.
+    began: Moment,
+    /// Whether the job has reported that the domain's state is unknown.
+    reported: bool,
+    backoff: Backoff,
+    stage: Stage,
+}
+
+impl Stop {
+    pub(super) fn new(goal: Goal) -> Self {
+        Self {
+            goal,
+            began: Moment::default(),
+            reported: false,
+            backoff: Backoff::default(),
+            stage: Stage::WaitsForSlot,
+        }
+    }
+
+    pub(super) fn undo_start(state: &mut JobState, context: &mut JobContext<'_>, reason: String) -> Self {
+        state.look(context);
+        Self { stage: Stage::LooksFirst, ..Self::new(Goal::UndoStart(reason)) }
+    }
+
+    pub(super) fn step(&mut self, state: &mut JobState, context: &mut JobContext<'_>, input: Input) -> Option<JobEnd> {
+        match (&mut self.stage, input) {
+            (Stage::WaitsForSlot, _) if self.goal == Goal::ShutDown && !state.is_listed() => Some(DROPPED),
+            (Stage::WaitsForSlot, _) => {
+                self.began = context.now;
+                self.attempt(state, context)
+            }
+            (Stage::LooksFirst, Input::Reply(reply)) => match state.presence(reply) {
+                Presence::Running(pid) => Some(started(pid)),
+                _ => self.attempt(state, context),
+            },
+            (Stage::CallsStop, Input::Reply(reply)) => {
+                let fault = match stop_outcome(reply) {
+                    Ok(outcome) => return Some(self.stopped(outcome)),
+                    Err(fault) => fault,
+                };
+                if let Goal::UndoStart(reason) = &self.goal
+                    && !std::mem::replace(&mut self.reported, true)
+                {
+                    state.report_unknown(context, format!("{reason}; whether it runs cannot be found out: {fault}"));
+                }
+                self.stage = Stage::Looks(fault.message);
+                state.look(context);
+                WAITING
+            }
+            (Stage::Looks(fault), Input::Reply(reply)) => {
+                let fault = std::mem::take(fault);
+                self.looked(state, context, &fault, reply)
+            }
+            (Stage::Pauses, _) => self.attempt(state, context),
+            (Stage::LooksFirst | Stage::CallsStop | Stage::Looks(_), Input::Wake) => WAITING,
+        }
+    }
+
+    fn attempt(&mut self, state: &mut JobState, context: &mut JobContext<'_>) -> Option<JobEnd> {
+        // A retry gives the guest the rest of its time. A guest that must not be destroyed gets its full time again,
+        // and never zero, which would destroy it.
+        let (left, destroy) = match self.goal {
+            Goal::ShutDown if state.task.service.policy.no_kill => (grace(state).max(Duration::from_secs(1)), false),
+            Goal::ShutDown => (grace(state).saturating_sub(context.now.since(self.began)), true),
+            Goal::DestroyStray | Goal::UndoStart(_) => (Duration::ZERO, true),
+        };
+        self.stage = Stage::CallsStop;
+        let what = CallKind::Stop { name: state.domain(), grace_ms: Span::from(left).0, destroy };
+        state.ask(context, what, left + context.settings.slack);
+        WAITING
+    }
+
+    /// The domain does not run here any more.
+    fn stopped(&self, outcome: WorkOutcome) -> JobEnd {
+        match &self.goal {
+            Goal::ShutDown => (Some(outcome), None),
+            Goal::DestroyStray => (Some(WorkOutcome::StrayStopped), None),
+            Goal::UndoStart(reason) => failed(reason.clone()),
+        }
+    }
+
+    fn looked(
+        &mut self,
+        state: &mut JobState,
+        context: &mut JobContext<'_>,
+        fault: &str,
+        reply: Reply,
+    ) -> Option<JobEnd> {
+        let spent = context.now.since(self.began);
+        match (&self.goal, state.presence(reply)) {
+            (Goal::UndoStart(_), Presence::Running(pid)) => return Some(started(pid)),
+            // An attempt to start it may still be under way.
+            (Goal::UndoStart(_), _) => {}
+            // The call failed, so the driver does not know why the domain is gone.
+            (_, Presence::Absent) => return Some(self.stopped(WorkOutcome::NothingToStop)),
+            (Goal::ShutDown, presence) if spent >= (grace(state) * TOTAL_LIMIT_FACTOR).max(TOTAL_LIMIT_MIN) => {
+                let reason = match presence {
+                    Presence::Unknown(reason) => format!("{fault}; whether it runs is unknown ({reason})"),
+                    _ => format!("{fault}; it still runs"),
+                };
+                return Some((Some(WorkOutcome::StopFailed { reason }), None));
+            }
+            (Goal::DestroyStray, _) if !self.reported && spent >= context.settings.unknown_after => {
+                self.reported = true;
+                state.report_unknown(context, format!("a copy that must not run here cannot be stopped: {fault}"));
+            }
+            (Goal::ShutDown | Goal::DestroyStray, _) => {}
+        }
+        if !state.is_listed() {
+            return Some(DROPPED);
+        }
+        self.stage = Stage::Pauses;
+        state.pause(context, &mut self.backoff);
+        WAITING
+    }
+}
+
+fn grace(state: &JobState) -> Duration {
+    Duration::from(state.task.service.policy.stop_timeout)
+}
+
+/// The outcome of a stop: the domain does not run here, because of this call or for another reason. A fault if it may
+/// still run.
+fn stop_outcome(reply: Reply) -> Result<WorkOutcome, Fault> {
+    match reply.answer() {
+        Err(_) if mutant::is(Mutant::DeadAgentIsStopped) => Ok(WorkOutcome::Stopped),
+        Err(fault) => Err(fault),
+        Ok(Answer::Stopped { destroyed: false }) => Ok(WorkOutcome::Stopped),
+        Ok(Answer::Stopped { destroyed: true }) => Ok(WorkOutcome::Killed),
+        Ok(Answer::NothingToStop) => Ok(WorkOutcome::NothingToStop),
+        Ok(other) => Err(unexpected_answer(&other)),
+    }
+}

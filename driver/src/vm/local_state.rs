@@ -1,0 +1,237 @@
+//! Tells the cluster what belongs to the VMs that run here, or ran here last: TPMs, UEFI variables, snapshots and checkpoints.
+//!
+//! ```text
+//!   the agent says what a VM has ──┬─ the cluster has the same ──► nothing
+//!   the cluster's state changes ───┴─ another content ───────────► report it
+//!                                  └─ the VM came from another host, so libvirt lacks its snapshots ──► PutBack
+//! ```
+//!
+//! A report leaves before the one that the VM has stopped, so its next host gets what it had at its end.
+
+use super::job::{may_have_worked, shorten};
+use belay_engine::work::{Assigned, AssignedLocalState, Assignments};
+use belay_proto::agent::{Answer, CallKind, Fault};
+use belay_proto::entry::What;
+use belay_proto::local_state::{Carried, Part};
+use belay_proto::{OwnershipEpoch, ServiceName, ServiceState};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+#[derive(Debug, Default)]
+pub(super) struct LocalStateReports {
+    kind: String,
+    assignments: Arc<Assignments>,
+    /// What the agent said last of each VM, also of those that are not managed.
+    present: BTreeMap<ServiceName, BTreeMap<Part, Option<Carried>>>,
+    /// What was reported last, and may be on its way.
+    reported: BTreeMap<(ServiceName, Part), (OwnershipEpoch, Option<Carried>)>,
+    /// The VMs to compare.
+    due: BTreeSet<ServiceName>,
+    /// The VMs whose snapshots libvirt has to learn.
+    lacking: BTreeSet<ServiceName>,
+    /// The VMs that migrate away, and whose checkpoints libvirt knew before.
+    leaving: BTreeSet<ServiceName>,
+    /// The VM of the open call, and its epoch.
+    asked: Option<(ServiceName, OwnershipEpoch)>,
+    /// libvirt refused these, with the reason that the cluster knows. The next regular check tries them again.
+    refused: BTreeMap<ServiceName, (OwnershipEpoch, String)>,
+}
+
+impl LocalStateReports {
+    pub(super) fn new(kind: &str) -> Self {
+        Self { kind: kind.to_owned(), ..Self::default() }
+    }
+
+    /// Takes the host's new list of services.
+    pub(super) fn assign(&mut self, assignments: Arc<Assignments>) {
+        let before = std::mem::replace(&mut self.assignments, assignments);
+        self.leaving.retain(|name| self.assignments.services.get(name).is_some_and(migrates));
+        for assigned in self.assignments.services.changed_since(&before.services) {
+            let name = &assigned.service;
+            if assigned.local_state.is_none() || name.kind() != self.kind {
+                continue;
+            }
+            self.due.insert(name.clone());
+            let had = before.services.get(name).and_then(|before| before.local_state.as_ref());
+            if migrates(assigned) && had.is_some_and(|had| had.has_snapshots) {
+                self.leaving.insert(name.clone());
+            }
+            if lacks_snapshots(assigned) {
+                self.lacking.insert(name.clone());
+            }
+        }
+    }
+
+    /// A part of a domain has changed.
+    pub(super) fn changed(&mut self, domain: &str, part: Part, carried: Option<Carried>) {
+        let Ok(name) = ServiceName::of_kind(&self.kind, domain) else { return };
+        self.present.entry(name.clone()).or_default().insert(part, carried);
+        self.due.insert(name);
+    }
+
+    /// What the cluster must know.
+    pub(super) fn reports(&mut self) -> Vec<What> {
+        let mut reports = Vec::new();
+        for name in std::mem::take(&mut self.due) {
+            let Some(assigned) = self.assignments.services.get(&name) else { continue };
+            let (Some(own), Some(present)) = (&assigned.local_state, self.present.get(&name)) else { continue };
+            for (part, carried) in present {
+                let is_last = *part == Part::Checkpoints && carried.is_some() && self.leaving.contains(&name);
+                if !is_last && !counts(assigned, own, *part, carried.as_ref()) {
+                    continue;
+                }
+                let (key, report) = ((name.clone(), *part), (assigned.epoch, carried.clone()));
+                if own.carried.get(part) == carried.as_ref() {
+                    self.reported.remove(&key);
+                } else if self.reported.get(&key) != Some(&report) {
+                    self.reported.insert(key, report);
+                    let (vm, epoch, part, carried) = (name.clone(), assigned.epoch, *part, carried.clone());
+                    reports.push(What::Carried { vm, epoch, part, carried });
+                }
+            }
+        }
+        reports
+    }
+
+    /// Calls that failed are repeated.
+    pub(super) fn regular_check(&mut self) {
+        let services = &self.assignments.services;
+        self.refused.retain(|name, _| services.get(name).is_some_and(lacks_snapshots));
+        self.lacking.extend(
+            services.iter().filter(|assigned| lacks_snapshots(assigned)).map(|assigned| assigned.service.clone()),
+        );
+    }
+
+    /// The next VM whose snapshots and checkpoints libvirt has to learn. There is one call at a time.
+    pub(super) fn next(&mut self, ready: impl Fn(&Assigned) -> bool) -> Option<(Assigned, CallKind)> {
+        if self.asked.is_some() || self.lacking.is_empty() {
+            return None;
+        }
+        let services = &self.assignments.services;
+        self.lacking.retain(|name| services.get(name).is_some_and(lacks_snapshots));
+        let next = self.lacking.iter().filter_map(|name| services.get(name)).find(|assigned| ready(assigned))?.clone();
+        self.lacking.remove(&next.service);
+        self.asked = Some((next.service.clone(), next.epoch));
+        let mut carried = next.local_state.as_ref()?.carried.clone();
+        carried.retain(|part, _| !part.precedes_start());
+        let call = CallKind::PutBack { name: next.service.name().to_owned(), carried };
+        Some((next, call))
+    }
+
+    /// Handles the answer to the open call.
+    pub(super) fn answered(&mut self, result: Result<Answer, Fault>) -> Option<What> {
+        let (vm, epoch) = self.asked.take()?;
+        let trouble = match result {
+            Ok(_) => {
+                self.refused.remove(&vm);
+                None
+            }
+            Err(fault) if may_have_worked(&fault) => return None,
+            Err(fault) => {
+                let now = (epoch, shorten(fault.message));
+                let known = self.refused.insert(vm.clone(), now.clone());
+                if known.as_ref() == Some(&now) {
+                    return None;
+                }
+                Some(now.1)
+            }
+        };
+        Some(What::PutBack { vm, epoch, trouble })
+    }
+}
+
+/// Whether the cluster can learn something from what libvirt has of a VM here.
+fn counts(assigned: &Assigned, own: &AssignedLocalState, part: Part, carried: Option<&Carried>) -> bool {
+    if part.precedes_start() {
+        // libvirt may have deleted it, or not received it yet.
+        carried.is_some()
+    } else {
+        // A migration hides them, and a host that has just got the VM does not have them yet.
+        own.has_snapshots && !migrates(assigned)
+    }
+}
+
+fn migrates(assigned: &Assigned) -> bool {
+    assigned.state == ServiceState::Migrating
+}
+
+/// Whether the VM runs here, and libvirt must learn its snapshots and checkpoints.
+fn lacks_snapshots(assigned: &Assigned) -> bool {
+    let lacks = assigned.local_state.as_ref().is_some_and(|own| !own.has_snapshots);
+    lacks && assigned.mine && assigned.state == ServiceState::Started
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use belay_proto::agent::FaultKind;
+
+    fn web1() -> ServiceName {
+        ServiceName::vm("web1").unwrap()
+    }
+
+    fn part(text: &str) -> Carried {
+        Carried { files: Ok(text.to_owned().into()), storage: None }
+    }
+
+    fn assignments(epoch: u64, local_state: Option<AssignedLocalState>) -> Arc<Assignments> {
+        let assigned =
+            Assigned { local_state, ..Assigned::new(web1(), OwnershipEpoch(epoch), ServiceState::Started, true) };
+        Arc::new(Assignments { services: [assigned].into_iter().collect(), ..Assignments::default() })
+    }
+
+    fn has(carried: &[(Part, Carried)], has_snapshots: bool) -> Option<AssignedLocalState> {
+        Some(AssignedLocalState { carried: carried.iter().cloned().collect(), has_snapshots })
+    }
+
+    fn told(reports: &mut LocalStateReports) -> Vec<(u64, Part, Option<Carried>)> {
+        let told = reports.reports().into_iter().map(|what| match what {
+            What::Carried { epoch, part, carried, .. } => (epoch.0, part, carried),
+            other => unreachable!("{other:?}"),
+        });
+        told.collect()
+    }
+
+    #[test]
+    fn only_the_host_that_had_a_vm_last_reports_and_once() {
+        let mut reports = LocalStateReports::new("vm");
+        reports.changed("web1", Part::Tpm, Some(part("one")));
+        reports.assign(assignments(1, None));
+        assert_eq!(told(&mut reports), []);
+        reports.assign(assignments(2, has(&[], true)));
+        assert_eq!(told(&mut reports), [(2, Part::Tpm, Some(part("one")))]);
+        reports.changed("web1", Part::Tpm, Some(part("one")));
+        assert_eq!(told(&mut reports), [], "it is on its way");
+        reports.changed("web1", Part::Tpm, Some(part("two")));
+        assert_eq!(told(&mut reports), [(2, Part::Tpm, Some(part("two")))]);
+        reports.assign(assignments(3, has(&[(Part::Tpm, part("one"))], true)));
+        assert_eq!(told(&mut reports), [(3, Part::Tpm, Some(part("two")))], "the report was too late for its epoch");
+        reports.changed("web1", Part::Tpm, None);
+        assert_eq!(told(&mut reports), [], "libvirt's file is gone, and the cluster's copy stays");
+    }
+
+    #[test]
+    fn a_host_that_lacks_the_snapshots_gets_them_before_it_reports_any() {
+        let mut reports = LocalStateReports::new("vm");
+        reports.changed("web1", Part::Snapshots, None);
+        reports.assign(assignments(1, has(&[(Part::Snapshots, part("monday")), (Part::Tpm, part("keys"))], false)));
+        assert_eq!(told(&mut reports), []);
+        assert!(reports.next(|_| false).is_none(), "a job works on it");
+        let carried = BTreeMap::from([(Part::Snapshots, part("monday"))]);
+        let call = |reports: &mut LocalStateReports| reports.next(|_| true).map(|(_, call)| call);
+        assert_eq!(call(&mut reports), Some(CallKind::PutBack { name: "web1".into(), carried }));
+        assert_eq!(call(&mut reports), None, "one call at a time");
+
+        let refused = || Err(Fault { kind: FaultKind::Failed, message: "no such disk".into() });
+        let (vm, epoch) = (web1(), OwnershipEpoch(1));
+        let trouble = Some("no such disk".to_owned());
+        assert_eq!(reports.answered(refused()), Some(What::PutBack { vm: vm.clone(), epoch, trouble }));
+        assert_eq!(call(&mut reports), None);
+        reports.regular_check();
+        assert!(call(&mut reports).is_some());
+        assert_eq!(reports.answered(refused()), None, "the cluster knows it");
+        reports.regular_check();
+        assert!(call(&mut reports).is_some());
+        assert_eq!(reports.answered(Ok(Answer::PutBack)), Some(What::PutBack { vm, epoch, trouble: None }));
+    }
+}

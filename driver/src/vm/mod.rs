@@ -1,0 +1,187 @@
+//! Work on virtual machines: starts, stops, migrations, looks, and reports of what hypervisors show.
+//!
+//! ```text
+//!   Assigned, Notice, Answered, Woken ──► VmDriver::step ──► Call, EnsureAgent, Report
+//!                                          │         │
+//!                         one `job` per service   `monitor`: what runs on this host
+//! ```
+//!
+//! The driver must never report "stopped" or "gone" because a call failed: the state stays unknown until an agent that
+//! sees all domains lists them (S8 in ARCHITECTURE.md). Every call that starts or migrates a domain is marked
+//! [`Call::needs_quorum`]: the shell checks quorum right before it makes the call (S3).
+
+mod checks;
+mod definitions;
+mod driver;
+mod job;
+mod local_state;
+mod monitor;
+mod settings;
+mod slots;
+#[cfg(test)]
+mod tests;
+
+pub use driver::VmDriver;
+pub(crate) use job::shorten;
+pub use job::{Kind, WorkId};
+#[doc(hidden)] // For the fuzz targets.
+pub use settings::Settings;
+
+use belay_config::model::ServiceKind;
+use belay_engine::work::Assignments;
+use belay_proto::ServiceName;
+use belay_proto::agent::{AgentEvent, Answer, CallKind, Domain, Fault, FaultKind};
+use belay_proto::entry::What;
+use belay_proto::tree::Tree;
+use std::time::Duration;
+
+/// An input of the driver.
+#[derive(Clone, Debug)]
+pub enum VmEvent {
+    /// The host's complete new list of work and services. It replaces the last one.
+    Assigned(Assignments),
+    /// The state of an agent changed, or it reported an event.
+    Notice {
+        /// The hypervisor the agent is for.
+        uri: String,
+        /// What.
+        what: NoticeKind,
+    },
+    /// A call ended. The shell answers each call once, also when its result is unknown.
+    Answered {
+        /// The call's id.
+        call: CallId,
+        /// The result.
+        reply: Reply,
+    },
+    /// The time that [`VmDriver::wake_at`] named has come.
+    Woken,
+}
+
+/// An output of the driver, for the shell to carry out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VmAction {
+    /// Keep an agent running for this hypervisor, for as long as the driver lives.
+    EnsureAgent(String),
+    /// Make a call, and answer with [`VmEvent::Answered`].
+    Call(Call),
+    /// Propose this to the cluster. The order of reports matters.
+    Report(What),
+    /// Write a warning to the log.
+    Warn {
+        /// The affected service.
+        service: ServiceName,
+        /// What.
+        text: String,
+    },
+}
+
+/// Identifies a call of one driver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CallId(pub u64);
+
+/// A call for the shell to make.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Call {
+    /// Repeated in the answer.
+    pub id: CallId,
+    /// The hypervisor whose agent gets the call.
+    pub uri: String,
+    /// What.
+    pub question: Question,
+    /// The time limit.
+    pub within: Duration,
+    /// Whether the shell must check quorum right before the call. Without quorum, another host may be starting the same
+    /// domain.
+    pub needs_quorum: bool,
+    /// The work the call belongs to; none for the regular lists.
+    pub work: Option<WorkId>,
+}
+
+/// What a call asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Question {
+    /// A call to the libvirt agent.
+    Agent(CallKind),
+    /// This VM's libvirt XML.
+    Definition {
+        /// The VM's name.
+        name: String,
+        /// Where its definition is.
+        kind: Box<ServiceKind>,
+    },
+    /// What this host lacks for the resources of a service. The resource agent knows it, and the reply is [`Answer::Checked`].
+    Resources(Tree),
+}
+
+/// The result of a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reply {
+    /// Answers [`CallKind::List`].
+    List(Result<Listing, Fault>),
+    /// Answers any other call to an agent.
+    Answer(Result<Answer, Fault>),
+    /// Answers [`Question::Definition`]: the XML, or why there is none.
+    Definition(Result<String, String>),
+    /// The shell did not make the call, because this host has no quorum.
+    NotQuorate,
+}
+
+/// The domains on a hypervisor.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listing {
+    /// The running domains.
+    pub domains: Vec<Domain>,
+    /// Whether every running domain is listed. Without libvirt, an agent lists only the processes it can see.
+    pub complete: bool,
+}
+
+/// A message from or about an agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NoticeKind {
+    /// The agent takes calls.
+    Up,
+    /// The agent ended. The result of every open call is unknown. The shell starts a new agent.
+    Down {
+        /// The agent's exit status or the error.
+        reason: String,
+    },
+    /// libvirt or the kernel reported an event.
+    Event(AgentEvent),
+}
+
+impl Reply {
+    fn listing(self) -> Result<Listing, Fault> {
+        match self {
+            Self::List(result) => result,
+            other => Err(other.into_fault()),
+        }
+    }
+
+    fn answer(self) -> Result<Answer, Fault> {
+        match self {
+            Self::Answer(result) => result,
+            other => Err(other.into_fault()),
+        }
+    }
+
+    fn definition(self) -> Result<String, String> {
+        match self {
+            Self::Definition(result) => result,
+            other => Err(other.into_fault().message),
+        }
+    }
+
+    /// The fault of a call whose answer has the wrong type: its effect is unknown.
+    fn into_fault(self) -> Fault {
+        match self {
+            Self::List(Err(fault)) | Self::Answer(Err(fault)) => fault,
+            other => unexpected_answer(&other),
+        }
+    }
+}
+
+fn unexpected_answer(answer: &dyn std::fmt::Debug) -> Fault {
+    let message = format!("the agent gave an answer that does not fit the call ({answer:?})");
+    Fault { kind: FaultKind::Unreachable, message }
+}

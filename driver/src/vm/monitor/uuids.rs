@@ -1,0 +1,101 @@
+//! Reports UUIDs, by which the cluster finds VMs that run under another name: those of the domains that Belay does not protect,
+//! and those of VMs whose definition the cluster does not keep.
+//!
+//! What must never happen here: an inventory or an outcome says that a VM does not run here, before the cluster knows the other
+//! domains of the same list.
+
+use super::{DomainMonitor, Listing, managed, service_of};
+use crate::Moment;
+use belay_config::definition::VmDefinition;
+use belay_proto::ServiceName;
+use belay_proto::agent::AgentEvent;
+use belay_proto::entry::{DomainName, DomainsByUuid, What};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default)]
+pub(super) struct UuidReports {
+    /// By hypervisor and UUID: the name, and the logical clock when a list with the domain arrived last.
+    unprotected: BTreeMap<(String, String), (DomainName, u64)>,
+    /// What the cluster has of these, or gets with the last report.
+    pub(super) told: DomainsByUuid,
+    /// The UUIDs of VMs that are not reported yet. They wait for each other, because each report makes all hosts write files.
+    found: BTreeMap<ServiceName, String>,
+}
+
+impl DomainMonitor {
+    /// Takes a list. It proves the end of a domain only if it is complete, and was `issued` after the domain was seen.
+    pub(in crate::vm) fn note_uuids(&mut self, uri: &str, issued: Option<u64>, list: &Listing) {
+        self.clock += 1;
+        if list.complete
+            && let Some(issued) = issued
+        {
+            self.uuids.unprotected.retain(|(on, _), (_, seen)| on != uri || *seen > issued);
+        }
+        for domain in list.domains.iter().filter(|domain| !domain.uuid.is_empty()) {
+            let Some(vm) = service_of(&self.assignments, &self.settings.kind, &domain.name) else {
+                self.uuids.unprotected.insert((uri.to_owned(), domain.uuid.clone()), (domain.name.clone(), self.clock));
+                continue;
+            };
+            let may_change = vm.mine && vm.definition.as_ref().is_none_or(|definition| definition.text.is_none());
+            if self.uri_of(vm) == uri && vm.uuid.as_ref().is_none_or(|known| may_change && *known != domain.uuid) {
+                self.uuids.found.insert(vm.service.clone(), domain.uuid.clone());
+            }
+        }
+        self.report_uuids();
+    }
+
+    /// A job or a check has read the file of a VM. Returns the name under which the VM runs on another host.
+    pub(in crate::vm) fn note_uuid_in_file(&mut self, vm: &ServiceName, text: &str) -> Option<DomainName> {
+        let is_new = self.assignments.services.get(vm).is_some_and(|vm| vm.uuid.is_none());
+        if !is_new && self.assignments.unprotected_elsewhere.is_empty() {
+            return None;
+        }
+        let uuid = VmDefinition::read_of(vm.name(), text).ok()?.uuid?;
+        let mut domains = self.assignments.unprotected_elsewhere.iter().filter_map(|domains| domains.get(&uuid));
+        let renamed = domains.find(|name| service_of(&self.assignments, &self.settings.kind, name).is_none()).cloned();
+        if is_new {
+            self.uuids.found.insert(vm.clone(), uuid);
+        }
+        renamed
+    }
+
+    /// Events have no UUIDs, so a list must tell what has begun or ended.
+    pub(super) fn list_for_uuids(&mut self, now: Moment, uri: &str, domain: &str, event: &AgentEvent) {
+        let is_news =
+            matches!(event, AgentEvent::Started { .. } | AgentEvent::Gone { .. } | AgentEvent::Received { .. });
+        if is_news
+            && service_of(&self.assignments, &self.settings.kind, domain).is_none()
+            && let Some(hypervisor) = self.hypervisors.get_mut(uri)
+        {
+            hypervisor.list_now(now);
+        }
+    }
+
+    /// Reports what the cluster does not know.
+    pub(in crate::vm) fn report_uuids(&mut self) {
+        if !self.uuids.found.is_empty() {
+            self.reports.push_back(What::Uuids { vms: std::mem::take(&mut self.uuids.found) });
+        }
+        self.report_unprotected();
+    }
+
+    pub(super) fn report_unprotected(&mut self) {
+        let Self { assignments, settings, .. } = &*self;
+        if assignments.inventory_wanted.is_none() || settings.kind != ServiceName::VM {
+            return;
+        }
+        // What a former daemon has reported may still run, until all hypervisors in use have answered.
+        let is_used = |uri: &str| {
+            uri == settings.hypervisor || managed(assignments, &settings.kind).any(|vm| self.uri_of(vm) == uri)
+        };
+        let is_blind = self.hypervisors.iter().any(|(uri, hypervisor)| hypervisor.listed.is_none() && is_used(uri));
+        let mut domains = if is_blind { BTreeMap::clone(&self.uuids.told) } else { BTreeMap::new() };
+        let seen = self.uuids.unprotected.iter().map(|((_, uuid), (name, _))| (uuid.clone(), name.clone()));
+        // The list may be older than the configuration.
+        domains.extend(seen.filter(|(_, name)| service_of(assignments, &settings.kind, name).is_none()));
+        if domains != *self.uuids.told {
+            self.uuids.told = domains.into();
+            self.reports.push_back(What::Unprotected { domains: self.uuids.told.clone() });
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! What belongs to VMs besides their definitions: the state of their TPMs, their UEFI variables, snapshots and checkpoints, as the
+//! host had them that ran the VM last. Each start on another host uses them.
+//!
+//! ```text
+//!   the host that runs a VM, or ran it last ── Carried ──► the state ── work ──► the host that starts it next
+//!                                                            │
+//!         libvirt there learns the snapshots and checkpoints while the VM runs ── PutBack ──► its list counts from now on
+//! ```
+//!
+//! What must never happen here: the state takes an old part for the newest, or forgets snapshots because libvirt on another
+//! host does not know them.
+
+use super::State;
+
+use super::journal::Cause;
+use super::services::record::ServiceRecord;
+use crate::life::Phase;
+
+use belay_config::Cluster;
+
+use belay_proto::local_state::{Carried, PackedFiles, Part};
+
+use belay_proto::history::EventName;
+use belay_proto::{NodeId, OwnershipEpoch, Rule, ServiceName};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// How much the cluster carries for all VMs, in bytes. Members that join get the whole state.
+const MAX_BYTES: usize = 64 * 1024 * 1024;
+
+/// The parts of all VMs that have any.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct AllLocalState {
+    parts: BTreeMap<ServiceName, BTreeMap<Part, Carried>>,
+    /// The last files of TPMs and variables whose present ones are only on their host. Its disk may have failed for good.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    older: BTreeMap<ServiceName, BTreeMap<Part, PackedFiles>>,
+    /// The VMs whose snapshots or checkpoints libvirt does not take on their present host, and its reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    refused: BTreeMap<ServiceName, String>,
+}
+
+impl AllLocalState {
+    pub(super) fn is_empty(&self) -> bool {
+        self.parts.is_empty() && self.refused.is_empty()
+    }
+
+    pub(crate) fn of(&self, name: &ServiceName) -> BTreeMap<Part, Carried> {
+        self.parts.get(name).cloned().unwrap_or_default()
+    }
+
+    /// The last files of a VM's parts whose present ones are only on its host.
+    pub(crate) fn older_of(&self, name: &ServiceName) -> BTreeMap<Part, PackedFiles> {
+        self.older.get(name).cloned().unwrap_or_default()
+    }
+
+    /// Each part of each VM.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ServiceName, Part, &Carried)> {
+        self.parts.iter().flat_map(|(vm, parts)| parts.iter().map(move |(part, carried)| (vm, *part, carried)))
+    }
+
+    /// The VMs whose snapshots or checkpoints libvirt does not take, and its reason.
+    pub(crate) fn refused(&self) -> impl Iterator<Item = (&ServiceName, &String)> {
+        self.refused.iter()
+    }
+
+    /// Whether a VM has snapshots or checkpoints.
+    pub(crate) fn has_snapshots(&self, name: &ServiceName) -> bool {
+        self.parts.get(name).is_some_and(|parts| parts.keys().any(|part| !part.precedes_start()))
+    }
+
+    /// Replaces a part, and returns the former one. If all parts have more bytes than this, the new one stays on its host.
+    fn set(&mut self, name: &ServiceName, part: Part, carried: Option<Carried>, at_most: usize) -> Option<Carried> {
+        let older = self.older.get(name).and_then(|older| older.get(&part)).map_or(0, |files| files.text().len());
+        let others = self.bytes() - older - self.parts.get(name).and_then(|parts| parts.get(&part)).map_or(0, bytes);
+        let carried = carried.map(|mut carried| {
+            if others + bytes(&carried) > at_most {
+                let mib = at_most >> 20;
+                carried.files = Err(format!("the cluster carries {mib} MiB for all VMs, and that is used up"));
+            }
+            carried
+        });
+        let parts = self.parts.entry(name.clone()).or_default();
+        let former = match carried {
+            Some(carried) => parts.insert(part, carried),
+            None => parts.remove(&part),
+        };
+        let older = self.older.entry(name.clone()).or_default();
+        if part.precedes_start() && parts.get(&part).is_some_and(|present| present.files.is_err()) {
+            older.extend(former.as_ref().and_then(|former| Some((part, former.files.clone().ok()?))));
+        } else {
+            older.remove(&part);
+        }
+        if older.is_empty() {
+            self.older.remove(name);
+        }
+        if parts.is_empty() {
+            self.parts.remove(name);
+        }
+        former
+    }
+
+    fn bytes(&self) -> usize {
+        let older = self.older.values().flat_map(BTreeMap::values).map(|files| files.text().len());
+        self.parts.values().flat_map(BTreeMap::values).map(bytes).chain(older).sum()
+    }
+
+    /// Drops those of VMs that were removed.
+    pub(super) fn drop_unused(&mut self, config: &Cluster) {
+        self.parts.retain(|name, _| config.services.contains_key(name));
+        self.older.retain(|name, _| config.services.contains_key(name));
+        self.refused.retain(|name, _| config.services.contains_key(name));
+    }
+}
+
+impl State {
+    /// A host has booted before its VMs started elsewhere. It could not report what they wrote while it had no quorum, as the
+    /// last host of a shutdown, so they start there if they can.
+    pub(super) fn prefer_for_local_state(&mut self, host: NodeId) {
+        if !self.context.has(Rule::RestartedHostsKeepTheirVms) {
+            return;
+        }
+        for name in self.local_state.parts.keys() {
+            if self.services.get(name).is_some_and(|record| record.needs_host() && record.ran_on == Some(host)) {
+                self.services.prefer(name, host);
+            }
+        }
+    }
+
+    /// A host reports what a VM has now.
+    pub(super) fn apply_carried(
+        &mut self,
+        from: NodeId,
+        vm: &ServiceName,
+        epoch: OwnershipEpoch,
+        part: Part,
+        carried: Option<&Carried>,
+    ) {
+        let has_snapshots = self.local_state.has_snapshots(vm);
+        let has_it = |record: &&ServiceRecord| record.epoch == epoch && record.kept_on() == Some(from);
+        let Some(record) = self.services.get(vm).filter(has_it) else { return };
+        let migrates = matches!(record.phase, Phase::Migrating { .. });
+        let counts = match part {
+            Part::Tpm | Part::Variables => true,
+            // A backup may have made one just before. The source deletes the whole list when the VM has left.
+            Part::Checkpoints if migrates => carried.is_some(),
+            // libvirt migrates no VM with snapshots, so it has no list of them meanwhile, and none on a new host.
+            Part::Checkpoints | Part::Snapshots => !migrates && knows_snapshots(record, from, has_snapshots),
+        };
+        if !counts {
+            return;
+        }
+        if !part.precedes_start() && !migrates {
+            self.services.snapshots_are_on(vm, from);
+        }
+        let former = self.local_state.set(vm, part, carried.cloned(), MAX_BYTES);
+        self.services.tell(vm);
+        let present = self.local_state.parts.get(vm).and_then(|parts| parts.get(&part));
+        if let Some(why) = present.and_then(only_there)
+            && former.as_ref().and_then(only_there).is_none()
+        {
+            let text = format!("its {} cannot follow it to another host: {why}", part.words());
+            self.change(vm, |service| service.observe(from, EventName::StateCannotFollow, text, Cause::Before));
+        }
+    }
+
+    /// The host to which a VM was moved has defined its snapshots and checkpoints again, or cannot.
+    pub(super) fn apply_put_back(
+        &mut self,
+        from: NodeId,
+        vm: &ServiceName,
+        epoch: OwnershipEpoch,
+        trouble: Option<&String>,
+    ) {
+        let runs_there =
+            |record: &ServiceRecord| record.phase == (Phase::Started { owner: from }) && record.epoch == epoch;
+        if !self.services.get(vm).is_some_and(runs_there) {
+            return;
+        }
+        let Some(why) = trouble else {
+            self.local_state.refused.remove(vm);
+            self.services.snapshots_are_on(vm, from);
+            return self.services.tell(vm);
+        };
+        if self.local_state.refused.insert(vm.clone(), why.clone()).as_ref() != Some(why) {
+            let text = format!("libvirt does not take its snapshots and checkpoints: {why}");
+            self.change(vm, |service| service.observe(from, EventName::SnapshotsRefused, text, Cause::Before));
+        }
+    }
+}
+
+fn bytes(carried: &Carried) -> usize {
+    carried.files.as_ref().map_or(0, |files| files.text().len())
+}
+
+/// Whether libvirt on this host has the VM's snapshots and checkpoints, of which the cluster has `some` or none. A host that ran
+/// the VM earlier may still have old ones.
+pub(crate) fn knows_snapshots(record: &ServiceRecord, host: NodeId, some: bool) -> bool {
+    record.snapshots_on.map_or(!some, |on| on == host)
+}
+
+/// Why only one host has it.
+pub(crate) fn only_there(carried: &Carried) -> Option<&str> {
+    match &carried.files {
+        Err(why) if carried.storage.is_none() => Some(why),
+        _ => None,
+    }
+}
+
+belay_proto::since! {
+    struct AllLocalState { LOCAL_STATE: parts, older, refused; }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_would_exceed_the_limit_stays_on_its_host_until_there_is_room() {
+        let mut all = AllLocalState::default();
+        let [a, b] = ["a", "b"].map(|name| ServiceName::vm(name).unwrap());
+        let part = |size| Some(Carried { files: Ok("x".repeat(size).into()), storage: None });
+        let mut fits = |name: &ServiceName, size| {
+            all.set(name, Part::Tpm, part(size), 10);
+            all.of(name).values().all(|carried| carried.files.is_ok())
+        };
+        assert!(fits(&a, 6) && fits(&a, 10), "the new content replaces the old one");
+        assert!(!fits(&b, 1));
+        assert!(fits(&a, 9) && fits(&b, 1));
+    }
+}
