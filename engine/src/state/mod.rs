@@ -19,6 +19,11 @@
 //! | [`hanging_storage`] | the hosts on which storage hangs, and which of them give up |
 //! | [`renamed`] | which VMs run under another name |
 //! | [`requests`] | what administrators asked for, and the answers |
+//! | [`corosync`] | the `corosync.conf` of each host, and when corosync reads a new one |
+//! | [`shutdown`] | whether the whole cluster goes down |
+//! | [`calendar`] | how far wall clocks are from the clock of the cluster |
+//! | [`loss`] | how a state begins again after its loss |
+//! | [`trees`] | what a configuration, an upgrade or a host's end means for services with resources |
 //!
 //! What must never happen here: Belay starts a service that may still run on a lost host. Only
 //! [`fencing::proof::FencedProof`] takes a service from a lost host.
