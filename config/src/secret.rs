@@ -19,7 +19,8 @@ pub(crate) fn is_secret_of(element: &str, attribute: &str) -> bool {
 /// `options="user=a,password=b"`. Passwords in URIs are not among them.
 pub(crate) fn parts(element: Node<'_, '_>, attribute: Attribute<'_, '_>) -> Vec<Range<usize>> {
     let (kind, name, text) = (element.tag_name().name(), attribute.name(), attribute.value());
-    let is_value = (kind, name) == ("parameter", "value");
+    // The element may be misspelt, or pasted from another program.
+    let is_value = name == "value" && (kind == "parameter" || element.has_attribute("name"));
     let label = if is_value { element.attribute("name") } else { Some(name) };
     if label.is_none_or(|label| is_secret_of(kind, label.trim())) {
         return std::iter::once(0..text.len()).collect();
@@ -30,13 +31,17 @@ pub(crate) fn parts(element: Node<'_, '_>, attribute: Attribute<'_, '_>) -> Vec<
     in_options(text, label == Some("options"))
 }
 
-/// Whether the `<parameter` before this text may have a secret value. It has none only if it has one name, which is harmless.
-fn is_secret_parameter(after: &str) -> bool {
+/// Whether the element that begins before this text may have a secret `value`. A `<parameter>` has none only if it has one name,
+/// which is harmless.
+fn has_secret_value(element: &str, after: &str) -> bool {
     let tag = after.split('<').next().unwrap_or(after);
     let mut names = tag.match_indices("name").filter_map(|(at, word)| {
         let value = tag[at + word.len()..].trim_start().strip_prefix('=')?.trim_start();
         value.strip_prefix(['"', '\''])?.split(['"', '\'']).next()
     });
+    if element != "parameter" {
+        return names.any(is_secret);
+    }
     names.next().is_none_or(is_secret) || names.next().is_some()
 }
 
@@ -73,7 +78,7 @@ pub fn mask(text: &str) -> String {
         rest = after;
         if before.ends_with('<') {
             element = name;
-            hides_value = name == "parameter" && is_secret_parameter(after);
+            hides_value = has_secret_value(name, after);
         }
         // In `name="password"`, the word is a value.
         let ends_value = quote.and_then(|quote| after.strip_prefix(quote)).is_some_and(continues_as_markup);
@@ -203,6 +208,7 @@ mod tests {
             ),
             (r#"<parameter name="passwd" value=">s3"/>"#, r#"<parameter name="passwd" value=*****/>"#),
             (r#"<parameter name='db_pw' value='s3'/>"#, r#"<parameter name='db_pw' value=****/>"#),
+            (r#"<nvpair name="passwd" value="s3"/>"#, r#"<nvpair name="passwd" value=****/>"#),
             (r#"<fs options="ro,password=ab>s3" a="1"/>"#, r#"<fs options="ro,password=*****" a="1"/>"#),
             (r#"<rm uri="ssh://root:ab>s3@b"/>"#, r#"<rm uri="ssh://root:*****@b"/>"#),
             (r#"<a url="https://a/b?c=1&amp;token=s3" d="1"/>"#, r#"<a url="https://a/b?c=1&amp;token=**" d="1"/>"#),

@@ -104,7 +104,8 @@ fn cleared_value(element: Node<'_, '_>, attribute: Attribute<'_, '_>, reader: Re
         return HIDDEN.to_owned();
     }
     let mut secrets = secret::parts(element, attribute);
-    secrets.extend(in_uris(text));
+    // In an attribute, a blank or a quote may be part of the secret.
+    secrets.extend(in_uris(text).chain(in_uris(&text.replace([' ', '"'], "_"))));
     if reader == Reader::Report {
         secrets.extend(web_queries(text));
     }
@@ -155,6 +156,13 @@ mod tests {
         let cleared = r#"<rm migration_uri="qemu+ssh://root:***@%s/system?no_tty=1&amp;password=***"></rm>"#;
         assert_eq!(without_secrets(text).unwrap(), cleared);
         assert_eq!(secrets(text), BTreeSet::from(["s3cret".to_owned()]));
+    }
+
+    #[test]
+    fn a_blank_or_another_element_reveals_no_password() {
+        for text in [r#"<a url="https://h/?token=two s3cret"/>"#, r#"<param name="password" value="s3cret"/>"#] {
+            assert!(!without_secrets(text).unwrap().contains("s3cret"), "{text}");
+        }
     }
 
     #[test]

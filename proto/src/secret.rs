@@ -45,7 +45,9 @@ pub fn inside(text: &str) -> impl Iterator<Item = &str> {
     // It is unknown what separates the options.
     let options = in_options(text, false).into_iter().map(|option| &text[option]);
     let options = options.flat_map(|value| [value, value.split([',', ';', '&']).next().unwrap_or(value)]);
-    options.chain(in_uris(text).map(|secret| &text[secret])).filter(|secret| !secret.is_empty())
+    let listed = text.split([' ', ',', ';', '&']).filter_map(|option| option.split_once('='));
+    let listed = listed.filter_map(|(name, value)| is_secret(name).then_some(value));
+    options.chain(listed).chain(in_uris(text).map(|secret| &text[secret])).filter(|secret| !secret.is_empty())
 }
 
 /// The positions of the values of secret options, in their order. Commas separate those of `mount`, and blanks the others.
@@ -91,9 +93,13 @@ pub fn web_queries(text: &str) -> impl Iterator<Item = Range<usize>> {
 /// one, so it reaches to the last `@` of the word.
 pub fn uri_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
     uris(text).filter_map(|(start, rest)| {
-        let (user, password) = rest.rsplit_once('@')?.0.split_once(':')?;
-        let from = start + user.len() + 1;
-        (!user.contains(['/', '['])).then_some(from..from + password.len())
+        let login = rest.rsplit_once('@')?.0;
+        // The word may be a list of URIs, of which only a later one has a password.
+        let later = login.match_indices(SEPARATOR).map(|(at, _)| at + SEPARATOR.len());
+        std::iter::once(0).chain(later).find_map(|at| {
+            let end_of_user = at + login[at..].find([':', '/', '['])?;
+            login[end_of_user..].starts_with(':').then_some(start + end_of_user + 1..start + login.len())
+        })
     })
 }
 
@@ -101,8 +107,8 @@ pub fn uri_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
 fn in_queries(text: &str, is_meant: fn(&str, &str) -> bool) -> impl Iterator<Item = Range<usize>> {
     uris(text).flat_map(move |(start, rest)| {
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
-        // Programs put an address between quotes in their errors.
-        let query = query.trim_end_matches([':', ',', '.']).trim_end_matches('\'');
+        // Programs put an address between quotes in their errors, and JSON puts a backslash before the quote.
+        let query = query.trim_end_matches([':', ',', '.', '\\']).trim_end_matches('\'');
         let mut end = start + path.len();
         query.split('&').filter_map(move |parameter| {
             end += 1 + parameter.len();
@@ -178,8 +184,17 @@ mod tests {
             ("'https://a:443/b?sig=s3&c=s3': no", "'https://a:443/b?sig=*&c=*': no"),
             ("qemu+ssh://a:s3@b/system?no_tty=1&password=s3", "qemu+ssh://a:*@b/system?no_tty=1&password=*"),
             ("https://a:s?3=x@b/c?d=s3 http://b/status?auto", "https://a:* http://b/status?auto"),
+            ("https://a/x,https://u:s3@b", "https://a/x,https://u:*@b"),
+            (r#"\"https://a/b?x=s3\""#, r#"\"https://a/b?x=*\""#),
         ] {
             assert_eq!(replace(text, in_uris(text).chain(web_queries(text)), |_| "*".to_owned()), shown);
+        }
+    }
+
+    #[test]
+    fn each_secret_of_a_list_is_known_on_its_own() {
+        for text in ["sslkey=/a.key;password=s3", "password=a,password2=s3", "token=a&pw=s3&b=c"] {
+            assert!(inside(text).any(|secret| secret == "s3"), "{text}");
         }
     }
 

@@ -102,7 +102,12 @@ pub fn changes() -> io::Result<File> {
 /// Reads a field of mountinfo, fstab or etab.
 #[must_use]
 pub fn unescape(field: &str) -> String {
-    field.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
+    field
+        .replace("\\040", " ")
+        .replace("\\011", "\t")
+        .replace("\\012", "\n")
+        .replace("\\043", "#")
+        .replace("\\134", "\\")
 }
 
 #[cfg(test)]
@@ -115,7 +120,7 @@ mod tests {
             "30 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
              40 30 0:37 / /my\\040vms rw - autofs systemd-1 rw\n\
              nonsense - more\n\
-             41 40 0:38 /a\\134040 /my\\040vms ro,relatime shared:5 master:1 - nfs4 nas:/vm rw,seclabel\n",
+             41 40 0:38 /a\\134040 /my\\040vms ro,relatime shared:5 master:1 - nfs4 nas:/vm\\0432 rw,seclabel\n",
         );
         let expected = Mount {
             id: 41,
@@ -123,7 +128,7 @@ mod tests {
             root: "/a\\040".to_owned(),
             point: "/my vms".into(),
             kind: "nfs4".to_owned(),
-            source: "nas:/vm".to_owned(),
+            source: "nas:/vm#2".to_owned(),
             options: ["ro", "relatime", "rw", "seclabel"].map(str::to_owned).into(),
         };
         assert_eq!(mounts.containing(Path::new("/my vms/web1/disk")), Some(&expected));

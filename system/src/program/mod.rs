@@ -171,7 +171,7 @@ impl Program {
         Self { is_in_foreground: true, ..self }
     }
 
-    /// Runs it and waits for its end. The kernel kills it if this process ends first.
+    /// Runs it and waits for its end. If this process ends first, the kernel kills the program, but not its children.
     ///
     /// # Errors
     /// When it cannot be started, or was killed at a limit. An exit status other than 0 is no error.

@@ -47,7 +47,8 @@ pub(crate) fn status(agent: &str, arguments: &[(String, String)]) -> Result<(), 
     let program = find(agent).ok_or_else(|| format!("{agent} is not installed"))?;
     let input: String = arguments.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
     let program = Program::new(program, STATUS_WITHIN).input(format!("action=status\n{input}"));
-    let output = program.run().map_err(|error| error.to_string())?;
+    // A `passwd_script` may ask on the terminal.
+    let output = program.in_foreground().run().map_err(|error| error.to_string())?;
     match output.status.code() {
         // On, or off.
         Some(0 | 2) => Ok(()),
