@@ -287,7 +287,7 @@ impl RingMessage {
             return Err(RingMessageError::Malformed("fewer than two bytes".into()));
         };
         let protocol = Protocol(u16::from_be_bytes(*protocol));
-        if protocol > Software::this_build().newest {
+        if !Software::this_build().newest.includes(protocol) {
             return Err(RingMessageError::Newer(protocol));
         }
         serde_json::from_slice(json).map_err(|e| RingMessageError::Malformed(e.to_string()))

@@ -110,7 +110,7 @@ pub fn of_later_field<T: Since + Default + PartialEq>(field: &T, brought: Protoc
 
 #[doc(hidden)]
 pub fn drop_later_field<T: Since + Default>(field: &mut T, brought: Protocol, protocol: Protocol) {
-    if brought > protocol { *field = T::default() } else { field.drop_newer_fields(protocol) }
+    if protocol.includes(brought) { field.drop_newer_fields(protocol) } else { *field = T::default() }
 }
 
 /// For `deserialize_with`: reads a list without the items that this build cannot read. Only for lists whose items are useful

@@ -56,7 +56,7 @@ fn older_members_get_only_the_sentence_and_an_upgrade_does_not_repeat_it() {
     };
     let (events, old) = with_sentence(Protocol::LOCAL_STATE);
     assert_eq!((events, stored(&old)), (0, json!(NO_ROOM)));
-    assert!(old.since() <= Protocol::LOCAL_STATE);
+    assert!(old.since() < Protocol::PLANS);
     let (events, upgraded) = with_sentence(Protocol::RELEASED);
     assert_eq!((events, upgraded.since()), (0, Protocol::PLANS));
 }

@@ -73,19 +73,24 @@ fn a_small_snapshot_is_not_compressed() {
 
 #[test]
 fn the_rest_of_a_snapshot_is_not_sent_after_its_round() {
-    let mut winner = winner(Protocol::LOCAL_STATE, PARTS_UNDER_WAY);
+    let mut winner = winner(Protocol::RELEASED, PARTS_UNDER_WAY);
     winner.step(Event::RingView { ring: ring(3), members: vec![ME], hosts: vec![ME] });
     assert_eq!(transfer(&mut winner).len(), PARTS_UNDER_WAY);
 }
 
 #[test]
 fn the_snapshot_has_the_state_of_the_round_although_the_winner_goes_on() {
-    let mut winner = winner(Protocol::LOCAL_STATE, PARTS_UNDER_WAY + 2);
+    let mut winner = winner(Protocol::RELEASED, PARTS_UNDER_WAY + 2);
     let snapshot = winner.node.state().snapshot();
+    let (mut host, round) = behind(winner.node.state());
     winner.step(Event::RingQuorum { ring: ring(2), quorate: true });
-    let text: String = transfer(&mut winner).into_iter().map(|part| part.data).collect();
+    let parts = transfer(&mut winner);
+    assert!(parts.len() > PARTS_UNDER_WAY);
+    for part in parts {
+        host.hear(PEER, RingMessage::Snapshot(SnapshotPart { round, ..part }));
+    }
     assert!(winner.node.quorate() && winner.node.state().snapshot() != snapshot);
-    assert!(text == snapshot);
+    assert!(host.node.state().snapshot() == snapshot);
 }
 
 #[test]
