@@ -54,9 +54,10 @@ fn older_members_get_only_the_sentence_and_an_upgrade_does_not_repeat_it() {
     let with_sentence = |protocol: Protocol| {
         tick_after(|all| (all["protocol"], *all.pointer_mut(WAITING).unwrap()) = (json!(protocol), json!(NO_ROOM)))
     };
+    let needs = |state: &State| state.service(&"vm:big".parse().unwrap()).unwrap().waiting.since();
     let (events, old) = with_sentence(Protocol::LOCAL_STATE);
     assert_eq!((events, stored(&old)), (0, json!(NO_ROOM)));
-    assert!(old.since() < Protocol::PLANS);
+    assert_eq!(needs(&old), Protocol::FIRST);
     let (events, upgraded) = with_sentence(Protocol::RELEASED);
-    assert_eq!((events, upgraded.since()), (0, Protocol::PLANS));
+    assert_eq!((events, needs(&upgraded)), (0, Protocol::PLANS));
 }
