@@ -74,11 +74,12 @@ pub struct Outage {
 /// The failovers in these events, oldest first. The events ascend by id, and go on to the present.
 ///
 /// No event names the VMs of a lost host before it is proven off, so until then they come from `status`. A host that is fenced on
-/// request and has no VM, as in `belay fence test`, is no failover.
+/// request and has no VM, as in `belay fence test`, is no failover. Neither is the mere end of a fencing, which may be such a test.
 #[must_use]
 pub fn failovers<'a>(events: impl IntoIterator<Item = &'a HistoryEvent>, status: &Status) -> Vec<Failover> {
     let mut reader = Reader::default();
     for event in events {
+        reader.first.get_or_insert(event.id);
         match (&event.service, event.node) {
             (Some(service), _) => reader.service_event(service, event),
             (None, Some(node)) => reader.host_event(node, event),
@@ -87,7 +88,8 @@ pub fn failovers<'a>(events: impl IntoIterator<Item = &'a HistoryEvent>, status:
     }
     reader.end_what_status_has_ended(status);
     let all = reader.groups.into_iter().filter_map(|group| group.finish(status));
-    all.filter(|failover| !(failover.requested && failover.services.is_empty())).collect()
+    let may_be_test = |it: &Failover| it.services.is_empty() && (it.requested || it.partial && it.ended.is_some());
+    all.filter(|failover| !may_be_test(failover)).collect()
 }
 
 /// A failover while the events are read.
@@ -161,6 +163,8 @@ struct Loss {
 
 #[derive(Default)]
 struct Reader<'a> {
+    /// The oldest event.
+    first: Option<EventId>,
     groups: Vec<Group<'a>>,
     losses: BTreeMap<NodeId, Loss>,
     /// The newest change of each host's membership.
@@ -224,6 +228,7 @@ impl<'a> Reader<'a> {
         let Some(group) = self.groups.get_mut(loss.group) else { return };
         group.add(event);
         self.causes.insert(event.id, (loss.group, event));
+        group.partial |= event.kind == EventKind::Fence && event.cause.is_some_and(|cause| Some(cause) < self.first);
         let is_off = is_host(event, MemberState::Down) || event.name == Some(EventName::LostHostRemoved);
         // An administrator can also fence a host whose daemon has left.
         let has_left = is_host(event, MemberState::Left)

@@ -61,7 +61,7 @@ pub(super) fn run(
     let change = Change { definitions, ..InForce::ask(socket)?.edited(&edits)? };
     let outcome = change::make(socket, change, approval, console)?;
     if outcome == Outcome::InForce {
-        console.print(&what_happens(&word(name), &domain, keeps_defined))?;
+        console.print(&what_happens(name, &domain, keeps_defined))?;
     }
     Ok(outcome)
 }

@@ -209,7 +209,9 @@ fn fence_tests_are_no_failover_and_get_no_message() {
     let mut scene = fence_tests();
     assert_eq!(scene.status().members.iter().filter(|member| member.fenced.is_some()).count(), 3);
     assert_eq!(scene.messages(), []);
-    assert_eq!(scene.failovers(), []);
+    for first in 0..scene.events.len() {
+        assert_eq!(failovers(&scene.events[first..], &scene.status()), [], "from event {first} on");
+    }
 }
 
 #[test]
