@@ -98,7 +98,7 @@ fn die(host: &OneHost, vm: &str) -> Result<Death> {
         let line = line.with_context(|| format!("the log does not say \"{words}\": {log}"))?;
         moment(line)?.checked_sub(wall).with_context(|| format!("\"{words}\" was logged before the death"))
     };
-    let (noticed, decided, begun) = (at("report=Observation")?, at("restarting on")?, at("work begins")?);
+    let (noticed, decided, begun) = (at("report=Observation")?, at("restarting on")?, at("kind=Start")?);
     Ok(Death {
         noticed,
         decided: decided.saturating_sub(noticed),
