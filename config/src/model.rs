@@ -170,6 +170,10 @@ pub struct FenceDaemon {
     pub survivor_delay: Span,
     /// How long storage may hang on one host only, until that host gives its VMs up. 0 for ever.
     pub storage_timeout: Span,
+    /// How long a VM may wait for a host whose hypervisor does not answer, until that host gives up. 0 for ever.
+    pub hypervisor_timeout: Span,
+    /// How long an empty host that is cut off from its storage waits, until it restarts itself. 0 for ever.
+    pub cut_off_timeout: Span,
 }
 
 /// Which members use their watchdogs.

@@ -185,6 +185,8 @@ mutants! {
     FencedHostWins,
     /// With two nodes, a start that an old state knows of continues.
     OldStateStarts,
+    /// With two nodes, a start continues that was decided in the moment of a split.
+    SplitsStartTwice,
     /// Proposals to a ring that is gone are not repeated.
     ProposalsLost,
     /// A daemon that restarts holds another state than its peers.
@@ -231,6 +233,10 @@ mutants! {
     CutOffHostHasNoAddress,
     /// A host that cannot stop a service is fenced with the VMs that could not leave it.
     FailedStopKillsVms,
+    /// VMs wait for a silent hypervisor without a limit.
+    SilenceLastsForEver,
+    /// A host whose hypervisor is silent is fenced with the VMs that serve there.
+    SilenceKillsVms,
     /// A service is stopped before the services that depend on it.
     DependantsStopLast,
 }

@@ -138,6 +138,34 @@ rules! {
         /// The return of a VM to its host named the host's last maintenance as its cause. A stop for a host that leaves, and a start
         /// after `belay stop`, named only the VM's own last event.
         CausesAreDirect,
+        /// With `two_node`, a start went on after a split, although the other host may have decided one of its own.
+        SplitsHoldStarts,
+        /// With `two_node`, each entry had to be on a disk, and a host that returned counted as running what the state said.
+        PairsGoOnWithoutDisk,
+        /// With `two_node`, a VM that was to move after its death waited for a host whose daemon was stopped.
+        PairsRestartInPlace,
+        /// A stop that had failed was not repeated.
+        FailedStopsAreRepeated,
+        /// A host that gave up ended its daemon for good.
+        HostsVoteUntilFenced,
+        /// A host gave up for its storage only if a started VM hung there, and also if most hosts had the same trouble.
+        StorageTroubleIsWeighed,
+        /// VMs waited for a silent hypervisor without a limit. A migration could begin there, and did not end without its target.
+        SilenceHasAnEnd,
+        /// A fence method that seemed wrong was not read, and a new boot did not clear it after a fencing on request.
+        EvidenceClearsDevices,
+        /// Attempts and requests to fence went on after all daemons had been down.
+        FencingBeginsAnew,
+        /// A host that came back while it was being fenced waited for `fence_node -U`, and one that was fenced for a restart by hand.
+        ReturnedHostsUnfence,
+        /// A member that was leaving fenced no host.
+        LeavingMembersFence,
+        /// The return of a daemon ended the agreement about its watchdog.
+        WatchdogsOutliveDaemons,
+        /// The search for a migrated VM did not ask its owner again.
+        OwnersAreAskedLast,
+        /// A VM that died in the entry that adopted it restarted in place, also against a rule.
+        AdoptedVmsArePlaced,
     }
 }
 

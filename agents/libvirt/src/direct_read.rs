@@ -1,5 +1,6 @@
 //! Reads from storage past the kernel's cache.
 
+use nix::errno::Errno;
 use nix::libc::O_DIRECT;
 use std::fs::OpenOptions;
 use std::io::{self, Read};
@@ -21,4 +22,29 @@ pub(crate) fn read_block(file: &Path) -> io::Result<Vec<u8>> {
     let direct = OpenOptions::new().read(true).custom_flags(O_DIRECT).open(file);
     let count = direct.or_else(|_| OpenOptions::new().read(true).open(file))?.read(&mut block.0)?;
     Ok(block.0.iter().take(count).copied().collect())
+}
+
+/// The error as the kernel names it, if it says that the storage has failed: a lost path, a stale handle, a dead client. A file that
+/// is missing or forbidden, a drive without a medium, or a disk that guests have reserved, says nothing about the storage.
+pub(crate) fn storage_failure(error: &io::Error) -> Option<&'static str> {
+    use Errno::{
+        ECONNABORTED, EHOSTDOWN, EHOSTUNREACH, EIO, ENODEV, ENOLINK, ENOTCONN, ENXIO, EREMOTEIO, ESHUTDOWN, ESTALE,
+        ETIMEDOUT,
+    };
+    let errno = Errno::from_raw(error.raw_os_error()?);
+    let failures = [
+        ECONNABORTED,
+        EHOSTDOWN,
+        EHOSTUNREACH,
+        EIO,
+        ENODEV,
+        ENOLINK,
+        ENOTCONN,
+        ENXIO,
+        EREMOTEIO,
+        ESHUTDOWN,
+        ESTALE,
+        ETIMEDOUT,
+    ];
+    failures.contains(&errno).then(|| errno.desc())
 }

@@ -241,7 +241,12 @@ impl Domains {
         let domain = |(uuid, r): (&String, &crate::registry::Running)| Domain {
             name: r.name.clone(),
             uuid: uuid.clone(),
-            state: if r.arriving { DomainState::Incoming } else { DomainState::Alive },
+            // The event of its start may have been lost with libvirt.
+            state: if r.arriving && self.emulators.find(&r.name, uuid).is_none_or(|found| !found.runs) {
+                DomainState::Incoming
+            } else {
+                DomainState::Alive
+            },
             paused: None,
             pid: r.pid,
             size: None,

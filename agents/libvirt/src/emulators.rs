@@ -32,6 +32,8 @@ pub(crate) struct Emulator {
     /// libvirt had not started its guest yet when it last wrote about the domain. If that start was interrupted, libvirt ends the
     /// process, unless the guest began to run in the last moment.
     pub(crate) starts: bool,
+    /// libvirt has written that its guest runs.
+    pub(crate) runs: bool,
     pub(crate) process: Arc<Pidfd>,
 }
 
@@ -92,7 +94,8 @@ impl Emulators {
         let named_so = file.file_stem().is_some_and(|stem| stem.to_str() == Some(&*in_file_name(&name)));
         let status = fs::read_to_string(file.with_file_name(format!("{name}.xml"))).unwrap_or_default();
         let starts = domain_status(&status).is_some_and(|tag| tag.contains("reason='starting up'"));
-        (named_so && !process.has_ended()).then(|| Emulator { name, uuid, starts, process: Arc::new(process) })
+        let runs = domain_status(&status).is_some_and(|tag| tag.contains("state='running'"));
+        (named_so && !process.has_ended()).then(|| Emulator { name, uuid, starts, runs, process: Arc::new(process) })
     }
 }
 

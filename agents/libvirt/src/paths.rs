@@ -1,7 +1,7 @@
 //! Looks for files on storage that may hang. Nothing can interrupt such a look, so each has a thread, and no further one
 //! begins in a folder that does not answer.
 
-use crate::direct_read::read_block;
+use crate::direct_read::{read_block, storage_failure};
 use crate::threads::{lock, spawn};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -30,21 +30,23 @@ pub(crate) enum Look {
     Missing(PathBuf),
     /// The folder.
     Hangs(PathBuf),
+    /// The storage answers with this error.
+    Fails(&'static str),
 }
 
 impl Paths {
     /// Whether the storage of a file answers.
     pub(crate) fn answers(&self, path: &Path) -> bool {
-        !matches!(self.look(path), Look::Hangs(_))
+        !matches!(self.look(path), Look::Hangs(_) | Look::Fails(_))
     }
 
     pub(crate) fn look(&self, path: &Path) -> Look {
         self.look_with(path, |path| {
             let kind = path.symlink_metadata().and_then(|_| path.metadata())?.file_type();
-            // The kernel may remember a file for a minute after its server has stopped to answer. A file that cannot be read
+            // The kernel may remember a file for a minute after its server has stopped to answer. A file that may not be read
             // exists, and the emulator may have the right.
             if kind.is_file() || kind.is_block_device() {
-                let _ = read_block(path);
+                read_block(path)?;
             }
             Ok(())
         })
@@ -52,14 +54,15 @@ impl Paths {
 
     fn look_with(&self, path: &Path, look: fn(&Path) -> std::io::Result<()>) -> Look {
         let looked_at = path.to_owned();
-        let missing = self.within_time(path, move || {
-            let missing = |path: &&Path| look(path).is_err_and(|error| error.kind() == ErrorKind::NotFound);
-            looked_at.ancestors().take_while(missing).last().map(Path::to_owned)
+        let found = self.within_time(path, move || match look(&looked_at) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let is_missing = |path: &&Path| look(path).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+                Look::Missing(looked_at.ancestors().take_while(is_missing).last().unwrap_or(&looked_at).to_owned())
+            }
+            Err(error) => storage_failure(&error).map_or(Look::Exists, Look::Fails),
+            Ok(()) => Look::Exists,
         });
-        match missing {
-            None => Look::Hangs(folder_of(path)),
-            Some(missing) => missing.map_or(Look::Exists, Look::Missing),
-        }
+        found.unwrap_or_else(|| Look::Hangs(folder_of(path)))
     }
 
     /// Carries out a look at a file in a thread of its own. Returns `None` if the storage does not answer in time.
@@ -111,6 +114,13 @@ mod tests {
         let missing = folder.path().join("images");
         assert_eq!(paths.look(&missing.join("a/web1.img")), Look::Missing(missing));
         assert!(lock(&paths.open).is_empty());
+    }
+
+    #[test]
+    fn storage_that_fails_is_told_from_a_file_that_is_forbidden() {
+        let (paths, file) = (Paths::default(), Path::new("/srv/vm/web1.img"));
+        assert_eq!(paths.look_with(file, |_| Err(nix::errno::Errno::ESTALE.into())), Look::Fails("Stale file handle"));
+        assert_eq!(paths.look_with(file, |_| Err(nix::errno::Errno::EACCES.into())), Look::Exists);
     }
 
     #[test]

@@ -1,19 +1,21 @@
-//! Notices storage that hangs. The guests hang too, although their processes run.
+//! Notices storage that hangs or fails. The guests have no disks then, although their processes run.
 //!
 //! The agent regularly reads a block from each mount and each device on which the emulators have their disks. Nothing can
 //! interrupt such a read. So each has a thread, and the next one begins only when it has ended.
 
-use crate::direct_read::read_block;
+use crate::direct_read::{read_block, storage_failure};
 use crate::domains::Domains;
 use crate::output::Output;
 use crate::threads::spawn;
 use belay_proto::agent::AgentEvent;
 use belay_system::mounts::Mounts;
-use std::collections::{BTreeMap, BTreeSet};
+use nix::errno::Errno;
+use nix::libc::{O_ACCMODE, O_RDONLY};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -22,6 +24,10 @@ const EVERY: Duration = Duration::from_secs(10);
 const HANGS_AFTER: Duration = Duration::from_secs(10);
 /// How often to look for disks that were added to a running domain.
 const DISKS_EVERY: u32 = 30;
+/// For so many rounds a new emulator may still be opening its disks.
+const OPENS_WITHIN: u32 = 3;
+/// Storage fails after so many failed reads in a row. Another path may take over after the first.
+const FAILS_AFTER: u32 = 2;
 
 /// Begins to watch.
 pub(crate) fn start(domains: Arc<Domains>, output: Arc<Output>) {
@@ -41,10 +47,10 @@ pub(crate) fn start(domains: Arc<Domains>, output: Arc<Output>) {
 #[derive(Debug, Default)]
 struct StorageWatch {
     rounds: u32,
-    /// The disks of each process.
-    disks: BTreeMap<u32, Vec<Disk>>,
-    /// The last read from each mount or device, and when it began. The thread that reads has the other reference.
-    reads: BTreeMap<String, (Instant, Arc<()>)>,
+    /// The disks of each process, and the round in which the process was first seen.
+    disks: BTreeMap<u32, (u32, Vec<Disk>)>,
+    /// By mount point or device.
+    places: BTreeMap<String, Place>,
     told: Option<BTreeMap<String, String>>,
 }
 
@@ -54,53 +60,123 @@ struct Disk {
     place: String,
     /// The emulator's open file.
     file: PathBuf,
+    /// An installation medium may fail without harm to the guest.
+    is_written: bool,
+}
+
+/// The reads from one mount or device.
+#[derive(Debug)]
+struct Place {
+    /// When the last one began.
+    began: Instant,
+    /// Its result. The thread that reads has the other reference.
+    failure: Arc<OnceLock<Option<&'static str>>>,
+    /// The first error of those before it that failed in a row, and their number.
+    failed: Option<(&'static str, u32)>,
+}
+
+impl Place {
+    fn is_read(&self) -> bool {
+        self.failure.get().is_none() && Arc::strong_count(&self.failure) > 1
+    }
+
+    /// The reads that have failed in a row, also the last one if it has ended.
+    fn failures(&self) -> Option<(&'static str, u32)> {
+        match (self.failure.get(), self.failed) {
+            (None, failed) => failed,
+            (Some(None), _) => None,
+            (Some(Some(error)), None) => Some((error, 1)),
+            (Some(Some(_)), Some((first, count))) => Some((first, count.saturating_add(1))),
+        }
+    }
+
+    /// The place as the cluster hears of it, if it hangs or fails.
+    fn trouble(&self, name: &str, now: Instant) -> Option<String> {
+        match self.failures() {
+            Some((error, count)) if count >= FAILS_AFTER => Some(format!("{name} ({error})")),
+            _ => (self.is_read() && now.duration_since(self.began) >= HANGS_AFTER).then(|| name.to_owned()),
+        }
+    }
 }
 
 impl StorageWatch {
-    /// Begins the reads that are due. Returns the domains whose storage hangs, if that has changed.
+    /// Begins the reads that are due. Returns the domains whose storage hangs or fails, if that has changed.
     fn look(&mut self, processes: &[(String, u32)], now: Instant) -> Option<BTreeMap<String, String>> {
-        let again = self.rounds.is_multiple_of(DISKS_EVERY);
-        self.rounds = self.rounds.wrapping_add(1);
-        self.disks.retain(|pid, _| !again && processes.iter().any(|(_, known)| known == pid));
-        for (_, pid) in processes {
-            self.disks.entry(*pid).or_insert_with(|| disks(*pid).unwrap_or_default());
+        self.find_disks(processes);
+        let mut files: BTreeMap<&String, Vec<Disk>> = BTreeMap::new();
+        for disk in self.disks.values().flat_map(|(_, disks)| disks) {
+            files.entry(&disk.place).or_default().push(disk.clone());
         }
-        let places: BTreeMap<&String, &PathBuf> =
-            self.disks.values().flatten().map(|disk| (&disk.place, &disk.file)).collect();
-        self.reads.retain(|place, (_, thread)| places.contains_key(place) || Arc::strong_count(thread) > 1);
-        for (place, file) in places {
-            if self.reads.get(place).is_none_or(|(_, thread)| Arc::strong_count(thread) == 1) {
-                let (ended, file) = (Arc::new(()), file.clone());
-                self.reads.insert(place.clone(), (now, Arc::clone(&ended)));
+        self.places.retain(|name, place| files.contains_key(name) || place.is_read());
+        let news = self.troubles(processes, now);
+        for (name, files) in files {
+            if self.places.get(name).is_none_or(|place| !place.is_read()) {
+                let (failure, failed) = (Arc::new(OnceLock::new()), self.places.get(name).and_then(Place::failures));
+                self.places.insert(name.clone(), Place { began: now, failure: Arc::clone(&failure), failed });
                 spawn("read", move || {
-                    // A failure is an answer too. The emulator gets it as well, and pauses the guest.
-                    let _ = read_block(&file);
-                    drop(ended);
+                    failure.get_or_init(|| failure_of_all(&files, read_block));
                 });
             }
         }
-        self.news(processes, now)
+        self.news(news)
     }
 
-    fn news(&mut self, processes: &[(String, u32)], now: Instant) -> Option<BTreeMap<String, String>> {
-        let open = || self.reads.iter().filter(|(_, (_, thread))| Arc::strong_count(thread) > 1);
-        let hanging: BTreeSet<&String> = open()
-            .filter(|(_, (began, _))| now.duration_since(*began) >= HANGS_AFTER)
-            .map(|(place, _)| place)
-            .collect();
-        let of_domain = |(name, pid): &(String, u32)| {
-            let disk = self.disks.get(pid)?.iter().find(|disk| hanging.contains(&disk.place))?;
-            Some((name.clone(), disk.place.clone()))
-        };
-        let domains: BTreeMap<String, String> = processes.iter().filter_map(of_domain).collect();
-        // The daemon may know more from the agent before this one, until the first reads have ended.
-        let too_early = self.told.is_none() && open().count() > hanging.len();
-        if too_early || self.told.as_ref() == Some(&domains) {
-            return None;
+    fn find_disks(&mut self, processes: &[(String, u32)]) {
+        let round = self.rounds;
+        self.rounds = round.wrapping_add(1);
+        self.disks.retain(|pid, _| processes.iter().any(|(_, known)| known == pid));
+        for (_, pid) in processes {
+            let (first, known) = self.disks.entry(*pid).or_insert((round, Vec::new()));
+            if round.wrapping_sub(*first) < OPENS_WITHIN || round.is_multiple_of(DISKS_EVERY) {
+                *known = disks(*pid).unwrap_or_default();
+            }
         }
-        self.told = Some(domains.clone());
-        Some(domains)
     }
+
+    /// The domains whose storage hangs or fails. `None` if that is not known yet.
+    fn troubles(&self, processes: &[(String, u32)], now: Instant) -> Option<BTreeMap<String, String>> {
+        let trouble = |disk: &Disk| self.places.get(&disk.place)?.trouble(&disk.place, now);
+        let of_domain =
+            |(name, pid): &(String, u32)| Some((name.clone(), self.disks.get(pid)?.1.iter().find_map(trouble)?));
+        // The daemon may know more from the agent before this one, until the first reads have a result.
+        let is_known = |disk: &Disk| {
+            let works = |place: &Place| !place.is_read() && place.failures().is_none();
+            trouble(disk).is_some() || self.places.get(&disk.place).is_some_and(works)
+        };
+        let is_early = self.told.is_none()
+            && self.rounds <= OPENS_WITHIN
+            && !self.disks.values().flat_map(|(_, disks)| disks).all(is_known);
+        (!is_early).then(|| processes.iter().filter_map(of_domain).collect())
+    }
+
+    fn news(&mut self, troubles: Option<BTreeMap<String, String>>) -> Option<BTreeMap<String, String>> {
+        let troubles = troubles.filter(|troubles| self.told.as_ref() != Some(troubles))?;
+        self.told = Some(troubles.clone());
+        Some(troubles)
+    }
+}
+
+/// The first error, if the storage gives no file, and a guest writes to one of them. One file alone may have a bad block, or may have
+/// been deleted on the server.
+fn failure_of_all(disks: &[Disk], read: impl Fn(&Path) -> io::Result<Vec<u8>>) -> Option<&'static str> {
+    let mut first = None;
+    for disk in disks {
+        let error = read(&disk.file).err()?;
+        // The emulator has closed it.
+        if error.kind() == io::ErrorKind::NotFound {
+            continue;
+        }
+        let failure = storage_failure(&error)?;
+        // A file that was replaced on the server is stale, and its mount is not.
+        let is_stale = error.raw_os_error() == Some(Errno::ESTALE as i32);
+        if is_stale {
+            storage_failure(&read(Path::new(&disk.place)).err()?)?;
+        }
+        if disk.is_written {
+            first = first.or(Some(failure));
+        }
+    }
+    first
 }
 
 /// The disks that a process has open. This reads nothing from them, since they may hang.
@@ -111,18 +187,24 @@ fn disks(pid: u32) -> io::Result<Vec<Disk>> {
     for entry in fs::read_dir(process.join("fd"))?.flatten() {
         let (file, number) = (entry.path(), entry.file_name());
         let Ok(target) = fs::read_link(&file) else { continue };
+        let info = fs::read_to_string(process.join("fdinfo").join(number)).unwrap_or_default();
         let place = if let Ok(device) = target.strip_prefix("/dev") {
             let is_block = Path::new("/sys/class/block").join(device.file_name().unwrap_or_default()).exists();
             is_block.then(|| target.display().to_string())
         } else if target.is_absolute() {
-            let info = fs::read_to_string(process.join("fdinfo").join(number)).unwrap_or_default();
             mount_point(&mounts, &info)
         } else {
             None
         };
-        disks.extend(place.map(|place| Disk { place, file }));
+        disks.extend(place.map(|place| Disk { place, file, is_written: is_open_for_writing(&info) }));
     }
     Ok(disks)
+}
+
+/// By the octal flags in `fdinfo`.
+fn is_open_for_writing(info: &str) -> bool {
+    let flags = info.lines().find_map(|line| i32::from_str_radix(line.strip_prefix("flags:")?.trim(), 8).ok());
+    flags.is_some_and(|flags| flags & O_ACCMODE != O_RDONLY)
 }
 
 /// The mount point of an open file, from `mountinfo` and `fdinfo`. `None` for file systems that are only in memory.
@@ -157,24 +239,68 @@ mod tests {
         let file = tempfile::NamedTempFile::new_in(env!("CARGO_MANIFEST_DIR")).expect("a file");
         let found = disks(std::process::id()).expect("this process");
         let ours = found.iter().find(|disk| fs::read_link(&disk.file).is_ok_and(|path| path == file.path()));
-        assert!(ours.is_some_and(|disk| !disk.place.is_empty()), "{found:?}");
+        assert!(ours.is_some_and(|disk| !disk.place.is_empty() && disk.is_written), "{found:?}");
         assert!(ours.is_some_and(|disk| read_block(&disk.file).is_ok()));
+    }
+
+    /// web1 has its disk on `/srv/vm`, where this is known.
+    fn watch_with(place: Place) -> StorageWatch {
+        let disk = vec![Disk { place: "/srv/vm".to_owned(), file: PathBuf::from("/nowhere"), is_written: true }];
+        StorageWatch {
+            disks: BTreeMap::from([(1, (0, disk))]),
+            places: BTreeMap::from([("/srv/vm".to_owned(), place)]),
+            ..StorageWatch::default()
+        }
+    }
+
+    fn news(watch: &mut StorageWatch, now: Instant) -> Option<Vec<String>> {
+        let troubles = watch.troubles(&[("web1".to_owned(), 1)], now);
+        watch.news(troubles).map(|domains| domains.into_values().collect())
     }
 
     #[test]
     fn storage_that_hangs_is_reported_once_and_again_when_it_answers() {
-        let disk = |place: &str| vec![Disk { place: place.to_owned(), file: PathBuf::from("/nowhere") }];
-        let mut watch = StorageWatch { rounds: 1, ..StorageWatch::default() };
-        watch.disks = BTreeMap::from([(1, disk("/srv/vm")), (2, disk("/local"))]);
-        let (start, thread) = (Instant::now(), Arc::new(()));
-        let hung = Arc::clone(&thread);
-        watch.reads.insert("/srv/vm".to_owned(), (start, thread));
-        let processes = [("web1".to_owned(), 1), ("web2".to_owned(), 2)];
-        assert_eq!(watch.news(&processes, start + Duration::from_secs(9)), None, "it may only be slow");
-        let hangs = BTreeMap::from([("web1".to_owned(), "/srv/vm".to_owned())]);
-        assert_eq!(watch.news(&processes, start + HANGS_AFTER), Some(hangs));
-        assert_eq!(watch.news(&processes, start + HANGS_AFTER * 2), None);
-        drop(hung);
-        assert_eq!(watch.news(&processes, start + HANGS_AFTER * 3), Some(BTreeMap::new()));
+        let (began, thread) = (Instant::now(), Arc::new(OnceLock::new()));
+        let watch = &mut watch_with(Place { began, failure: Arc::clone(&thread), failed: None });
+        assert_eq!(news(watch, began + Duration::from_secs(9)), None, "it may only be slow");
+        assert_eq!(news(watch, began + HANGS_AFTER), Some(vec!["/srv/vm".to_owned()]));
+        assert_eq!(news(watch, began + HANGS_AFTER * 2), None);
+        thread.set(None).expect("the first result");
+        assert_eq!(news(watch, began + HANGS_AFTER * 3), Some(Vec::new()));
+    }
+
+    #[test]
+    fn storage_fails_from_the_second_error_on_until_a_read_works() {
+        let began = Instant::now();
+        let after = |failed, last| {
+            news(&mut watch_with(Place { began, failure: Arc::new(OnceLock::from(last)), failed }), began)
+        };
+        assert_eq!(after(None, Some("I/O error")), None, "another path may take over");
+        assert_eq!(
+            after(Some(("I/O error", 1)), Some("Stale file handle")),
+            Some(vec!["/srv/vm (I/O error)".to_owned()])
+        );
+        assert_eq!(after(Some(("I/O error", 9)), None), Some(Vec::new()));
+    }
+
+    #[test]
+    fn one_file_that_fails_is_no_failure_of_its_storage() {
+        let read = |file: &Path| match file.to_str() {
+            Some("broken") => Err(Errno::EIO.into()),
+            Some("stale" | "/stale") => Err(Errno::ESTALE.into()),
+            Some("closed") => Err(Errno::ENOENT.into()),
+            Some("forbidden") => Err(Errno::EACCES.into()),
+            _ => Ok(Vec::new()),
+        };
+        let failure = |place: &str, files: [&str; 2], is_written| {
+            failure_of_all(&files.map(|file| Disk { place: place.to_owned(), file: file.into(), is_written }), read)
+        };
+        assert_eq!(failure("/srv", ["closed", "broken"], true), Some("I/O error"));
+        assert_eq!(failure("/stale", ["stale", "stale"], true), Some("Stale file handle"));
+        assert_eq!(failure("/srv", ["broken", "good"], true), None);
+        assert_eq!(failure("/srv", ["broken", "forbidden"], true), None, "the emulator may have the right");
+        assert_eq!(failure("/srv", ["closed", "closed"], true), None);
+        assert_eq!(failure("/srv", ["stale", "stale"], true), None, "they were replaced on the server");
+        assert_eq!(failure("/srv", ["broken", "broken"], false), None, "they are only media");
     }
 }

@@ -139,6 +139,11 @@ rows! { FenceDaemon {
     /// How long [storage may hang](shared-storage.md#storage-that-hangs-on-one-host) on one host only, until that host gives
     /// its VMs up. 0 means for ever.
     "storage_timeout" new: Duration => storage_timeout = Span::seconds(60);
+    /// How long a VM may wait for a host whose [libvirt does not answer](failover.md#libvirt-does-not-answer), until Belay fences
+    /// that host. After half of this time, Belay restarts libvirt. With 0 it does neither.
+    "hypervisor_timeout" new: Duration => hypervisor_timeout = Span::seconds(300);
+    /// How long a host that is [cut off from its storage](shared-storage.md) stays so, until it restarts itself. 0 means for ever.
+    "cut_off_timeout" new: Duration => cut_off_timeout = Span::seconds(300);
 } other fields { survivor }}
 
 rows! { const NOTIFICATIONS {

@@ -63,12 +63,15 @@ impl Shell {
                 Action::KeepDefinition { vm, version, text } => definitions.push((vm, version, text)),
                 Action::GiveUp => super::reset::give_up(),
                 Action::PowerOff => self.power_off(),
+                Action::Reboot => self.reboot(),
+                Action::RestartHypervisor => self.restart_libvirt(),
                 Action::StopAlone(assignments) => {
                     self.trees.assign(&assignments);
                     self.vms.assign(assignments);
                 }
                 Action::LeaveRing => self.may_leave_ring(),
                 Action::ArmWatchdog { asked, timeout } => self.arm_watchdog(asked, timeout),
+                Action::KeepWatchdog { asked, resets_within } => self.watchdog.go_on(asked, resets_within),
                 Action::DisarmWatchdog => self.watchdog.disarm(),
                 Action::FeedWatchdog { until_ms } => self.feed_watchdog(until_ms),
                 Action::ReleaseRing => self.ring.release(),

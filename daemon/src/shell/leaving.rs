@@ -13,7 +13,7 @@
 
 use super::logind::Announcement;
 use super::{Shell, systemd, terminals};
-use crate::settings::{OnStop, RingKind};
+use crate::settings::OnStop;
 use belay_engine::node::Event;
 use belay_proto::control::Status;
 use belay_proto::entry::Departure;
@@ -79,8 +79,7 @@ impl Shell {
         if self.leaving.as_ref().is_some_and(|leaving| leaving.how == Departure::ShutDown) {
             return;
         }
-        // The hosts of the demo are processes on a developer's machine.
-        if !systemd::is_present() || self.settings.ring != RingKind::Corosync {
+        if !self.is_service_of_a_host() {
             return tracing::warn!(
                 "the cluster shuts down, but this belayd is no service of a host: nothing is switched off"
             );

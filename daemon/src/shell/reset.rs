@@ -1,7 +1,8 @@
 //! Gives the watchdog the timeout that the ring needs. Announces that it is about to reset this host, and reports the reason
-//! after the boot. Ends a daemon whose host gives up.
+//! after the boot. Restarts libvirt or the host, and ends a daemon whose host gives up.
 
-use super::{Shell, terminals};
+use super::{Shell, systemd, terminals};
+use crate::settings::RingKind;
 use crate::watchdog::{Need, note};
 use belay_engine::node::Event;
 use belay_proto::entry::What;
@@ -18,6 +19,34 @@ pub(super) fn give_up() -> ! {
 }
 
 impl Shell {
+    /// The hosts of the demo are processes on a developer's machine.
+    pub(super) fn is_service_of_a_host(&self) -> bool {
+        systemd::is_present() && self.settings.ring == RingKind::Corosync
+    }
+
+    pub(super) fn reboot(&self) {
+        if !self.is_service_of_a_host() {
+            return tracing::warn!("this belayd is no service of a host: nothing is restarted");
+        }
+        tokio::spawn(async {
+            if let Err(error) = systemd::reboot().await {
+                tracing::error!("this host does not restart: {error}; type: systemctl reboot");
+            }
+        });
+    }
+
+    pub(super) fn restart_libvirt(&self) {
+        // Only the system's libvirt has a hook, and a unit.
+        if !self.is_service_of_a_host() || self.hook.is_none() {
+            return tracing::warn!("this hypervisor is no service of a host: nothing is restarted");
+        }
+        tokio::spawn(async {
+            if let Err(error) = systemd::restart_libvirt().await {
+                tracing::error!("libvirt was not restarted: {error}; type: systemctl restart libvirtd");
+            }
+        });
+    }
+
     pub(super) fn arm_watchdog(&mut self, asked: Index, configured: Span) {
         if let Some(timeout) = self.need(configured).and_then(|need| self.watchdog.arm(asked, need)) {
             // Fails only when the main loop has ended.

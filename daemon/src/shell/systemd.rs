@@ -105,6 +105,16 @@ pub(super) async fn power_off() -> std::io::Result<()> {
     order(&["start", "--no-block", "--job-mode=replace-irreversibly", "poweroff.target"]).await
 }
 
+/// Begins an orderly restart of the host, unless a program blocks that.
+pub(super) async fn reboot() -> std::io::Result<()> {
+    order(&["reboot", "--check-inhibitors=yes"]).await
+}
+
+/// Restarts the daemon of libvirt that runs. A pattern matches only loaded units, and a stopped one stays so.
+pub(super) async fn restart_libvirt() -> std::io::Result<()> {
+    order(&["try-restart", "--no-block", "libvirt[d].service", "virtqemu[d].service"]).await
+}
+
 async fn order(arguments: &[&str]) -> std::io::Result<()> {
     let ended = systemctl(arguments, ACCEPTS_WITHIN).await?;
     if ended.status.success() { Ok(()) } else { Err(std::io::Error::other(ended.stderr.trim())) }

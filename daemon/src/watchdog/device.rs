@@ -101,6 +101,12 @@ impl Device {
         Ok(Times { timeout, resets_within: driver.resets_within(timeout) })
     }
 
+    /// The timeout that is set. A pipe has the expected one.
+    pub(super) fn timeout(&self, expected: Duration) -> nix::Result<Duration> {
+        let seconds = self.call(get_timeout, i32::try_from(expected.as_secs()).unwrap_or(i32::MAX))?;
+        Ok(Duration::from_secs(seconds.unsigned_abs().into()))
+    }
+
     /// Makes one of the calls above that take a number, and returns the number that the driver leaves. A pipe accepts all.
     fn call(&self, call: unsafe fn(RawFd, *mut i32) -> nix::Result<i32>, mut number: i32) -> nix::Result<i32> {
         if self.is_real {

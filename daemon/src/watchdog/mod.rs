@@ -90,6 +90,8 @@ pub(crate) struct Watchdog {
     /// Why it cannot be used. Each reason is logged once.
     trouble: String,
     retry_ms: u64,
+    /// The question that a former daemon has answered, if this one cannot go on with its device, and when to say so again.
+    unanswered: Option<(Index, u64)>,
 }
 
 #[derive(Debug)]
@@ -132,11 +134,12 @@ impl Watchdog {
         }
         let folder = std::env::var_os("NOTIFY_SOCKET").and(std::env::var_os("RUNTIME_DIRECTORY"));
         let holder = folder.map(|folder| Holder::new(Path::new(&folder)));
-        Self { path, armed, holder, trouble: String::new(), retry_ms: 0 }
+        Self { path, armed, holder, trouble: String::new(), retry_ms: 0, unanswered: None }
     }
 
     /// Arms the device for this question, if that is not done yet. Returns the longest time from a feeding to the reset.
     pub(crate) fn arm(&mut self, asked: Index, need: Need) -> Option<Span> {
+        self.unanswered = None;
         // The members may rely on the first answer already.
         if let Some(answer) = self.armed.as_ref().and_then(|armed| armed.answer).filter(|answer| answer.asked == asked)
         {
@@ -163,6 +166,18 @@ impl Watchdog {
                 None
             }
         }
+    }
+
+    /// The members rely on the answer of a former daemon, so the device keeps its timeout. Without the device, the cluster has to ask
+    /// anew.
+    pub(crate) fn go_on(&mut self, asked: Index, resets_within: Span) {
+        let Some((timeout, armed)) =
+            self.armed.as_mut().and_then(|armed| Some((armed.device.timeout(resets_within.into()).ok()?, armed)))
+        else {
+            return self.unanswered = Some((asked, 0));
+        };
+        let times = Times { timeout, resets_within: resets_within.into() };
+        armed.answer = Some(Answer { asked, wanted: timeout, times, ask_again_ms: 0 });
     }
 
     /// Logs a warning, unless it was the last one.
@@ -200,6 +215,10 @@ impl Watchdog {
 
     /// The question that the cluster has to ask anew, because the device needs another timeout now.
     pub(crate) fn outdated(&mut self, need: Need) -> Option<Index> {
+        if let Some((asked, again_ms)) = self.unanswered.as_mut().filter(|(_, again_ms)| *again_ms <= now().mono_ms) {
+            *again_ms = now().mono_ms + ASK_AGAIN_MS;
+            return Some(*asked);
+        }
         let answer = self.armed.as_mut()?.answer.as_mut()?;
         let fits = answer.wanted == need.wanted && answer.times.timeout >= need.least;
         if fits || now().mono_ms < answer.ask_again_ms {
@@ -233,6 +252,7 @@ impl Watchdog {
 
     /// Disarms the device. No other host relies on it any more.
     pub(crate) fn disarm(&mut self) {
+        self.unanswered = None;
         let device = match self.armed.take() {
             Some(armed) => Ok(armed.device),
             // The service was stopped while the device was armed.

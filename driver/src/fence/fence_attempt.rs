@@ -97,8 +97,10 @@ impl FenceAttempt {
                 self.method_failed("", &DeviceError::None);
                 continue;
             }
-            if let Some(why) = self.work.checks.refused.get(&self.method.position) {
-                self.method_failed("", &DeviceError::Failed(why.clone()));
+            if let Some(refusal) = self.refusal()
+                && !self.work.checks.readable.contains(&self.method.position)
+            {
+                self.method_failed("", &refusal);
                 continue;
             }
             let (done, left) = method.devices.split_at(self.method.device.min(method.devices.len()));
@@ -126,10 +128,19 @@ impl FenceAttempt {
                 Ok(call) if self.work.only_ask && !call.known().has_status => {
                     self.method_failed("", &DeviceError::Failed("its agent has no status".into()));
                 }
-                Ok(call) => return self.choose_action(context, call),
+                Ok(call) => match self.refusal() {
+                    Some(refusal) if !call.known().has_status => self.method_failed("", &refusal),
+                    Some(_) => return self.fence(context, Call { asks_first: true, ..call }),
+                    None => return self.choose_action(context, call),
+                },
                 Err(error) => self.method_failed(&self.device_label(), &error),
             }
         }
+    }
+
+    /// Why the current method must switch nothing.
+    fn refusal(&self) -> Option<DeviceError> {
+        self.work.checks.refused.get(&self.method.position).cloned().map(DeviceError::Failed)
     }
 
     /// Most agents switch the victim off now and on later. Some cannot.
@@ -381,6 +392,7 @@ impl Attempt for FenceAttempt {
         self.outdated = work.methods != self.work.methods || work.devices != self.work.devices;
         if !self.outdated {
             self.work.checks.refused.extend(work.checks.refused.clone());
+            self.work.checks.readable.retain(|position| work.checks.readable.contains(position));
         }
         self.work.checks.in_ring = work.checks.in_ring;
         self.stage.take_if(|stage| matches!(stage, Stage::WaitsForRing(_)) && !work.checks.in_ring)?;
@@ -460,7 +472,13 @@ impl Attempt for FenceAttempt {
             (Some(Stage::Asks(..)), _) if self.work.only_ask => {
                 self.device_failed(context, DeviceError::Failed("it does not say that the host is off".into()))
             }
-            (Some(Stage::Asks(call, _)), how) => self.not_found_off(context, call, &how),
+            (Some(Stage::Asks(call, _)), how) => match self.refusal() {
+                Some(refusal) => {
+                    self.method_failed("", &refusal);
+                    self.next_device(context)
+                }
+                None => self.not_found_off(context, call, &how),
+            },
             (Some(Stage::Fences(..)), RunEnd::Failed { .. }) if mutant::is(Mutant::FailedAgentConfirms) => {
                 self.method.device += 1;
                 self.next_device(context)

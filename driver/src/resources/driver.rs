@@ -48,6 +48,10 @@ impl ResourceDriver {
         match event {
             ResourceEvent::Assigned(assignments) => self.assign(now, assignments),
             ResourceEvent::Said(Message::Hello { .. }) => {
+                // The cluster repeats the stops that have failed without the agent when it gets an inventory.
+                if matches!(self.link, Link::Down { records: Some(_), .. }) {
+                    self.answered = None;
+                }
                 self.drop_calls();
                 self.link = Link::Up { conditions: BTreeMap::new(), watch: None };
                 self.watch();

@@ -167,7 +167,10 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
         (Stopping { then, .. }, Event::Stopped)
         | (Stopping { then: then @ AfterStop::Start { .. }, .. }, Event::NothingToStop)
         | (Seeking { then: Some(then), .. }, Event::FoundNowhere) => after_stop(phase, *then),
-        (Stopping { owner, then }, Event::NothingToStop) => {
+        (Failed { why: Failure::NotStopped { then: then @ AfterStop::Start { .. } }, .. }, Event::NothingToStop) => {
+            after_stop(phase, *then)
+        }
+        (Stopping { owner, then } | Failed { at: owner, why: Failure::NotStopped { then } }, Event::NothingToStop) => {
             Next::quietly(Seeking { owner: *owner, left: GoneReason::Missing, then: Some(*then) })
         }
         (

@@ -208,6 +208,17 @@ impl Phase {
         matches!(self, Self::Failed { at, why: Failure::NotStopped { .. } } if *at == host)
     }
 
+    /// Whether it should run, and this host has to end a start, a stop or a migration first.
+    pub(crate) fn is_on_its_way_at(&self, host: NodeId) -> bool {
+        match *self {
+            Self::Starting { owner: at } | Self::Migrating { from: at, .. } => at == host,
+            Self::Stopping { owner: at, then } | Self::Failed { at, why: Failure::NotStopped { then } } => {
+                at == host && matches!(then, AfterStop::Start { .. } | AfterStop::Return { .. })
+            }
+            _ => false,
+        }
+    }
+
     /// Whether no work on it is under way, so that its next request can begin.
     #[must_use]
     pub fn rests(&self) -> bool {

@@ -170,6 +170,8 @@ impl Node {
             chores.ring_stop.tell_that_ring_runs(replica, step);
             heartbeat::report_wall_clock(replica, step);
             replica.probe_store(step);
+            chores.hypervisor.restart_if_due(replica, step);
+            chores.cut_off.restart_if_due(replica, step);
         }
         chores.lease.give_sign(replica, step);
         chores.ticks.send_if_due(replica, step);

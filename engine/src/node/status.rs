@@ -88,7 +88,9 @@ impl Node {
     fn alarms(&self, now: Now) -> Vec<Alarm> {
         let mut alarms: Vec<Alarm> = self.replica.own_alarms(now).collect();
         alarms.extend(self.chores.file.alarm(&self.replica));
-        alarms.extend(self.state().alarms());
+        // Without quorum, the state says nothing about the time since its last entry.
+        let time = if self.quorate() { self.replica.time(now) } else { self.state().time() };
+        alarms.extend(self.state().alarms_at(time));
         // The first host of the morning still has the state of the night.
         if self.quorate() {
             alarms.extend(self.state().shutdown_alarm());

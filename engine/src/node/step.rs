@@ -226,6 +226,13 @@ pub enum Action {
         /// The least timeout.
         timeout: Span,
     },
+    /// The others rely on the watchdog as a former daemon has armed it. Leave it so, or report [`What::WatchdogOutdated`].
+    KeepWatchdog {
+        /// The question that the former daemon has answered.
+        asked: Index,
+        /// Its answer.
+        resets_within: Span,
+    },
     /// Disarm the watchdog. No other host relies on it any more.
     DisarmWatchdog,
     /// Feed the watchdog now, but not after this time of the monotonic clock.
@@ -233,9 +240,13 @@ pub enum Action {
         /// The last moment.
         until_ms: u64,
     },
-    /// Storage hangs on this host, and others can run its VMs. End the daemon at once and for good, so that they fence this
-    /// host.
+    /// This host gives up, in a protocol in which the others fence only a host without a daemon. End the daemon at once and for
+    /// good.
     GiveUp,
+    /// Ask the operating system to restart this host in order.
+    Reboot,
+    /// Ask the operating system to restart libvirt, unless an administrator has stopped it.
+    RestartHypervisor,
     /// The whole cluster shuts down. Ask the operating system to shut this host down in order.
     PowerOff,
     /// This host shuts down without quorum. Give this list to the drivers of services only: the cluster has not decided it.

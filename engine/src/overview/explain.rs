@@ -87,7 +87,7 @@ impl<'a> Overview<'a> {
         match obstacle {
             Obstacle::Offline => format!("{here} is not online"),
             Obstacle::NotReady => match self.membership.get(node).and_then(|host| host.evacuation.as_ref()) {
-                Some(evacuation) => format!("{here} could not stop {}, and is being emptied", evacuation.service),
+                Some(evacuation) => format!("{here} {}, and is being emptied", evacuation.words()),
                 None => format!("the hypervisor of {here} has not answered yet"),
             },
             Obstacle::CutOff => format!("{here} is cut off from its storage"),

@@ -12,7 +12,7 @@ use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::{CannotStart, Hindrance, NEW_HOST_TIMEOUT};
 use belay_config::model::Policy;
-use belay_proto::{Code, NodeId, NodeMode, ServiceName, Span, Timestamp};
+use belay_proto::{Code, NodeId, NodeMode, Rule, ServiceName, Span, Timestamp};
 
 /// How long a service waits for the hypervisor of the host it was asked to start on.
 const PREFERRED_HOST_TIMEOUT: Span = Span::seconds(30);
@@ -165,6 +165,15 @@ impl Overview<'_> {
             return false;
         }
         self.split_since().is_none_or(|split| record.owned_since.is_some_and(|since| since < split))
+    }
+
+    /// With `two_node`: whether the daemon of the other host was stopped. That may last for days, and only a restart in place is
+    /// safe meanwhile.
+    pub(crate) fn other_half_has_left(self) -> bool {
+        let has_left = |(id, node): (NodeId, &NodeRecord)| {
+            self.is_other_half(id, node) && node.standing == Standing::Left { stopped: false }
+        };
+        self.context.has(Rule::PairsRestartInPlace) && !self.context.locked && self.membership.iter().any(has_left)
     }
 
     /// With `two_node`: since when the other host has had a standing in which it may act alone.

@@ -21,25 +21,35 @@ use crate::state::membership::record::Evacuation;
 use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
 use crate::state::trees::leaves_addresses;
-use belay_proto::{NodeId, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, Rule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
 /// How long the other services of the host have to leave.
-const LEAVE_WITHIN: Span = Span::seconds(60);
+pub(super) const LEAVE_WITHIN: Span = Span::seconds(60);
 /// An empty host waits this long. Its clients get their answers, and its agent sees a resource that has ended late.
 const AT_LEAST: Span = Span::seconds(5);
+/// It waits this long if it is repeating the stop.
+const LAST_STOP_WITHIN: Span = Span::seconds(20);
 /// For this long after a host gave up because of a service, no other one does.
 const ONCE_WITHIN: Span = Span::seconds(3600);
 
 fn run(draft: &mut Draft<'_>) {
-    let Some((host, Evacuation { service, until })) = evacuation(draft.overview()) else { return begin(draft) };
+    let Some((host, evacuation)) = evacuation(draft.overview()) else { return begin(draft) };
+    if evacuation.is_for_hypervisor() {
+        return;
+    }
+    let Evacuation { service, until } = evacuation;
     let cause = Cause::from(draft.service(&service).and_then(ServiceRecord::last_event));
     if stuck_on(draft, &service) != Some(host) {
         return draft.decide(Decision::Host(host, HostOrder::Evacuate(None)), cause);
     }
     let overview = draft.overview();
-    let is_stuck = |record: &ServiceRecord| matches!(record.phase, Phase::Failed { at, .. } if at == host);
+    let is_stuck = |record: &ServiceRecord| {
+        // A request that waits is about to stop it again.
+        let is_asked = record.has_requests() && overview.context.has(Rule::FailedStopsAreRepeated);
+        matches!(record.phase, Phase::Failed { at, .. } if at == host) && !is_asked
+    };
     // Belay does not move a VM that runs although it is disabled or frozen, and fencing would kill it all the same.
     let is_there = |(name, record): &(&ServiceName, &ServiceRecord)| {
         Abilities::of(name).needs_hypervisor && record.extra_copies.contains_key(&host)
@@ -47,7 +57,13 @@ fn run(draft: &mut Draft<'_>) {
     let copies = overview.services.with(IndexKey::Copies).filter(is_there);
     let left: Vec<_> = overview.services.on(host).chain(copies).filter(|(name, _)| **name != service).collect();
     let is_empty = left.iter().all(|(_, record)| is_stuck(record));
-    if draft.time() < if is_empty { earliest(until) } else { until } {
+    let is_tried = draft.service(&service).is_some_and(|record| record.is_stopped_again_by().is_some());
+    let at = match (is_empty, is_tried) {
+        (true, false) => after(until, AT_LEAST),
+        (true, true) => after(until, LAST_STOP_WITHIN),
+        (false, _) => until,
+    };
+    if draft.time() < at {
         return;
     }
     let depends = |name: &ServiceName| overview.context.chain_from(name, |_| true).any(|other| *other == service);
@@ -70,15 +86,17 @@ fn due(state: &State) -> Option<Timestamp> {
     let until = evacuation(state.overview()).map(|(_, evacuation)| evacuation.until);
     let failed = state.overview().services.with(IndexKey::NotStopped);
     let again = failed.filter_map(|(_, record)| Some(record.tree.cost_a_host? + ONCE_WITHIN));
-    until.into_iter().chain(again.chain(until.map(earliest)).filter(|at| *at > state.time())).min()
+    let sooner = until.into_iter().flat_map(|until| [AT_LEAST, LAST_STOP_WITHIN].map(|span| after(until, span)));
+    until.into_iter().chain(again.chain(sooner).filter(|at| *at > state.time())).min()
 }
 
-/// When an empty host gives up.
-fn earliest(until: Timestamp) -> Timestamp {
-    Timestamp(until.0.saturating_sub(LEAVE_WITHIN.0)) + AT_LEAST
+/// So long after the beginning of an evacuation.
+fn after(until: Timestamp, span: Span) -> Timestamp {
+    Timestamp(until.0.saturating_sub(LEAVE_WITHIN.0)) + span
 }
 
-fn evacuation(Overview { membership, .. }: Overview<'_>) -> Option<(NodeId, Evacuation)> {
+/// One host at most is emptied at a time.
+pub(super) fn evacuation(Overview { membership, .. }: Overview<'_>) -> Option<(NodeId, Evacuation)> {
     membership.iter().find_map(|(id, node)| Some((id, node.evacuation.clone()?)))
 }
 
@@ -107,11 +125,9 @@ fn stuck_on(state: &State, name: &ServiceName) -> Option<NodeId> {
         && !context.goes_down()
         && record.tree.unmanaged.keys().all(|host| *host == at)
         && overview.dependency_missing(policy).is_none();
-    let is_alone = state.victims().next().is_none()
-        && membership.iter().all(|(_, node)| !node.in_view() || node.hanging_storage.gives_up().is_none());
     let first_method = context.host(at)?.methods.first();
     let keeps_address = tree.has_address() && first_method.is_some_and(|it| leaves_addresses(context, at, &it.name));
-    if is_spent || !could_start || !is_alone || keeps_address || !record.suspects.contains(&at) {
+    if is_spent || !could_start || !give_up::is_calm(state) || keeps_address || !record.suspects.contains(&at) {
         return None;
     }
     let can_run = |other: &NodeId| {

@@ -9,7 +9,7 @@ use crate::state::decision::{Cause, Decision, Draft, HostOrder};
 use crate::state::fencing::Victim;
 use crate::state::membership::record::Standing;
 use belay_config::model::{Node, Survivor};
-use belay_proto::{NodeId, Timestamp};
+use belay_proto::{NodeId, Rule, Timestamp};
 use std::cmp::Reverse;
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -25,15 +25,14 @@ fn run(draft: &mut Draft<'_>) {
     if draft.victims().next().is_none() || !is_armed {
         return;
     }
-    let fencers = draft.overview().membership.online();
-    let is_due = |victim: &Victim| match &victim.attempt {
-        Some(attempt) => !fencers.contains(&attempt.by),
+    let is_due = |(node, victim): &(NodeId, &Victim)| match &victim.attempt {
+        Some(attempt) => !fencers(draft, *node).contains(&attempt.by),
         None => victim.not_before <= draft.time(),
     };
-    let due: Vec<NodeId> = draft.victims().filter(|(_, victim)| is_due(victim)).map(|(id, _)| id).collect();
+    let due: Vec<NodeId> = draft.victims().filter(is_due).map(|(id, _)| id).collect();
     for node in due {
         let Some(victim) = draft.fencing().victim(node) else { continue };
-        if let Some(order) = next_step(draft, node, victim, &fencers) {
+        if let Some(order) = next_step(draft, node, victim, &fencers(draft, node)) {
             let cause = Cause::from(victim.cause);
             draft.decide(Decision::Host(node, order), cause);
         }
@@ -42,6 +41,17 @@ fn run(draft: &mut Draft<'_>) {
 
 fn due(state: &State) -> Option<Timestamp> {
     state.victims().filter_map(|(_, victim)| victim.wake_at(state.time())).min()
+}
+
+/// The members that stay. Without any, those that cannot leave before the victim is down.
+fn fencers(state: &State, victim: NodeId) -> Vec<NodeId> {
+    let Overview { context, membership, services } = state.overview();
+    let online = membership.online();
+    if !online.is_empty() || !context.has(Rule::LeavingMembersFence) {
+        return online;
+    }
+    let waits = |id: &NodeId| services.on(*id).any(|(_, record)| record.waits_for_proof(victim));
+    membership.iter().filter(|(_, record)| record.is_emptied()).map(|(id, _)| id).filter(waits).collect()
 }
 
 fn next_step(state: &State, node: NodeId, victim: &Victim, fencers: &[NodeId]) -> Option<HostOrder> {

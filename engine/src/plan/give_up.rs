@@ -30,12 +30,15 @@ fn run(draft: &mut Draft<'_>) {
 fn needed_again(state: &State) -> Option<NodeId> {
     let Overview { context, membership, .. } = state.overview();
     let (id, _) = membership.iter().find(|(_, it)| it.in_view() && it.hanging_storage.gives_up().is_some())?;
-    (context.has(Rule::GivingUpCanBeTakenBack) && majority_without(state, id).is_none()).then_some(id)
+    // The protocol has risen since the decision, so its daemon does not end any more.
+    let is_outdated = context.has(Rule::HostsVoteUntilFenced);
+    (is_outdated || context.has(Rule::GivingUpCanBeTakenBack) && majority_without(state, id).is_none()).then_some(id)
 }
 
 /// Later, only another entry makes a difference.
 fn due(state: &State) -> Option<Timestamp> {
-    earliest(state).filter(|at| *at > state.time())
+    let spared = state.overview().membership.iter().filter_map(|(_, record)| record.spared_until);
+    earliest(state).into_iter().chain(spared).filter(|at| *at > state.time()).min()
 }
 
 /// When the present checks have stood for long enough. While a host gives up, no other one does.
@@ -51,13 +54,30 @@ fn earliest(state: &State) -> Option<Timestamp> {
 fn reason(state: &State, id: NodeId, record: &NodeRecord) -> Option<HostOrder> {
     let hanging = Some(&record.hanging_storage.services).filter(|hanging| !hanging.is_empty())?;
     let rest = survivors(state, id)?;
-    let mut owned = hanging.iter().filter(|(name, _)| {
-        state.service(name).is_some_and(|record| record.phase == Phase::Started { owner: id } && !record.frozen)
-    });
+    let is_weighed = state.overview().context.has(Rule::StorageTroubleIsWeighed);
+    if is_weighed && most_have(state, |record| !record.hanging_storage.services.is_empty()) {
+        return None;
+    }
+    let should_run = |phase: &Phase| *phase == Phase::Started { owner: id } || is_weighed && phase.is_on_its_way_at(id);
+    let mut owned = hanging
+        .iter()
+        .filter(|(name, _)| state.service(name).is_some_and(|record| should_run(&record.phase) && !record.frozen));
     owned.find_map(|(name, place)| {
         let other = *rest.iter().find(|other| could_run(state, name, **other))?;
         Some(HostOrder::GiveUp { place: place.clone(), service: name.clone(), other })
     })
+}
+
+/// Whether most members have a trouble. Then its cause is not in one host.
+pub(super) fn most_have(state: &State, trouble: impl Fn(&NodeRecord) -> bool) -> bool {
+    let members = || state.overview().membership.iter().filter(|(_, record)| record.in_view());
+    members().filter(|(_, record)| trouble(record)).count() * 2 > members().count()
+}
+
+/// Whether no host is being fenced, or is about to be.
+pub(super) fn is_calm(state: &State) -> bool {
+    let stays = |node: &NodeRecord| !node.in_view() || node.hanging_storage.gives_up().is_none();
+    state.victims().next().is_none() && state.overview().membership.iter().all(|(_, node)| stays(node))
 }
 
 /// The other members, if they would keep their quorum without a host and could prove that it is down.
@@ -65,6 +85,9 @@ pub(super) fn survivors(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
     let Overview { context, membership, .. } = state.overview();
     let record =
         membership.get(id).filter(|record| record.standing == Standing::Online && context.disarmed.is_none())?;
+    if record.spared_until.is_some_and(|until| until > context.time) {
+        return None;
+    }
     let methods = &context.host(id)?.methods;
     let has_method = methods.iter().any(|method| !state.fencing().is_wrong(id, method));
     let can_be_proven_down = record.watchdog.timeout.is_some()

@@ -29,7 +29,9 @@ mod rearm;
 mod reboots;
 pub(crate) mod scope;
 mod shutdown;
+mod silent_hosts;
 mod starts;
+mod stop_again;
 mod stuck;
 mod switch_on;
 mod unfencing;
@@ -58,8 +60,10 @@ const PLANS: &[Plan] = &[
     rearm::PLAN,
     going_down::PLAN,
     checks::PLAN,
+    stop_again::PLAN,
     give_up::PLAN,
     failed_stops::PLAN,
+    silent_hosts::PLAN,
     stuck::PLAN,
     cancel_moves::PLAN,
     leaving::PLAN,

@@ -1,12 +1,15 @@
 //! Answers requests whose work cannot end, because libvirt on a host does not answer or `belayd` does not run there. That may
-//! take days, so administrators get their answers when the time for the work is over.
+//! take days, so administrators get their answers when the time for the work is over. A migration that has left its VM at the source
+//! ends without the answer of such a target.
 
 use super::Plan;
+use crate::life::{MigrationStage, Phase};
 use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
 use crate::state::services::IndexKey;
-use belay_proto::{NodeId, Timestamp};
+use crate::state::services::record::ServiceRecord;
+use belay_proto::{NodeId, Rule, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -14,11 +17,24 @@ fn run(draft: &mut Draft<'_>) {
     if draft.overview().membership.iter().all(|(_, node)| node.in_view() && node.cannot_report().is_none()) {
         return;
     }
+    for name in draft.overview().services.names_with(IndexKey::Migrates) {
+        if draft.service(&name).is_some_and(|record| awaits_only_its_target(draft.overview(), record)) {
+            draft.decide(Decision::Service(name, ServiceOrder::EndMoveAtSource), Cause::Before);
+        }
+    }
     for name in draft.overview().services.names_with(IndexKey::Requests) {
         if let Some(reason) = draft.service(&name).and_then(|record| draft.overview().cannot_end(&name, record)) {
             draft.decide(Decision::Service(name, ServiceOrder::FailRequests { reason }), Cause::Before);
         }
     }
+}
+
+fn awaits_only_its_target(Overview { context, membership, .. }: Overview<'_>, record: &ServiceRecord) -> bool {
+    let Phase::Migrating { to, stage: MigrationStage::Looking { source: Some(true), target: None }, .. } = record.phase
+    else {
+        return false;
+    };
+    context.has(Rule::SilenceHasAnEnd) && membership.get(to).is_some_and(|target| target.cannot_report().is_some())
 }
 
 fn due(state: &State) -> Option<Timestamp> {

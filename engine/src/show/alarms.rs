@@ -12,7 +12,7 @@ use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use crate::state::services::stored_waits::MoveWait;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::text::command;
-use belay_proto::{NodeId, ServiceName, Span};
+use belay_proto::{NodeId, ServiceName, Span, Timestamp};
 
 /// A service that should run and is down for this long is an alarm.
 const LONG_DOWN: Span = Span::seconds(600);
@@ -21,6 +21,11 @@ impl State {
     /// What needs an administrator. The switches of the cluster come first, because they may explain the rest.
     #[must_use]
     pub fn alarms(&self) -> Vec<Alarm> {
+        self.alarms_at(self.time())
+    }
+
+    /// The same at a later moment. In an idle cluster, the state's time stands still.
+    pub(crate) fn alarms_at(&self, now: Timestamp) -> Vec<Alarm> {
         let overview @ Overview { context, membership, services } = self.overview();
         let mut alarms: Vec<Alarm> = cluster::switch_alarms(context).collect();
         alarms.extend(cluster::loss_alarms(self));
@@ -55,7 +60,7 @@ impl State {
                 let text = format!("{name} stands still: {words}");
                 alarms.push(vms::standstill_alarm(why, record.frozen).alarm(text).on(owner()).of([name]));
             }
-            let down = record.down_since.map(|since| context.time.since(since)).filter(|down| *down >= LONG_DOWN);
+            let down = record.down_since.map(|since| now.since(since)).filter(|down| *down >= LONG_DOWN);
             if let Some(down) = down
                 && !matches!(record.phase, Phase::Failed { .. })
             {
@@ -145,7 +150,7 @@ fn failure_alarm(context: &Context, name: &ServiceName, record: &ServiceRecord) 
                 .alarm(format!("{name} could not be stopped on {place}; see what is left there with: {why}"))
         }
         Failure::NotStopped { .. } => AlarmKind::VmNotStopped
-            .alarm(format!("{name} could not be stopped on {place}: look there, then disable it")),
+            .alarm(format!("{name} could not be stopped on {place}: look there; Belay tries again")),
     };
     Some(alarm.on([place]).of([name]))
 }

@@ -13,7 +13,8 @@ pub(super) fn alarms(Overview { context, membership, .. }: Overview<'_>) -> impl
     let of_members = membership.iter().filter(|(_, record)| record.in_view()).flat_map(|(id, record)| {
         let name = context.node_name(id);
         let silence = record.hypervisor_error().map(|why| AlarmKind::HypervisorSilent.alarm(silence_text(&name, why)));
-        let store = record.store_trouble.as_ref().map(|why| AlarmKind::StoreNotWritable.alarm(store_text(&name, why)));
+        let store =
+            record.store_trouble.as_ref().map(|why| AlarmKind::StoreNotWritable.alarm(store_text(context, &name, why)));
         silence.into_iter().chain(store).map(move |alarm| alarm.on([&name]))
     });
     of_members.chain(storage_alarms(context, membership)).chain(software_alarms(context, membership))

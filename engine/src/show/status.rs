@@ -74,7 +74,7 @@ pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord) -> S
         return format!("a decision about it was refused by Belay itself: {}", refused.words());
     }
     if let Some(evacuation) = &record.evacuation {
-        return format!("could not stop {}; all else leaves, and then it is fenced", evacuation.service);
+        return format!("{}; all else leaves, and then it is fenced", evacuation.words());
     }
     if let Some(detail) = state.overview().mode_detail(id) {
         return detail;

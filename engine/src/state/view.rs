@@ -33,12 +33,14 @@ impl State {
         let gone = self.membership.change_view(view);
         let changed = !gone.is_empty() || !joining.is_empty() || !self.context.has(Rule::SameMembersAreNoChange);
         let moved = gone.first().copied().or(joining.first().map(|member| member.node));
-        for node in gone {
-            self.member_gone(node, view.hosts.contains(&node));
+        for node in &gone {
+            self.member_gone(*node, view.hosts.contains(node));
         }
         self.forget_removed_hosts();
         if !resumed {
             self.distrust_old_state(view);
+        } else if self.is_split_from(&gone) {
+            self.hold_starts(view);
         }
         for node in self.membership.note_dead_hosts(&mut self.context, &view.hosts) {
             self.fencing.shorten_grace(&self.context, &self.membership, node);
@@ -161,10 +163,22 @@ impl State {
             // The other host may have had any service since.
             self.services.forget_owned_since(Timestamp::default());
         }
+        if self.context.has(Rule::FencingBeginsAnew) {
+            self.begin_fencing_anew(view);
+        }
         self.services.enable_all_if_mutant();
     }
 
-    /// With `two_node`, an old state may order a start that the other host has carried out since. The service may also
+    /// Whether one of two hosts was lost. The last entries of the two may differ, and each may have given one service to itself.
+    fn is_split_from(&self, gone: &[NodeId]) -> bool {
+        let is_lost = |id: &NodeId| matches!(self.membership.standing(*id), Some(Standing::Lost { .. }));
+        self.context.two_node()
+            && gone.iter().any(is_lost)
+            && self.context.has(Rule::SplitsHoldStarts)
+            && !mutant::is(Mutant::SplitsStartTwice)
+    }
+
+    /// With `two_node`, this state may order a start that the other host carries out too. The service may also
     /// run here already, so it does not count as stopped. The start waits until the other host returns or is proven down.
     fn hold_starts(&mut self, view: &View) {
         let here = |id: &NodeId| view.members.iter().any(|member| member.node == *id);

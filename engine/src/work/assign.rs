@@ -229,6 +229,9 @@ fn service_work(state: &State, me: NodeId, name: &ServiceName, record: &ServiceR
     if record.phase == (Phase::Started { owner: me }) && record.tree.convalesces.is_some() {
         return Some(WorkKind::Convalesce(work()?));
     }
+    if record.is_stopped_again_by() == Some(me) {
+        return Some(WorkKind::Stop(work()?));
+    }
     match record.phase.task(me)? {
         // An old state ordered this start, and another host may have the service.
         Task::Start if record.suspects.iter().any(|id| *id != me) && !mutant::is(Mutant::SuspectsIgnored) => None,

@@ -112,6 +112,8 @@ pub struct FenceWork {
 pub struct FenceChecks {
     /// Why methods must not be used, by their positions.
     pub refused: BTreeMap<usize, String>,
+    /// Those of them whose devices may be asked all the same. "Off" is a proof then.
+    pub readable: BTreeSet<usize>,
     /// The devices of `<unfence>`. They leave the host running, so it may answer.
     pub storage_devices: Vec<String>,
     /// The names and addresses at which a host without power does not answer.

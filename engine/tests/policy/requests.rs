@@ -471,6 +471,9 @@ fn a_vm_that_failed_while_frozen_can_be_unfrozen() {
         let outcome = WorkOutcome::Looked { running: false };
         cluster.apply(node, What::Outcome { service: a(), epoch: asked, outcome });
     }
+    // The owner is asked last, because the VM may have migrated back meanwhile.
+    let epoch = cluster.record().epoch;
+    cluster.apply(ONE, What::Outcome { service: a(), epoch, outcome: WorkOutcome::Looked { running: false } });
     assert_eq!(cluster.does(), "failed node1 [Z]");
     let id = cluster.ask(ServiceRequest::Unfreeze { service: a() });
     assert_eq!(cluster.answer(&id).unwrap().code, Code::Success);

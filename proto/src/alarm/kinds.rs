@@ -68,7 +68,8 @@ Urgent {
     FailedVmHasCopy "failed-vm-has-copy" "A copy of a failed VM runs" ["HOST: virsh destroy --domain VM"]
         "Stop the copy, then disable and enable the VM."
     VmNotStopped "vm-not-stopped" "A host could not stop a VM" ["belay disable SERVICE"]
-        "Look for its QEMU process there, then disable the VM. If the process hangs, its storage usually does, too."
+        "Belay repeats the stop, and goes on when the process has ended. Look for it there: if it hangs, its storage usually does, \
+         too. To end the attempts, disable the VM."
     VmLeftCluster "vm-left-cluster" "A VM was migrated to a host that is no member" ["belay disable SERVICE"]
         "An administrator [migrated the VM out of the cluster](migrate-with-virsh.md#if-the-migration-is-interrupted). Migrate \
          it back. Or stop it there, then disable and enable it."
@@ -80,8 +81,8 @@ Urgent {
         "The VMs were copied from each other. Correct one now, before both run: `belay vm edit web1`."
     ServiceNotStopped "service-not-stopped" "A host could not stop a service" ["belay why SERVICE"]
         "A resource is left on that host, so the service starts nowhere else. Belay \
-         [fences the host if that costs no other VM](services.md#a-stop-that-fails). Otherwise remove the resource there by hand, \
-         and the service goes on by itself. Or move the VMs away, and run `belay fence node1`."
+         [fences the host if that costs no other VM](services.md#a-stop-that-fails). Otherwise it repeats the stop. Remove the \
+         resource there by hand, and the service goes on by itself. Or move the VMs away, and run `belay fence node1`."
     ServiceHasCopy "service-has-copy" "Resources of a service are left on the wrong host" ["belay why SERVICE"]
         "A stop has failed there, or the host was cut off. Belay stops them, unless the service is disabled or frozen. If the \
          alarm stays, remove them by hand: `journalctl -u belay-resources` on that host says which."
@@ -153,7 +154,8 @@ Host {
         "Correct the device before the host fails: its address, password or cable, or \
          [an outlet that two hosts have](fencing.md#two-hosts-one-outlet)."
     HypervisorSilent "hypervisor-silent" "The hypervisor of a host does not answer" ["HOST: systemctl restart libvirtd"]
-        "libvirt hangs there, so the host gets no VMs. A restart of `libvirtd` (on RHEL `virtqemud`) touches no VM."
+        "libvirt hangs there, so the host gets no VMs. The guests run on through a restart of `libvirtd` (on RHEL `virtqemud`). \
+         Belay [tries that, and may fence the host](failover.md#libvirt-does-not-answer)."
     ResourceAgentSilent "resource-agent-silent" "The resource agent of a host does not answer, or cannot check"
         ["HOST: systemctl restart belay-resources.socket"]
         "The services there run on, but Belay notices no failure of them. A stop fails after a minute, and \
@@ -161,13 +163,14 @@ Host {
          If the alarm says that the agent cannot write to `/run`, make room there: `du -x /run | sort -n`. The agent can stop no \
          program until then, and goes on by itself afterwards."
     StoreNotWritable "store-not-writable" "A host cannot write its store" []
-        "`/var/lib/belay` is [full or read-only](damaged-store.md#a-full-disk) there."
+        "`/var/lib/belay` is [full or read-only](damaged-store.md#a-full-disk) there, or [its disk hangs](damaged-store.md#a-disk-that-hangs)."
     StorageHangs "storage-hangs" "Storage hangs on a host" ["belay fence HOST"]
-        "[Its VMs hang too](shared-storage.md#storage-that-hangs-on-one-host). Repair the storage, or fence the host."
+        "It hangs or gives errors, so [its VMs have no disks](shared-storage.md#storage-that-hangs-on-one-host). Repair the storage, or fence the host."
     HostCutOff "host-cut-off" "A fenced host is back without a restart" []
-        "It is [cut off from its storage](shared-storage.md), and gets no VMs. Restart it."
+        "It is [cut off from its storage](shared-storage.md), and gets no VMs. It restarts itself when it has been empty for five \
+         minutes. Otherwise restart it."
     HostNotUnfenced "host-not-unfenced" "A host may have no access to its storage" ["fence_node -U HOST"]
-        "[Unfencing](shared-storage.md) failed, or the host came back while it was being fenced. It gets no VMs. Correct the \
+        "[Unfencing](shared-storage.md) failed, or one of two hosts came back while it was being fenced. It gets no VMs. Correct the \
          cause or look at its VMs, as the alarm says. Then unfence it."
     LockManagerFailed "lock-manager-failed" "The lock manager of a host has failed" ["belay maintenance HOST"]
         "The lock manager of GFS2 ended there, and its locks wait. Move the VMs away, then restart the host."

@@ -70,11 +70,11 @@ V0_3 {
     Member {
         DateAdjusted "date-adjusted" Info "The date of the cluster follows the clocks of the hosts."
         HostGivesUp "host-gives-up" Error
-            "A host has to be fenced, because its storage hangs or it could not stop a service."
-        HostStays "host-stays" Notice "A host does not give up, because the others would have no quorum."
+            "A host has to be fenced, because its storage hangs or fails, it could not stop a service, or a VM waits for its hypervisor."
+        HostStays "host-stays" Notice "A host does not give up, because its fencing failed, a service cannot leave it, or the members have changed."
         HostEmptiedForFencing "host-emptied-for-fencing" Error
-            "A host could not stop a service. All else leaves it, before it is fenced."
-        HostExcluded "host-excluded" Warning "A host is no member any more, because an administrator asked to fence it."
+            "A host could not stop a service, or a VM waits for its hypervisor. All else leaves it, before it is fenced."
+        HostExcluded "host-excluded" Warning "A host is no member any more, because it gives up, or an administrator asked to fence it."
         StorageAnswers "storage-answers" Notice "The storage of a host answers again."
         StorageHangs "storage-hangs" Error "The storage of a host hangs."
         HostLeft "host-left" Notice "A host left in order, and no VM runs there."

@@ -125,6 +125,9 @@ impl Fed {
                     | Action::DisarmWatchdog
                     | Action::FeedWatchdog { .. }
                     | Action::GiveUp
+                    | Action::Reboot
+                    | Action::RestartHypervisor
+                    | Action::KeepWatchdog { .. }
                     | Action::LeaveRing
                     | Action::ReleaseRing
                     | Action::PowerOff

@@ -133,6 +133,15 @@ impl Host {
         self.thread.ask(move |machines| machines.hang_storage(&name, hangs))
     }
 
+    /// Kills the client of the host's shared storage, so that each read and each write fails.
+    ///
+    /// # Errors
+    /// When the host is off.
+    pub fn fail_storage(&self) -> Result<()> {
+        let name = self.name.clone();
+        self.thread.ask(move |machines| machines.fail_storage(&name))
+    }
+
     /// Makes the host's BMC stop answering, or answer again.
     ///
     /// # Errors

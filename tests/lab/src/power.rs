@@ -147,6 +147,14 @@ impl Machines {
         running.storage.hang(hangs)
     }
 
+    /// Kills the client of the host's shared storage, so that each read and each write fails.
+    ///
+    /// # Errors
+    /// When the host is off.
+    pub fn fail_storage(&self, name: &str) -> Result<()> {
+        self.running.get(name).with_context(|| format!("{name} is switched off"))?.storage.fail()
+    }
+
     /// The CPU time that a service of a host has used, with all processes that it started.
     ///
     /// # Errors

@@ -67,6 +67,14 @@ impl Storage {
         let signal = if hangs { Signal::SIGSTOP } else { Signal::SIGCONT };
         kill(Pid::from_raw(i32::try_from(self.process.id())?), signal).context("the host's bindfs has ended")
     }
+
+    /// Makes each read and each write of the host fail, until its next boot.
+    ///
+    /// # Errors
+    /// When `bindfs` has ended.
+    pub fn fail(&self) -> Result<()> {
+        kill(Pid::from_raw(i32::try_from(self.process.id())?), Signal::SIGKILL).context("the host's bindfs has ended")
+    }
 }
 
 impl Drop for Storage {

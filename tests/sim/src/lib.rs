@@ -13,6 +13,7 @@
 //! [`checks`] compares what the daemons do with what really runs in the simulated world. Nothing here reads a clock or
 //! a random device, so a seed always gives the same run.
 
+mod administrator;
 pub mod chaos;
 mod checks;
 pub mod cut;

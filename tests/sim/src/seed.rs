@@ -262,12 +262,8 @@ impl Sim {
             }
             self.send_unanswered_again();
             self.repeat_lost_mode_requests();
-            self.acknowledge_hosts_without_devices();
-            self.switch_on_hosts_left_off();
-            self.restart_hosts_without_storage();
-            self.restart_daemons_without_quorum();
+            self.look_after_hosts();
             self.settle_definitions();
-            self.remove_remains();
             // Most of the work is to compare whole states, so that comes last.
             let keeps_moving = self.not_converged().or_else(|| self.serves_without_storage());
             let keeps_moving = keeps_moving.or_else(|| (calm == 2).then(|| self.differing_states()).flatten());
@@ -393,6 +389,11 @@ impl Sim {
         if let Some(id) = absent {
             return Some(format!("node{id} is {:?}", state.node(id).map(|node| &node.standing)));
         }
+        if let Some(id) =
+            hosts.iter().map(|h| h.id).find(|id| state.node(*id).is_some_and(|node| node.storage.waits_for_help()))
+        {
+            return Some(format!("node{id} is cut off from its storage"));
+        }
         if let Some((victim, _)) = state.victims().next() {
             return Some(format!("node{victim} is still to be fenced"));
         }
@@ -428,7 +429,9 @@ impl Sim {
             if !record.queue.is_empty() || record.request.is_some() {
                 return about("has requests left");
             }
-            if self.unknown.contains(&service) {
+            if self.unknown.contains(&service)
+                && self.broken.keys().any(|id| self.has_reason_to_wait_for(*id, &service))
+            {
                 return None;
             }
             if record.extra_copies.values().any(|copy| *copy != ExtraCopy::Tolerated) {
@@ -471,15 +474,22 @@ impl Sim {
                     }
                     about("should not run")
                 }
-                Phase::Failed { .. } => None,
+                // It runs outside of the cluster, as far as any program can know.
+                Phase::Failed { why: life::Failure::MovedAway, .. } => None,
+                // Its host cannot repeat the stop.
+                Phase::Failed { at, .. } if self.is_unwatched(*at) || self.is_spared(*at, &service) => None,
                 Phase::Stopped { wanted: Wanted::Now }
                     if must_wait(state, &service, |id| self.can_run(&service, *id)) =>
                 {
                     None
                 }
                 Phase::Stopped { wanted: Wanted::Now } if self.is_in_the_way(state, &service) => None,
-                // No host can find out how a migration ended before libvirt answers.
-                Phase::Migrating { from, to, .. } if !self.is_usable(*from) || !self.is_usable(*to) => None,
+                // Only the end of that host would show how the migration ended.
+                Phase::Migrating { from, to, .. }
+                    if [from, to].into_iter().any(|id| self.is_unwatched(*id) || self.is_spared(*id, &service)) =>
+                {
+                    None
+                }
                 // An administrator stopped the daemon that has to do it, and the request has its answer.
                 Phase::Stopping { owner, .. } if self.is_unwatched(*owner) => None,
                 // With two hosts, the other one may have started it, and cannot say so.

@@ -197,6 +197,10 @@ pub struct Sim {
     pub(crate) hosts: Hosts,
     pub(crate) groups: BTreeMap<u64, Group>,
     pub(crate) broken_links: BTreeSet<Link>,
+    /// Each side of a split gets its own messages until the new view.
+    pub(crate) sides_hear_themselves: bool,
+    /// The hosts whose fence devices switch another host, and that host.
+    pub(crate) wrong_cables: BTreeMap<NodeId, NodeId>,
     pub(crate) rings: u64,
     pub(crate) position: u64,
     pub(crate) conf: String,
@@ -270,6 +274,8 @@ impl Sim {
             last_run_id: 0,
             groups: BTreeMap::new(),
             broken_links: BTreeSet::new(),
+            sides_hear_themselves: false,
+            wrong_cables: BTreeMap::new(),
             rings: 0,
             position: 0,
             conf: conf.1,

@@ -9,6 +9,9 @@ use belay_proto::entry::GoneReason;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// A process counts as ended, although its end was not reported, when so many lists in a row have missed it. That takes a minute.
+const MISSES_MAX: u8 = 12;
+
 /// A domain whose guest stands still for a migration to another host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Leaves {
@@ -58,8 +61,10 @@ pub(super) struct Hypervisor {
     wanted: bool,
     not_before: Moment,
     backoff: Backoff,
-    /// Whether the cluster knows of the present outage.
-    pub(super) announced: bool,
+    /// The domains whose processes were seen in the present outage, and how many lists in a row have missed each since.
+    pub(super) processes: BTreeMap<String, u8>,
+    /// Set if the cluster knows of the present outage: the processes that it knows of.
+    pub(super) announced: Option<Vec<String>>,
 }
 
 impl Hypervisor {
@@ -115,6 +120,21 @@ impl Hypervisor {
         self.not_before = now + self.backoff.next();
     }
 
+    /// A list without libvirt's answer has these domains.
+    pub(super) fn note_processes<'a>(&mut self, issued: u64, listed: impl Iterator<Item = &'a Domain>) {
+        self.processes.retain(|_, misses| {
+            *misses += 1;
+            *misses < MISSES_MAX
+        });
+        for domain in listed {
+            // So the end of such a process is certain when the kernel reports it.
+            self.runs(issued, domain);
+            if self.known(&domain.name).running {
+                self.processes.insert(domain.name.clone(), 0);
+            }
+        }
+    }
+
     /// The hypervisor stopped answering.
     pub(super) fn lost(&mut self, now: Moment, reason: String) {
         self.outage.get_or_insert(Outage { since: now, reason, reported: false });
@@ -132,7 +152,8 @@ impl Hypervisor {
     /// Applies a complete list. Returns the outage that it ends.
     pub(super) fn apply_list(&mut self, issued: u64, list: &BTreeMap<&str, &Domain>, now: Moment) -> Option<Outage> {
         self.requested = false;
-        self.announced = false;
+        self.announced = None;
+        self.processes.clear();
         self.backoff = Backoff::default();
         self.not_before = now;
         self.listed = Some(issued);

@@ -121,7 +121,7 @@ impl DomainMonitor {
             self.storage.forget_reports();
             self.forget_reported_pauses();
             for hypervisor in self.hypervisors.values_mut() {
-                hypervisor.announced = false;
+                hypervisor.announced = None;
                 hypervisor.list_now(now);
             }
         }
@@ -310,11 +310,12 @@ impl DomainMonitor {
             }
             Ok(partial) => {
                 hypervisor.list_failed(now);
-                // So the end of such a process is certain when the kernel reports it.
-                present(&partial).for_each(|domain| hypervisor.runs(issued, domain));
+                // A complete list that arrived late may have ended the outage that an event began.
+                hypervisor.lost(now, "libvirt does not answer".to_owned());
+                hypervisor.note_processes(issued, present(&partial));
                 self.to_review = None;
                 self.note_uuids(uri, None, &partial);
-                self.announce_outage(now, uri, &partial);
+                self.announce_outage(now, uri);
             }
             Err(fault) => {
                 hypervisor.lost(now, fault.message);
@@ -324,21 +325,24 @@ impl DomainMonitor {
     }
 
     /// Tells the cluster that this host's hypervisor has not answered for a while, and which domains are visible without
-    /// it.
-    fn announce_outage(&mut self, now: Moment, uri: &str, partial: &Listing) {
+    /// it. Tells it again when these change.
+    fn announce_outage(&mut self, now: Moment, uri: &str) {
         let Settings { kind, boot, hypervisor: own, unknown_after, .. } = &*self.settings;
-        let Some(hypervisor) = self.hypervisors.get_mut(uri).filter(|hypervisor| !hypervisor.announced) else { return };
+        let Some(hypervisor) = self.hypervisors.get_mut(uri) else { return };
         let Some(outage) = hypervisor.outage.as_ref().filter(|outage| now >= outage.since + *unknown_after) else {
             return;
         };
         if uri != own || self.assignments.inventory_wanted.is_none() {
             return;
         }
-        hypervisor.announced = true;
+        let running: Vec<String> = hypervisor.processes.keys().cloned().collect();
+        if hypervisor.announced.replace(running.clone()).as_ref() == Some(&running) {
+            return;
+        }
         self.reports.push_back(What::Unresponsive {
             kind: kind.clone(),
             boot: boot.clone(),
-            running: present(partial).map(|domain| domain.name.clone()).collect(),
+            running,
             reason: outage.reason.clone(),
         });
     }

@@ -69,6 +69,10 @@ impl Guest {
         self.pause.is_some()
     }
 
+    pub(super) fn has_panicked(&self) -> bool {
+        self.panicked
+    }
+
     pub(super) fn panicked(&mut self) {
         self.panicked = true;
     }

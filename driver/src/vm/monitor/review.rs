@@ -215,6 +215,7 @@ impl DomainMonitor {
             (known.running, known.pid, known.guest, known.changed) = (false, None, Guest::default(), clock);
             known.leaves = None;
             known.last_gone = pid;
+            hypervisor.processes.remove(domain);
         } else {
             hypervisor.list_now(now);
         }
@@ -340,6 +341,11 @@ impl DomainMonitor {
                 if let Some(watched) = services.get_mut(&assigned.service).filter(|watched| watched.expects(assigned)) {
                     watched.reported_unknown = true;
                     reports.push_back(observation(assigned, Seen::Unknown { reason: outage.reason.clone() }));
+                    // No list shows whether it stands still. If libvirt had reset it, an event would have said so.
+                    let known = hypervisor.domains.get(assigned.service.name());
+                    if known.is_some_and(|known| known.guest.has_panicked()) {
+                        reports.push_back(observation(assigned, Seen::Panicked { restarted: false }));
+                    }
                 }
             }
         }

@@ -276,7 +276,8 @@ fn an_incomplete_or_failed_list_does_not_make_a_domain_look_gone() {
             host.monitor.listed(host.now, &uri, issued, Err(fault));
         }
     }
-    let expected = ["1 Unknown { reason: \"libvirt hangs\" }", "unresponsive, []: libvirt hangs"];
+    // The incomplete list comes first, so it begins the outage and gives the reason.
+    let expected = ["1 Unknown { reason: \"libvirt does not answer\" }", "unresponsive, []: libvirt does not answer"];
     assert_eq!(host.reports(), expected, "one report of each, and no other");
 }
 

@@ -58,6 +58,9 @@ impl Lease {
             return;
         }
         self.passed_on = Some(asked);
+        if let Some(resets_within) = record.watchdog.timeout {
+            return step.push(Action::KeepWatchdog { asked, resets_within });
+        }
         step.push(match replica.state().config() {
             Some(config) if wanted => Action::ArmWatchdog { asked, timeout: config.fence_daemon.watchdog_timeout },
             _ => Action::DisarmWatchdog,

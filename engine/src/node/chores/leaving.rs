@@ -10,7 +10,7 @@ use crate::state::membership::record::Standing;
 use crate::work::{Work, WorkKind};
 use belay_proto::entry::{Departure, What, WorkOutcome};
 use belay_proto::history::Severity;
-use belay_proto::{OwnershipEpoch, ServiceName, Span};
+use belay_proto::{Index, OwnershipEpoch, ServiceName, Span};
 use std::collections::BTreeMap;
 
 /// How long a daemon that is told to end waits for quorum, and for other members to store its announcement.
@@ -28,8 +28,8 @@ pub(crate) struct Leaving {
     began_ms: Option<u64>,
     /// When this host announces again that it leaves, if the state does not say so.
     announce_due_ms: u64,
-    /// Since when nothing keeps this host from leaving.
-    may_leave_ms: Option<u64>,
+    /// Since when, and since which entry, nothing keeps this host from leaving.
+    may_leave: Option<(u64, Index)>,
     left: bool,
     /// The stops that it has ordered without quorum.
     stops: Vec<Work>,
@@ -85,11 +85,13 @@ impl Leaving {
         let me = replica.me();
         let announced = replica.state().node(me).is_some_and(|node| node.standing == Standing::Leaving { how });
         let ready = replica.quorate() && announced && replica.state().may_leave(me);
-        self.may_leave_ms = ready.then(|| self.may_leave_ms.unwrap_or(now.mono_ms));
-        // Others may be about to restart, and would fence a host whose announcement they have not stored.
+        self.may_leave = ready.then(|| self.may_leave.unwrap_or((now.mono_ms, replica.state().index())));
+        // Others may be about to restart, and would fence a host of which they have not stored that it leaves, and is empty.
         let known_to_all = replica.has_announced() && !has_watchdog(replica);
-        let known = |since| known_to_all || now.ms_since(since) > LEAVE_UNHEARD_AFTER_MS;
-        if alone || self.may_leave_ms.is_some_and(known) {
+        let known = |(since, entry)| {
+            known_to_all && replica.is_committed(entry) || now.ms_since(since) > LEAVE_UNHEARD_AFTER_MS
+        };
+        if alone || self.may_leave.is_some_and(known) {
             self.left = true;
             step.push(Action::LeaveRing);
         } else if replica.quorate() && !announced && now.mono_ms >= self.announce_due_ms {

@@ -10,6 +10,7 @@ mod drivers;
 mod false_quorum;
 mod file;
 pub(super) mod heartbeat;
+mod hypervisor;
 mod lease;
 mod leaving;
 mod power_off;
@@ -36,6 +37,8 @@ pub(super) struct Chores {
     pub(super) requests: requests::Requests,
     pub(super) lease: lease::Lease,
     pub(super) power_off: power_off::PowerOff,
+    pub(super) cut_off: storage::CutOff,
+    pub(super) hypervisor: hypervisor::Hypervisor,
     pub(super) leaving: leaving::Leaving,
     pub(super) ring_stop: ring_stop::RingStop,
     pub(super) heartbeat: heartbeat::Heartbeat,
@@ -54,6 +57,8 @@ impl Chores {
             requests: Default::default(),
             lease: Default::default(),
             power_off: Default::default(),
+            cut_off: Default::default(),
+            hypervisor: Default::default(),
             leaving: Default::default(),
             ring_stop: Default::default(),
             heartbeat: heartbeat::Heartbeat::new(now),

@@ -2,14 +2,20 @@
 //!
 //! If the disk is full, the daemon marks the store as incomplete. Then this host may acknowledge entries that it has only in
 //! memory: if its daemon dies, the next one knows that it has lost its state, and does not vote with an old one.
+//!
+//! A disk that hangs takes no mark. Only one of two hosts goes on without it: their states count as old after each restart.
 
 use crate::mutant::{self, Mutant};
-use crate::node::{Action, History, Now, Step};
+use crate::node::{Action, HEARTBEAT_MS, History, Now, Step};
 use crate::state::State;
 use belay_proto::{Index, Term};
 
 /// How often the store is written at least.
 const PROBE_MS: u64 = 5000;
+
+/// After so many heartbeats without the end of a write, the disk hangs. A daemon that was held up itself has missed its
+/// heartbeats too.
+const HANGS_AFTER_BEATS: u64 = 30;
 
 #[derive(Debug)]
 pub(super) struct Disk {
@@ -27,6 +33,10 @@ pub(super) struct Disk {
     in_memory: Option<Index>,
     /// When the store is written again although there is nothing new.
     probe_due_ms: u64,
+    /// The number of heartbeats since a write has ended or failed.
+    beats_without_write: u64,
+    /// The trouble is a write that does not end, so the store has no mark.
+    hangs: bool,
 }
 
 impl Disk {
@@ -40,6 +50,8 @@ impl Disk {
             trouble: None,
             in_memory: None,
             probe_due_ms: now.mono_ms + PROBE_MS,
+            beats_without_write: 0,
+            hangs: false,
         }
     }
 
@@ -117,6 +129,26 @@ impl Disk {
         }
     }
 
+    /// Counts a heartbeat. Returns the trouble if the disk hangs, and that is new.
+    pub(super) fn begins_to_hang(&mut self) -> Option<String> {
+        self.beats_without_write += 1;
+        if self.beats_without_write < HANGS_AFTER_BEATS || self.trouble.is_some() {
+            return None;
+        }
+        self.hangs = true;
+        self.trouble = Some(format!("no write has ended for {} s", HANGS_AFTER_BEATS * HEARTBEAT_MS / 1000));
+        self.trouble.clone()
+    }
+
+    /// Acknowledges from memory while the disk hangs. Returns whether that is new.
+    pub(super) fn go_on_without_mark(&mut self) -> bool {
+        let begins = self.hangs && self.in_memory.is_none();
+        if begins {
+            self.in_memory = Some(Index(0));
+        }
+        begins
+    }
+
     pub(super) fn trouble(&self) -> Option<&str> {
         self.trouble.as_deref()
     }
@@ -128,7 +160,8 @@ impl Disk {
 
     /// A write has failed. The first one asks for the mark.
     pub(super) fn failed(&mut self, step: &mut Step, reason: String) {
-        if self.trouble.replace(reason).is_none() && self.in_memory.is_none() {
+        let is_first = self.trouble.replace(reason).is_none() && self.in_memory.is_none();
+        if std::mem::take(&mut self.hangs) || is_first {
             step.push(Action::MarkIncomplete(true));
         }
     }
@@ -154,6 +187,7 @@ impl Disk {
 
     /// A write has succeeded. If the store lacks nothing any more, its mark is removed. Returns whether a trouble has ended.
     pub(super) fn wrote(&mut self, step: &mut Step, applied: Index) -> bool {
+        (self.beats_without_write, self.hangs) = (0, false);
         let whole = self.stored == applied && self.promise_stored == self.promised;
         if whole && self.in_memory.take().is_some() {
             step.push(Action::MarkIncomplete(false));

@@ -7,7 +7,7 @@ use crate::node::{History, Step};
 use belay_proto::entry::What;
 use belay_proto::history::Severity;
 use belay_proto::ring::{RingMessage, RoundId};
-use belay_proto::{Index, NodeId, Term};
+use belay_proto::{Index, NodeId, Rule, Term};
 
 impl Replica {
     /// The store had this promise when the daemon started.
@@ -38,11 +38,21 @@ impl Replica {
 
     pub(crate) fn persist_failed(&mut self, step: &mut Step, reason: String) {
         if self.disk.trouble() != Some(&reason) {
-            let text = format!("the store cannot be written; new entries are kept in memory until it can: {reason}");
-            step.log(Severity::Critical, text);
-            self.report(step, What::Store { trouble: Some(reason.clone()) });
+            self.report_trouble(step, reason.clone());
         }
         self.disk.failed(step, reason);
+    }
+
+    fn report_trouble(&mut self, step: &mut Step, reason: String) {
+        let text = format!("the store cannot be written; new entries are kept in memory until it can: {reason}");
+        step.log(Severity::Critical, text);
+        self.report(step, What::Store { trouble: Some(reason) });
+    }
+
+    /// With `two_node`, each entry waits for both hosts, and no third one could take the place of a host without a disk.
+    fn may_go_on_without_disk(&self) -> bool {
+        let context = self.state.overview().context;
+        context.two_node() && context.has(Rule::PairsGoOnWithoutDisk)
     }
 
     /// The store says of itself that entries are missing, so a promise in memory counts.
@@ -54,12 +64,20 @@ impl Replica {
 
     pub(crate) fn probe_store(&mut self, step: &mut Step) {
         self.disk.probe(step);
+        if let Some(reason) = self.disk.begins_to_hang() {
+            self.report_trouble(step, reason);
+        }
+        if self.may_go_on_without_disk() && self.disk.go_on_without_mark() {
+            self.vote(step);
+        }
     }
 
     /// Tells the other members what this host has on disk. This is also its heartbeat.
     pub(crate) fn acknowledge(&self, step: &mut Step) {
         let Some(round) = self.synced_round().and_then(Round::id) else { return };
         let (index, on_disk) = self.disk.acknowledgement(self.state.index());
+        // Alone, it has no other disk to wait for.
+        let on_disk = if self.members().len() == 1 && self.may_go_on_without_disk() { None } else { on_disk };
         step.broadcast(RingMessage::Persisted { round, index, on_disk });
     }
 

@@ -5,16 +5,20 @@ use crate::state::State;
 use crate::state::fencing::proof::FencedProof;
 use crate::state::journal::node_event;
 use crate::state::membership::record::Evacuation;
-use crate::state::services::IndexKey;
+
 use belay_proto::history::{EventId, EventName};
 use belay_proto::{Code, NodeId, ServiceName, Span};
 
 #[derive(Debug)]
 pub(crate) enum HostOrder {
-    /// It ends its daemon, so that the others fence it: this place does not answer there, and `other` could run the service.
+    /// The others fence it: this place does not answer there, and `other` could run the service.
     GiveUp { place: String, service: ServiceName, other: NodeId },
     /// The same, because it could not stop this service.
     GiveUpForStop(ServiceName),
+    /// The same, because this VM waits for its hypervisor.
+    GiveUpForHypervisor(ServiceName),
+    /// It does not give up for some time, because this service cannot leave it.
+    Spare(ServiceName),
     /// It does not give up after all, because the others need its vote.
     Stay,
     /// Its services leave it before that, or need not any more.
@@ -80,30 +84,39 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
             let text = format!(
                 "{name} gives up its VMs, and has to be fenced: {place} does not answer there, and {other} could run {service}"
             );
-            context.note(node_event(EventName::HostGivesUp, node, text), cause);
-            membership.give_up(context, node);
+            let event = context.note(node_event(EventName::HostGivesUp, node, text), cause);
+            state.give_up(node, event);
         }
         HostOrder::GiveUpForStop(service) => {
             let text =
                 format!("{} gives up, and has to be fenced: it could not stop {service}", context.node_name(node));
-            context.note(node_event(EventName::HostGivesUp, node, text), cause);
-            membership.give_up(context, node);
+            let event = context.note(node_event(EventName::HostGivesUp, node, text), cause);
             services.costs_a_host(&service, Some(context.time));
+            state.give_up(node, event);
+        }
+        HostOrder::GiveUpForHypervisor(service) => {
+            let name = context.node_name(node);
+            let text = format!(
+                "{name} gives up, and has to be fenced: {service} waits for its hypervisor, which does not answer"
+            );
+            let event = context.note(node_event(EventName::HostGivesUp, node, text), cause);
+            state.give_up(node, event);
+        }
+        HostOrder::Spare(service) => {
+            let text = format!("{} does not give up: {service} is still there", context.node_name(node));
+            context.note(node_event(EventName::HostStays, node, text), cause);
+            membership.spare(context, node);
         }
         HostOrder::Stay => {
             let text = format!("{} does not give up: the other hosts would have no quorum", context.node_name(node));
             context.note(node_event(EventName::HostStays, node, text), cause);
-            membership.stay(node);
-            let stuck = services.with(IndexKey::NotStopped).filter(|(_, record)| record.phase.is_stuck_on(node));
-            for service in stuck.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-                services.costs_a_host(&service, None);
-            }
+            state.stay(node);
         }
         HostOrder::Evacuate(evacuation) => {
-            if let Some(Evacuation { service, until }) = &evacuation {
-                let (name, time) = (context.node_name(node), until.since(context.time));
-                let text =
-                    format!("{name} could not stop {service}: all else has {time} to leave, before {name} is fenced");
+            if let Some(evacuation) = &evacuation {
+                let (name, time) = (context.node_name(node), evacuation.until.since(context.time));
+                let cause_words = evacuation.words();
+                let text = format!("{name} {cause_words}: all else has {time} to leave, before {name} is fenced");
                 context.note(node_event(EventName::HostEmptiedForFencing, node, text), cause);
             }
             membership.evacuate(node, evacuation);
@@ -129,7 +142,10 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
                 requests.answer(context, &id, Code::Failure, reason, None);
             }
         }
-        HostOrder::Unfence => membership.begin_unfencing(context, node, fencing.next_attempt(node), cause),
+        HostOrder::Unfence => {
+            let has_services = services.on(node).next().is_some();
+            membership.begin_unfencing(context, node, (fencing.next_attempt(node), has_services), cause);
+        }
         HostOrder::Available(available) => membership.note_available(node, available),
         HostOrder::Drain(drain) => {
             if let Some((id, code, reason)) = membership.note_drain(context, node, &drain, cause) {

@@ -25,6 +25,8 @@ pub(crate) enum ServiceOrder {
     Resume,
     /// Its host stops it.
     Stop { then: AfterStop, why: StopReason },
+    /// The host that could not stop it tries again.
+    StopAgain,
     /// The host that could not stop it is not fenced, because this other service cannot leave.
     StayFailed { host: NodeId, other: ServiceName },
 
@@ -32,6 +34,8 @@ pub(crate) enum ServiceOrder {
     Move { from: NodeId, to: NodeId, returns: bool },
     /// Its host cancels its migration.
     CancelMove(CancelReason),
+    /// Its source has kept it, and the target of its migration cannot answer.
+    EndMoveAtSource,
     /// Its migration waits, or is not wanted any more.
     MoveWaits(Option<MoveWait>),
     /// The migrations to all hosts have failed.

@@ -2,6 +2,7 @@
 
 use super::{Context, Fencing, Membership, Victim};
 use crate::state::State;
+use crate::state::membership::storage::Storage;
 use crate::work::FenceChecks;
 use belay_config::Validated;
 use belay_config::model::{Cluster, FenceEffect, Method, Node};
@@ -22,12 +23,17 @@ impl Fencing {
     ) -> FenceChecks {
         let Some(config) = context.cluster() else { return FenceChecks::default() };
         let Some((node, victim)) = config.nodes.get(&id).zip(self.victim(id)) else { return FenceChecks::default() };
-        let old_key = membership.get(id).is_some_and(|record| record.storage.has_old_key());
+        let storage = membership.get(id).map(|record| &record.storage);
         let refused = |(at, method): (usize, &Method)| {
-            let why = refusal(config, node, victim, old_key, method).or_else(|| self.bars(context, id, &method.name));
+            let why = refusal(config, node, victim, storage, method).or_else(|| self.bars(context, id, &method.name));
             Some((at, why?))
         };
+        let is_readable = |(_, method): &(usize, &Method)| {
+            self.may_read(context, membership, id, &method.name) == Some(true)
+                && refusal(config, node, victim, storage, method).is_none()
+        };
         FenceChecks {
+            readable: methods.iter().enumerate().filter(is_readable).map(|(at, _)| at).collect(),
             refused: methods.iter().enumerate().filter_map(refused).collect(),
             storage_devices: node.unfence.iter().map(|used| used.fence_device.clone()).collect(),
             addresses: addresses(config, node),
@@ -38,14 +44,25 @@ impl Fencing {
     }
 }
 
-fn refusal(config: &Cluster, node: &Node, victim: &Victim, old_key: bool, method: &Method) -> Option<String> {
+fn refusal(
+    config: &Cluster,
+    node: &Node,
+    victim: &Victim,
+    storage: Option<&Storage>,
+    method: &Method,
+) -> Option<String> {
     let mut flaws =
         config.fence_flaws().into_iter().filter(|flaw| flaw.node.id == node.id && !config.hides_fence_devices());
     if let Some(flaw) = flaws.find(|flaw| flaw.method.and_then(|at| node.methods.get(at)) == Some(method)) {
         return Some(flaw.to_string());
     }
-    if old_key && method.devices.iter().any(|used| config.reservation_key(node, used).is_some()) {
+    if storage.is_some_and(Storage::has_old_key)
+        && method.devices.iter().any(|used| config.reservation_key(node, used).is_some())
+    {
         return Some(format!("{} has not registered its new key, and may write with the old one", node.name));
+    }
+    if storage.is_some_and(Storage::may_open) && !config.cuts_power(node, method) {
+        return Some(format!("{} was unfencing itself when it was lost, and may open its storage again", node.name));
     }
     victim.outlived.contains(&method.name).then(|| {
         format!(

@@ -6,7 +6,7 @@ use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
 use crate::state::{State, trees};
 use belay_proto::NodeId;
-use belay_proto::entry::FenceOutcome;
+use belay_proto::entry::{FenceOutcome, View};
 
 impl State {
     /// An attempt to fence a host or to switch it on again ended.
@@ -21,7 +21,10 @@ impl State {
             outcome,
             FenceOutcome::Confirmed { .. } | FenceOutcome::FoundOff { .. } | FenceOutcome::WatchdogFired
         );
-        if says_off && self.waits_for_ring(from, node, number, outcome) {
+        if says_off
+            && (self.may_be_about_another(from, node, number, outcome)
+                || self.waits_for_ring(from, node, number, outcome))
+        {
             return;
         }
         let failure = match outcome {
@@ -42,6 +45,9 @@ impl State {
         match outcome {
             FenceOutcome::FoundOff { .. } | FenceOutcome::WatchdogFired => {
                 if let Some(proof) = self.fencing.confirmed(context, from, node, number, outcome) {
+                    if let FenceOutcome::FoundOff { method } = outcome {
+                        super::wrong_devices::note_found_off(&mut self.fencing, context, node, method);
+                    }
                     self.mark_down(node, &proof);
                     trees::keep_addresses(self, node, addresses);
                     if *outcome == FenceOutcome::WatchdogFired {
@@ -67,6 +73,19 @@ impl State {
         }
     }
 
+    /// Fails an attempt whose "off" may be about another host, because that one has left the ring since the device was read.
+    fn may_be_about_another(&mut self, from: NodeId, node: NodeId, number: u32, outcome: &FenceOutcome) -> bool {
+        let (FenceOutcome::FoundOff { method } | FenceOutcome::Confirmed { method, .. }) = outcome else {
+            return false;
+        };
+        let is_unclear = self.fencing.may_read(&self.context, &self.membership, node, method) == Some(false);
+        if is_unclear {
+            let why = self.fencing.bars(&self.context, node, method).unwrap_or_default();
+            self.fencing.failed(&mut self.context, from, node, number, &format!("method {method}: {why}"));
+        }
+        is_unclear
+    }
+
     /// Makes victims of all absent hosts that are not proven down, if a service waits for that. A new view or configuration
     /// does not leave this to `plan/fencing.rs`, because it knows whether hosts are about to join.
     pub(in crate::state) fn find_victims(&mut self, joins: bool) {
@@ -74,6 +93,16 @@ impl State {
             if self.is_waited_for(node) {
                 self.account_for(node, joins);
             }
+        }
+    }
+
+    /// No daemon has held this state, so hours may have passed, and the victims may be booting like the members.
+    pub(in crate::state) fn begin_fencing_anew(&mut self, view: &View) {
+        let is_absent = |id: &NodeId| !view.members.iter().any(|member| member.node == *id);
+        for node in self.fencing.victims.keys().copied().filter(is_absent).collect::<Vec<_>>() {
+            self.drop_fence_request(node, "all hosts were down meanwhile; repeat it if it still applies");
+            self.membership.lost_again(&mut self.context, node, view.hosts.contains(&node));
+            self.fencing.begin_again(&self.context, &self.membership, node);
         }
     }
 

@@ -166,6 +166,13 @@ impl Fencing {
         }
     }
 
+    /// The attempt on a victim is over, and its delay begins anew, as while hosts join.
+    fn begin_again(&mut self, context: &Context, membership: &Membership, node: NodeId) {
+        if let Some((victim, record)) = self.victims.get_mut(&node).zip(membership.get(node)) {
+            (victim.attempt, victim.not_before) = (None, context.time + delay(context, record, true));
+        }
+    }
+
     /// A victim returned before it was fenced. Returns whether an attempt had begun.
     pub(super) fn cancel(&mut self, context: &mut Context, node: NodeId, cause: EventId) -> bool {
         let Some(victim) = self.victims.remove(&node) else { return false };
@@ -183,6 +190,7 @@ impl Fencing {
 
     /// A host is in the view with a new boot id. Returns whether an attempt to fence it had begun.
     pub(super) fn end_for_new_boot(&mut self, context: &Context, node: NodeId) -> bool {
+        self.wrong_devices.note_boot_after_request(context, node);
         let Some(victim) = self.victims.remove(&node) else { return false };
         self.wrong_devices.note_new_boot(context, node, &victim);
         self.attempts(node) >= victim.first_attempt

@@ -1,4 +1,5 @@
-//! Fencing a host because an administrator asks for it (`belay fence`), although it answers.
+//! Fencing a host although it answers: because an administrator asks for it (`belay fence`), or because the host gives up. Its
+//! daemon runs and votes until the power is off.
 //!
 //! ```text
 //!   asked ──► the host counts as lost, and is fenced now ──► its devices say "off" ──► it leaves the ring ──► down
@@ -16,6 +17,7 @@ use crate::state::State;
 use crate::state::decision::FenceEnd;
 use crate::state::journal::node_event;
 use crate::state::membership::record::Standing;
+use crate::state::services::IndexKey;
 use belay_proto::entry::FenceOutcome;
 use belay_proto::history::{EventId, EventName};
 use belay_proto::{Code, NodeId, RequestId, Rule, Span, Timestamp};
@@ -25,10 +27,11 @@ use std::collections::BTreeSet;
 /// How long a host may stay in the ring after its devices have said that it is off. Corosync notices a loss much sooner.
 const LEAVES_RING_WITHIN: Span = Span::seconds(30);
 
-/// A host that an administrator asked to fence.
+/// A host that is fenced although it answers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct FenceRequest {
-    request: RequestId,
+    /// `None` if the host gives up.
+    request: Option<RequestId>,
     /// The report that it is off, while it is still in the ring.
     off: Option<ReportedOff>,
     /// The wrong methods that it tries again, before the others.
@@ -45,7 +48,7 @@ struct ReportedOff {
 }
 
 impl Fencing {
-    /// Whether an administrator asked to fence the host, and its end is open.
+    /// Whether an administrator or the host itself asked to fence it, and the end of that is open.
     pub(crate) fn is_asked_for(&self, node: NodeId) -> bool {
         self.asked.contains_key(&node)
     }
@@ -79,12 +82,32 @@ impl State {
         if let Some((code, reason)) = refuses_to_fence(self.overview(), node) {
             return self.answer(id, code, reason);
         }
-        if let Some(former) = self.fencing.asked.get(&node).map(|asked| asked.request.clone()) {
+        if let Some(former) = self.fencing.asked.get(&node).and_then(|asked| asked.request.clone()) {
             self.answer(&former, Code::Again, "superseded by a later request");
         }
         let text = format!("{by} asked to fence {name}");
         let event = self.context.note(node_event(EventName::FencingRequested, node, text), None);
+        self.exclude(node, event);
+        // The ring shows whether a method switches this host off, unless the host resets itself anyway.
+        let in_ring = self.view().is_some_and(|view| view.hosts.contains(&node));
+        let shows = in_ring && self.node(node).is_some_and(|record| !record.watchdog.wanted);
+        let tests = if shows { self.fencing.wrong_devices.of(node) } else { BTreeSet::new() };
+        self.fencing.asked.insert(node, FenceRequest { request: Some(id.clone()), off: None, tests });
+    }
+
+    /// A host gives up, for the reason in this event.
+    pub(in crate::state) fn give_up(&mut self, node: NodeId, event: EventId) {
+        self.membership.give_up(&self.context, node);
+        if self.context.has(Rule::HostsVoteUntilFenced) {
+            self.exclude(node, event);
+            self.fencing.asked.insert(node, FenceRequest { request: None, off: None, tests: BTreeSet::new() });
+        }
+    }
+
+    /// Makes a host a victim that is fenced at once.
+    fn exclude(&mut self, node: NodeId, event: EventId) {
         if self.membership.is_present(node) {
+            let name = self.context.node_name(node);
             let text = format!("{name} does not count as a member any more, because it is to be fenced");
             let lost = Standing::Lost { host_alive: true };
             self.membership.set_standing(&mut self.context, node, lost, EventName::HostExcluded, text);
@@ -93,11 +116,6 @@ impl State {
         let first_attempt = self.fencing.attempts(node).saturating_add(1);
         let victim = self.fencing.victims.entry(node).or_insert_with(|| Victim::new(now, first_attempt, event));
         (victim.not_before, victim.last_failure, victim.no_method) = (now, None, false);
-        // The ring shows whether a method switches this host off, unless the host resets itself anyway.
-        let in_ring = self.view().is_some_and(|view| view.hosts.contains(&node));
-        let shows = in_ring && self.node(node).is_some_and(|record| !record.watchdog.wanted);
-        let tests = if shows { self.fencing.wrong_devices.of(node) } else { BTreeSet::new() };
-        self.fencing.asked.insert(node, FenceRequest { request: id.clone(), off: None, tests });
     }
 
     /// The devices of a host say that it is off. Returns whether that has to wait, because it is still in the ring.
@@ -138,14 +156,23 @@ impl State {
     pub(in crate::state) fn end_fence_request(&mut self, node: NodeId, end: FenceEnd, cause: Option<EventId>) {
         let Some(asked) = self.fencing.asked.remove(&node) else { return };
         let name = self.context.node_name(node);
+        let has_failed = matches!(end, FenceEnd::Failed(_) | FenceEnd::StillAnswers);
         let (code, text) = match end {
             FenceEnd::Down(proof) => {
-                return self.answer(&asked.request, Code::Success, format!("{name} {}", proof.verb()));
+                return asked
+                    .request
+                    .iter()
+                    .for_each(|id| self.answer(id, Code::Success, format!("{name} {}", proof.verb())));
             }
             FenceEnd::Failed(failure) => (Code::Failure, failure),
             FenceEnd::StillAnswers => {
                 if let Some(method) = asked.off.as_ref().and_then(|off| method_of(&off.outcome)) {
-                    self.fencing.wrong_devices.add(&self.context, node, method, Evidence::Answered);
+                    let evidence = if self.context.has(Rule::EvidenceClearsDevices) {
+                        Evidence::StayedInRing { at: self.context.time }
+                    } else {
+                        Evidence::Answered
+                    };
+                    self.fencing.wrong_devices.add(&self.context, node, method, evidence);
                 }
                 let text = format!(
                     "the fence device says that {name} is off, but {name} still answers: correct the address or the port of the \
@@ -156,15 +183,42 @@ impl State {
             FenceEnd::HitOthers(lost) => (Code::Failure, self.hit_another_host(node, &lost)),
             FenceEnd::CameBack => (Code::Again, format!("{name} came back before it was fenced")),
         };
-        self.context
-            .note(node_event(EventName::RequestedFencingFailed, node, format!("{name} was not fenced: {text}")), cause);
+        let (happened, what) = match asked.request {
+            Some(_) => (EventName::RequestedFencingFailed, "was not fenced"),
+            None => (EventName::HostStays, "does not give up"),
+        };
+        self.context.note(node_event(happened, node, format!("{name} {what}: {text}")), cause);
+        if self.context.has(Rule::HostsVoteUntilFenced) {
+            self.stay(node);
+        }
+        if has_failed && asked.request.is_none() {
+            self.membership.spare(&self.context, node);
+        }
         if self.membership.standing(node) != Some(&Standing::Lost { host_alive: false }) {
             // Its next entry makes it a member again, or it still has its grace period.
             self.fencing.victims.remove(&node);
         } else if self.context.has(Rule::FailedRequestsRestoreFenceDelay) {
             self.fencing.restore_delay(&self.context, &self.membership, node);
         }
-        self.answer(&asked.request, code, text);
+        if let Some(id) = asked.request {
+            self.answer(&id, code, text);
+        }
+    }
+
+    /// A host does not give up after all, so its services have cost no host.
+    pub(in crate::state) fn stay(&mut self, node: NodeId) {
+        self.membership.stay(node);
+        let stuck = self.services.with(IndexKey::NotStopped).filter(|(_, record)| record.phase.is_stuck_on(node));
+        for service in stuck.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.services.costs_a_host(&service, None);
+        }
+    }
+
+    /// A request to fence a host does not apply any more. The host remains a victim.
+    pub(super) fn drop_fence_request(&mut self, node: NodeId, reason: &str) {
+        if let Some(id) = self.fencing.asked.remove(&node).and_then(|asked| asked.request) {
+            self.answer(&id, Code::Again, reason);
+        }
     }
 
     /// Keeps Belay from fencing the lost host, whose device would switch this one off. Returns the answer to the request.
@@ -182,6 +236,12 @@ impl State {
         let lost: Vec<String> = lost.iter().map(|hit| self.context.node_name(*hit)).collect();
         let acks: Vec<String> = lost.iter().map(|hit| format!("belay ack-fence {hit}")).collect();
         let (lost, acks) = (lost.join(", "), acks.join("; "));
+        if self.context.has(Rule::EvidenceClearsDevices) {
+            return format!(
+                "{name} still runs, and {lost} is lost instead: the fence device may belong to that host. Belay only reads the \
+                 devices of both now. If {lost} stays lost, make sure that it is off, and run: {acks}. Then switch it on yourself"
+            );
+        }
         format!(
             "{name} still runs, and {lost} is lost instead: the fence device may belong to that host. Belay uses the devices of \
              neither now. Make sure that {lost} is off, and run: {acks}. Then switch it on yourself"

@@ -1,14 +1,15 @@
 //! Fence methods that have shown that they do not switch their host off.
 //!
 //! Such a method may switch a healthy host off, and its "off" would let VMs run twice. So Belay does not use it again, until
-//! it has other outlets, or until a fencing on request shows that it works.
+//! it has other outlets, or until evidence shows that it works: a fencing on request, a new boot of its host, or an "off" while the
+//! only other host that it could belong to is in the ring.
 
 use super::Membership;
 use super::{Context, Fencing, Victim};
 
 use belay_config::model::{Cluster, Method};
 
-use belay_proto::{BootId, NodeId, Rule, Span};
+use belay_proto::{BootId, NodeId, Rule, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +27,8 @@ pub(super) struct WrongDevices {
 pub(super) enum Evidence {
     /// Its host answered after "off".
     Answered,
+    /// Its host was still in the ring at this moment, long after "off". It may have booted before corosync missed it.
+    StayedInRing { at: Timestamp },
     /// The host `hit` was lost in this boot, instead of `meant`. The method belongs to one of the two.
     LostInstead { meant: NodeId, hit: NodeId, boot: BootId },
 }
@@ -41,7 +44,8 @@ impl WrongDevices {
         }
         let methods = self.methods.entry(node).or_default();
         // An answer is certain. A loss may have another cause, and is taken back then.
-        if evidence == Evidence::Answered || !methods.contains_key(method) {
+        let is_certain = methods.get(method) == Some(&Evidence::Answered);
+        if !methods.contains_key(method) || !is_certain && !matches!(evidence, Evidence::LostInstead { .. }) {
             methods.insert(method.to_owned(), evidence);
         }
     }
@@ -58,6 +62,26 @@ impl WrongDevices {
         }
     }
 
+    /// A host is back with a new boot, and its former daemon has not answered since its fencing on request.
+    pub(super) fn note_boot_after_request(&mut self, context: &Context, node: NodeId) {
+        self.retain(|id, _, evidence| !matches!(evidence, Evidence::StayedInRing { at } if id == node && context.time < *at + REBOOTED_WITHIN));
+    }
+
+    /// The hosts to which a method may belong instead of its own. None unless a loss is all that speaks against it.
+    fn other_owners(&self, node: NodeId, method: &str) -> BTreeSet<NodeId> {
+        let hit_instead = |evidence: &Evidence| match evidence {
+            Evidence::LostInstead { meant, hit, .. } if *meant == node => Some(*hit),
+            _ => None,
+        };
+        match self.methods.get(&node).and_then(|methods| methods.get(method)) {
+            Some(Evidence::LostInstead { meant, .. }) if *meant != node => BTreeSet::from([*meant]),
+            Some(Evidence::LostInstead { .. }) => {
+                self.methods.values().flat_map(BTreeMap::values).filter_map(hit_instead).collect()
+            }
+            _ => BTreeSet::new(),
+        }
+    }
+
     fn retain(&mut self, keep: impl Fn(NodeId, &str, &Evidence) -> bool) {
         self.methods.retain(|node, methods| {
             methods.retain(|method, evidence| keep(*node, method, evidence));
@@ -69,7 +93,7 @@ impl WrongDevices {
     pub(super) fn words(&self, context: &Context, node: NodeId, method: &str) -> Option<String> {
         let name = context.node_name(node);
         let why = match self.methods.get(&node)?.get(method)? {
-            Evidence::Answered => {
+            Evidence::Answered | Evidence::StayedInRing { .. } => {
                 format!("{name} still answered after it, so it may have switched another machine off")
             }
             Evidence::LostInstead { meant, hit, .. } => format!(
@@ -86,6 +110,20 @@ impl Fencing {
     /// Why Belay does not use this method now.
     pub(super) fn bars(&self, context: &Context, node: NodeId, method: &str) -> Option<String> {
         if self.tests(node, method) { None } else { self.wrong_devices.words(context, node, method) }
+    }
+
+    /// Whether "off" from a wrong method would be about its own host, because the others that it may belong to are in the ring.
+    /// `None` if that is not the question.
+    pub(super) fn may_read(
+        &self,
+        context: &Context,
+        membership: &Membership,
+        node: NodeId,
+        method: &str,
+    ) -> Option<bool> {
+        let others = self.wrong_devices.other_owners(node, method);
+        let applies = context.has(Rule::EvidenceClearsDevices) && !others.is_empty() && !self.tests(node, method);
+        applies.then(|| membership.view().is_some_and(|view| others.iter().all(|other| view.hosts.contains(other))))
     }
 
     /// Each wrong method with its host, and why Belay does not use it.
@@ -118,8 +156,20 @@ pub(super) fn note_hit(fencing: &mut Fencing, context: &Context, membership: &Me
 pub(super) fn note_not_hit(fencing: &mut Fencing, membership: &Membership, node: NodeId) {
     let now = membership.get(node).and_then(|record| record.boot.as_ref());
     fencing.wrong_devices.retain(|_, _, evidence| {
-        !matches!(evidence, Evidence::LostInstead { hit, boot, .. } if *hit == node && Some(boot) == now)
-    });
+        !matches!(evidence, Evidence::LostInstead { hit, boot, .. } if *hit == node && Some(boot) == now) });
+    for evidence in fencing.wrong_devices.methods.get_mut(&node).into_iter().flat_map(BTreeMap::values_mut) {
+        if let Evidence::StayedInRing { .. } = evidence {
+            *evidence = Evidence::Answered;
+        }
+    }
+}
+
+/// A method has said "off" while the hosts that it may belong to were in the ring, so it belongs to none of them. Their own methods
+/// stay wrong: one of those may switch this host too.
+pub(super) fn note_found_off(fencing: &mut Fencing, context: &Context, node: NodeId, method: &str) {
+    if context.has(Rule::EvidenceClearsDevices) && !fencing.wrong_devices.other_owners(node, method).is_empty() {
+        fencing.wrong_devices.retain(|id, name, _| id != node || name != method);
+    }
 }
 
 /// A method has fenced a host.
@@ -149,5 +199,5 @@ pub(super) fn follow_outlets(fencing: &mut Fencing, context: &Context, old: &Clu
 
 belay_proto::since! {
     struct WrongDevices { WIRING: methods; }
-    enum Evidence { WIRING: Answered, LostInstead { meant, hit, boot }; }
+    enum Evidence { WIRING: Answered, LostInstead { meant, hit, boot }; V0_3: StayedInRing { at }; }
 }

@@ -8,8 +8,8 @@ use crate::state::State;
 use crate::state::fencing::Victim;
 use crate::state::journal::node_event;
 use crate::state::membership::record::Standing;
-use belay_proto::NodeId;
 use belay_proto::history::EventName;
+use belay_proto::{NodeId, Rule};
 
 impl State {
     /// Takes back decisions about hosts that break a promise.
@@ -37,7 +37,8 @@ impl State {
         }
         let attempt = victim.attempt.as_ref().filter(|attempt| attempt.decided == self.context.index)?;
         // The fencing member must be present and no victim itself. So all hosts are never fenced at once.
-        let online = self.membership.standing(attempt.by) == Some(&Standing::Online);
+        let online = self.membership.standing(attempt.by) == Some(&Standing::Online)
+            || self.context.has(Rule::LeavingMembersFence) && self.membership.is_present(attempt.by);
         let able = attempt.by != node && online && self.fencing.victim(attempt.by).is_none();
         let by = self.context.node_name(attempt.by);
         (!able).then(|| format!("{by} is to fence it, which is absent or must be fenced itself"))

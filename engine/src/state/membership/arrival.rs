@@ -35,6 +35,11 @@ impl Membership {
         if former.is_some() && !same_boot {
             record.ended_at = Some(context.time);
         }
+        // The next daemon goes on feeding the device as it is.
+        let is_armed = same_boot && !record.ended && !member.diverged && record.watchdog.timeout.is_some();
+        if !is_armed || !context.has(Rule::WatchdogsOutliveDaemons) {
+            record.watchdog.ask(context, false);
+        }
         record.storage.host_arrives(same_boot, std::mem::take(&mut record.ended));
         record.shutdown_began.take_if(|_| !same_boot || record.incarnation != Some(member.incarnation));
         record.incarnation = Some(member.incarnation);
@@ -42,9 +47,11 @@ impl Membership {
         record.standing = Standing::Online;
         record.keeps_addresses &= same_boot;
         record.announced = None;
-        record.watchdog.ask(context, false);
         record.since = context.time;
-        record.await_inventories(former.is_none() || member.diverged);
+        // One of two hosts may have gone on alone with entries that it had only in memory.
+        let may_have_gone_on = context.two_node() && context.has(Rule::PairsGoOnWithoutDisk);
+        record.await_inventories(former.is_none() || member.diverged || may_have_gone_on);
+        record.silent_since = None;
         record.running.clear();
         record.refused = None;
         record.diverged = member.diverged;
@@ -149,6 +156,15 @@ impl Membership {
             let name = context.node_name(node);
             let text = format!("{name} may have returned since it was last seen, so it does not count as down");
             self.set_standing(context, node, standing, EventName::HostMayBeBack, text);
+        }
+    }
+
+    /// A victim is absent from the first view after all daemons were down. Its grace counts from now.
+    pub(in crate::state) fn lost_again(&mut self, context: &mut Context, node: NodeId, in_ring: bool) {
+        self.stay(node);
+        if in_ring && matches!(self.standing(node), Some(Standing::Lost { .. })) {
+            let text = format!("{} is in the ring, without its daemon", context.node_name(node));
+            self.set_standing(context, node, Standing::Lost { host_alive: true }, EventName::DaemonLost, text);
         }
     }
 

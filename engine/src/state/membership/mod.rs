@@ -33,6 +33,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A host that is absent for this long is an alarm.
 pub(crate) const LONG_MISSING: Span = Span::seconds(600);
 
+/// The pause before a host gives up again that could not be emptied or fenced.
+const SPARED_FOR: Span = Span::seconds(300);
+
 /// All hosts, and the last quorate view.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Membership {
@@ -291,7 +294,7 @@ impl Membership {
         }
     }
 
-    /// A host ends its daemon, because its storage hangs or it cannot stop a service.
+    /// A host has to be fenced, although it answers.
     pub(super) fn give_up(&mut self, context: &Context, node: NodeId) {
         if let Some(record) = self.nodes.get_mut(&node) {
             record.hanging_storage.gives_up = Some(context.index);
@@ -302,6 +305,13 @@ impl Membership {
     pub(super) fn stay(&mut self, node: NodeId) {
         if let Some(record) = self.nodes.get_mut(&node) {
             record.hanging_storage.gives_up = None;
+        }
+    }
+
+    /// A host does not give up for some time.
+    pub(super) fn spare(&mut self, context: &Context, node: NodeId) {
+        if let Some(record) = self.nodes.get_mut(&node) {
+            record.spared_until = Some(context.time + SPARED_FOR);
         }
     }
 
@@ -386,9 +396,12 @@ impl Membership {
         if !record.in_view() || record.boot.as_ref() != Some(boot) {
             return false;
         }
-        if record.note_unresponsive(reason) {
+        if record.note_unresponsive(context, reason) {
             let text = silence_text(&context.node_name(node), reason);
             context.note(node_event(EventName::HypervisorSilent, node, text), None);
+        }
+        if context.has(Rule::SilenceHasAnEnd) {
+            record.running.retain(|name| name.kind() != ServiceName::VM);
         }
         record.running.extend(running.iter().cloned());
         true
@@ -417,7 +430,7 @@ impl Membership {
         record.store_trouble = trouble.cloned();
         let name = context.node_name(node);
         let (happened, text) = match trouble {
-            Some(reason) => (EventName::StoreNotWritable, store_text(&name, reason)),
+            Some(reason) => (EventName::StoreNotWritable, store_text(context, &name, reason)),
             None => (EventName::StoreWritable, format!("the store of {name} can be written again")),
         };
         context.note(node_event(happened, node, text), None);
@@ -506,8 +519,9 @@ pub(crate) fn silence_text(name: &str, reason: &str) -> String {
     format!("the hypervisor of {name} does not answer, so it gets no VMs: {reason}")
 }
 
-pub(crate) fn store_text(name: &str, reason: &str) -> String {
-    format!("the store of {name} cannot be written, free space there: {reason}")
+pub(crate) fn store_text(context: &Context, name: &str, reason: &str) -> String {
+    let advice = if context.has(Rule::PairsGoOnWithoutDisk) { "look at its disk" } else { "free space there" };
+    format!("the store of {name} cannot be written, {advice}: {reason}")
 }
 
 belay_proto::since! {

@@ -55,7 +55,7 @@ pub struct NodeRecord {
     /// The storage that does not answer there.
     #[serde(default, skip_serializing_if = "HangingStorage::is_default")]
     pub hanging_storage: HangingStorage,
-    /// Set while its services leave it, because it could not stop one.
+    /// Set while its services leave it, before it gives up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evacuation: Option<Evacuation>,
     /// It had resources when it was only cut off from its storage, and may have any address until it boots.
@@ -78,6 +78,12 @@ pub struct NodeRecord {
     /// The error of its hypervisor, which has not answered for a while.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unresponsive: Option<String>,
+    /// Since when its hypervisor does not answer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_since: Option<Timestamp>,
+    /// It does not give up before then, because that has just failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spared_until: Option<Timestamp>,
     /// The error of its store, which cannot be written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store_trouble: Option<String>,
@@ -134,10 +140,24 @@ pub struct NodeRecord {
 /// The time that the services of a host have to leave it, before it gives up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evacuation {
-    /// The service that it could not stop.
+    /// The tree that it could not stop, or the VM that waits for its hypervisor.
     pub service: ServiceName,
     /// The end of that time.
     pub until: Timestamp,
+}
+
+impl Evacuation {
+    /// Whether the host's hypervisor is the cause, and no failed stop.
+    pub(crate) fn is_for_hypervisor(&self) -> bool {
+        ReadyFor::of(&self.service) == ReadyFor::All
+    }
+
+    /// The cause, to continue the name of the host.
+    pub(crate) fn words(&self) -> String {
+        let verb =
+            if self.is_for_hypervisor() { "has a hypervisor that does not answer for" } else { "could not stop" };
+        format!("{verb} {}", self.service)
+    }
 }
 
 /// The progress of emptying a host.
@@ -273,7 +293,7 @@ belay_proto::since! {
             running, left_behind, mode, mode_reason, mode_event, drain, facts, delays, check, devices, fenced, refused,
             last_event, available;
         SERVICES: evacuation, keeps_addresses;
-        V0_3: shutdown_began, unprotected;
+        V0_3: shutdown_began, unprotected, silent_since, spared_until;
     }
     struct Evacuation { SERVICES: service, until; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }

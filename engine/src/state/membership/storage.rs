@@ -3,7 +3,7 @@
 //! ```text
 //!   first seen in this boot ──► Waits ──► Tried ──► Open
 //!                                 ▲  failed │         │ fencing had begun when it came back
-//!                                 └─────────┘◄────────┴── Doubtful: an administrator looks, and asks for it
+//!                                 └─────────┘◄────────┴── at once, or with `two_node` Doubtful: an administrator looks, and asks for it
 //!   proven down, and back without a restart ──► CutOff, until it is restarted
 //! ```
 //!
@@ -42,6 +42,9 @@ pub struct Storage {
     /// The configuration has a key for SCSI reservations that the host has not registered yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     old_key: bool,
+    /// The host has begun to unfence itself while it had services, and has not reported the end. Its agent may open the port at any time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    may_open: bool,
 }
 
 /// See the module's description.
@@ -110,8 +113,14 @@ impl Storage {
         self.old_key
     }
 
+    /// Whether a closed port may not stay closed.
+    pub(crate) fn may_open(&self) -> bool {
+        self.may_open
+    }
+
     /// The host is in the view again. `ended` says whether its last boot was proven to have ended.
     pub(super) fn host_arrives(&mut self, same_boot: bool, ended: bool) {
+        self.may_open &= same_boot;
         let was = std::mem::take(&mut self.access);
         self.access = match was {
             _ if !same_boot => Access::Unknown,
@@ -189,10 +198,11 @@ impl Membership {
         &mut self,
         context: &mut Context,
         node: NodeId,
-        number: u32,
+        (number, has_services): (u32, bool),
         cause: Option<EventId>,
     ) {
         let Some(record) = self.nodes.get_mut(&node) else { return };
+        record.storage.may_open = has_services && context.has(Rule::ReturnedHostsUnfence);
         let text = format!("{} unfences itself", context.node_name(node));
         // After a failure, the history has said so.
         if record.storage.failures == 0 {
@@ -230,7 +240,7 @@ impl Membership {
             let event = node_event(happened, node, text);
             storage.cause = Some(context.note(event, storage.cause));
         }
-        storage.access = access;
+        (storage.access, storage.may_open) = (access, false);
         storage.old_key &= failure.is_some();
         storage.failures = if failure.is_some() { storage.failures.saturating_add(1) } else { 0 };
         storage.last_failure = failure.map(str::to_owned);
@@ -240,7 +250,13 @@ impl Membership {
     /// A host is back before it was proven down, and an attempt to fence it had begun. Nobody knows what that did.
     pub(in crate::state) fn doubt_storage(&mut self, context: &mut Context, node: NodeId) {
         let Some(record) = self.nodes.get_mut(&node) else { return };
-        if record.storage.needed && record.storage.access == Access::Open {
+        if !record.storage.needed || record.storage.access != Access::Open {
+            return;
+        }
+        // Without a proof, its services have started nowhere else. One of two hosts cannot know what the other has proven.
+        if context.has(Rule::ReturnedHostsUnfence) && !context.two_node() {
+            record.storage.access = Access::Waits { not_before: context.time + FENCING_ENDS_WITHIN };
+        } else {
             record.storage.access = Access::Doubtful;
             let name = context.node_name(node);
             let text = format!("{name} {}", record.storage.words(&name).unwrap_or_default());
@@ -297,6 +313,6 @@ impl Membership {
 }
 
 belay_proto::since! {
-    struct Storage { FIRST: needed, access, failures, last_failure, requests, cause; POWER: old_key; }
+    struct Storage { FIRST: needed, access, failures, last_failure, requests, cause; POWER: old_key; V0_3: may_open; }
     enum Access { FIRST: Unknown, Waits { not_before }, Tried(attempt), Open, CutOff, Doubtful; }
 }

@@ -22,7 +22,7 @@ use super::stored_waits::StartWait;
 use super::trouble::Trouble;
 use crate::abilities::Abilities;
 use crate::life::recovery::{self, Decision};
-use crate::life::{AfterStop, Event, Phase};
+use crate::life::{AfterStop, Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
 use crate::state::membership::record::Standing;
@@ -106,14 +106,21 @@ impl ManagedService<'_> {
         }
         let policy = self.context.policy(self.name).cloned().unwrap_or_default();
         let decision = recovery::decide(&policy, &mut self.record.restarts, self.context.time);
-        let in_place = matches!(decision, Decision::Restart(_))
-            && self.overview().may_start_in_place(self.name, self.record, owner);
+        // This entry has adopted it, perhaps against a rule. Placement knows the rules.
+        let is_new_here = self.record.misplaced
+            && self.record.decided == self.context.index
+            && self.context.has(Rule::AdoptedVmsArePlaced);
+        let may_stay = !is_new_here && self.overview().may_start_in_place(self.name, self.record, owner);
+        let in_place = matches!(decision, Decision::Restart(_)) && may_stay;
         self.happens(&Event::Died { decision, policy: &policy, in_place }, Cause::Before);
         self.record.search = match decision {
             Decision::Restart(_) if !in_place => Search { prefer: Some(owner), ..Search::default() },
             Decision::RelocateExceeded | Decision::Relocate => Search { avoid: Some(owner), ..Search::default() },
             _ => Search::default(),
         };
+        if may_stay && self.record.phase.needs_host() && self.overview().other_half_has_left() {
+            return self.start_on(owner, Cause::Before);
+        }
         // Before it starts on another host, its owner looks again. The report may be old: a daemon that hung reports
         // late, and an administrator may have started the VM again meanwhile.
         // Without its hypervisor, the owner cannot look, and nobody can have started it again there.
@@ -189,7 +196,11 @@ impl ManagedService<'_> {
     /// The owner was to stop a service that did not run there. An administrator may have moved it with `virsh`, so the
     /// other members are asked first.
     pub(super) fn nothing_to_stop(&mut self, owner: NodeId) {
-        let Phase::Stopping { then, .. } = self.record.phase else { return };
+        let (Phase::Stopping { then, .. } | Phase::Failed { why: Failure::NotStopped { then }, .. }) =
+            self.record.phase
+        else {
+            return;
+        };
         let mut others = self.membership.may_have_taken(owner);
         others.retain(|id| !self.membership.seems_not_to_run(*id, self.name));
         if others.is_empty() || mutant::is(Mutant::NothingToStopIsStopped) {
@@ -230,8 +241,17 @@ impl ManagedService<'_> {
 
     /// A host answered that it does not have the service, or is proven down.
     pub(in crate::state) fn not_found_on(&mut self, node: NodeId) {
-        if self.record.unanswered.remove(&node) && self.record.unanswered.is_empty() {
-            self.found_nowhere();
+        if !self.record.unanswered.remove(&node) || !self.record.unanswered.is_empty() {
+            return;
+        }
+        match self.record.phase {
+            // It may have come back while the others were asked.
+            Phase::Seeking { owner, left: GoneReason::Migrated, then: None }
+                if node != owner && self.membership.can_look(owner) && self.context.has(Rule::OwnersAreAskedLast) =>
+            {
+                self.ask_hosts(BTreeSet::from([owner]))
+            }
+            _ => self.found_nowhere(),
         }
     }
 

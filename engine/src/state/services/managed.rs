@@ -1,6 +1,7 @@
 //! One service that an entry changes: how its phase and its record follow from what happens to it.
 
 use super::Services;
+use super::stop_again::StopAgain;
 use crate::life::{self, Event, Phase, Wanted};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
@@ -90,6 +91,7 @@ impl ManagedService<'_> {
         record.waiting = None;
         record.trouble = None;
         record.lost_end = None;
+        record.stop_again = StopAgain::default();
         record.resumes = false;
         if phase.owner().is_none() || matches!(phase, Phase::Migrating { .. }) {
             // The next placement considers all hosts, so earlier hints are out of date.

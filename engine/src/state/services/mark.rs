@@ -30,6 +30,8 @@ pub(crate) enum IndexKey {
     InDoubt,
     /// A guard has frozen it.
     Tripped,
+    /// It is failed.
+    Failed,
     /// It is a tree of resources, and its host could not stop it.
     NotStopped,
     /// A request stops it when its dependants have stopped.
@@ -214,6 +216,7 @@ fn concerns(context: &Context, name: &ServiceName, policy: Option<&Policy>, reco
         (IndexKey::InDoubt, is_doubted),
         (IndexKey::Tripped, record.tripped.is_some()),
         (IndexKey::NotStopped, matches!(phase, Phase::Failed { .. }) && Abilities::of(name).stops_in_part),
+        (IndexKey::Failed, matches!(phase, Phase::Failed { .. })),
         (IndexKey::DependantsFirst, record.tree.dependants_first),
         (IndexKey::NeedsHost, needs_host),
         (IndexKey::NeedsRoom, needs_host && record.hindrance().is_some_and(Hindrance::is_about_room)),
@@ -231,7 +234,7 @@ fn concerns(context: &Context, name: &ServiceName, policy: Option<&Policy>, reco
     let mut all: Vec<IndexKey> = plain.into_iter().filter_map(|(concern, holds)| holds.then_some(concern)).collect();
     let hosts = || phase.hosts().into_iter().flatten();
     all.extend(hosts().map(IndexKey::On));
-    let has_work = has_copies || record.tree.convalesces.is_some();
+    let has_work = has_copies || record.tree.convalesces.is_some() || record.is_stopped_again_by().is_some();
     all.extend(hosts().filter(|host| has_work || phase.task(*host).is_some()).map(IndexKey::Work));
     all.extend(record.extra_copies.keys().copied().map(IndexKey::Work));
     if record.transition.is_some() {

@@ -84,6 +84,13 @@ impl ManagedService<'_> {
         }
     }
 
+    /// The source runs the service, so it is supervised there again. The target may have a copy until it says otherwise.
+    pub(super) fn end_move_at_source(&mut self) {
+        let Phase::Migrating { from, to, .. } = self.record.phase else { return };
+        self.close_migration(from, to, true, false);
+        self.record.suspects.insert(to);
+    }
+
     fn close_migration(&mut self, from: NodeId, to: NodeId, at_source: bool, at_target: bool) {
         let lost = self.record.lost_end.take();
         let why = self.record.search.last_failure.take().unwrap_or_else(|| "libvirt did not move it".into());

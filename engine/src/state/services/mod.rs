@@ -20,6 +20,7 @@ mod reports;
 mod requests;
 pub mod resources;
 pub(crate) mod standstill;
+pub mod stop_again;
 pub mod stored_waits;
 mod take_back;
 #[cfg(test)]

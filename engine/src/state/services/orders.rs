@@ -47,6 +47,7 @@ pub(in crate::state) fn apply(service: &mut ManagedService<'_>, order: ServiceOr
         ServiceOrder::SearchAgain => (record.search.retry_at, record.search.tried) = (None, BTreeSet::new()),
         ServiceOrder::Resume => drop(record.quietly(&Event::WaitOver)),
         ServiceOrder::Stop { then, why } => stop(service, then, why, cause),
+        ServiceOrder::StopAgain => service.stop_again(),
         ServiceOrder::StayFailed { host, other } => {
             record.tree.stays_failed = true;
             let wait = StartWait::StaysFailed { host: service.place(host), other: other.to_string() };
@@ -59,6 +60,7 @@ pub(in crate::state) fn apply(service: &mut ManagedService<'_>, order: ServiceOr
             service.begin_move(from, to, cause);
         }
         ServiceOrder::CancelMove(why) => cancel_move(service, why, cause),
+        ServiceOrder::EndMoveAtSource => service.end_move_at_source(),
         ServiceOrder::MoveWaits(waits) => record.moves.waits = waits,
         ServiceOrder::MoveLater => {
             let moves = &mut record.moves;
@@ -156,7 +158,7 @@ fn start_later(service: &mut ManagedService<'_>, failed_on: BTreeSet<NodeId>, me
     service.answer(Code::Failure, failure);
 }
 
-fn pause(first: Span, rounds: u32) -> Span {
+pub(super) fn pause(first: Span, rounds: u32) -> Span {
     Span(first.0.saturating_mul(1 << rounds.min(10))).min(LONGEST_PAUSE)
 }
 

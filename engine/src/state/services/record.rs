@@ -1,6 +1,7 @@
 //! One service's record: its phase, its last decision, and what is left to try.
 
 use super::resources::TreeRecord;
+use super::stop_again::StopAgain;
 use super::stored_waits::{MoveWait, StartWait};
 use super::trouble::Trouble;
 use super::wait::Hindrance;
@@ -145,6 +146,9 @@ pub struct ServiceRecord {
     /// Hosts where a failed stop may have left a copy. The service starts on no other host until each of them has said
     /// that it has none.
     pub suspects: BTreeSet<NodeId>,
+    /// The attempts to stop it again, while it is failed.
+    #[serde(default, skip_serializing_if = "StopAgain::is_default")]
+    pub stop_again: StopAgain,
     /// The end of its migration that is proven to run nothing. If the other end does not run the service either, it
     /// was lost with this host.
     #[serde(default)]
@@ -319,6 +323,6 @@ belay_proto::since! {
         LOCAL_STATE: ran_on, by_hand_on, snapshots_on, saved_on, resumes;
         ELECTORATE: state_lost;
         SERVICES: tree;
-        V0_3: uuid, may_have_run_on;
+        V0_3: uuid, may_have_run_on, stop_again;
     }
 }

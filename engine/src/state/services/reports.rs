@@ -22,6 +22,9 @@ impl ManagedService<'_> {
         if self.record.epoch != epoch && !mutant::is(Mutant::LateOutcomeCounts) {
             return;
         }
+        if self.record.is_stopped_again_by() == Some(from) {
+            return self.stopped_again(from, outcome);
+        }
         let is_owner = self.record.phase.owner() == Some(from);
         match outcome {
             WorkOutcome::Started if is_owner => self.started(from),
@@ -47,7 +50,7 @@ impl ManagedService<'_> {
     }
 
     /// The administrator may want to check its file systems.
-    fn note_killed(&mut self, owner: NodeId) {
+    pub(super) fn note_killed(&mut self, owner: NodeId) {
         let text = format!("was switched off on {}, because its guest did not shut down", self.place(owner));
         self.note(EventName::Killed, text, Cause::Before);
         if let Some(shutdown) = &mut self.context.shutdown {
@@ -152,6 +155,7 @@ impl ManagedService<'_> {
         let event = if stops_in_part { Event::ResourcesLeft { reason } } else { Event::StopFailed { reason } };
         self.happens(&event, Cause::Before);
         self.record.suspects.insert(owner);
+        self.stop_later();
         match then {
             AfterStop::Disable { even_if_failed: true } => {
                 let text = format!("a copy may be left on {}: {reason}", self.place(owner));
@@ -193,6 +197,7 @@ impl ManagedService<'_> {
             Seen::Unmanaged { version, found } if stops_in_part => self.note_unmanaged(from, *version, found.as_ref()),
             _ if self.record.epoch != epoch => {}
             Seen::Gone { .. } if stops_in_part && self.record.phase.is_stuck_on(from) => self.remains_are_gone(from),
+            Seen::Gone { .. } if self.record.phase.is_stuck_on(from) => self.stop_may_work_on(from),
             _ if self.record.phase.owner() != Some(from) => {}
             Seen::ResourceFailed { reason } if stops_in_part => self.resource_failed(from, reason),
             Seen::ResourcesStopped { ids } if stops_in_part => self.note_stopped_resources(from, ids),
@@ -224,6 +229,7 @@ impl ManagedService<'_> {
 
     /// A host listed everything it runs, and this service is in the list.
     pub(in crate::state) fn listed_on(&mut self, from: NodeId) {
+        self.stop_may_work_on(from);
         // A driver that marked the service as unknown ends the mark itself, unless its daemon has restarted since.
         let unknown = matches!(self.record.trouble, Some(Trouble::Unknown(_)));
         if unknown && self.record.phase.owner() == Some(from) {
@@ -255,6 +261,7 @@ impl ManagedService<'_> {
 
     /// A host listed everything it runs, and this service is not in the list.
     pub(in crate::state) fn missing_on(&mut self, from: NodeId) {
+        self.stop_may_work_on(from);
         self.record.extra_copies.remove(&from);
         self.record.suspects.remove(&from);
         if self.record.phase == (Phase::Started { owner: from }) {

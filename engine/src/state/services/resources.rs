@@ -134,6 +134,7 @@ impl ManagedService<'_> {
         }
         if self.happens(&Event::UndoFailed { reason }, Cause::Before) {
             self.record.suspects.insert(owner);
+            self.stop_later();
             self.answer(Code::Aborted, reason);
         }
     }

@@ -3,6 +3,7 @@
 
 mod devices;
 mod hosts;
+mod libvirt;
 mod networks;
 mod storage;
 
@@ -32,6 +33,9 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("the network of a host flaps", networks::flapping)
         .scene("a host can send and not receive", networks::one_way)
         .scene("storage hangs on one host", storage::hangs_on_one_host)
+        .scene("storage gives errors on one host", storage::fails_on_one_host)
+        .scene("libvirt hangs, and Belay restarts it", libvirt::is_restarted)
+        .scene("libvirt stays dead, and the VMs that wait for it start elsewhere", libvirt::stays_dead)
         .tests()
 }
 

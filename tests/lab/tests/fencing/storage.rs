@@ -1,14 +1,30 @@
-//! Storage that hangs on one host, while the others can use it.
+//! Storage that hangs or fails on one host, while the others can use it.
 
-use super::{bring_back, run_elsewhere, settled, vms_of};
-use anyhow::Result;
+use super::{bring_back, causes, run_elsewhere, settled, vms_of};
+use anyhow::{Result, ensure};
+use belay_lab::Host;
 use belay_lab::cluster::Cluster;
 use std::time::Instant;
 
+fn give_up_soon(cluster: &Cluster, witness: &Host) -> Result<()> {
+    cluster.configure(witness, "/storage_timeout/! s/<fence_daemon /&storage_timeout=\"5s\" /")?;
+    settled(cluster)
+}
+
+pub(crate) fn fails_on_one_host(cluster: &Cluster) -> Result<()> {
+    let (host, witness) = (cluster.host("h5")?, cluster.host("h1")?);
+    give_up_soon(cluster, witness)?;
+    let vms = vms_of(cluster, &[host])?;
+    let fails = Instant::now();
+    let reason = causes(witness, "h5 gives up its VMs", || host.fail_storage())?;
+    ensure!(reason.contains("Transport endpoint is not connected") || reason.contains("connection abort"), "{reason}");
+    run_elsewhere(cluster, &vms, &[host], fails)?;
+    bring_back(cluster, &[host])
+}
+
 pub(crate) fn hangs_on_one_host(cluster: &Cluster) -> Result<()> {
     let (host, witness) = (cluster.host("h5")?, cluster.host("h1")?);
-    cluster.configure(witness, "s/<fence_daemon /&storage_timeout=\"5s\" /")?;
-    settled(cluster)?;
+    give_up_soon(cluster, witness)?;
     let vms = vms_of(cluster, &[host])?;
     let hangs = Instant::now();
     host.hang_storage(true)?;

@@ -2,13 +2,16 @@
 //! else works. Meanwhile each service that has a healthy host runs (L1), nothing moves twice for one cause (L2), each
 //! request is answered, and each broken host is an alarm (L4).
 
+use crate::checks::placement::{dependency_is_down, violated_rule};
 use crate::cut::Cut;
 use crate::rng::Rng;
 use crate::seed::CONVERGES_WITHIN_MS;
 use crate::shape::{domain_of, service_of};
 use crate::sim::{Host, Sim};
+use belay_engine::life::{AfterStop, Failure, Phase, Wanted};
 use belay_engine::state::membership::record::Standing;
 use belay_engine::state::services::record::ServiceRecord;
+use belay_proto::alarm::AlarmKind;
 use belay_proto::{Index, NodeId, ServiceName};
 use std::collections::BTreeMap;
 
@@ -25,6 +28,8 @@ pub(crate) enum Broken {
     Libvirt,
     /// The disk is full.
     Disk,
+    /// Writes to the store hang.
+    Store,
     /// systemd does not start the daemon again.
     Daemon,
     /// The host does not boot.
@@ -54,7 +59,7 @@ impl LastingFaults {
         let most = if hosts < 5 { 1 } else { 2 };
         let mut broken = BTreeMap::new();
         for _ in 0..rng.range(1, most) {
-            let kinds = [Broken::Libvirt, Broken::Disk, Broken::Daemon, Broken::Power];
+            let kinds = [Broken::Libvirt, Broken::Disk, Broken::Store, Broken::Daemon, Broken::Power];
             let host = u32::try_from(rng.range(1, hosts.into())).unwrap_or(1);
             broken.extend(rng.pick(&kinds).map(|kind| (NodeId(host), kind)));
         }
@@ -97,16 +102,17 @@ impl Sim {
     /// does one of two hosts that has booted and not seen the other one.
     fn lacks_quorum(&self) -> bool {
         let two_node = self.shape.two_node;
-        // Of two hosts, one with a full disk alone keeps nothing.
         let alone = |h: &Host| {
             // A host that still shuts down has not seen the other one after it has booted.
             let boots = h.waits_for_all || h.shuts_down.is_some();
-            boots || h.daemon.is_none() || self.broken.get(&h.id) == Some(&Broken::Disk)
+            boots || h.daemon.is_none()
         };
         // The next daemon finds the mark, and has lost its state. It cannot know the entries that were only in memory.
         let is_marked = |h: &Host| h.disk.incomplete && h.daemon.is_none();
         let knows = |h: &Host| !h.disk.lost && !is_marked(h) && h.disk.last() > Index(0);
-        let counts = |h: &&Host| self.has_working_daemon(h.id) && knows(h) && !(two_node && alone(h));
+        // A store that hangs takes no promise, and only one of two hosts goes on without one.
+        let votes = |h: &Host| two_node || self.broken.get(&h.id) != Some(&Broken::Store);
+        let counts = |h: &&Host| self.has_working_daemon(h.id) && votes(h) && knows(h) && !(two_node && alone(h));
         let counted = self.hosts.values().filter(counts).count();
         if two_node { counted == 0 } else { counted * 2 <= self.hosts.len() }
     }
@@ -136,6 +142,7 @@ impl Sim {
             // `Sim::libvirt_is_silent` knows of it, since it has to outlast a boot.
             Broken::Libvirt => {}
             Broken::Disk => self.fill_disk(host, FOR_GOOD_MS),
+            Broken::Store => self.stop_writes(host, FOR_GOOD_MS, true),
             Broken::Daemon => {
                 self.disable_restart(host, true);
                 self.kill_daemon(host);
@@ -215,9 +222,46 @@ impl Sim {
         self.unknown = unknown.map(|(name, _)| name.clone()).collect();
     }
 
+    /// Whether a service may wait for a broken host, instead of running on another one after the end of that host.
+    pub(crate) fn has_reason_to_wait_for(&self, host: NodeId, name: &ServiceName) -> bool {
+        self.broken.get(&host) == Some(&Broken::Daemon) || self.is_spared(host, name)
+    }
+
+    /// Whether libvirt is dead on a host, and it would be wrong or useless to fence the host for a service.
+    pub(crate) fn is_spared(&self, host: NodeId, name: &ServiceName) -> bool {
+        if self.broken.get(&host) != Some(&Broken::Libvirt) {
+            return false;
+        }
+        let Some(h) = self.hosts.get(&host) else { return false };
+        let mut states = self.hosts.values().filter_map(|h| h.daemon.as_ref()).filter(|daemon| daemon.node.quorate());
+        let Some(state) = states.next().map(|daemon| daemon.node.state()) else { return false };
+        let Some(record) = state.service(name) else { return false };
+        let serves = !h.hypervisor.present().is_empty() || !h.resources.agent.records.is_empty();
+        let others: Vec<NodeId> =
+            self.ids().into_iter().filter(|id| *id != host && self.has_working_daemon(*id)).collect();
+        let is_needed = !state.are_majority(&others)
+            || state.config().is_some_and(|config| config.nodes.get(&host).is_some_and(|node| node.methods.is_empty()));
+        let may_be_wrong = state.alarms().iter().any(|alarm| alarm.name == AlarmKind::FenceMethodWrong.row().name);
+        let is_wanted = !record.frozen
+            && !matches!(
+                record.phase,
+                Phase::Disabled
+                    | Phase::Stopped { wanted: Wanted::AtNextView }
+                    | Phase::Seeking { then: Some(_), .. }
+                    | Phase::Stopping { then: AfterStop::Stop | AfterStop::Disable { .. }, .. }
+                    | Phase::Failed {
+                        why: Failure::NotStopped { then: AfterStop::Stop | AfterStop::Disable { .. } },
+                        ..
+                    }
+            );
+        let could_run = !dependency_is_down(state, name)
+            && others.iter().any(|id| self.is_usable(*id) && violated_rule(state, name, *id).is_none());
+        serves || is_needed || may_be_wrong || !is_wanted || !could_run
+    }
+
     /// Whether a host can start services and look after them.
     pub(crate) fn is_usable(&self, host: NodeId) -> bool {
-        self.broken.get(&host).is_none_or(|what| *what == Broken::Disk)
+        self.broken.get(&host).is_none_or(|what| matches!(what, Broken::Disk | Broken::Store))
     }
 
     /// Whether a host can run this service. A tree needs no libvirt.

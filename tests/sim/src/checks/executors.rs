@@ -151,7 +151,9 @@ impl Sim {
                 && Some(daemon.node.state().quorate_round())
                     == fence_executor.daemon.as_ref().map(|daemon| daemon.node.state().quorate_round())
         });
-        if same && answers && !self.is_to_be_fenced_on_request(victim) {
+        let gives_up =
+            self.daemon(host).and_then(|daemon| daemon.node.state().node(victim)?.hanging_storage.gives_up()).is_some();
+        if same && answers && !gives_up && !self.is_to_be_fenced_on_request(victim) {
             self.report_violation("S11", format!("node{host} fences node{victim}, a member that answers"));
         }
     }

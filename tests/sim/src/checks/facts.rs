@@ -2,7 +2,7 @@
 //! every entry.
 
 use crate::shape::{domain_of, service_of};
-use crate::sim::Sim;
+use crate::sim::{Host, Sim};
 use crate::world::hypervisor::Origin;
 use belay_engine::node::PersistRecord;
 use belay_engine::state::State;
@@ -293,7 +293,9 @@ impl Sim {
     /// An entry that a member reports as stored is on its disk, and is the one it applied (S5).
     pub(crate) fn check_stored_entry(&mut self, host: NodeId, index: Index) {
         // A host whose disk is full has marked its store as incomplete, and acknowledges what it has in memory.
-        let Some(h) = self.hosts.get(&host).filter(|h| !h.disk.incomplete) else { return };
+        // One of two hosts does so without a mark, and S5 does not hold for them.
+        let is_unmarked = |h: &Host| self.shape.two_node && h.disk.has_hung;
+        let Some(h) = self.hosts.get(&host).filter(|h| !h.disk.incomplete && !is_unmarked(h)) else { return };
         let applied = h.daemon.as_ref().and_then(|daemon| daemon.chains.get(&index));
         let differs = h.disk.chain(index).zip(applied.copied()).is_some_and(|(written, applied)| written != applied);
         if differs || index > h.disk.last() {

@@ -176,7 +176,7 @@ fn overfull(state: &State, name: &ServiceName, node: NodeId) -> Option<String> {
 }
 
 /// Whether a dependency of the service does not run, or is a tree on a lost host.
-fn dependency_is_down(state: &State, name: &ServiceName) -> bool {
+pub(crate) fn dependency_is_down(state: &State, name: &ServiceName) -> bool {
     let other = state.config().and_then(|config| config.policy(name)?.depend.clone());
     let Some((other, record)) = other.as_ref().and_then(|other| Some((other, state.service(other)?))) else {
         return false;

@@ -156,6 +156,9 @@ impl Sim {
         let gives_up =
             |id: &NodeId| state.node(*id).is_some_and(|it| it.hanging_storage.gives_up() == Some(state.index()));
         let Some(victim) = self.hosts.keys().copied().find(gives_up) else { return };
+        // Like a host that an administrator fences, it does not stay for the cluster's clock.
+        self.facts.last_members.retain(|(id, _)| *id != victim);
+        let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
         let is_cause = |(_, record): &(_, &ServiceRecord)| record.tree.cost_a_host == Some(state.time());
         let Some((name, _)) = state.services().find(is_cause) else { return };
         if tree_of(state, name).is_some_and(|tree| tree.resources.iter().any(|resource| resource.self_fence)) {

@@ -53,6 +53,8 @@ pub enum Event {
     KillAgent(NodeId),
     /// libvirt on a host does not answer.
     SilenceLibvirt(NodeId),
+    /// The same, until it is restarted.
+    HangLibvirt(NodeId),
     /// The disks of all VMs on a host hang.
     HangStorage(NodeId),
     /// They answer again.
@@ -63,6 +65,10 @@ pub enum Event {
     RestoreLibvirt(NodeId),
     /// The network splits.
     Split(Vec<Vec<u32>>),
+    /// From now on, each side of a split still gets its own messages before the new view, as corosync delivers them.
+    SidesHearThemselves,
+    /// The fence devices of two hosts change places, or change back.
+    SwapDevices(NodeId, NodeId),
     /// The network is repaired.
     Mend,
     /// A VM's process is killed.
@@ -179,7 +185,7 @@ pub enum GuestEvent {
 }
 
 const HELP: &str = "what can happen: power off|on HOST…|all, shut down HOST, reboot HOST [within SPAN], freeze|thaw HOST, freeze|thaw|kill|start|stop daemon on HOST, \
-                    kill agent on HOST, restart corosync on HOST, silence|restore libvirt on HOST, hang|restore storage on HOST, split HOST… | HOST…, mend, reports come again, events are lost|arrive, kill vm VM, VM powers off|reboots|falls asleep|wakes up|panics [and reboots], \
+                    kill agent on HOST, restart corosync on HOST, silence|hang|restore libvirt on HOST, hang|restore storage on HOST, split HOST… | HOST…, mend, sides hear themselves, swap devices of HOST and HOST, reports come again, events are lost|arrive, kill vm VM, VM powers off|reboots|falls asleep|wakes up|panics [and reboots], \
                     virsh start|destroy VM [as NAME] on HOST, virsh migrate VM to HOST [slowly [without live]]|out of the cluster, kill virsh, virsh suspend|resume VM, disk of VM fails|works, let …, fill|hang|free disk on HOST, damage store on HOST, clock of HOST \
                     jumps SPAN, configure, upgrade HOST…|all, break RESOURCE, add|remove RESOURCE on HOST, kill|stop|start resource agent on HOST; or begin the line with expect or ask";
 
@@ -282,7 +288,7 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         return Ok(Event::StopDaemon { host: names.on_host(words)?, how: Departure::Stop });
     }
     type OnHost = (&'static str, fn(NodeId) -> Event);
-    let on_host: [OnHost; 14] = [
+    let on_host: [OnHost; 15] = [
         ("freeze daemon", Event::FreezeDaemon),
         ("thaw daemon", Event::ThawDaemon),
         ("start daemon", Event::StartDaemon),
@@ -291,6 +297,7 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         ("kill agent", Event::KillAgent),
         ("silence libvirt", Event::SilenceLibvirt),
         ("restore libvirt", Event::RestoreLibvirt),
+        ("hang libvirt", Event::HangLibvirt),
         ("hang storage", Event::HangStorage),
         ("restore storage", Event::RestoreStorage),
         ("damage store", Event::DamageStore),
@@ -323,6 +330,14 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         Event::Thaw(names.host(words)?)
     } else if words.take("mend") {
         Event::Mend
+    } else if words.take("sides hear themselves") {
+        Event::SidesHearThemselves
+    } else if words.take("swap devices of") {
+        let one = names.host(words)?;
+        if !words.take("and") {
+            return line_error("'and' and a host are missing", "write: swap devices of node2 and node3");
+        }
+        Event::SwapDevices(one, names.host(words)?)
     } else if words.take("reports come again") {
         Event::ReportsComeAgain
     } else if words.take("events are lost") {

@@ -291,6 +291,12 @@ impl<'a> Player<'a> {
             Event::RestoreLibvirt(host) => sim.silence_libvirt(*host, 0),
             Event::Split(sides) => sim.partition(&sides.iter().map(Vec::as_slice).collect::<Vec<_>>()),
             Event::Mend => sim.rejoin(),
+            Event::SwapDevices(one, other) => sim.swap_devices(*one, *other),
+            Event::SidesHearThemselves => sim.sides_hear_themselves = true,
+            Event::HangLibvirt(host) => {
+                sim.silence_libvirt(*host, LONG);
+                sim.hosts.get_mut(host).into_iter().for_each(|h| h.hypervisor.restart_helps = true);
+            }
             Event::KillVirsh => sim.kill_virsh(),
             Event::ReportsComeAgain => sim.odds.duplicates = 100,
             Event::HangStorage(host) => sim.hang_storage(*host, true),

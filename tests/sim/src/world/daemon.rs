@@ -10,6 +10,7 @@ use crate::world::vm_executor::VmExecutor;
 use belay_engine::node::{Action, Event, Identity, Node, Now};
 use belay_engine::state::State;
 use belay_proto::entry::What;
+use belay_proto::history::EventName;
 use belay_proto::ring::RingMessage;
 use belay_proto::{BootId, Incarnation, Index, NodeId, Protocol, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
@@ -73,6 +74,8 @@ impl Sim {
                         daemon.committed = Index(0);
                     }
                 }
+                // A disk that hangs takes no mark either.
+                Action::MarkIncomplete(_) if self.disk_hangs(host) => {}
                 Action::MarkIncomplete(incomplete) => {
                     if let Some(h) = self.hosts.get_mut(&host) {
                         h.disk.incomplete = incomplete;
@@ -107,6 +110,10 @@ impl Sim {
                 Action::Publish(events) => {
                     for event in events {
                         self.trace.published(self.now, host, &event);
+                        // The end of a wait is a cause that comes minutes after the fault.
+                        let ends_a_wait =
+                            matches!(event.name, Some(EventName::HostGivesUp | EventName::HostEmptiedForFencing));
+                        self.facts.late_causes += u32::from(ends_a_wait);
                     }
                 }
                 Action::WakeAt(at) => {
@@ -125,6 +132,8 @@ impl Sim {
                     let delay = self.rng.range(20, 500);
                     self.host_after(host, delay, HostEvent::ShutDown);
                 }
+                Action::Reboot => self.shut_down(host, self.shape.conf_text.is_none().then_some(20_000)),
+                Action::RestartHypervisor => self.libvirt_is_restarted_by_belay(host),
                 Action::StopAlone(assignments) => self.assign(host, assignments),
                 Action::LeaveRing => {
                     self.write(host, Write::Records(std::mem::take(&mut records)));
@@ -142,6 +151,7 @@ impl Sim {
                 // A file that no part of the simulation reads.
                 Action::KeepDefinition { .. } => {}
                 Action::ArmWatchdog { asked, timeout } => self.arm_watchdog(host, asked, timeout),
+                Action::KeepWatchdog { resets_within, .. } => self.keep_watchdog(host, resets_within),
                 Action::DisarmWatchdog => self.disarm_watchdog(host),
                 Action::FeedWatchdog { until_ms } => self.feed_watchdog(host, until_ms),
                 Action::ReleaseRing => self.corosync_stops(host),
@@ -191,6 +201,7 @@ impl Sim {
         let Some(h) = self.hosts.get_mut(&host) else { return };
         if h.disk.full_until > now {
             let hangs = h.disk.hangs;
+            h.disk.has_hung |= hangs;
             self.daemon_after(host, 500, DaemonEvent::Written);
             if hangs {
                 return;
@@ -200,6 +211,7 @@ impl Sim {
         let result = h.disk.complete_one();
         h.disk.busy = !h.disk.pending.is_empty();
         let more = h.disk.busy;
+        h.disk.has_hung &= more;
         if more {
             self.schedule_write(host);
         }

@@ -35,6 +35,8 @@ pub(crate) struct Disk {
     pub(crate) busy: bool,
     /// While the disk is full: writes hang instead of failing.
     pub(crate) hangs: bool,
+    /// A write has hung, and the store has not caught up since.
+    pub(crate) has_hung: bool,
 }
 
 impl Disk {

@@ -74,6 +74,15 @@ impl Sim {
         self.drive_fencing(host, FenceEvent::Devices(assignments.devices.clone()));
     }
 
+    /// The host that the fence device of this one really switches.
+    fn wired_to(&self, host: NodeId) -> NodeId {
+        self.wrong_cables.get(&host).copied().unwrap_or(host)
+    }
+
+    pub(crate) fn swap_devices(&mut self, one: NodeId, other: NodeId) {
+        self.wrong_cables.extend([(one, self.wired_to(other)), (other, self.wired_to(one))]);
+    }
+
     fn fence_after(&mut self, host: NodeId, delay: u64, event: FenceExecutorEvent) {
         self.daemon_after(host, delay, DaemonEvent::Fence(Box::new(event)));
     }
@@ -89,6 +98,7 @@ impl Sim {
                 self.drive_fencing(host, FenceEvent::Ended { run, how });
             }
             FenceExecutorEvent::PowersOff { run, victim } if fence_executor.runs.contains(&run) => {
+                let victim = self.wired_to(victim);
                 self.power_off(victim, "is fenced");
                 self.facts.fenced_at.insert(victim, self.now);
                 self.facts.proven_off(victim);
@@ -103,6 +113,7 @@ impl Sim {
                 self.fence_after(host, 0, FenceExecutorEvent::Ends { run, how: succeeded("") });
             }
             FenceExecutorEvent::ReadsStatus { run, victim, of_storage } if fence_executor.runs.contains(&run) => {
+                let victim = self.wired_to(victim);
                 let off = self.hosts.get(&victim).is_some_and(|h| if of_storage { h.is_cut_off } else { !h.powered });
                 if off {
                     self.facts.proven_off(victim);
@@ -112,7 +123,7 @@ impl Sim {
             }
             FenceExecutorEvent::SwitchesOn { run, victim } if fence_executor.runs.contains(&run) => {
                 let boots = self.rng.range(5000, 30_000);
-                self.after(boots, SimEvent::World(WorldEvent::PowerOn(victim)));
+                self.after(boots, SimEvent::World(WorldEvent::PowerOn(self.wired_to(victim))));
                 self.fence_after(host, 0, FenceExecutorEvent::Ends { run, how: succeeded("") });
             }
             _ => {}

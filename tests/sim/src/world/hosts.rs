@@ -6,7 +6,7 @@ use crate::upgrades::Build;
 use crate::world::resources::Resources;
 use belay_engine::node::Event;
 use belay_proto::NodeId;
-use belay_proto::entry::{ClusterRequest, Departure, GoneReason};
+use belay_proto::entry::{Departure, GoneReason};
 
 impl Sim {
     pub(crate) fn world_event(&mut self, event: WorldEvent) {
@@ -254,48 +254,6 @@ impl Sim {
         }
     }
 
-    /// A host may give up just as another one dies. The rest lack the quorum to fence it, so an administrator starts its daemon.
-    pub(crate) fn restart_daemons_without_quorum(&mut self) {
-        if self.hosts.values().any(|h| h.daemon.as_ref().is_some_and(|daemon| daemon.node.quorate())) {
-            return;
-        }
-        for host in self.ids() {
-            if self.hosts.get_mut(&host).is_some_and(|h| std::mem::take(&mut h.gave_up)) {
-                self.start_daemon_soon(host);
-            }
-        }
-    }
-
-    /// Administrators switch on each host that is off, except the hosts that the cluster is about to switch on itself
-    /// (L3).
-    pub(crate) fn switch_on_hosts_left_off(&mut self) {
-        for host in self.ids() {
-            let cares = |daemon: &crate::sim::Daemon| {
-                let state = daemon.node.state();
-                state.is_being_switched_on(host) || state.victims().any(|(id, victim)| id == host && !victim.no_method)
-            };
-            let quorate = self.hosts.values().filter_map(|h| h.daemon.as_ref()).filter(|daemon| daemon.node.quorate());
-            if !quorate.into_iter().any(cares) {
-                self.world_event(WorldEvent::PowerOn(host));
-            }
-        }
-    }
-
-    /// A host was lost just when another one was fenced on request, so the cluster uses the devices of neither. The
-    /// administrator follows the answer to that request.
-    pub(crate) fn acknowledge_hosts_without_devices(&mut self) {
-        let quorate = self.hosts.values().filter_map(|h| Some((h.id, h.daemon.as_ref()?)));
-        let waiting = quorate.filter(|(_, daemon)| daemon.node.quorate()).find_map(|(id, daemon)| {
-            let is_refused = |why: &String| why.contains("each other's devices");
-            let mut victims = daemon.node.state().victims();
-            Some((id, victims.find(|(_, victim)| victim.last_failure.as_ref().is_some_and(is_refused))?.0))
-        });
-        if let Some((through, node)) = waiting {
-            self.power_off(node, "is switched off by hand");
-            self.ask_with_new_id(through, &ClusterRequest::AcknowledgeFence { node }.into());
-        }
-    }
-
     /// Switches all hosts on.
     pub fn power_on_all(&mut self) {
         for host in self.ids() {
@@ -321,6 +279,10 @@ impl Sim {
         if let Some(h) = self.hosts.get_mut(&host) {
             (h.disk.full_until, h.disk.hangs) = (until, hangs);
         }
+    }
+
+    pub(crate) fn disk_hangs(&self, host: NodeId) -> bool {
+        self.hosts.get(&host).is_some_and(|h| h.disk.hangs && h.disk.full_until > self.now)
     }
 
     /// Keeps a host's libvirt from answering for a time.

@@ -53,6 +53,8 @@ pub(crate) struct Hypervisor {
     pub(crate) ongoing: BTreeMap<String, OngoingCall>,
     /// It does not answer before this moment.
     pub(crate) silent_until: u64,
+    /// A restart of libvirtd ends that.
+    pub(crate) restart_helps: bool,
     /// The disks of its domains do not answer. A restart of the host ends that.
     pub(crate) storage_hangs: bool,
     /// Domains that nothing can stop, and until when.
@@ -84,7 +86,7 @@ impl Hypervisor {
     /// The domains that exist or start, with their states, and the process id of those that exist.
     pub(crate) fn present(&self) -> BTreeMap<&String, (Option<u32>, DomainState)> {
         let starting = self.ongoing.iter().filter(|(_, op)| matches!(op, OngoingCall::Starting(_)));
-        let starting = starting.map(|(name, _)| (name, (None, DomainState::Running)));
+        let starting = starting.map(|(name, _)| (name, (None, DomainState::Incoming)));
         let idle = self.idle_copies.iter().map(|(name, (pid, state))| (name, (Some(*pid), *state)));
         let domains = self.domains.iter().map(|(name, domain)| (name, (Some(domain.pid), domain.state)));
         starting.chain(idle).chain(domains).collect()
@@ -163,6 +165,12 @@ impl Sim {
         self.virsh_loses_libvirt(host);
         self.silence_libvirt(host, takes_ms);
         self.agent_dies(host);
+    }
+
+    pub(crate) fn libvirt_is_restarted_by_belay(&mut self, host: NodeId) {
+        if self.hosts.get_mut(&host).is_some_and(|h| std::mem::take(&mut h.hypervisor.restart_helps)) {
+            self.restart_libvirt(host, 2000);
+        }
     }
 
     /// Fails the call if libvirt does not answer.

@@ -3,11 +3,10 @@
 //! They end with the boot. A host that is only cut off from its storage keeps all of them, and cannot write to its mounts.
 
 use crate::service_shape::claim_of;
-use crate::sim::{Host, Sim};
+use crate::sim::Sim;
 use crate::world::resource_agent::ResourceAgent;
 use belay_proto::NodeId;
-use belay_proto::entry::ServiceRequest;
-use belay_proto::resources::Presence;
+
 use belay_proto::tree::Claim;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -145,31 +144,5 @@ impl Sim {
         h.resources.started.values_mut().for_each(|started| started.stuck_until = 0);
         let added: BTreeSet<String> = h.at_boot.iter().chain(h.resources.by_hand.keys()).cloned().collect();
         added.iter().for_each(|id| self.remove_by_hand(host, id));
-    }
-
-    /// Administrators remove what failed stops have left, on the hosts that the state names. They repeat a stop that never
-    /// reached the agent.
-    pub(crate) fn remove_remains(&mut self) {
-        let quorate = self.hosts.values().filter_map(|h| h.daemon.as_ref()).find(|daemon| daemon.node.quorate());
-        let Some(state) = quorate.map(|daemon| daemon.node.state()) else { return };
-        let (mut left, mut untouched) = (Vec::new(), Vec::new());
-        for (name, record) in state.services().filter(|(name, _)| name.is_tree()) {
-            let runs_on = |h: &&Host| {
-                record.phase.is_stuck_on(h.id) && matches!(h.resources.presence(name.name()), Presence::Running(_))
-            };
-            let idle = record.request.is_none() && record.queue.is_empty();
-            if idle {
-                untouched.extend(self.hosts.values().find(runs_on).map(|h| (h.id, name.clone())));
-            }
-            let is_named =
-                |id: &NodeId| record.phase.is_stuck_on(*id) || record.extra_copies.contains_key(id) && !record.frozen;
-            for h in self.hosts.values().filter(|h| is_named(&h.id) && h.resources.agent.has_remains(name.name())) {
-                left.extend(h.resources.of(name.name()).map(|(id, _)| (h.id, id.clone())));
-            }
-        }
-        left.iter().for_each(|(host, id)| self.remove_by_hand(*host, id));
-        for (host, service) in untouched {
-            self.ask_with_new_id(host, &ServiceRequest::Disable { service }.into());
-        }
     }
 }

@@ -371,7 +371,26 @@ impl Sim {
         }
     }
 
+    /// Delivers a message only to the members on its sender's side of a torn ring. Returns whether it did.
+    fn order_apart(&mut self, host: NodeId) -> bool {
+        let Some(key) = self.hosts.get(&host).and_then(|h| h.group) else { return false };
+        let Some(group) = self.groups.get(&key) else { return false };
+        let side = |id: &NodeId| self.hosts.get(id).map(|h| h.partition);
+        let is_torn = group.hosts.iter().any(|id| side(id) != side(&host));
+        if !self.sides_hear_themselves || !is_torn {
+            return false;
+        }
+        let members: Vec<NodeId> = self.members(key).into_iter().filter(|id| side(id) == side(&host)).collect();
+        if let Some(message) = self.daemon_mut(host).and_then(|daemon| daemon.outgoing.pop_front()) {
+            self.push(&members, &Delivery::Message { from: host, message });
+        }
+        true
+    }
+
     pub(crate) fn order(&mut self, host: NodeId) {
+        if self.order_apart(host) {
+            return;
+        }
         let Some(key) = self.hosts.get(&host).and_then(|h| h.group).filter(|key| self.is_intact(*key)) else {
             if self.daemon(host).is_some_and(|daemon| !daemon.outgoing.is_empty()) {
                 self.daemon_after(host, 100, DaemonEvent::Order);

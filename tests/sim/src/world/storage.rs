@@ -6,7 +6,7 @@
 use crate::sim::{Daemon, Host, Sim};
 use crate::world::hypervisor::Origin;
 use belay_driver::fence::{Purpose, Run};
-use belay_engine::state::membership::record::{NodeRecord, Standing};
+use belay_engine::state::membership::record::NodeRecord;
 use belay_proto::NodeId;
 
 /// Whether a run uses such a device.
@@ -44,10 +44,10 @@ impl Sim {
         let Some(h) = self.hosts.get_mut(&host) else { return };
         h.is_cut_off = false;
         self.facts.unfenced_too_early.remove(&host);
-        // Belay has not relied on the fencing of this boot. What an administrator started in it is a copy like any other.
+        // Belay has not relied on the fencing of this boot, so its domains are copies like any other.
         if !self.facts.fenced_boots.contains(&h.boot_id()) {
-            let copies = h.hypervisor.domains.values_mut().filter(|copy| copy.by_hand && copy.origin == Origin::Exempt);
-            copies.for_each(|copy| copy.origin = Origin::Other);
+            let copies = h.hypervisor.domains.values_mut().filter(|copy| copy.origin == Origin::Exempt);
+            copies.for_each(|copy| copy.origin = if copy.by_hand { Origin::Other } else { Origin::Belay });
         }
         let left = h.hypervisor.domains.iter().find(|(_, domain)| domain.origin == Origin::Exempt);
         let is_relied_on = self.facts.fenced_boots.contains(&h.boot_id());
@@ -81,24 +81,5 @@ impl Sim {
         };
         let host = self.hosts.values().filter(|h| !self.facts.unfenced_too_early.contains(&h.id)).find(serves)?.id;
         Some(format!("node{host} takes services, and is cut off from its storage"))
-    }
-
-    /// Administrators restart the hosts that an alarm names, and those that they had fenced and that still run.
-    pub(crate) fn restart_hosts_without_storage(&mut self) {
-        if !self.shape.switch {
-            return;
-        }
-        let state = |h: &Host| h.daemon.as_ref().filter(|daemon| daemon.node.quorate()).map(|d| d.node.state().clone());
-        let Some(state) = self.hosts.values().find_map(state) else { return };
-        for host in self.ids() {
-            let Some(node) = state.node(host) else { continue };
-            let same_run = |daemon: &Daemon| Some(daemon.node.identity().incarnation) == node.incarnation;
-            let runs_on = self.daemon(host).is_some_and(|daemon| daemon.node.quorate() && same_run(daemon));
-            if node.in_view() && node.storage.waits_for_help() || runs_on && matches!(node.standing, Standing::Down(_))
-            {
-                self.power_off(host, "is restarted, because it is cut off from its storage");
-                self.power_on(host);
-            }
-        }
     }
 }

@@ -29,6 +29,17 @@ impl Sim {
         self.report(host, What::Watchdog { asked, timeout });
     }
 
+    /// The members go on relying on what a former daemon has reported.
+    pub(crate) fn keep_watchdog(&mut self, host: NodeId, resets_within: Span) {
+        let watchdog = self.hosts.get(&host).and_then(|h| h.watchdog.as_ref());
+        if !watchdog.is_some_and(|watchdog| watchdog.armed && watchdog.timeout <= resets_within) {
+            self.report_violation(
+                "S2",
+                format!("the members rely on the watchdog of node{host}, which is {watchdog:?}"),
+            );
+        }
+    }
+
     pub(crate) fn disarm_watchdog(&mut self, host: NodeId) {
         if let Some(watchdog) = self.hosts.get_mut(&host).and_then(|h| h.watchdog.as_mut()) {
             watchdog.armed = false;

@@ -61,6 +61,7 @@ fn missing(paths: &Paths, path: &str, advice: &str) -> Option<String> {
     match paths.look(Path::new(path)) {
         Look::Exists => None,
         Look::Missing(missing) => Some(format!("{} does not exist{advice}", missing.display())),
+        Look::Fails(error) => Some(format!("the storage of {path} fails: {error}")),
         Look::Hangs(folder) => Some(format!("the storage of {} does not answer", folder.display())),
     }
 }

@@ -2,7 +2,8 @@
 
 use super::NodeRecord;
 use crate::abilities::Abilities;
-use belay_proto::ServiceName;
+use crate::state::context::Context;
+use belay_proto::{Rule, ServiceName};
 use std::collections::BTreeSet;
 
 /// The services that a question about a host is for.
@@ -109,13 +110,20 @@ impl NodeRecord {
         self.reported.insert(kind.to_owned());
         let answers_again = kind == ServiceName::VM && self.unresponsive.take().is_some();
         self.unheard &= !answers_again;
+        if answers_again {
+            self.silent_since = None;
+        }
         answers_again
     }
 
     /// Its hypervisor does not answer. Returns whether that is new.
-    pub(in crate::state::membership) fn note_unresponsive(&mut self, error: &str) -> bool {
+    pub(in crate::state::membership) fn note_unresponsive(&mut self, context: &Context, error: &str) -> bool {
         if self.unverified && !self.diverged {
-            (self.unverified, self.unheard) = (false, true);
+            let has_answered = self.facts.is_some() && context.two_node() && context.has(Rule::PairsGoOnWithoutDisk);
+            (self.unverified, self.unheard) = (false, !has_answered);
+        }
+        if context.has(Rule::SilenceHasAnEnd) {
+            self.silent_since.get_or_insert(context.time);
         }
         self.unresponsive.replace(error.to_owned()).is_none()
     }

@@ -9,7 +9,7 @@ use crate::state::journal::Cause;
 use crate::state::requests::Refusal;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::{Moves, Search, ServiceRecord};
-use belay_proto::{Code, NodeId};
+use belay_proto::{Code, NodeId, Rule};
 
 impl ManagedService<'_> {
     pub(super) fn relocate(&mut self, target: Option<NodeId>) -> Result<Progress, Refusal> {
@@ -76,6 +76,9 @@ impl ManagedService<'_> {
             Phase::Started { owner } if !self.membership.is_present(owner) => {
                 let reason = format!("{} is lost: it is started elsewhere once that is fenced", self.place(owner));
                 Err((Code::Fencing, reason))
+            }
+            Phase::Started { owner } if !self.membership.can_look(owner) && self.context.has(Rule::SilenceHasAnEnd) => {
+                Err((Code::Depend, format!("the hypervisor of {} does not answer", self.place(owner))))
             }
             Phase::Started { owner } => {
                 self.refuse_unfit(to)?;

@@ -1,0 +1,165 @@
+//! Gives up a host whose hypervisor does not answer, if a VM that should run has waited for it for `hypervisor_timeout`.
+//!
+//! ```text
+//!   silent ──► half of the time: the host restarts libvirt (`node/chores/hypervisor.rs`)
+//!          ──► all of the time ─┬─ other VMs may serve there ──► only the alarms
+//!                               └─ its trees leave ─┬─ it is empty ──────────► it gives up, and is fenced
+//!                                                   └─ not after a minute ───► it is spared, for five minutes
+//! ```
+//!
+//! Only the end of the host proves that a VM does not run there: libvirt may yet carry out a start that it has accepted.
+//!
+//! What must never happen here: a VM that serves is killed for one that waits, or hosts are fenced for a trouble that most have.
+
+use super::failed_stops::{LEAVE_WITHIN, evacuation};
+use super::{Plan, give_up};
+use crate::abilities::Abilities;
+use crate::life::Phase;
+use crate::mutant::{self, Mutant};
+use crate::overview::Overview;
+use crate::state::State;
+use crate::state::decision::{Cause, Decision, Draft, HostOrder};
+use crate::state::membership::record::{Evacuation, NodeRecord, Readiness, ReadyFor};
+use crate::state::services::IndexKey;
+use crate::state::services::record::ServiceRecord;
+use belay_proto::{NodeId, ServiceName, Timestamp};
+
+pub(super) const PLAN: Plan = Plan { run, due };
+
+fn run(draft: &mut Draft<'_>) {
+    let emptied = evacuation(draft.overview());
+    if emptied.as_ref().is_some_and(|(_, evacuation)| !evacuation.is_for_hypervisor()) {
+        return;
+    }
+    let found = overdue(draft).find(|(id, ..)| emptied.as_ref().is_none_or(|(host, _)| host == id));
+    let found = found.map(|(id, name, record)| (id, name.clone(), Cause::from(record.last_event())));
+    let Some((host, service, cause)) = found else {
+        return emptied
+            .into_iter()
+            .for_each(|(id, _)| draft.decide(Decision::Host(id, HostOrder::Evacuate(None)), Cause::Before));
+    };
+    let is_tree = |name: &&ServiceName| !Abilities::of(name).needs_hypervisor;
+    let tree = draft.overview().services.on(host).map(|(name, _)| name).find(is_tree).cloned();
+    let order = match (tree, &emptied) {
+        (None, _) => HostOrder::GiveUpForHypervisor(service),
+        (Some(_), None) => HostOrder::Evacuate(Some(Evacuation { service, until: draft.time() + LEAVE_WITHIN })),
+        (Some(tree), Some((_, evacuation))) if evacuation.until <= draft.time() => HostOrder::Spare(tree),
+        (Some(_), Some(_)) => return,
+    };
+    if emptied.is_some() {
+        draft.decide(Decision::Host(host, HostOrder::Evacuate(None)), cause);
+    }
+    draft.decide(Decision::Host(host, order), cause);
+}
+
+fn due(state: &State) -> Option<Timestamp> {
+    let overview = state.overview();
+    let ends = silent(overview).flat_map(|(id, node)| waiting(overview, id, node).map(|(.., at)| at));
+    ends.filter(|at| *at > state.time()).min()
+}
+
+/// The members whose hypervisors do not answer.
+fn silent(overview: Overview<'_>) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
+    overview.membership.iter().filter(|(_, node)| node.in_view() && node.silent_since.is_some())
+}
+
+/// The hosts that may give up, each with a VM that has waited long enough and could run elsewhere.
+fn overdue(state: &State) -> impl Iterator<Item = (NodeId, &ServiceName, &ServiceRecord)> {
+    let overview @ Overview { context, membership, .. } = state.overview();
+    silent(overview).filter_map(move |(id, node)| {
+        let is_common = give_up::most_have(state, |other| other.silent_since.is_some());
+        if is_common
+            || context.locked
+            || context.goes_down()
+            || !give_up::is_calm(state)
+            || may_serve(overview, id, node)
+        {
+            return None;
+        }
+        let rest = give_up::survivors(state, id)?;
+        let could_run = |name: &ServiceName| {
+            context.policy(name).is_some_and(|policy| {
+                let takes = |other: &NodeId| {
+                    membership.takes(*other, name)
+                        && context.allows(policy, *other)
+                        && overview.lacks(name, *other).is_none()
+                };
+                overview.dependency_missing(policy).is_none() && rest.iter().any(takes)
+            })
+        };
+        let mut all = waiting(overview, id, node);
+        all.find(|(name, _, at)| *at <= context.time && could_run(name)).map(|(name, record, _)| (id, name, record))
+    })
+}
+
+/// The VMs that wait for the hypervisor of a host, each with the end of its time.
+fn waiting<'a>(
+    overview: Overview<'a>,
+    host: NodeId,
+    node: &'a NodeRecord,
+) -> impl Iterator<Item = (&'a ServiceName, &'a ServiceRecord, Timestamp)> {
+    let Overview { context, services, .. } = overview;
+    let timeout = context.cluster().map(|config| config.fence_daemon.hypervisor_timeout);
+    let timeout = timeout.filter(|timeout| !timeout.is_zero() && !mutant::is(Mutant::SilenceLastsForEver));
+    let holds_all = matches!(node.readiness(ReadyFor::All), Readiness::Unverified { .. });
+    let held = holds_all.then(|| services.with(IndexKey::NeedsHost)).into_iter().flatten();
+    let all = services.on(host).chain(services.with(IndexKey::InDoubt)).chain(held);
+    all.filter_map(move |(name, record)| {
+        let since = node.silent_since.max(record.down_since.or(record.transition))?;
+        waits(overview, (host, node), name, record).then_some((name, record, since + timeout?))
+    })
+}
+
+/// Whether a VM should run, and neither serves nor can start before the hypervisor of a host answers.
+fn waits(
+    overview: Overview<'_>,
+    (host, node): (NodeId, &NodeRecord),
+    name: &ServiceName,
+    record: &ServiceRecord,
+) -> bool {
+    if record.frozen || record.is_unknown() || !Abilities::of(name).needs_hypervisor {
+        return false;
+    }
+    let is_asked =
+        record.unanswered.contains(&host) || record.suspects.contains(&host) || record.extra_copies.contains_key(&host);
+    let has_process = may_have_process(overview, node, name);
+    match record.phase {
+        Phase::Stopped { .. } => {
+            record.needs_host() && (is_asked || matches!(node.readiness(ReadyFor::All), Readiness::Unverified { .. }))
+        }
+        Phase::Seeking { then: None, .. } => is_asked,
+        // Its host has missed the end of its process, or cannot say where it went.
+        Phase::Started { .. } | Phase::Migrating { .. } => record.phase.may_run_on(host) && !has_process,
+        // Its start may have worked.
+        Phase::Starting { owner } => {
+            if owner == host {
+                !has_process
+            } else {
+                is_asked
+            }
+        }
+        _ => {
+            let may_be_killed = !has_process || overview.context.policy(name).is_some_and(|policy| !policy.no_kill);
+            record.phase.is_on_its_way_at(host) && may_be_killed
+        }
+    }
+}
+
+/// A host lists only the processes of its default hypervisor while that does not answer.
+fn may_have_process(overview: Overview<'_>, node: &NodeRecord, name: &ServiceName) -> bool {
+    let service = overview.context.cluster().and_then(|config| config.services.get(name));
+    node.running.contains(name) || service.is_some_and(|service| service.kind.agent_uri().is_some())
+}
+
+/// Whether the end of a host may kill a VM that does not wait for that. Without libvirt, none can migrate.
+fn may_serve(overview: Overview<'_>, host: NodeId, node: &NodeRecord) -> bool {
+    let has_copy = |(_, record): &(&ServiceName, &ServiceRecord)| record.extra_copies.contains_key(&host);
+    let mut there = overview.services.on(host).chain(overview.services.with(IndexKey::Copies).filter(has_copy));
+    let is_bystander = |(name, record): (&ServiceName, &ServiceRecord)| {
+        Abilities::of(name).needs_hypervisor
+            && may_have_process(overview, node, name)
+            && !waits(overview, (host, node), name, record)
+    };
+    !mutant::is(Mutant::SilenceKillsVms)
+        && (there.any(is_bystander) || !node.unprotected.is_empty() || !node.left_behind.is_empty())
+}

@@ -1,0 +1,30 @@
+//! Repeats the stops that have failed, when their pauses are over (`state/services/stop_again.rs`).
+
+use super::Plan;
+use crate::overview::Overview;
+use crate::state::State;
+use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
+use crate::state::services::IndexKey;
+use belay_proto::{Rule, ServiceName, Timestamp};
+
+pub(super) const PLAN: Plan = Plan { run, due };
+
+fn run(draft: &mut Draft<'_>) {
+    let is_due = next_stops(draft.overview()).filter(|(_, at)| *at <= draft.time());
+    for name in is_due.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        draft.decide(Decision::Service(name, ServiceOrder::StopAgain), Cause::Before);
+    }
+}
+
+fn due(state: &State) -> Option<Timestamp> {
+    next_stops(state.overview()).map(|(_, at)| at).min()
+}
+
+/// A host that is absent gets its order when it is back.
+fn next_stops(overview: Overview<'_>) -> impl Iterator<Item = (&ServiceName, Timestamp)> {
+    let Overview { context, membership, services } = overview;
+    services.with(IndexKey::Failed).filter_map(move |(name, record)| {
+        let (host, at) = record.next_stop()?;
+        (context.has(Rule::FailedStopsAreRepeated) && membership.is_present(host)).then_some((name, at))
+    })
+}

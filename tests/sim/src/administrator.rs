@@ -1,0 +1,112 @@
+//! All that the simulated administrator does to hosts after the faults have ended. He does nothing else, so a cluster that needs
+//! more does not converge, and fails its seed (L5).
+//!
+//! | he does | why no program could | what tells him |
+//! |---|---|---|
+//! | switches a host on that is off | Belay has not switched it off, or its device does not switch it on | he sees it |
+//! | starts a daemon that gave up | members with an older protocol fence only a host without a daemon | he sees it |
+//! | switches a host off, and confirms that | its device may be another host's, and does not say "off" | `host-not-fenced` |
+//! | the same | it was lost while it opened its port, and only that port can fence it | `host-not-fenced` |
+//! | restarts a host that is cut off from its storage | that would end a VM that he has frozen, or started there by hand | `host-cut-off` |
+//! | restarts a host that runs although it counts as down | its daemon is no member, and learns nothing of its VMs | he has fenced it, or `host-missing` |
+//! | restarts a host that may be cut off | an older protocol has left it in doubt | `host-not-unfenced` |
+
+use crate::sim::{Daemon, Host, Sim, WorldEvent};
+use belay_engine::state::State;
+use belay_engine::state::membership::record::Standing;
+use belay_proto::NodeId;
+use belay_proto::alarm::AlarmKind;
+use belay_proto::request::ClusterRequest;
+
+impl Sim {
+    pub(crate) fn look_after_hosts(&mut self) {
+        self.acknowledge_hosts_without_devices();
+        self.switch_on_hosts_left_off();
+        self.help_hosts_without_storage();
+        self.start_daemons_that_gave_up();
+    }
+
+    /// A quorate member, and its state.
+    fn member(&self) -> Option<(NodeId, &State)> {
+        let daemons = self.hosts.values().filter_map(|h| Some((h.id, &h.daemon.as_ref()?.node)));
+        daemons.filter(|(_, node)| node.quorate()).map(|(id, node)| (id, node.state())).next()
+    }
+
+    /// The text of this alarm about a host.
+    fn alarm(&self, kind: AlarmKind, host: NodeId) -> Option<String> {
+        let alarms = self.member()?.1.alarms().into_iter();
+        let mut about = alarms.filter(|alarm| alarm.hosts.contains(&format!("node{host}")));
+        about.find(|alarm| alarm.name == kind.row().name).map(|alarm| alarm.text)
+    }
+
+    fn start_daemons_that_gave_up(&mut self) {
+        if self.member().is_some() {
+            return;
+        }
+        for host in self.ids() {
+            if self.hosts.get_mut(&host).is_some_and(|h| std::mem::take(&mut h.gave_up)) {
+                self.start_daemon_soon(host);
+            }
+        }
+    }
+
+    /// Except the hosts that the cluster is about to fence or to switch on itself.
+    pub(crate) fn switch_on_hosts_left_off(&mut self) {
+        for host in self.ids() {
+            let cares = |daemon: &Daemon| {
+                let state = daemon.node.state();
+                state.is_being_switched_on(host) || state.victims().any(|(id, victim)| id == host && !victim.no_method)
+            };
+            let quorate = self.hosts.values().filter_map(|h| h.daemon.as_ref()).filter(|daemon| daemon.node.quorate());
+            if !quorate.into_iter().any(cares) {
+                self.world_event(WorldEvent::PowerOn(host));
+            }
+        }
+    }
+
+    fn acknowledge_hosts_without_devices(&mut self) {
+        let Some((through, state)) = self.member() else { return };
+        // Belay reads such a device, which is a proof if the host is off, and the one that it may belong to is on.
+        let is_unreadable = |id: &NodeId| {
+            self.hosts.get(id).is_some_and(|h| h.powered)
+                || self.hosts.values().any(|h| h.id != *id && !h.powered)
+                || !state.protocol().has(belay_proto::Rule::EvidenceClearsDevices)
+        };
+        let is_named =
+            |id: &NodeId, why: &str| self.alarm(AlarmKind::HostNotFenced, *id).is_some_and(|text| text.contains(why));
+        let found = state.victims().map(|(id, _)| id).find(|id| {
+            is_unreadable(id) && is_named(id, "each other's devices") || is_named(id, "was unfencing itself")
+        });
+        if let Some(node) = found {
+            self.power_off(node, "is switched off by hand");
+            self.ask_with_new_id(through, &ClusterRequest::AcknowledgeFence { node }.into());
+        }
+    }
+
+    fn help_hosts_without_storage(&mut self) {
+        if !self.shape.switch {
+            return;
+        }
+        let Some((_, state)) = self.member() else { return };
+        let needs_help = |h: &&Host| {
+            let Some(node) = state.node(h.id) else { return false };
+            let same_run =
+                |daemon: &Daemon| daemon.node.quorate() && Some(daemon.node.identity().incarnation) == node.incarnation;
+            let runs_on = h.daemon.as_ref().is_some_and(same_run) && matches!(node.standing, Standing::Down(_));
+            let is_empty = h.hypervisor.domains.is_empty()
+                && h.resources.started.is_empty()
+                && !self.broken.contains_key(&h.id)
+                && state.services().all(|(_, record)| !record.phase.may_run_on(h.id));
+            let waits = node.in_view() && node.storage.waits_for_help();
+            runs_on
+                || waits
+                    && (!is_empty && self.alarm(AlarmKind::HostCutOff, h.id).is_some()
+                        || self.alarm(AlarmKind::HostNotUnfenced, h.id).is_some())
+        };
+        let hosts: Vec<NodeId> = self.hosts.values().filter(needs_help).map(|h| h.id).collect();
+        for host in hosts {
+            self.power_off(host, "is restarted, because it is cut off from its storage");
+            self.power_on(host);
+        }
+    }
+}
