@@ -151,6 +151,7 @@ impl Sim {
                 && Some(daemon.node.state().quorate_round())
                     == fence_executor.daemon.as_ref().map(|daemon| daemon.node.state().quorate_round())
         });
+        // A host that gives up answers until it is fenced, because the others may need its vote until then.
         let gives_up =
             self.daemon(host).and_then(|daemon| daemon.node.state().node(victim)?.hanging_storage.gives_up()).is_some();
         if same && answers && !gives_up && !self.is_to_be_fenced_on_request(victim) {
