@@ -187,6 +187,10 @@ mutants! {
     OldStateStarts,
     /// With two nodes, a start continues that was decided in the moment of a split.
     SplitsStartTwice,
+    /// A daemon that has hung does its old work before it has read what the others decided meanwhile.
+    HungDaemonsActAtOnce,
+    /// A start goes on beside a copy that is known.
+    StartsIgnoreCopies,
     /// Proposals to a ring that is gone are not repeated.
     ProposalsLost,
     /// A daemon that restarts holds another state than its peers.

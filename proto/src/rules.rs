@@ -166,6 +166,10 @@ rules! {
         OwnersAreAskedLast,
         /// A VM that died in the entry that adopted it restarted in place, also against a rule.
         AdoptedVmsArePlaced,
+        /// A start went on although a copy had been found on another host before it began.
+        StartsYieldToCopies,
+        /// A host counted as unfenced although an agent that nobody waited for had closed its port since.
+        LateFencingIsUndone,
     }
 }
 

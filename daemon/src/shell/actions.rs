@@ -6,7 +6,7 @@ use crate::ring::RingError;
 use crate::store::{Record, SnapshotSource};
 use belay_engine::node::{Action, PersistRecord};
 use belay_proto::ring::RingMessage;
-use std::sync::atomic::Ordering;
+
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -39,7 +39,7 @@ impl Shell {
                     self.vms.assign(assignments);
                 }
                 Action::Quorate(quorate) => {
-                    self.may_act.store(quorate, Ordering::SeqCst);
+                    self.may_act.set_quorate(quorate);
                     self.tell_quorum();
                 }
                 Action::Reply { id, verdict } => {
@@ -87,7 +87,7 @@ impl Shell {
         if let Some(hook) = &mut self.hook {
             // A pulse may be late. The cluster would not find a VM that migrates to a host that is left out.
             let pulses = if self.node.is_left_out() { 0 } else { 2 };
-            hook.alive(pulses * self.systemd.pulse(), self.may_act.load(Ordering::SeqCst));
+            hook.alive(pulses * self.systemd.pulse(), self.may_act.is_quorate());
         }
     }
 

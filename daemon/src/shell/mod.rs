@@ -12,6 +12,7 @@ mod hook_updater;
 pub mod journal;
 mod leaving;
 mod logind;
+mod may_act;
 mod recorder;
 mod reset;
 mod systemd;
@@ -45,13 +46,14 @@ use corosync_conf::CorosyncConf;
 use hook_updater::{HOOKED, HookUpdater};
 use leaving::Leaving;
 use logind::Announcement;
+use may_act::MayAct;
 use recorder::Recorder;
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -84,7 +86,7 @@ struct Shell {
     delays: DelayMeter,
     redundancy: Option<Redundancy>,
     /// Executors check this right before they act.
-    may_act: Arc<AtomicBool>,
+    may_act: Arc<MayAct>,
     /// The clients that wait for the verdict on a request.
     waiting: BTreeMap<RequestId, Vec<oneshot::Sender<Verdict>>>,
     /// Marks the store as incomplete, or removes the mark.
@@ -145,12 +147,12 @@ pub async fn run(settings: Settings) -> Result<()> {
     let ring = boot::join_ring(&settings, &host.identity, &host.config).await?;
     // The node has its own copy, and this function lasts as long as the daemon.
     drop(host.config);
-    let may_act = Arc::new(AtomicBool::new(false));
+    let may_act = Arc::new(MayAct::default());
     let (report, reports) = mpsc::unbounded_channel();
     // The node knows whether the view is quorate. The ring knows whether this is still so at this moment.
     let probe = {
         let (may_act, ring_quorate) = (Arc::clone(&may_act), ring.quorum_probe());
-        move || may_act.load(Ordering::SeqCst) && ring_quorate()
+        move || may_act.now() && ring_quorate()
     };
     let agent = AgentSettings::new(&settings.agent);
     let hook = (settings.hypervisor == HOOKED)
@@ -280,7 +282,7 @@ impl Shell {
 
     /// From now on the cluster may start VMs elsewhere without asking this host, so libvirt must not start them here.
     async fn leave_ring(&mut self) {
-        self.may_act.store(false, Ordering::SeqCst);
+        self.may_act.set_quorate(false);
         if let Some(hook) = &mut self.hook {
             hook.alive(Duration::ZERO, false);
         }
@@ -288,8 +290,10 @@ impl Shell {
     }
 
     fn step(&mut self, event: Event) {
-        let actions = self.node.step(now(), event);
+        let now = now();
+        let actions = self.node.step(now, event);
         self.carry_out(actions);
+        self.may_act.stepped(now.mono_ms);
     }
 
     fn pulse(&mut self) {
@@ -341,13 +345,13 @@ impl Shell {
             },
             RingEvent::Quorum { ring, quorate } => {
                 if !quorate {
-                    self.may_act.store(false, Ordering::SeqCst);
+                    self.may_act.set_quorate(false);
                 }
                 self.step(Event::RingQuorum { ring, quorate });
             }
             RingEvent::Ends => self.step(Event::RingStops),
             RingEvent::Down { reason } => {
-                self.may_act.store(false, Ordering::SeqCst);
+                self.may_act.set_quorate(false);
                 self.step(Event::RingDown { reason });
             }
         }

@@ -32,6 +32,9 @@ pub use step::{Action, Event, History, Identity, Now, PersistRecord};
 pub const HEARTBEAT_MS: u64 = 1000;
 /// After this time without a message, a member of the ring counts as silent.
 pub const SILENT_AFTER_MS: u64 = 15_000;
+/// A node takes a step at least with each heartbeat. After this time without one it has hung, and its list of work may be old.
+/// Executors must not act then.
+pub const HUNG_AFTER_MS: u64 = 3 * HEARTBEAT_MS;
 /// See [`Node::FRESH_MS`].
 const FRESH_MS: u64 = 5000;
 
@@ -77,6 +80,7 @@ impl Node {
     /// Handles one event and returns the actions for the caller.
     pub fn step(&mut self, now: Now, event: Event) -> Vec<Action> {
         let mut step = Step::at(now);
+        self.chores.drivers.notice_hang(&mut step);
         self.handle(&mut step, event);
         self.do_chores(&mut step);
         step.into_actions()
@@ -89,6 +93,9 @@ impl Node {
             Event::RingView { ring, members, hosts } => replica.ring_changed(step, ring, members, hosts),
             Event::RingMessage { from, message: RingMessage::Alive { sign, heard } } => {
                 replica.note_alive(step.now, from);
+                if from == replica.me() {
+                    chores.drivers.own_sign_arrived(sign.at_ms);
+                }
                 chores.lease.sign_arrived(replica, step, from, sign, &heard);
             }
             Event::RingMessage { from, message } => replica.receive(step, from, message, chores),
@@ -173,7 +180,7 @@ impl Node {
             chores.hypervisor.restart_if_due(replica, step);
             chores.cut_off.restart_if_due(replica, step);
         }
-        chores.lease.give_sign(replica, step);
+        chores.lease.give_sign(replica, step, chores.drivers.catches_up());
         chores.ticks.send_if_due(replica, step);
 
         // The timer follows all chores that set a time.

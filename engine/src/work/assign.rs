@@ -223,7 +223,7 @@ fn service_work(state: &State, me: NodeId, name: &ServiceName, record: &ServiceR
         return Some(WorkKind::Look(work()?));
     }
     let owner_is_asked = record.extra_copies.values().any(|copy| *copy == ExtraCopy::AskingOwner);
-    if record.phase == (Phase::Started { owner: me }) && owner_is_asked {
+    if matches!(record.phase, Phase::Starting { owner } | Phase::Started { owner } if owner == me) && owner_is_asked {
         return Some(WorkKind::Look(work()?));
     }
     if record.phase == (Phase::Started { owner: me }) && record.tree.convalesces.is_some() {

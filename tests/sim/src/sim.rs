@@ -119,6 +119,8 @@ pub(crate) struct Daemon {
     pub(crate) last_quorum_at: u64,
     pub(crate) delivered: u64,
     pub(crate) may_act: bool,
+    /// When its node took the last step, by the clock of its host.
+    pub(crate) stepped_ms: u64,
     pub(crate) timer_generation: u64,
     pub(crate) reports: VecDeque<What>,
     pub(crate) last_report: u64,

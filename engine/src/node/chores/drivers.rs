@@ -1,7 +1,7 @@
 //! The list of work that this host's drivers have, and whether they may act.
 
 use crate::mutant::{self, Mutant};
-use crate::node::{Action, Replica, Step};
+use crate::node::{Action, HUNG_AFTER_MS, Replica, Step};
 use crate::work::{Assignments, Work};
 use belay_proto::Index;
 
@@ -13,9 +13,33 @@ pub(crate) struct Drivers {
     /// Whether drivers were told that they may act. They are told only after they have the work list of this term,
     /// because an older list may contain work that the new view has cancelled.
     acting: bool,
+    /// When the node took its last step.
+    stepped_ms: Option<u64>,
+    /// When it went on after a hang, until it has read all that the ring had for it then.
+    woke_ms: Option<u64>,
 }
 
 impl Drivers {
+    /// Stops drivers after a hang. The others may have taken back a start or a fencing meanwhile, and the node has yet to read that.
+    pub(crate) fn notice_hang(&mut self, step: &mut Step) {
+        let has_hung =
+            self.stepped_ms.replace(step.now.mono_ms).is_some_and(|at| step.now.ms_since(at) > HUNG_AFTER_MS);
+        if has_hung && !mutant::is(Mutant::HungDaemonsActAtOnce) {
+            (self.woke_ms, self.acting) = (Some(step.now.mono_ms), false);
+            step.push(Action::Quorate(false));
+        }
+    }
+
+    /// Whether drivers wait for a sign of life of this host to come back. The ring delivers it after all earlier entries.
+    pub(crate) fn catches_up(&self) -> bool {
+        self.woke_ms.is_some()
+    }
+
+    /// The sign of life that this host gave at this time has come back.
+    pub(crate) fn own_sign_arrived(&mut self, at_ms: u64) {
+        self.woke_ms.take_if(|woke| *woke <= at_ms);
+    }
+
     /// Gives drivers the changes to their work.
     pub(crate) fn hand_out(&mut self, replica: &Replica, step: &mut Step) {
         // After taking over a snapshot, nothing counts as committed until a majority has this term's view. A list made
@@ -34,7 +58,10 @@ impl Drivers {
                 step.push(Action::Assign(assigned.clone()));
             }
         }
-        if !self.acting && !replica.round().is_some_and(|round| replica.quorum_denied(round.ring())) {
+        if !self.acting
+            && !self.catches_up()
+            && !replica.round().is_some_and(|round| replica.quorum_denied(round.ring()))
+        {
             self.acting = true;
             step.push(Action::Quorate(true));
         }

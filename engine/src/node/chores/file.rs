@@ -20,7 +20,8 @@ pub(crate) struct ConfigFile {
     /// The last valid file.
     version: u64,
     text: String,
-    offered_in: Option<Term>,
+    /// The term in which it was offered, and how many hosts were online at the last look.
+    offered_in: Option<(Term, usize)>,
     refusal: Option<FileRefusal>,
     /// An administrator has changed the file since it was last read. An editor may not have finished with it, so it is not
     /// offered to the cluster.
@@ -85,13 +86,19 @@ impl ConfigFile {
         (self.refusal, self.edited) = (Some(refusal), false);
     }
 
-    /// Offers the local file to the cluster once per term, if it is newer than the configuration in force.
+    /// Offers the local file to the cluster, if it is newer than the configuration in force: once per term, and again when a host
+    /// answers again, because a change of votes may need that host.
     pub(crate) fn offer(&mut self, replica: &Replica, step: &mut Step) {
-        if replica.own_file().is_none() || !replica.quorate() || self.offered_in == Some(replica.state().term()) {
+        if replica.own_file().is_none() || !replica.quorate() {
+            return;
+        }
+        let (term, online) = (replica.state().term(), replica.state().online().count());
+        let before = self.offered_in.replace((term, online));
+        if before.is_some_and(|(offered, were_online)| offered == term && were_online >= online) {
             return;
         }
         let newer = replica.state().config().is_none_or(|config| self.version > config.version);
-        let first = self.offered_in.replace(replica.state().term()).is_none();
+        let first = before.is_none();
         if newer && let Some(detail) = too_large_for_older_members(&self.text, replica.state().protocol()) {
             self.refuse(replica, step, FileRefusal { problem: "cluster.conf is too large".to_owned(), detail });
             // Otherwise the file would come into force by itself after the upgrade, and undo the changes made since.

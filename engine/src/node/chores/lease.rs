@@ -71,13 +71,13 @@ impl Lease {
         gives_signs(replica).then_some(self.due_ms)
     }
 
-    /// Says that this host is alive, if any member needs that.
-    pub(crate) fn give_sign(&mut self, replica: &Replica, step: &mut Step) {
+    /// Says that this host is alive, if any member needs that, or if it waits for a sign of its own.
+    pub(crate) fn give_sign(&mut self, replica: &Replica, step: &mut Step, is_awaited: bool) {
         if step.now.mono_ms < self.due_ms {
             return;
         }
         self.due_ms = step.now.mono_ms + SIGN_MS;
-        if !gives_signs(replica) {
+        if !is_awaited && !gives_signs(replica) {
             return;
         }
         let committed = replica.committed();

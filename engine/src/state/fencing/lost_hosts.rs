@@ -63,6 +63,8 @@ impl State {
                     self.membership.note_fenced(&self.context, node);
                     let devices = (method.as_str(), switch_on.as_slice());
                     self.fencing.order_switch_on(&mut self.context, node, from, devices, proof.event());
+                } else {
+                    self.membership.unfence_again(&self.context, node);
                 }
             }
             FenceOutcome::Failed { reason } => self.fencing.failed(context, from, node, number, reason),

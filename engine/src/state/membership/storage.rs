@@ -272,6 +272,16 @@ impl Membership {
         }
     }
 
+    /// An agent has fenced a host that is back: the member that ran it hung or was cut off, and did not end it in time.
+    pub(in crate::state) fn unfence_again(&mut self, context: &Context, node: NodeId) {
+        let Some(record) = self.nodes.get_mut(&node).filter(|record| record.can_unfence()) else { return };
+        // One of two hosts cannot know what the other has proven.
+        let is_safe = context.has(Rule::LateFencingIsUndone) && !context.two_node();
+        if is_safe && matches!(record.storage.access, Access::Open | Access::Tried(_)) {
+            record.storage.access = Access::Waits { not_before: context.time };
+        }
+    }
+
     /// A host has to register a new key.
     pub(in crate::state) fn key_changes(&mut self, node: NodeId) {
         let Some(storage) = self.nodes.get_mut(&node).map(|record| &mut record.storage) else { return };

@@ -9,7 +9,8 @@
 //! | started, but ended on its owner or gone from it | adopts it |
 //! | stopped | adopts it instead of starting another. If the copy was seen earlier, its host is asked again first |
 //! | to be started by an old state, and not there yet | adopts it |
-//! | starting, stopping, migrating | leaves it alone until that has ended |
+//! | starting | asks the owner in place of the start, and goes on as for a started one. If the copy ends before the answer, the start goes on |
+//! | stopping, migrating | leaves it alone until that has ended |
 //! | disabled, failed | shows it and leaves it alone |
 //! | frozen | shows it and leaves it alone. If the owner has none, the service continues with this copy |
 //! | failed, because it was migrated to a host that is no member | adopts it: it is back |
@@ -29,7 +30,7 @@ use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
 use belay_proto::entry::ServiceRequest;
 use belay_proto::history::EventName;
-use belay_proto::{Code, NodeId};
+use belay_proto::{Code, NodeId, Rule};
 
 pub(super) const CUT_OFF: &str = "though that host is cut off from its storage; it is destroyed";
 pub(super) const BESIDES_OWNER: &str = "besides its owner; the owner is asked";
@@ -68,6 +69,13 @@ impl ManagedService<'_> {
             Phase::Starting { owner } if self.record.suspects.remove(&from) && !self.has_listed_it(owner) => {
                 self.adopt(from);
             }
+            Phase::Starting { .. } if self.start_yields() => {
+                self.note_extra_copy(
+                    from,
+                    ExtraCopy::AskingOwner,
+                    "although it is to start elsewhere; that host is asked",
+                );
+            }
             Phase::Disabled | Phase::Stopped { .. } => {
                 self.record.unanswered.remove(&from);
                 self.note_extra_copy(from, ExtraCopy::Tolerated, "though it should not; it is left alone");
@@ -76,6 +84,23 @@ impl ManagedService<'_> {
                 self.note_extra_copy(from, ExtraCopy::Tolerated, "while its owner is busy with it");
             }
         }
+    }
+
+    /// Whether a start that has not begun gives way to a copy.
+    fn start_yields(&self) -> bool {
+        Abilities::of(self.name).adoptable
+            && self.context.has(Rule::StartsYieldToCopies)
+            && !mutant::is(Mutant::StartsIgnoreCopies)
+    }
+
+    /// The host that was to start the service has answered whether it did.
+    pub(super) fn starter_looked(&mut self, owner: NodeId, running: bool) {
+        let Some(other) = self.record.copy_in_question() else { return };
+        if running {
+            return self.started(owner);
+        }
+        self.answer_unless_wanted_on(other);
+        self.adopt(other);
     }
 
     /// Whether a host has listed the service since it came into the view.

@@ -64,7 +64,7 @@ impl ManagedService<'_> {
             && self.context.has(Rule::ClustersShutDown)
     }
 
-    fn started(&mut self, owner: NodeId) {
+    pub(super) fn started(&mut self, owner: NodeId) {
         if !self.happens(&Event::Started, Cause::Before) {
             return;
         }
@@ -171,6 +171,7 @@ impl ManagedService<'_> {
         match self.record.phase {
             Phase::Migrating { .. } => self.migration_end_known(from, running),
             Phase::Started { owner } if owner == from => self.owner_looked(owner, running),
+            Phase::Starting { owner } if owner == from => self.starter_looked(owner, running),
             _ if !self.record.unanswered.contains(&from) => {}
             _ if running => self.found_on(from),
             _ => {

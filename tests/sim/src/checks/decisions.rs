@@ -13,7 +13,7 @@ use belay_engine::state::State;
 use belay_engine::state::membership::record::NodeRecord;
 use belay_engine::state::services::record::ServiceRecord;
 use belay_proto::agent::DomainState;
-use belay_proto::entry::{ClusterRequest, GoneReason, Request, Seen, ServiceRequest, What, WorkOutcome};
+use belay_proto::entry::{ClusterRequest, Entry, GoneReason, Request, Seen, ServiceRequest, What, WorkOutcome};
 use belay_proto::{Index, NodeId, OwnershipEpoch, ServiceName, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,6 +53,8 @@ struct Change<'a> {
     before: &'a Brief,
     after: Brief,
     entry: &'a What,
+    /// The member that proposed the entry.
+    from: NodeId,
 }
 
 impl Change<'_> {
@@ -63,7 +65,7 @@ impl Change<'_> {
 
 impl Sim {
     /// Checks the entry that a member has just applied, if it is the `first` member to do so.
-    pub(crate) fn decided(&mut self, host: NodeId, entry: &What, first: bool) {
+    pub(crate) fn decided(&mut self, host: NodeId, &Entry { from, what: ref entry, .. }: &Entry, first: bool) {
         let Some(daemon) = self.daemon_mut(host) else { return };
         let after = Before::of(daemon.node.state());
         if !first {
@@ -90,7 +92,7 @@ impl Sim {
             if brief.phase == changed.phase && brief.epoch == changed.epoch {
                 continue;
             }
-            let change = Change { host, service, before: brief, after: changed.clone(), entry };
+            let change = Change { host, service, before: brief, after: changed.clone(), entry, from };
             self.check_epoch(&change);
             self.check_lock(&change);
             if service.is_tree() {
@@ -258,7 +260,8 @@ impl Sim {
         let vm = state.and_then(|state| state.config()?.policy(change.service));
         let may = vm.is_some_and(|vm| vm.guest_shutdown == GuestShutdown::Stop);
         let started = matches!(change.after.phase, Phase::Starting { .. } | Phase::Stopped { wanted: Wanted::Now });
-        if off && may && started {
+        // It may be the end of a second copy.
+        if off && may && started && change.from == owner {
             let what = format!("the guest of {} switched itself off on node{owner}, and it is started", change.service);
             self.report_violation("S7", what);
         }

@@ -94,7 +94,10 @@ impl Sim {
         self.trace.note(self.now, host, || format!("begins to migrate {service} to node{to}"));
         self.check_quorum(host, "migrates");
         self.check_disabled_and_frozen(host, service, "migrated", false);
-        self.facts.possible_hosts.entry(service.clone()).or_default().insert(to);
+        // Its source may have yet to read that the target is off.
+        if self.pid_of(host, domain_of(service)).is_some() && self.hosts.get(&to).is_some_and(|h| h.powered) {
+            self.facts.possible_hosts.entry(service.clone()).or_default().insert(to);
+        }
     }
 
     pub(crate) fn check_stop(&mut self, host: NodeId, service: &ServiceName) {

@@ -84,6 +84,8 @@ pub(crate) struct Facts {
     pub(crate) restarts_of_trees: BTreeMap<ServiceName, BTreeMap<OwnershipEpoch, Timestamp>>,
     /// A wall clock jumped, so the simulator cannot judge windows in the cluster's time.
     pub(crate) clock_jumped: bool,
+    /// Checks of VMs end only from then on, which saves time in other runs.
+    pub(crate) storage_has_hung: bool,
     pub(crate) moved_by_hand: u64,
     /// The number of the last request. Some requests are forgotten, and no number is used twice.
     pub(crate) request_ids: u64,
@@ -223,7 +225,7 @@ impl Sim {
         if first && opens_term {
             self.check_term_start(host, record);
         }
-        self.decided(host, &record.entry.what, first);
+        self.decided(host, &record.entry, first);
         if first {
             self.check_plans(host);
         } else {
@@ -358,10 +360,12 @@ impl Sim {
             for (name, _) in host.hypervisor.domains.iter().filter(|(_, domain)| domain.origin == Origin::Other) {
                 let alone = self.places(name).len() == 1;
                 let Ok(service) = service_of(name) else { continue };
-                // A daemon that hangs still has the state of an earlier moment, when the host may have been the owner.
-                let awake = self.hosts.values().filter(|h| h.frozen.is_none()).filter_map(|h| h.daemon.as_ref());
-                let owned = awake.filter(|daemon| daemon.frozen.is_none()).any(|daemon| {
-                    let record = daemon.node.state().service(&service);
+                // A daemon that has hung goes through states of earlier moments, and an entry that is not committed may be lost.
+                let newest = self.facts.last_committed.values().max().copied().unwrap_or_default();
+                let daemons = self.hosts.values().filter_map(|h| h.daemon.as_ref());
+                let owned = daemons.filter(|daemon| daemon.node.state().index() >= newest).any(|daemon| {
+                    let record =
+                        daemon.node.state().service(&service).filter(|it| it.decided <= daemon.node.committed());
                     let cared_for = daemon.node.state().node(*id).is_some_and(|node| node.takes_services());
                     cared_for
                         && daemon.node.quorate()

@@ -32,6 +32,7 @@ impl Sim {
         let was_quorate = daemon.node.quorate();
         let before = daemon.node.state().index();
         let actions = daemon.node.step(now, event);
+        daemon.stepped_ms = now.mono_ms;
         // The first work of a term follows its view in a later step.
         let assigns = |action: &Action| matches!(action, Action::Assign(_) | Action::Quorate(true));
         if (daemon.node.state().index() != before || actions.iter().any(assigns))
@@ -275,6 +276,7 @@ impl Sim {
             last_quorum_at: 0,
             delivered: 0,
             may_act: false,
+            stepped_ms: now.mono_ms,
             timer_generation: 0,
             reports: VecDeque::new(),
             last_report: 0,

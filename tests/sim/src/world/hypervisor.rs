@@ -77,9 +77,26 @@ pub(crate) struct Caller {
 
 #[derive(Debug)]
 pub(crate) enum HypervisorEvent {
-    Started { name: String, op: u64, answer: Option<Caller> },
-    Stopped { name: String, pid: u32, destroyed: bool, answer: Option<Caller> },
-    Migrated { name: String, pid: u32, op: u64, to: NodeId, answer: Option<Caller> },
+    Started {
+        name: String,
+        op: u64,
+        answer: Option<Caller>,
+    },
+    Stopped {
+        name: String,
+        pid: u32,
+        destroyed: bool,
+        answer: Option<Caller>,
+    },
+    /// `boot` is that of the target, if it was on: a connection does not outlive it.
+    Migrated {
+        name: String,
+        pid: u32,
+        op: u64,
+        to: NodeId,
+        boot: Option<String>,
+        answer: Option<Caller>,
+    },
 }
 
 impl Hypervisor {
@@ -141,6 +158,7 @@ impl Sim {
     pub(crate) fn hang_storage(&mut self, host: NodeId, hangs: bool) {
         let Some(h) = self.hosts.get_mut(&host).filter(|h| h.hypervisor.storage_hangs != hangs) else { return };
         h.hypervisor.storage_hangs = hangs;
+        self.facts.storage_has_hung = true;
         self.trace.fault(self.now, &format!("the storage of node{host} {}", if hangs { "hangs" } else { "answers" }));
         self.report_storage(host);
     }
@@ -317,7 +335,14 @@ impl Sim {
         self.host_after(
             host,
             takes,
-            HostEvent::Hypervisor(HypervisorEvent::Migrated { name: name.to_owned(), pid, op, to, answer }),
+            HostEvent::Hypervisor(HypervisorEvent::Migrated {
+                name: name.to_owned(),
+                pid,
+                op,
+                to,
+                boot: self.boot_of(to),
+                answer,
+            }),
         );
     }
 
@@ -391,7 +416,8 @@ impl Sim {
             HypervisorEvent::Migrated { ref name, op, to, .. } if self.needs_another_round(host, name, op, to) => {
                 self.host_after(host, ROUND_MS, HostEvent::Hypervisor(event));
             }
-            HypervisorEvent::Migrated { name, pid, op, to, answer } => {
+            HypervisorEvent::Migrated { name, pid, op, to, boot, answer } => {
+                let to = Some(to).filter(|to| self.boot_of(*to) == boot);
                 let result = self.migrated(host, &name, pid, op, to).map(|()| Answer::Migrated);
                 self.answers(host, answer, result);
             }
@@ -407,7 +433,18 @@ impl Sim {
         }
     }
 
-    fn migrated(&mut self, host: NodeId, name: &str, pid: u32, op: u64, to: NodeId) -> Result<(), &'static str> {
+    fn boot_of(&self, host: NodeId) -> Option<String> {
+        self.hosts.get(&host).filter(|h| h.powered).map(crate::sim::Host::boot_id)
+    }
+
+    fn migrated(
+        &mut self,
+        host: NodeId,
+        name: &str,
+        pid: u32,
+        op: u64,
+        to: Option<NodeId>,
+    ) -> Result<(), &'static str> {
         let Some(h) = self.hosts.get_mut(&host) else { return Err("no host") };
         if h.hypervisor.ongoing.get(name) != Some(&OngoingCall::Migrating(op)) {
             return Err("cancelled");
@@ -416,6 +453,7 @@ impl Sim {
         if self.pid_of(host, name) != Some(pid) {
             return Err("the domain died");
         }
+        let Some(to) = to else { return Err("the connection to the target is lost") };
         let apart = self.hosts.get(&host).map(|h| h.partition) != self.hosts.get(&to).map(|h| h.partition);
         let there = self.hosts.get(&to).is_some_and(|h| h.powered && h.frozen.is_none());
         let taken = self.hosts.get(&to).is_some_and(|h| h.hypervisor.has(&name.to_owned()));

@@ -7,7 +7,7 @@
 
 use crate::requests::is_about_power;
 use crate::sim::{Daemon, DaemonEvent, Host, Sim, SimEvent, WorldEvent};
-use belay_engine::node::Event;
+use belay_engine::node::{Event, HUNG_AFTER_MS};
 use belay_engine::work::{Work, WorkKind};
 use belay_proto::entry::{Entry, What};
 use belay_proto::ring::{RingId, RingMessage};
@@ -495,6 +495,8 @@ impl Sim {
     /// The answer to an executor that asks for quorum right before it acts.
     pub(crate) fn may_act(&self, host: NodeId) -> bool {
         let verdict = self.hosts.get(&host).and_then(|h| h.verdict);
-        self.daemon(host).is_some_and(|daemon| daemon.may_act) && verdict.is_some_and(|(_, quorate)| quorate)
+        let now = self.now_of(host).mono_ms;
+        let may = |daemon: &Daemon| daemon.may_act && now.saturating_sub(daemon.stepped_ms) <= HUNG_AFTER_MS;
+        self.daemon(host).is_some_and(may) && verdict.is_some_and(|(_, quorate)| quorate)
     }
 }

@@ -167,7 +167,7 @@ impl Sim {
             }
             _ => return false,
         };
-        if (self.rules.has_checks() || self.hosts.values().any(|h| h.hypervisor.storage_hangs))
+        if (self.rules.has_checks() || self.facts.storage_has_hung)
             && let Some(daemon) = self.daemon_mut(host)
         {
             let (run_id, agent) = (daemon.run_id, daemon.vm_executor.agent.run_id);
