@@ -5,6 +5,7 @@ mod difference;
 mod disks;
 mod needs;
 mod part;
+mod servers;
 mod values;
 
 use crate::edit::replaced;
@@ -18,6 +19,7 @@ pub use cpu::{GuestCpu, with_cpu_of, with_early_cpu_check};
 pub use disks::{ReadyJobs, known_disks, ready_block_jobs, with_file, with_known_disks, without_chains};
 pub use needs::{DiskImages, Image, NeededFile, Needs};
 pub use part::{Part, deepest_part};
+pub use servers::Servers;
 pub use values::objections;
 
 /// What a definition says. Everything that it leaves to libvirt is `None`.

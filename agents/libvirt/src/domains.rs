@@ -9,6 +9,7 @@ use crate::native::{self, Change, Notice, Row};
 use crate::output::Output;
 use crate::registry::{Registry, SeenDomain};
 use crate::threads::lock;
+use belay_config::definition::Servers;
 use belay_proto::agent::{AgentEvent, Domain, DomainState};
 use belay_proto::entry::GoneReason;
 use belay_system::Waker;
@@ -128,6 +129,11 @@ impl Domains {
     pub(crate) fn processes(&self) -> Vec<(String, u32)> {
         let inner = lock(&self.inner);
         inner.registry.iter().filter_map(|(_, running)| Some((running.name.clone(), running.pid?))).collect()
+    }
+
+    /// The servers of the disks that a running domain has on the network.
+    pub(crate) fn servers(&self, name: &str) -> Vec<Servers> {
+        Servers::of_disks(&self.emulators.status(name).unwrap_or_default())
     }
 
     /// Handles the end of these processes.

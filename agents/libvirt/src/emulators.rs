@@ -76,6 +76,11 @@ impl Emulators {
         files.filter(wanted).filter_map(|path| self.read(&path)).collect()
     }
 
+    /// libvirt's file about a running domain. It also has the devices that were added since the start.
+    pub(crate) fn status(&self, name: &str) -> Option<String> {
+        fs::read_to_string(self.run_dir.as_deref()?.join(format!("{name}.xml"))).ok()
+    }
+
     /// Whether libvirt has noted that this domain shuts down, or has already removed its note about it.
     pub(crate) fn end_is_noted(&self, name: &str) -> bool {
         self.run_dir.as_deref().is_some_and(|dir| match fs::read_to_string(dir.join(format!("{name}.xml"))) {

@@ -24,9 +24,16 @@ struct Slot {
     /// The number of the running list, and its connection. Holding the connection keeps its address unique.
     asking: Option<(u64, Arc<Connection>)>,
     answered: Option<(u64, Listed)>,
+    /// How long the last list took, also if no call waited for its end.
+    took: Duration,
 }
 
 impl DomainLister {
+    /// How long libvirt needed for the last list that it answered.
+    pub(crate) fn last_took(&self) -> Duration {
+        lock(&self.slot.0).took
+    }
+
     /// Returns `None` if libvirt does not answer in time.
     pub(crate) fn list(&self, link: &Arc<Link>, connection: &Arc<Connection>, at_most: Duration) -> Option<Listed> {
         let until = Instant::now() + at_most;
@@ -66,6 +73,7 @@ impl DomainLister {
             slot.asking.take_if(|(asking, _)| *asking == number);
             if slot.answered.as_ref().is_none_or(|(last, _)| *last < number) {
                 slot.answered = Some((number, result));
+                slot.took = asked.elapsed();
             }
             drop(slot);
             changed.notify_all();

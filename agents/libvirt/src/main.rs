@@ -37,6 +37,7 @@ mod qcow2;
 mod reap;
 mod registry;
 mod same_storage;
+mod servers;
 mod sizes;
 mod storage;
 mod threads;
@@ -127,7 +128,15 @@ fn run(options: &Options) -> anyhow::Result<()> {
     });
     let is_system = options.uri.starts_with("qemu:///system");
     let lister = DomainLister::default();
-    let context = Arc::new(Context { domains, link, lister, cannot_migrate, is_system, paths });
+    let context = Arc::new(Context {
+        domains,
+        link,
+        lister,
+        cannot_migrate,
+        is_system,
+        paths,
+        servers: servers::Attempts::default(),
+    });
     let dispatcher = CallDispatcher::start(Arc::clone(&output));
     take_calls(&context, &dispatcher, &output)?;
     dispatcher.drain(DRAIN);

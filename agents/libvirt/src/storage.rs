@@ -1,17 +1,20 @@
 //! Notices storage that hangs or fails. The guests have no disks then, although their processes run.
 //!
 //! The agent regularly reads a block from each mount and each device on which the emulators have their disks. Nothing can
-//! interrupt such a read. So each has a thread, and the next one begins only when it has ended.
+//! interrupt such a read. So each has a thread, and the next one begins only when it has ended. For disks on the network, that
+//! thread looks at the connections ([`servers`]).
 
 use crate::direct_read::{read_block, storage_failure};
 use crate::domains::Domains;
 use crate::output::Output;
+use crate::servers;
 use crate::threads::spawn;
+use belay_config::definition::Servers;
 use belay_proto::agent::AgentEvent;
 use belay_system::mounts::Mounts;
 use nix::errno::Errno;
 use nix::libc::{O_ACCMODE, O_RDONLY};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -35,7 +38,7 @@ pub(crate) fn start(domains: Arc<Domains>, output: Arc<Output>) {
         spawn("storage", move || {
             let mut watch = StorageWatch::default();
             loop {
-                if let Some(domains) = watch.look(&domains.processes(), Instant::now()) {
+                if let Some(domains) = watch.look(&domains.processes(), |name| domains.servers(name), Instant::now()) {
                     output.event(AgentEvent::StorageHangs { domains });
                 }
                 thread::sleep(EVERY);
@@ -56,12 +59,23 @@ struct StorageWatch {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Disk {
-    /// The mount point or the device.
+    /// The mount point, the device or the servers.
     place: String,
-    /// The emulator's open file.
-    file: PathBuf,
-    /// An installation medium may fail without harm to the guest.
-    is_written: bool,
+    way: Way,
+}
+
+/// How an emulator reaches a disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Way {
+    /// By this open file. An installation medium is not written, and may fail without harm to the guest.
+    File {
+        file: PathBuf,
+        is_written: bool,
+    },
+    Network {
+        pid: u32,
+        servers: Servers,
+    },
 }
 
 /// The reads from one mount or device.
@@ -76,7 +90,7 @@ struct Place {
 }
 
 impl Place {
-    fn is_read(&self) -> bool {
+    fn is_being_read(&self) -> bool {
         self.failure.get().is_none() && Arc::strong_count(&self.failure) > 1
     }
 
@@ -94,41 +108,52 @@ impl Place {
     fn trouble(&self, name: &str, now: Instant) -> Option<String> {
         match self.failures() {
             Some((error, count)) if count >= FAILS_AFTER => Some(format!("{name} ({error})")),
-            _ => (self.is_read() && now.duration_since(self.began) >= HANGS_AFTER).then(|| name.to_owned()),
+            _ => (self.is_being_read() && now.duration_since(self.began) >= HANGS_AFTER).then(|| name.to_owned()),
         }
     }
 }
 
 impl StorageWatch {
     /// Begins the reads that are due. Returns the domains whose storage hangs or fails, if that has changed.
-    fn look(&mut self, processes: &[(String, u32)], now: Instant) -> Option<BTreeMap<String, String>> {
-        self.find_disks(processes);
+    fn look(
+        &mut self,
+        processes: &[(String, u32)],
+        servers: impl Fn(&str) -> Vec<Servers>,
+        now: Instant,
+    ) -> Option<BTreeMap<String, String>> {
+        self.find_disks(processes, servers);
         let mut files: BTreeMap<&String, Vec<Disk>> = BTreeMap::new();
         for disk in self.disks.values().flat_map(|(_, disks)| disks) {
             files.entry(&disk.place).or_default().push(disk.clone());
         }
-        self.places.retain(|name, place| files.contains_key(name) || place.is_read());
+        self.places.retain(|name, place| files.contains_key(name) || place.is_being_read());
         let news = self.troubles(processes, now);
         for (name, files) in files {
-            if self.places.get(name).is_none_or(|place| !place.is_read()) {
+            if self.places.get(name).is_none_or(|place| !place.is_being_read()) {
                 let (failure, failed) = (Arc::new(OnceLock::new()), self.places.get(name).and_then(Place::failures));
                 self.places.insert(name.clone(), Place { began: now, failure: Arc::clone(&failure), failed });
                 spawn("read", move || {
-                    failure.get_or_init(|| failure_of_all(&files, read_block));
+                    failure.get_or_init(|| failure_of_all(&files, read_block).or_else(|| failure_of_network(&files)));
                 });
             }
         }
         self.news(news)
     }
 
-    fn find_disks(&mut self, processes: &[(String, u32)]) {
+    fn find_disks(&mut self, processes: &[(String, u32)], servers: impl Fn(&str) -> Vec<Servers>) {
         let round = self.rounds;
         self.rounds = round.wrapping_add(1);
         self.disks.retain(|pid, _| processes.iter().any(|(_, known)| known == pid));
-        for (_, pid) in processes {
+        for (name, pid) in processes {
             let (first, known) = self.disks.entry(*pid).or_insert((round, Vec::new()));
-            if round.wrapping_sub(*first) < OPENS_WITHIN || round.is_multiple_of(DISKS_EVERY) {
+            // An administrator may have removed the disk, and then its server.
+            let fails = |disk: &Disk| self.places.get(&disk.place).and_then(Place::failures).is_some();
+            if known.iter().any(fails) || round.wrapping_sub(*first) < OPENS_WITHIN || round.is_multiple_of(DISKS_EVERY)
+            {
                 *known = disks(*pid).unwrap_or_default();
+                let on_network =
+                    |servers: Servers| Disk { place: servers.to_string(), way: Way::Network { pid: *pid, servers } };
+                known.extend(servers(name).into_iter().map(on_network));
             }
         }
     }
@@ -140,7 +165,7 @@ impl StorageWatch {
             |(name, pid): &(String, u32)| Some((name.clone(), self.disks.get(pid)?.1.iter().find_map(trouble)?));
         // The daemon may know more from the agent before this one, until the first reads have a result.
         let is_known = |disk: &Disk| {
-            let works = |place: &Place| !place.is_read() && place.failures().is_none();
+            let works = |place: &Place| !place.is_being_read() && place.failures().is_none();
             trouble(disk).is_some() || self.places.get(&disk.place).is_some_and(works)
         };
         let is_early = self.told.is_none()
@@ -161,7 +186,8 @@ impl StorageWatch {
 fn failure_of_all(disks: &[Disk], read: impl Fn(&Path) -> io::Result<Vec<u8>>) -> Option<&'static str> {
     let mut first = None;
     for disk in disks {
-        let error = read(&disk.file).err()?;
+        let Way::File { file, is_written } = &disk.way else { return None };
+        let error = read(file).err()?;
         // The emulator has closed it.
         if error.kind() == io::ErrorKind::NotFound {
             continue;
@@ -172,11 +198,26 @@ fn failure_of_all(disks: &[Disk], read: impl Fn(&Path) -> io::Result<Vec<u8>>) -
         if is_stale {
             storage_failure(&read(Path::new(&disk.place)).err()?)?;
         }
-        if disk.is_written {
+        if *is_written {
             first = first.or(Some(failure));
         }
     }
     first
+}
+
+/// A failure, if the emulators have no connection to the servers or one that does not work, and the servers take no new one.
+fn failure_of_network(disks: &[Disk]) -> Option<&'static str> {
+    let users = || {
+        disks.iter().filter_map(|disk| match &disk.way {
+            Way::Network { pid, servers } => Some((*pid, servers)),
+            Way::File { .. } => None,
+        })
+    };
+    let all: BTreeSet<&Servers> = users().map(|(_, servers)| servers).collect();
+    let connections: Vec<bool> = users().flat_map(|(pid, servers)| servers::connections(pid, servers)).collect();
+    let is_connected = !connections.is_empty() && connections.iter().all(|works| *works);
+    let works = all.is_empty() || is_connected || all.into_iter().any(servers::answer);
+    (!works).then_some("no connection")
 }
 
 /// The disks that a process has open. This reads nothing from them, since they may hang.
@@ -196,7 +237,8 @@ fn disks(pid: u32) -> io::Result<Vec<Disk>> {
         } else {
             None
         };
-        disks.extend(place.map(|place| Disk { place, file, is_written: is_open_for_writing(&info) }));
+        disks
+            .extend(place.map(|place| Disk { place, way: Way::File { file, is_written: is_open_for_writing(&info) } }));
     }
     Ok(disks)
 }
@@ -238,14 +280,21 @@ mod tests {
     fn the_disks_of_a_process_are_found() {
         let file = tempfile::NamedTempFile::new_in(env!("CARGO_MANIFEST_DIR")).expect("a file");
         let found = disks(std::process::id()).expect("this process");
-        let ours = found.iter().find(|disk| fs::read_link(&disk.file).is_ok_and(|path| path == file.path()));
-        assert!(ours.is_some_and(|disk| !disk.place.is_empty() && disk.is_written), "{found:?}");
-        assert!(ours.is_some_and(|disk| read_block(&disk.file).is_ok()));
+        let ours = found.iter().find_map(|disk| match &disk.way {
+            Way::File { file: open, is_written: true } if fs::read_link(open).is_ok_and(|path| path == file.path()) => {
+                Some((&disk.place, open))
+            }
+            _ => None,
+        });
+        assert!(ours.is_some_and(|(place, open)| !place.is_empty() && read_block(open).is_ok()), "{found:?}");
     }
 
     /// web1 has its disk on `/srv/vm`, where this is known.
     fn watch_with(place: Place) -> StorageWatch {
-        let disk = vec![Disk { place: "/srv/vm".to_owned(), file: PathBuf::from("/nowhere"), is_written: true }];
+        let disk = vec![Disk {
+            place: "/srv/vm".to_owned(),
+            way: Way::File { file: PathBuf::from("/nowhere"), is_written: true },
+        }];
         StorageWatch {
             disks: BTreeMap::from([(1, (0, disk))]),
             places: BTreeMap::from([("/srv/vm".to_owned(), place)]),
@@ -293,7 +342,10 @@ mod tests {
             _ => Ok(Vec::new()),
         };
         let failure = |place: &str, files: [&str; 2], is_written| {
-            failure_of_all(&files.map(|file| Disk { place: place.to_owned(), file: file.into(), is_written }), read)
+            failure_of_all(
+                &files.map(|file| Disk { place: place.to_owned(), way: Way::File { file: file.into(), is_written } }),
+                read,
+            )
         };
         assert_eq!(failure("/srv", ["closed", "broken"], true), Some("I/O error"));
         assert_eq!(failure("/stale", ["stale", "stale"], true), Some("Stale file handle"));

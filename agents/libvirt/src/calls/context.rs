@@ -7,6 +7,7 @@ use crate::link::{CallConnection, Connection, Link};
 use crate::lister::DomainLister;
 use crate::native;
 use crate::paths::Paths;
+use crate::servers::Attempts;
 use belay_proto::agent::{DomainState, Fault, FaultKind};
 use std::sync::Arc;
 use virt::connect::Connect;
@@ -23,6 +24,7 @@ pub(crate) struct Context {
     /// Whether the hypervisor is the one that systemd starts.
     pub(crate) is_system: bool,
     pub(crate) paths: Paths,
+    pub(crate) servers: Attempts,
 }
 
 impl Context {

@@ -7,7 +7,8 @@ use belay_proto::agent::{Answer, Fault, FaultKind};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long libvirt may take to answer a list, unless the call's deadline is earlier.
+/// How long libvirt may take to answer a list, unless the call's deadline is earlier. A busy libvirt gets twice the time of its
+/// last list, or it would never count as answering.
 const LIST_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) fn list(context: &Context, open_call: &Arc<OpenCall>) -> Result<Answer, Fault> {
@@ -22,9 +23,10 @@ pub(super) fn list(context: &Context, open_call: &Arc<OpenCall>) -> Result<Answe
 
 fn from_libvirt(context: &Context, open_call: &Arc<OpenCall>) -> Result<Answer, Fault> {
     let connection = context.link.connection(open_call.left())?;
-    // At most half of the time, so that there is time for an answer without libvirt.
-    let at_most =
-        if context.domains.sees_processes() { LIST_WITHIN.min(open_call.left() / 2) } else { open_call.left() };
+    // The rest of the time is for an answer without libvirt.
+    let patience =
+        LIST_WITHIN.min(open_call.left() / 2).max((context.lister.last_took() * 2).min(open_call.left() * 4 / 5));
+    let at_most = if context.domains.sees_processes() { patience } else { open_call.left() };
     let Some(listed) = context.lister.list(&context.link, &connection, at_most) else {
         context.link.set_silent(&connection, true);
         let message = "libvirt does not answer, so the state of its domains is unknown".to_owned();

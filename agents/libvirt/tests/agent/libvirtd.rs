@@ -252,6 +252,30 @@ fn while_libvirtd_hangs_calls_end_at_their_deadline_and_no_guest_looks_stopped()
     assert!(matches!(agent.call(start(&hypervisor, "web2")), Ok(Answer::Started { pid: Some(_), .. })));
 }
 
+#[test]
+fn a_libvirtd_that_is_slow_for_each_list_counts_as_answering_from_the_second_on() {
+    let hypervisor = Embedded::new();
+    let host = Host::new(&hypervisor, "belay-a");
+    let (uri, gate) = host.relay();
+    let mut agent = host.agent_at(&uri);
+    agent.start_domain("web1", &hypervisor.definition("web1", Guest::Idle));
+    agent.complete_list();
+    let slow_list = |agent: &mut Agent, seconds| {
+        let closed = gate.write();
+        let call = agent.send(CallKind::List, PATIENCE);
+        thread::sleep(Duration::from_secs(seconds));
+        drop(closed);
+        let Ok(Answer::Domains(listed)) = agent.answer(call) else { panic!("no list") };
+        listed[0].state
+    };
+    // A slow machine makes the agent patient from the start.
+    if slow_list(&mut agent, 6) == DomainState::Alive {
+        agent.expect("silence", disconnected);
+        agent.expect("the late answer", connected);
+    }
+    assert_eq!(slow_list(&mut agent, 3), DomainState::Running);
+}
+
 /// libvirtd serves five requests of a connection at a time.
 #[test]
 fn six_calls_that_hang_in_libvirtd_block_no_other_call() {

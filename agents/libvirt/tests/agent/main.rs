@@ -13,6 +13,7 @@ mod guest_events;
 mod hang;
 mod libvirtd;
 mod local_state;
+mod network_disks;
 mod protocol;
 mod standstill;
 mod start_stop;

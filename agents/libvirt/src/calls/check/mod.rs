@@ -17,7 +17,7 @@ mod validation;
 use super::context::Context;
 use super::disks;
 use crate::dispatcher::OpenCall;
-use belay_config::definition::{Needs, VmDefinition};
+use belay_config::definition::{Needs, Servers, VmDefinition};
 use belay_proto::agent::{Answer, Fault, Objections, OtherHost};
 use belay_proto::check::{Finding, FindingKind};
 pub(super) use candidate::Candidate;
@@ -37,6 +37,10 @@ pub(super) fn check(context: &Context, open_call: &Arc<OpenCall>, candidate: &Ca
         found.extend(parts::findings(&context.paths, &definition, &needs));
         let other = disks::on_other_storage(&context.paths, &definition, candidate.disks);
         found.extend(other.into_iter().map(|text| Finding::new(FindingKind::Storage, text)));
+        let silent = Servers::of_disks(candidate.xml).into_iter().filter(|servers| !context.servers.answer(servers));
+        found.extend(
+            silent.map(|servers| Finding::new(FindingKind::Storage, format!("the storage {servers} does not answer"))),
+        );
         found.extend(cpus::findings(&needs.pinned_to));
     }
     found.sort();
