@@ -6,7 +6,7 @@
 use super::findings::{Findings, quoted};
 use super::xml::{self, Xml};
 use crate::limits::parse_xml;
-use crate::model::{Cluster, FenceEffect, Node, ReservationKey};
+use crate::model::{Cluster, FenceDevice, FenceEffect, KnownAgent, Node, ReservationKey};
 use crate::reading::Reading;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,6 +85,23 @@ impl Reading {
                     _ => continue,
                 };
                 findings.once(place(node, &device.name), risk.to_owned()).help(help);
+            }
+            for method in &node.methods {
+                let devices = || method.devices.iter().filter_map(|used| cluster.fence_devices.get(&used.fence_device));
+                let is_unconfirmed = |device: &&FenceDevice| KnownAgent::named(&device.agent).unconfirmed;
+                let has_proof =
+                    devices().any(|device| !is_unconfirmed(&device) && device.effect() != FenceEffect::Condition);
+                if let Some(device) = devices().find(is_unconfirmed)
+                    && !has_proof
+                {
+                    findings
+                        .once(
+                            place(node, &device.name),
+                            "this agent reports success also if the host runs on, and its VMs may then run twice"
+                                .to_owned(),
+                        )
+                        .help("use a device that cuts the power, or the host's watchdog");
+                }
             }
         }
         if findings.any_error() {

@@ -36,6 +36,8 @@ pub struct KnownAgent {
     pub extra_seconds: u16,
     /// Pacemaker uses it for hosts that reset themselves. Belay has its own watchdog, so an import leaves the agent out.
     pub replaced_by_watchdog: bool,
+    /// It reports success also if the host runs on. The engine takes that as proof, so a file with it gets a warning.
+    pub(crate) unconfirmed: bool,
 }
 
 /// What the success of an agent says about the host.
@@ -99,6 +101,7 @@ const USUAL: KnownAgent = KnownAgent {
     listens: false,
     extra_seconds: 0,
     replaced_by_watchdog: false,
+    unconfirmed: false,
 };
 const BMC: KnownAgent = KnownAgent { selects_by: Address, ..USUAL };
 /// `fence_ipmilan` under a name with its usual defaults.
@@ -120,11 +123,11 @@ const AGENTS: &[KnownAgent] = &[
     KnownAgent { name: "fence_bladecenter", off_status: AfterLongWait, ..USUAL },
     KnownAgent { name: "fence_brocade", effect: CutsOff, ..USUAL },
     KnownAgent { name: "fence_cisco_mds", effect: CutsOff, ..USUAL },
-    KnownAgent { name: "fence_compute", extra_seconds: 180, ..USUAL },
+    KnownAgent { name: "fence_compute", extra_seconds: 180, unconfirmed: true, ..USUAL },
     KnownAgent { name: "fence_drac", ..BMC },
     KnownAgent { name: "fence_drac5", selects_by: PlugOrAddress, ..USUAL },
     KnownAgent { name: "fence_emerson", off_status: AfterLongWait, ..USUAL },
-    KnownAgent { name: "fence_evacuate", extra_seconds: 180, ..USUAL },
+    KnownAgent { name: "fence_evacuate", extra_seconds: 180, unconfirmed: true, ..USUAL },
     KnownAgent { name: "fence_gce", extra_seconds: 150, ..USUAL },
     KnownAgent { name: "fence_gnbd", gone: Some(USE_POWER), ..USUAL },
     KnownAgent { name: "fence_hds_cb", off_status: AfterLongWait, ..USUAL },
@@ -163,7 +166,9 @@ const AGENTS: &[KnownAgent] = &[
     KnownAgent { name: "fence_rsa", ..BMC },
     KnownAgent { name: "fence_rsb", ..BMC },
     KnownAgent { name: "fence_sanbox2", effect: CutsOff, ..USUAL },
-    KnownAgent { name: "fence_sbd", off_status: BeforeReset, extra_seconds: 180, replaced_by_watchdog: true, ..USUAL },
+    KnownAgent {
+        name: "fence_sbd", off_status: BeforeReset, extra_seconds: 180, replaced_by_watchdog: true, unconfirmed: true, ..USUAL
+    },
     KnownAgent { name: "fence_scsi", effect: CutsOff, selects_by: KeyOrPosition, ..USUAL },
     KnownAgent { name: "fence_virt", selects_by: PlugOrDomain, ..USUAL },
     KnownAgent { name: "fence_watchdog", replaced_by_watchdog: true, ..USUAL },

@@ -49,6 +49,7 @@ fn cells(row: &KnownAgent) -> String {
         listens,
         extra_seconds,
         replaced_by_watchdog,
+        unconfirmed,
     } = *row;
     if let Some(advice) = gone {
         return format!("does not exist any more | | | | {advice}");
@@ -64,6 +65,7 @@ fn cells(row: &KnownAgent) -> String {
         KeyOrPlug => "`key`, else `plug`",
     };
     let effect = match effect {
+        _ if unconfirmed => "[proves nothing](fencing.md#agents-that-prove-nothing)",
         FenceEffect::Power => "cuts the power",
         CutsOff => "cuts the storage off",
         Dumps => "[waits for a dump](#dump-first-then-power)",
