@@ -8,7 +8,7 @@
 //! before it proposes to open a term, and when promises are counted. `SuspectsIgnored`: suspects are checked when a
 //! host is chosen, and when the start is handed out. `FormerTermCounts`: a former term is checked when
 //! acknowledgements are counted, and when work is handed out. `FailedMigrationGoesOn`: a failed call is checked, and
-//! then both ends are asked.
+//! then both ends are asked. `HungDaemonsActAtOnce`: the node notices a hang, and so do its executors.
 //!
 //! Only that test enables the feature `mutants`. Without it, [`is`] is always `false`, and the compiler removes its
 //! branches.
@@ -191,6 +191,26 @@ mutants! {
     HungDaemonsActAtOnce,
     /// A start goes on beside a copy that is known.
     StartsIgnoreCopies,
+    /// A request that a client repeats is refused, although it was carried out.
+    RepeatedRequestIsRefused,
+    /// A host that shuts down does not wait until its VMs have left.
+    ShutdownKillsVms,
+    /// Each host starts a VM with the TPM that it has itself.
+    OwnTpmIsNewest,
+    /// The state records repeated stops while members of an older release must read it.
+    NewFieldsComeEarly,
+    /// A VM that was restarted in place is restarted once more.
+    DeathsCountTwice,
+    /// A host in maintenance keeps its VMs.
+    DrainsMoveNothing,
+    /// A hypervisor that does not answer is no alarm.
+    SilenceIsNoAlarm,
+    /// Each member switches a fenced host on.
+    AllSwitchOn,
+    /// Each member opens the storage of the others.
+    OthersUnfence,
+    /// A host gives up for storage that has answered again.
+    StorageHangsForEver,
     /// Proposals to a ring that is gone are not repeated.
     ProposalsLost,
     /// A daemon that restarts holds another state than its peers.

@@ -170,6 +170,8 @@ rules! {
         StartsYieldToCopies,
         /// A host counted as unfenced although an agent that nobody waited for had closed its port since.
         LateFencingIsUndone,
+        /// A host counted as one that no member could fence if one of its power supplies was off.
+        SuppliesMayBeOff,
     }
 }
 

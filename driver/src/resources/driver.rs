@@ -207,9 +207,10 @@ impl ResourceDriver {
         if let Some(running) = self.link.inventory() {
             self.answered = wanted;
             self.out.report(What::Inventory { kind: ServiceName::TREE.to_owned(), boot: self.boot.clone(), running });
-            // An inventory ends the alarm about checks that cannot be launched.
+            // An inventory ends the alarm about a missing agent, or about checks that cannot be launched.
             for (name, service) in &self.services {
-                if let Some((epoch, seen)) = service.told.get(&Topic::Unchecked).cloned() {
+                let told = service.told.get(&Topic::Agent).or_else(|| service.told.get(&Topic::Unchecked));
+                if let Some((epoch, seen)) = told.cloned() {
                     self.out.report(What::Observation { service: name.clone(), epoch, seen });
                 }
             }

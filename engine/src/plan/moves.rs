@@ -160,7 +160,8 @@ fn due(state: &State) -> Option<Timestamp> {
 /// The hosts that should be empty, each with the event that says so.
 fn draining(Overview { membership, .. }: Overview<'_>) -> BTreeMap<NodeId, Option<EventId>> {
     let is_emptied = |node: &NodeRecord| {
-        node.mode != NodeMode::Active && node.in_view() || node.shuts_down() || node.evacuation.is_some()
+        let is_drained = node.mode != NodeMode::Active && node.in_view() && !mutant::is(Mutant::DrainsMoveNothing);
+        is_drained || node.shuts_down() || node.evacuation.is_some()
     };
     let drained = membership.iter().filter(|(_, node)| is_emptied(node));
     drained.map(|(id, node)| (id, node.drain.as_ref().map(|drain| drain.cause).or(node.last_event))).collect()

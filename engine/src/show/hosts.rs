@@ -1,5 +1,6 @@
 //! Alarms about hosts that are members.
 
+use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
 use crate::state::context::Context;
 use crate::state::membership::record::NodeRecord;
@@ -12,7 +13,8 @@ use belay_proto::alarm::{Alarm, AlarmKind};
 pub(super) fn alarms(Overview { context, membership, .. }: Overview<'_>) -> impl Iterator<Item = Alarm> {
     let of_members = membership.iter().filter(|(_, record)| record.in_view()).flat_map(|(id, record)| {
         let name = context.node_name(id);
-        let silence = record.hypervisor_error().map(|why| AlarmKind::HypervisorSilent.alarm(silence_text(&name, why)));
+        let error = if mutant::is(Mutant::SilenceIsNoAlarm) { None } else { record.hypervisor_error() };
+        let silence = error.map(|why| AlarmKind::HypervisorSilent.alarm(silence_text(&name, why)));
         let store =
             record.store_trouble.as_ref().map(|why| AlarmKind::StoreNotWritable.alarm(store_text(context, &name, why)));
         silence.into_iter().chain(store).map(move |alarm| alarm.on([&name]))

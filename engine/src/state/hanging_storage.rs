@@ -12,7 +12,7 @@
 
 use super::State;
 use super::journal::node_event;
-
+use crate::mutant::{self, Mutant};
 use belay_proto::entry::DomainName;
 use belay_proto::history::EventName;
 use belay_proto::{Index, NodeId, Rule, ServiceName};
@@ -61,7 +61,8 @@ impl State {
             |name: &str| ServiceName::of_kind(kind, name).ok().filter(|name| self.services.get(name).is_some());
         let services = domains.iter().filter_map(|(name, place)| Some((service(name)?, place.clone()))).collect();
         let Some(record) = self.membership.get(from).filter(|record| record.in_view()) else { return };
-        if record.hanging_storage.services == services {
+        if record.hanging_storage.services == services || domains.is_empty() && mutant::is(Mutant::StorageHangsForEver)
+        {
             return;
         }
         let name = self.context.node_name(from);

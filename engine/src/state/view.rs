@@ -129,7 +129,7 @@ impl State {
             })
         };
         let Some(how) = self.membership.get(me).and_then(NodeRecord::departure) else { return false };
-        if how.keeps_services() {
+        if how.keeps_services() || mutant::is(Mutant::ShutdownKillsVms) {
             return true;
         }
         // When all hosts shut down, the first must not take the quorum from those that still have services.

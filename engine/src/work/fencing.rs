@@ -64,7 +64,7 @@ fn says_off_early(config: &Cluster, used: &Device) -> bool {
 
 fn switch_on_work(fencing: &Fencing, context: &Context, me: NodeId) -> impl Iterator<Item = Work> {
     fencing.switch_ons().iter().filter_map(move |(node, task)| {
-        let attempt = task.attempt().filter(|attempt| attempt.by == me)?;
+        let attempt = task.attempt().filter(|attempt| attempt.by == me || mutant::is(Mutant::AllSwitchOn))?;
         let work = SwitchOnWork {
             victim: *node,
             victim_name: context.node_name(*node),
@@ -78,6 +78,8 @@ fn switch_on_work(fencing: &Fencing, context: &Context, me: NodeId) -> impl Iter
 
 /// The work of a member that unfences itself.
 fn unfence_work(context: &Context, membership: &Membership, me: NodeId) -> Option<Work> {
+    let first = || membership.iter().find(|(_, record)| record.storage.is_tried()).map(|(id, _)| id);
+    let me = if mutant::is(Mutant::OthersUnfence) { first()? } else { me };
     let attempt = membership.get(me).filter(|record| record.in_view())?.storage.attempt()?;
     let config = context.cluster()?;
     let work = SwitchOnWork {

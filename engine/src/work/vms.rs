@@ -1,6 +1,7 @@
 //! What a host must know of the definition and the local state of a VM.
 
 use super::{AssignedDefinition, AssignedLocalState};
+use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
 use crate::state::context::Context;
 use crate::state::definitions::{Definitions, in_cluster};
@@ -82,7 +83,7 @@ pub(super) fn local_state_for_work(
     name: &ServiceName,
     record: &ServiceRecord,
 ) -> LocalState {
-    let ran_here = record.ran_on == Some(me);
+    let ran_here = record.ran_on == Some(me) || mutant::is(Mutant::OwnTpmIsNewest);
     let ran_on = if ran_here { None } else { record.ran_on.map(|host| context.node_name(host)) };
     let resumes = record.resumes || record.saved_on == Some(me);
     let carried = local_state.of(name);

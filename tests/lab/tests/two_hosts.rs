@@ -1,12 +1,15 @@
-//! Two real hosts with `two_node` that lose each other, while both reach all fence devices. Then a third machine with
+//! Two real hosts with `two_node` that lose each other, while both reach all fence devices. Then the store of one hangs. Then a third machine with
 //! `corosync-qnetd` decides instead. Then a host loses its power, with the fastest and the slowest profile of `totem`, and
 //! last its corosync is held up. The scenes print the times. `DEVICE_CUTS=5` also measures five power cuts with the third machine.
 
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
+use belay_lab::guest::SHARED;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, device, until};
 use libtest_mimic::Trial;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -19,6 +22,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .step("of three hosts one is removed", one_is_removed)
         .scene("the host with more VMs survives a separation", more_vms)
         .scene("the host whose fence agent waits 8 s survives a separation", delayed_agent)
+        .scene("the store of one host hangs, and the other one restarts its VM", hanging_store)
         .scene("a third machine decides a separation", third_machine)
         .scene("a host loses power, with the profile fast", |cluster| profile(cluster, "fast"))
         .step("a host loses power, with the profile patient", |cluster| profile(cluster, "patient"))
@@ -68,6 +72,40 @@ fn delayed_agent(cluster: &Cluster) -> Result<()> {
     cluster.configure(first, "s,<device name=\"bmc-h1\",& delay=\"8\",")?;
     survives(cluster, first, second)?;
     cluster.configure(first, "s, delay=\"8\",,")
+}
+
+/// The second host has its store on the lab's block device, whose writes hang with the storage of that host.
+fn hanging_store(cluster: &Cluster) -> Result<()> {
+    let [first, second, _] = hosts(cluster)?;
+    let (file, disk) = (format!("{SHARED}/{}", device::FILE), device::PATH);
+    first.must(&format!("truncate --size=64M {file} && mkfs.ext4 -q {file}"))?;
+    // The host gets the device when it boots.
+    power_cut(cluster, first, second)?;
+    second.must(&format!(
+        "systemctl stop belayd && cp -a /var/lib/belay /var/lib/before && mount {disk} /var/lib/belay && \
+         cp -a /var/lib/before/. /var/lib/belay && systemctl start belayd"
+    ))?;
+    cluster.settled(&[first, second], PATIENCE)?;
+
+    second.hang_storage(true)?;
+    let before = cluster.watch.running("web1").context("web1 does not run")?;
+    let killed = Instant::now();
+    kill(Pid::from_raw(before.pid), Signal::SIGKILL)?;
+    let restarted =
+        until("web1 runs again", PATIENCE, || cluster.watch.running("web1").filter(|copy| copy.pid != before.pid));
+    let has_alarm = |status: &String| status.contains("store-not-writable");
+    let alarm =
+        until("the store is an alarm", PATIENCE, || first.must("belay status --json || true").ok().filter(has_alarm));
+    second.hang_storage(false)?;
+    eprintln!("   the VM runs again after {:.2} s", (restarted?.0.first - killed).as_secs_f64());
+    alarm?;
+
+    cluster.settled(&[first, second], PATIENCE)?;
+    second.must(&format!(
+        "systemctl stop belayd && rm -r /var/lib/before && mv /var/lib/belay/lost+found /tmp && cp -a /var/lib/belay /var/lib/after && \
+         umount {disk} && rm -r /var/lib/belay && mv /var/lib/after /var/lib/belay && rm {file} && systemctl start belayd"
+    ))?;
+    cluster.settled(&[first, second], PATIENCE).map(drop)
 }
 
 fn third_machine(cluster: &Cluster) -> Result<()> {

@@ -7,10 +7,12 @@
 //! | starts a daemon that gave up | members with an older protocol fence only a host without a daemon | he sees it |
 //! | switches a host off, and confirms that | its device may be another host's, and does not say "off" | `host-not-fenced` |
 //! | the same | it was lost while it opened its port, and only that port can fence it | `host-not-fenced` |
+//! | the same | it stays broken, its device is dead or it has none, and its watchdog was not armed when it broke | `host-not-fenced`, `no-fence-method` |
 //! | restarts a host that is cut off from its storage | that would end a VM that he has frozen, or started there by hand | `host-cut-off` |
 //! | restarts a host that runs although it counts as down | its daemon is no member, and learns nothing of its VMs | he has fenced it, or `host-missing` |
 //! | restarts a host that may be cut off | an older protocol has left it in doubt | `host-not-unfenced` |
 
+use crate::chaos::lasting::Broken;
 use crate::sim::{Daemon, Host, Sim, WorldEvent};
 use belay_engine::state::State;
 use belay_engine::state::membership::record::Standing;
@@ -27,7 +29,7 @@ impl Sim {
     }
 
     /// A quorate member, and its state.
-    fn member(&self) -> Option<(NodeId, &State)> {
+    pub(crate) fn member(&self) -> Option<(NodeId, &State)> {
         let daemons = self.hosts.values().filter_map(|h| Some((h.id, &h.daemon.as_ref()?.node)));
         daemons.filter(|(_, node)| node.quorate()).map(|(id, node)| (id, node.state())).next()
     }
@@ -74,8 +76,18 @@ impl Sim {
         };
         let is_named =
             |id: &NodeId, why: &str| self.alarm(AlarmKind::HostNotFenced, *id).is_some_and(|text| text.contains(why));
+        let has_no_proof = |id: &NodeId| {
+            let has_no_device = self
+                .broken
+                .get(id)
+                .is_some_and(|what| *what == Broken::PowerAndDevice || self.shape.unfenceable.contains(&id.0));
+            let is_told = is_named(id, "belay ack-fence") || self.alarm(AlarmKind::NoFenceMethod, *id).is_some();
+            has_no_device && !self.facts.guarded.contains(id) && is_told
+        };
         let found = state.victims().map(|(id, _)| id).find(|id| {
-            is_unreadable(id) && is_named(id, "each other's devices") || is_named(id, "was unfencing itself")
+            is_unreadable(id) && is_named(id, "each other's devices")
+                || is_named(id, "was unfencing itself")
+                || has_no_proof(id)
         });
         if let Some(node) = found {
             self.power_off(node, "is switched off by hand");

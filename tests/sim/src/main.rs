@@ -5,9 +5,9 @@ use anyhow::{Context, Result, bail};
 use belay_proto::{Protocol, Software};
 use belay_sim::cut::Cut;
 use belay_sim::scenario;
-use belay_sim::seed::{Options, Report, run_seed};
+use belay_sim::seed::{Broken, Options, Report, run_seed};
 use belay_sim::shrink::shrink;
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::ops::Range;
@@ -47,6 +47,9 @@ struct Arguments {
     /// The cluster has services with addresses, file systems and programs. By default this is so in some of the seeds.
     #[arg(long, conflicts_with = "scenario")]
     services: bool,
+    /// After the faults, this stays broken on a host. By default something does in a third of the seeds.
+    #[arg(long, value_name = "WHAT", conflicts_with = "scenario")]
+    lasting: Option<Broken>,
     /// Hosts know no newer protocol. With that of an earlier build, seeds must do exactly what they did there.
     #[arg(long, value_name = "NUMBER", conflicts_with = "scenario")]
     protocol: Option<u16>,
@@ -166,6 +169,7 @@ fn run() -> Result<()> {
         definitions: arguments.definitions,
         services: arguments.services.then_some(true),
         long_queues: arguments.long_queues,
+        lasting: arguments.lasting,
         protocol: arguments.protocol.map_or(Software::this_build().newest, Protocol),
         cut: arguments.cut.clone(),
         ..Options::default()
@@ -294,6 +298,9 @@ fn print_smallest(seed: u64, options: &Options) {
     }
     let hosts = smallest.options.hosts.map(|hosts| format!(" HOSTS={hosts}")).unwrap_or_default();
     let hosts = hosts + if options.services == Some(true) { " SERVICES=1" } else { "" };
+    let lasting = smallest.options.lasting.as_ref().and_then(ValueEnum::to_possible_value);
+    let hosts = hosts + &lasting.map(|what| format!(" LASTING={}", what.get_name())).unwrap_or_default();
+    let hosts = hosts + if smallest.options.definitions { " DEFINITIONS=1" } else { "" };
     let steps = smallest.options.steps;
     println!(
         "after {} runs; to run this one again:  make sim SEED={seed} STEPS={steps}{hosts} CUT='{}' TRACE=1",

@@ -1,5 +1,6 @@
 //! The requests of administrators: sends them, and sends them again when their daemon dies.
 
+use crate::chaos::lasting::Broken;
 use crate::checks::facts::RequestRecord;
 use crate::shape::service_of;
 use crate::sim::Sim;
@@ -54,6 +55,9 @@ impl Sim {
 
     /// Sends again each request that has no answer and no daemon that works on it.
     pub(crate) fn send_unanswered_again(&mut self) {
+        // A host without quorum cannot say what became of a request. Its client gives up, and another host is asked.
+        let is_isolated = |host: &NodeId| self.broken.get(host) == Some(&Broken::Network);
+        self.facts.requests.values_mut().for_each(|asked| asked.at.retain(|host| !is_isolated(host)));
         // An administrator who confirmed that a host is off, or had it fenced, looks again before he repeats that.
         self.facts
             .requests
@@ -104,7 +108,8 @@ impl Sim {
     /// is still out of use, or the cluster locked or disarmed.
     pub(crate) fn repeat_lost_mode_requests(&mut self) {
         let open = self.facts.requests.values().any(|asked| about_modes(&asked.request) && asked.answer.is_none());
-        if !self.after_faults || !self.shape.two_node || open || !self.all_in_one_view() {
+        let is_wanted = self.in_maintenance.is_some();
+        if !self.after_faults || !self.shape.two_node || open || is_wanted || !self.all_in_one_view() {
             return;
         }
         let Some(state) = self.hosts.values().find_map(|h| h.daemon.as_ref()).map(|daemon| daemon.node.state()) else {

@@ -3,7 +3,8 @@
 use crate::chaos::Chaos;
 use crate::chaos::extras::Extra;
 use crate::chaos::faults::Fault;
-use crate::chaos::lasting::{self, Broken, LastingFaults};
+pub use crate::chaos::lasting::Broken;
+use crate::chaos::lasting::{self, LastingFaults};
 use crate::checks::placement::must_wait;
 use crate::checks::released::ENTRIES_LOST;
 use crate::cut::Cut;
@@ -46,6 +47,8 @@ pub struct Options {
     pub definitions: bool,
     /// Fence hosts by a switch that cuts them off from their storage. Otherwise the seed decides.
     pub switch: bool,
+    /// What stays broken on a host after the faults, if the cluster can have that. Otherwise the seed decides.
+    pub lasting: Option<Broken>,
     /// The newest protocol that hosts know.
     pub protocol: Protocol,
     /// What to leave out of the run.
@@ -66,6 +69,7 @@ impl Default for Options {
             services: None,
             definitions: false,
             switch: false,
+            lasting: None,
             protocol: Software::this_build().newest,
             cut: Cut::default(),
         }
@@ -129,7 +133,7 @@ impl fmt::Display for Failure {
 /// How long a cluster may take to converge after the faults have ended.
 pub(crate) const CONVERGES_WITHIN_MS: u64 = 900_000;
 /// How long the converged cluster must then stay as it is.
-const STAYS_CONVERGED_MS: u64 = 45_000;
+pub(crate) const STAYS_CONVERGED_MS: u64 = 45_000;
 
 /// The name by which the shrinker leaves the watchdogs out.
 const WATCHDOGS: &str = "watchdogs";
@@ -146,16 +150,15 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     }
     shape.keeps_definitions = options.definitions || extras.contains(&Extra::Definitions);
     shape.switch = options.switch || extras.contains(&Extra::Switch) && !shape.two_node;
-    // A host that stays broken has a fence device. Its watchdog may be disarmed when it breaks.
-    let breaks = LastingFaults::draw(seed, shape.hosts, &Cut::default()).is_some();
+    shape.quorum_device = shape.two_node && extras.contains(&Extra::QuorumDevice);
     if !options.cut.without.contains(WATCHDOGS) && !shape.switch {
-        shape.draw_watchdogs(&mut Rng::new(seed.rotate_left(17) ^ 0x57a7_c4d0), !breaks);
+        shape.draw_watchdogs(&mut Rng::new(seed.rotate_left(17) ^ 0x57a7_c4d0));
     }
     let (mut chaos, odds) = Chaos::draw(seed, options.cut.clone());
     if options.services.unwrap_or(extras.contains(&Extra::Services) && options.protocol >= Protocol::SERVICES) {
         chaos.add_services(&mut shape);
     }
-    let hosts = shape.hosts;
+    let breaks = LastingFaults::draw(seed, &shape, &Options { cut: Cut::default(), ..options.clone() }).is_some();
     let has_watchdogs = !shape.watchdogs.is_empty();
     let mut sim = Sim::new(shape, rng.draw() ^ options.cut.variant);
     sim.newest_protocol = options.protocol;
@@ -165,7 +168,7 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     sim.odds = odds;
     sim.plan_upgrades(&mut Rng::new(!seed));
     // An upgrade needs all hosts.
-    let lasting = if sim.upgrades { None } else { LastingFaults::draw(seed, hosts, &options.cut) };
+    let lasting = if sim.upgrades { None } else { LastingFaults::draw(seed, &sim.shape, options) };
     let odds = sim.odds.present().into_iter().map(|(name, _)| name).chain(lasting.is_some().then_some(lasting::NAME));
     let odds = odds.chain(has_watchdogs.then_some(WATCHDOGS)).chain(names).collect();
     // The first protocol can lose entries when votes change. And the hosts that do not stay broken need a quorum.
@@ -214,8 +217,10 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
     if !in_chaos && lasting.is_none_or(|lasting| sim.live_with(lasting)) {
         sim.heal();
         sim.end_modes();
-        if sim.settle(CONVERGES_WITHIN_MS) {
-            sim.stays_converged(STAYS_CONVERGED_MS);
+        let holds = sim.settle(CONVERGES_WITHIN_MS) && sim.stays_converged(STAYS_CONVERGED_MS);
+        let has_maintenance = Extra::draw(seed, &options.cut).0.contains(&Extra::Maintenance);
+        if holds && (!has_maintenance || sim.live_with_maintenance()) {
+            sim.repeat_an_answered_request();
         }
     }
     let excused = sim.facts.violation.take_if(|(invariant, _)| invariant == ENTRIES_LOST).is_some();
@@ -270,7 +275,7 @@ impl Sim {
             match keeps_moving {
                 None => calm += 1,
                 Some(what) if self.now > until => {
-                    self.report_violation("L1", what);
+                    self.report_violation(if self.in_maintenance.is_some() { "L3" } else { "L1" }, what);
                     return false;
                 }
                 Some(_) => calm = 0,
@@ -319,7 +324,7 @@ impl Sim {
 
     /// Where each VM runs, without the VMs that wait to be moved, or for a broken host to say how their migration ended.
     fn all_places(&self) -> BTreeMap<String, Vec<u32>> {
-        let state = self.hosts.values().find_map(|h| h.daemon.as_ref()).map(|daemon| daemon.node.state());
+        let state = self.member().map(|(_, state)| state);
         let migrates = |record: &ServiceRecord| matches!(record.phase, Phase::Migrating { .. });
         // Any migration may fail once. Its retry may then make room for a service that waits.
         let retries = state.is_some_and(|state| state.services().any(|(_, record)| record.moves.retry_at.is_some()));
@@ -373,7 +378,7 @@ impl Sim {
         if let Some(host) = hosts.iter().find(|h| self.after_faults && h.conf.1 != self.conf) {
             return Some(format!("node{} does not have version {} of cluster.conf", host.id, self.conf_version));
         }
-        let on = |h: &&Host| self.broken.get(&h.id) != Some(&Broken::Power);
+        let on = |h: &&Host| !self.broken.get(&h.id).is_some_and(|what| what.stays_off());
         let reboots = |h: &&Host| h.shuts_down.is_some() || !h.powered;
         if let Some(host) = self.hosts.values().filter(on).find(reboots) {
             return Some(format!("node{} shuts down or boots", host.id));
@@ -393,6 +398,9 @@ impl Sim {
             hosts.iter().map(|h| h.id).find(|id| state.node(*id).is_some_and(|node| node.storage.waits_for_help()))
         {
             return Some(format!("node{id} is cut off from its storage"));
+        }
+        if let Some(host) = hosts.iter().find(|h| state.node(h.id).is_some_and(|node| node.evacuation.is_some())) {
+            return Some(format!("node{} is still being emptied", host.id));
         }
         if let Some((victim, _)) = state.victims().next() {
             return Some(format!("node{victim} is still to be fenced"));
@@ -434,6 +442,18 @@ impl Sim {
             {
                 return None;
             }
+            // Nobody can say whether it serves there, and the end of that host would kill all that does.
+            let is_blind = |id: &NodeId| {
+                self.has_lost_its_resource_agent(*id)
+                    && service.is_tree()
+                    && (record.phase.may_run_on(*id)
+                        || record.suspects.contains(id)
+                        || record.extra_copies.contains_key(id))
+            };
+            let is_busy = matches!(record.phase, Phase::Starting { .. } | Phase::Stopping { .. });
+            if !is_busy && self.broken.keys().any(is_blind) {
+                return None;
+            }
             if record.extra_copies.values().any(|copy| *copy != ExtraCopy::Tolerated) {
                 return about(&format!("has copies {:?}", record.extra_copies));
             }
@@ -451,6 +471,11 @@ impl Sim {
                 _ if record.frozen => None,
                 Phase::Started { .. } if self.mode_not_converged(state, &service, record).is_some() => {
                     self.mode_not_converged(state, &service, record)
+                }
+                Phase::Started { owner }
+                    if self.lacks_storage(*owner) && !service.is_tree() && !self.is_spared(*owner, &service) =>
+                {
+                    about("hangs")
                 }
                 Phase::Started { owner } => {
                     let legal = vm.restricted_to.is_empty() || vm.restricted_to.contains(&owner.0);

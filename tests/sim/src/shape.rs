@@ -94,6 +94,8 @@ pub struct Shape {
     pub hosts: u32,
     /// Each of two hosts is quorate alone.
     pub two_node: bool,
+    /// A quorum device decides between the two, and a host that boots alone has quorum.
+    pub quorum_device: bool,
     /// The hosts without a fence method.
     pub unfenceable: Vec<u32>,
     /// A switch cuts hosts off from their storage, and nothing switches them off.
@@ -131,6 +133,7 @@ impl Shape {
             version: 1,
             hosts,
             two_node: hosts == 2,
+            quorum_device: false,
             unfenceable: Vec::new(),
             switch: false,
             watchdogs: Vec::new(),
@@ -159,13 +162,13 @@ impl Shape {
         shape
     }
 
-    /// Gives the hosts of some clusters watchdogs. Some of those hosts have no other fence device, if `alone` allows it.
-    pub fn draw_watchdogs(&mut self, rng: &mut Rng, alone: bool) {
+    /// Gives the hosts of some clusters watchdogs. Some of those hosts have no other fence device.
+    pub fn draw_watchdogs(&mut self, rng: &mut Rng) {
         if self.two_node || !rng.chance(40) {
             return;
         }
         self.watchdogs = if rng.chance(70) { (1..=self.hosts).collect() } else { rng.subset(1..=self.hosts, 60) };
-        if alone && rng.chance(60) {
+        if rng.chance(60) {
             self.unfenceable = rng.subset(self.watchdogs.iter().copied(), 70);
         }
         self.fence_daemon =
@@ -186,6 +189,9 @@ impl Shape {
         let mut text = format!("<?xml version=\"1.0\"?>\n<cluster name=\"sim\" config_version=\"{}\">\n", self.version);
         if self.two_node {
             text.push_str("  <cman two_node=\"1\" expected_votes=\"1\"/>\n");
+        }
+        if self.quorum_device {
+            text.push_str("  <qdevice host=\"arbiter\"/>\n");
         }
         if !self.fence_daemon.is_empty() {
             let _ = writeln!(text, "  <fence_daemon{}/>", self.fence_daemon);

@@ -223,6 +223,8 @@ pub struct Sim {
     pub(crate) newest_protocol: belay_proto::Protocol,
     /// The hosts that stay broken after the faults.
     pub(crate) broken: BTreeMap<NodeId, Broken>,
+    /// The host that an administrator has left in maintenance after the faults.
+    pub(crate) in_maintenance: Option<NodeId>,
     /// The services of which nobody can find out whether they run before those hosts are repaired.
     pub(crate) unknown: BTreeSet<ServiceName>,
     /// What the hosts' libvirt keeps.
@@ -292,6 +294,7 @@ impl Sim {
             older_protocol: belay_proto::Protocol::RELEASED,
             newest_protocol: belay_proto::Software::this_build().newest,
             broken: BTreeMap::new(),
+            in_maintenance: None,
             unknown: BTreeSet::new(),
             definitions: Definitions::default(),
             virsh_migrations: Vec::new(),
@@ -367,7 +370,11 @@ impl Sim {
         let Some((at, event)) = self.queue.pop() else { return false };
         self.now = self.now.max(at);
         self.trace.mix(at);
+        let changes_the_world = matches!(event, SimEvent::World(ref what) if !matches!(what, WorldEvent::NotFed(..)));
         self.dispatch(event);
+        if changes_the_world || self.now >= self.facts.next_look_ms {
+            self.note_troubles();
+        }
         self.check();
         self.facts.violation.is_none()
     }

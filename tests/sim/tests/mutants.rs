@@ -201,6 +201,17 @@ fn every_mutant_has_a_row_in_the_table_and_is_found_there() {
     );
 }
 
+#[test]
+fn each_invariant_is_broken_by_a_mutant() {
+    let numbered = (1..=16).map(|number| format!("S{number}")).chain((1..=4).map(|number| format!("L{number}")));
+    let named =
+        ["clock", "dependants", "disarmed", "failed stops", "lock", "maintenance", "plans", "power", "unfencing"];
+    let rows = table();
+    let is_broken = |name: &String| rows.values().any(|(_, row)| row.contains(&format!(" {name}: ")));
+    let missing: Vec<String> = numbered.chain(named.map(str::to_owned)).filter(|name| !is_broken(name)).collect();
+    assert!(missing.is_empty(), "no mutant shows that these checks can fail: {missing:?}");
+}
+
 /// Mutants that make the engine decide wrongly, with the guards that must take that back.
 const GUARDED: &[(Mutant, &[&str])] = &[
     (Mutant::CapacityIgnored, &["guard S13"]),

@@ -35,9 +35,10 @@ impl Drivers {
         self.woke_ms.is_some()
     }
 
-    /// The sign of life that this host gave at this time has come back.
+    /// The sign of life that this host gave at this time has come back. The first one does not count: a corosync that has hung too
+    /// may deliver it with a token of the old ring.
     pub(crate) fn own_sign_arrived(&mut self, at_ms: u64) {
-        self.woke_ms.take_if(|woke| *woke <= at_ms);
+        self.woke_ms.take_if(|woke| *woke < at_ms);
     }
 
     /// Gives drivers the changes to their work.

@@ -96,6 +96,10 @@ impl Requests {
     }
 
     fn admit(&mut self, replica: &Replica, step: &mut Step, asked: ClientRequest, leaving: bool) -> Option<What> {
+        if replica.state().knows_request(&asked.id) && mutant::is(Mutant::RepeatedRequestIsRefused) {
+            refuse(step, asked.id, Code::Again, "it is known already");
+            return None;
+        }
         if replica.state().knows_request(&asked.id) && !mutant::is(Mutant::RepeatedRequestRunsAgain) {
             self.unanswered.insert(asked.id);
             return None;

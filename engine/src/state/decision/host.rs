@@ -5,7 +5,6 @@ use crate::state::State;
 use crate::state::fencing::proof::FencedProof;
 use crate::state::journal::node_event;
 use crate::state::membership::record::Evacuation;
-
 use belay_proto::history::{EventId, EventName};
 use belay_proto::{Code, NodeId, ServiceName, Span};
 

@@ -5,7 +5,7 @@ use super::{Context, Fencing, Membership};
 use crate::overview::Overview;
 use crate::state::membership::record::NodeRecord;
 
-use belay_config::model::{Cluster, FenceEffect, Method, Node};
+use belay_config::model::{Cluster, Device, FenceEffect, Method, Node};
 
 use belay_proto::entry::DeviceProblem;
 use belay_proto::{NodeId, Rule};
@@ -73,10 +73,24 @@ impl Fencing {
                 .iter()
                 .filter(|method| !needs_crash(overview.context, config, method) && !self.is_wrong(node, method))
             {
-                let uses = |problem: &&DeviceProblem| method.devices.iter().any(|d| d.fence_device == problem.device);
-                let mut problems =
-                    report.problems.iter().filter(|problem| problem.node == node && counts(overview, problem));
-                first = Some(problems.find(uses)?);
+                let problem_of = |device: &str| {
+                    report.problems.iter().find(|it| it.node == node && it.device == device && counts(overview, it))
+                };
+                let problems = || method.devices.iter().map(|used| problem_of(&used.fence_device));
+                // The host runs on its other supplies, and the method would switch those off.
+                let is_supply = |used: &&Device| {
+                    config
+                        .fence_devices
+                        .get(&used.fence_device)
+                        .is_some_and(|device| device.effect() == FenceEffect::Power)
+                        && overview.context.host(node).is_some_and(|host| !host.opens_with(&used.fence_device))
+                };
+                let mut supplies = method.devices.iter().filter(is_supply);
+                let has_supply = overview.context.has(Rule::SuppliesMayBeOff)
+                    && supplies.any(|used| problem_of(&used.fence_device).is_none());
+                let is_serious =
+                    |it: &&DeviceProblem| !(has_supply && it.says_off) && problems().any(|own| own == Some(*it));
+                first = Some(report.problems.iter().find(is_serious)?);
             }
         }
         first

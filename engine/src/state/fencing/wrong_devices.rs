@@ -64,7 +64,10 @@ impl WrongDevices {
 
     /// A host is back with a new boot, and its former daemon has not answered since its fencing on request.
     pub(super) fn note_boot_after_request(&mut self, context: &Context, node: NodeId) {
-        self.retain(|id, _, evidence| !matches!(evidence, Evidence::StayedInRing { at } if id == node && context.time < *at + REBOOTED_WITHIN));
+        let is_recent = |at: &Timestamp| context.time < *at + REBOOTED_WITHIN;
+        self.retain(|id, _, evidence| {
+            id != node || !matches!(evidence, Evidence::StayedInRing { at } if is_recent(at))
+        });
     }
 
     /// The hosts to which a method may belong instead of its own. None unless a loss is all that speaks against it.

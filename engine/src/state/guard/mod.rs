@@ -51,6 +51,12 @@ pub(crate) struct Before {
 }
 
 impl Before {
+    /// Whether the record has no new decision. A question to the owner has an epoch of its own, and takes the place of a start.
+    fn goes_on_in(&self, after: &ServiceRecord) -> bool {
+        let is_asked = after.extra_copies.values().any(|copy| *copy == ExtraCopy::AskingOwner);
+        self.phase == after.phase && (self.epoch == after.epoch || is_asked)
+    }
+
     /// This copies almost nothing for most records, since most have no extra copies and are not missing.
     fn of(record: &ServiceRecord) -> Self {
         Self {

@@ -70,7 +70,7 @@ impl Tally {
 
 /// The place that this entry gave to a service.
 pub(super) fn placed(name: &ServiceName, before: &Before, after: &ServiceRecord) -> Option<Placed> {
-    if before.phase == after.phase && before.epoch == after.epoch {
+    if before.goes_on_in(after) {
         return None;
     }
     let (to, from) = match (&after.phase, &before.phase) {

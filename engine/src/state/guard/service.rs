@@ -4,7 +4,7 @@ use super::{Before, Evidence, Invariant, holders_of};
 use crate::life::Phase;
 use crate::overview::Overview;
 use crate::state::membership::record::Standing;
-use crate::state::services::record::{ExtraCopy, ServiceRecord};
+use crate::state::services::record::ServiceRecord;
 use belay_proto::entry::{Seen, What};
 use belay_proto::{NodeId, Rule, ServiceName};
 
@@ -67,9 +67,7 @@ fn judge_start(
     evidence: &Evidence<'_>,
 ) -> Broken {
     let Phase::Starting { owner } = after.phase else { return None };
-    // A question to the owner has an epoch of its own, and takes the place of the start.
-    let is_asked = after.extra_copies.values().any(|copy| *copy == ExtraCopy::AskingOwner);
-    if before.phase == after.phase && (before.epoch == after.epoch || is_asked) {
+    if before.goes_on_in(after) {
         return None;
     }
     if let Some(other) = holders_of(after).into_iter().find(|node| *node != owner) {

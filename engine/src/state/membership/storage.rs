@@ -16,7 +16,6 @@ use crate::mutant::{self, Mutant};
 use crate::state::context::Context;
 use crate::state::fencing::Attempt;
 use crate::state::journal::node_event;
-
 use belay_proto::history::{EventId, EventName};
 use belay_proto::{NodeId, RequestId, Rule, Span, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -69,7 +69,7 @@ impl ManagedService<'_> {
             Phase::Starting { owner } if self.record.suspects.remove(&from) && !self.has_listed_it(owner) => {
                 self.adopt(from);
             }
-            Phase::Starting { .. } if self.start_yields() => {
+            Phase::Starting { .. } if !self.record.frozen && self.start_yields() => {
                 self.note_extra_copy(
                     from,
                     ExtraCopy::AskingOwner,

@@ -77,6 +77,9 @@ impl ManagedService<'_> {
         } else {
             self.answer_success();
         }
+        if mutant::is(Mutant::DeathsCountTwice) && self.record.restarts.pop().is_some() {
+            self.begin_stop(AfterStop::Start { prefer: Some(owner), avoid: None });
+        }
     }
 
     pub(super) fn start_failed(&mut self, owner: NodeId, reason: &str) {

@@ -7,6 +7,7 @@ use super::managed::ManagedService;
 use super::orders::pause;
 use super::record::ServiceRecord;
 use crate::life::{Failure, Phase};
+use crate::mutant::{self, Mutant};
 use belay_proto::entry::WorkOutcome;
 use belay_proto::{NodeId, Rule, Span, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -60,7 +61,8 @@ impl ManagedService<'_> {
 
     /// An attempt has failed.
     pub(super) fn stop_later(&mut self) {
-        if matches!(self.record.phase, Phase::Failed { .. }) && self.context.has(Rule::FailedStopsAreRepeated) {
+        let is_repeated = self.context.has(Rule::FailedStopsAreRepeated) || mutant::is(Mutant::NewFieldsComeEarly);
+        if matches!(self.record.phase, Phase::Failed { .. }) && is_repeated {
             let failures = self.record.stop_again.failures;
             let not_before = self.context.time + pause(AGAIN_AFTER, failures);
             self.record.stop_again = StopAgain { failures: failures.saturating_add(1), not_before, is_tried: false };

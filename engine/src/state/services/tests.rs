@@ -105,7 +105,7 @@ fn the_phase_of_a_service_decides_about_its_extra_copy() {
             Fate::AsItShouldBe,
             Fate::AsItShouldBe,
         ),
-        (Phase::Starting { owner: ONE }, left(), left()),
+        (Phase::Starting { owner: ONE }, Fate::Is(ExtraCopy::AskingOwner), left()),
         (Phase::Starting { owner: TWO }, Fate::AsItShouldBe, Fate::AsItShouldBe),
         (stopping(ONE), left(), left()),
         (stopping(TWO), Fate::AsItShouldBe, Fate::AsItShouldBe),
@@ -265,10 +265,10 @@ fn a_start_ordered_by_an_old_state_ends_on_the_host_that_already_runs_the_servic
     assert!(record.epoch > epoch && record.suspects.is_empty() && record.extra_copies.is_empty(), "{record:?}");
     let (record, _) = waiting(false, THREE);
     assert_eq!(record.phase, Phase::Starting { owner: ONE }, "the start did not wait for this host");
-    assert_eq!(record.extra_copies.get(&TWO), Some(&ExtraCopy::Tolerated));
+    assert_eq!(record.extra_copies.get(&TWO), Some(&ExtraCopy::AskingOwner));
     let (record, _) = waiting(true, TWO);
     assert_eq!(record.phase, Phase::Starting { owner: ONE }, "the owner has its own copy, which stays");
-    assert_eq!(record.extra_copies.get(&TWO), Some(&ExtraCopy::Tolerated));
+    assert_eq!(record.extra_copies.get(&TWO), Some(&ExtraCopy::AskingOwner));
 }
 
 #[test]

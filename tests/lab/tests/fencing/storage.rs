@@ -11,12 +11,13 @@ fn give_up_soon(cluster: &Cluster, witness: &Host) -> Result<()> {
     settled(cluster)
 }
 
+/// After the scene with two power supplies, one of those of h4 may be off.
 pub(crate) fn fails_on_one_host(cluster: &Cluster) -> Result<()> {
-    let (host, witness) = (cluster.host("h5")?, cluster.host("h1")?);
+    let (host, witness) = (cluster.host("h4")?, cluster.host("h1")?);
     give_up_soon(cluster, witness)?;
     let vms = vms_of(cluster, &[host])?;
     let fails = Instant::now();
-    let reason = causes(witness, "h5 gives up its VMs", || host.fail_storage())?;
+    let reason = causes(witness, "h4 gives up its VMs", || host.fail_storage())?;
     ensure!(reason.contains("Transport endpoint is not connected") || reason.contains("connection abort"), "{reason}");
     run_elsewhere(cluster, &vms, &[host], fails)?;
     bring_back(cluster, &[host])

@@ -18,16 +18,22 @@ pub(crate) enum Extra {
     HangingDisks,
     /// Services with resources run beside the VMs.
     Services,
+    /// Two hosts have a quorum device.
+    QuorumDevice,
+    /// After the faults, a host stays in maintenance for a while.
+    Maintenance,
 }
 
 /// Each with its name and its share of the seeds, in percent.
-const EXTRAS: [(Extra, &str, u64); 6] = [
+const EXTRAS: [(Extra, &str, u64); 8] = [
     (Extra::Definitions, "definitions", 15),
     (Extra::Switch, "switch", 6),
     (Extra::LateHosts, "late_hosts", 15),
     (Extra::Votes, "votes", 30),
     (Extra::HangingDisks, "hanging_disks", 10),
     (Extra::Services, "services", 25),
+    (Extra::QuorumDevice, "quorum_device", 30),
+    (Extra::Maintenance, "maintenance", 20),
 ];
 
 impl Extra {

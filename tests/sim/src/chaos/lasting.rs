@@ -3,10 +3,12 @@
 //! request is answered, and each broken host is an alarm (L4).
 
 use crate::checks::placement::{dependency_is_down, violated_rule};
-use crate::cut::Cut;
+use belay_engine::state::State;
+use clap::ValueEnum;
+
 use crate::rng::Rng;
-use crate::seed::CONVERGES_WITHIN_MS;
-use crate::shape::{domain_of, service_of};
+use crate::seed::{CONVERGES_WITHIN_MS, Options};
+use crate::shape::{Shape, domain_of, service_of};
 use crate::sim::{Host, Sim};
 use belay_engine::life::{AfterStop, Failure, Phase, Wanted};
 use belay_engine::state::membership::record::Standing;
@@ -22,8 +24,8 @@ const NOTICED_WITHIN_MS: u64 = 90_000;
 const ALARM_WITHIN_MS: u64 = 660_000;
 
 /// What stays broken on a host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Broken {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Broken {
     /// libvirt does not answer.
     Libvirt,
     /// The disk is full.
@@ -34,6 +36,32 @@ pub(crate) enum Broken {
     Daemon,
     /// The host does not boot.
     Power,
+    /// The host does not boot, and its fence device does not answer.
+    PowerAndDevice,
+    /// The host does not boot, and its fence device and that of the next host are swapped.
+    PowerAndCables,
+    /// The host reaches no other one. Its fence device works.
+    Network,
+    /// The disks of its VMs hang, and no VM can start there.
+    Storage,
+    /// systemd does not start the resource agent again.
+    ResourceAgent,
+}
+
+impl Broken {
+    pub(crate) fn stays_off(self) -> bool {
+        matches!(self, Self::Power | Self::PowerAndDevice | Self::PowerAndCables)
+    }
+
+    fn fits(self, shape: &Shape) -> bool {
+        match self {
+            // Of two hosts either may survive. And a host that is only cut off from its storage keeps its addresses.
+            Self::Network => !shape.two_node && !shape.switch,
+            Self::PowerAndCables => !shape.switch && shape.unfenceable.is_empty(),
+            Self::ResourceAgent => !shape.services.is_empty(),
+            _ => true,
+        }
+    }
 }
 
 /// Longer than a run lasts.
@@ -50,18 +78,25 @@ pub(crate) struct LastingFaults {
 }
 
 impl LastingFaults {
-    /// One seed in three has some. The other hosts have a quorum.
-    pub(crate) fn draw(seed: u64, hosts: u32, cut: &Cut) -> Option<Self> {
+    /// One seed in three has some, and each has the one that `options` asks for. The other hosts have a quorum.
+    pub(crate) fn draw(seed: u64, shape: &Shape, options: &Options) -> Option<Self> {
         let mut rng = super::stream(seed, 4, 0);
-        if !rng.chance(33) || cut.without.contains(NAME) {
+        if !rng.chance(33) && options.lasting.is_none() || options.cut.without.contains(NAME) {
             return None;
         }
-        let most = if hosts < 5 { 1 } else { 2 };
+        let is_wanted = |kind: &Broken| kind.fits(shape) && options.lasting.is_none_or(|wanted| wanted == *kind);
+        let kinds: Vec<Broken> = Broken::value_variants().iter().copied().filter(is_wanted).collect();
+        let most = if shape.hosts < 5 { 1 } else { 2 };
         let mut broken = BTreeMap::new();
         for _ in 0..rng.range(1, most) {
-            let kinds = [Broken::Libvirt, Broken::Disk, Broken::Store, Broken::Daemon, Broken::Power];
-            let host = u32::try_from(rng.range(1, hosts.into())).unwrap_or(1);
-            broken.extend(rng.pick(&kinds).map(|kind| (NodeId(host), kind)));
+            let host = NodeId(u32::try_from(rng.range(1, shape.hosts.into())).unwrap_or(1));
+            let kind = rng.pick(&kinds)?;
+            // A device that switches a dead host in place of a running one is a false proof, and only a ping can show that.
+            if kind == Broken::PowerAndCables {
+                broken = BTreeMap::from([(host, kind)]);
+                break;
+            }
+            broken.insert(host, kind);
         }
         let rounds = rng.range(2, 6);
         Some(Self { rng, hosts: broken, rounds })
@@ -89,6 +124,7 @@ impl Sim {
             return false;
         }
         self.unknown.clear();
+        self.wrong_cables.clear();
         for (host, what) in std::mem::take(&mut self.broken) {
             if what == Broken::Daemon {
                 self.disable_restart(host, false);
@@ -138,6 +174,11 @@ impl Sim {
     }
 
     fn break_for_good(&mut self, host: NodeId, what: Broken) {
+        let is_relied_on =
+            |(_, state): (_, &State)| state.node(host).is_some_and(|node| node.watchdog.timeout.is_some());
+        if self.has_armed_watchdog(host) && self.member().is_some_and(is_relied_on) {
+            self.facts.guarded.insert(host);
+        }
         match what {
             // `Sim::libvirt_is_silent` knows of it, since it has to outlast a boot.
             Broken::Libvirt => {}
@@ -147,7 +188,16 @@ impl Sim {
                 self.disable_restart(host, true);
                 self.kill_daemon(host);
             }
-            Broken::Power => self.power_off(host, "loses power"),
+            Broken::Power | Broken::PowerAndDevice => self.power_off(host, "loses power"),
+            Broken::PowerAndCables => {
+                self.swap_devices(host, NodeId(host.0 % self.shape.hosts + 1));
+                self.power_off(host, "loses power");
+                // Belay may take the wrong device for a proof. It cannot know better, and the host is off.
+                self.facts.proven_off(host);
+            }
+            Broken::Network => self.isolate(host),
+            Broken::Storage => self.hang_storage(host, true),
+            Broken::ResourceAgent => self.kill_resource_agent(host, 0),
         }
     }
 
@@ -227,20 +277,22 @@ impl Sim {
         self.broken.get(&host) == Some(&Broken::Daemon) || self.is_spared(host, name)
     }
 
-    /// Whether libvirt is dead on a host, and it would be wrong or useless to fence the host for a service.
+    /// Whether libvirt or the storage is dead on a host, and it would be wrong or useless to fence the host for a service.
     pub(crate) fn is_spared(&self, host: NodeId, name: &ServiceName) -> bool {
-        if self.broken.get(&host) != Some(&Broken::Libvirt) {
+        if !matches!(self.broken.get(&host), Some(Broken::Libvirt | Broken::Storage)) {
             return false;
         }
         let Some(h) = self.hosts.get(&host) else { return false };
         let mut states = self.hosts.values().filter_map(|h| h.daemon.as_ref()).filter(|daemon| daemon.node.quorate());
         let Some(state) = states.next().map(|daemon| daemon.node.state()) else { return false };
         let Some(record) = state.service(name) else { return false };
-        let serves = !h.hypervisor.present().is_empty() || !h.resources.agent.records.is_empty();
+        // Without storage no VM serves there, and the end of the host is the only way out for them.
+        let has_any = !h.hypervisor.present().is_empty() || !h.resources.agent.records.is_empty();
+        let serves = has_any && !self.lacks_storage(host);
         let others: Vec<NodeId> =
             self.ids().into_iter().filter(|id| *id != host && self.has_working_daemon(*id)).collect();
-        let is_needed = !state.are_majority(&others)
-            || state.config().is_some_and(|config| config.nodes.get(&host).is_some_and(|node| node.methods.is_empty()));
+        let is_needed =
+            !state.are_majority(&others) || self.shape.unfenceable.contains(&host.0) && !self.has_armed_watchdog(host);
         let may_be_wrong = state.alarms().iter().any(|alarm| alarm.name == AlarmKind::FenceMethodWrong.row().name);
         let is_wanted = !record.frozen
             && !matches!(
@@ -259,19 +311,28 @@ impl Sim {
         serves || is_needed || may_be_wrong || !is_wanted || !could_run
     }
 
-    /// Whether a host can start services and look after them.
+    /// Whether a host can start VMs and look after them.
     pub(crate) fn is_usable(&self, host: NodeId) -> bool {
-        self.broken.get(&host).is_none_or(|what| matches!(what, Broken::Disk | Broken::Store))
+        self.broken.get(&host).is_none_or(|what| matches!(what, Broken::Disk | Broken::Store | Broken::ResourceAgent))
     }
 
-    /// Whether a host can run this service. A tree needs no libvirt.
+    /// Whether a host can run this service, and an administrator lets it.
     pub(crate) fn can_run(&self, name: &ServiceName, host: NodeId) -> bool {
-        self.is_usable(host) || name.is_tree() && self.broken.get(&host) == Some(&Broken::Libvirt)
+        let is_able = if name.is_tree() {
+            self.has_working_daemon(host) && !self.has_lost_its_resource_agent(host)
+        } else {
+            self.is_usable(host)
+        };
+        is_able && self.in_maintenance != Some(host)
     }
 
-    /// Whether the host is to have a daemon.
+    pub(crate) fn has_lost_its_resource_agent(&self, host: NodeId) -> bool {
+        self.broken.get(&host) == Some(&Broken::ResourceAgent)
+    }
+
+    /// Whether the host is to have a daemon that is a member.
     pub(crate) fn has_working_daemon(&self, host: NodeId) -> bool {
-        !matches!(self.broken.get(&host), Some(Broken::Daemon | Broken::Power))
+        self.broken.get(&host).is_none_or(|what| !what.stays_off() && !matches!(what, Broken::Daemon | Broken::Network))
     }
 
     /// A broken host that a member does not report.
@@ -282,7 +343,14 @@ impl Sim {
             // An administrator knows of a host that left in order.
             let left = Some(&Standing::Left { stopped: true });
             let known = |host: &NodeId| daemon.node.state().node(*host).map(|node| &node.standing) == left;
-            let mut broken = self.broken.iter().filter(|(host, _)| !known(host));
+            // Belay watches only what VMs and services use. The checks of the night find the rest.
+            let is_idle = |host: &NodeId| {
+                self.hosts.get(host).is_some_and(|h| {
+                    self.lacks_storage(*host) && h.hypervisor.domains.is_empty()
+                        || self.has_lost_its_resource_agent(*host) && h.resources.agent.records.is_empty()
+                })
+            };
+            let mut broken = self.broken.iter().filter(|(host, _)| !known(host) && !is_idle(host));
             let silent = broken.find(|(host, _)| !alarms.iter().any(|a| a.hosts.contains(&format!("node{host}"))));
             if let Some((host, what)) = silent {
                 return Some(format!("node{id} has no alarm about node{host} ({what:?}): {alarms:?}"));

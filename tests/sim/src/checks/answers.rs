@@ -44,6 +44,17 @@ impl Sim {
         }
     }
 
+    /// A client that has missed its answer asks again, and must get the same one (S12).
+    pub(crate) fn repeat_an_answered_request(&mut self) {
+        let Some((host, state)) = self.member() else { return };
+        let known = self.facts.requests.iter().filter(|(id, _)| state.knows_request(id));
+        let last =
+            known.filter(|(_, asked)| asked.request.service().is_some()).max_by_key(|(_, asked)| asked.answered_ms);
+        if let Some((id, request)) = last.map(|(id, asked)| (id.clone(), asked.request.clone())) {
+            self.ask(host, &id, &request);
+        }
+    }
+
     /// A quorate member knows every answer that the cluster gave (S5). With two hosts that were quorate apart, one
     /// side's answers are lost on purpose.
     pub(crate) fn check_answers_kept(&mut self, host: NodeId) {

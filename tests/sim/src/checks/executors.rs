@@ -144,6 +144,9 @@ impl Sim {
             self.report_violation("S14", format!("node{host} fences node{victim}, which was shut down in order"));
         }
         self.check_fencing_member(host, victim);
+        if !self.is_to_be_fenced_on_request(victim) {
+            self.check_health_of_victim(host, victim);
+        }
         let (Some(fence_executor), Some(other)) = (self.hosts.get(&host), self.hosts.get(&victim)) else { return };
         let same = fence_executor.group.is_some() && fence_executor.group == other.group && other.frozen.is_none();
         let now = self.now;
@@ -195,9 +198,12 @@ impl Sim {
         }
     }
 
-    fn is_to_be_fenced_on_request(&self, victim: NodeId) -> bool {
+    /// A request that was refused or lost does not count.
+    pub(crate) fn is_to_be_fenced_on_request(&self, victim: NodeId) -> bool {
         let wanted = Request::Cluster(ClusterRequest::Fence { node: victim });
-        self.facts.requests.values().any(|asked| asked.request == wanted && asked.answer.is_none())
+        let states = || self.hosts.values().filter_map(|h| Some(h.daemon.as_ref()?.node.state()));
+        let open = self.facts.requests.iter().filter(|(_, asked)| asked.request == wanted && asked.answer.is_none());
+        open.into_iter().any(|(id, _)| states().any(|state| state.knows_request(id)))
     }
 
     /// One member at a time fences a host. The daemon of a living host has its grace first, and so has a host that announced

@@ -86,6 +86,11 @@ pub(crate) struct Facts {
     pub(crate) clock_jumped: bool,
     /// Checks of VMs end only from then on, which saves time in other runs.
     pub(crate) storage_has_hung: bool,
+    /// When each host last had a trouble, and when to look for troubles next.
+    pub(crate) troubled_ms: BTreeMap<NodeId, u64>,
+    pub(crate) next_look_ms: u64,
+    /// The broken hosts whose watchdogs the cluster could rely on when they broke.
+    pub(crate) guarded: BTreeSet<NodeId>,
     pub(crate) moved_by_hand: u64,
     /// The number of the last request. Some requests are forgotten, and no number is used twice.
     pub(crate) request_ids: u64,

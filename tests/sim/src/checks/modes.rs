@@ -2,7 +2,8 @@
 //! cluster obeys them.
 
 use crate::checks::facts::RequestRecord;
-use crate::shape::domain_of;
+use crate::checks::placement::{dependency_is_down, violated_rule};
+use crate::seed::{CONVERGES_WITHIN_MS, STAYS_CONVERGED_MS};
 use crate::sim::Sim;
 use belay_engine::life::Phase;
 use belay_engine::state::State;
@@ -99,24 +100,37 @@ impl Sim {
         record: &ServiceRecord,
     ) -> Option<String> {
         let Phase::Started { owner } = record.phase else { return None };
-        // A VM that cannot move and says why is where it should be.
-        if record.frozen || matches!(record.moves.waits, Some(MoveWait::Blocked(_))) {
+        if record.frozen {
             return None;
         }
         let active = |node: NodeId| state.node(node).is_some_and(|node| node.mode == NodeMode::Active);
-        let takes = |node: NodeId| active(node) && self.is_usable(node);
-        let home = record.home.filter(|home| *home != owner && takes(*home));
-        let named = matches!(record.moves.waits, Some(MoveWait::Blocked(_)));
-        if !named && let Some(home) = home {
+        let takes = |node: NodeId| active(node) && self.can_run(name, node);
+        let is_blocked = matches!(record.moves.waits, Some(MoveWait::Blocked(_)));
+        if !is_blocked && let Some(home) = record.home.filter(|home| *home != owner && takes(*home)) {
             return Some(format!("{name} is not brought back to node{home}: {:?}", record.moves.waits));
         }
-        let elsewhere = self.ids().into_iter().any(|node| takes(node) && self.allowed(name, node));
-        (!active(owner) && self.is_usable(owner) && elsewhere)
-            .then(|| format!("{name} is still on node{owner}, which is to be empty"))
+        if active(owner) || !self.is_usable(owner) {
+            return None;
+        }
+        // A VM that stays must say why, and the reason must be true.
+        let has_room = self.ids().into_iter().any(|node| takes(node) && violated_rule(state, name, node).is_none());
+        let can_move = has_room && !(name.is_tree() && dependency_is_down(state, name));
+        (!is_blocked || can_move)
+            .then(|| format!("{name} is still on node{owner}, which is to be empty: {:?}", record.moves.waits))
     }
 
-    fn allowed(&self, name: &ServiceName, node: NodeId) -> bool {
-        let vm = self.shape.all().find(|vm| vm.name == domain_of(name));
-        vm.is_some_and(|vm| vm.restricted_to.is_empty() || vm.restricted_to.contains(&node.0))
+    /// An administrator empties a host and leaves it so (L3). Then he puts it back into service.
+    pub(crate) fn live_with_maintenance(&mut self) -> bool {
+        let ids = self.ids();
+        let Some(node) = self.rng.pick(&ids) else { return true };
+        let set = |mode| ClusterRequest::SetMode { node, mode, reason: String::new() }.into();
+        self.in_maintenance = Some(node);
+        self.ask_with_new_id(node, &set(NodeMode::Maintenance));
+        if !self.settle(CONVERGES_WITHIN_MS) || !self.stays_converged(STAYS_CONVERGED_MS) {
+            return false;
+        }
+        self.in_maintenance = None;
+        self.ask_with_new_id(node, &set(NodeMode::Active));
+        self.settle(CONVERGES_WITHIN_MS)
     }
 }

@@ -185,7 +185,8 @@ impl Sim {
             self.hosts.get(id).is_some_and(|h| tree.claims().any(|claim| h.resources.has_outside(name.name(), &claim)))
         };
         let mut doubted = record.tree.unmanaged.keys().chain(&record.tree.unchecked);
-        record.tree.unmanaged.keys().any(has) || doubted.any(|id| !self.has_working_daemon(*id))
+        record.tree.unmanaged.keys().any(has)
+            || doubted.any(|id| !self.has_working_daemon(*id) || self.has_lost_its_resource_agent(*id))
     }
 
     /// How the resources of a service differ from what the state and the configuration say (L1).

@@ -1,6 +1,7 @@
 //! Stands in for `daemon/src/executor/fence` and the fence agents, which take time, fail, hang, or switch a host off
 //! later than they report.
 
+use crate::chaos::lasting::Broken;
 use crate::scenario::rules::Outcome;
 use crate::sim::{DaemonEvent, Sim, SimEvent, WorldEvent};
 use crate::world::storage::is_about_storage;
@@ -180,8 +181,14 @@ impl Sim {
         }
     }
 
+    /// What a scenario or a lasting fault prescribes.
+    fn outcome_of_fencing(&self, victim: NodeId, by: NodeId) -> Option<Outcome> {
+        let is_dead = self.broken.get(&victim) == Some(&Broken::PowerAndDevice);
+        is_dead.then_some(Outcome::Fails).or_else(|| self.rules.of_fencing(victim, by))
+    }
+
     fn asks_for_status(&mut self, host: NodeId, run: &Run) {
-        let broken = match self.rules.of_fencing(run.victim, host) {
+        let broken = match self.outcome_of_fencing(run.victim, host) {
             Some(outcome) => matches!(outcome, Outcome::Fails | Outcome::Hangs),
             None => self.rng.chance(self.odds.fence_fails),
         };
@@ -228,7 +235,7 @@ impl Sim {
         self.check_fencing(host, victim);
         let slow = if self.rng.chance(self.odds.fence_slow) { self.rng.range(3000, 25_000) } else { 0 };
         let mut takes = self.rng.range(150, 2500) + slow;
-        let outcome = self.rules.of_fencing(victim, host);
+        let outcome = self.outcome_of_fencing(victim, host);
         if let Some(Outcome::Takes(ms)) = outcome {
             takes = ms;
         }

@@ -58,7 +58,8 @@ impl Sim {
 
     /// Switches a host on.
     pub fn power_on(&mut self, host: NodeId) {
-        let boots = self.broken.get(&host) != Some(&Broken::Power);
+        let broken = self.broken.get(&host).copied();
+        let boots = !broken.is_some_and(Broken::stays_off);
         let Some(h) = self.hosts.get_mut(&host).filter(|h| boots && !h.powered) else { return };
         h.powered = true;
         (h.shuts_down, h.off_in_order, h.corosync_stops) = (None, false, false);
@@ -67,7 +68,8 @@ impl Sim {
         h.corosync = true;
         h.group = None;
         h.verdict = None;
-        h.waits_for_all = true;
+        h.waits_for_all = !self.shape.quorum_device;
+        h.hypervisor.storage_hangs = broken == Some(Broken::Storage);
         self.trace.fault(self.now, &format!("node{host} is powered on"));
         let delay = self.rng.range(0, 800);
         self.host_after(host, delay, HostEvent::StartDaemon);
@@ -138,6 +140,7 @@ impl Sim {
             self.report_violation("the store", format!("node{host}: {reason}"));
         }
         self.forget_client_connections(host);
+        self.have_trouble(&[host]);
         if self.shape.two_node {
             // Its next daemon cannot know whether the other host has returned meanwhile, and gone on alone.
             self.hosts.values_mut().for_each(|h| h.off_in_order = false);

@@ -141,6 +141,11 @@ impl Sim {
         broken || self.hosts.get(&host).is_none_or(|h| h.hypervisor.silent_until > self.now)
     }
 
+    /// Whether the storage of a host has failed for good, so that no VM can start or arrive there.
+    pub(crate) fn lacks_storage(&self, host: NodeId) -> bool {
+        self.broken.get(&host) == Some(&Broken::Storage)
+    }
+
     fn extra_time(&mut self) -> u64 {
         if self.rng.chance(self.odds.call_slow) { self.rng.range(500, 12_000) } else { 0 }
     }
@@ -156,11 +161,19 @@ impl Sim {
 
     /// The disks of all VMs on a host hang, or answer again.
     pub(crate) fn hang_storage(&mut self, host: NodeId, hangs: bool) {
+        let hangs = hangs || self.lacks_storage(host);
         let Some(h) = self.hosts.get_mut(&host).filter(|h| h.hypervisor.storage_hangs != hangs) else { return };
         h.hypervisor.storage_hangs = hangs;
         self.facts.storage_has_hung = true;
         self.trace.fault(self.now, &format!("the storage of node{host} {}", if hangs { "hangs" } else { "answers" }));
         self.report_storage(host);
+    }
+
+    /// A domain has come or gone.
+    fn report_hanging_domains(&mut self, host: NodeId) {
+        if self.hosts.get(&host).is_some_and(|h| h.hypervisor.storage_hangs) {
+            self.report_storage(host);
+        }
     }
 
     /// The agent says which domains hang.
@@ -233,7 +246,8 @@ impl Sim {
         if outcome == Some(Outcome::Hangs) {
             return;
         }
-        if outcome == Some(Outcome::Fails) || outcome.is_none() && self.rng.chance(self.odds.start_fails) {
+        let fails = outcome == Some(Outcome::Fails) || self.lacks_storage(host);
+        if fails || outcome.is_none() && self.rng.chance(self.odds.start_fails) {
             let delay = self.rng.range(50, 400);
             return self.failed(host, delay, &caller, FaultKind::Failed, "no such image");
         }
@@ -457,7 +471,7 @@ impl Sim {
         let apart = self.hosts.get(&host).map(|h| h.partition) != self.hosts.get(&to).map(|h| h.partition);
         let there = self.hosts.get(&to).is_some_and(|h| h.powered && h.frozen.is_none());
         let taken = self.hosts.get(&to).is_some_and(|h| h.hypervisor.has(&name.to_owned()));
-        if apart || !there || taken || self.libvirt_is_silent(to) {
+        if apart || !there || taken || self.libvirt_is_silent(to) || self.lacks_storage(to) {
             return Err("the target does not take it");
         }
         let wrong_result = match self.rules.of_vm(Operation::Migration, host, name) {
@@ -549,6 +563,7 @@ impl Sim {
         h.hypervisor.domains.insert(name.to_owned(), SimDomain { pid, origin, by_hand, since, state });
         self.trace.note(self.now, host, || format!("+ {name} runs ({origin:?})"));
         self.send_agent_event(host, AgentEvent::Started { name: name.to_owned(), pid: Some(pid) });
+        self.report_hanging_domains(host);
     }
 
     pub(crate) fn next_number(&mut self) -> u64 {
@@ -576,6 +591,7 @@ impl Sim {
         let late = self.rng.chance(5) && self.broken.is_empty();
         let pid = (!late).then_some(domain.pid);
         self.send_agent_event(host, AgentEvent::Gone { name, why, pid, witness });
+        self.report_hanging_domains(host);
         self.review_virsh_migrations();
     }
 

@@ -1,5 +1,6 @@
 //! The network between hosts: partitions, links that carry one way only, and links that flap.
 
+use crate::chaos::lasting::Broken;
 use crate::rng::Rng;
 use crate::sim::{Sim, SimEvent, WorldEvent};
 use crate::world::ring::Link;
@@ -16,6 +17,14 @@ impl Sim {
         self.connectivity_changed();
     }
 
+    /// Separates a host from all others.
+    pub(crate) fn isolate(&mut self, host: NodeId) {
+        if let Some(h) = self.hosts.get_mut(&host) {
+            h.partition = u32::MAX - host.0;
+        }
+        self.connectivity_changed();
+    }
+
     /// Cuts the link from one host to another, but not the way back.
     pub fn cut_one_way(&mut self, from: NodeId, to: NodeId) {
         if from != to && self.broken_links.insert(Link { from, to }) {
@@ -28,7 +37,8 @@ impl Sim {
     pub fn rejoin(&mut self) {
         if self.hosts.values().any(|host| host.partition != 0) || !self.broken_links.is_empty() {
             self.trace.fault(self.now, "the network is whole again");
-            self.hosts.values_mut().for_each(|host| host.partition = 0);
+            let stays_apart = |id: &NodeId| self.broken.get(id) == Some(&Broken::Network);
+            self.hosts.values_mut().filter(|host| !stays_apart(&host.id)).for_each(|host| host.partition = 0);
             self.broken_links.clear();
             self.connectivity_changed();
         }

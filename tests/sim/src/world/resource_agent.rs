@@ -2,6 +2,7 @@
 //!
 //! The records outlive the agent and the daemon, and end with the boot. [`super::resource_orders`] has the steps of each order.
 
+use crate::chaos::lasting::Broken;
 use crate::sim::{HostEvent, Sim};
 use crate::world::resource_orders::{Effect, Record, Stage, Step};
 use crate::world::resources::Resources;
@@ -125,6 +126,11 @@ impl Sim {
     }
 
     /// Kills the agent. It answers again after this time.
+    pub(crate) fn resource_agent_is_away(&self, host: NodeId) -> bool {
+        self.broken.get(&host) == Some(&Broken::ResourceAgent)
+            || self.hosts.get(&host).is_none_or(|h| !h.powered || h.resources.agent.away_until > self.now)
+    }
+
     pub(crate) fn kill_resource_agent(&mut self, host: NodeId, for_ms: u64) {
         let until = self.now + for_ms;
         let Some(Resources { agent, .. }) = self.resources_mut(host) else { return };

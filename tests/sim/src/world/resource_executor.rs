@@ -89,7 +89,7 @@ impl Sim {
 
     fn connect(&mut self, host: NodeId) {
         let (now, number) = (self.now, self.next_number());
-        if self.resources_mut(host).is_none_or(|resources| resources.agent.away_until > now) {
+        if self.resource_agent_is_away(host) {
             return self.cannot_connect(host, "Connection refused");
         }
         let Some(executor) = self.tree_executor_mut(host) else { return };

@@ -7,6 +7,7 @@
 
 use crate::requests::is_about_power;
 use crate::sim::{Daemon, DaemonEvent, Host, Sim, SimEvent, WorldEvent};
+use belay_engine::mutant::{self, Mutant};
 use belay_engine::node::{Event, HUNG_AFTER_MS};
 use belay_engine::work::{Work, WorkKind};
 use belay_proto::entry::{Entry, What};
@@ -71,7 +72,7 @@ impl Sim {
     }
 
     /// Whether all hosts of the group can reach each other and none has left for another group.
-    fn is_intact(&self, key: u64) -> bool {
+    pub(crate) fn is_intact(&self, key: u64) -> bool {
         let Some(group) = self.groups.get(&key) else { return false };
         let first = group.hosts.first().copied().unwrap_or_default();
         let stands = |id: &NodeId| self.hosts.get(id).is_some_and(|host| host.group == Some(key));
@@ -108,6 +109,7 @@ impl Sim {
             if self.groups.get_mut(&key).is_some_and(|group| std::mem::take(&mut group.stale)) {
                 self.push_view(key);
             }
+            self.ask_quorum_device(host, &reachable);
             return self.order_waiting(&reachable);
         }
         self.lose_last_messages(&reachable);
@@ -166,7 +168,31 @@ impl Sim {
         self.daemon_after(host, at - now, DaemonEvent::Quorum { ring, quorate });
     }
 
+    /// A host that is alone gets the vote of the device without a new ring when the other host is gone.
+    fn ask_quorum_device(&mut self, host: NodeId, ring: &BTreeSet<NodeId>) {
+        let gets_vote = self.shape.quorum_device && self.votes_suffice(ring);
+        let Some((ring, quorate)) = self.hosts.get_mut(&host).and_then(|h| h.verdict.as_mut()) else { return };
+        if gets_vote && !std::mem::replace(quorate, true) {
+            let ring = *ring;
+            self.trace.fault(self.now, &format!("node{host} gets the vote of the quorum device"));
+            self.send_quorum(host, 0, ring, true);
+        }
+    }
+
+    /// Of two separated hosts, the device keeps the one that has its vote alone, or else the lower one.
+    fn has_vote_of_device(&self, host: NodeId) -> bool {
+        let has_it = |id: NodeId| {
+            self.group_of(id).is_some_and(|group| group.hosts.len() == 1)
+                && self.hosts.get(&id).is_some_and(|h| h.verdict.is_some_and(|(_, quorate)| quorate))
+        };
+        let rival = self.ids().into_iter().find(|other| *other != host && self.can_reach(*other, *other));
+        rival.is_none_or(|rival| !has_it(rival) && host < rival)
+    }
+
     fn votes_suffice(&self, hosts: &BTreeSet<NodeId>) -> bool {
+        if self.shape.quorum_device {
+            return hosts.len() > 1 || hosts.iter().all(|host| self.has_vote_of_device(*host));
+        }
         if self.shape.two_node {
             return hosts.iter().any(|id| self.hosts.get(id).is_some_and(|host| !host.waits_for_all));
         }
@@ -216,6 +242,8 @@ impl Sim {
 
     fn push_view(&mut self, key: u64) {
         let members = self.members(key);
+        // The members need a moment to agree on the new view.
+        self.have_trouble(&members);
         let Some(group) = self.groups.get(&key) else { return };
         let item =
             Delivery::View { ring: group.ring, members: members.clone(), hosts: group.hosts.iter().copied().collect() };
@@ -496,7 +524,8 @@ impl Sim {
     pub(crate) fn may_act(&self, host: NodeId) -> bool {
         let verdict = self.hosts.get(&host).and_then(|h| h.verdict);
         let now = self.now_of(host).mono_ms;
-        let may = |daemon: &Daemon| daemon.may_act && now.saturating_sub(daemon.stepped_ms) <= HUNG_AFTER_MS;
+        let has_hung = |daemon: &Daemon| now.saturating_sub(daemon.stepped_ms) > HUNG_AFTER_MS;
+        let may = |daemon: &Daemon| daemon.may_act && (!has_hung(daemon) || mutant::is(Mutant::HungDaemonsActAtOnce));
         self.daemon(host).is_some_and(may) && verdict.is_some_and(|(_, quorate)| quorate)
     }
 }

@@ -40,6 +40,10 @@ impl Sim {
         }
     }
 
+    pub(crate) fn has_armed_watchdog(&self, host: NodeId) -> bool {
+        self.hosts.get(&host).and_then(|h| h.watchdog.as_ref()).is_some_and(|watchdog| watchdog.armed)
+    }
+
     pub(crate) fn disarm_watchdog(&mut self, host: NodeId) {
         if let Some(watchdog) = self.hosts.get_mut(&host).and_then(|h| h.watchdog.as_mut()) {
             watchdog.armed = false;
@@ -72,6 +76,7 @@ impl Sim {
         let Some(h) = self.hosts.get_mut(&host) else { return };
         let Some(watchdog) = h.watchdog.as_mut().filter(|watchdog| watchdog.fed == fed) else { return };
         if std::mem::take(&mut watchdog.armed) {
+            self.check_reset(host);
             self.power_off(host, "is reset by its watchdog");
             // In a scenario a host boots only when the file says so.
             if self.shape.conf_text.is_none() {

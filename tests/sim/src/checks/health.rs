@@ -1,0 +1,60 @@
+//! Judges each loss of power or storage that Belay causes by the real health of the host (S11). What the engine believes does not
+//! count here.
+
+use crate::sim::{Host, Sim};
+use crate::world::resource_orders::Stage;
+use belay_proto::NodeId;
+
+/// Within this time Belay learns that a trouble is over, and ends what it has begun because of it.
+const NOTICED_WITHIN_MS: u64 = 15_000;
+/// How often to look for troubles that no event of the world begins or ends.
+const LOOK_EVERY_MS: u64 = 1000;
+
+impl Sim {
+    /// Notes which hosts have a trouble now.
+    pub(crate) fn note_troubles(&mut self) {
+        self.facts.next_look_ms = self.now + LOOK_EVERY_MS;
+        let troubled: Vec<NodeId> = self.hosts.values().filter(|h| self.is_troubled(h)).map(|h| h.id).collect();
+        self.have_trouble(&troubled);
+    }
+
+    pub(crate) fn have_trouble(&mut self, hosts: &[NodeId]) {
+        self.facts.troubled_ms.extend(hosts.iter().map(|host| (*host, self.now)));
+    }
+
+    fn is_troubled(&self, h: &Host) -> bool {
+        let runs = h.daemon.as_ref().is_some_and(|it| it.attached && it.frozen.is_none() && !it.node.is_left_out());
+        let is_member = h.group.is_some_and(|key| self.is_intact(key)) && h.verdict.is_some_and(|(_, quorate)| quorate);
+        let disk = h.disk.full_until > self.now || h.disk.busy && self.odds.write_slow > 0;
+        let vms = h.hypervisor.storage_hangs || self.libvirt_is_silent(h.id);
+        let remains = h.resources.agent.records.values().any(|it| matches!(it.stage, Stage::Busy | Stage::Remains(_)));
+        !runs || !is_member || disk || vms || remains || self.resource_agent_is_away(h.id) || h.shuts_down.is_some()
+    }
+
+    fn is_healthy(&self, h: &Host) -> bool {
+        !self.is_troubled(h) && self.facts.troubled_ms.get(&h.id).is_none_or(|at| at + NOTICED_WITHIN_MS < self.now)
+    }
+
+    /// Whether a host is healthy, and so are most hosts, in its ring. Otherwise the cluster cannot tell.
+    fn is_known_as_healthy(&self, host: NodeId) -> bool {
+        let Some(own) = self.hosts.get(&host).filter(|h| self.is_healthy(h)) else { return false };
+        let healthy = self.hosts.values().filter(|h| h.group == own.group && self.is_healthy(h));
+        let votes = |h: &Host| self.shape.votes.get(&h.id).copied().unwrap_or(1);
+        healthy.map(votes).sum::<u32>() * 2 > self.hosts.values().map(votes).sum()
+    }
+
+    /// A member runs an agent that switches a host off, or closes its port.
+    pub(crate) fn check_health_of_victim(&mut self, host: NodeId, victim: NodeId) {
+        let ring = |id: &NodeId| self.hosts.get(id).and_then(|h| h.group);
+        if ring(&host) == ring(&victim) && [host, victim].into_iter().all(|id| self.is_known_as_healthy(id)) {
+            self.report_violation("S11", format!("node{host} fences node{victim}, which is healthy"));
+        }
+    }
+
+    /// A watchdog is about to reset its host.
+    pub(crate) fn check_reset(&mut self, host: NodeId) {
+        if self.is_known_as_healthy(host) && !self.is_to_be_fenced_on_request(host) {
+            self.report_violation("S11", format!("the watchdog of node{host} resets it, although it is healthy"));
+        }
+    }
+}
