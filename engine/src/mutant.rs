@@ -9,6 +9,7 @@
 //! host is chosen, and when the start is handed out. `FormerTermCounts`: a former term is checked when
 //! acknowledgements are counted, and when work is handed out. `FailedMigrationGoesOn`: a failed call is checked, and
 //! then both ends are asked. `HungDaemonsActAtOnce`: the node notices a hang, and so do its executors.
+//! `LateDeathCounts`: the owner looks again, and a start gives way to a copy.
 //!
 //! Only that test enables the feature `mutants`. Without it, [`is`] is always `false`, and the compiler removes its
 //! branches.

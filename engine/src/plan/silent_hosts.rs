@@ -21,7 +21,7 @@ use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, HostOrder};
 use crate::state::membership::record::{Evacuation, NodeRecord, Readiness, ReadyFor};
 use crate::state::services::IndexKey;
-use crate::state::services::record::ServiceRecord;
+use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_proto::{NodeId, ServiceName, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -110,7 +110,7 @@ fn waiting<'a>(
     })
 }
 
-/// Whether a VM should run, and neither serves nor can start before the hypervisor of a host answers.
+/// Whether a VM should run, and cannot start or be rid of a second copy before the hypervisor of a host answers.
 fn waits(
     overview: Overview<'_>,
     (host, node): (NodeId, &NodeRecord),
@@ -128,6 +128,8 @@ fn waits(
             record.needs_host() && (is_asked || matches!(node.readiness(ReadyFor::All), Readiness::Unverified { .. }))
         }
         Phase::Seeking { then: None, .. } => is_asked,
+        // A second copy writes to its disks, and nothing else can end that.
+        Phase::Started { .. } if record.extra_copies.get(&host) == Some(&ExtraCopy::BeingStopped) => true,
         // Its host has missed the end of its process, or cannot say where it went.
         Phase::Started { .. } | Phase::Migrating { .. } => record.phase.may_run_on(host) && !has_process,
         // Its start may have worked.

@@ -91,6 +91,7 @@ impl ManagedService<'_> {
         Abilities::of(self.name).adoptable
             && self.context.has(Rule::StartsYieldToCopies)
             && !mutant::is(Mutant::StartsIgnoreCopies)
+            && !mutant::is(Mutant::LateDeathCounts)
     }
 
     /// The host that was to start the service has answered whether it did.

@@ -58,7 +58,9 @@ impl Sim {
     pub(crate) fn check_host_mode(&mut self, host: NodeId, service: &ServiceName) {
         let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
         let Some(node) = state.node(host).filter(|node| node.mode != NodeMode::Active) else { return };
-        let decided = state.service(service).filter(|record| record.phase == Phase::Starting { owner: host });
+        // A guest that stands still after a migration can go on only where its memory is.
+        let decided =
+            state.service(service).filter(|record| record.phase == Phase::Starting { owner: host } && !record.resumes);
         // The event of the start itself. Later events of the service, such as a second copy, decide no start.
         let decision = |record: &ServiceRecord| {
             record.chain.iter().rev().find(|link| link.kind == EventKind::Service).map(|link| link.id.index)
