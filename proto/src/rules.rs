@@ -168,7 +168,7 @@ rules! {
         AdoptedVmsArePlaced,
         /// A start went on although a copy had been found on another host before it began.
         StartsYieldToCopies,
-        /// A host counted as unfenced although an agent that nobody waited for had closed its port since.
+        /// A host counted as unfenced although a fence agent that ended late had closed its port since.
         LateFencingIsUndone,
         /// A host counted as one that no member could fence if one of its power supplies was off.
         SuppliesMayBeOff,

@@ -442,7 +442,7 @@ impl Sim {
             {
                 return None;
             }
-            // Nobody can say whether it serves there, and the end of that host would kill all that does.
+            // Belay cannot find out whether it serves there, and the end of that host would kill all that does.
             let is_blind = |id: &NodeId| {
                 self.has_lost_its_resource_agent(*id)
                     && service.is_tree()
