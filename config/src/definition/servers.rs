@@ -52,9 +52,13 @@ impl Servers {
     }
 }
 
+/// With each port that is not the usual one: two servers on one machine fail apart, and so must have two names.
 impl fmt::Display for Servers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut names: Vec<&str> = self.all.iter().map(|(name, _)| name.as_str()).collect();
+        let is_usual = |port| PROTOCOLS.iter().any(|(name, usual)| *name == self.protocol && usual.contains(port));
+        let with_port = |(name, port): &(String, u16)| format!("{name} port {port}");
+        let mut names: Vec<String> =
+            self.all.iter().map(|it| if is_usual(&it.1) { it.0.clone() } else { with_port(it) }).collect();
         names.dedup();
         write!(f, "{} at {}", self.protocol, names.join(" or "))
     }
@@ -74,7 +78,7 @@ mod tests {
             "<disk><source protocol='rbd' name='p/a'><host name='a'/><host name='b' port='7'/></source></disk>",
         );
         assert_eq!(found[0].all, [("a".to_owned(), 3300), ("a".to_owned(), 6789), ("b".to_owned(), 7)]);
-        assert_eq!(found[0].to_string(), "rbd at a or b");
+        assert_eq!(found[0].to_string(), "rbd at a or b port 7");
     }
 
     #[test]
