@@ -112,8 +112,8 @@ fn begin(draft: &mut Draft<'_>) {
 
 /// The host that could not stop a service, if its end would let the service run again.
 fn stuck_on(state: &State, name: &ServiceName) -> Option<NodeId> {
-    let overview @ Overview { context, membership, services } = state.overview();
-    let (record, tree, policy) = (services.get(name)?, context.tree(name)?, context.policy(name)?);
+    let overview @ Overview { context, services, .. } = state.overview();
+    let (record, tree) = (services.get(name)?, context.tree(name)?);
     // After `disable` and `stop`, an administrator is there.
     let Phase::Failed { at, why: Failure::NotStopped { then: AfterStop::Start { .. } } } = record.phase else {
         return None;
@@ -123,15 +123,11 @@ fn stuck_on(state: &State, name: &ServiceName) -> Option<NodeId> {
     let could_start = !record.frozen
         && !context.locked
         && !context.goes_down()
-        && record.tree.unmanaged.keys().all(|host| *host == at)
-        && overview.dependency_missing(policy).is_none();
+        && record.tree.unmanaged.keys().all(|host| *host == at);
     let first_method = context.host(at)?.methods.first();
     let keeps_address = tree.has_address() && first_method.is_some_and(|it| leaves_addresses(context, at, &it.name));
     if is_spent || !could_start || !give_up::is_calm(state) || keeps_address || !record.suspects.contains(&at) {
         return None;
     }
-    let can_run = |other: &NodeId| {
-        membership.takes(*other, name) && context.allows(policy, *other) && overview.lacks(name, *other).is_none()
-    };
-    give_up::survivors(state, at)?.iter().any(can_run).then_some(at)
+    give_up::one_takes(overview, &give_up::survivors(state, at)?, name).then_some(at)
 }

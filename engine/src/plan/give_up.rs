@@ -95,6 +95,15 @@ pub(super) fn survivors(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
     if can_be_proven_down { majority_without(state, id) } else { None }
 }
 
+/// Whether a service could start on one of these hosts.
+pub(super) fn one_takes(overview: Overview<'_>, hosts: &[NodeId], name: &ServiceName) -> bool {
+    let Overview { context, membership, .. } = overview;
+    let Some(policy) = context.policy(name) else { return false };
+    let takes =
+        |id: &NodeId| membership.takes(*id, name) && context.allows(policy, *id) && overview.lacks(name, *id).is_none();
+    overview.dependency_missing(policy).is_none() && hosts.iter().any(takes)
+}
+
 /// The other members, if they are a majority.
 fn majority_without(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
     let rest: Vec<NodeId> = state.overview().membership.online().into_iter().filter(|other| *other != id).collect();

@@ -65,7 +65,7 @@ fn silent(overview: Overview<'_>) -> impl Iterator<Item = (NodeId, &NodeRecord)>
 
 /// The hosts that may give up, each with a VM that has waited long enough and could run elsewhere.
 fn overdue(state: &State) -> impl Iterator<Item = (NodeId, &ServiceName, &ServiceRecord)> {
-    let overview @ Overview { context, membership, .. } = state.overview();
+    let overview @ Overview { context, .. } = state.overview();
     silent(overview).filter_map(move |(id, node)| {
         let is_common = give_up::most_have(state, |other| other.silent_since.is_some());
         if is_common
@@ -77,18 +77,9 @@ fn overdue(state: &State) -> impl Iterator<Item = (NodeId, &ServiceName, &Servic
             return None;
         }
         let rest = give_up::survivors(state, id)?;
-        let could_run = |name: &ServiceName| {
-            context.policy(name).is_some_and(|policy| {
-                let takes = |other: &NodeId| {
-                    membership.takes(*other, name)
-                        && context.allows(policy, *other)
-                        && overview.lacks(name, *other).is_none()
-                };
-                overview.dependency_missing(policy).is_none() && rest.iter().any(takes)
-            })
-        };
         let mut all = waiting(overview, id, node);
-        all.find(|(name, _, at)| *at <= context.time && could_run(name)).map(|(name, record, _)| (id, name, record))
+        all.find(|(name, _, at)| *at <= context.time && give_up::one_takes(overview, &rest, name))
+            .map(|(name, record, _)| (id, name, record))
     })
 }
 
