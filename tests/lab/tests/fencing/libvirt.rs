@@ -1,22 +1,17 @@
 //! A libvirt that hangs on one host.
 
-use super::{PATIENCE, bring_back, run_elsewhere, settled, vms_of};
+use super::{PATIENCE, bring_back, run_elsewhere, shorten, vms_of};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
-use belay_lab::{Host, until};
+use belay_lab::until;
 use std::time::Instant;
 
 const MAIN_PID: &str = "systemctl show --value --property=MainPID libvirtd";
 
-fn give_up_soon(cluster: &Cluster, witness: &Host) -> Result<()> {
-    cluster.configure(witness, "/hypervisor_timeout/! s/<fence_daemon /&hypervisor_timeout=\"20s\" /")?;
-    settled(cluster)
-}
-
 /// No VM waits, so the host keeps its power however long the restart takes.
 pub(crate) fn is_restarted(cluster: &Cluster) -> Result<()> {
     let (host, witness) = (cluster.host("h3")?, cluster.host("h1")?);
-    give_up_soon(cluster, witness)?;
+    shorten(cluster, witness, "hypervisor_timeout", "20s")?;
     vms_of(cluster, &[host])?;
     let (guests, hung) = (cluster.processes()?, host.must(MAIN_PID)?);
     host.must(&format!("kill -STOP {hung}"))?;
@@ -31,7 +26,7 @@ pub(crate) fn is_restarted(cluster: &Cluster) -> Result<()> {
 /// The VMs die before Belay has noticed that, so their restarts go to the libvirt that hangs.
 pub(crate) fn stays_dead(cluster: &Cluster) -> Result<()> {
     let (host, witness) = (cluster.host("h3")?, cluster.host("h1")?);
-    give_up_soon(cluster, witness)?;
+    shorten(cluster, witness, "hypervisor_timeout", "20s")?;
     let vms = vms_of(cluster, &[host])?;
     let dies = Instant::now();
     host.must(&format!(

@@ -98,3 +98,9 @@ fn causes(host: &Host, text: &str, action: impl FnOnce() -> Result<()>) -> Resul
     action()?;
     Ok(until(text, PATIENCE, || lines().ok()?.into_iter().nth(before))?.0)
 }
+
+/// Sets a time limit of `<fence_daemon>`, unless an earlier scene has done so.
+fn shorten(cluster: &Cluster, witness: &Host, setting: &str, to: &str) -> Result<()> {
+    cluster.configure(witness, &format!("/{setting}/! s/<fence_daemon /&{setting}=\"{to}\" /"))?;
+    settled(cluster)
+}

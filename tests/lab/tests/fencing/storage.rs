@@ -1,20 +1,14 @@
 //! Storage that hangs or fails on one host, while the others can use it.
 
-use super::{bring_back, causes, run_elsewhere, settled, vms_of};
+use super::{bring_back, causes, run_elsewhere, shorten, vms_of};
 use anyhow::{Result, ensure};
-use belay_lab::Host;
 use belay_lab::cluster::Cluster;
 use std::time::Instant;
-
-fn give_up_soon(cluster: &Cluster, witness: &Host) -> Result<()> {
-    cluster.configure(witness, "/storage_timeout/! s/<fence_daemon /&storage_timeout=\"5s\" /")?;
-    settled(cluster)
-}
 
 /// After the scene with two power supplies, one of those of h4 may be off.
 pub(crate) fn fails_on_one_host(cluster: &Cluster) -> Result<()> {
     let (host, witness) = (cluster.host("h4")?, cluster.host("h1")?);
-    give_up_soon(cluster, witness)?;
+    shorten(cluster, witness, "storage_timeout", "5s")?;
     let vms = vms_of(cluster, &[host])?;
     let fails = Instant::now();
     let reason = causes(witness, "h4 gives up its VMs", || host.fail_storage())?;
@@ -25,7 +19,7 @@ pub(crate) fn fails_on_one_host(cluster: &Cluster) -> Result<()> {
 
 pub(crate) fn hangs_on_one_host(cluster: &Cluster) -> Result<()> {
     let (host, witness) = (cluster.host("h5")?, cluster.host("h1")?);
-    give_up_soon(cluster, witness)?;
+    shorten(cluster, witness, "storage_timeout", "5s")?;
     let vms = vms_of(cluster, &[host])?;
     let hangs = Instant::now();
     host.hang_storage(true)?;
