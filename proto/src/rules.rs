@@ -172,6 +172,10 @@ rules! {
         LateFencingIsUndone,
         /// A host counted as one that no member could fence if one of its power supplies was off.
         SuppliesMayBeOff,
+        /// The process of a guest that stood still since a migration stayed if the VM counted as missing, and was then stopped.
+        HaltedCopiesAreDestroyed,
+        /// If both ends of a migration had a copy, the target's was destroyed, however old the answer of the source was.
+        SourcesAreAskedAgain,
     }
 }
 

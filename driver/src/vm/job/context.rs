@@ -8,6 +8,7 @@ use crate::vm::{Call, CallId, Question, Reply, Settings, VmAction};
 use belay_engine::mutant::{self, Mutant};
 use belay_proto::ServiceName;
 use belay_proto::agent::{CallKind, Domain, DomainState};
+use belay_proto::entry::{GoneReason, Seen, What};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -140,6 +141,13 @@ impl JobState {
     pub(super) fn report_unknown(&self, context: &mut JobContext<'_>, reason: String) {
         let WorkId { service, epoch, .. } = self.task.id.clone();
         context.monitor.unknown(service, epoch, shorten(reason));
+    }
+
+    /// Reports, before the job's outcome, that the guest stands still since a migration.
+    pub(super) fn report_halted(&self, context: &mut JobContext<'_>) {
+        let WorkId { service, epoch, .. } = self.task.id.clone();
+        let seen = Seen::Gone { why: GoneReason::Halted };
+        context.out.push(VmAction::Report(What::Observation { service, epoch, seen }));
     }
 }
 

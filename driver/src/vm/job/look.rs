@@ -88,6 +88,11 @@ impl Look {
             }
             (Self::Looks(look), input) => Some(match look.step(state, context, input)? {
                 Presence::Running(pid) => (Some(WorkOutcome::Looked { running: true }), pid),
+                // Otherwise the cluster would not know that a process is left.
+                Presence::Halted if state.task.is_started_here => {
+                    state.report_halted(context);
+                    (Some(WorkOutcome::Looked { running: false }), None)
+                }
                 Presence::Absent | Presence::Halted => (Some(WorkOutcome::Looked { running: false }), None),
                 Presence::Unknown(_) => DROPPED,
             }),

@@ -75,6 +75,8 @@ pub(super) struct Task {
     pub(super) encrypted: bool,
     /// Whether the state says that this domain migrates away from this host.
     pub(super) migrates: bool,
+    /// Whether the state says that this domain is started on this host.
+    pub(super) is_started_here: bool,
 }
 
 /// The host that a VM migrates to.
@@ -100,9 +102,10 @@ impl Task {
             WorkKind::Convalesce(_) | WorkKind::Fence(_) | WorkKind::SwitchOn(_) | WorkKind::Unfence(_) => return None,
         };
         let id = WorkId { service: vm.name.clone(), epoch: vm.epoch, kind };
-        let migrates = services.get(&vm.name).is_some_and(|known| known.mine && known.state == ServiceState::Migrating);
+        let here = services.get(&vm.name).filter(|known| known.mine).map(|known| known.state);
+        let (migrates, is_started_here) = (here == Some(ServiceState::Migrating), here == Some(ServiceState::Started));
         let (service, definition, local_state) = (vm.service.clone(), vm.definition.clone(), vm.local_state.clone());
-        Some(Self { id, service, definition, local_state, to, encrypted, migrates })
+        Some(Self { id, service, definition, local_state, to, encrypted, migrates, is_started_here })
     }
 }
 

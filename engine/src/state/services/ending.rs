@@ -17,7 +17,7 @@
 //! What must never happen here: Belay starts a service that an administrator may have moved.
 
 use super::managed::ManagedService;
-use super::record::Search;
+use super::record::{ExtraCopy, Search};
 use super::stored_waits::StartWait;
 use super::trouble::Trouble;
 use crate::abilities::Abilities;
@@ -52,8 +52,13 @@ impl ManagedService<'_> {
     /// The service was missing on its owner, and the owner now knows why. If it died there, no other host has it, so Belay
     /// does not wait for their answers.
     pub(super) fn end_explained(&mut self, owner: NodeId, how: GoneReason) {
-        if matches!(how, GoneReason::Died | GoneReason::GuestShutdown | GoneReason::Saved) {
-            self.end_is_certain(owner, how);
+        match how {
+            GoneReason::Died | GoneReason::GuestShutdown | GoneReason::Saved => self.end_is_certain(owner, how),
+            // Its target may have answered already, and says only once whether the guest has run there. So it cannot go on.
+            GoneReason::Halted if self.context.has(Rule::HaltedCopiesAreDestroyed) => {
+                self.record.trouble = Some(Trouble::MigratedByHand);
+            }
+            _ => {}
         }
     }
 
@@ -264,7 +269,14 @@ impl ManagedService<'_> {
                 self.happens(&Event::FoundNowhere, Cause::Before);
                 self.record.waiting = Some(StartWait::MovedAway(self.place(owner)));
             }
-            Phase::Seeking { owner, left, .. } => self.end_is_certain(owner, left),
+            Phase::Seeking { owner, left, .. } => {
+                let is_halted = self.record.trouble == Some(Trouble::MigratedByHand);
+                self.end_is_certain(owner, left);
+                // A start there ends the process too, but none may follow.
+                if is_halted && !self.record.frozen {
+                    self.note_extra_copy(owner, ExtraCopy::BeingStopped, "whose guest stands still; it is destroyed");
+                }
+            }
             _ => {}
         }
     }

@@ -13,7 +13,7 @@ use crate::state::journal::Cause;
 use crate::state::membership::record::Standing;
 use belay_proto::entry::GoneReason;
 use belay_proto::history::EventName;
-use belay_proto::{Code, NodeId};
+use belay_proto::{Code, NodeId, Rule};
 
 impl ManagedService<'_> {
     /// Tells the owner to migrate the service.
@@ -94,13 +94,17 @@ impl ManagedService<'_> {
     fn close_migration(&mut self, from: NodeId, to: NodeId, at_source: bool, at_target: bool) {
         let lost = self.record.lost_end.take();
         let why = self.record.search.last_failure.take().unwrap_or_else(|| "libvirt did not move it".into());
-        if self.happens(&Event::Migrated { at_source, at_target }, Cause::Before) {
+        // The source's answer may be much older than the target's, so it is asked again before a copy is destroyed.
+        let asks_again = at_source && at_target && self.context.has(Rule::SourcesAreAskedAgain);
+        if self.happens(&Event::Migrated { at_source, at_target: at_target && !asks_again }, Cause::Before) {
             if !at_source {
                 self.membership.note_drain_progress(self.context, from);
                 self.record.moves = Moves::default();
                 return self.answer_success();
             }
-            if at_target {
+            if asks_again {
+                self.found_on(to);
+            } else if at_target {
                 self.record.extra_copies.insert(to, ExtraCopy::BeingStopped);
             }
             self.not_moved(from, to, &why);

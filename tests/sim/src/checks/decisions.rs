@@ -11,7 +11,7 @@ use belay_engine::life::{MigrationStage, Phase, Wanted};
 use belay_engine::placement::permits;
 use belay_engine::state::State;
 use belay_engine::state::membership::record::NodeRecord;
-use belay_engine::state::services::record::ServiceRecord;
+use belay_engine::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_proto::agent::DomainState;
 use belay_proto::entry::{ClusterRequest, Entry, GoneReason, Request, Seen, ServiceRequest, What, WorkOutcome};
 use belay_proto::{Index, NodeId, OwnershipEpoch, ServiceName, Timestamp};
@@ -25,6 +25,8 @@ struct Brief {
     phase: Phase,
     epoch: OwnershipEpoch,
     restarts: Vec<Timestamp>,
+    /// Whether another host has a copy, and it is still open which of the two stays.
+    owner_is_asked: bool,
 }
 
 /// A member's state before its next entry.
@@ -41,6 +43,7 @@ impl Before {
             phase: record.phase.clone(),
             epoch: record.epoch,
             restarts: record.restarts.clone(),
+            owner_is_asked: record.extra_copies.values().any(|copy| *copy == ExtraCopy::AskingOwner),
         };
         let services = state.services().map(|(name, record)| (name.clone(), brief(record))).collect();
         Self { index: state.index(), time: state.time(), services }
@@ -223,7 +226,7 @@ impl Sim {
         // With `two_node`, a host that was cut off goes by an old answer of the other one, which has gone on alone.
         let is_cut_off = self.shape.two_node && !self.hosts.get(&owner).is_some_and(|host| host.powered);
         let left = self.runs_for_long(other, change.service) && (owner == to || !there(self, owner) && !is_cut_off);
-        if left {
+        if left && !change.after.owner_is_asked {
             let what = format!("the migration of {} is closed on node{owner}; it runs on node{other}", change.service);
             self.report_violation("S10", what);
         }
