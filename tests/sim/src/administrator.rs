@@ -68,9 +68,9 @@ impl Sim {
 
     fn acknowledge_hosts_without_devices(&mut self) {
         let Some((through, state)) = self.member() else { return };
-        // Belay reads such a device, which is a proof if the host is off, and the one that it may belong to is on.
+        // Belay reads such a device, which is a proof if it says "off", and the host that it may belong to is on.
         let is_unreadable = |id: &NodeId| {
-            self.hosts.get(id).is_some_and(|h| h.powered)
+            self.hosts.get(&self.wired_to(*id)).is_some_and(|h| h.powered)
                 || self.hosts.values().any(|h| h.id != *id && !h.powered)
                 || !state.protocol().has(belay_proto::Rule::EvidenceClearsDevices)
         };

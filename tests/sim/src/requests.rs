@@ -112,9 +112,7 @@ impl Sim {
         if !self.after_faults || !self.shape.two_node || open || is_wanted || !self.all_in_one_view() {
             return;
         }
-        let Some(state) = self.hosts.values().find_map(|h| h.daemon.as_ref()).map(|daemon| daemon.node.state()) else {
-            return;
-        };
+        let Some((_, state)) = self.member() else { return };
         let out_of_use = |id: &NodeId| state.node(*id).is_some_and(|node| node.mode != NodeMode::Active);
         if state.locked() || state.disarmed().is_some() || self.hosts.keys().any(out_of_use) {
             self.end_modes();

@@ -5,6 +5,7 @@ use crate::rng::Rng;
 use crate::shape::service_of;
 use crate::sim::{Sim, SimEvent, WorldEvent};
 use crate::world::hypervisor::Origin;
+use crate::world::storage_faults::StorageFault;
 use crate::world::virsh_migration::Pace;
 use belay_proto::ClusterRequest;
 use belay_proto::NodeId;
@@ -60,7 +61,7 @@ faults! {
     LibvirtSilent,
     /// libvirtd restarts.
     LibvirtRestarts,
-    /// The disks of all VMs on a host hang.
+    /// The disks of all VMs on a host hang, or give errors.
     StorageHangs,
     /// A host's disk is full.
     DiskFull,
@@ -269,7 +270,8 @@ impl Sim {
             Fault::CorosyncDies if self.now.is_multiple_of(5) => self.restart_corosync(host),
             Fault::CorosyncDies => self.corosync_dies(host),
             Fault::StorageHangs => {
-                self.hang_storage(host, true);
+                let fault = if short.is_multiple_of(2) { StorageFault::Hangs } else { StorageFault::Errors };
+                self.set_storage_fault(host, Some(fault));
                 self.after(long * 4, SimEvent::World(WorldEvent::StorageAnswers(host)));
             }
             Fault::DiskHangs => self.stop_writes(host, short * 2, true),

@@ -10,6 +10,7 @@ use crate::rng::Rng;
 use crate::seed::{CONVERGES_WITHIN_MS, Options};
 use crate::shape::{Shape, domain_of, service_of};
 use crate::sim::{Host, Sim};
+use crate::world::storage_faults::StorageFault;
 use belay_engine::life::{AfterStop, Failure, Phase, Wanted};
 use belay_engine::state::membership::record::Standing;
 use belay_engine::state::services::record::ServiceRecord;
@@ -40,10 +41,12 @@ pub enum Broken {
     PowerAndDevice,
     /// The host does not boot, and its fence device and that of the next host are swapped.
     PowerAndCables,
-    /// The host reaches no other one. Its fence device works.
+    /// The host reaches no other one, and no quorum device. Its fence device works.
     Network,
     /// The disks of its VMs hang, and no VM can start there.
     Storage,
+    /// The disks of its VMs give errors.
+    StorageErrors,
     /// systemd does not start the resource agent again.
     ResourceAgent,
 }
@@ -53,10 +56,18 @@ impl Broken {
         matches!(self, Self::Power | Self::PowerAndDevice | Self::PowerAndCables)
     }
 
+    pub(crate) fn storage_fault(self) -> Option<StorageFault> {
+        match self {
+            Self::Storage => Some(StorageFault::Hangs),
+            Self::StorageErrors => Some(StorageFault::Errors),
+            _ => None,
+        }
+    }
+
     fn fits(self, shape: &Shape) -> bool {
         match self {
-            // Of two hosts either may survive. And a host that is only cut off from its storage keeps its addresses.
-            Self::Network => !shape.two_node && !shape.switch,
+            // A host that is only cut off from its storage keeps its addresses.
+            Self::Network => !shape.switch || shape.services.is_empty(),
             Self::PowerAndCables => !shape.switch && shape.unfenceable.is_empty(),
             Self::ResourceAgent => !shape.services.is_empty(),
             _ => true,
@@ -196,7 +207,7 @@ impl Sim {
                 self.facts.proven_off(host);
             }
             Broken::Network => self.isolate(host),
-            Broken::Storage => self.hang_storage(host, true),
+            Broken::Storage | Broken::StorageErrors => self.set_storage_fault(host, what.storage_fault()),
             Broken::ResourceAgent => self.kill_resource_agent(host, 0),
         }
     }
@@ -279,7 +290,7 @@ impl Sim {
 
     /// Whether libvirt or the storage is dead on a host, and it would be wrong or useless to fence the host for a service.
     pub(crate) fn is_spared(&self, host: NodeId, name: &ServiceName) -> bool {
-        if !matches!(self.broken.get(&host), Some(Broken::Libvirt | Broken::Storage)) {
+        if self.broken.get(&host) != Some(&Broken::Libvirt) && !self.lacks_storage(host) {
             return false;
         }
         let Some(h) = self.hosts.get(&host) else { return false };

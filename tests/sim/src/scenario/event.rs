@@ -57,7 +57,9 @@ pub enum Event {
     HangLibvirt(NodeId),
     /// The disks of all VMs on a host hang.
     HangStorage(NodeId),
-    /// They answer again.
+    /// They give errors.
+    FailStorage(NodeId),
+    /// They work again.
     RestoreStorage(NodeId),
     /// The store of a host whose daemon does not run is damaged.
     DamageStore(NodeId),
@@ -185,7 +187,7 @@ pub enum GuestEvent {
 }
 
 const HELP: &str = "what can happen: power off|on HOST…|all, shut down HOST, reboot HOST [within SPAN], freeze|thaw HOST, freeze|thaw|kill|start|stop daemon on HOST, \
-                    kill agent on HOST, restart corosync on HOST, silence|hang|restore libvirt on HOST, hang|restore storage on HOST, split HOST… | HOST…, mend, sides hear themselves, swap devices of HOST and HOST, reports come again, events are lost|arrive, kill vm VM, VM powers off|reboots|falls asleep|wakes up|panics [and reboots], \
+                    kill agent on HOST, restart corosync on HOST, silence|hang|restore libvirt on HOST, hang|fail|restore storage on HOST, split HOST… | HOST…, mend, sides hear themselves, swap devices of HOST and HOST, reports come again, events are lost|arrive, kill vm VM, VM powers off|reboots|falls asleep|wakes up|panics [and reboots], \
                     virsh start|destroy VM [as NAME] on HOST, virsh migrate VM to HOST [slowly [without live]]|out of the cluster, kill virsh, virsh suspend|resume VM, disk of VM fails|works, let …, fill|hang|free disk on HOST, damage store on HOST, clock of HOST \
                     jumps SPAN, configure, upgrade HOST…|all, break RESOURCE, add|remove RESOURCE on HOST, kill|stop|start resource agent on HOST; or begin the line with expect or ask";
 
@@ -288,7 +290,7 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         return Ok(Event::StopDaemon { host: names.on_host(words)?, how: Departure::Stop });
     }
     type OnHost = (&'static str, fn(NodeId) -> Event);
-    let on_host: [OnHost; 15] = [
+    let on_host: [OnHost; 16] = [
         ("freeze daemon", Event::FreezeDaemon),
         ("thaw daemon", Event::ThawDaemon),
         ("start daemon", Event::StartDaemon),
@@ -299,6 +301,7 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         ("restore libvirt", Event::RestoreLibvirt),
         ("hang libvirt", Event::HangLibvirt),
         ("hang storage", Event::HangStorage),
+        ("fail storage", Event::FailStorage),
         ("restore storage", Event::RestoreStorage),
         ("damage store", Event::DamageStore),
         ("fill disk", Event::FillDisk),

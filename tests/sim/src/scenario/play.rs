@@ -9,6 +9,7 @@ use super::simulated::shape;
 use crate::sim::Sim;
 use crate::upgrades::Build;
 use crate::world::disk::Disk;
+use crate::world::storage_faults::StorageFault;
 use crate::world::virsh_migration::Pace;
 use belay_engine::state::State;
 use belay_proto::entry::Entry;
@@ -299,8 +300,9 @@ impl<'a> Player<'a> {
             }
             Event::KillVirsh => sim.kill_virsh(),
             Event::ReportsComeAgain => sim.odds.duplicates = 100,
-            Event::HangStorage(host) => sim.hang_storage(*host, true),
-            Event::RestoreStorage(host) => sim.hang_storage(*host, false),
+            Event::HangStorage(host) => sim.set_storage_fault(*host, Some(StorageFault::Hangs)),
+            Event::FailStorage(host) => sim.set_storage_fault(*host, Some(StorageFault::Errors)),
+            Event::RestoreStorage(host) => sim.set_storage_fault(*host, None),
             Event::EventsLost(lost) => sim.odds.event_lost = if *lost { 100 } else { 0 },
             Event::DamageStore(host) => sim.damage_store(*host)?,
             Event::FillDisk(host) => sim.fill_disk(*host, LONG),

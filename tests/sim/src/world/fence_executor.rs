@@ -76,7 +76,7 @@ impl Sim {
     }
 
     /// The host that the fence device of this one really switches.
-    fn wired_to(&self, host: NodeId) -> NodeId {
+    pub(crate) fn wired_to(&self, host: NodeId) -> NodeId {
         self.wrong_cables.get(&host).copied().unwrap_or(host)
     }
 

@@ -27,7 +27,7 @@ impl Sim {
             | WorldEvent::StartByHand(..)
             | WorldEvent::RemoveByHand(..)
                 if self.after_faults => {}
-            WorldEvent::StorageAnswers(host) => self.hang_storage(host, false),
+            WorldEvent::StorageAnswers(host) => self.set_storage_fault(host, None),
             WorldEvent::PowerOff(host, why) => {
                 self.power_off(host, why);
                 let delay = self.rng.range(5000, 30_000);
@@ -69,7 +69,7 @@ impl Sim {
         h.group = None;
         h.verdict = None;
         h.waits_for_all = !self.shape.quorum_device;
-        h.hypervisor.storage_hangs = broken == Some(Broken::Storage);
+        h.hypervisor.storage_fault = broken.and_then(Broken::storage_fault);
         self.trace.fault(self.now, &format!("node{host} is powered on"));
         let delay = self.rng.range(0, 800);
         self.host_after(host, delay, HostEvent::StartDaemon);
@@ -237,7 +237,7 @@ impl Sim {
         self.finish_upgrades();
         for host in self.ids() {
             let now = self.now;
-            self.hang_storage(host, false);
+            self.set_storage_fault(host, None);
             self.heal_resources(host);
             let Some(h) = self.hosts.get_mut(&host) else { continue };
             // An administrator starts it again.

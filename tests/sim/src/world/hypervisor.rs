@@ -3,20 +3,18 @@
 //! A call goes on when its caller dies, as in libvirtd.
 
 use crate::chaos::lasting::Broken;
-use crate::scenario::rules::{Operation, Outcome, Rule};
+use crate::scenario::rules::{Operation, Outcome};
 use crate::sim::{DaemonEvent, HostEvent, Sim};
 use crate::tables::Watched;
+use crate::world::migration::ROUND_MS;
 use crate::world::standstill::Still;
+use crate::world::storage_faults::StorageFault;
 use crate::world::vm_executor::{GUEST, VmExecutorEvent, done, unknown};
 use belay_driver::vm::{CallId, Listing, NoticeKind, Reply};
 use belay_proto::NodeId;
 use belay_proto::agent::{AgentEvent, Answer, Domain, DomainState, FaultKind, Witness};
 use belay_proto::entry::GoneReason;
-use belay_proto::local_state::Carried;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// How long a migration that does not converge takes for one more round through the guest's memory.
-pub(crate) const ROUND_MS: u64 = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
@@ -55,8 +53,8 @@ pub(crate) struct Hypervisor {
     pub(crate) silent_until: u64,
     /// A restart of libvirtd ends that.
     pub(crate) restart_helps: bool,
-    /// The disks of its domains do not answer. A restart of the host ends that.
-    pub(crate) storage_hangs: bool,
+    /// What is wrong with the disks of its domains. A restart of the host ends that.
+    pub(crate) storage_fault: Option<StorageFault>,
     /// Domains that nothing can stop, and until when.
     pub(crate) wedged: BTreeMap<String, u64>,
     /// Guests that change their memory faster than the network transfers it.
@@ -141,12 +139,7 @@ impl Sim {
         broken || self.hosts.get(&host).is_none_or(|h| h.hypervisor.silent_until > self.now)
     }
 
-    /// Whether the storage of a host has failed for good, so that no VM can start or arrive there.
-    pub(crate) fn lacks_storage(&self, host: NodeId) -> bool {
-        self.broken.get(&host) == Some(&Broken::Storage)
-    }
-
-    fn extra_time(&mut self) -> u64 {
+    pub(super) fn extra_time(&mut self) -> u64 {
         if self.rng.chance(self.odds.call_slow) { self.rng.range(500, 12_000) } else { 0 }
     }
 
@@ -156,34 +149,6 @@ impl Sim {
         self.trace.fault(self.now, &format!("{name} on node{host} cannot be stopped for {for_ms} ms"));
         if let Some(h) = self.hosts.get_mut(&host) {
             h.hypervisor.wedged.insert(name.to_owned(), until);
-        }
-    }
-
-    /// The disks of all VMs on a host hang, or answer again.
-    pub(crate) fn hang_storage(&mut self, host: NodeId, hangs: bool) {
-        let hangs = hangs || self.lacks_storage(host);
-        let Some(h) = self.hosts.get_mut(&host).filter(|h| h.hypervisor.storage_hangs != hangs) else { return };
-        h.hypervisor.storage_hangs = hangs;
-        self.facts.storage_has_hung = true;
-        self.trace.fault(self.now, &format!("the storage of node{host} {}", if hangs { "hangs" } else { "answers" }));
-        self.report_storage(host);
-    }
-
-    /// A domain has come or gone.
-    fn report_hanging_domains(&mut self, host: NodeId) {
-        if self.hosts.get(&host).is_some_and(|h| h.hypervisor.storage_hangs) {
-            self.report_storage(host);
-        }
-    }
-
-    /// The agent says which domains hang.
-    pub(crate) fn report_storage(&mut self, host: NodeId) {
-        let Some(hypervisor) = self.hosts.get(&host).map(|h| &h.hypervisor) else { return };
-        let all = hypervisor.domains.keys().map(|name| (name.clone(), "/vms".to_owned()));
-        let domains = if hypervisor.storage_hangs { all.collect() } else { BTreeMap::new() };
-        if let Some(agent) = self.agent_listens(host) {
-            let what = NoticeKind::Event(AgentEvent::StorageHangs { domains });
-            self.daemon_after(host, 0, DaemonEvent::VmExecutor(Box::new(VmExecutorEvent::Said { agent, what })));
         }
     }
 
@@ -205,7 +170,7 @@ impl Sim {
     }
 
     /// Fails the call if libvirt does not answer.
-    fn silent(&mut self, host: NodeId, caller: &Caller) -> bool {
+    pub(super) fn silent(&mut self, host: NodeId, caller: &Caller) -> bool {
         let silent = self.libvirt_is_silent(host);
         if silent {
             self.agent_disconnected(host);
@@ -215,7 +180,7 @@ impl Sim {
     }
 
     /// Whether the caller of a call gets no result. Most of these callers learn early that the deadline has passed.
-    fn hangs(&mut self, host: NodeId, caller: &Caller) -> bool {
+    pub(super) fn hangs(&mut self, host: NodeId, caller: &Caller) -> bool {
         let hangs = self.rng.chance(self.odds.call_hangs);
         if hangs && self.rng.chance(70) {
             let delay = self.rng.range(1000, 3000);
@@ -246,7 +211,7 @@ impl Sim {
         if outcome == Some(Outcome::Hangs) {
             return;
         }
-        let fails = outcome == Some(Outcome::Fails) || self.lacks_storage(host);
+        let fails = outcome == Some(Outcome::Fails) || self.cannot_open_disks(host);
         if fails || outcome.is_none() && self.rng.chance(self.odds.start_fails) {
             let delay = self.rng.range(50, 400);
             return self.failed(host, delay, &caller, FaultKind::Failed, "no such image");
@@ -316,93 +281,6 @@ impl Sim {
         );
     }
 
-    pub(crate) fn call_migrate(
-        &mut self,
-        host: NodeId,
-        name: &str,
-        to: NodeId,
-        snapshots: Option<&Carried>,
-        caller: Caller,
-    ) {
-        if self.silent(host, &caller) {
-            return;
-        }
-        if !self.forget_known_snapshots(host, name, snapshots) {
-            return self.failed(host, 20, &caller, FaultKind::Failed, "cannot migrate domain with 1 snapshots");
-        }
-        let busy = self.hosts.get(&host).is_some_and(|h| h.hypervisor.ongoing.contains_key(name));
-        let pid = if busy { None } else { self.pid_of(host, name) };
-        let Some(pid) = pid else {
-            return self.failed(host, 20, &caller, FaultKind::Failed, "the domain is not running or is busy");
-        };
-        let op = self.next_number();
-        if let Some(h) = self.hosts.get_mut(&host) {
-            h.hypervisor.ongoing.insert(name.to_owned(), OngoingCall::Migrating(op));
-        }
-        let outcome = self.rules.of_vm(Operation::Migration, host, name);
-        let mut takes = self.rng.range(400, 5000) + self.extra_time();
-        if let Some(Outcome::Takes(ms)) = outcome {
-            takes = ms;
-        }
-        let hangs = outcome == Some(Outcome::Hangs) || self.hangs(host, &caller);
-        let answer = (!hangs).then_some(caller);
-        self.host_after(
-            host,
-            takes,
-            HostEvent::Hypervisor(HypervisorEvent::Migrated {
-                name: name.to_owned(),
-                pid,
-                op,
-                to,
-                boot: self.boot_of(to),
-                answer,
-            }),
-        );
-    }
-
-    pub(crate) fn call_cancel(&mut self, host: NodeId, name: &str, caller: Caller) {
-        if self.silent(host, &caller) {
-            return;
-        }
-        match self.cancel_migration(host, name) {
-            Ok(()) => self.reply(host, 5, &caller, done(Answer::Cancelled)),
-            Err(Outcome::Hangs) => {}
-            Err(_) => self.failed(host, 500, &caller, FaultKind::Failed, "the monitor does not answer"),
-        }
-    }
-
-    fn cancel_migration(&mut self, host: NodeId, name: &str) -> Result<(), Outcome> {
-        let ongoing = self.ongoing(host, name).filter(|call| matches!(call, OngoingCall::Migrating(_)));
-        match self.rules.of_vm(Operation::Cancellation, host, name) {
-            Some(outcome @ (Outcome::Fails | Outcome::Hangs)) if ongoing.is_some() => return Err(outcome),
-            // QEMU has sent the last page. libvirt reports success, and completes the migration.
-            Some(Outcome::ReportsSuccess) if ongoing.is_some() => {
-                let (operation, vm, outcome) = (Operation::Migration, Some(name.to_owned()), Outcome::Works);
-                self.rules.add(Rule { operation, vm, host: Some(host), by: None, outcome });
-            }
-            _ if self.cancel_virsh(host, name) || ongoing.is_none() => {}
-            _ => self.set_ongoing(host, name, None),
-        }
-        Ok(())
-    }
-
-    /// From now on no migration of this guest converges on this host.
-    pub(crate) fn guest_gets_busy(&mut self, host: NodeId, name: String) {
-        self.trace.fault(self.now, &format!("{name} on node{host} is too busy to migrate"));
-        if let Some(h) = self.hosts.get_mut(&host) {
-            h.hypervisor.busy.insert(name);
-        }
-    }
-
-    /// Whether a migration goes on with another round, because its guest has changed its memory again.
-    pub(crate) fn needs_another_round(&self, host: NodeId, name: &str, op: u64, to: NodeId) -> bool {
-        let (Some(source), Some(target)) = (self.hosts.get(&host), self.hosts.get(&to)) else { return false };
-        let is_busy = source.hypervisor.busy.contains(name)
-            || self.rules.of_vm(Operation::Migration, host, name) == Some(Outcome::NeverConverges);
-        let connected = target.powered && target.partition == source.partition;
-        is_busy && connected && self.ongoing(host, name) == Some(OngoingCall::Migrating(op))
-    }
-
     pub(crate) fn hypervisor_event(&mut self, host: NodeId, event: HypervisorEvent) {
         match event {
             HypervisorEvent::Started { name, op, answer } => {
@@ -447,104 +325,10 @@ impl Sim {
         }
     }
 
-    fn boot_of(&self, host: NodeId) -> Option<String> {
-        self.hosts.get(&host).filter(|h| h.powered).map(crate::sim::Host::boot_id)
-    }
-
-    fn migrated(
-        &mut self,
-        host: NodeId,
-        name: &str,
-        pid: u32,
-        op: u64,
-        to: Option<NodeId>,
-    ) -> Result<(), &'static str> {
-        let Some(h) = self.hosts.get_mut(&host) else { return Err("no host") };
-        if h.hypervisor.ongoing.get(name) != Some(&OngoingCall::Migrating(op)) {
-            return Err("cancelled");
-        }
-        h.hypervisor.ongoing.remove(name);
-        if self.pid_of(host, name) != Some(pid) {
-            return Err("the domain died");
-        }
-        let Some(to) = to else { return Err("the connection to the target is lost") };
-        let apart = self.hosts.get(&host).map(|h| h.partition) != self.hosts.get(&to).map(|h| h.partition);
-        let there = self.hosts.get(&to).is_some_and(|h| h.powered && h.frozen.is_none());
-        let taken = self.hosts.get(&to).is_some_and(|h| h.hypervisor.has(&name.to_owned()));
-        if apart || !there || taken || self.libvirt_is_silent(to) || self.lacks_storage(to) {
-            return Err("the target does not take it");
-        }
-        let wrong_result = match self.rules.of_vm(Operation::Migration, host, name) {
-            Some(Outcome::Fails | Outcome::Hangs | Outcome::NeverConverges) => {
-                return Err("the target does not take it");
-            }
-            Some(Outcome::ReportsSuccess) => 0,
-            Some(Outcome::ReportsFailure) => 1,
-            Some(Outcome::LeavesTwo) => 2,
-            Some(Outcome::LeavesNone) => 3,
-            None if self.rng.chance(self.odds.migration_misreported) => self.rng.range(0, 3),
-            Some(Outcome::Works | Outcome::Takes(_)) | None => {
-                self.moves(host, name, to);
-                return Ok(());
-            }
-        };
-        self.trace.note(self.now, host, || format!("the migration of {name} goes wrong"));
-        match wrong_result {
-            0 => Ok(()),
-            1 => {
-                self.moves(host, name, to);
-                Err("connection reset")
-            }
-            2 => {
-                self.definition_moves(host, name, to);
-                self.starts_from_leftovers(to, name);
-                self.create(to, name, Origin::Other);
-                Err("the target did not confirm")
-            }
-            _ => {
-                self.end_domain(host, name, GoneReason::Migrated);
-                Err("qemu crashed")
-            }
-        }
-    }
-
-    /// Migrates a domain as an administrator does with `virsh`.
-    pub fn virsh_migrate(&mut self, host: NodeId, name: &str, to: NodeId) {
-        // Only a VM can move while it runs.
-        if name.starts_with("process:") {
-            return;
-        }
-        let takes = |h: &&crate::sim::Host| h.powered && h.frozen.is_none() && !h.hypervisor.has(&name.to_owned());
-        let runs = self.pid_of(host, name).is_some() && !self.has_snapshots(host, name);
-        let idle =
-            self.hosts.get(&host).is_some_and(|h| h.frozen.is_none() && !h.hypervisor.ongoing.contains_key(name));
-        if runs && idle && self.hosts.get(&to).filter(takes).is_some() {
-            self.trace.fault(self.now, &format!("{name} is migrated with virsh to node{to}"));
-            self.facts.moved_by_hand += 1;
-            self.definition_moves(host, name, to);
-            self.end_domain(host, name, GoneReason::Migrated);
-            self.create(to, name, Origin::Other);
-            self.goes_on(name);
-        }
-    }
-
-    /// Takes back the start that [`Sim::create`] counted, since a migrated domain only goes on.
-    fn goes_on(&mut self, name: &str) {
-        self.facts.starts_of.entry(name.to_owned()).and_modify(|count| *count = count.saturating_sub(1));
-    }
-
     /// Starts a domain as an administrator does with `virsh`.
     pub fn virsh_start(&mut self, host: NodeId, name: &str) {
         self.starts_from_leftovers(host, name);
         self.create(host, name, Origin::Other);
-    }
-
-    fn moves(&mut self, host: NodeId, name: &str, to: NodeId) {
-        let origin = self.hosts.get(&host).and_then(|h| h.hypervisor.domains.get(name)).map(|domain| domain.origin);
-        self.definition_moves(host, name, to);
-        self.end_domain(host, name, GoneReason::Migrated);
-        self.create(to, name, origin.unwrap_or(Origin::Belay));
-        self.goes_on(name);
     }
 
     pub(crate) fn create(&mut self, host: NodeId, name: &str, origin: Origin) {
@@ -563,7 +347,7 @@ impl Sim {
         h.hypervisor.domains.insert(name.to_owned(), SimDomain { pid, origin, by_hand, since, state });
         self.trace.note(self.now, host, || format!("+ {name} runs ({origin:?})"));
         self.send_agent_event(host, AgentEvent::Started { name: name.to_owned(), pid: Some(pid) });
-        self.report_hanging_domains(host);
+        self.review_storage(host);
     }
 
     pub(crate) fn next_number(&mut self) -> u64 {
@@ -591,7 +375,7 @@ impl Sim {
         let late = self.rng.chance(5) && self.broken.is_empty();
         let pid = (!late).then_some(domain.pid);
         self.send_agent_event(host, AgentEvent::Gone { name, why, pid, witness });
-        self.report_hanging_domains(host);
+        self.review_storage(host);
         self.review_virsh_migrations();
     }
 
@@ -612,16 +396,6 @@ impl Sim {
     pub fn guest_powers_off(&mut self, host: NodeId, name: &str) {
         self.trace.fault(self.now, &format!("{name} powers itself off"));
         self.end_domain(host, name, GoneReason::GuestShutdown);
-    }
-
-    /// Migrates a domain with `virsh` to a host outside of the cluster.
-    pub fn virsh_migrate_away(&mut self, host: NodeId, name: &str) {
-        // Only a VM can move while it runs.
-        if name.starts_with("process:") {
-            return;
-        }
-        self.trace.fault(self.now, &format!("{name} is migrated with virsh to a host outside of the cluster"));
-        self.end_domain(host, name, GoneReason::Migrated);
     }
 
     /// Exempts the domains of a host from S1, as an administrator wrongly confirms that the host is off.

@@ -5,6 +5,7 @@
 //! hosts of a group cannot reach each other, the group orders nothing until it forms anew, and its last messages may
 //! have reached one side only. The quorum service reports on a channel of its own, early or late.
 
+use crate::chaos::lasting::Broken;
 use crate::requests::is_about_power;
 use crate::sim::{Daemon, DaemonEvent, Host, Sim, SimEvent, WorldEvent};
 use belay_engine::mutant::{self, Mutant};
@@ -89,7 +90,11 @@ impl Sim {
     pub(crate) fn connectivity_changed(&mut self) {
         let keys: Vec<u64> = self.groups.keys().copied().collect();
         let lost = keys.into_iter().any(|key| !self.is_intact(key));
-        let base = if lost { self.rng.range(1900, 2300) } else { self.rng.range(200, 700) };
+        let mut base = if lost { self.rng.range(1900, 2300) } else { self.rng.range(200, 700) };
+        // Corosync delivers the new view when the quorum device has decided.
+        if lost && self.shape.quorum_device {
+            base += self.rng.range(0, 10_000);
+        }
         for host in self.ids() {
             let delay = base + self.rng.range(0, 150);
             self.after(delay, SimEvent::World(WorldEvent::FormRing(host)));
@@ -168,14 +173,21 @@ impl Sim {
         self.daemon_after(host, at - now, DaemonEvent::Quorum { ring, quorate });
     }
 
-    /// A host that is alone gets the vote of the device without a new ring when the other host is gone.
+    /// Without a new ring, a host that is alone gets the vote of the device when the other host is gone, and loses it when it does
+    /// not reach the device any more.
     fn ask_quorum_device(&mut self, host: NodeId, ring: &BTreeSet<NodeId>) {
-        let gets_vote = self.shape.quorum_device && self.votes_suffice(ring);
+        if !self.shape.quorum_device {
+            return;
+        }
+        let has_vote = self.votes_suffice(ring);
+        let may_lose = self.broken.get(&host) == Some(&Broken::Network);
         let Some((ring, quorate)) = self.hosts.get_mut(&host).and_then(|h| h.verdict.as_mut()) else { return };
-        if gets_vote && !std::mem::replace(quorate, true) {
-            let ring = *ring;
-            self.trace.fault(self.now, &format!("node{host} gets the vote of the quorum device"));
-            self.send_quorum(host, 0, ring, true);
+        if (has_vote || may_lose) && std::mem::replace(quorate, has_vote) != has_vote {
+            let (ring, does) = (*ring, if has_vote { "gets" } else { "loses" });
+            self.trace.fault(self.now, &format!("node{host} {does} the vote of the quorum device"));
+            self.send_quorum(host, 0, ring, has_vote);
+            // The other host asks again.
+            self.connectivity_changed();
         }
     }
 
@@ -185,8 +197,9 @@ impl Sim {
             self.group_of(id).is_some_and(|group| group.hosts.len() == 1)
                 && self.hosts.get(&id).is_some_and(|h| h.verdict.is_some_and(|(_, quorate)| quorate))
         };
-        let rival = self.ids().into_iter().find(|other| *other != host && self.can_reach(*other, *other));
-        rival.is_none_or(|rival| !has_it(rival) && host < rival)
+        let asks = |id: NodeId| self.can_reach(id, id) && self.broken.get(&id) != Some(&Broken::Network);
+        let rival = self.ids().into_iter().find(|other| *other != host && asks(*other));
+        asks(host) && rival.is_none_or(|rival| !has_it(rival) && host < rival)
     }
 
     fn votes_suffice(&self, hosts: &BTreeSet<NodeId>) -> bool {

@@ -20,7 +20,9 @@ enum Why {
     Panicked,
     /// The storage of its disk is full.
     Full,
-    /// Its storage has room again.
+    /// Its storage gives errors.
+    Errors,
+    /// Its storage works again.
     HasRoom,
 }
 
@@ -38,7 +40,7 @@ impl Why {
             Self::Suspended => (DomainState::Paused, Some("user")),
             Self::Sleeps => (DomainState::Suspended, None),
             Self::Panicked => (DomainState::Crashed, None),
-            Self::Full | Self::HasRoom => (DomainState::Paused, Some("ioerror")),
+            Self::Full | Self::Errors | Self::HasRoom => (DomainState::Paused, Some("ioerror")),
         }
     }
 }
@@ -108,6 +110,25 @@ impl Sim {
         }
     }
 
+    /// By its `error_policy`, QEMU pauses a guest or passes the error on to it.
+    pub(crate) fn guests_get_errors(&mut self, host: NodeId) {
+        let Some(hypervisor) = self.hosts.get(&host).map(|h| &h.hypervisor) else { return };
+        let running = hypervisor.domains.keys().filter(|name| hypervisor.standstill(name).is_none());
+        for name in running.cloned().collect::<Vec<_>>() {
+            let pauses = self.rng.chance(50);
+            let detail = if pauses { "vda: Input/output error paused" } else { "vda: Input/output error reported" };
+            self.send_agent_event(host, AgentEvent::IoError { name: name.clone(), detail: detail.into() });
+            if pauses {
+                self.pause_guest(host, &name, Why::Errors);
+            }
+        }
+    }
+
+    pub(crate) fn errors_end(&mut self, host: NodeId) {
+        let paused = self.hosts.get_mut(&host).into_iter().flat_map(|h| h.hypervisor.still.values_mut());
+        paused.filter(|still| still.why == Why::Errors).for_each(|still| still.why = Why::HasRoom);
+    }
+
     fn pause_guest(&mut self, host: NodeId, name: &str, why: Why) {
         let Some(h) = self.hosts.get_mut(&host) else { return };
         let Some(pid) = h.hypervisor.domains.get(name).map(|domain| domain.pid) else { return };
@@ -130,6 +151,7 @@ impl Sim {
         let reply = match why {
             _ if self.libvirt_is_silent(host) => fault(FaultKind::Unreachable, "libvirt does not answer"),
             Some(Why::Full) => done(Answer::StorageFull { file: format!("/vms/{name}") }),
+            Some(Why::Errors) => fault(FaultKind::Failed, "the storage does not answer"),
             Some(Why::HasRoom) => {
                 self.resume_guest(host, name);
                 done(Answer::Resumed)

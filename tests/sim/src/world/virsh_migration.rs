@@ -12,7 +12,8 @@
 
 use crate::rng::Rng;
 use crate::sim::{Sim, SimEvent, WorldEvent};
-use crate::world::hypervisor::{Caller, OngoingCall, Origin, ROUND_MS};
+use crate::world::hypervisor::{Caller, OngoingCall, Origin};
+use crate::world::migration::ROUND_MS;
 use crate::world::vm_executor::done;
 use belay_proto::NodeId;
 use belay_proto::agent::{AgentEvent, Answer, DomainState, Witness};

@@ -152,7 +152,7 @@ impl Sim {
 
     /// Answers a call of a check, if the scenario is about checks.
     fn checks(&mut self, host: NodeId, call: &Call) -> bool {
-        let hangs = self.hosts.get(&host).is_some_and(|h| h.hypervisor.storage_hangs);
+        let hangs = self.storage_fault(host).is_some();
         let reply = match &call.question {
             Question::Definition { name, .. } if call.work.is_none() => {
                 Reply::Definition(Ok(format!("<domain><name>{name}</name></domain>")))
