@@ -190,7 +190,8 @@ impl ResourceDriver {
             if task.is_none() && service.call.is_none() {
                 service.review_copy(facts, out);
             }
-            service.review_unmanaged(facts, !self.behind.is_empty(), out);
+            let hides_copy = task.is_none() && service.call.is_some() && !assigned.mine;
+            service.review_unmanaged(facts, hides_copy || !self.behind.is_empty(), out);
             match task {
                 _ if service.call.is_some() || service.not_before.is_some() => {}
                 Some(task) => service.work(facts, task, out),

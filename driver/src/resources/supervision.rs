@@ -32,10 +32,11 @@ impl Service {
     }
 
     /// Reports addresses and devices of the service that are here outside of it. Without the agent, the last report stays.
-    /// While the agent `is_behind` the configuration, what it does not have now may still come.
-    pub(super) fn review_unmanaged(&mut self, facts: Facts<'_>, is_behind: bool, out: &mut Output) {
+    /// While more `may_come`, the host does not say that it has nothing: the agent is behind the configuration, or is busy with work
+    /// that the cluster has taken back.
+    pub(super) fn review_unmanaged(&mut self, facts: Facts<'_>, may_come: bool, out: &mut Output) {
         let found = match facts.sight {
-            Sight::Clear(condition) if condition.unmanaged.is_none() && is_behind => return,
+            Sight::Clear(condition) if condition.unmanaged.is_none() && may_come => return,
             Sight::Clear(condition) => condition.unmanaged.clone().map(shorten),
             Sight::Blind { has_others: true, reason, .. }
                 if facts.state.unchecked && facts.state.unmanaged.is_none() =>
