@@ -1,4 +1,4 @@
-//! The store when its process is killed at any moment, and when its disk is full.
+//! The store when its process is killed at any moment, and when its disk is full or frozen.
 //!
 //! The killed process is a copy of this test program (`the_writer_that_gets_killed`). The full disk is a small tmpfs,
 //! which needs root.
@@ -289,4 +289,38 @@ fn a_conversion_on_a_disk_that_becomes_full_at_any_step_is_completed_when_there_
         assert!(converted(disk.path()).snapshot.unwrap().json.contains("new memory"), "{pages} pages");
     }
     assert!(failures > 10, "{failures}");
+}
+
+/// A thread that waits in a page fault would stop all others at the next `fork`.
+#[test]
+fn a_write_to_a_frozen_file_system_waits_in_a_system_call() {
+    let dir = TempDir::new().unwrap();
+    // It thaws and unmounts also when this test is killed.
+    let script = "truncate --size=16M image && mkfs.ext4 -q image && mkdir disk && mount -o loop image disk || exit; \
+                  echo; read -r _ && fsfreeze --freeze disk && echo && read -r _; fsfreeze --unfreeze disk; umount --lazy disk";
+    let mut shell = Command::new("sh");
+    let shell = shell.args(["-c", script]).current_dir(dir.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut shell = shell.spawn().unwrap();
+    let (mut next, mut done) = (shell.stdin.take().unwrap(), BufReader::new(shell.stdout.take().unwrap()).lines());
+    done.next().expect("only root can mount a file system").unwrap();
+    let (mut store, _) = Store::open(&dir.path().join("disk/store")).unwrap();
+    store.append(&[record(1)]).unwrap();
+    writeln!(next).unwrap();
+    done.next().unwrap().unwrap();
+
+    let (tell, told) = channel();
+    let writer = std::thread::spawn(move || {
+        tell.send(nix::unistd::gettid()).unwrap();
+        store.append(&[record(2)])
+    });
+    let thread = told.recv().unwrap();
+    let read = |name: &str| std::fs::read_to_string(format!("/proc/self/task/{thread}/{name}")).unwrap();
+    while !read("wchan").contains("rwsem") {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let call = read("syscall");
+    drop(next);
+    writer.join().unwrap().unwrap();
+    shell.wait().unwrap();
+    assert!(!call.starts_with("-1"), "the thread was in no system call: {call}");
 }

@@ -72,7 +72,7 @@ pub enum StoreError {
         wanted: String,
     },
     /// The disk is full. The same call works when there is room.
-    #[error("no room to write {file}: {detail}; free some space there, nothing is acknowledged until then", file = file.display())]
+    #[error("no room to write {file}: {detail}; free some space there", file = file.display())]
     Full {
         /// The file.
         file: PathBuf,
@@ -80,7 +80,7 @@ pub enum StoreError {
         detail: String,
     },
     /// The disk failed. The same call works when the disk works again.
-    #[error("cannot write {file}: {detail}; look at its disk, nothing is acknowledged until it works", file = file.display())]
+    #[error("cannot write {file}: {detail}; look at its disk", file = file.display())]
     Disk {
         /// The file.
         file: PathBuf,
@@ -88,7 +88,7 @@ pub enum StoreError {
         detail: String,
     },
     /// Another program holds the database's write lock.
-    #[error("{file} is locked by another program (an open transaction in sqlite3?): close it, nothing is acknowledged until then", file = file.display())]
+    #[error("{file} is locked by another program (an open transaction in sqlite3?): close it", file = file.display())]
     Busy {
         /// The file.
         file: PathBuf,

@@ -248,6 +248,7 @@ impl Store {
     /// Runs `write` in a transaction.
     fn commit(&mut self, write: impl FnOnce(&Transaction<'_>) -> rusqlite::Result<()>) -> Result<(), StoreError> {
         let failed = |error| StoreError::from_sqlite(&self.file, &error);
+        open::wait_for_disk(&self.file);
         let tx = self.conn.transaction_with_behavior(TransactionBehavior::Immediate).map_err(failed)?;
         write(&tx).and_then(|()| tx.commit()).map_err(failed)
     }

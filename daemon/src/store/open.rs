@@ -4,7 +4,9 @@
 use super::error::StoreError;
 use super::schema::{APPLICATION_ID, CREATE, LAYOUT};
 use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg};
+use nix::fcntl::{AT_FDCWD, Flock, FlockArg};
+use nix::sys::stat::{UtimensatFlags, utimensat};
+use nix::sys::time::TimeSpec;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -77,6 +79,16 @@ pub(super) fn open_to_read(file: &Path) -> Result<Connection, StoreError> {
     let conn = Connection::open_with_flags(file, flags).map_err(failed)?;
     conn.busy_timeout(BUSY_WITHIN).map_err(failed)?;
     Ok(conn)
+}
+
+/// Returns when the file system of the store takes writes. Call it before each transaction, also one that only reads.
+///
+/// SQLite writes to a file that it has mapped into memory. A thread that waits for the disk in that page fault holds a lock of the
+/// whole process, and the next `fork` or `mmap` stops all other threads. A thread that waits in this system call holds none.
+pub(super) fn wait_for_disk(file: &Path) {
+    let now = TimeSpec::UTIME_NOW;
+    // SQLite reports what is wrong with the disk.
+    let _ = utimensat(AT_FDCWD, file.parent().unwrap_or(file), &now, &now, UtimensatFlags::FollowSymlink);
 }
 
 /// Lets SQLite write its log into the file when the connection is closed.

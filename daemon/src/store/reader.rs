@@ -59,6 +59,7 @@ impl HistoryReader {
         filter: &EventsParameters,
         wants_more: &mut dyn FnMut(&HistoryEvent) -> bool,
     ) -> Result<Vec<HistoryEvent>, StoreError> {
+        open::wait_for_disk(&self.file);
         history::read(&self.conn, &self.file, filter, wants_more)
     }
 }
