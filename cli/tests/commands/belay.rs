@@ -2,8 +2,9 @@
 
 use crate::support::{
     CommandOutput, Daemon, Script, TestCluster, alpha, binary, event, repeated, run, run_answering, run_on_terminal,
-    said, service, verdict,
+    said, service, set_alarms, verdict,
 };
+use belay_proto::alarm::AlarmKind;
 use belay_proto::control::{Disarmed, HostVerdict, Phase, Status};
 use belay_proto::entry::{ClusterRequest, Request, ServiceRequest};
 use belay_proto::history::{EventKind, HistoryEvent, Severity};
@@ -111,6 +112,21 @@ fn a_chain_of_causes_is_indented() {
     script.hosts = vec![verdict(1, ""), verdict(2, ""), verdict(3, "node3.example.com is not online")];
     snapshot("belay_why", script.clone(), "belay why vm:guest1");
     snapshot("belay_why_unknown", script, "belay why nosuch");
+}
+
+#[test]
+fn why_names_the_libvirt_for_which_a_vm_waits() {
+    let mut status = alpha();
+    let alarm = |text, vm: &str| AlarmKind::HypervisorSilent.alarm(text).of([&vm.parse().unwrap()]);
+    set_alarms(
+        &mut status,
+        [alarm("libvirt hangs on node1", "vm:guest1"), alarm("libvirt hangs on node2", "vm:other")],
+    );
+    let said = run(TestCluster::new(Script::new(status)).socket(), 80, "belay why vm:guest1").out;
+    assert!(
+        said.contains("A host holds it up: libvirt hangs on node1\n") && !said.contains("hangs on node2"),
+        "{said}"
+    );
 }
 
 #[test]

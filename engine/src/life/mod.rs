@@ -54,7 +54,7 @@ pub(crate) enum Event<'a> {
     /// It did not run on its owner when it was to be stopped, and other hosts may have it.
     NothingToStop,
     /// Its owner could not stop it.
-    StopFailed { reason: &'a str },
+    StopFailed { reason: &'a str, is_repeated: bool },
     /// The same for a tree of resources, which may go on without an administrator.
     ResourcesLeft { reason: &'a str },
     /// It died. `in_place` says whether its owner may start it again at once.
@@ -175,13 +175,17 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
         }
         (
             Stopping { owner, then: AfterStop::Disable { even_if_failed: true } },
-            Event::StopFailed { reason } | Event::ResourcesLeft { reason },
+            Event::StopFailed { reason, .. } | Event::ResourcesLeft { reason },
         ) => {
             let text = format!("disabled, but a copy may be left on {}: {reason}", name(*owner));
             Next::enters(Disabled, EventName::StopFailed, text)
         }
-        (Stopping { owner, then }, Event::StopFailed { reason } | Event::ResourcesLeft { reason }) => {
-            let advice = if let Event::StopFailed { .. } = event { "; check it there, then disable it" } else { "" };
+        (Stopping { owner, then }, Event::StopFailed { reason, .. } | Event::ResourcesLeft { reason }) => {
+            let advice = if let Event::StopFailed { is_repeated: false, .. } = event {
+                "; check it there, then disable it"
+            } else {
+                ""
+            };
             let text = format!("could not be stopped on {}{advice}: {reason}", name(*owner));
             Next::enters(Failed { at: *owner, why: Failure::NotStopped { then: *then } }, EventName::StopFailed, text)
         }

@@ -69,7 +69,7 @@ fn reason(state: &State, id: NodeId, record: &NodeRecord) -> Option<HostOrder> {
 }
 
 /// Whether most members have a trouble. Then its cause is not in one host.
-pub(super) fn most_have(state: &State, trouble: impl Fn(&NodeRecord) -> bool) -> bool {
+pub(crate) fn most_have(state: &State, trouble: impl Fn(&NodeRecord) -> bool) -> bool {
     let members = || state.overview().membership.iter().filter(|(_, record)| record.in_view());
     members().filter(|(_, record)| trouble(record)).count() * 2 > members().count()
 }

@@ -1,7 +1,7 @@
 //! Gives up a host whose hypervisor does not answer, if a VM that should run has waited for it for `hypervisor_timeout`.
 //!
 //! ```text
-//!   silent ──► half of the time: the host restarts libvirt (`node/chores/hypervisor.rs`)
+//!   silent ──► half of the time: the host restarts libvirt (`node/chores/hypervisor.rs`), which has the other half
 //!          ──► all of the time ─┬─ other VMs may serve there ──► only the alarms
 //!                               └─ its trees leave ─┬─ it is empty ──────────► it gives up, and is fenced
 //!                                                   └─ not after a minute ───► it is spared, for five minutes
@@ -22,11 +22,17 @@ use crate::state::decision::{Cause, Decision, Draft, HostOrder};
 use crate::state::membership::record::{Evacuation, NodeRecord, Readiness, ReadyFor};
 use crate::state::services::IndexKey;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
-use belay_proto::{NodeId, ServiceName, Timestamp};
+use belay_proto::{NodeId, NodeMode, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
 fn run(draft: &mut Draft<'_>) {
+    let overview = draft.overview();
+    let is_due =
+        |(id, node): &(NodeId, &NodeRecord)| restart_at(overview, *id, node).is_some_and(|at| at <= draft.time());
+    for id in silent(overview).filter(is_due).map(|(id, _)| id).collect::<Vec<_>>() {
+        draft.decide(Decision::Host(id, HostOrder::RestartHypervisor), Cause::Root);
+    }
     let emptied = evacuation(draft.overview());
     if emptied.as_ref().is_some_and(|(_, evacuation)| !evacuation.is_for_hypervisor()) {
         return;
@@ -54,8 +60,60 @@ fn run(draft: &mut Draft<'_>) {
 
 fn due(state: &State) -> Option<Timestamp> {
     let overview = state.overview();
-    let ends = silent(overview).flat_map(|(id, node)| waiting(overview, id, node).map(|(.., at)| at));
-    ends.filter(|at| *at > state.time()).min()
+    let restarts = silent(overview).filter_map(|(id, node)| restart_at(overview, id, node));
+    let ends = silent(overview).flat_map(|(id, node)| {
+        waiting(overview, id, node).filter_map(move |(_, record)| end_of_wait(overview, node, record))
+    });
+    restarts.chain(ends).filter(|at| *at > state.time()).min()
+}
+
+/// What Belay does next about a hypervisor that does not answer.
+#[derive(Debug)]
+pub(crate) enum NextStep<'a> {
+    Restart,
+    /// It fences the host for this VM.
+    Fencing(&'a ServiceName),
+    /// Nothing, although this VM waits.
+    Stuck(&'a ServiceName),
+    Nothing,
+}
+
+pub(crate) fn next_step<'a>(state: &'a State, id: NodeId, node: &'a NodeRecord) -> NextStep<'a> {
+    let overview = state.overview();
+    if restart_at(overview, id, node).is_some() {
+        return NextStep::Restart;
+    }
+    if let Some((name, ..)) = worth_the_host(state, id, node).next() {
+        return NextStep::Fencing(name);
+    }
+    waiting(overview, id, node).next().map_or(NextStep::Nothing, |(name, _)| NextStep::Stuck(name))
+}
+
+fn timeout(overview: Overview<'_>) -> Option<Span> {
+    overview.context.cluster().map(|config| config.fence_daemon.hypervisor_timeout).filter(|timeout| !timeout.is_zero())
+}
+
+/// When a host restarts its hypervisor: once for each outage, and not while an administrator may be working there. libvirt may only
+/// be busy with a migration, and a restart would end that.
+fn restart_at(overview: Overview<'_>, host: NodeId, node: &NodeRecord) -> Option<Timestamp> {
+    let Overview { context, services, .. } = overview;
+    let is_left_alone = node.mode == NodeMode::Maintenance && waiting(overview, host, node).next().is_none();
+    if node.hypervisor_restarted.is_some() || context.disarmed.is_some() || is_left_alone {
+        return None;
+    }
+    let migrations = services.with(IndexKey::Migrates).filter(|(_, record)| record.phase.may_run_on(host));
+    let ends = migrations.filter_map(|(name, record)| record.work_due(context.policy(name)?));
+    ends.chain([node.silent_since? + Span(timeout(overview)?.0 / 2)]).max()
+}
+
+/// When a VM has waited long enough, and the restart has had its time.
+fn end_of_wait(overview: Overview<'_>, node: &NodeRecord, record: &ServiceRecord) -> Option<Timestamp> {
+    if mutant::is(Mutant::SilenceLastsForEver) {
+        return None;
+    }
+    let timeout = timeout(overview)?;
+    let since = node.silent_since.max(record.down_since.or(record.transition))?;
+    Some((since + timeout).max(node.hypervisor_restarted? + Span(timeout.0 / 2)))
 }
 
 /// The members whose hypervisors do not answer.
@@ -65,40 +123,39 @@ fn silent(overview: Overview<'_>) -> impl Iterator<Item = (NodeId, &NodeRecord)>
 
 /// The hosts that may give up, each with a VM that has waited long enough and could run elsewhere.
 fn overdue(state: &State) -> impl Iterator<Item = (NodeId, &ServiceName, &ServiceRecord)> {
-    let overview @ Overview { context, .. } = state.overview();
-    silent(overview).filter_map(move |(id, node)| {
-        let is_common = give_up::most_have(state, |other| other.silent_since.is_some());
-        if is_common
-            || context.locked
-            || context.goes_down()
-            || !give_up::is_calm(state)
-            || may_serve(overview, id, node)
-        {
-            return None;
-        }
-        let rest = give_up::survivors(state, id)?;
-        let mut all = waiting(overview, id, node);
-        all.find(|(name, _, at)| *at <= context.time && give_up::one_takes(overview, &rest, name))
-            .map(|(name, record, _)| (id, name, record))
+    silent(state.overview()).filter_map(move |(id, node)| {
+        let (name, record, _) = worth_the_host(state, id, node).find(|(.., at)| *at <= state.time())?;
+        give_up::is_calm(state).then_some((id, name, record))
     })
 }
 
-/// The VMs that wait for the hypervisor of a host, each with the end of its time.
+/// The VMs for which a host may give up, each with the end of its time.
+fn worth_the_host<'a>(
+    state: &'a State,
+    id: NodeId,
+    node: &'a NodeRecord,
+) -> impl Iterator<Item = (&'a ServiceName, &'a ServiceRecord, Timestamp)> {
+    let overview @ Overview { context, .. } = state.overview();
+    let is_common = give_up::most_have(state, |other| other.silent_since.is_some());
+    let stays = is_common || context.locked || context.goes_down() || may_serve(overview, id, node);
+    let rest = if stays { None } else { give_up::survivors(state, id) };
+    waiting(overview, id, node).filter_map(move |(name, record)| {
+        let at = end_of_wait(overview, node, record)?;
+        give_up::one_takes(overview, rest.as_ref()?, name).then_some((name, record, at))
+    })
+}
+
+/// The VMs that wait for the hypervisor of a host.
 fn waiting<'a>(
     overview: Overview<'a>,
     host: NodeId,
     node: &'a NodeRecord,
-) -> impl Iterator<Item = (&'a ServiceName, &'a ServiceRecord, Timestamp)> {
-    let Overview { context, services, .. } = overview;
-    let timeout = context.cluster().map(|config| config.fence_daemon.hypervisor_timeout);
-    let timeout = timeout.filter(|timeout| !timeout.is_zero() && !mutant::is(Mutant::SilenceLastsForEver));
+) -> impl Iterator<Item = (&'a ServiceName, &'a ServiceRecord)> {
+    let services = overview.services;
     let holds_all = matches!(node.readiness(ReadyFor::All), Readiness::Unverified { .. });
     let held = holds_all.then(|| services.with(IndexKey::NeedsHost)).into_iter().flatten();
     let all = services.on(host).chain(services.with(IndexKey::InDoubt)).chain(held);
-    all.filter_map(move |(name, record)| {
-        let since = node.silent_since.max(record.down_since.or(record.transition))?;
-        waits(overview, (host, node), name, record).then_some((name, record, since + timeout?))
-    })
+    all.filter(move |(name, record)| waits(overview, (host, node), name, record))
 }
 
 /// Whether a VM should run, and cannot start or be rid of a second copy before the hypervisor of a host answers.

@@ -2,6 +2,9 @@
 
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
+use crate::plan::give_up;
+use crate::plan::silent_hosts::{self, NextStep};
+use crate::state::State;
 use crate::state::context::Context;
 use crate::state::membership::record::NodeRecord;
 use crate::state::membership::{Membership, silence_text, store_text};
@@ -10,16 +13,34 @@ use belay_proto::alarm::{Alarm, AlarmKind};
 
 /// The members whose hypervisors do not answer, whose stores cannot be written, that are cut off from their storage, or
 /// whose software is too old.
-pub(super) fn alarms(Overview { context, membership, .. }: Overview<'_>) -> impl Iterator<Item = Alarm> {
+pub(super) fn alarms(state: &State) -> impl Iterator<Item = Alarm> {
+    let Overview { context, membership, .. } = state.overview();
     let of_members = membership.iter().filter(|(_, record)| record.in_view()).flat_map(|(id, record)| {
         let name = context.node_name(id);
         let error = if mutant::is(Mutant::SilenceIsNoAlarm) { None } else { record.hypervisor_error() };
-        let silence = error.map(|why| AlarmKind::HypervisorSilent.alarm(silence_text(&name, why)));
+        let silence = error.map(|why| silence_alarm(state, id, record, why));
         let store =
             record.store_trouble.as_ref().map(|why| AlarmKind::StoreNotWritable.alarm(store_text(context, &name, why)));
         silence.into_iter().chain(store).map(move |alarm| alarm.on([&name]))
     });
     of_members.chain(storage_alarms(context, membership)).chain(software_alarms(context, membership))
+}
+
+/// Says what Belay does next, or what an administrator can do if Belay does nothing.
+fn silence_alarm(state: &State, id: NodeId, record: &NodeRecord, why: &str) -> Alarm {
+    let name = state.overview().context.node_name(id);
+    let tried = if record.hypervisor_restarted.is_some() { "a restart has not helped so far, and " } else { "" };
+    let (next, vm) = match silent_hosts::next_step(state, id, record) {
+        NextStep::Restart => ("Belay will restart libvirt there".to_owned(), None),
+        NextStep::Fencing(vm) => (format!("{tried}{vm} waits for it, so Belay will fence {name}"), Some(vm)),
+        NextStep::Stuck(vm) => {
+            let text =
+                format!("{tried}{vm} waits for it; repair libvirt, or end all VMs there with: belay fence {name}");
+            (text, Some(vm))
+        }
+        NextStep::Nothing => (format!("{tried}Belay waits until you have repaired libvirt there"), None),
+    };
+    AlarmKind::HypervisorSilent.alarm(format!("{}; {next}", silence_text(&name, why))).of(vm)
 }
 
 /// Alarms for members without access to their storage.
@@ -56,11 +77,18 @@ fn software_alarms(context: &Context, membership: &Membership) -> impl Iterator<
 }
 
 /// Hosts on which storage hangs.
-pub(super) fn hanging_storage_alarms(overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
-    let hangs = |record: &&NodeRecord| record.in_view() && !record.hanging_storage.services.is_empty();
-    overview.membership.iter().filter(move |(_, record)| hangs(record)).map(|(id, record)| {
+pub(super) fn hanging_storage_alarms(state: &State) -> impl Iterator<Item = Alarm> {
+    let overview = state.overview();
+    let hangs = |record: &NodeRecord| record.in_view() && !record.hanging_storage.services.is_empty();
+    let is_common = give_up::most_have(state, hangs);
+    overview.membership.iter().filter(move |(_, record)| hangs(record)).map(move |(id, record)| {
         let name = overview.context.node_name(id);
-        let text = format!("{}; repair that, or run: belay fence {name}", record.hanging_storage.words(&name));
+        let advice = if is_common {
+            "most hosts have such trouble, so look at the storage itself".to_owned()
+        } else {
+            format!("repair that, or run: belay fence {name}")
+        };
+        let text = format!("{}; {advice}", record.hanging_storage.words(&name));
         AlarmKind::StorageHangs.alarm(text).on([name]).of(record.hanging_storage.services.keys())
     })
 }

@@ -165,7 +165,7 @@ Host {
     StoreNotWritable "store-not-writable" "A host cannot write its store" []
         "`/var/lib/belay` is [full or read-only](damaged-store.md#a-full-disk) there, or [its disk hangs](damaged-store.md#a-disk-that-hangs)."
     StorageHangs "storage-hangs" "Storage hangs on a host" ["belay fence HOST"]
-        "It hangs or gives errors, so [its VMs have no disks](shared-storage.md#storage-that-hangs-on-one-host). Repair the storage, or fence the host."
+        "It hangs or gives errors, so [its VMs have no disks](shared-storage.md#storage-that-hangs-on-one-host). Repair the storage. Fencing the host helps only if another one reaches the disks."
     HostCutOff "host-cut-off" "A fenced host is back without a restart" []
         "It is [cut off from its storage](shared-storage.md), and gets no VMs. It restarts itself when it has been empty for five \
          minutes. Otherwise restart it."

@@ -89,6 +89,7 @@ V0_3 {
         HostLeaves "host-leaves" Notice "A host or its daemon says that it leaves."
         HypervisorAnswers "hypervisor-answers" Notice "The hypervisor of a host answers again."
         HypervisorSilent "hypervisor-silent" Error "The hypervisor of a host does not answer."
+        HypervisorRestarts "hypervisor-restarts" Warning "A host restarts its hypervisor, which does not answer."
         StoreNotWritable "store-not-writable" Error "A host cannot write its store."
         StoreWritable "store-writable" Notice "A host can write its store again."
         HostEmpty "host-empty" Notice "A host is drained."

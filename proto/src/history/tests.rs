@@ -10,7 +10,7 @@ const NAMES: &str = "
     fencing-attempted fencing-averted fencing-decided fencing-failed fencing-requested frozen frozen-by-guard
     host-assumed-off host-emptied-for-fencing host-empty host-excluded host-fenced host-gives-up host-joined
     host-leaves host-left host-left-out host-lost host-may-be-back host-stays host-stays-off hosts-power-off
-    hypervisor-answers hypervisor-silent killed left-with-locks links-down links-up lock-manager-waits locked
+    hypervisor-answers hypervisor-restarts hypervisor-silent killed left-with-locks links-down links-up lock-manager-waits locked
     lost-host-is-on lost-host-removed lost-in-migration makes-room may-be-cut-off migrated migrating
     migration-cancelled migration-failed missing mode-changed moved-away no-fence-method no-host-could-start
     nothing-to-stop panicked panicked-and-restarted partly-switched-on paused powered-off protocol-in-force quorate

@@ -6,6 +6,7 @@ use crate::shared::daemon::call;
 use crate::shared::names::members_by_id;
 use crate::shared::tables::service_word;
 use crate::shared::times::rough;
+use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{ServiceStatus, Status, WhyParameters, WhyReply};
 use belay_proto::text::word;
 use belay_proto::{ServiceName, ServiceState};
@@ -53,6 +54,11 @@ pub(crate) fn chain(reply: &WhyReply, status: &Status, console: &Console) -> Str
             _ => "It waits",
         };
         let _ = writeln!(out, "{begin}: {waiting}");
+    }
+    let holds_it_up = |alarm: &&Alarm| alarm.is(AlarmKind::HypervisorSilent) || alarm.is(AlarmKind::StorageHangs);
+    for alarm in status.alarm_details.iter().filter(holds_it_up).filter(|alarm| alarm.services.contains(&service.name))
+    {
+        let _ = writeln!(out, "A host holds it up: {}", alarm.text);
     }
     out.push_str(&steps(&reply.chain, console));
     out.push_str(&places(reply, status));

@@ -16,6 +16,8 @@ pub(crate) enum HostOrder {
     GiveUpForStop(ServiceName),
     /// The same, because this VM waits for its hypervisor.
     GiveUpForHypervisor(ServiceName),
+    /// It restarts its hypervisor, which does not answer.
+    RestartHypervisor,
     /// It does not give up for some time, because this service cannot leave it.
     Spare(ServiceName),
     /// It does not give up after all, because the others need its vote.
@@ -100,6 +102,12 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
             );
             let event = context.note(node_event(EventName::HostGivesUp, node, text), cause);
             state.give_up(node, event);
+        }
+        HostOrder::RestartHypervisor => {
+            let text =
+                format!("{} restarts libvirt, which does not answer; the guests run on", context.node_name(node));
+            context.note(node_event(EventName::HypervisorRestarts, node, text), cause);
+            membership.restart_hypervisor(context, node);
         }
         HostOrder::Spare(service) => {
             let text = format!("{} does not give up: {service} is still there", context.node_name(node));

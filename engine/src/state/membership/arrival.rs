@@ -51,7 +51,7 @@ impl Membership {
         // One of two hosts may have gone on alone with entries that it had only in memory.
         let may_have_gone_on = context.two_node() && context.has(Rule::PairsGoOnWithoutDisk);
         record.await_inventories(former.is_none() || member.diverged || may_have_gone_on);
-        record.silent_since = None;
+        (record.silent_since, record.hypervisor_restarted) = (None, None);
         record.running.clear();
         record.refused = None;
         record.diverged = member.diverged;

@@ -315,6 +315,13 @@ impl Membership {
         }
     }
 
+    /// A host is to restart its hypervisor.
+    pub(super) fn restart_hypervisor(&mut self, context: &Context, node: NodeId) {
+        if let Some(record) = self.nodes.get_mut(&node) {
+            record.hypervisor_restarted = Some(context.time);
+        }
+    }
+
     /// The services of a host begin or end to leave it.
     pub(super) fn evacuate(&mut self, node: NodeId, evacuation: Option<Evacuation>) {
         if let Some(record) = self.nodes.get_mut(&node) {

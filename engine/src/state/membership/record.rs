@@ -81,6 +81,9 @@ pub struct NodeRecord {
     /// Since when its hypervisor does not answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_since: Option<Timestamp>,
+    /// When it was told to restart its hypervisor, which has not answered since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hypervisor_restarted: Option<Timestamp>,
     /// It does not give up before then, because that has just failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spared_until: Option<Timestamp>,
@@ -293,7 +296,7 @@ belay_proto::since! {
             running, left_behind, mode, mode_reason, mode_event, drain, facts, delays, check, devices, fenced, refused,
             last_event, available;
         SERVICES: evacuation, keeps_addresses;
-        V0_3: shutdown_began, unprotected, silent_since, spared_until;
+        V0_3: shutdown_began, unprotected, silent_since, hypervisor_restarted, spared_until;
     }
     struct Evacuation { SERVICES: service, until; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }

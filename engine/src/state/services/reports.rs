@@ -155,7 +155,9 @@ impl ManagedService<'_> {
         if mutant::is(Mutant::FailedStopIsStopped) {
             return self.stopped(&Event::Stopped, Cause::Before);
         }
-        let event = if stops_in_part { Event::ResourcesLeft { reason } } else { Event::StopFailed { reason } };
+        let is_repeated = self.context.has(Rule::FailedStopsAreRepeated);
+        let event =
+            if stops_in_part { Event::ResourcesLeft { reason } } else { Event::StopFailed { reason, is_repeated } };
         self.happens(&event, Cause::Before);
         self.record.suspects.insert(owner);
         self.stop_later();

@@ -111,7 +111,7 @@ impl NodeRecord {
         let answers_again = kind == ServiceName::VM && self.unresponsive.take().is_some();
         self.unheard &= !answers_again;
         if answers_again {
-            self.silent_since = None;
+            (self.silent_since, self.hypervisor_restarted) = (None, None);
         }
         answers_again
     }
