@@ -3,7 +3,7 @@
 //!
 //! | he does | why no program could | what tells him |
 //! |---|---|---|
-//! | switches a host on that is off | Belay has not switched it off, or its device does not switch it on | he sees it |
+//! | switches a host on that is off | Belay has not switched it off, its device does not switch it on, or no majority can store that decision | he sees it |
 //! | starts a daemon that gave up | members with an older protocol fence only a host without a daemon | he sees it |
 //! | switches a host off, and confirms that | its device may be another host's, and does not say "off" | `host-not-fenced` |
 //! | the same | it was lost while it opened its port, and only that port can fence it | `host-not-fenced` |
@@ -57,13 +57,21 @@ impl Sim {
         for host in self.ids() {
             let cares = |daemon: &Daemon| {
                 let state = daemon.node.state();
-                state.is_being_switched_on(host) || state.victims().any(|(id, victim)| id == host && !victim.no_method)
+                state.is_being_switched_on(host) && !self.hanging_stores_block(state)
+                    || state.victims().any(|(id, victim)| id == host && !victim.no_method)
             };
             let quorate = self.hosts.values().filter_map(|h| h.daemon.as_ref()).filter(|daemon| daemon.node.quorate());
             if !quorate.into_iter().any(cares) {
                 self.world_event(WorldEvent::PowerOn(host));
             }
         }
+    }
+
+    /// Whether the members would have a majority only with those whose stores hang. They carry out no decision then (S5).
+    fn hanging_stores_block(&self, state: &State) -> bool {
+        let running = self.ids().into_iter().filter(|id| self.daemon(*id).is_some());
+        let (hang, store): (Vec<_>, Vec<_>) = running.partition(|id| self.broken.get(id) == Some(&Broken::Store));
+        !self.shape.two_node && !hang.is_empty() && !state.are_majority(&store)
     }
 
     fn acknowledge_hosts_without_devices(&mut self) {

@@ -383,6 +383,12 @@ impl Sim {
         if let Some(host) = self.hosts.values().filter(on).find(reboots) {
             return Some(format!("node{} shuts down or boots", host.id));
         }
+        if let Some(host) = self.hosts.values().find(|h| h.corosync_stops) {
+            return Some(format!("corosync of node{} is about to stop", host.id));
+        }
+        if let Some(host) = self.broken_host_that_has_just_joined() {
+            return Some(format!("the others still wait for the agents of node{host}"));
+        }
         if let Some(what) = self.virsh_migrates() {
             return Some(what);
         }

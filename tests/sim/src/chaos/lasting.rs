@@ -21,6 +21,9 @@ use std::collections::BTreeMap;
 /// Within this time the cluster notices that the hypervisor of a host does not answer.
 const NOTICED_WITHIN_MS: u64 = 90_000;
 
+/// After this time, a host that has joined goes on without the agents that have not answered.
+const AGENTS_ANSWER_WITHIN_MS: u64 = 30_000;
+
 /// Within this time each broken host is an alarm.
 const ALARM_WITHIN_MS: u64 = 660_000;
 
@@ -320,6 +323,18 @@ impl Sim {
         let could_run = !dependency_is_down(state, name)
             && others.iter().any(|id| self.is_usable(*id) && violated_rule(state, name, *id).is_none());
         serves || is_needed || may_be_wrong || !is_wanted || !could_run
+    }
+
+    /// For some seconds, starts and moves wait for the agents of a host that has joined.
+    pub(crate) fn broken_host_that_has_just_joined(&self) -> Option<NodeId> {
+        let is_new = |host: &NodeId| {
+            self.daemon(*host)
+                .and_then(|daemon| daemon.quorate_since)
+                .is_some_and(|at| self.now < at + AGENTS_ANSWER_WITHIN_MS)
+        };
+        let lacks_agent =
+            self.broken.iter().filter(|(_, what)| matches!(what, Broken::Libvirt | Broken::ResourceAgent));
+        lacks_agent.map(|(host, _)| *host).find(is_new)
     }
 
     /// Whether a host can start VMs and look after them.

@@ -1,5 +1,6 @@
 //! Guests that stand still although their processes run.
 
+use crate::chaos::lasting::Broken;
 use crate::rng::Rng;
 use crate::scenario::GuestEvent;
 use crate::shape::service_of;
@@ -171,7 +172,9 @@ impl Sim {
             let ends = why == Why::HasRoom || why == Why::Panicked && state.protocol() >= Protocol::LOCAL_STATE;
             (ours && ends).then(|| format!("{name} stands still on node{host}: {why:?}"))
         };
-        self.hosts.iter().find_map(|(host, h)| {
+        // Only libvirt says whether a guest stands still, and lets it go on.
+        let mut hosts = self.hosts.iter().filter(|(host, _)| self.broken.get(host) != Some(&Broken::Libvirt));
+        hosts.find_map(|(host, h)| {
             h.hypervisor.still.keys().find_map(|name| forgotten(host, name, h.hypervisor.standstill(name)?))
         })
     }

@@ -76,7 +76,8 @@ impl Sim {
     /// A host that is cut off, and that takes services all the same.
     pub(crate) fn serves_without_storage(&self) -> Option<String> {
         let serves = |h: &&Host| {
-            let state = h.daemon.as_ref().map(|daemon| daemon.node.state());
+            // A host without quorum starts nothing, whatever its old state says.
+            let state = h.daemon.as_ref().filter(|daemon| daemon.node.quorate()).map(|daemon| daemon.node.state());
             h.is_cut_off && state.and_then(|state| state.node(h.id)).is_some_and(NodeRecord::takes_services)
         };
         let host = self.hosts.values().filter(|h| !self.facts.unfenced_too_early.contains(&h.id)).find(serves)?.id;
