@@ -315,7 +315,8 @@ fn a_write_to_a_frozen_file_system_waits_in_a_system_call() {
     });
     let thread = told.recv().unwrap();
     let read = |name: &str| std::fs::read_to_string(format!("/proc/self/task/{thread}/{name}")).unwrap();
-    while !read("wchan").contains("rwsem") {
+    while !read("status").contains("disk sleep") {
+        assert!(!writer.is_finished(), "the write has not waited");
         std::thread::sleep(Duration::from_millis(10));
     }
     let call = read("syscall");
