@@ -250,8 +250,8 @@ impl ManagedService<'_> {
             return;
         }
         match self.record.phase {
-            // It may have come back while the others were asked.
-            Phase::Seeking { owner, left: GoneReason::Migrated, then: None }
+            // It may have come back, or an administrator may have started it again, while the others were asked.
+            Phase::Seeking { owner, left: GoneReason::Migrated | GoneReason::Missing, then: None }
                 if node != owner && self.membership.can_look(owner) && self.context.has(Rule::OwnersAreAskedLast) =>
             {
                 self.ask_hosts(BTreeSet::from([owner]))

@@ -152,6 +152,9 @@ fn a_missing_service_is_recovered_only_after_every_member_has_looked() {
     apply(&mut state, TWO, What::Inventory { kind: "vm".into(), boot: "boot2".parse().unwrap(), running: vec![] });
     assert!(matches!(record(&state).phase, Phase::Seeking { owner: ONE, .. }));
     looked(&mut state, TWO, asked, false);
+    assert!(is_asked(&state, ONE), "it may have been started there again");
+    let last = record(&state).epoch;
+    looked(&mut state, ONE, last, false);
     assert_eq!(record(&state).phase, Phase::Starting { owner: ONE });
 }
 
@@ -188,6 +191,8 @@ fn a_missing_service_waits_for_every_answer_but_that_of_a_host_whose_hypervisor_
             assert!(matches!(record(&state).phase, Phase::Seeking { .. }), "it may run there");
             apply(&mut state, TWO, silent());
         }
+        let last = record(&state).epoch;
+        looked(&mut state, ONE, last, false);
         assert_eq!(record(&state).phase, Phase::Starting { owner: ONE });
     }
 }
