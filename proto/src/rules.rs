@@ -162,7 +162,7 @@ rules! {
         LeavingMembersFence,
         /// The return of a daemon ended the agreement about its watchdog.
         WatchdogsOutliveDaemons,
-        /// The search for a migrated VM did not ask its owner again.
+        /// The search for a VM did not ask its owner again.
         OwnersAreAskedLast,
         /// A VM that died in the entry that adopted it restarted in place, also against a rule.
         AdoptedVmsArePlaced,
@@ -176,6 +176,8 @@ rules! {
         HaltedCopiesAreDestroyed,
         /// If both ends of a migration had a copy, the target's was destroyed, however old the answer of the source was.
         SourcesAreAskedAgain,
+        /// A service could begin its failback in the entry that started a dependant, and a guard then froze that one.
+        FailbackSparesStarts,
     }
 }
 

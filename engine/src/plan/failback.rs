@@ -11,7 +11,7 @@ use crate::placement::Input;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::{Changes, IndexKey};
-use belay_proto::{NodeId, ServiceName};
+use belay_proto::{NodeId, Rule, ServiceName};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -53,7 +53,10 @@ fn move_back(draft: &mut Draft<'_>, is_meant: fn(&ServiceName) -> bool) {
         }
         draft.overview().take_out(&mut input, &service);
         if fits(draft.overview(), &service, (from, to), &input) {
-            turns.take([from, to]);
+            // A tree takes no turn, so that all of them stop before their dependants get a host.
+            if Abilities::of(&service).migrates || !draft.protocol().has(Rule::FailbackSparesStarts) {
+                turns.take([from, to]);
+            }
             let cause = Cause::from(draft.overview().membership.last_event(to));
             draft.decide(Decision::Service(service.clone(), ServiceOrder::FailBack { from, to }), cause);
         }
@@ -105,11 +108,18 @@ fn of_service(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord
     if busy || record.trouble.is_some() || !overview.membership.is_online(from) {
         return Vec::new();
     }
-    if !Abilities::of(name).migrates && overview.keeps_from_relocation(name, record).is_some() {
+    let waits = || overview.keeps_from_relocation(name, record).is_some() || dependant_starts(overview, name);
+    if !Abilities::of(name).migrates && waits() {
         return Vec::new();
     }
     let is_better = |to: &NodeId| overview.is_better(name, from, *to) && overview.lacks(name, *to).is_none();
     let mut better: Vec<NodeId> = record.failback_targets.iter().copied().filter(is_better).collect();
     better.sort_by_key(|to| (Reverse(overview.preference(policy, *to, Some(from))), *to));
     better.into_iter().map(|to| Move { priority: policy.priority, service: name.clone(), from, to }).collect()
+}
+
+/// Whether a start needs this service at the moment.
+fn dependant_starts(Overview { context, services, .. }: Overview<'_>, name: &ServiceName) -> bool {
+    let starts = |other| services.get(other).is_some_and(|record| matches!(record.phase, Phase::Starting { .. }));
+    context.has(Rule::FailbackSparesStarts) && context.rules().dependants_of(name).iter().any(starts)
 }

@@ -28,10 +28,13 @@ impl Sim {
         self.start_daemons_that_gave_up();
     }
 
-    /// A quorate member, and its state.
+    /// A quorate member, and its state. It is a broken host only if there is no other.
     pub(crate) fn member(&self) -> Option<(NodeId, &State)> {
         let daemons = self.hosts.values().filter_map(|h| Some((h.id, &h.daemon.as_ref()?.node)));
-        daemons.filter(|(_, node)| node.quorate()).map(|(id, node)| (id, node.state())).next()
+        daemons
+            .filter(|(_, node)| node.quorate())
+            .map(|(id, node)| (id, node.state()))
+            .min_by_key(|(id, _)| self.broken.contains_key(id))
     }
 
     /// The text of this alarm about a host.

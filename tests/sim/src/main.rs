@@ -144,7 +144,7 @@ struct Totals {
 impl Totals {
     fn add(&mut self, report: Report) {
         if report.excused {
-            println!("seed {} ends early, at a known fault of the release 0.1.0", report.seed);
+            println!("seed {} ends early, at a known fault of an earlier release", report.seed);
         }
         self.seeds += 1;
         self.steps += report.steps;

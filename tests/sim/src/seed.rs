@@ -6,7 +6,7 @@ use crate::chaos::faults::Fault;
 pub use crate::chaos::lasting::Broken;
 use crate::chaos::lasting::{self, LastingFaults};
 use crate::checks::placement::must_wait;
-use crate::checks::released::ENTRIES_LOST;
+use crate::checks::released::KNOWN_FAULT;
 use crate::cut::Cut;
 use crate::rng::Rng;
 use crate::shape::Shape;
@@ -107,7 +107,7 @@ pub struct Report {
     pub decisions: u64,
     /// The invariant that broke, if one did.
     pub failure: Option<Failure>,
-    /// The run ended early, at a known fault of the release 0.1.0.
+    /// The run ended early, at a known fault of an earlier release.
     pub excused: bool,
     /// The newest lines of the trace, or all of them with `keep_all`.
     pub trace: String,
@@ -223,7 +223,7 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
             sim.repeat_an_answered_request();
         }
     }
-    let excused = sim.facts.violation.take_if(|(invariant, _)| invariant == ENTRIES_LOST).is_some();
+    let excused = sim.facts.violation.take_if(|(invariant, _)| invariant == KNOWN_FAULT).is_some();
     let failure = sim.facts.violation.clone();
     Report {
         seed,
@@ -332,7 +332,11 @@ impl Sim {
         let rests = |name: &str| {
             let record = service_of(name).ok().and_then(|service| state?.service(&service));
             let known = !service_of(name).is_ok_and(|service| self.unknown.contains(&service));
+            // A stop that has failed may yet end what it has left.
+            let has_remains =
+                |record: &ServiceRecord| record.phase == Phase::Disabled && !record.extra_copies.is_empty();
             known
+                && !record.is_some_and(has_remains)
                 && record
                     .is_none_or(|record| record.moves == Moves::default() && !migrates(record) && !gets_room(record))
         };
@@ -405,6 +409,10 @@ impl Sim {
         {
             return Some(format!("node{id} is cut off from its storage"));
         }
+        if let Some(host) = hosts.iter().find(|h| state.node(h.id).is_some_and(|node| node.storage.is_about_to_open()))
+        {
+            return Some(format!("node{} unfences itself", host.id));
+        }
         if let Some(host) = hosts.iter().find(|h| state.node(h.id).is_some_and(|node| node.evacuation.is_some())) {
             return Some(format!("node{} is still being emptied", host.id));
         }
@@ -460,7 +468,9 @@ impl Sim {
             if !is_busy && self.broken.keys().any(is_blind) {
                 return None;
             }
-            if record.extra_copies.values().any(|copy| *copy != ExtraCopy::Tolerated) {
+            // Belay fences a lost host for a copy when the service is enabled.
+            let is_lost = |id: &NodeId| record.phase == Phase::Disabled && !self.has_working_daemon(*id);
+            if record.extra_copies.iter().any(|(id, copy)| *copy != ExtraCopy::Tolerated && !is_lost(id)) {
                 return about(&format!("has copies {:?}", record.extra_copies));
             }
             if let Some(host) = self
@@ -489,6 +499,7 @@ impl Sim {
                     let is_out = |id: NodeId| {
                         self.broken.contains_key(&id) && self.hosts.get(&id).is_some_and(|host| host.is_cut_off)
                     };
+                    let is_out = |id: NodeId| is_out(id) || self.has_unseen_copy(id, &vm.name, record);
                     let places = self.places(&vm.name).into_iter().map(NodeId);
                     if !places.filter(|id| id == owner || !is_out(*id)).eq([*owner]) {
                         return about(&format!("runs on {:?}", self.places(&vm.name)));

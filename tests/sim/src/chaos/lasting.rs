@@ -10,6 +10,7 @@ use crate::rng::Rng;
 use crate::seed::{CONVERGES_WITHIN_MS, Options};
 use crate::shape::{Shape, domain_of, service_of};
 use crate::sim::{Host, Sim};
+use crate::world::hypervisor::Origin;
 use crate::world::storage_faults::StorageFault;
 use belay_engine::life::{AfterStop, Failure, Phase, Wanted};
 use belay_engine::state::membership::record::Standing;
@@ -323,6 +324,14 @@ impl Sim {
         let could_run = !dependency_is_down(state, name)
             && others.iter().any(|id| self.is_usable(*id) && violated_rule(state, name, *id).is_none());
         serves || is_needed || may_be_wrong || !is_wanted || !could_run
+    }
+
+    /// An administrator has started a VM past the hook, on a host that was cut off from the others before it could report that.
+    pub(crate) fn has_unseen_copy(&self, host: NodeId, name: &str, record: &ServiceRecord) -> bool {
+        let domain = self.hosts.get(&host).and_then(|h| h.hypervisor.domains.get(name));
+        self.broken.get(&host) == Some(&Broken::Network)
+            && domain.is_some_and(|domain| domain.origin != Origin::Belay)
+            && !record.extra_copies.contains_key(&host)
     }
 
     /// For some seconds, starts and moves wait for the agents of a host that has joined.

@@ -264,6 +264,7 @@ impl Sim {
         let from = record.entry.from;
         let is_excused = |event| self.guard_ignores_answer(host, from, event) || self.guard_divides_group(host, event);
         let Some(event) = guards.find(|event| !is_excused(*event)) else { return };
+        self.excuse_early_failback(host, record);
         let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
         let of_service = event.service.as_ref().and_then(|service| state.service(service)?.tripped.as_ref());
         let of_host = event.node.and_then(|node| state.node(node)?.refused.as_ref());

@@ -1,5 +1,5 @@
-//! The faults of the release 0.1.0. Until [`Protocol::ELECTORATE`] is in force, the engine has to decide as that release does, so
-//! the checks excuse exactly these. They excuse nothing in the protocols of later releases.
+//! The faults of earlier releases. While the protocol of one is in force, the engine has to decide as that release does, so the checks
+//! excuse exactly these. All but one are faults of 0.1.0, and end with [`Protocol::ELECTORATE`].
 
 use crate::sim::Sim;
 use belay_engine::node::PersistRecord;
@@ -7,10 +7,10 @@ use belay_engine::state::State;
 use belay_engine::state::membership::record::NodeRecord;
 use belay_proto::entry::{ClusterRequest, Request, What};
 use belay_proto::history::HistoryEvent;
-use belay_proto::{Code, NodeId, Protocol, Span};
+use belay_proto::{Code, NodeId, Protocol, Rule, Span};
 
-/// In place of an invariant: the run ends, because no check holds after the loss of entries.
-pub(crate) const ENTRIES_LOST: &str = "a known fault of the release 0.1.0";
+/// In place of an invariant: the run ends, because the checks do not hold afterwards.
+pub(crate) const KNOWN_FAULT: &str = "a known fault of an earlier release";
 
 impl Sim {
     fn state_with_old_rules(&self, host: NodeId) -> Option<&State> {
@@ -40,6 +40,16 @@ impl Sim {
             && event.text.contains("; migrating on")
     }
 
+    /// Ends the run if 0.2.0 begins the failback of a service in the entry that starts a dependant, which a guard then freezes.
+    pub(crate) fn excuse_early_failback(&mut self, host: NodeId, record: &PersistRecord) {
+        let is_old =
+            self.daemon(host).is_some_and(|daemon| !daemon.node.state().protocol().has(Rule::FailbackSparesStarts));
+        let has = |text: &str| record.events.iter().any(|event| event.text.contains(text));
+        if is_old && has("which it depends on (it was") && has("is better for it by its failover domain") {
+            self.report_violation(KNOWN_FAULT, "a service fails back while its dependant starts".into());
+        }
+    }
+
     /// A host that returns while a member fences it opens its storage at once, and the agent closes it afterwards.
     pub(crate) fn excuse_early_unfencing(&mut self, host: NodeId) {
         let is_member = self.daemon(host).is_some_and(|daemon| daemon.node.quorate());
@@ -63,10 +73,7 @@ impl Sim {
         let by_few: Vec<bool> = lost.map(|(term, _)| self.facts.terms_of_too_few.contains(term)).collect();
         let few_open = self.counts_too_few_hosts(host) && view.members.len() * 2 <= self.hosts.len();
         if !by_few.is_empty() && (few_open || !by_few.contains(&false)) {
-            self.report_violation(
-                ENTRIES_LOST,
-                "hosts that have not joined have no votes, and entries are lost".into(),
-            );
+            self.report_violation(KNOWN_FAULT, "hosts that have not joined have no votes, and entries are lost".into());
         }
     }
 }
