@@ -176,8 +176,10 @@ rules! {
         HaltedCopiesAreDestroyed,
         /// If both ends of a migration had a copy, the target's was destroyed, however old the answer of the source was.
         SourcesAreAskedAgain,
-        /// A service could begin its failback in the entry that started a dependant, and a guard then froze that one.
-        FailbackSparesStarts,
+        /// A service could begin to move in the entry that started a dependant, and a guard then froze that one.
+        StartsFollowTheirDependency,
+        /// Each queued stop that a dependant refused took a pass of the plans, so the last ones waited for the next entry.
+        RefusedStopsTakeNoPass,
     }
 }
 

@@ -1,10 +1,13 @@
-//! Stops services whose hard dependency is gone. They start again when it is back.
+//! Stops services whose hard dependency is gone. They start again when it is back. A start that this entry has decided is taken
+//! back if its dependency, also a soft one, begins to stop.
 
 use super::{Plan, never, scope};
-use crate::life::AfterStop;
+use crate::life::{AfterStop, Phase};
 use crate::mutant::{self, Mutant};
+use crate::overview::Overview;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder, StopReason};
 use crate::state::services::record::ServiceRecord;
+use belay_proto::{Rule, ServiceName};
 
 pub(super) const PLAN: Plan = Plan { run, due: never };
 
@@ -16,9 +19,20 @@ fn run(draft: &mut Draft<'_>) {
     let changed = draft.changes().map(|changes| Vec::from_iter(scope::with_dependants(overview, changes, 1)));
     let dependants = changed.as_deref().unwrap_or(overview.context.rules().dependants());
     let alone = dependants.iter().filter_map(|name| Some((name.clone(), overview.hard_dependency_gone(name)?)));
-    for (name, other) in alone.collect::<Vec<_>>() {
+    let too_early = overview.services.changes().services.iter();
+    let too_early = too_early.filter_map(|name| Some((name.clone(), gone_since_placed(overview, name)?)));
+    for (name, other) in alone.chain(too_early).collect::<Vec<_>>() {
         let cause = Cause::from(draft.service(&other).and_then(ServiceRecord::last_event));
         let then = AfterStop::Start { prefer: None, avoid: None };
         draft.decide(Decision::Service(name, ServiceOrder::Stop { then, why: StopReason::Without(other) }), cause);
     }
+}
+
+/// The dependency that a later plan has stopped, in the entry that gave this service its host.
+fn gone_since_placed(Overview { context, services, .. }: Overview<'_>, name: &ServiceName) -> Option<ServiceName> {
+    let (record, other) = services.get(name).zip(context.policy(name)?.depend.as_ref())?;
+    let is_new = |record: &ServiceRecord| record.decided == context.index && record.transition == Some(context.time);
+    let is_placed = matches!(record.phase, Phase::Starting { .. }) && is_new(record) && !record.resumes;
+    let stops = services.get(other).is_some_and(|it| matches!(it.phase, Phase::Stopping { .. }) && is_new(it));
+    (is_placed && stops && context.has(Rule::StartsFollowTheirDependency)).then(|| other.clone())
 }

@@ -54,7 +54,7 @@ fn move_back(draft: &mut Draft<'_>, is_meant: fn(&ServiceName) -> bool) {
         draft.overview().take_out(&mut input, &service);
         if fits(draft.overview(), &service, (from, to), &input) {
             // A tree takes no turn, so that all of them stop before their dependants get a host.
-            if Abilities::of(&service).migrates || !draft.protocol().has(Rule::FailbackSparesStarts) {
+            if Abilities::of(&service).migrates || !draft.protocol().has(Rule::StartsFollowTheirDependency) {
                 turns.take([from, to]);
             }
             let cause = Cause::from(draft.overview().membership.last_event(to));
@@ -108,18 +108,11 @@ fn of_service(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord
     if busy || record.trouble.is_some() || !overview.membership.is_online(from) {
         return Vec::new();
     }
-    let waits = || overview.keeps_from_relocation(name, record).is_some() || dependant_starts(overview, name);
-    if !Abilities::of(name).migrates && waits() {
+    if !Abilities::of(name).migrates && overview.keeps_from_relocation(name, record).is_some() {
         return Vec::new();
     }
     let is_better = |to: &NodeId| overview.is_better(name, from, *to) && overview.lacks(name, *to).is_none();
     let mut better: Vec<NodeId> = record.failback_targets.iter().copied().filter(is_better).collect();
     better.sort_by_key(|to| (Reverse(overview.preference(policy, *to, Some(from))), *to));
     better.into_iter().map(|to| Move { priority: policy.priority, service: name.clone(), from, to }).collect()
-}
-
-/// Whether a start needs this service at the moment.
-fn dependant_starts(Overview { context, services, .. }: Overview<'_>, name: &ServiceName) -> bool {
-    let starts = |other| services.get(other).is_some_and(|record| matches!(record.phase, Phase::Starting { .. }));
-    context.has(Rule::FailbackSparesStarts) && context.rules().dependants_of(name).iter().any(starts)
 }

@@ -1,12 +1,12 @@
 //! Begins queued requests, starts and migrations. An attempt that fails at once may let the next queued request begin, so
 //! these plans repeat. Each round takes at least one request off a queue, so this ends.
 
-use super::{Plan, asked_moves, drains, failback, groups, homes, moves, starts};
+use super::{Plan, asked_moves, dependants_first, drains, failback, groups, homes, moves, starts};
 use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, ServiceOrder};
 use crate::state::services::IndexKey;
-use belay_proto::{ServiceName, Timestamp};
+use belay_proto::{Rule, ServiceName, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -19,6 +19,9 @@ fn run(draft: &mut Draft<'_>) {
     loop {
         for name in queued {
             draft.decide(Decision::Service(name, ServiceOrder::BeginQueued), Cause::Root);
+        }
+        if draft.protocol().has(Rule::RefusedStopsTakeNoPass) {
+            super::run(&[dependants_first::PLAN], draft);
         }
         if draft.view().is_some() {
             super::run(STARTS, draft);

@@ -6,6 +6,7 @@
 //! | switches a host on that is off | Belay has not switched it off, its device does not switch it on, or no majority can store that decision | he sees it |
 //! | starts a daemon that gave up | members with an older protocol fence only a host without a daemon | he sees it |
 //! | switches a host off, and confirms that | its device may be another host's, and does not say "off" | `host-not-fenced` |
+//! | the same | it was back in the ring before the others missed it, and has no daemon that could say that it has booted | `host-not-fenced` |
 //! | the same | it was lost while it opened its port, and only that port can fence it | `host-not-fenced` |
 //! | the same | it stays broken, its device is dead or it has none, and its watchdog was not armed when it broke | `host-not-fenced`, `no-fence-method` |
 //! | restarts a host that is cut off from its storage | that would end a VM that he has frozen, or started there by hand | `host-cut-off` |
@@ -97,6 +98,7 @@ impl Sim {
         };
         let found = state.victims().map(|(id, _)| id).find(|id| {
             is_unreadable(id) && is_named(id, "each other's devices")
+                || self.broken.get(id) == Some(&Broken::Daemon) && is_named(id, "still answered")
                 || is_named(id, "was unfencing itself")
                 || has_no_proof(id)
         });

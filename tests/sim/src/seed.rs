@@ -290,7 +290,9 @@ impl Sim {
         let states = self.hosts.values().filter_map(|h| Some(h.daemon.as_ref()?.node.state()));
         let limits = states.flat_map(|state| {
             state.services().filter_map(move |(name, record)| {
-                let Phase::Starting { owner } = record.phase else { return None };
+                // The host may have been cut off from its storage during the start.
+                let former = record.extra_copies.iter().find(|(_, copy)| **copy == ExtraCopy::BeingStopped);
+                let owner = if let Phase::Starting { owner } = record.phase { owner } else { *former?.0 };
                 if !name.is_tree() || !self.has_working_daemon(owner) {
                     return None;
                 }

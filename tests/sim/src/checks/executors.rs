@@ -31,6 +31,7 @@ impl Sim {
         // administrator may have started it by hand on the one that had not heard of the other.
         let again = self.shape.two_node && self.facts.died.get(domain_of(service)) == Some(&host);
         if !again && let Some(other) = elsewhere {
+            self.excuse_forgotten_split(host, other);
             self.report_violation(
                 "S2",
                 format!("{service} is started on node{host}; nothing proves that it does not run on node{other}"),

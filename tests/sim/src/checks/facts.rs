@@ -72,6 +72,8 @@ pub(crate) struct Facts {
     pub(crate) fenced_boots: BTreeSet<String>,
     /// The hosts that the rules of 0.1.0 have let open their storage before a fence agent closed it.
     pub(crate) unfenced_too_early: BTreeSet<NodeId>,
+    /// The hosts that have come back from a split, and have not listed their VMs since.
+    pub(crate) unlisted_since_split: BTreeSet<NodeId>,
     /// The members of the newest view, and how far the cluster's clock is ahead of simulated time.
     pub(crate) last_members: BTreeSet<(NodeId, Incarnation)>,
     pub(crate) clock_ahead: i64,
@@ -224,6 +226,7 @@ impl Sim {
             self.check_answers_kept(host);
         }
         self.check_guards(host, record);
+        self.note_return_from_split(record);
         self.check_protocol_of_state(host);
         self.check_placement(host);
         let first = self.facts.applied.insert((record.index, record.chain));
@@ -264,7 +267,7 @@ impl Sim {
         let from = record.entry.from;
         let is_excused = |event| self.guard_ignores_answer(host, from, event) || self.guard_divides_group(host, event);
         let Some(event) = guards.find(|event| !is_excused(*event)) else { return };
-        self.excuse_early_failback(host, record);
+        self.excuse_start_before_stop(host, record);
         let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
         let of_service = event.service.as_ref().and_then(|service| state.service(service)?.tripped.as_ref());
         let of_host = event.node.and_then(|node| state.node(node)?.refused.as_ref());

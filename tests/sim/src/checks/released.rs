@@ -1,13 +1,13 @@
 //! The faults of earlier releases. While the protocol of one is in force, the engine has to decide as that release does, so the checks
-//! excuse exactly these. All but one are faults of 0.1.0, and end with [`Protocol::ELECTORATE`].
+//! excuse exactly these. Those that name no rule are faults of 0.1.0, and end with [`Protocol::ELECTORATE`].
 
 use crate::sim::Sim;
 use belay_engine::node::PersistRecord;
 use belay_engine::state::State;
 use belay_engine::state::membership::record::NodeRecord;
 use belay_proto::entry::{ClusterRequest, Request, What};
-use belay_proto::history::HistoryEvent;
-use belay_proto::{Code, NodeId, Protocol, Rule, Span};
+use belay_proto::history::{EventName, HistoryEvent};
+use belay_proto::{Code, NodeId, Protocol, Rule, ServiceName, Span};
 
 /// In place of an invariant: the run ends, because the checks do not hold afterwards.
 pub(crate) const KNOWN_FAULT: &str = "a known fault of an earlier release";
@@ -40,14 +40,33 @@ impl Sim {
             && event.text.contains("; migrating on")
     }
 
-    /// Ends the run if 0.2.0 begins the failback of a service in the entry that starts a dependant, which a guard then freezes.
-    pub(crate) fn excuse_early_failback(&mut self, host: NodeId, record: &PersistRecord) {
-        let is_old =
-            self.daemon(host).is_some_and(|daemon| !daemon.node.state().protocol().has(Rule::FailbackSparesStarts));
+    /// Ends the run if 0.2.0 stops a service in the entry that starts a dependant, which a guard then freezes.
+    pub(crate) fn excuse_start_before_stop(&mut self, host: NodeId, record: &PersistRecord) {
+        let is_old = self.lacks_rule(host, Rule::StartsFollowTheirDependency);
         let has = |text: &str| record.events.iter().any(|event| event.text.contains(text));
-        if is_old && has("which it depends on (it was") && has("is better for it by its failover domain") {
-            self.report_violation(KNOWN_FAULT, "a service fails back while its dependant starts".into());
+        if is_old && has("which it depends on (it was") && has("stopping on") {
+            self.report_violation(KNOWN_FAULT, "a service stops while its dependant starts".into());
         }
+    }
+
+    /// Notes the hosts that have come back from a split, and have not listed their VMs since.
+    pub(crate) fn note_return_from_split(&mut self, record: &PersistRecord) {
+        let back = record.events.iter().filter(|event| event.name == Some(EventName::BackFromSplit));
+        self.facts.unlisted_since_split.extend(back.filter_map(|event| event.node));
+        if matches!(&record.entry.what, What::Inventory { kind, .. } if kind == ServiceName::VM) {
+            self.facts.unlisted_since_split.remove(&record.entry.from);
+        }
+    }
+
+    /// Ends the run if the daemon of such a host has restarted, and 0.2.0 has forgotten that it may run any VM.
+    pub(crate) fn excuse_forgotten_split(&mut self, host: NodeId, other: NodeId) {
+        if self.lacks_rule(host, Rule::PairsGoOnWithoutDisk) && self.facts.unlisted_since_split.contains(&other) {
+            self.report_violation(KNOWN_FAULT, "a restart of a daemon ends the wait for its inventory".into());
+        }
+    }
+
+    fn lacks_rule(&self, host: NodeId, rule: Rule) -> bool {
+        self.daemon(host).is_some_and(|daemon| !daemon.node.state().protocol().has(rule))
     }
 
     /// A host that returns while a member fences it opens its storage at once, and the agent closes it afterwards.
