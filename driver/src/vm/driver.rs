@@ -208,11 +208,11 @@ impl VmDriver {
                 }
                 self.with_job(now, &service, |job, context| job.answered(context, call, reply));
             }
-            Some(CallOwner::Check { round, step }) => {
+            Some(CallOwner::Check { run, step }) => {
                 if let (Step::Read(vm), Reply::Definition(Ok(text))) = (&step, &reply) {
                     self.monitor.note_uuid_in_file(vm, text);
                 }
-                if let Some(checked) = self.checks.answered(now, round, step, reply) {
+                if let Some(checked) = self.checks.answered(now, run, step, reply) {
                     // A client that waits for the round must see the VMs that run under another name.
                     self.monitor.report_uuids();
                     let uuids = std::iter::from_fn(|| self.monitor.next_report());
@@ -368,9 +368,9 @@ impl VmDriver {
         if !self.starts.idle() || !self.agents.get(&self.settings.hypervisor).is_some_and(|up| *up) {
             return;
         }
-        while let Some((round, step, uri, question)) = self.checks.next(&self.settings) {
+        while let Some((run, step, uri, question)) = self.checks.next(&self.settings) {
             ensure_agent(&mut self.agents, &uri, &mut self.out);
-            let id = self.calls.begin(CallOwner::Check { round, step });
+            let id = self.calls.begin(CallOwner::Check { run, step });
             let within = match question {
                 Question::Agent(_) | Question::Resources(_) => self.settings.check_within,
                 Question::Definition { .. } => self.settings.definition_within + self.settings.slack,

@@ -34,6 +34,8 @@ pub(super) struct Checks {
     round: Option<Round>,
     /// The last round that was reported.
     reported: u64,
+    /// How many rounds have begun here. One that is withdrawn and ordered again counts twice, so its old answers fit no more.
+    runs: u64,
 }
 
 #[derive(Debug)]
@@ -74,22 +76,26 @@ impl Checks {
             return;
         };
         if self.round.as_ref().is_none_or(|round| round.order != *order) {
+            self.runs += 1;
             self.round = Some(Round::new(now, order.clone()));
         }
     }
 
-    /// The next call, with the number of its round and the hypervisor that gets it.
+    /// The next call, with the number of its run and the hypervisor that gets it.
     pub(super) fn next(&mut self, settings: &Settings) -> Option<(u64, Step, String, Question)> {
         let round = self.round.as_mut().filter(|round| round.open < AT_ONCE)?;
         let step = round.next_step()?;
         round.open += 1;
         let (uri, question) = round.question(&step, settings);
-        Some((round.order.round, step, uri, question))
+        Some((self.runs, step, uri, question))
     }
 
     /// Handles an answer. Returns the report after the last one.
-    pub(super) fn answered(&mut self, now: Moment, number: u64, step: Step, reply: Reply) -> Option<What> {
-        let round = self.round.as_mut().filter(|round| round.order.round == number)?;
+    pub(super) fn answered(&mut self, now: Moment, run: u64, step: Step, reply: Reply) -> Option<What> {
+        if run != self.runs {
+            return None;
+        }
+        let round = self.round.as_mut()?;
         round.open -= 1;
         round.note(step, reply);
         if now >= round.ends_at && !round.waiting.is_empty() {
@@ -101,7 +107,7 @@ impl Checks {
             return None;
         }
         let Round { order, claims, mut found, .. } = self.round.take()?;
-        self.reported = number;
+        self.reported = order.round;
         for (finding, vms) in claims.conflicts() {
             found.entry(finding).or_default().vms.extend(vms);
         }
@@ -111,7 +117,7 @@ impl Checks {
             services: services.into_iter().collect(),
         });
         let found = shortened(found);
-        Some(What::Checked { round: number, found: (found != order.reported).then_some(found) })
+        Some(What::Checked { round: order.round, found: (found != order.reported).then_some(found) })
     }
 }
 

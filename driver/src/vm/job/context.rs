@@ -25,8 +25,8 @@ pub(in crate::vm) enum CallOwner {
     LocalState,
     /// The job of this service.
     Job(ServiceName),
-    /// This step of a round of checks.
-    Check { round: u64, step: Step },
+    /// This step of a run of the checks.
+    Check { run: u64, step: Step },
 }
 
 /// The driver's data that a job may use during one step.

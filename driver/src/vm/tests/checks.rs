@@ -172,3 +172,24 @@ fn no_check_begins_while_vms_are_started() {
     let (calls, _) = round(&mut host, order(1, Vec::new()));
     assert!(calls.is_empty(), "{calls:?}");
 }
+
+#[test]
+fn a_round_that_was_withdrawn_and_is_ordered_again_ignores_the_answers_of_its_first_run() {
+    let mut host = Host::new();
+    host.assignments.check = Some(order(1, Vec::new()).into());
+    let assigned = |host: &mut Host| host.driver.step(host.now, VmEvent::Assigned(host.assignments.clone()));
+    let calls = |actions: Vec<VmAction>| {
+        actions.into_iter().filter_map(|action| if let VmAction::Call(call) = action { Some(call.id) } else { None })
+    };
+    let first: Vec<_> = calls(assigned(&mut host)).collect();
+    let again = host.assignments.check.take();
+    assigned(&mut host);
+    host.assignments.check = again;
+    assert_eq!(calls(assigned(&mut host)).count(), first.len());
+    assert!(!first.is_empty());
+    for call in first {
+        let reply = Reply::Definition(Err("libvirt did not answer".to_owned()));
+        let actions = host.driver.step(host.now, VmEvent::Answered { call, reply });
+        assert!(!actions.iter().any(|action| matches!(action, VmAction::Report(What::Checked { .. }))), "{actions:?}");
+    }
+}

@@ -60,7 +60,7 @@ pub(crate) struct Facts {
     pub(crate) applied: BTreeSet<(Index, u64)>,
     /// The hash of the history up to each committed entry (S4).
     pub(crate) committed: BTreeMap<Index, u64>,
-    /// How many requests arrived a second time, and how many guests went on: both may move a VM after the faults.
+    /// How often something happened that may move a VM after the faults, such as a request that arrived a second time.
     pub(crate) late_causes: u32,
     /// When a fence device last switched each host off.
     pub(crate) fenced_at: BTreeMap<NodeId, u64>,
@@ -394,6 +394,8 @@ impl Sim {
 
     /// Updates what the other members may rely on after an executor's report.
     pub(crate) fn note_report(&mut self, host: NodeId, what: &What) {
+        // No event says that storage is back on a host where no VM uses it. The next checks find that, and a VM may fail back.
+        self.facts.late_causes += u32::from(matches!(what, What::Checked { found: Some(_), .. }));
         // A guest that died during its start has failed to start. The next try is no restart.
         if let What::Outcome { service, outcome: WorkOutcome::StartFailed { .. }, .. } = what {
             self.facts.restarts_in_place.remove(service);
