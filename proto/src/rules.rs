@@ -180,6 +180,12 @@ rules! {
         StartsFollowTheirDependency,
         /// Each queued stop that a dependant refused took a pass of the plans, so the last ones waited for the next entry.
         RefusedStopsTakeNoPass,
+        /// A disable that had waited for the search ended the alarm about a VM outside of the cluster, so an enable started it twice.
+        LeavingTheClusterEndsRequests,
+        /// A host shut down while a guest stood still there after a migration, or a guard froze that VM.
+        HaltedGuestsKeepTheirHost,
+        /// A host that had shut down counted as lost if a frozen VM had ended there.
+        EndedVmsLeaveHostsEmpty,
     }
 }
 

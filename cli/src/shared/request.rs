@@ -126,8 +126,11 @@ pub(crate) fn report(
         }
         code => {
             console.print_result(verdict, |_, _| String::new())?;
-            let name = service.map_or("SERVICE".into(), |name| word(name.as_str()));
-            let next = next_step(code).replace("SERVICE", &name);
+            let next = next_step(code);
+            let next = match service {
+                Some(name) => next.replace("SERVICE", &word(name.as_str())),
+                None => next.replace("why SERVICE", "events"),
+            };
             let text =
                 format!("belay: {what}: {}{because}{}{next}", code.text(), if next.is_empty() { "" } else { "; " });
             Err(Failure::new(code.exit_status(), text))

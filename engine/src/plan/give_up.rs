@@ -38,7 +38,9 @@ fn needed_again(state: &State) -> Option<NodeId> {
 /// Later, only another entry makes a difference.
 fn due(state: &State) -> Option<Timestamp> {
     let spared = state.overview().membership.iter().filter_map(|(_, record)| record.spared_until);
-    earliest(state).into_iter().chain(spared).filter(|at| *at > state.time()).min()
+    let hanging = state.overview().membership.iter().filter(|(_, record)| !record.hanging_storage.services.is_empty());
+    let held = hanging.filter_map(|(id, _)| held_until(state, id));
+    earliest(state).into_iter().chain(spared).chain(held).filter(|at| *at > state.time()).min()
 }
 
 /// When the present checks have stood for long enough. While a host gives up, no other one does.
@@ -54,6 +56,9 @@ fn earliest(state: &State) -> Option<Timestamp> {
 fn reason(state: &State, id: NodeId, record: &NodeRecord) -> Option<HostOrder> {
     let hanging = Some(&record.hanging_storage.services).filter(|hanging| !hanging.is_empty())?;
     let rest = survivors(state, id)?;
+    if held_until(state, id).is_some() {
+        return None;
+    }
     let is_weighed = state.overview().context.has(Rule::StorageTroubleIsWeighed);
     if is_weighed && most_have(state, |record| !record.hanging_storage.services.is_empty()) {
         return None;
@@ -93,6 +98,14 @@ pub(super) fn survivors(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
     let can_be_proven_down = record.watchdog.timeout.is_some()
         || has_method && state.fencing().unusable(state.overview(), id, methods).is_none();
     if can_be_proven_down { majority_without(state, id) } else { None }
+}
+
+/// A host does not give up in the moment in which it gets a start, because the guards would refuse that start.
+pub(super) fn held_until(state: &State, id: NodeId) -> Option<Timestamp> {
+    let Overview { context, services, .. } = state.overview();
+    let starts = services.on(id).filter(|(_, record)| record.phase == Phase::Starting { owner: id });
+    let until = starts.filter_map(|(_, record)| record.transition).max()? + Span::seconds(1);
+    (until > context.time && context.has(Rule::HostsVoteUntilFenced)).then_some(until)
 }
 
 /// Whether a service could start on one of these hosts.

@@ -47,6 +47,7 @@ fn run(draft: &mut Draft<'_>) {
     let is_tree = |name: &&ServiceName| !Abilities::of(name).needs_hypervisor;
     let tree = draft.overview().services.on(host).map(|(name, _)| name).find(is_tree).cloned();
     let order = match (tree, &emptied) {
+        (None, _) if give_up::held_until(draft, host).is_some() => return,
         (None, _) => HostOrder::GiveUpForHypervisor(service),
         (Some(_), None) => HostOrder::Evacuate(Some(Evacuation { service, until: draft.time() + LEAVE_WITHIN })),
         (Some(tree), Some((_, evacuation))) if evacuation.until <= draft.time() => HostOrder::Spare(tree),
@@ -64,7 +65,8 @@ fn due(state: &State) -> Option<Timestamp> {
     let ends = silent(overview).flat_map(|(id, node)| {
         waiting(overview, id, node).filter_map(move |(_, record)| end_of_wait(overview, node, record))
     });
-    restarts.chain(ends).filter(|at| *at > state.time()).min()
+    let held = silent(overview).filter_map(|(id, _)| give_up::held_until(state, id));
+    restarts.chain(ends).chain(held).filter(|at| *at > state.time()).min()
 }
 
 /// What Belay does next about a hypervisor that does not answer.

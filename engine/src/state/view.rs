@@ -8,7 +8,7 @@ use super::services::{IndexKey, Services};
 use super::{State, trees};
 use crate::life::{Failure, Phase};
 use crate::mutant::{self, Mutant};
-use belay_proto::entry::{Member, View};
+use belay_proto::entry::{GoneReason, Member, View};
 use belay_proto::history::EventName;
 use belay_proto::{Incarnation, NodeId, Rule, ServiceName, Term, Timestamp};
 
@@ -97,8 +97,13 @@ impl State {
 
     /// A member of the last view is not in the new one.
     fn member_gone(&mut self, node: NodeId, host_alive: bool) {
-        let has_left =
-            |phase: &Phase| matches!(phase, Phase::Seeking { .. } | Phase::Failed { why: Failure::MovedAway, .. });
+        let has_left = |phase: &Phase| match phase {
+            Phase::Seeking { .. } | Phase::Failed { why: Failure::MovedAway, .. } => true,
+            Phase::EndedFrozen { how, .. } => {
+                *how != GoneReason::Halted && self.context.has(Rule::EndedVmsLeaveHostsEmpty)
+            }
+            _ => false,
+        };
         // A host that leaves before it has said what it runs may run anything.
         let said = self.membership.get(node).is_some_and(NodeRecord::has_reported);
         // Only proof that the host is down could end a copy that was left alone, and an empty host needs no proof.
@@ -122,10 +127,14 @@ impl State {
     #[must_use]
     pub fn may_leave(&self, me: NodeId) -> bool {
         // A failed service needs an administrator, so the member does not wait for it. A missing service has already left
-        // this host.
+        // this host, unless its guest only stands still.
+        let waits_for_halted = self.context.has(Rule::HaltedGuestsKeepTheirHost);
         let is_empty = |host: NodeId| {
-            self.services.on(host).all(|(_, record)| {
-                record.frozen || matches!(record.phase, Phase::Failed { .. } | Phase::Seeking { .. })
+            self.services.on(host).all(|(_, record)| match record.phase {
+                Phase::Failed { .. } => true,
+                Phase::Seeking { left: GoneReason::Halted, .. } if waits_for_halted => record.frozen,
+                Phase::Seeking { .. } => true,
+                _ => record.frozen,
             })
         };
         let Some(how) = self.membership.get(me).and_then(NodeRecord::departure) else { return false };

@@ -59,9 +59,11 @@ impl Sim {
         let is_isolated = |host: &NodeId| self.broken.get(host) == Some(&Broken::Network);
         self.facts.requests.values_mut().for_each(|asked| asked.at.retain(|host| !is_isolated(host)));
         // An administrator who confirmed that a host is off, or had it fenced, looks again before he repeats that.
-        self.facts
-            .requests
-            .retain(|_, asked| asked.answer.is_some() || !asked.at.is_empty() || !is_about_power(&asked.request));
+        self.facts.requests.retain(|id, asked| {
+            let stays = asked.answer.is_some() || !asked.at.is_empty() || !is_about_power(&asked.request);
+            self.facts.abandoned.extend((!stays).then(|| (id.clone(), asked.request.clone())));
+            stays
+        });
         let open: Vec<(RequestId, Request)> = self
             .facts
             .requests

@@ -11,7 +11,7 @@ use super::State;
 pub(crate) use super::journal::Cause;
 use super::services::{Changes, orders};
 use crate::plan::scope::{self, Scope};
-use belay_proto::{NodeId, Rule, ServiceName};
+use belay_proto::{NodeId, ServiceName};
 pub(crate) use cluster::ClusterOrder;
 pub(crate) use host::{DrainState, FenceEnd, HostOrder};
 pub(crate) use service::{CancelReason, ServiceOrder, StopReason};
@@ -81,11 +81,7 @@ impl<'a> Draft<'a> {
                 false
             }
             // It changes what others wait for. A second pass for each of a thousand plain starts would be too slow.
-            // And a host whose storage hangs may give up for it.
-            Decision::Service(_, ServiceOrder::Start { on, .. }) => {
-                let hangs = self.state.node(*on).is_some_and(|node| !node.hanging_storage.services.is_empty());
-                self.has_waits || hangs && self.state.context.has(Rule::StorageTroubleIsWeighed)
-            }
+            Decision::Service(_, ServiceOrder::Start { .. }) => self.has_waits,
             Decision::Service(_, ServiceOrder::Queue { .. } | ServiceOrder::MoveWaits(_) | ServiceOrder::MoveLater)
             | Decision::Host(_, HostOrder::Drain(DrainState::Blocked(_))) => false,
             _ => true,

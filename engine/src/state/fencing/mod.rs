@@ -134,6 +134,9 @@ impl Fencing {
         }
         let delay = delay(context, record, joins);
         let why = match record.standing {
+            Standing::Lost { host_alive: true } if record.spared_until.is_some_and(|until| until > context.time) => {
+                "its daemon has not answered again yet"
+            }
             Standing::Lost { host_alive: true } => "its daemon is gone",
             _ if record.announced.is_some() && self.is_awaited_by_lock_manager(node) => {
                 "its lock manager did not stop before it left"

@@ -76,7 +76,9 @@ fn judge_start(
         let (here, there) = (overview.context.node_name(owner), overview.context.node_name(other));
         return Some((invariant, format!("it is to start on {here}, and {there} may have it")));
     }
-    if !overview.membership.is_online(owner) {
+    // A guest that stands still goes on also on a host that is leaving, and then leaves that host.
+    let goes_on = after.resumes && overview.context.has(Rule::HaltedGuestsKeepTheirHost);
+    if !(overview.membership.is_online(owner) || goes_on && overview.membership.is_present(owner)) {
         return Some((
             Invariant::S2,
             format!("it is to start on {}, which is absent", overview.context.node_name(owner)),

@@ -267,7 +267,14 @@ impl ManagedService<'_> {
             // It was migrated, so it runs on a host that is no member. A start would run it twice.
             Phase::Seeking { owner, left, .. } if left.may_run_elsewhere() => {
                 self.happens(&Event::FoundNowhere, Cause::Before);
-                self.record.waiting = Some(StartWait::MovedAway(self.place(owner)));
+                let moved_away = StartWait::MovedAway(self.place(owner));
+                // From now on a disable says that it was stopped out there. One that has waited cannot mean that.
+                if self.context.has(Rule::LeavingTheClusterEndsRequests) {
+                    for id in std::mem::take(&mut self.record.queue) {
+                        self.answer_request(&id, Code::Failure, format!("it {moved_away}"));
+                    }
+                }
+                self.record.waiting = Some(moved_away);
             }
             Phase::Seeking { owner, left, .. } => {
                 let is_halted = self.record.trouble == Some(Trouble::MigratedByHand);

@@ -381,7 +381,9 @@ impl Sim {
             // Belay watches only what VMs and services use. The checks of the night find the rest.
             let is_idle = |host: &NodeId| {
                 self.hosts.get(host).is_some_and(|h| {
-                    self.lacks_storage(*host) && h.hypervisor.domains.is_empty()
+                    let is_managed =
+                        |name: &String| service_of(name).is_ok_and(|it| daemon.node.state().service(&it).is_some());
+                    self.lacks_storage(*host) && !h.hypervisor.domains.keys().any(is_managed)
                         || self.has_lost_its_resource_agent(*host) && h.resources.agent.records.is_empty()
                 })
             };

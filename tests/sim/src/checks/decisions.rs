@@ -188,7 +188,8 @@ impl Sim {
             }
         };
         let seen = if let What::Observation { seen, .. } = change.entry { Some(seen) } else { None };
-        if taken && seen == Some(&Seen::Gone { why: GoneReason::Migrated }) && !Self::adopted(&change.after.phase) {
+        let has_left = change.from == owner && seen == Some(&Seen::Gone { why: GoneReason::Migrated });
+        if taken && has_left && !Self::adopted(&change.after.phase) {
             let what =
                 format!("{} was migrated away and is {:?} without being looked for", change.service, change.after);
             return self.report_violation("S8", what);

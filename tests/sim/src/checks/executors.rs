@@ -174,6 +174,7 @@ impl Sim {
         let Some(h) = self.hosts.get(&host) else { return };
         let Some(state) = h.daemon.as_ref().map(|daemon| daemon.node.state()) else { return };
         let ours = state.services().filter(|(_, record)| !record.frozen && record.phase.owner() == Some(host));
+        let ours = ours.filter(|(_, record)| !self.leaves_halted_guest(host, &record.phase));
         // Belay needs a moment to notice what was started by hand.
         let quorate_since = h.daemon.as_ref().and_then(|daemon| daemon.quorate_since).unwrap_or(self.now);
         let known = |domain: &SimDomain| !domain.by_hand || domain.since.max(quorate_since) + 2000 < self.now;
@@ -204,7 +205,9 @@ impl Sim {
         let wanted = Request::Cluster(ClusterRequest::Fence { node: victim });
         let states = || self.hosts.values().filter_map(|h| Some(h.daemon.as_ref()?.node.state()));
         let open = self.facts.requests.iter().filter(|(_, asked)| asked.request == wanted && asked.answer.is_none());
+        let mut abandoned = self.facts.abandoned.iter().filter(|(_, request)| **request == wanted);
         open.into_iter().any(|(id, _)| states().any(|state| state.knows_request(id)))
+            || abandoned.any(|(id, _)| states().any(|state| state.knows_request(id) && state.answer_to(id).is_none()))
     }
 
     /// One member at a time fences a host. The daemon of a living host has its grace first, and so has a host that announced

@@ -2,10 +2,12 @@
 //! excuse exactly these. Those that name no rule are faults of 0.1.0, and end with [`Protocol::ELECTORATE`].
 
 use crate::sim::Sim;
+use belay_engine::life::Phase;
 use belay_engine::node::PersistRecord;
 use belay_engine::state::State;
 use belay_engine::state::membership::record::NodeRecord;
-use belay_proto::entry::{ClusterRequest, Request, What};
+use belay_engine::state::services::record::ServiceRecord;
+use belay_proto::entry::{ClusterRequest, GoneReason, Request, What};
 use belay_proto::history::{EventName, HistoryEvent};
 use belay_proto::{Code, NodeId, Protocol, Rule, ServiceName, Span};
 
@@ -27,10 +29,26 @@ impl Sim {
         })
     }
 
+    /// With 0.2.0, a host shuts down during the search for a guest that stands still there.
+    pub(crate) fn leaves_halted_guest(&self, host: NodeId, phase: &Phase) -> bool {
+        self.lacks_rule(host, Rule::HaltedGuestsKeepTheirHost)
+            && matches!(phase, Phase::Seeking { left: GoneReason::Halted, .. })
+    }
+
     /// A guard does not believe the answer of a host that is to be fenced on request, and freezes the service.
     pub(crate) fn guard_ignores_answer(&self, host: NodeId, from: NodeId, event: &HistoryEvent) -> bool {
         self.state_with_old_rules(host).is_some_and(|state| state.victims().any(|(victim, _)| victim == from))
             && event.text.contains(&format!("node{from} has not said whether it has it"))
+    }
+
+    /// With 0.2.0, a host that has shut down counts as lost if a frozen VM had ended there.
+    pub(crate) fn keeps_ended_vm(&self, host: NodeId) -> bool {
+        let has_ended =
+            |record: &ServiceRecord| matches!(record.phase, Phase::EndedFrozen { owner, .. } if owner == host);
+        self.lacks_rule(host, Rule::EndedVmsLeaveHostsEmpty)
+            && self
+                .daemon(host)
+                .is_some_and(|daemon| daemon.node.state().services().any(|(_, record)| has_ended(record)))
     }
 
     /// A guard does not let a service follow another one of its group that still migrates, and freezes it.

@@ -116,6 +116,7 @@ impl Sim {
             let in_order =
                 heard && self.daemon(host).is_some_and(|daemon| daemon.node.quorate() && daemon.node.has_announced());
             self.check_left_behind(host, in_order);
+            let in_order = in_order && !self.keeps_ended_vm(host);
             self.lose_daemon(host);
             if let Some(h) = self.hosts.get_mut(&host) {
                 // A frozen VM is left there. When it is unfrozen, the others need proof that the host is off.
