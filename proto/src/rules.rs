@@ -182,8 +182,8 @@ rules! {
         RefusedStopsTakeNoPass,
         /// A disable that had waited for the search ended the alarm about a VM outside of the cluster, so an enable started it twice.
         LeavingTheClusterEndsRequests,
-        /// A host shut down while a guest stood still there after a migration, or a guard froze that VM.
-        HaltedGuestsKeepTheirHost,
+        /// A host shut down during the search for a VM that was still there. A guard froze a halted guest that was to go on there.
+        SearchesKeepTheirHost,
         /// A host that had shut down counted as lost if a frozen VM had ended there.
         EndedVmsLeaveHostsEmpty,
     }

@@ -3,7 +3,7 @@
 use super::fencing::proof::FencedProof;
 use super::journal::event;
 use super::membership::record::{NodeRecord, Standing};
-use super::services::record::ExtraCopy;
+use super::services::record::{ExtraCopy, ServiceRecord};
 use super::services::{IndexKey, Services};
 use super::{State, trees};
 use crate::life::{Failure, Phase};
@@ -126,14 +126,16 @@ impl State {
     /// Whether a leaving member has nothing left to wait for.
     #[must_use]
     pub fn may_leave(&self, me: NodeId) -> bool {
-        // A failed service needs an administrator, so the member does not wait for it. A missing service has already left
-        // this host, unless its guest only stands still.
-        let waits_for_halted = self.context.has(Rule::HaltedGuestsKeepTheirHost);
+        // A failed service needs an administrator, so the member does not wait for it. A missing service may be back on
+        // this host, which is asked last, so that waits for members that can answer. A guest that stands still is here for certain.
+        let waits_for_search = |record: &ServiceRecord, left: GoneReason| {
+            let ends_soon = record.unanswered.iter().all(|asked| self.membership.can_look(*asked));
+            (ends_soon || left == GoneReason::Halted) && self.context.has(Rule::SearchesKeepTheirHost)
+        };
         let is_empty = |host: NodeId| {
             self.services.on(host).all(|(_, record)| match record.phase {
                 Phase::Failed { .. } => true,
-                Phase::Seeking { left: GoneReason::Halted, .. } if waits_for_halted => record.frozen,
-                Phase::Seeking { .. } => true,
+                Phase::Seeking { left, .. } if !waits_for_search(record, left) => true,
                 _ => record.frozen,
             })
         };

@@ -61,8 +61,8 @@ impl Sim {
         for host in self.ids() {
             let cares = |daemon: &Daemon| {
                 let state = daemon.node.state();
-                state.is_being_switched_on(host) && !self.hanging_stores_block(state)
-                    || state.victims().any(|(id, victim)| id == host && !victim.no_method)
+                let is_fenced = state.victims().any(|(id, victim)| id == host && !victim.no_method);
+                (is_fenced || state.is_being_switched_on(host)) && !self.hanging_stores_block(state)
             };
             let quorate = self.hosts.values().filter_map(|h| h.daemon.as_ref()).filter(|daemon| daemon.node.quorate());
             if !quorate.into_iter().any(cares) {

@@ -57,6 +57,7 @@ pub(crate) enum DaemonEvent {
     Timer { generation: u64 },
     Report,
     Config,
+    LeavingIsOverdue,
     VmExecutor(Box<VmExecutorEvent>),
     ResourceExecutor(Box<ResourceExecutorEvent>),
     Fence(Box<FenceExecutorEvent>),
@@ -426,6 +427,7 @@ impl Sim {
                     self.node_event(host, Event::RingQuorum { ring, quorate });
                 }
             }
+            DaemonEvent::LeavingIsOverdue => self.daemon_left(host),
             DaemonEvent::Written => self.written(host),
             DaemonEvent::MarkedIncomplete => self.node_event(host, Event::MarkedIncomplete),
             DaemonEvent::Timer { generation } => {

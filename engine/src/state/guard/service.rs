@@ -77,7 +77,7 @@ fn judge_start(
         return Some((invariant, format!("it is to start on {here}, and {there} may have it")));
     }
     // A guest that stands still goes on also on a host that is leaving, and then leaves that host.
-    let goes_on = after.resumes && overview.context.has(Rule::HaltedGuestsKeepTheirHost);
+    let goes_on = after.resumes && overview.context.has(Rule::SearchesKeepTheirHost);
     if !(overview.membership.is_online(owner) || goes_on && overview.membership.is_present(owner)) {
         return Some((
             Invariant::S2,

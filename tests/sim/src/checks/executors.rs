@@ -174,7 +174,7 @@ impl Sim {
         let Some(h) = self.hosts.get(&host) else { return };
         let Some(state) = h.daemon.as_ref().map(|daemon| daemon.node.state()) else { return };
         let ours = state.services().filter(|(_, record)| !record.frozen && record.phase.owner() == Some(host));
-        let ours = ours.filter(|(_, record)| !self.leaves_halted_guest(host, &record.phase));
+        let ours = ours.filter(|(_, record)| !self.leaves_during_search(host, &record.phase));
         // Belay needs a moment to notice what was started by hand.
         let quorate_since = h.daemon.as_ref().and_then(|daemon| daemon.quorate_since).unwrap_or(self.now);
         let known = |domain: &SimDomain| !domain.by_hand || domain.since.max(quorate_since) + 2000 < self.now;

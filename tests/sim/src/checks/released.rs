@@ -7,7 +7,7 @@ use belay_engine::node::PersistRecord;
 use belay_engine::state::State;
 use belay_engine::state::membership::record::NodeRecord;
 use belay_engine::state::services::record::ServiceRecord;
-use belay_proto::entry::{ClusterRequest, GoneReason, Request, What};
+use belay_proto::entry::{ClusterRequest, Request, What};
 use belay_proto::history::{EventName, HistoryEvent};
 use belay_proto::{Code, NodeId, Protocol, Rule, ServiceName, Span};
 
@@ -29,10 +29,9 @@ impl Sim {
         })
     }
 
-    /// With 0.2.0, a host shuts down during the search for a guest that stands still there.
-    pub(crate) fn leaves_halted_guest(&self, host: NodeId, phase: &Phase) -> bool {
-        self.lacks_rule(host, Rule::HaltedGuestsKeepTheirHost)
-            && matches!(phase, Phase::Seeking { left: GoneReason::Halted, .. })
+    /// With 0.2.0, a host shuts down during the search for a VM that is still there.
+    pub(crate) fn leaves_during_search(&self, host: NodeId, phase: &Phase) -> bool {
+        self.lacks_rule(host, Rule::SearchesKeepTheirHost) && matches!(phase, Phase::Seeking { .. })
     }
 
     /// A guard does not believe the answer of a host that is to be fenced on request, and freezes the service.

@@ -1,7 +1,7 @@
 //! Power, crashes, freezes and restarts of hosts and daemons.
 
 use crate::chaos::lasting::Broken;
-use crate::sim::{HostEvent, Sim, SimEvent, WorldEvent};
+use crate::sim::{DaemonEvent, HostEvent, Sim, SimEvent, WorldEvent};
 use crate::upgrades::Build;
 use crate::world::resources::Resources;
 use belay_engine::node::Event;
@@ -201,6 +201,10 @@ impl Sim {
         let told = self.shuts_down(host) && how != Departure::ShutDown;
         if !told && self.daemon(host).is_some_and(|daemon| daemon.frozen.is_none()) {
             self.trace.fault(self.now, &format!("the daemon of node{host} leaves ({how:?})"));
+            if how == Departure::Stop {
+                // `--stop-timeout` of the real daemon.
+                self.daemon_after(host, 300_000, DaemonEvent::LeavingIsOverdue);
+            }
             self.node_event(host, Event::Leave { how });
         }
     }
