@@ -215,6 +215,9 @@ impl Sim {
     pub(crate) fn applied(&mut self, host: NodeId, quorate: bool, record: &PersistRecord) {
         self.excuse_lost_entries(host, record);
         self.note_fenced_boots(host);
+        if let What::Carried { vm, .. } = &record.entry.what {
+            self.local_state.reported.insert(domain_of(vm).to_owned(), record.index);
+        }
         let Some(daemon) = self.daemon(host) else { return };
         let opens_term = matches!(record.entry.what, What::View(_));
         if !quorate && !daemon.node.quorate() {
@@ -398,6 +401,8 @@ impl Sim {
     pub(crate) fn note_report(&mut self, host: NodeId, what: &What) {
         // No event says that storage is back on a host where no VM uses it. The next checks find that, and a VM may fail back.
         self.facts.late_causes += u32::from(matches!(what, What::Checked { found: Some(_), .. }));
+        // If the event was lost, the next list shows that a guest goes on.
+        self.facts.late_causes += u32::from(matches!(what, What::Observation { seen: Seen::Resumed, .. }));
         // A guest that died during its start has failed to start. The next try is no restart.
         if let What::Outcome { service, outcome: WorkOutcome::StartFailed { .. }, .. } = what {
             self.facts.restarts_in_place.remove(service);

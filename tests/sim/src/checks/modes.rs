@@ -116,7 +116,8 @@ impl Sim {
         }
         // A VM that stays must say why, and the reason must be true.
         let has_room = self.ids().into_iter().any(|node| takes(node) && violated_rule(state, name, node).is_none());
-        let can_move = has_room && !(name.is_tree() && dependency_is_down(state, name));
+        let can_move =
+            has_room && !(name.is_tree() && dependency_is_down(state, name)) && !self.is_in_the_way(state, name);
         (!is_blocked || can_move)
             .then(|| format!("{name} is still on node{owner}, which is to be empty: {:?}", record.moves.waits))
     }

@@ -90,8 +90,10 @@ impl Sim {
                     self.write(host, Write::Promise(term));
                 }
                 Action::Propose(message) => {
-                    if let RingMessage::Persisted { index, .. } = message {
-                        self.check_stored_entry(host, index);
+                    if let RingMessage::Persisted { index, on_disk, .. } = message {
+                        // One of two hosts needs no mark. It goes on from memory until its store has a state that it took over.
+                        let stored = if self.shape.two_node { on_disk.unwrap_or(index) } else { index };
+                        self.check_stored_entry(host, stored);
                     }
                     self.propose(host, message);
                 }

@@ -10,9 +10,9 @@ use crate::sim::{DaemonEvent, Sim};
 use crate::world::vm_executor::{VmExecutorEvent, done};
 use belay_driver::vm::NoticeKind;
 use belay_engine::state::State;
-use belay_proto::NodeId;
 use belay_proto::agent::{AgentEvent, Answer, FaultKind};
 use belay_proto::local_state::{self, Carried, Part};
+use belay_proto::{Index, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The parts that the simulator has. The others are like one of these.
@@ -25,6 +25,8 @@ pub(crate) struct LocalState {
     next_change_ms: u64,
     /// The newest TPM that the cluster had of each VM when it started the VM.
     known: BTreeMap<String, u64>,
+    /// The last entry with a part of each VM.
+    pub(crate) reported: BTreeMap<String, Index>,
     /// Two copies of these ran, or an administrator started them from files that were left on a host.
     exempt: BTreeSet<String>,
 }
@@ -76,8 +78,11 @@ impl Sim {
         let known = had.carried.get(&Part::Tpm).and_then(number);
         let tpm = if had.ran_here { own.or(known) } else { known.or(own) };
         let tpm = tpm.unwrap_or_else(|| self.next_number());
+        // A power failure may undo a report that no majority has stored yet, as if the guest had changed its TPM a moment later.
+        let is_stored =
+            self.local_state.reported.get(name).is_none_or(|at| self.facts.committed.range(at..).next().is_some());
         let newest = self.local_state.known.entry(name.to_owned()).or_default();
-        *newest = known.max(Some(*newest)).unwrap_or_default();
+        *newest = (*newest).max(if is_stored { known.unwrap_or_default() } else { 0 });
         let newest = *newest;
         // With `two_node`, each host may be quorate with a history of its own.
         if tpm < newest && !self.shape.two_node && !self.local_state.exempt.contains(name) {
