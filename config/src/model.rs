@@ -18,7 +18,7 @@ pub use fence_agents::ReservationKey;
 pub use fence_flaws::{FenceFlaw, FlawKind};
 pub use known_agents::{FenceEffect, KnownAgent, OffStatus};
 pub use notifications::Notifications;
-pub use placement::{Affinity, Placement};
+pub use placement::{Affinity, OnBadHealth, Placement};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -306,6 +306,8 @@ pub struct Policy {
     pub depend: Option<ServiceName>,
     /// `@depend_mode`.
     pub depend_mode: DependMode,
+    /// `@requires_units`: the units of systemd that must be active on its host.
+    pub requires_units: Vec<String>,
     /// `@guest_shutdown`: what to do when it ends by itself without an error, like a guest that powers off.
     pub guest_shutdown: GuestShutdown,
     /// `@on_shutdown`: what happens to it before its host shuts down; by default what `placement` says.

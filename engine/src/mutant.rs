@@ -140,6 +140,10 @@ mutants! {
     ArmedWithoutDelay,
     /// A service that left a host for its maintenance does not return.
     HomeForgotten,
+    /// VMs stay on a host that has lost their network.
+    HealthMovesNothing,
+    /// A service is placed on a host where a unit that it requires is not active.
+    UnitsIgnored,
     /// A host is reported empty while services are left there.
     DrainedTooEarly,
     /// A host starts more services at once than allowed.

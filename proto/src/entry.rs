@@ -11,6 +11,7 @@ use crate::corosync::CorosyncFile;
 use crate::definition::DefinitionText;
 use crate::disks::KnownDisks;
 use crate::facts::{Delays, HostFacts, Size};
+use crate::health::{HealthReport, NetworksByDomain, Tap};
 use crate::ids::{BootId, Incarnation, Index, NodeId, OwnershipEpoch, RequestId, Term};
 use crate::local_state::{Carried, Part};
 use crate::name::ServiceName;
@@ -134,6 +135,12 @@ pub enum What {
     },
     /// The longest delays on the proposer since the beginning of the day have grown.
     Delays(Delays),
+    /// What the proposer sees of its networks, its hardware and its units. This replaces the last report.
+    Health(Arc<HealthReport>),
+    /// VMs that run on the proposer have other networks than the cluster knows.
+    Networks(NetworksByDomain),
+    /// The proposer has put a tap device back into its bridge.
+    TapPutBack(Tap),
     /// Storage hangs on the proposer, or answers again. This replaces the last report.
     StorageHangs {
         /// The kind of services.

@@ -15,6 +15,7 @@ pub mod disks;
 pub mod entry;
 pub mod facts;
 pub mod hash;
+pub mod health;
 pub mod history;
 pub mod hook;
 pub mod ids;

@@ -98,6 +98,11 @@ pub enum ClusterRequest {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         reason: String,
     },
+    /// What was found about the health of a host does not count any more (`belay node trust`).
+    Trust {
+        /// The host.
+        node: NodeId,
+    },
     /// Fence no host and recover no service for a time, for example for work on the network.
     Disarm {
         /// The duration. The cluster is armed again afterwards.
@@ -299,6 +304,7 @@ impl ClusterRequest {
             Self::Lock {} => "lock",
             Self::Unlock {} => "unlock",
             Self::SetMode { mode, .. } => mode.verb(),
+            Self::Trust { .. } => "trust",
             Self::Disarm { .. } => "disarm",
             Self::Arm {} => "arm",
             Self::AcknowledgeFence { .. } => "acknowledge fencing",
@@ -369,6 +375,7 @@ crate::since! {
         LOCAL_STATE: UseDisk { vm, target, file, format };
         POWER: ShutDown {}, CancelShutdown {};
         TRUST: Renew {}, ReportRenewal { round, progress };
+        V0_3: Trust { node };
     }
     enum NodeMode { FIRST: Active, Maintenance, Standby; }
 }

@@ -150,6 +150,8 @@ rules! {
         HostsVoteUntilFenced,
         /// A host gave up for its storage only if a started VM hung there, and also if most hosts had the same trouble.
         StorageTroubleIsWeighed,
+        /// Placement ignored the networks, the hardware, the losses and the units of hosts.
+        HostHealthCounts,
         /// VMs waited for a silent hypervisor without a limit. A migration could begin there, and did not end without its target.
         SilenceHasAnEnd,
         /// A fence method that seemed wrong was not read, and a new boot did not clear it after a fencing on request.

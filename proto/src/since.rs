@@ -158,7 +158,7 @@ macro_rules! without_parts {
     )+};
 }
 
-without_parts!(bool, u8, u32, u64, i64, String, DefinitionText, Span, Timestamp, Protocol);
+without_parts!(bool, u8, u16, u32, u64, i64, String, DefinitionText, Span, Timestamp, Protocol);
 without_parts!(BootId, Incarnation, Index, NodeId, OwnershipEpoch, RequestId, Term);
 
 macro_rules! with_items {

@@ -7,11 +7,13 @@ use crate::shared::config::findings::cluster_of;
 use crate::shared::config::hosts::{add_node, remove_with_own_devices};
 use crate::shared::config::{host_file, quorum};
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::ask;
+use crate::shared::daemon::{ask, named_member};
+use crate::shared::request::run_for_cluster;
 use crate::shared::tables;
 use belay_config::corosync;
 use belay_config::edit::Subject;
 use belay_config::model::{Device, Method};
+use belay_proto::ClusterRequest;
 use belay_proto::control::MemberStatus;
 use clap::Subcommand;
 use std::path::Path;
@@ -57,6 +59,17 @@ Examples:
         #[command(flatten)]
         approval: Approval,
     },
+    /// Give VMs to a host again that Belay avoids for its health
+    #[command(after_help = "\
+Belay forgets the host's crashes, and VMs return at once. What is still wrong
+with its networks or its hardware does not count until it has ended or got worse.
+
+Example:
+  belay node trust node2      after its repair")]
+    Trust {
+        /// The host
+        name: String,
+    },
     /// Remove a host, also from the failover domains
     #[command(after_help = "\
 All other hosts forget it at once, and no VM is touched.
@@ -75,10 +88,14 @@ pub(super) fn run(socket: &Path, command: NodeCommand, console: &mut Console) ->
     if let NodeCommand::List = command {
         return list(socket, console);
     }
+    if let NodeCommand::Trust { name } = &command {
+        let node = named_member(&ask(socket, console)?.1, name)?.id;
+        return run_for_cluster(socket, ClusterRequest::Trust { node }.into(), console);
+    }
     let changes_quorum = !matches!(command, NodeCommand::Set { .. });
     let old = InForce::ask(socket)?;
     let (edits, approval, steps) = match command {
-        NodeCommand::List => return Ok(0),
+        NodeCommand::List | NodeCommand::Trust { .. } => return Ok(0),
         NodeCommand::Set { name, settings, approval } => (set(&Subject::Node(name), settings), approval, String::new()),
         NodeCommand::Add { name, settings, fence, approval } => {
             let methods = fence.iter().map(|text| method(text)).collect::<Result<_, _>>()?;

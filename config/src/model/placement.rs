@@ -3,7 +3,8 @@
 use super::OnShutdown;
 use belay_proto::{ServiceName, Span};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
 /// `rm/placement`: limits and rules for all services.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,8 +23,23 @@ pub struct Placement {
     pub shutdown_timeout: Span,
     /// How long a VM that was stopped for a reboot waits for its host before it starts elsewhere.
     pub return_timeout: Span,
+    /// Whether VMs leave a host that is no good for them.
+    pub health: OnBadHealth,
+    /// The gateways of networks for guests, by the name of the network, or by `NAME.VLAN`.
+    pub gateways: BTreeMap<String, Ipv4Addr>,
     /// `affinity` and `anti-affinity`, in document order.
     pub affinities: Vec<Affinity>,
+}
+
+/// What happens to the VMs of a host that has lost their network, or whose hardware fails.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum OnBadHealth {
+    /// They migrate to a better host.
+    #[default]
+    Migrate,
+    /// They stay.
+    Alarm,
 }
 
 impl Placement {

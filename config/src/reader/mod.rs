@@ -26,6 +26,7 @@ mod fence_daemon;
 mod fencing;
 mod fields;
 mod findings;
+mod health;
 mod machine;
 mod members;
 mod names;

@@ -5,11 +5,11 @@
 use super::fields::Model;
 use super::findings::{Findings, quoted};
 use super::names::Names;
-use super::schema;
 use super::setting::Value;
 use super::values::Values;
 use super::vms::Elements;
 use super::xml::{self, Xml};
+use super::{health, schema};
 use crate::model::{Affinity, Placement};
 use belay_proto::ServiceName;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,9 @@ pub(super) fn read<'a>(rm: &[Xml<'a>], vms: &Elements<'_>, findings: &mut Findin
     let Some(element) = schema::single(rm, "placement", findings) else {
         return (placement, places);
     };
-    placement.read_all(&mut Values::of(element, findings));
+    let mut values = Values::of(element, findings);
+    placement.read_all(&mut values);
+    placement.gateways = health::gateways(&mut values);
     let mut lines: BTreeMap<String, usize> = BTreeMap::new();
     let names = Names::of(vms);
     for element in rules(element) {

@@ -4,7 +4,7 @@ use super::fields::Model;
 use super::findings::{Findings, quoted};
 use super::values::Values;
 use super::xml::Xml;
-use super::{schema, tables};
+use super::{health, schema, tables};
 use crate::model::{FailoverDomain, Policy, Recovery};
 use belay_proto::Span;
 use std::collections::BTreeMap;
@@ -16,6 +16,7 @@ pub(super) fn read(mut values: Values<'_, '_, '_>, domains: &BTreeMap<String, Fa
         match row.name {
             "domain" => policy.domain = domain(&mut values, domains),
             "exclusive" => policy.exclusive = exclusive(&mut values),
+            "requires_units" => policy.requires_units = health::required_units(&mut values),
             "max_restarts" => {
                 restarts(&mut values, &mut policy);
                 if values.kind() == "vm" {

@@ -204,7 +204,13 @@ rows! { Placement {
     "shutdown_timeout" new: Duration => shutdown_timeout = Span::seconds(300);
     /// How long a VM with `return` waits for its host before it starts elsewhere.
     "return_timeout" new: Duration => return_timeout = Span::seconds(600);
-} other fields { affinities }}
+    /// What happens to the VMs of a host that is [no good for guests](host-health.md). `migrate`: they migrate to a better host.
+    /// `alarm`: they stay.
+    "health" new: Words(&["migrate", "alarm"], "write migrate to move VMs off an unhealthy host, or alarm to leave them") => health;
+    /// The gateways of networks for guests in which the hosts have no route: `gateways="br0=192.0.2.1 lan.20=198.51.100.1"`. Each
+    /// name is that of a bridge or of a network of libvirt, with the VLAN after a dot if definitions name one.
+    "gateways" new: Text;
+} other fields { affinities, gateways }}
 
 rows! { Affinity {
     /// The rule's name. It must be unique.
@@ -253,12 +259,15 @@ rows! { Policy {
         &["hard", "soft"],
         "hard stops the VM when the other one stops, soft only lets it wait for the start",
     ) => depend_mode;
+    /// The VM starts only on a host where these [units of systemd](host-health.md#units-that-a-vm-needs) are active:
+    /// `requires_units="dlm srv-vms.mount"`.
+    "requires_units" new: Text;
     /// The VM's memory, for placement. Without it, the maximum in its definition counts.
     "memory" new: Memory(256..1 << 19) => memory_mib;
     /// The VM's virtual CPUs, for placement. Without it, the maximum in its definition counts.
     "vcpus" new: PROCESSORS => vcpus;
 } other fields {
-    domain, exclusive, depend,
+    domain, exclusive, depend, requires_units,
     start_timeout = Span::seconds(300), stop_timeout = Span::seconds(120), migrate_timeout = Span::seconds(600)
 }}
 

@@ -1,5 +1,5 @@
 use super::{found, model, said, with, with_rm};
-use belay_config::model::{Affinity, OnShutdown, Placement};
+use belay_config::model::{Affinity, OnBadHealth, OnShutdown, Placement};
 use belay_proto::{ServiceName, Span};
 
 /// Three VMs and, in line 9, a placement with these attributes and rules.
@@ -24,10 +24,22 @@ fn a_file_without_placement_has_its_defaults() {
 }
 
 #[test]
+fn a_wrong_gateway_or_unit_is_named_and_the_others_count() {
+    let text = placement("gateways='br0=192.0.2.1, br0=192.0.2.2 br1 br2=gw =192.0.2.3'", "");
+    assert_eq!(model(&text).placement.gateways, [("br0".to_owned(), [192, 0, 2, 1].into())].into());
+    assert_eq!(said(&text).len(), 4);
+
+    let text = with_rm("<vm name='a' path='/v' requires_units='srv.mount,dlm --now dlm.service dev-drbd0.device'/>");
+    let units = model(&text).policy(&ServiceName::vm("a").unwrap()).unwrap().requires_units.clone();
+    assert_eq!(units, ["dev-drbd0.device", "dlm.service", "srv.mount"]);
+    assert_eq!(said(&text), ["warning: '--now' is not the name of a unit, and is ignored"]);
+}
+
+#[test]
 fn limits_and_rules_reach_the_model_in_order() {
     let text = placement(
         "overcommit='1' cpu_ratio='2' max_starts='3' max_migrations='1' on_shutdown='stop' shutdown_timeout='90' \
-         return_timeout='2m'",
+         return_timeout='2m' health='alarm' gateways='lan.20=192.0.2.1'",
         "<anti-affinity name='apart' vms='vm:a, c' required='1'/><affinity name='near' vms='b a'/>",
     );
     assert_eq!(found(&text), Vec::<String>::new());
@@ -38,6 +50,8 @@ fn limits_and_rules_reach_the_model_in_order() {
         max_starts: 3,
         max_migrations: 1,
         on_shutdown: OnShutdown::Stop,
+        health: OnBadHealth::Alarm,
+        gateways: [("lan.20".to_owned(), [192, 0, 2, 1].into())].into(),
         shutdown_timeout: Span::seconds(90),
         return_timeout: Span::seconds(120),
         affinities: vec![

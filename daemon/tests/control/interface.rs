@@ -158,6 +158,7 @@ fn requests() -> Vec<Request> {
         ClusterRequest::CheckVms {}.into(),
         ClusterRequest::AcknowledgeFence { node: NodeId(3) }.into(),
         ClusterRequest::Fence { node: NodeId(3) }.into(),
+        ClusterRequest::Trust { node: NodeId(3) }.into(),
         ClusterRequest::Unfence { node: NodeId(3) }.into(),
         ClusterRequest::AwaitDown { node: NodeId(3), failed_ago: Span::seconds(2) }.into(),
         ClusterRequest::Configure {

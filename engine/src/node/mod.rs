@@ -120,6 +120,8 @@ impl Node {
                 }
             }
             Event::Report(what) => replica.report(step, what),
+            Event::Health(report) => chores.health.sees(replica, step, report),
+            Event::Networks(networks) => chores.health.has_networks(networks),
             Event::ConfigFile { version, text } => match chores.file.read(replica, version, text) {
                 Ok(config) => replica.set_own_file(config),
                 Err(refusal) => chores.file.refuse(replica, step, refusal),
@@ -177,6 +179,7 @@ impl Node {
             chores.ring_stop.tell_that_ring_runs(replica, step);
             heartbeat::report_wall_clock(replica, step);
             replica.probe_store(step);
+            chores.health.compare(replica, step);
             chores.hypervisor.restart_if_due(replica, step);
             chores.cut_off.restart_if_due(replica, step);
         }

@@ -5,6 +5,7 @@ use crate::work::Assignments;
 use crate::work::CorosyncWork;
 use belay_proto::control::Verdict;
 use belay_proto::entry::{Departure, Entry, Request, What};
+use belay_proto::health::{HealthReport, NetworksByDomain, Watchlist};
 use belay_proto::history::{HistoryEvent, Severity};
 use belay_proto::ring::{RingId, RingMessage};
 use belay_proto::{
@@ -134,6 +135,10 @@ pub enum Event {
     },
     /// A driver reports.
     Report(What),
+    /// What this host sees of its networks, its hardware and its units has changed.
+    Health(HealthReport),
+    /// The networks of the domains that run here have changed. These are all of them.
+    Networks(NetworksByDomain),
     /// The local `cluster.conf` is new or changed, and valid.
     ConfigFile {
         /// Its `config_version`.
@@ -209,6 +214,8 @@ pub enum Action {
     /// Write `corosync.conf`, and report it as [`What::CorosyncFile`] if it differs from the last report; then ask corosync
     /// to read it, if this work says so, and report [`What::CorosyncRead`].
     MaintainCorosync(CorosyncWork),
+    /// Watch this from now on, and report [`Event::Health`] and [`Event::Networks`].
+    WatchHealth(Watchlist),
     /// Keep a copy of this definition of a VM.
     KeepDefinition {
         /// The VM.

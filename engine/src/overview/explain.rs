@@ -22,7 +22,11 @@ impl<'a> Overview<'a> {
             host.obstacle.map(|what| self.in_words(name, host.node, what)).or(everywhere.clone()).unwrap_or_default()
         };
         let weighed = self.weigh(name, record, policy, &input).into_iter();
-        let lacks = |host: &Weighed| self.lacks(name, host.node).map(|finding| finding.text.clone());
+        let lacks = |host: &Weighed| {
+            self.lacks(name, host.node)
+                .map(|finding| finding.text.clone())
+                .or_else(|| self.weakness_words(name, host.node))
+        };
         weighed.map(|host| HostVerdict { node: host.node, obstacle: words(host), lacks: lacks(&host) }).collect()
     }
 
@@ -34,7 +38,7 @@ impl<'a> Overview<'a> {
             .or_else(|| Some(format!("{} is in its way", place(record.tree.unmanaged.keys().next()?))))
     }
 
-    /// What other services on a host keep this one from it, for a request that names the host. A host that has not
+    /// What other services on a host, or its units, keep this one from it, for a request that names the host. A host that has not
     /// reported yet what runs there has no such obstacle.
     pub(crate) fn no_room_on(
         self,
@@ -42,7 +46,7 @@ impl<'a> Overview<'a> {
         record: &ServiceRecord,
         node: NodeId,
     ) -> Option<(Obstacle, String)> {
-        self.against(name, record, node, None).filter(|(what, _)| what.is_about_room())
+        self.against(name, record, node, None).filter(|(what, _)| what.is_about_room() || *what == Obstacle::Unit)
     }
 
     /// The first obstacle on a host, for a request that names the host. A service that migrates from a host takes its
@@ -78,7 +82,11 @@ impl<'a> Overview<'a> {
         let Some(input) = self.placement_input() else { return no_member() };
         let weighed = self.weigh(name, record, policy, &input);
         let about_room = weighed.iter().any(|host| host.obstacle.is_some_and(Obstacle::is_about_room));
-        if about_room { self.no_place(name, policy, &weighed).words(self.context) } else { no_member() }
+        if about_room || !kept_by(&weighed, Obstacle::Unit).is_empty() {
+            self.no_place(name, policy, &weighed).words(self.context)
+        } else {
+            no_member()
+        }
     }
 
     /// An obstacle as a sentence about the host.
@@ -94,6 +102,14 @@ impl<'a> Overview<'a> {
             Obstacle::Mode(NodeMode::Standby) => format!("{here} is in standby"),
             Obstacle::Mode(_) => format!("{here} is in maintenance"),
             Obstacle::Domain => format!("its restricted failover domain does not contain {here}"),
+            Obstacle::Unit => {
+                let unit =
+                    self.context.policy(name).and_then(|policy| self.missing_unit(policy, node)).unwrap_or_default();
+                match self.membership.get(node).and_then(|host| host.health.has_unit(unit)) {
+                    Some(_) => format!("{unit} is not active on {here}"),
+                    None => format!("{here} has not said yet whether {unit} is active"),
+                }
+            }
             Obstacle::Suspect(other) => {
                 format!("a copy may have been left on {}, so it may not start on {here}", self.context.node_name(other))
             }
@@ -156,6 +172,12 @@ impl<'a> Overview<'a> {
         let cut_off = kept_by(weighed, Obstacle::CutOff);
         if about_room.is_empty() && !cut_off.is_empty() {
             return CannotStart::new(Code::Domain, Hindrance::Storage).with(self.context.node_names(&cut_off));
+        }
+        let without_unit = kept_by(weighed, Obstacle::Unit);
+        if about_room.is_empty() && !without_unit.is_empty() {
+            let parts: Vec<String> =
+                without_unit.iter().take(NAMED).map(|id| self.in_words(name, *id, Obstacle::Unit)).collect();
+            return CannotStart::new(Code::Depend, Hindrance::Units).with(parts.join(", "));
         }
         let Some(first) = about_room.first().and_then(|host| host.obstacle) else {
             return self.no_member_available(policy, weighed);

@@ -2,6 +2,7 @@
 
 mod depend;
 mod explain;
+mod health;
 mod left;
 mod rules;
 mod turns;
@@ -17,7 +18,8 @@ use crate::state::services::Services;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::{CannotStart, Hindrance};
 use belay_config::model::{Policy, Service};
-use belay_proto::{Code, NodeId, NodeMode, ServiceName, Size};
+use belay_proto::{Code, NodeId, NodeMode, Rule, ServiceName, Size};
+pub(crate) use health::Stays;
 pub(crate) use left::Left;
 pub(crate) use turns::Turns;
 
@@ -106,7 +108,12 @@ impl<'a> Overview<'a> {
             let takes_trees = unavailable.is_some() && node.takes_trees();
             (id, Host { unavailable, takes_trees, load, in_trouble, memory_mib, cpus, memory_limit, vcpu_limit })
         };
-        Some(Input::new(config.clone(), self.context.rules().clone(), self.membership.iter().map(host).collect()))
+        let input =
+            Input::new(config.clone(), self.context.rules().clone(), self.membership.iter().map(host).collect());
+        if self.context.rules().units().is_empty() || !self.context.has(Rule::HostHealthCounts) {
+            return Some(input);
+        }
+        Some(input.with_units(self.membership.iter().map(|(id, node)| (id, node.health.report.clone())).collect()))
     }
 
     /// Removes a service from the input, so that it does not stand in its own way.
@@ -147,7 +154,7 @@ impl<'a> Overview<'a> {
 
     /// Ranks every host for a service that is not counted in the input.
     fn weigh(self, name: &ServiceName, record: &ServiceRecord, policy: &Policy, input: &Input) -> Vec<Weighed> {
-        input.weigh(&record.wanted(name, policy), &self.companions(name, input), &self.unfit_hosts(name))
+        input.weigh(&record.wanted(name, policy), &self.companions(name, input), &self.doubts(name))
     }
 
     /// The services that must run on the same host as this one and wait for a host too, if none of them has one yet.

@@ -49,7 +49,7 @@ impl<'a> Overview<'a> {
         };
         let companions: Vec<Wanted<'r>> = others.into_iter().filter_map(wanted).collect();
         let first = Wanted { tried: failed_on, ..record.wanted(name, self.context.policy(name)?) };
-        let mut weighed = input.weigh(&first, &companions, &self.unfit_hosts(name));
+        let mut weighed = input.weigh(&first, &companions, &self.doubts(name));
         weighed.retain(|host| !input.splits(&first, &companions, host.node));
         best(&weighed)
     }

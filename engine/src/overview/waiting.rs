@@ -147,6 +147,8 @@ impl Overview<'_> {
         node.is_some_and(|node| answers(node) && node.storage.is_open() && node.mode == NodeMode::Active)
             && !self.context.goes_down()
             && self.context.allows(policy, owner)
+            // A daemon that has just started does not know its units yet.
+            && !policy.requires_units.iter().any(|unit| node.and_then(|node| node.health.has_unit(unit)) == Some(false))
             && self.dependency_missing(policy).is_none()
             // A copy on another host must be gone first, and so must one that a failed stop may have left there.
             && (record.extra_copies.is_empty() || mutant::is(Mutant::InPlaceBesideCopies))

@@ -55,7 +55,9 @@ impl Input {
         host.memory_free().is_some_and(|free| memory > free)
             || host.vcpus_free().is_some_and(|free| vcpus > free)
             || all().any(|service| {
-                !permits(&self.config, service.policy, node) || self.broken_rule(service, node).is_some()
+                !permits(&self.config, service.policy, node)
+                    || self.lacks_unit(service.policy, node)
+                    || self.broken_rule(service, node).is_some()
             })
     }
 }

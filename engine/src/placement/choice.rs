@@ -2,7 +2,7 @@
 //!
 //! The order of hosts without an obstacle: not the one where the service just failed; one that has
 //! all that the service needs, by its last check; one with room for all services
-//! that must run with it; one whose disk is not full; the better one by its failover domain; fewer broken preferences; a
+//! that must run with it; the healthier one; one whose disk is not full; the better one by its failover domain; fewer broken preferences; a
 //! smaller share of its memory and CPUs in use; fewer services; the lower id.
 
 use super::domain::{Preference, permits};
@@ -11,7 +11,7 @@ use crate::abilities::Abilities;
 use crate::mutant::{self, Mutant};
 use belay_proto::{Code, NodeId, NodeMode};
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Why a service cannot start on a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub enum Obstacle {
     Mode(NodeMode),
     /// The service's restricted failover domain does not contain it.
     Domain,
+    /// A unit that the service requires is not active there.
+    Unit,
     /// A failed stop may have left a copy on this other host.
     Suspect(NodeId),
     /// The service is exclusive, and other services run there.
@@ -63,7 +65,7 @@ impl Obstacle {
             Self::NotReady | Self::CutOff => Code::Again,
             Self::Mode(_) | Self::Domain | Self::Memory { .. } | Self::Vcpus { .. } => Code::Domain,
             Self::Suspect(_) => Code::Fencing,
-            Self::NotEmpty | Self::Exclusive | Self::Together(_) | Self::Apart(_) => Code::Depend,
+            Self::Unit | Self::NotEmpty | Self::Exclusive | Self::Together(_) | Self::Apart(_) => Code::Depend,
             Self::Tried => Code::Failure,
         }
     }
@@ -82,10 +84,35 @@ impl Obstacle {
             | Self::CutOff
             | Self::Mode(_)
             | Self::Domain
+            | Self::Unit
             | Self::Suspect(_)
             | Self::Tried => false,
         }
     }
+}
+
+/// What the health of a host means for a service. The greater one is worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Weakness {
+    /// It had a problem a short time ago.
+    Recovers,
+    /// It has a problem for which no VM leaves.
+    Avoided,
+    /// VMs leave it for its hardware.
+    FailingHardware,
+    /// The gateway of one of the service's networks does not answer there.
+    NoGateway,
+    /// One of those networks does not work there.
+    NoNetwork,
+}
+
+/// What speaks against hosts. They only come last, because a finding may be wrong, and a bad host is better than none.
+#[derive(Clone, Debug, Default)]
+pub struct Doubts {
+    /// The hosts that seem to lack something for the service.
+    pub unfit: BTreeSet<NodeId>,
+    /// The hosts that are not healthy.
+    pub weak: BTreeMap<NodeId, Weakness>,
 }
 
 /// The result for one host.
@@ -99,22 +126,22 @@ pub struct Weighed {
 }
 
 /// The smallest rank is the best.
-type Rank = (bool, bool, bool, bool, Reverse<Preference>, u32, u64, u32);
+type Rank = (bool, bool, bool, Option<Weakness>, bool, Reverse<Preference>, u32, u64, u32);
 
 impl Input {
     /// Ranks every host for a service that is not counted in the input. The services in `companions` wait for a host
-    /// too, and must get the same one. The `unfit` hosts seem to lack something for the service. They come last, because
-    /// the check may be wrong.
+    /// too, and must get the same one.
     #[must_use]
-    pub fn weigh(&self, wanted: &Wanted<'_>, companions: &[Wanted<'_>], unfit: &BTreeSet<NodeId>) -> Vec<Weighed> {
+    pub fn weigh(&self, wanted: &Wanted<'_>, companions: &[Wanted<'_>], doubts: &Doubts) -> Vec<Weighed> {
         let weighed = |(node, host): (&NodeId, &super::Host)| {
             let obstacle = self.obstacle(wanted, *node);
             // The rank of a host with an obstacle is never used.
             let splits = obstacle.is_none() && self.splits(wanted, companions, *node);
             let rank = (
                 wanted.avoid == Some(*node),
-                unfit.contains(node),
+                doubts.unfit.contains(node),
                 splits,
+                doubts.weak.get(node).copied(),
                 host.in_trouble,
                 Reverse(self.preference(wanted.policy, *node, wanted.owner)),
                 self.broken_preferences(wanted.name, *node),
@@ -142,6 +169,7 @@ impl Input {
                 wanted.suspects.iter().find(|id| **id != node).map(|id| Obstacle::Suspect(*id))
             })
             .or_else(|| wanted.tried.contains(&node).then_some(Obstacle::Tried))
+            .or_else(|| self.lacks_unit(wanted.policy, node).then_some(Obstacle::Unit))
             .or_else(|| self.no_room(wanted, node))
     }
 
@@ -221,7 +249,7 @@ mod tests {
         let (policy, none, c) = (Policy::default(), BTreeSet::new(), vm("c"));
         let mut input = hosts([100, 1000, 1000]);
         input.add(&vm("a"), None, Size { memory_mib: 10, vcpus: 1 }, NodeId(2));
-        let weighed = input.weigh(&wanted(&c, 500, &policy, &none), &[], &none);
+        let weighed = input.weigh(&wanted(&c, 500, &policy, &none), &[], &Doubts::default());
         assert_eq!(best(&weighed), Some(NodeId(3)));
         assert_eq!(weighed[0].obstacle, Some(Obstacle::Memory { needs: 500, free: 100 }));
     }
@@ -231,7 +259,7 @@ mod tests {
         let (policy, none, a, b) = (Policy::default(), BTreeSet::new(), vm("a"), vm("b"));
         let input = hosts([100, 100, 200]);
         let (first, second) = (wanted(&a, 80, &policy, &none), wanted(&b, 80, &policy, &none));
-        assert_eq!(best(&input.weigh(&first, &[], &none)), Some(NodeId(1)));
-        assert_eq!(best(&input.weigh(&first, &[second], &none)), Some(NodeId(3)));
+        assert_eq!(best(&input.weigh(&first, &[], &Doubts::default())), Some(NodeId(1)));
+        assert_eq!(best(&input.weigh(&first, &[second], &Doubts::default())), Some(NodeId(3)));
     }
 }

@@ -6,8 +6,10 @@
 use super::choice::Obstacle;
 use super::loads::{Tie, Ties};
 use super::rules::Rules;
+use crate::mutant::{self, Mutant};
 use belay_config::Validated;
 use belay_config::model::Policy;
+use belay_proto::health::HealthReport;
 use belay_proto::{NodeId, ServiceName, Size};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +24,8 @@ pub struct Input {
     pub(super) rules: Arc<Rules>,
     pub(super) hosts: BTreeMap<NodeId, Host>,
     ties: Ties,
+    /// What the hosts say of their units. Empty if units do not count.
+    reports: BTreeMap<NodeId, Arc<HealthReport>>,
     /// The size with which services of unknown size count when hosts are ranked. Limits never use it.
     pub(super) guess: Size,
 }
@@ -114,12 +118,23 @@ impl Input {
     /// Hosts without services.
     #[must_use]
     pub fn new(config: Arc<Validated>, rules: Arc<Rules>, hosts: BTreeMap<NodeId, Host>) -> Self {
-        Self { config, rules, hosts, ties: Ties::default(), guess: Size::default() }
+        Self { config, rules, hosts, ties: Ties::default(), reports: BTreeMap::new(), guess: Size::default() }
     }
 
     /// The same for hosts whose loads are filled in.
     pub(crate) fn having(self, ties: Ties) -> Self {
         Self { ties, ..self }
+    }
+
+    /// The same if services require units.
+    pub(crate) fn with_units(self, reports: BTreeMap<NodeId, Arc<HealthReport>>) -> Self {
+        Self { reports, ..self }
+    }
+
+    /// Whether a unit that a service requires is not known to be active on a host.
+    pub(super) fn lacks_unit(&self, policy: &Policy, node: NodeId) -> bool {
+        let lacks = |unit| self.reports.get(&node).is_some_and(|report| report.units.get(unit) != Some(&true));
+        policy.requires_units.iter().any(lacks) && !mutant::is(Mutant::UnitsIgnored)
     }
 
     /// Ranks hosts as if services of unknown size had this one. Otherwise a host that is used a little less than the others

@@ -18,7 +18,7 @@ mod input;
 mod loads;
 mod rules;
 
-pub use choice::{Obstacle, Weighed, best};
+pub use choice::{Doubts, Obstacle, Weakness, Weighed, best};
 pub use domain::{Preference, Score, permits, preference};
 pub use input::{Host, HostLoad, Input, Wanted};
 pub(crate) use loads::{Demand, Loads};

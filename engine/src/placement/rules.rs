@@ -29,6 +29,8 @@ pub struct Rules {
     importance: BTreeMap<ServiceName, u32>,
     /// The lowest `priority` among the services that depend on each one.
     priority_of_dependants: BTreeMap<ServiceName, u32>,
+    /// The units that any service requires on its host.
+    units: BTreeSet<String>,
     /// The kinds of all services.
     kinds: BTreeSet<String>,
     /// The services that depend on each one.
@@ -61,6 +63,7 @@ impl Rules {
             if !rules.kinds.contains(name.kind()) {
                 rules.kinds.insert(name.kind().to_owned());
             }
+            rules.units.extend(service.policy.requires_units.iter().cloned());
             if let Some(number) = service.policy.exclusive {
                 pass_on(&mut rules.importance, config, name, number);
             }
@@ -70,6 +73,11 @@ impl Rules {
             }
         }
         rules
+    }
+
+    /// The units that any service requires on its host.
+    pub(crate) fn units(&self) -> &BTreeSet<String> {
+        &self.units
     }
 
     /// Makes one group of these services and of all groups that contain one of them.

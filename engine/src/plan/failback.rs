@@ -57,7 +57,7 @@ fn move_back(draft: &mut Draft<'_>, is_meant: fn(&ServiceName) -> bool) {
             if Abilities::of(&service).migrates || !draft.protocol().has(Rule::StartsFollowTheirDependency) {
                 turns.take([from, to]);
             }
-            let cause = Cause::from(draft.overview().membership.last_event(to));
+            let cause = Cause::from(draft.node(to).and_then(|node| node.last_event.max(node.health.better_since)));
             draft.decide(Decision::Service(service.clone(), ServiceOrder::FailBack { from, to }), cause);
         }
         draft.overview().put_in(&mut input, &service);
@@ -111,7 +111,11 @@ fn of_service(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord
     if !Abilities::of(name).migrates && overview.keeps_from_relocation(name, record).is_some() {
         return Vec::new();
     }
-    let is_better = |to: &NodeId| overview.is_better(name, from, *to) && overview.lacks(name, *to).is_none();
+    let is_better = |to: &NodeId| {
+        overview.is_better(name, from, *to)
+            && overview.lacks(name, *to).is_none()
+            && overview.may_return(name, from, *to)
+    };
     let mut better: Vec<NodeId> = record.failback_targets.iter().copied().filter(is_better).collect();
     better.sort_by_key(|to| (Reverse(overview.preference(policy, *to, Some(from))), *to));
     better.into_iter().map(|to| Move { priority: policy.priority, service: name.clone(), from, to }).collect()

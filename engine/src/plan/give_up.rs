@@ -112,8 +112,12 @@ pub(super) fn held_until(state: &State, id: NodeId) -> Option<Timestamp> {
 pub(super) fn one_takes(overview: Overview<'_>, hosts: &[NodeId], name: &ServiceName) -> bool {
     let Overview { context, membership, .. } = overview;
     let Some(policy) = context.policy(name) else { return false };
-    let takes =
-        |id: &NodeId| membership.takes(*id, name) && context.allows(policy, *id) && overview.lacks(name, *id).is_none();
+    let takes = |id: &NodeId| {
+        membership.takes(*id, name)
+            && context.allows(policy, *id)
+            && overview.lacks(name, *id).is_none()
+            && overview.missing_unit(policy, *id).is_none()
+    };
     overview.dependency_missing(policy).is_none() && hosts.iter().any(takes)
 }
 
@@ -126,7 +130,9 @@ fn majority_without(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
 /// Whether a member has found in the present round of checks that it can run a service.
 fn could_run(state: &State, name: &ServiceName, node: NodeId) -> bool {
     let context = state.overview().context;
-    let allowed = context.policy(name).is_some_and(|policy| context.allows(policy, node));
+    let allowed = context
+        .policy(name)
+        .is_some_and(|policy| context.allows(policy, node) && state.overview().missing_unit(policy, node).is_none());
     let record = state.node(node).filter(|record| allowed && record.takes_services());
     record.is_some_and(|record| {
         state.checks().has_passed(record, name) && !record.hanging_storage.services.contains_key(name)

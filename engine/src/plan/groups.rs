@@ -71,7 +71,11 @@ fn meeting_place<'a>(overview: Overview<'a>, name: &'a ServiceName, record: &Ser
     }
     let everyone = || others.iter().copied().chain([(name, owner)]);
     let fits_all = |host: NodeId| {
-        let allowed = |other| context.policy(other).is_none_or(|policy| context.allows(policy, host));
+        let allowed = |other| {
+            context
+                .policy(other)
+                .is_none_or(|policy| context.allows(policy, host) && overview.missing_unit(policy, host).is_none())
+        };
         membership.takes_services(host) && everyone().all(|(other, _)| allowed(other))
     };
     let mut count: BTreeMap<NodeId, usize> = BTreeMap::new();

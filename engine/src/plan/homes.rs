@@ -11,7 +11,10 @@ pub(super) const PLAN: Plan = Plan { run, due: never };
 
 fn run(draft: &mut Draft<'_>) {
     let Overview { membership, services, .. } = draft.overview();
-    let staying = membership.iter().filter(|(_, node)| node.mode == NodeMode::Active && !node.shuts_down());
+    // A service also forgets its failed migrations then. One that still has to leave would repeat them at once.
+    let staying = membership
+        .iter()
+        .filter(|(_, node)| node.mode == NodeMode::Active && !node.shuts_down() && !node.health.drives_away());
     let over = staying.map(|(id, _)| IndexKey::AtHome(id)).chain([IndexKey::HomeForbidden]);
     for name in over.flat_map(|concern| services.names_with(concern)).collect::<Vec<_>>() {
         draft.decide(Decision::Service(name, ServiceOrder::ForgetHome), Cause::Before);

@@ -19,6 +19,7 @@ mod fencing;
 pub(crate) mod give_up;
 mod going_down;
 mod groups;
+mod health;
 mod homes;
 mod leaving;
 mod lock_managers;
@@ -74,6 +75,7 @@ const PLANS: &[Plan] = &[
     switch_on::PLAN,
     unfencing::PLAN,
     copies::PLAN,
+    health::PLAN,
     better_hosts::PLAN,
     dependants_first::PLAN,
     place::PLAN,

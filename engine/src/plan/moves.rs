@@ -38,7 +38,9 @@ enum MoveReason {
     Asked,
     /// Its host is in maintenance or standby, shuts down, or is about to give up.
     Drain,
-    /// The host that it left for maintenance is active again.
+    /// Its host has lost its network or has failing hardware, and another host is better.
+    Health,
+    /// The host that it left is active or healthy again.
     Home,
     /// It breaks a required rule where it is.
     Rule,
@@ -97,7 +99,8 @@ fn run_for_trees(draft: &mut Draft<'_>) {
 /// The services that may have to move, or waited for that.
 fn all_concerned(overview @ Overview { membership, services, .. }: Overview<'_>) -> BTreeSet<ServiceName> {
     let homes = membership.iter().filter(|(_, node)| node.takes_services()).map(|(id, _)| IndexKey::AwayFrom(id));
-    let concerns = draining(overview).into_keys().map(IndexKey::On).chain(homes);
+    let unhealthy = membership.iter().filter(|(_, node)| node.health.drives_away()).map(|(id, _)| id);
+    let concerns = draining(overview).into_keys().chain(unhealthy).map(IndexKey::On).chain(homes);
     let concerns = concerns.chain([IndexKey::AskedToMove, IndexKey::Misplaced, IndexKey::MoveWaits]);
     concerns.flat_map(|concern| services.names_with(concern)).collect()
 }
@@ -167,9 +170,13 @@ fn draining(Overview { membership, .. }: Overview<'_>) -> BTreeMap<NodeId, Optio
     drained.map(|(id, node)| (id, node.drain.as_ref().map(|drain| drain.cause).or(node.last_event))).collect()
 }
 
-/// The event since which a host takes its services back: the end of its maintenance, or its return.
+/// The event since which a host takes its services back: the end of its maintenance or of a problem, or its return.
 fn took_services(context: &Context, node: &NodeRecord) -> Option<EventId> {
-    if context.has(Rule::CausesAreDirect) { node.mode_event.max(node.last_event) } else { node.mode_event }
+    if context.has(Rule::CausesAreDirect) {
+        node.mode_event.max(node.last_event).max(node.health.better_since)
+    } else {
+        node.mode_event
+    }
 }
 
 /// The wanted migrations of these services, in order.
@@ -185,7 +192,8 @@ fn wanted(overview: Overview<'_>, names: &BTreeSet<ServiceName>) -> Vec<WantedMo
         if record.frozen && !mutant::is(Mutant::FrozenIsMoved) {
             continue;
         }
-        let home = record.home.filter(|home| membership.takes_services(*home));
+        let home =
+            record.home.filter(|home| membership.takes_services(*home) && overview.may_return(name, from, *home));
         let (why, to, cause) = if let Some(to) = record.moves.follows {
             (MoveReason::Follow, Some(to), None)
         } else if let Some(to) = record.moves.asked {
@@ -194,6 +202,10 @@ fn wanted(overview: Overview<'_>, names: &BTreeSet<ServiceName>) -> Vec<WantedMo
             continue;
         } else if let Some(cause) = draining.get(&from) {
             (MoveReason::Drain, home, *cause)
+        } else if !record.misplaced
+            && let Ok(problem) = overview.leaves_for(name, from)
+        {
+            (MoveReason::Health, home, problem.confirmed)
         } else if let Some(home) = home {
             (MoveReason::Home, Some(home), membership.get(home).and_then(|node| took_services(context, node)))
         } else if record.misplaced && !context.locked && context.disarmed.is_none() {
@@ -237,9 +249,9 @@ fn next_step(
         Ok(to) if turns.free([from, to]) => {
             turns.take([from, to]);
             let comes_back = |node: &NodeRecord| node.mode == NodeMode::Maintenance || node.shuts_down();
-            let returns = matches!(wanted.why, MoveReason::Drain | MoveReason::Follow)
-                && overview.membership.get(from).is_some_and(comes_back)
-                && !mutant::is(Mutant::HomeForgotten);
+            let is_planned = matches!(wanted.why, MoveReason::Drain | MoveReason::Follow)
+                && overview.membership.get(from).is_some_and(comes_back);
+            let returns = (is_planned || wanted.why == MoveReason::Health) && !mutant::is(Mutant::HomeForgotten);
             return Some(ServiceOrder::Move { from, to, returns });
         }
         Ok(busy) => MoveWait::Turn(Turns::no_migration(overview.context, busy)),
@@ -248,7 +260,7 @@ fn next_step(
         }
         Err(NoTarget::Wait(Code::Again, reason)) => MoveWait::Turn(reason),
         Err(NoTarget::Wait(_, reason)) => MoveWait::Blocked(reason),
-        Err(NoTarget::Exhausted) => return Some(ServiceOrder::MoveLater),
+        Err(NoTarget::Exhausted) => return Some(ServiceOrder::MoveLater { soon: wanted.why == MoveReason::Health }),
     };
     (record.moves.waits.as_ref() != Some(&waits)).then_some(ServiceOrder::MoveWaits(Some(waits)))
 }
@@ -298,7 +310,10 @@ fn target(
             Some(what) => wait(Code::Depend, overview.in_words(name, to, what)),
         };
     }
-    let weighed = input.weigh(&probe, &companions, &overview.unfit_hosts(name));
+    let mut weighed = input.weigh(&probe, &companions, &overview.doubts(name));
+    if wanted.why == MoveReason::Health {
+        weighed.retain(|host| overview.is_healthier(name, wanted.from, host.node));
+    }
     let free = |node: NodeId| weighed.iter().any(|host| host.node == node && host.obstacle.is_none());
     match wanted.to.filter(|to| free(*to)).or_else(|| best(&weighed)) {
         Some(to) => if_all_fit(to),

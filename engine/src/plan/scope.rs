@@ -42,6 +42,7 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
         // No plan about services reads what these report.
         What::Tick
         | What::Delays(_)
+        | What::TapPutBack(_)
         | What::WallClock { .. }
         | What::DevicesChecked { .. }
         | What::CorosyncFile(_)

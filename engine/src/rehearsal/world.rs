@@ -4,6 +4,7 @@ use crate::life::Phase;
 use crate::state::State;
 use crate::work::{Work, WorkKind};
 use belay_proto::entry::{FenceOutcome, Member, Seen, View, What, WorkOutcome};
+use belay_proto::health::HealthReport;
 use belay_proto::ring::{RingId, RoundId};
 use belay_proto::{BootId, Incarnation, Index, NodeId, ServiceName, Term};
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,7 +86,17 @@ impl World {
             |kind: &str| here.iter().filter(|name| name.kind() == kind).map(|name| name.name().to_owned()).collect();
         let inventory =
             |kind: &str| What::Inventory { kind: kind.to_owned(), boot: boot.clone(), running: running(kind) };
-        state.kinds().into_iter().map(inventory).collect()
+        Self::units(node, state).into_iter().chain(state.kinds().into_iter().map(inventory)).collect()
+    }
+
+    /// A unit of which a host has said nothing counts as active.
+    fn units(node: NodeId, state: &State) -> Option<What> {
+        let known = &state.node(node)?.health.report;
+        let mut report = HealthReport::clone(known);
+        for unit in state.overview().context.rules().units() {
+            report.units.entry(unit.clone()).or_insert(true);
+        }
+        (report != **known).then(|| What::Health(report.into()))
     }
 
     /// The answers of a host about addresses and devices. Only what the state knows of is in the way.

@@ -42,6 +42,7 @@ impl State {
         alarms.extend(fencing::lock_manager_alarms(self.fencing(), overview));
         alarms.extend(hosts::hanging_storage_alarms(self));
         alarms.extend(hosts::alarms(self));
+        alarms.extend(super::health::alarms(overview));
         alarms.extend(corosync::alarms(self.corosync(), overview, self.renewal_runs()));
         alarms.extend(cluster::renewal_alarm(self));
         for (id, record) in membership.missing(context).filter(|(id, _)| !fencing::has_alarm(self.fencing(), *id)) {

@@ -6,6 +6,7 @@ mod cluster;
 mod corosync;
 mod fencing;
 mod forecast;
+mod health;
 mod hosts;
 mod status;
 mod trees;

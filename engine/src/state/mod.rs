@@ -168,6 +168,11 @@ impl State {
             What::StorageHangs { kind, domains } => self.apply_storage_hangs(entry.from, kind, domains),
             What::Unprotected { domains } => self.membership.note_unprotected(entry.from, domains),
             What::Uuids { vms } => renamed::note_uuids(&mut self.services, &self.definitions, entry.from, vms),
+            What::Health(report) => {
+                self.membership.note_health(entry.from, report, |network| self.services.networks().is_used(network));
+            }
+            What::Networks(domains) => self.services.note_networks(entry.from, domains),
+            What::TapPutBack(tap) => membership::health::note_tap(&mut self.context, entry.from, tap),
             What::Delays(delays) => self.membership.note_delays(entry.from, self.context.time, *delays),
             What::FoundDefinition { vm, version, text } => {
                 self.apply_found_definition(entry.from, vm, *version, text.as_ref());

@@ -27,6 +27,7 @@ impl State {
         let ring_stops = self.membership.has_ring_stops(view);
         let resumed = view.members.iter().any(|member| self.has_held_state(member));
         let joining: Vec<_> = view.members.iter().filter(|member| !self.membership.stays(member)).collect();
+        self.membership.count_crashes(&self.context, view, resumed);
         for member in &view.cannot_follow {
             self.leave_out(member);
         }

@@ -139,6 +139,19 @@ Vm {
         "An administrator changed the VM with `virsh`. Look at the difference, then take the change or drop it."
 }
 Host {
+    HostNetwork "host-network" "A host has trouble with a network for guests" ["HOST: ip link"]
+        "Look at the cable, the port of the switch, and its VLANs. If another host still has the network, Belay \
+         [migrates the VMs](host-health.md) there. If the change was meant: `belay node trust node2`."
+    HostHardware "host-hardware" "A host has trouble with its memory or its hardware" ["belay maintenance HOST"]
+        "The text names the trouble, and [what Belay does](host-health.md). Repair the host. If the finding is wrong: \
+         `belay node trust node2`."
+    HostUnstable "host-unstable" "A host keeps crashing" ["belay standby HOST", "belay node trust HOST"]
+        "For [some hours](host-health.md) it gets only VMs that have no other place. Read the end of its last boot: \
+         `journalctl -b -1 -e`. Put it into standby until it is repaired, and trust it afterwards."
+    TapLoose "tap-loose" "The tap device of a guest is in no bridge" ["HOST: ip link"]
+        "The guest has no network, and the host could not put the device back. Create the bridge again, or migrate the VM."
+    UnitInactive "unit-inactive" "A unit that VMs or services require is not active" ["HOST: systemctl --failed"]
+        "They [do not start on that host](host-health.md#units-that-a-vm-needs). Those that run there stay. Start the unit."
     FailoverAtRisk "failover-at-risk" "A failover could go wrong" ["belay doctor"]
         "Hosts have problems that do no harm before a host fails. `belay doctor` lists them."
     HostUnprotected "host-unprotected" "The VMs of a host would not fail over" ["belay doctor"]

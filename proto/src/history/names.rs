@@ -75,6 +75,10 @@ V0_3 {
         HostEmptiedForFencing "host-emptied-for-fencing" Error
             "A host could not stop a service, or a VM waits for its hypervisor. All else leaves it, before it is fenced."
         HostExcluded "host-excluded" Warning "A host is no member any more, because it gives up, or an administrator asked to fence it."
+        HostUnhealthy "host-unhealthy" Warning "A host has lost a network for guests, has trouble with its hardware, or keeps crashing."
+        HostHealthy "host-healthy" Notice "Such trouble of a host is over."
+        HostTrusted "host-trusted" Notice "An administrator said that such trouble of a host does not count."
+        TapPutBack "tap-put-back" Warning "The tap device of a guest had dropped out of its bridge, and the host has put it back."
         StorageAnswers "storage-answers" Notice "The storage of a host answers again."
         StorageHangs "storage-hangs" Error "The storage of a host hangs."
         HostLeft "host-left" Notice "A host left in order, and no VM runs there."
@@ -162,6 +166,7 @@ V0_3 {
     }
     Service {
         FailsBack "fails-back" Notice "It moves to a better host."
+        AvoidsHost "avoids-host" Notice "It restarts on another host, because its own has run out of memory."
         StopsForShutdown "stops-for-shutdown" Notice "It is stopped, because the cluster goes down."
         DependencyGone "dependency-gone" Warning "It is stopped, because a service that it depends on is gone."
         StopsBeforeDependency "stops-before-dependency" Notice "It is stopped before a service that it depends on."

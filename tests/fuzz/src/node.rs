@@ -126,6 +126,7 @@ impl Fed {
                     | Action::FeedWatchdog { .. }
                     | Action::GiveUp
                     | Action::Reboot
+                    | Action::WatchHealth(_)
                     | Action::RestartHypervisor
                     | Action::KeepWatchdog { .. }
                     | Action::LeaveRing

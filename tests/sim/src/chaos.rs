@@ -86,7 +86,8 @@ odds! {
 /// Kinds that a generator of their own draws, so that the runs without them stay as they were before these kinds existed.
 const SHUTDOWNS: [Fault; 2] = [Fault::ShutsDown, Fault::PowerCutInShutdown];
 /// The same, each drawn by one of its own.
-const APART: [Fault; 4] = [Fault::StorageHangs, Fault::GuestStandsStill, Fault::VotesChange, Fault::DiskHangs];
+const APART: [Fault; 5] =
+    [Fault::PartLost, Fault::StorageHangs, Fault::GuestStandsStill, Fault::VotesChange, Fault::DiskHangs];
 
 /// The kinds of faults in a run (a kind twice is twice as likely), and the mean pauses between faults and between
 /// requests.

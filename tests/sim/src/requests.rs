@@ -174,6 +174,7 @@ fn about_modes(request: &Request) -> bool {
             ClusterRequest::AcknowledgeFence { .. }
                 | ClusterRequest::Fence { .. }
                 | ClusterRequest::ShutDown {}
+                | ClusterRequest::Trust { .. }
                 | ClusterRequest::Unfence { .. }
                 | ClusterRequest::AwaitDown { .. }
                 | ClusterRequest::Define { .. }

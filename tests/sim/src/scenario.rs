@@ -5,6 +5,7 @@ mod ask;
 mod event;
 mod expect;
 mod file;
+mod host_health;
 mod look;
 mod play;
 pub mod rules;

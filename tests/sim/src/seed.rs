@@ -12,6 +12,7 @@ use crate::rng::Rng;
 use crate::shape::Shape;
 use crate::shape::service_of;
 use crate::sim::{Host, Sim};
+use crate::world::host_health::HostHealth;
 use crate::world::hypervisor::Origin;
 use belay_engine::life::{self, Phase, Wanted};
 use belay_engine::mutant::Mutant;
@@ -158,6 +159,11 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     if options.services.unwrap_or(extras.contains(&Extra::Services) && options.protocol >= Protocol::SERVICES) {
         chaos.add_services(&mut shape);
     }
+    let mut host_health = HostHealth::default();
+    if extras.contains(&Extra::HostHealth) {
+        host_health = HostHealth::draw(&mut shape, &mut Rng::new(seed.rotate_left(29)));
+        (0..3).for_each(|_| chaos.add(Fault::PartLost));
+    }
     let breaks = LastingFaults::draw(seed, &shape, &Options { cut: Cut::default(), ..options.clone() }).is_some();
     let has_watchdogs = !shape.watchdogs.is_empty();
     let mut sim = Sim::new(shape, rng.draw() ^ options.cut.variant);
@@ -166,6 +172,7 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     sim.trace.wire = options.wire;
     sim.trace.keep_all = options.keep_all;
     sim.odds = odds;
+    sim.host_health = host_health;
     sim.plan_upgrades(&mut Rng::new(!seed));
     // An upgrade needs all hosts.
     let lasting = if sim.upgrades { None } else { LastingFaults::draw(seed, &sim.shape, options) };
@@ -307,11 +314,12 @@ impl Sim {
     pub fn stays_converged(&mut self, for_ms: u64) -> bool {
         let (causes, places) = (self.facts.late_causes, self.all_places());
         let begun = |sim: &Self| places.keys().map(|name| sim.begun(name)).sum::<u64>();
-        let starts = begun(self);
+        let (starts, health) = (begun(self), self.known_health());
         if !self.run_for(for_ms) {
             return false;
         }
-        if self.facts.late_causes != causes {
+        // A host that has been healthy for long enough gets its VMs back. Scenarios count the moves for health.
+        if self.facts.late_causes != causes || self.known_health() != health {
             return true;
         }
         let stayed = places.iter().all(|(name, before)| self.places(name) == *before);
@@ -494,6 +502,9 @@ impl Sim {
                     if self.lacks_storage(*owner) && !service.is_tree() && !self.is_spared(*owner, &service) =>
                 {
                     about("hangs")
+                }
+                Phase::Started { owner } if self.stays_without_uplink(state, &service, *owner) => {
+                    about("has no uplink")
                 }
                 Phase::Started { owner } => {
                     let legal = vm.restricted_to.is_empty() || vm.restricted_to.contains(&owner.0);

@@ -17,6 +17,7 @@ use crate::upgrades::Build;
 use crate::world::definitions::Definitions;
 use crate::world::disk::Disk;
 use crate::world::fence_executor::{FenceExecutor, FenceExecutorEvent};
+use crate::world::host_health::{HostHealth, Sensors};
 use crate::world::hypervisor::{Hypervisor, HypervisorEvent};
 use crate::world::local_state::LocalState;
 use crate::world::resource_agent::ResourceAgentEvent;
@@ -128,6 +129,7 @@ pub(crate) struct Daemon {
     pub(crate) vm_executor: VmExecutor,
     pub(crate) resource_executor: ResourceExecutor,
     pub(crate) fence_executor: FenceExecutor,
+    pub(crate) sensors: Sensors,
     pub(crate) frozen: Option<Vec<SimEvent>>,
     /// Recent proposals that the ring may deliver a second time.
     pub(crate) sent: VecDeque<RingMessage>,
@@ -228,6 +230,7 @@ pub struct Sim {
     pub(crate) in_maintenance: Option<NodeId>,
     /// The services of which nobody can find out whether they run before those hosts are repaired.
     pub(crate) unknown: BTreeSet<ServiceName>,
+    pub(crate) host_health: HostHealth,
     /// What the hosts' libvirt keeps.
     pub(crate) definitions: Definitions,
     pub(crate) virsh_migrations: Vec<VirshMigration>,
@@ -297,6 +300,7 @@ impl Sim {
             broken: BTreeMap::new(),
             in_maintenance: None,
             unknown: BTreeSet::new(),
+            host_health: HostHealth::default(),
             definitions: Definitions::default(),
             virsh_migrations: Vec::new(),
             local_state: LocalState::default(),
@@ -433,6 +437,7 @@ impl Sim {
             DaemonEvent::Timer { generation } => {
                 if self.daemon(host).is_some_and(|daemon| daemon.timer_generation == generation) {
                     self.node_event(host, Event::Timer);
+                    self.read_sensors(host);
                 }
             }
             DaemonEvent::Report => {

@@ -2,12 +2,12 @@
 
 use super::parameters::agent;
 use super::text::{self, any, identifier, needed, optional, plain_path};
+use crate::reader::health::full_unit_name;
 use crate::reader::values::Values;
 use belay_proto::tree::{Ocf, ResourceKind};
 use std::collections::BTreeMap;
 
 /// The types of units that can be started and stopped.
-const UNIT_TYPES: [&str; 8] = ["service", "socket", "target", "mount", "automount", "swap", "timer", "path"];
 /// A stop of one of these would take the host out of the cluster.
 const OWN_UNITS: [&str; 4] =
     ["belayd.service", "belay-resources.service", "belay-resources.socket", "corosync.service"];
@@ -63,12 +63,8 @@ pub(super) fn read(kind: &str, name: &str, values: &mut Values<'_, '_, '_>) -> O
 
 /// The full name of a unit.
 fn unit(name: &str) -> Result<String, &'static str> {
-    let has_type = name.rsplit_once('.').is_some_and(|(_, end)| UNIT_TYPES.contains(&end));
-    let full = if has_type { name.to_owned() } else { format!("{name}.service") };
-    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c));
-    if !is_plain || name.starts_with(['-', '.', '@']) || full.contains("@.") {
-        return Err("be the name of a systemd unit, such as nginx or postgresql@15-main.service");
-    }
+    let full =
+        full_unit_name(name).ok_or("be the name of a systemd unit, such as nginx or postgresql@15-main.service")?;
     if OWN_UNITS.contains(&full.as_str()) {
         return Err("not be a unit that the cluster itself needs");
     }

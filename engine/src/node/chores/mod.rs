@@ -9,6 +9,7 @@ mod definitions;
 mod drivers;
 mod false_quorum;
 mod file;
+mod health;
 pub(super) mod heartbeat;
 mod hypervisor;
 mod lease;
@@ -38,6 +39,7 @@ pub(super) struct Chores {
     pub(super) lease: lease::Lease,
     pub(super) power_off: power_off::PowerOff,
     pub(super) cut_off: storage::CutOff,
+    pub(super) health: health::Health,
     pub(super) hypervisor: hypervisor::Hypervisor,
     pub(super) leaving: leaving::Leaving,
     pub(super) ring_stop: ring_stop::RingStop,
@@ -58,6 +60,7 @@ impl Chores {
             lease: Default::default(),
             power_off: Default::default(),
             cut_off: Default::default(),
+            health: Default::default(),
             hypervisor: Default::default(),
             leaving: Default::default(),
             ring_stop: Default::default(),

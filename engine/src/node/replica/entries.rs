@@ -35,7 +35,7 @@ impl Replica {
     /// Proposes what a driver reports, in a form that all members can read.
     pub(crate) fn report(&mut self, step: &mut Step, what: What) {
         let what = what.for_members_with(self.state.protocol().max(Protocol::FIRST));
-        if matches!(what, What::SignOfLife { .. } | What::Unprotected { .. } | What::Uuids { .. })
+        if matches!(what, What::SignOfLife { .. } | What::TapPutBack(_) | What::Unprotected { .. } | What::Uuids { .. })
             && !self.state.protocol().carries(&what)
         {
             return;

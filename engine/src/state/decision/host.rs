@@ -4,6 +4,7 @@ use crate::overview::Left;
 use crate::state::State;
 use crate::state::fencing::proof::FencedProof;
 use crate::state::journal::node_event;
+use crate::state::membership::health::HealthChange;
 use crate::state::membership::record::Evacuation;
 use belay_proto::history::{EventId, EventName};
 use belay_proto::{Code, NodeId, ServiceName, Span};
@@ -52,6 +53,8 @@ pub(crate) enum HostOrder {
     Unfence,
     /// It has begun or ended to take services.
     Available(bool),
+    /// It has become better or worse for guests.
+    Health(HealthChange),
     /// Its drain has come so far.
     Drain(DrainState),
     /// It arms or disarms its watchdog.
@@ -154,6 +157,7 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
             membership.begin_unfencing(context, node, (fencing.next_attempt(node), has_services), cause);
         }
         HostOrder::Available(available) => membership.note_available(node, available),
+        HostOrder::Health(change) => membership.change_health(context, node, change),
         HostOrder::Drain(drain) => {
             if let Some((id, code, reason)) = membership.note_drain(context, node, &drain, cause) {
                 requests.answer(context, &id, code, reason, None);

@@ -82,7 +82,10 @@ impl<'a> Draft<'a> {
             }
             // It changes what others wait for. A second pass for each of a thousand plain starts would be too slow.
             Decision::Service(_, ServiceOrder::Start { .. }) => self.has_waits,
-            Decision::Service(_, ServiceOrder::Queue { .. } | ServiceOrder::MoveWaits(_) | ServiceOrder::MoveLater)
+            Decision::Service(
+                _,
+                ServiceOrder::Queue { .. } | ServiceOrder::MoveWaits(_) | ServiceOrder::MoveLater { .. },
+            )
             | Decision::Host(_, HostOrder::Drain(DrainState::Blocked(_))) => false,
             _ => true,
         }

@@ -38,8 +38,8 @@ pub(crate) enum ServiceOrder {
     EndMoveAtSource,
     /// Its migration waits, or is not wanted any more.
     MoveWaits(Option<MoveWait>),
-    /// The migrations to all hosts have failed.
-    MoveLater,
+    /// The migrations to all hosts have failed. With `soon`, the pause stays short, because the guest suffers meanwhile.
+    MoveLater { soon: bool },
     /// The pause after that is over.
     MoveAgain,
     /// The migration that an administrator asked for does not take place.

@@ -4,7 +4,9 @@
 //! down.
 
 mod arrival;
+mod crashes;
 pub(crate) mod ending;
+pub mod health;
 pub mod mode;
 pub mod record;
 pub mod storage;

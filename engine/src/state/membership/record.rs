@@ -2,6 +2,7 @@
 
 mod readiness;
 
+use super::health::Health;
 use super::storage::Storage;
 use crate::mutant::{self, Mutant};
 use crate::state::checks::HostCheck;
@@ -120,6 +121,9 @@ pub struct NodeRecord {
     /// Its longest delays of the last days.
     #[serde(default, skip_serializing_if = "DelaysByDay::is_empty")]
     pub delays: DelaysByDay,
+    /// Whether it is good for guests.
+    #[serde(default, skip_serializing_if = "Health::is_default")]
+    pub health: Health,
     /// Which VMs lack something on this host.
     #[serde(default, skip_serializing_if = "HostCheck::is_empty")]
     pub check: HostCheck,
@@ -296,7 +300,7 @@ belay_proto::since! {
             running, left_behind, mode, mode_reason, mode_event, drain, facts, delays, check, devices, fenced, refused,
             last_event, available;
         SERVICES: evacuation, keeps_addresses;
-        V0_3: shutdown_began, unprotected, silent_since, hypervisor_restarted, spared_until;
+        V0_3: health, shutdown_began, unprotected, silent_since, hypervisor_restarted, spared_until;
     }
     struct Evacuation { SERVICES: service, until; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }

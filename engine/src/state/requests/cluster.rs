@@ -24,6 +24,10 @@ impl State {
             ClusterRequest::Lock {} => self.set_locked(id, by, true),
             ClusterRequest::Unlock {} => self.set_locked(id, by, false),
             ClusterRequest::SetMode { node, mode, reason } => self.set_mode(id, by, *node, *mode, reason.trim()),
+            ClusterRequest::Trust { node } => match self.membership.trust(&mut self.context, *node, by) {
+                Some(text) => self.answer(id, Code::Success, text),
+                None => self.answer(id, Code::NoNode, format!("there is no member {}", self.node_name(*node))),
+            },
             ClusterRequest::Disarm { span, reason } => self.disarm(id, by, *span, reason.trim()),
             ClusterRequest::Arm {} => self.arm(id, by),
             ClusterRequest::CheckVms {} => {

@@ -116,6 +116,14 @@ impl ManagedService<'_> {
             && self.record.decided == self.context.index
             && self.context.has(Rule::AdoptedVmsArePlaced);
         let may_stay = !is_new_here && self.overview().may_start_in_place(self.name, self.record, owner);
+        let restarts = matches!(decision, Decision::Restart(_));
+        let lacks_memory = restarts
+            && how == GoneReason::Died
+            && self.overview().finds_memory_elsewhere(self.name, self.record, owner);
+        if lacks_memory {
+            self.note(EventName::AvoidsHost, format!("{place} has run out of memory"), Cause::Before);
+        }
+        let decision = if lacks_memory { Decision::Relocate } else { decision };
         let in_place = matches!(decision, Decision::Restart(_)) && may_stay;
         self.happens(&Event::Died { decision, policy: &policy, in_place }, Cause::Before);
         self.record.search = match decision {

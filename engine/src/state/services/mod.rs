@@ -13,6 +13,7 @@ mod index_tests;
 pub(crate) mod managed;
 mod mark;
 mod migration;
+mod networks;
 pub(super) mod orders;
 mod panic;
 pub mod record;
@@ -40,6 +41,7 @@ use index::Index;
 use managed::ManagedService;
 use mark::Mark;
 pub(crate) use mark::{IndexKey, Rank};
+use networks::Networks;
 use record::ServiceRecord;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -54,6 +56,8 @@ pub(crate) struct Services {
     /// The highest epoch of all removed services. A service that is added again continues after it, so that late
     /// reports about its former life have no effect (invariant S9).
     retired: OwnershipEpoch,
+    #[serde(skip_serializing_if = "Networks::is_empty")]
+    networks: Networks,
     #[serde(skip)]
     index: Index,
     /// The configuration and the protocol that the index is for.
@@ -93,6 +97,8 @@ pub(crate) struct Changes {
 struct Stored {
     records: BTreeMap<ServiceName, Arc<ServiceRecord>>,
     retired: OwnershipEpoch,
+    #[serde(default)]
+    networks: Networks,
 }
 
 /// How many of these changes are kept. More than the number of entries between two calls of `State::assign`.
@@ -204,6 +210,7 @@ impl Services {
         let before = self.mark(name);
         let record = self.records.remove(name)?;
         self.retired = self.retired.max(record.epoch);
+        self.networks.forget(name);
         self.note_change(name, &before, &Mark::default());
         Some(Arc::unwrap_or_clone(record))
     }
@@ -330,18 +337,18 @@ impl Services {
 
 /// The reader of the snapshot knows the configuration, and calls [`Services::follow`].
 impl From<Stored> for Services {
-    fn from(Stored { records, retired }: Stored) -> Self {
-        Self { records, retired, ..Self::default() }
+    fn from(Stored { records, retired, networks }: Stored) -> Self {
+        Self { records, retired, networks, ..Self::default() }
     }
 }
 
 /// The rest follows from the records, so it is not compared.
 impl PartialEq for Services {
     fn eq(&self, other: &Self) -> bool {
-        (&self.records, self.retired) == (&other.records, other.retired)
+        (&self.records, self.retired, &self.networks) == (&other.records, other.retired, &other.networks)
     }
 }
 
 belay_proto::since! {
-    struct Services { FIRST: records, retired; [skipped: index, indexed_for, taken_out, changes, told, told_before, work_changes, other_changes, watch] }
+    struct Services { FIRST: records, retired; V0_3: networks; [skipped: index, indexed_for, taken_out, changes, told, told_before, work_changes, other_changes, watch] }
 }

@@ -62,10 +62,11 @@ pub(in crate::state) fn apply(service: &mut ManagedService<'_>, order: ServiceOr
         ServiceOrder::CancelMove(why) => cancel_move(service, why, cause),
         ServiceOrder::EndMoveAtSource => service.end_move_at_source(),
         ServiceOrder::MoveWaits(waits) => record.moves.waits = waits,
-        ServiceOrder::MoveLater => {
+        ServiceOrder::MoveLater { soon } => {
             let moves = &mut record.moves;
             if moves.retry_at.is_none() {
-                moves.retry_at = Some(service.context.time + pause(MOVE_AGAIN_AFTER, moves.rounds));
+                let rounds = if soon { moves.rounds.min(1) } else { moves.rounds };
+                moves.retry_at = Some(service.context.time + pause(MOVE_AGAIN_AFTER, rounds));
                 moves.rounds = moves.rounds.saturating_add(1);
             }
             let failure = moves.failure.as_deref().unwrap_or("no other member can take it");

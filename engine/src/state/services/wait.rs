@@ -69,6 +69,8 @@ pub enum Hindrance {
     Storage,
     /// No host is available, or none of this restricted failover domain.
     NoMember(Option<String>),
+    /// No host has the units that it requires.
+    Units,
     /// No host has so many MiB free.
     Memory(u64),
     /// No host has so many CPUs free.
@@ -176,6 +178,7 @@ impl CannotStart {
             Hindrance::NoMember(Some(domain)) => {
                 format!("no member of its restricted failover domain {domain} is online")
             }
+            Hindrance::Units => "no host has the units that it requires".to_owned(),
             Hindrance::Memory(needs) => format!("no host has {needs} MiB free"),
             Hindrance::Cpus(needs) => format!("no host has {needs} CPUs free"),
             Hindrance::NoRoom => "no host can take it now".to_owned(),
@@ -205,6 +208,6 @@ belay_proto::since! {
             Storage, NoMember(domain), Memory(needs), Cpus(needs), NoRoom, TakesOver { service, host };
         SCALE: Turn(host);
         SERVICES: Flaw, Unmanaged(host), Unchecked(host), DependencyLost { service, host };
-        V0_3: Renamed { host, domain };
+        V0_3: Units, Renamed { host, domain };
     }
 }

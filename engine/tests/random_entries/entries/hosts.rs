@@ -4,11 +4,15 @@ use super::{EntryGenerator, boot};
 use belay_engine::state::State;
 use belay_proto::check::{Finding, FindingKind, Found};
 use belay_proto::entry::{Departure, DeviceProblem, FenceOutcome, What};
+use belay_proto::health::{HealthReport, Level, Network, NetworkReport, Source, Symptom, Tap, Uplink};
 use belay_proto::{CorosyncFile, Delays, HostFacts, ServiceName, Size, Span};
 use std::collections::BTreeMap;
 
 impl EntryGenerator<'_, '_> {
     pub(super) fn facts(&mut self) -> What {
+        if self.dice.once_in(2) {
+            return self.health();
+        }
         if self.dice.once_in(4) {
             let span = |sides| [Span::millis(120), Span::ZERO, Span(u64::MAX)][sides];
             return What::Delays(Delays { pause: span(self.dice.below(3)), token: span(self.dice.below(3)) });
@@ -23,6 +27,30 @@ impl EntryGenerator<'_, '_> {
             domains.insert(self.domain(), Size { memory_mib, vcpus: [1, 16, 0, u32::MAX][self.dice.below(4)] });
         }
         What::Facts { kind: "vm".into(), host, domains }
+    }
+
+    fn health(&mut self) -> What {
+        let (network, tap) =
+            (Network::device("br0"), Tap { domain: self.domain(), device: self.text(), bridge: self.text() });
+        if self.dice.once_in(3) {
+            return What::Networks([(self.domain(), [network].into())].into());
+        }
+        if self.dice.once_in(4) {
+            return What::TapPutBack(tap);
+        }
+        let lost = vec![self.text()];
+        let uplinks = [Uplink::Absent, Uplink::Hidden, Uplink::Up { lost: lost.clone() }, Uplink::Down { lost }];
+        let seen = NetworkReport {
+            network,
+            uplink: uplinks[self.dice.below(4)].clone(),
+            hears: [None, Some([].into()), Some([self.node()].into())][self.dice.below(3)].clone(),
+            gateway_answers: [None, Some(false), Some(true)][self.dice.below(3)],
+        };
+        let level = [Level::Alarm, Level::Avoid, Level::Leave][self.dice.below(3)];
+        let symptoms = vec![Symptom { source: Source::OutOfMemory, level, text: self.text() }; self.dice.below(3)];
+        What::Health(
+            HealthReport { networks: vec![seen], symptoms, loose_taps: vec![tap], ..Default::default() }.into(),
+        )
     }
 
     fn uuids(&mut self) -> What {

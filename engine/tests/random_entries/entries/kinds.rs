@@ -3,7 +3,7 @@
 use belay_proto::entry::{FenceOutcome, Seen, What, WorkOutcome};
 
 /// All values that [`kind`] returns.
-pub(crate) const KINDS: [&str; 81] = [
+pub(crate) const KINDS: [&str; 85] = [
     "acknowledge fencing",
     "arm",
     "carried",
@@ -30,6 +30,7 @@ pub(crate) const KINDS: [&str; 81] = [
     "found off",
     "freeze",
     "gone",
+    "health",
     "inventory",
     "io error",
     "leave",
@@ -37,6 +38,7 @@ pub(crate) const KINDS: [&str; 81] = [
     "looked",
     "migrate",
     "migrate ended",
+    "networks",
     "nothing to stop",
     "panicked",
     "paused",
@@ -66,7 +68,9 @@ pub(crate) const KINDS: [&str; 81] = [
     "store",
     "stray stopped",
     "switched on",
+    "tap put back",
     "tick",
+    "trust",
     "unfence",
     "unfreeze",
     "unknown",
@@ -122,6 +126,9 @@ pub(crate) fn kind(what: &What) -> &'static str {
         What::Inventory { .. } => "inventory",
         What::Facts { .. } => "facts",
         What::Delays(_) => "delays",
+        What::Health(_) => "health",
+        What::Networks(_) => "networks",
+        What::TapPutBack(_) => "tap put back",
         What::FoundDefinition { .. } => "found definition",
         What::Disks { .. } => "disks",
         What::Carried { .. } => "carried",

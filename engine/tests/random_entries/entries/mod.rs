@@ -346,6 +346,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
                     .into()
             }
             19 => ClusterRequest::WriteCorosync {}.into(),
+            20 if self.dice.once_in(2) => ClusterRequest::Trust { node }.into(),
             20 => ClusterRequest::CheckVms {}.into(),
             21 => ClusterRequest::Fence { node }.into(),
             22 => ClusterRequest::Unfence { node }.into(),

@@ -22,10 +22,12 @@ pub(crate) enum Extra {
     QuorumDevice,
     /// After the faults, a host stays in maintenance for a while.
     Maintenance,
+    /// VMs have networks and require units, and hosts lose these or have failing hardware.
+    HostHealth,
 }
 
 /// Each with its name and its share of the seeds, in percent.
-const EXTRAS: [(Extra, &str, u64); 8] = [
+const EXTRAS: [(Extra, &str, u64); 9] = [
     (Extra::Definitions, "definitions", 15),
     (Extra::Switch, "switch", 6),
     (Extra::LateHosts, "late_hosts", 15),
@@ -34,6 +36,7 @@ const EXTRAS: [(Extra, &str, u64); 8] = [
     (Extra::Services, "services", 25),
     (Extra::QuorumDevice, "quorum_device", 30),
     (Extra::Maintenance, "maintenance", 20),
+    (Extra::HostHealth, "host_health", 20),
 ];
 
 impl Extra {

@@ -93,6 +93,8 @@ faults! {
     VotesChange,
     /// Writes to a host's store hang.
     DiskHangs,
+    /// A host loses a network for guests, a part of its hardware, or a unit.
+    PartLost,
     /// The checks of a resource fail.
     ResourceFails,
     /// Nothing can stop a resource for up to two minutes.
@@ -275,6 +277,7 @@ impl Sim {
                 self.after(long * 4, SimEvent::World(WorldEvent::StorageAnswers(host)));
             }
             Fault::DiskHangs => self.stop_writes(host, short * 2, true),
+            Fault::PartLost => self.lose_any_part(host, long, rng),
             Fault::VotesChange => self.change_votes(host, rng),
             Fault::DiskFull => self.fill_disk(host, short),
             Fault::QuorumFlickers => self.quorum_flickers(host),

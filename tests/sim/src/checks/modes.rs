@@ -108,7 +108,10 @@ impl Sim {
         let active = |node: NodeId| state.node(node).is_some_and(|node| node.mode == NodeMode::Active);
         let takes = |node: NodeId| active(node) && self.can_run(name, node);
         let is_blocked = matches!(record.moves.waits, Some(MoveWait::Blocked(_)));
-        if !is_blocked && let Some(home) = record.home.filter(|home| *home != owner && takes(*home)) {
+        if !is_blocked
+            && let Some(home) =
+                record.home.filter(|home| *home != owner && takes(*home) && state.may_return(name, owner, *home))
+        {
             return Some(format!("{name} is not brought back to node{home}: {:?}", record.moves.waits));
         }
         if active(owner) || !self.is_usable(owner) {

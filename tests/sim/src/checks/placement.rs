@@ -12,7 +12,7 @@ use belay_engine::state::State;
 use belay_engine::state::membership::record::Standing;
 use belay_engine::state::membership::record::{Readiness, ReadyFor};
 use belay_engine::state::services::record::ServiceRecord;
-use belay_proto::{Index, NodeId, ServiceName};
+use belay_proto::{Index, NodeId, Rule, ServiceName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
@@ -113,6 +113,10 @@ pub(crate) fn violated_rule(state: &State, name: &ServiceName, node: NodeId) -> 
     let domain = vm.domain.as_ref().and_then(|domain| config.failover_domains.get(domain));
     if domain.is_some_and(|domain| domain.restricted && !domain.members.iter().any(|(id, _)| *id == node)) {
         return Some("its domain does not contain it".into());
+    }
+    let is_active = |unit: &str| state.node(node).is_some_and(|host| host.health.has_unit(unit) == Some(true));
+    if state.protocol().has(Rule::HostHealthCounts) && !vm.requires_units.iter().all(|unit| is_active(unit)) {
+        return Some("a unit that it requires is not active".into());
     }
     let company = others(node).next().map(|(other, _)| other);
     let exclusive = others(node).find(|(other, _)| config.policy(other).is_some_and(|vm| vm.exclusive.is_some()));

@@ -1,6 +1,7 @@
 //! The events of a scenario: faults, and changes that administrators make without Belay.
 
 use super::ask::node;
+use super::host_health::{self, HealthEvent};
 use super::services::{self, ResourceEvent};
 use super::setup::Setup;
 use super::words::{LineError, Words, line_error, milliseconds};
@@ -61,6 +62,8 @@ pub enum Event {
     FailStorage(NodeId),
     /// They work again.
     RestoreStorage(NodeId),
+    /// Networks for guests, hardware or units change.
+    Health(HealthEvent),
     /// The store of a host whose daemon does not run is damaged.
     DamageStore(NodeId),
     /// libvirt on a host answers again.
@@ -241,7 +244,7 @@ impl Names<'_> {
         self.cluster.node_named(name).map(|node| node.id)
     }
 
-    fn hosts(&self, words: &mut Words<'_>) -> Result<Vec<NodeId>, LineError> {
+    pub(super) fn hosts(&self, words: &mut Words<'_>) -> Result<Vec<NodeId>, LineError> {
         if words.take("all") {
             words.end(HELP)?;
             return Ok(self.cluster.nodes.keys().copied().collect());
@@ -258,6 +261,9 @@ impl Names<'_> {
 pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, LineError> {
     if let Some(event) = services::read(words, names)? {
         return Ok(Event::Resource(event));
+    }
+    if let Some(event) = host_health::read(words, names)? {
+        return Ok(Event::Health(event));
     }
     if words.take("upgrade") {
         return Ok(Event::Upgrade(names.hosts(words)?));

@@ -303,6 +303,7 @@ impl<'a> Player<'a> {
             Event::HangStorage(host) => sim.set_storage_fault(*host, Some(StorageFault::Hangs)),
             Event::FailStorage(host) => sim.set_storage_fault(*host, Some(StorageFault::Errors)),
             Event::RestoreStorage(host) => sim.set_storage_fault(*host, None),
+            Event::Health(event) => event.happen(sim),
             Event::EventsLost(lost) => sim.odds.event_lost = if *lost { 100 } else { 0 },
             Event::DamageStore(host) => sim.damage_store(*host)?,
             Event::FillDisk(host) => sim.fill_disk(*host, LONG),

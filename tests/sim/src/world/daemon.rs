@@ -149,6 +149,11 @@ impl Sim {
                         self.daemon_after(host, 20, DaemonEvent::Config);
                     }
                 }
+                Action::WatchHealth(list) => {
+                    if let Some(daemon) = self.daemon_mut(host) {
+                        daemon.sensors.watched = list;
+                    }
+                }
                 // The simulated ring has no corosync.conf.
                 Action::MaintainCorosync(_) => {}
                 // A file that no part of the simulation reads.
@@ -285,6 +290,7 @@ impl Sim {
             vm_executor,
             resource_executor,
             fence_executor: FenceExecutor::default(),
+            sensors: Default::default(),
             frozen: None,
             before: None,
             sent: VecDeque::new(),

@@ -1,0 +1,128 @@
+//! Compares what the hosts see, and decides which problems each one has. `moves.rs` migrates the VMs.
+//!
+//! Trouble that all hosts share is a problem of each, so that none is better than another. When a switch comes back, the first
+//! host is no target before the last one had a minute to follow.
+
+use super::Plan;
+use crate::overview::Overview;
+use crate::state::State;
+use crate::state::decision::{Cause, Decision, Draft, HostOrder};
+use crate::state::membership::health::{Health, HealthChange, Probe, Subject};
+use crate::state::membership::record::NodeRecord;
+use belay_proto::health::{Level, NetworkReport, Uplink};
+use belay_proto::text::clean;
+use belay_proto::{NodeId, Timestamp};
+use std::collections::BTreeMap;
+
+pub(super) const PLAN: Plan = Plan { run, due };
+
+fn run(draft: &mut Draft<'_>) {
+    let now = draft.time();
+    if draft.changes().is_some() && due(draft).is_none_or(|due| due > now) {
+        return;
+    }
+    let overview = draft.overview();
+    let of_host = |(id, record)| changes(overview, id, record).into_iter().map(move |change| (id, change));
+    for (id, change) in overview.membership.iter().flat_map(of_host).collect::<Vec<_>>() {
+        draft.decide(Decision::Host(id, HostOrder::Health(change)), Cause::Root);
+    }
+}
+
+fn due(state: &State) -> Option<Timestamp> {
+    let of_host = |health: &Health| {
+        let is_avoided = health.problems.iter().any(|problem| problem.subject == Subject::Crashes);
+        let avoided_until = if is_avoided { health.avoided_for_crashes().map(|(.., until)| until) } else { None };
+        health.due().into_iter().chain(avoided_until)
+    };
+    state.overview().membership.iter().flat_map(|(_, record)| of_host(&record.health)).min()
+}
+
+fn changes(overview: Overview<'_>, id: NodeId, record: &NodeRecord) -> Vec<HealthChange> {
+    let (health, mut found) = (&record.health, problems(overview, id, record));
+    let mut changes = Vec::new();
+    for known in &health.problems {
+        match found.get(&known.subject) {
+            Some((level, text)) if (*level, text) == (known.level, &known.text) => drop(found.remove(&known.subject)),
+            None if is_known(overview, record, &known.subject) => {
+                changes.push(HealthChange::Ended(known.subject.clone()))
+            }
+            _ => {}
+        }
+    }
+    changes.extend(found.into_iter().map(|(subject, (level, text))| HealthChange::Found { subject, level, text }));
+    if health.due().is_some_and(|due| due <= overview.context.time) {
+        changes.push(HealthChange::TimePassed);
+    }
+    changes
+}
+
+/// Whether the host would report a problem with this if it had one.
+fn is_known(overview: Overview<'_>, record: &NodeRecord, subject: &Subject) -> bool {
+    match subject {
+        Subject::Network { network, probe } if overview.services.networks().is_used(network) => {
+            let has_listened = |seen: &NetworkReport| seen.hears.is_some() || seen.gateway_answers.is_some();
+            record.in_view()
+                && record.health.sees(network).is_some_and(|it| *probe == Probe::Uplink || has_listened(it))
+        }
+        _ => true,
+    }
+}
+
+/// The problems that a host has now.
+fn problems(overview: Overview<'_>, id: NodeId, record: &NodeRecord) -> BTreeMap<Subject, (Level, String)> {
+    let (health, name) = (&record.health, || overview.context.node_name(id));
+    let mut found = BTreeMap::new();
+    let mut add = |subject, level, text: String| drop(found.insert(subject, (level, clean(&text))));
+    if let Some((count, span, _)) = health.avoided_for_crashes().filter(|(.., until)| *until > overview.context.time) {
+        let text = format!("{} has crashed {count} times within a day, and gets no VMs back for {span}", name());
+        add(Subject::Crashes, Level::Avoid, text);
+    }
+    for symptom in health.report.symptoms.iter().filter(|symptom| symptom.level > Level::Alarm) {
+        add(Subject::Hardware(symptom.source.clone()), symptom.level, format!("{}: {}", name(), symptom.text));
+    }
+    let networks = if record.in_view() { &health.report.networks[..] } else { &[] };
+    for seen @ NetworkReport { network, .. } in networks {
+        if !overview.services.networks().is_used(network) {
+            continue;
+        }
+        let mut add = |probe, text| add(Subject::Network { network: network.clone(), probe }, Level::Leave, text);
+        if let Some(why) = lost_uplink(health, seen) {
+            add(Probe::Uplink, format!("{network} on {} has no uplink ({why})", name()));
+            continue;
+        }
+        if misses_beacons(overview, id, health, seen) {
+            add(Probe::Beacons, format!("{} hears no other host on {network}", name()));
+        }
+        if seen.gateway_answers == Some(false) && health.has_worked(network, Probe::Gateway) {
+            add(Probe::Gateway, format!("the gateway of {network} does not answer {}", name()));
+        }
+    }
+    found
+}
+
+/// Why a network has no way out of the host, unless it never had one.
+fn lost_uplink(health: &Health, seen: &NetworkReport) -> Option<String> {
+    match &seen.uplink {
+        Uplink::Down { lost } => Some(format!("no link on {}", lost.join(", "))),
+        Uplink::Absent if health.has_worked(&seen.network, Probe::Uplink) => Some("it or its port is gone".to_owned()),
+        Uplink::Absent | Uplink::Hidden | Uplink::Up { .. } => None,
+    }
+}
+
+/// Whether a host hears none of the members that it should hear.
+fn misses_beacons(overview: Overview<'_>, id: NodeId, health: &Health, seen: &NetworkReport) -> bool {
+    let listens = |health: &Health, seen: &NetworkReport| {
+        seen.hears.is_some() && health.has_worked(&seen.network, Probe::Beacons) && lost_uplink(health, seen).is_none()
+    };
+    if seen.hears_any() || !listens(health, seen) {
+        return false;
+    }
+    let others = overview.membership.iter().filter(|(other, record)| *other != id && record.in_view());
+    let mut senders =
+        others.filter_map(|(_, record)| record.health.sees(&seen.network).filter(|it| listens(&record.health, it)));
+    // Two hosts cannot tell by their beacons which one is cut off, but the gateway can.
+    let is_cut_off = |its: &NetworkReport| {
+        seen.gateway_answers == Some(true) && its.gateway_answers != Some(true) && !its.hears_any()
+    };
+    senders.any(|its| !is_cut_off(its))
+}

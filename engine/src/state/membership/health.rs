@@ -1,0 +1,296 @@
+//! What the state knows of the health of one host. `plan/health.rs` finds the problems, and `overview/health.rs` says what they
+//! mean for a service.
+//!
+//! ```text
+//!   problem ── 3 s ──► confirmed ── it ends ──► fresh ── 60 s ──► steady ── 10 min, or more ──► over ── a day ──► forgotten
+//!                      VMs may leave                              takes VMs that must leave      VMs return
+//! ```
+//!
+//! What must never happen here: a problem stops a VM, keeps one down, fences a host or takes a vote.
+
+use super::Membership;
+use crate::state::context::Context;
+use crate::state::journal::node_event;
+use belay_proto::health::{HealthReport, Level, Network, NetworkReport, Source, Tap, Uplink};
+use belay_proto::history::{EventId, EventName};
+use belay_proto::text::clean;
+use belay_proto::{NodeId, Span, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The other hosts have this long to report the same problem.
+const CONFIRMED_AFTER: Span = Span::seconds(3);
+const STEADY_AFTER: Span = Span::seconds(60);
+/// Each relapse doubles it.
+const RETURN_AFTER: Span = Span::seconds(600);
+pub(super) const DAY: Span = Span::seconds(24 * 3600);
+
+/// The health of one host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Health {
+    /// Its last report in its present boot.
+    pub(crate) report: Arc<HealthReport>,
+    /// The probes that have worked. The others say nothing: a bridge may be local, and a router may ignore the question.
+    pub(crate) worked: BTreeSet<(Network, Probe)>,
+    /// After a boot, VMs do not return before it knows their networks, or before this time.
+    pub(crate) awaited_until: Option<Timestamp>,
+    pub(crate) problems: Vec<Problem>,
+    pub(crate) recoveries: Vec<Recovery>,
+    /// When it was lost alone, if it has not returned since.
+    pub(super) lost_at: Option<Timestamp>,
+    /// When it returned from each crash, within a day of the last one.
+    pub(super) crashes: Vec<Timestamp>,
+    /// The last event that ended a problem.
+    pub(crate) better_since: Option<EventId>,
+}
+
+/// How a host finds out whether a network works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Probe {
+    Uplink,
+    Beacons,
+    Gateway,
+}
+
+/// What a problem is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Subject {
+    Network { network: Network, probe: Probe },
+    Hardware(Source),
+    Crashes,
+}
+
+/// Something that makes a host worse than others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Problem {
+    pub(crate) subject: Subject,
+    pub(crate) level: Level,
+    /// For a person, with the name of the host.
+    pub(crate) text: String,
+    pub(crate) since: Timestamp,
+    /// The event that confirmed it.
+    pub(crate) confirmed: Option<EventId>,
+    /// An administrator said that it does not count.
+    pub(crate) trusted: bool,
+}
+
+/// A confirmed problem that has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Recovery {
+    pub(crate) subject: Subject,
+    pub(crate) stage: Stage,
+    ended: Timestamp,
+    relapses: u32,
+}
+
+/// See the module's description.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Stage {
+    Fresh,
+    Steady,
+    Over,
+}
+
+/// A decision about the health of a host.
+#[derive(Debug)]
+pub(crate) enum HealthChange {
+    /// A problem begins, or has another level or text.
+    Found {
+        subject: Subject,
+        level: Level,
+        text: String,
+    },
+    Ended(Subject),
+    /// All that [`Health::due`] names takes its next step.
+    TimePassed,
+}
+
+impl Subject {
+    /// It as the subject of a sentence.
+    pub(crate) fn words(&self) -> String {
+        clean(&match self {
+            Self::Network { network, probe: Probe::Uplink } => format!("the uplink of {network}"),
+            Self::Network { network, probe: Probe::Beacons } => network.to_string(),
+            Self::Network { network, probe: Probe::Gateway } => format!("the gateway of {network}"),
+            Self::Hardware(Source::Program(name)) => format!("the check {name}"),
+            Self::Hardware(_) => "the memory".to_owned(),
+            Self::Crashes => "the system".to_owned(),
+        })
+    }
+}
+
+impl Problem {
+    /// Whether VMs leave the host for it.
+    pub(crate) fn drives_away(&self) -> bool {
+        self.level == Level::Leave && self.confirmed.is_some()
+    }
+
+    fn due(&self) -> Option<Timestamp> {
+        (self.confirmed.is_none() && !self.trusted).then(|| self.since + CONFIRMED_AFTER)
+    }
+}
+
+impl Recovery {
+    /// How long the host must be without the problem before VMs return.
+    pub(crate) fn lasts(&self) -> Span {
+        Span(RETURN_AFTER.0 << self.relapses.min(8)).min(DAY)
+    }
+
+    fn due(&self) -> Timestamp {
+        self.ended
+            + match self.stage {
+                Stage::Fresh => STEADY_AFTER,
+                Stage::Steady => self.lasts(),
+                Stage::Over => DAY,
+            }
+    }
+}
+
+impl Health {
+    pub(super) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The problems that count.
+    pub(crate) fn problems(&self) -> impl Iterator<Item = &Problem> {
+        self.problems.iter().filter(|problem| !problem.trusted)
+    }
+
+    /// The problems that have ended too recently for VMs to return.
+    pub(crate) fn recoveries(&self) -> impl Iterator<Item = &Recovery> {
+        self.recoveries.iter().filter(|recovery| recovery.stage != Stage::Over)
+    }
+
+    /// Whether any VM may have to leave the host.
+    pub(crate) fn drives_away(&self) -> bool {
+        self.problems().any(Problem::drives_away)
+    }
+
+    pub(crate) fn sees(&self, network: &Network) -> Option<&NetworkReport> {
+        self.report.networks.iter().find(|seen| seen.network == *network)
+    }
+
+    pub(crate) fn has_worked(&self, network: &Network, probe: Probe) -> bool {
+        self.worked.contains(&(network.clone(), probe))
+    }
+
+    /// Whether a unit is active there, if the host has said so.
+    #[must_use]
+    pub fn has_unit(&self, unit: &str) -> Option<bool> {
+        self.report.units.get(unit).copied()
+    }
+
+    /// When time alone changes it.
+    pub(crate) fn due(&self) -> Option<Timestamp> {
+        let steps = self.problems.iter().filter_map(Problem::due).chain(self.recoveries.iter().map(Recovery::due));
+        steps.chain(self.awaited_until).min()
+    }
+
+    fn found(&mut self, now: Timestamp, subject: Subject, level: Level, text: String) {
+        let new = Problem { subject, level, text, since: now, confirmed: None, trusted: false };
+        match self.problems.iter_mut().find(|known| known.subject == new.subject) {
+            Some(known) if level > known.level => *known = new,
+            Some(known) => (known.level, known.text) = (level, new.text),
+            None => self.problems.push(new),
+        }
+    }
+
+    fn ended(&mut self, context: &mut Context, node: NodeId, subject: Subject) {
+        let confirmed = self.problems().find(|known| known.subject == subject).and_then(|known| known.confirmed);
+        self.problems.retain(|known| known.subject != subject);
+        if confirmed.is_none() {
+            return;
+        }
+        let name = context.node_name(node);
+        let text = if subject == Subject::Crashes {
+            format!("{name} has not crashed again, and gets VMs as before")
+        } else {
+            let former = self.recoveries.iter().find(|former| former.subject == subject);
+            let relapses = former.map_or(0, |former| former.relapses.saturating_add(1));
+            self.recoveries.retain(|former| former.subject != subject);
+            let recovery = Recovery { subject, stage: Stage::Fresh, ended: context.time, relapses };
+            let (what, lasts) = (recovery.subject.words(), recovery.lasts());
+            self.recoveries.push(recovery);
+            format!("{name} has no trouble with {what} any more; VMs can return after {lasts}")
+        };
+        self.better_since = Some(context.note(node_event(EventName::HostHealthy, node, text), None));
+    }
+
+    fn time_passed(&mut self, context: &mut Context, node: NodeId) {
+        let now = context.time;
+        for problem in self.problems.iter_mut().filter(|problem| problem.due().is_some_and(|due| due <= now)) {
+            let event = node_event(EventName::HostUnhealthy, node, problem.text.clone());
+            problem.confirmed = Some(context.note(event, None));
+        }
+        self.recoveries.retain(|recovery| now < recovery.ended + DAY);
+        for recovery in self.recoveries.iter_mut().filter(|recovery| recovery.due() <= now) {
+            recovery.stage = if now < recovery.ended + recovery.lasts() { Stage::Steady } else { Stage::Over };
+        }
+        self.awaited_until.take_if(|until| *until <= now);
+    }
+}
+
+impl Membership {
+    /// A member says what it sees. `is_used` tells the networks that VMs still have.
+    pub(in crate::state) fn note_health(
+        &mut self,
+        node: NodeId,
+        report: &Arc<HealthReport>,
+        is_used: impl Fn(&Network) -> bool,
+    ) {
+        let Some(record) = self.nodes.get_mut(&node).filter(|record| record.in_view()) else { return };
+        let health = &mut record.health;
+        for seen in &report.networks {
+            let probes = [
+                (Probe::Uplink, seen.uplink != Uplink::Absent),
+                (Probe::Beacons, seen.hears_any()),
+                (Probe::Gateway, seen.gateway_answers == Some(true)),
+            ];
+            let working = probes.into_iter().filter(|(_, works)| *works);
+            health.worked.extend(working.map(|(probe, _)| (seen.network.clone(), probe)));
+        }
+        health.worked.retain(|(network, _)| is_used(network));
+        health.report = Arc::clone(report);
+    }
+
+    pub(in crate::state) fn change_health(&mut self, context: &mut Context, node: NodeId, change: HealthChange) {
+        let Some(record) = self.nodes.get_mut(&node) else { return };
+        match change {
+            HealthChange::Found { subject, level, text } => record.health.found(context.time, subject, level, text),
+            HealthChange::Ended(subject) => record.health.ended(context, node, subject),
+            HealthChange::TimePassed => record.health.time_passed(context, node),
+        }
+    }
+
+    /// An administrator says that the past of a host does not count, nor do its problems until they end or get worse. Returns
+    /// the answer; `None` if there is no such host.
+    pub(in crate::state) fn trust(&mut self, context: &mut Context, node: NodeId, by: &str) -> Option<String> {
+        let (health, name) = (&mut self.nodes.get_mut(&node)?.health, context.node_name(node));
+        let had_any = health.problems().next().is_some() || health.recoveries().next().is_some();
+        (health.recoveries, health.crashes, health.lost_at) = (Vec::new(), Vec::new(), None);
+        health.problems.iter_mut().for_each(|problem| problem.trusted = true);
+        if !had_any {
+            return Some(format!("nothing kept VMs from {name}"));
+        }
+        let text = format!("{by} trusts {name}, which gets VMs as before");
+        health.better_since = Some(context.note(node_event(EventName::HostTrusted, node, text), None));
+        Some(format!("{name} gets VMs as before"))
+    }
+}
+
+/// A host has put a tap device back into its bridge.
+pub(in crate::state) fn note_tap(context: &mut Context, node: NodeId, Tap { domain, device, bridge }: &Tap) {
+    let text =
+        format!("{device} of {domain} had dropped out of {bridge}, and {} has put it back", context.node_name(node));
+    context.note(node_event(EventName::TapPutBack, node, clean(&text)), None);
+}
+
+belay_proto::since! {
+    struct Health { V0_3: report, worked, awaited_until, problems, recoveries, lost_at, crashes, better_since; }
+    enum Probe { V0_3: Uplink, Beacons, Gateway; }
+    enum Subject { V0_3: Network { network, probe }, Hardware(source), Crashes; }
+    struct Problem { V0_3: subject, level, text, since, confirmed, trusted; }
+    struct Recovery { V0_3: subject, stage, ended, relapses; }
+    enum Stage { V0_3: Fresh, Steady, Over; }
+}

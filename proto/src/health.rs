@@ -1,0 +1,181 @@
+//! What a host sees of its networks for guests, its hardware and its units. A host only reports. The engine compares the hosts,
+//! and decides which one is no good for guests.
+
+use crate::entry::DomainName;
+use crate::ids::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::Ipv4Addr;
+
+/// A network for guests, as definitions name it. The name is the same on all hosts, also if the devices below it differ.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Network {
+    /// What `name` is.
+    pub kind: NetworkKind,
+    /// The name.
+    pub name: String,
+    /// The VLAN that the definition asks for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vlan: Option<u16>,
+}
+
+/// How a definition names a network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NetworkKind {
+    /// A bridge, or the device below a macvtap device.
+    Device,
+    /// A network of libvirt.
+    Libvirt,
+}
+
+impl Network {
+    /// A bridge or another device, without a VLAN.
+    #[must_use]
+    pub fn device(name: impl Into<String>) -> Self {
+        Self { kind: NetworkKind::Device, name: name.into(), vlan: None }
+    }
+}
+
+impl fmt::Display for Network {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(vlan) = self.vlan {
+            write!(formatter, "VLAN {vlan} of ")?;
+        }
+        match self.kind {
+            NetworkKind::Device => formatter.write_str(&self.name),
+            NetworkKind::Libvirt => write!(formatter, "network {}", self.name),
+        }
+    }
+}
+
+/// The networks of running domains.
+pub type NetworksByDomain = BTreeMap<DomainName, BTreeSet<Network>>;
+
+/// What the cluster asks a host to watch, besides its hardware.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Watchlist {
+    /// The networks of all VMs of the cluster, each with its gateway if `cluster.conf` names one.
+    pub networks: BTreeMap<Network, Option<Ipv4Addr>>,
+    /// The units that a VM or a service requires on its host.
+    pub units: BTreeSet<String>,
+    /// The VMs whose tap devices this host may put back: they are started here, and not frozen.
+    pub guests: BTreeSet<DomainName>,
+}
+
+/// All that a host sees now. It has no value that changes all the time, because each change becomes an entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HealthReport {
+    /// The networks of the watchlist, ascending. One is missing while the host knows nothing of it.
+    pub networks: Vec<NetworkReport>,
+    /// What is wrong with its memory and its hardware, ascending.
+    pub symptoms: Vec<Symptom>,
+    /// Whether each unit of the watchlist is active. One is missing until systemd has answered.
+    pub units: BTreeMap<String, bool>,
+    /// The tap devices that are out of their bridges, and that the host could not put back.
+    pub loose_taps: Vec<Tap>,
+}
+
+/// What a host sees of one network.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkReport {
+    /// The network.
+    pub network: Network,
+    /// Its way out of the host.
+    pub uplink: Uplink,
+    /// The hosts whose beacons have arrived in the last 10 s. `None` if this host has heard none, but has not yet listened for
+    /// that long with an uplink, or cannot listen.
+    pub hears: Option<BTreeSet<NodeId>>,
+    /// Whether the gateway has answered in the last 10 s. `None` without a gateway, and like `hears`.
+    pub gateway_answers: Option<bool>,
+}
+
+impl NetworkReport {
+    /// Whether the beacons of any host arrive.
+    #[must_use]
+    pub fn hears_any(&self) -> bool {
+        self.hears.as_ref().is_some_and(|hosts| !hosts.is_empty())
+    }
+}
+
+/// The physical ports below a network. A loss counts after 5 s, and a return at once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Uplink {
+    /// It has no port, or its device does not exist.
+    Absent,
+    /// The kernel does not show its ports, as with Open vSwitch.
+    Hidden,
+    /// A port has a carrier.
+    Up {
+        /// The ports of a bond that have none.
+        lost: Vec<String>,
+    },
+    /// No port has a carrier, or a device on the way to them is switched off.
+    Down {
+        /// Those devices.
+        lost: Vec<String>,
+    },
+}
+
+/// Something that is wrong with the memory or the hardware of a host.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Symptom {
+    /// Where it shows. A report has at most one symptom from each source.
+    pub source: Source,
+    /// What should follow.
+    pub level: Level,
+    /// A sentence for a person, without the host's name. It stays the same while the level does.
+    pub text: String,
+}
+
+/// Where a symptom shows.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Source {
+    /// Programs wait for memory.
+    MemoryPressure,
+    /// The host ran out of memory, and the kernel killed a process.
+    OutOfMemory,
+    /// The memory controller counts errors.
+    MemoryErrors,
+    /// A program of `health.d`, by the name of its file.
+    Program(String),
+}
+
+/// What follows from a finding about a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Level {
+    /// Only an alarm.
+    Alarm,
+    /// The host also ranks last, and gets no VM back.
+    Avoid,
+    /// The VMs that it concerns also migrate to a better host.
+    Leave,
+}
+
+/// The tap device of a guest.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Tap {
+    /// The guest.
+    pub domain: DomainName,
+    /// The device.
+    pub device: String,
+    /// The bridge to which it belongs.
+    pub bridge: String,
+}
+
+crate::since! {
+    struct Network { V0_3: kind, name, vlan; }
+    enum NetworkKind { V0_3: Device, Libvirt; }
+    struct HealthReport { V0_3: networks, symptoms, units, loose_taps; }
+    struct NetworkReport { V0_3: network, uplink, hears, gateway_answers; }
+    enum Uplink { V0_3: Absent, Hidden, Up { lost }, Down { lost }; }
+    struct Symptom { V0_3: source, level, text; }
+    enum Source { V0_3: MemoryPressure, OutOfMemory, MemoryErrors, Program(name); }
+    enum Level { V0_3: Alarm, Avoid, Leave; }
+    struct Tap { V0_3: domain, device, bridge; }
+}
