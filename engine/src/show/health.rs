@@ -99,8 +99,7 @@ fn without_moves<'a>(health: &'a Health, host: &'a str) -> impl Iterator<Item = 
     let symptoms = health.report.symptoms.iter().filter(|symptom| symptom.level == Level::Alarm);
     let symptoms = symptoms.map(move |symptom| alarm(AlarmKind::HostHardware, format!("{host}: {}", symptom.text)));
     let taps = health.report.loose_taps.iter().map(move |Tap { domain, device, bridge }| {
-        let repair = command(&["ip", "link", "set", device, "master", bridge]);
-        let text = format!("{domain} has no network, because {device} is not in {bridge}; run on {host}: {repair}");
+        let text = format!("{domain} has no network, because {device} is not in {bridge} on {host}; repair the bridge, or migrate the VM");
         alarm(AlarmKind::TapLoose, text).of(ServiceName::vm(domain).ok().as_ref())
     });
     bonds.chain(symptoms).chain(taps)

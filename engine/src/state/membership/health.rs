@@ -21,6 +21,8 @@ use std::sync::Arc;
 
 /// The other hosts have this long to report the same problem.
 const CONFIRMED_AFTER: Span = Span::seconds(3);
+/// Hosts send beacons and ask the gateway in rounds of 2 s, so they notice one silence that much apart.
+const SILENCE_CONFIRMED_AFTER: Span = Span::seconds(5);
 const STEADY_AFTER: Span = Span::seconds(60);
 /// Each relapse doubles it.
 const RETURN_AFTER: Span = Span::seconds(600);
@@ -127,7 +129,9 @@ impl Problem {
     }
 
     fn due(&self) -> Option<Timestamp> {
-        (self.confirmed.is_none() && !self.trusted).then(|| self.since + CONFIRMED_AFTER)
+        let is_silence = matches!(self.subject, Subject::Network { probe: Probe::Beacons | Probe::Gateway, .. });
+        let after = if is_silence { SILENCE_CONFIRMED_AFTER } else { CONFIRMED_AFTER };
+        (self.confirmed.is_none() && !self.trusted).then(|| self.since + after)
     }
 }
 
