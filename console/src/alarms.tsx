@@ -50,6 +50,7 @@ const COMMANDS: Record<string, (name: string) => Action> = {
   "restart NAME": request("restart", "Restart"),
   "service check": () => ({ title: "See why", words: ["service", "check"], reads: true }),
   "shutdown --cancel": () => ({ title: "Cancel the shutdown", words: ["shutdown", "--cancel"] }),
+  "switch-on NAME": (name) => switchOn(name),
   "unfreeze NAME": request("unfreeze", "Unfreeze"),
   unlock: () => ({ title: "Unlock the services", words: ["unlock"], simulated: "unlock" }),
   "vm adopt NAME": (name) => ({ title: "Take the changed definition", words: ["vm", "adopt", name], asRoot: true }),
@@ -85,6 +86,8 @@ export function acknowledge(host: string): Action {
   };
 }
 
+export const switchOn = (host: string): Action => ({ title: `Switch ${host} on`, words: ["switch-on", host, "--no-wait"] });
+
 const SHOWN = 3;
 
 export function AlarmList({ cluster, act }: { cluster: Cluster; act: (action: Action) => void }) {
@@ -105,9 +108,11 @@ export function AlarmList({ cluster, act }: { cluster: Cluster; act: (action: Ac
     // The time in this one stands still while nothing happens.
     if (alarm.name === "cluster-disarmed") continue;
     const subject = [alarm.name, ...alarm.hosts, ...alarm.services].join(" ");
-    alarms.push({ subject, tone: "warning", text: alarm.text, actions: actionsOf(alarm) });
+    alarms.push({ subject, tone: alarm.critical ? "danger" : "warning", text: alarm.text, actions: actionsOf(alarm) });
   }
-  const notice = status.quorate && untested(status.members);
+  alarms.sort((one, other) => Number(other.tone === "danger") - Number(one.tone === "danger"));
+  // This is no time for a test of fencing.
+  const notice = alarms[0]?.tone !== "danger" && untested(status.members);
   if (notice) alarms.push({ subject: "untested", tone: "info", text: notice.text, actions: notice.action ? [notice.action] : [], from: notice.from });
   const [paged, more] = usePaged(alarms);
   const shown = all ? paged : alarms.slice(0, SHOWN);

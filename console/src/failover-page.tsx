@@ -99,7 +99,9 @@ const EVENTS_SHOWN = 200;
 const TONES = { critical: "danger", error: "danger", warning: "warning", notice: "neutral", info: "neutral" } as const;
 
 export function Events({ events }: { events: HistoryEvent[] }) {
-  const [shown, more] = usePaged(events, EVENTS_SHOWN);
+  // `belay why` shows what fence agents print.
+  const told = useMemo(() => events.filter(({ name }) => name !== "agent-output"), [events]);
+  const [shown, more] = usePaged(told, EVENTS_SHOWN);
   return (
     <>
       <ol class="events">

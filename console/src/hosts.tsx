@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { type Action, whyNot } from "./action";
-import { acknowledge } from "./alarms";
+import { acknowledge, switchOn } from "./alarms";
 import type { Cluster } from "./cluster";
 import type { Member } from "./interface";
 import { type Kinds, kindsOf } from "./kinds";
@@ -78,6 +78,7 @@ function Host(props: HostProps) {
   ];
   if (host.online && !host.local) choices.push(fenceTest([name]));
   if (host.state === "lost" || host.state === "unknown") choices.push(acknowledge(name));
+  if (host.state === "down" || host.state === "left") choices.push(switchOn(name));
   return (
     <li class="host">
       <span class="host-name">

@@ -35,6 +35,8 @@ export interface Member {
 export interface Service {
   name: string;
   state: ServiceState;
+  /** Whether it serves its users: `yes`, `not_wanted`, `down`, `unknown`, or a fault. An older daemon does not say. */
+  serving?: string | null;
   frozen: boolean;
   guarded: string | null;
   /** Some resources of a service were left stopped. */
@@ -50,6 +52,8 @@ export interface Service {
 
 export interface Alarm {
   name: string;
+  /** VMs are down or in danger now. An older daemon does not say. */
+  critical?: boolean;
   hosts: string[];
   services: string[];
   commands: { words: string[]; on: string | null }[];

@@ -11,7 +11,7 @@ import { consoleOf } from "./other-consoles";
 import { Alert, Button, Card, Cell, Label, Row, Table } from "./patternfly";
 import { actions, move } from "./requests";
 import { Resources } from "./resources";
-import { short, wordOfService } from "./words";
+import { servingOf, short, toneOfService, wordOfService } from "./words";
 
 export function ServicePage({ cluster, name }: { cluster: Cluster; name: string }) {
   const [why, setWhy] = useState<Why>();
@@ -55,13 +55,13 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
             {why.hosts.map(({ node, obstacle, lacks }) => {
               const host = cluster.host(node)?.name ?? `node ${node}`;
               const here = node === service.owner;
-              const runs = service.state === "started" || service.state === "migrating";
+              const runs = servingOf(service) === "yes";
               return (
                 <Row key={node}>
                   <Cell label="Host">{host}</Cell>
                   <Cell label="Can it run there?">
                     {here ? (
-                      <Label tone={runs ? "success" : "info"}>{runs ? "it runs here" : `it is ${service.state} here`}</Label>
+                      <Label tone={runs ? "success" : toneOfService(service)}>{runs ? "it runs here" : `it is ${wordOfService(service)} here`}</Label>
                     ) : (
                       <Label tone={obstacle ? "warning" : lacks ? "info" : "success"}>{obstacle || lacks || "yes"}</Label>
                     )}

@@ -13,7 +13,7 @@ import { usePaged } from "./paging";
 import { Button, Card, Cell, Label, Row, Table } from "./patternfly";
 import { actions } from "./requests";
 import type { Survival } from "./simulation";
-import { TONES, count, labelOfService, short, span, urgencyOfService } from "./words";
+import { count, labelOfService, servingOf, short, span, toneOfService, urgencyOfService } from "./words";
 
 /** `web2` comes before `web10`. */
 const byName = new Intl.Collator(undefined, { numeric: true });
@@ -37,7 +37,7 @@ export function ServiceTable({ cluster, kind, services, survival, act }: Props) 
   const sorted = useMemo(() => {
     const wanted = filter.trim().toLowerCase();
     const fits = (service: Service) =>
-      `${service.name} ${service.state}${service.partial ? " partial" : ""} ${hosts.get(service.owner ?? -1) ?? ""}`.toLowerCase().includes(wanted);
+      `${service.name} ${labelOfService(service)} ${hosts.get(service.owner ?? -1) ?? ""}`.toLowerCase().includes(wanted);
     const coming = comingOf(cluster.status!);
     // One that is on its way comes after those that wait for something else.
     const rank = (service: Service) => urgencyOfService(service) - (coming.has(service.name) ? 0.5 : 0);
@@ -54,6 +54,10 @@ export function ServiceTable({ cluster, kind, services, survival, act }: Props) 
     }
     return places;
   }, [survival, hosts]);
+  const since = (service: Service) => {
+    const at = servingOf(service) === "host_lost" ? cluster.host(service.owner)?.since : service.transition;
+    return typeof at === "number" ? span(cluster.now - at).replace(/^\d[\d.]* s$/, "just now") : "";
+  };
   // After a move, the simulation takes a moment.
   const notHere = (next: string | undefined, service: Service) => (next === hosts.get(service.owner ?? -1) ? "" : (next ?? ""));
   return (
@@ -83,7 +87,7 @@ export function ServiceTable({ cluster, kind, services, survival, act }: Props) 
               service={service}
               state={JSON.stringify(service)}
               host={hosts.get(service.owner ?? -1) ?? ""}
-              since={service.transition === null ? "" : span(cluster.now - service.transition).replace(/^\d[\d.]* s$/, "just now")}
+              since={since(service)}
               next={notHere(next.get(service.name), service)}
               hosts={online}
               names={online.map((host) => host.name).join()}
@@ -116,7 +120,8 @@ interface LineProps {
 
 const Line = memo(
   ({ kind, service, host, since, next, hosts, refused, act }: LineProps) => {
-    const note = service.guarded ?? service.waiting;
+    // The list of hosts and the alarm say why its host is lost.
+    const note = service.guarded ?? (servingOf(service) === "host_lost" ? null : service.waiting);
     return (
       <Row>
         <Cell label={capital(kind)}>
@@ -125,7 +130,7 @@ const Line = memo(
           </Button>
         </Cell>
         <Cell label="State">
-          <Label tone={TONES[urgencyOfService(service)]}>{labelOfService(service)}</Label>
+          <Label tone={toneOfService(service)}>{labelOfService(service)}</Label>
           {note && <p class="note">{note}</p>}
         </Cell>
         <Cell label="Host">{host}</Cell>

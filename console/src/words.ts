@@ -34,19 +34,48 @@ export function urgencyOfHost(host: Member): Urgency {
   return host.unprotected ? 1 : 0;
 }
 
-/** A VM whose guest stands still does not count as started. */
-export const wordOfService = (service: Service) => (service.paused ? "paused" : service.state);
+/** The faults of a VM that has a host, each as it continues "it is". */
+const FAULTS: Record<string, string> = {
+  host_lost: "probably down",
+  paused: "paused",
+  storage_hangs: "without its storage",
+  guest_hangs: "hung",
+  qemu_hangs: "hung with its QEMU",
+  no_network: "without its network",
+};
+
+/** The daemon's answer to whether it serves. An older one sends only the state. */
+export function servingOf({ serving, paused, state }: Service): string {
+  if (serving) return serving in FAULTS || ["yes", "not_wanted", "down"].includes(serving) ? serving : "unknown";
+  if (paused) return "paused";
+  if (state === "started" || state === "migrating") return "yes";
+  return state === "disabled" ? "not_wanted" : "down";
+}
+
+export const hasFault = (service: Service) => servingOf(service) in FAULTS;
+
+/** Only one that serves is `started`. */
+export function wordOfService(service: Service): string {
+  const serving = servingOf(service);
+  if (serving === "unknown") return "in an unknown state";
+  return FAULTS[serving] ?? (serving === "down" && service.state === "started" ? "down" : service.state);
+}
 
 export const labelOfService = (service: Service) =>
   [wordOfService(service), service.partial && "partial", service.frozen && "frozen"].filter(Boolean).join(", ");
 
 export function urgencyOfService(service: Service): Urgency {
-  if (service.state === "failed" || service.guarded || service.paused) return 3;
+  if (service.state === "failed" || service.guarded || hasFault(service)) return 3;
+  if (servingOf(service) === "not_wanted") return service.state === "disabled" ? 0 : 1;
+  if (service.state === "started" && servingOf(service) !== "yes") return 2;
   if (service.state === "stopped" || service.state === "recovering" || service.state === "recoverable") return 2;
   if (service.state === "started" && service.partial) return 2;
   if (service.state === "started") return service.frozen || service.waiting ? 1 : 0;
-  return service.state === "disabled" ? 0 : 1;
+  return 1;
 }
+
+/** Green means that it serves. */
+export const toneOfService = (service: Service): Tone => (service.state === "disabled" && !service.guarded ? "neutral" : TONES[urgencyOfService(service)]);
 
 /** A time span such as `2.4 s`, `5 min` or `3 days`. */
 export function span(ms: number): string {

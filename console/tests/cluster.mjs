@@ -7,10 +7,10 @@ import assert from "node:assert/strict";
 import { createInterface } from "node:readline";
 import { inspect, openBrowser, openPage, PATIENCE } from "./browser.mjs";
 
-const { BMC_ADDRESS, BMC_USER, BMC_PASSWORD } = process.env;
+const { BMC_ADDRESS, BMC_USER, BMC_PASSWORD, GUESTS } = process.env;
 const answers = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 
-/** Asks the lab: `run HOST COMMAND`, `cut HOST`, or `on HOST`. */
+/** Asks the lab: `run HOST COMMAND`, `cut HOST`, or `hang HOST`, which also silences its BMC. */
 async function lab(...words) {
   console.log(`lab ${JSON.stringify(words)}`);
   const { ok, text } = JSON.parse((await answers.next()).value);
@@ -170,14 +170,40 @@ await lane.nth(1).click();
 await second.locator(".cause", { hasText: "node3 is lost" }).waitFor();
 await inspect(second, "failover");
 
-console.log("── a host without a fence device fails, and a person confirms that it is off");
-await lab("on", "node3");
-await go(first, "Configuration");
-await press(first, "Remove bmc-node2");
-await press(first, "Put it into force on all hosts");
-await first.getByText("Done").waitFor();
+console.log("── it stays off until a person switches it on");
+await go(first, "Cluster");
+await first.getByText("node3 stays off, and the next failure of a host can cost the quorum").waitFor();
+await inspect(first, "stays-off");
+await press(first, "Switch node3 on");
+await first.getByRole("dialog").getByRole("button", { name: "Switch node3 on" }).click();
+await first.getByText("switch on node3: done").waitFor();
 await press(first, "Close");
 await lab("run", "node1", "until clustat -m node3; do sleep 0.5; done; belay migrate web1 --to node2");
+
+console.log("── a host hangs, and its BMC is dead");
+await lab("run", "node2", `virsh -q define ${GUESTS}/db1.xml && virsh -q start db1 && belay vm add db1 --yes`);
+await first.getByText("2 of 2 VMs running").waitFor();
+await lab("hang", "node2");
+const night = `db1 and web1 are probably down. node2 is lost, and its BMC (${BMC_ADDRESS}) does not answer. Make sure that node2 is off, then: belay ack-fence node2`;
+await first.locator(".pf-m-danger", { hasText: night }).waitFor();
+await heading(first, "office: 2 VMs are probably down");
+await inspect(first, "night");
+const status = await lab("run", "node1", "belay status");
+console.log(status);
+for (const screen of [status, await first.locator("body").innerText()]) {
+  assert.ok(screen.includes(night), screen);
+  assert.equal(screen.match(/ack-fence|BMC/g).length, 2, screen);
+  assert.match(screen, /0 of 2 (services|VMs) running/);
+  assert.doesNotMatch(screen, /\bstarted\b|exit status/);
+}
+assert.match(await lab("run", "node1", "belay why node2"), /Connection timed out/);
+assert.match(await lab("run", "node1", "belay metrics"), /^belay_services_waiting 2$/m);
+await go(first, "Failovers");
+await heading(first, "node2 was lost. db1 and web1 are probably down, and wait for fencing.");
+await inspect(first, "night-failovers");
+assert.doesNotMatch(await first.locator("body").innerText(), /exit status/);
+
+console.log("── a person pulls its plugs, and confirms that it is off");
 await go(first, "Cluster");
 await lab("cut", "node2");
 await press(first, "Confirm that node2 is off");
@@ -188,6 +214,11 @@ assert.ok(await dialog.getByRole("button", { name: "Confirm that node2 is off" }
 await dialog.getByLabel("Type node2 to confirm").fill("node2");
 await dialog.getByRole("button", { name: "Confirm that node2 is off" }).click();
 await dialog.getByText(/web1 started on node[13]/).waitFor();
+await press(first, "Close");
+await go(first, "Configuration");
+await press(first, "Remove bmc-node2");
+await press(first, "Put it into force on all hosts");
+await first.getByText("Done").waitFor();
 await press(first, "Close");
 
 console.log("── a user without rights");

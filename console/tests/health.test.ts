@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import test from "node:test";
-import { healthOf } from "../src/health";
-import type { Member, Status } from "../src/interface";
+import { healthOf, running } from "../src/health";
+import type { Member, Service, Status } from "../src/interface";
 import { NEVER_FENCED, untested } from "../src/protection";
 
 const NEVER = { unprotected: `${NEVER_FENCED} so far with these devices; test that with: belay fence test node1` };
@@ -31,6 +31,18 @@ test("what has failed comes before what may fail", () => {
   assert.equal(health(members, { alarms: ["the services are locked"] })[1], "1 problem for you");
   assert.equal(health(members, { age_ms: 6000 })[1], "The cluster stands still");
   assert.equal(health(members, { quorate: false })[1], "No quorum");
+});
+
+const vms = (...answers: [string, string][]) => answers.map(([state, serving], at) => ({ name: `vm:v${at}`, state, serving }) as Service);
+
+test("VMs of a lost host make the heading red, also before there is an alarm", () => {
+  const services = vms(["started", "host_lost"], ["started", "host_lost"], ["migrating", "yes"], ["disabled", "not_wanted"]);
+  assert.deepEqual(health(hosts({}, { online: false, state: "lost" }, {}), { services }), ["danger", "2 VMs are probably down"]);
+  assert.equal(running(services), "1 of 3 VMs");
+});
+
+test("an answer of a newer daemon is not all well", () => {
+  assert.deepEqual(health(hosts({}), { services: vms(["started", "on_fire"]) }), ["warning", "v0 is in an unknown state"]);
 });
 
 test("hosts that were never fenced are one sentence, and one button tests the other hosts", () => {

@@ -79,6 +79,13 @@ groups:
         annotations:
           summary: "Services that run without some of their resources: {{ $value }}"
           runbook_url: file://@DOCDIR@/docs/monitoring.md#belayresourcegrouppartial
+      - alert: BelayCriticalAlarm
+        expr: max without (instance) (belay_alarms_critical) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Alarms about VMs that are down or in danger: {{ $value }}"
+          runbook_url: file://@DOCDIR@/docs/monitoring.md#belaycriticalalarm
       - alert: BelayAlarm
         expr: >-
           max without (instance) (belay_alarms_by_name or (belay_alarms unless ignoring (name) belay_alarms_by_name)) > 0

@@ -14,6 +14,9 @@ use std::fmt;
 pub struct Alarm {
     /// The name of its kind. A newer daemon may send one that this build does not know. Empty if the daemon sent only a text.
     pub name: String,
+    /// VMs or services are down or in danger now.
+    #[serde(default)]
+    pub critical: bool,
     /// The names of the hosts that it is about.
     pub hosts: Vec<String>,
     /// The services that it is about.
@@ -94,7 +97,9 @@ impl AlarmKind {
     /// An alarm of this kind, so far about no host and no service.
     #[must_use]
     pub fn alarm(self, text: impl Into<String>) -> Alarm {
-        Alarm { name: self.row().name.to_owned(), text: text.into(), ..Alarm::default() }.with_commands()
+        let Row { name, section, .. } = self.row();
+        Alarm { name: name.to_owned(), critical: section == Section::Urgent, text: text.into(), ..Alarm::default() }
+            .with_commands()
     }
 }
 
@@ -103,6 +108,12 @@ impl Alarm {
     #[must_use]
     pub fn kind(&self) -> Option<AlarmKind> {
         AlarmKind::named(&self.name)
+    }
+
+    /// Sorts the most urgent alarm first: the critical ones, and then all in the order of the manual.
+    #[must_use]
+    pub fn rank(&self) -> (bool, usize) {
+        (!self.critical, self.kind().map_or(usize::MAX, |kind| kind as usize))
     }
 
     /// Whether it is of this kind.
@@ -159,7 +170,8 @@ fn is_plain_host(name: &str) -> bool {
 }
 
 /// Whether `virsh` takes this word for a name. It tries the number and the UUID of a domain first, and may find another one.
-fn is_plain_domain(name: &str) -> bool {
+#[must_use]
+pub fn is_plain_domain(name: &str) -> bool {
     let digits = || name.chars().filter(|c| !matches!(c, '-' | ' '));
     name.trim().parse::<i32>().is_err() && !(digits().count() == 32 && digits().all(|c| c.is_ascii_hexdigit()))
 }

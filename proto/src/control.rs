@@ -5,7 +5,7 @@
 mod files;
 mod methods;
 
-use crate::alarm::Alarm;
+use crate::alarm::{Alarm, Section};
 use crate::check::Finding;
 use crate::code::Code;
 use crate::definition::DefinitionText;
@@ -14,6 +14,7 @@ use crate::ids::{Index, NodeId, OwnershipEpoch, RequestId, Term};
 use crate::name::ServiceName;
 use crate::request::{NodeMode, Request};
 use crate::service::ServiceState;
+use crate::serving::Serving;
 use crate::table::table;
 use crate::time::Timestamp;
 pub use files::{
@@ -115,7 +116,9 @@ impl Status {
     pub fn all_alarms(&self) -> Vec<Alarm> {
         let texts = self.alarms.iter().skip(self.alarm_details.len());
         let unnamed = texts.map(|text| Alarm { text: text.clone(), ..Alarm::default() });
-        self.alarm_details.iter().cloned().chain(unnamed).collect()
+        let is_urgent = |alarm: &Alarm| alarm.kind().is_some_and(|kind| kind.row().section == Section::Urgent);
+        let rated = |alarm: &Alarm| Alarm { critical: alarm.critical || is_urgent(alarm), ..alarm.clone() };
+        self.alarm_details.iter().map(rated).chain(unnamed).collect()
     }
 }
 
@@ -211,6 +214,9 @@ pub struct MemberStatus {
     /// Why its VMs might not be recovered if it is lost, and what to do about that.
     #[serde(default)]
     pub unprotected: Option<String>,
+    /// What the agents of its fence devices printed when their last checks failed.
+    #[serde(default)]
+    pub agent_output: Vec<String>,
     /// Its memory for services in MiB, if it is known.
     #[serde(default)]
     pub memory_mib: Option<u64>,
@@ -242,6 +248,9 @@ pub struct ServiceStatus {
     pub name: ServiceName,
     /// Its state.
     pub state: ServiceState,
+    /// Whether it serves its users. An older daemon does not say: read [`ServiceStatus::serving`].
+    #[serde(default)]
+    pub serving: Option<Serving>,
     /// Whether it is frozen (`Z`).
     pub frozen: bool,
     /// Set if a guard froze the service: the promise that a decision would have broken, with the evidence.
@@ -253,6 +262,9 @@ pub struct ServiceStatus {
     pub owner: Option<NodeId>,
     /// Its previous owner.
     pub last_owner: Option<NodeId>,
+    /// The host on which it ran last. Its previous owner may only have tried to start it.
+    #[serde(default)]
+    pub ran_on: Option<NodeId>,
     /// The number of restarts in place within `restart_expire_time`.
     pub restarts: u32,
     /// The time of its last state change; none if it was never started.

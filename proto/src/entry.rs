@@ -11,6 +11,7 @@ use crate::corosync::CorosyncFile;
 use crate::definition::DefinitionText;
 use crate::disks::KnownDisks;
 use crate::facts::{Delays, HostFacts, Size};
+use crate::fence_fault::{DeviceFault, MethodFault};
 use crate::health::{HealthReport, NetworksByDomain, Tap};
 use crate::ids::{BootId, Incarnation, Index, NodeId, OwnershipEpoch, RequestId, Term};
 use crate::local_state::{Carried, Part};
@@ -517,6 +518,9 @@ pub struct DeviceProblem {
     /// The device answers, and says that the host is off.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub says_off: bool,
+    /// Set if its agent ran and failed. `reason` has the agent's output then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<DeviceFault>,
     /// The error, without secrets.
     pub reason: String,
 }
@@ -575,6 +579,9 @@ pub enum FenceOutcome {
     Failed {
         /// The error of each method, without secrets.
         reason: String,
+        /// The same without the output of the agents.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        faults: Vec<MethodFault>,
     },
     /// All devices switched the fenced host on again, or gave the proposer access to its storage.
     SwitchedOn,

@@ -10,6 +10,25 @@ pub struct Kinds {
     trees: usize,
 }
 
+/// How many names a sentence has at most.
+const NAMED: usize = 5;
+
+/// `db1 and web1 are probably down`, or `db1 probably still runs` if only the daemon of their host is lost. A service keeps its
+/// prefix, because a VM may have the same name.
+#[must_use]
+pub fn probable_fate(names: &[&ServiceName], host_alive: bool) -> Option<String> {
+    let short = |name: &&ServiceName| if name.is_tree() { name.as_str() } else { name.name() }.to_owned();
+    let mut first: Vec<String> = names.iter().take(NAMED).map(short).collect();
+    let last = first.pop()?;
+    let last = if names.len() > NAMED { format!("{} more", names.len() - first.len()) } else { last };
+    Some(match (first.is_empty(), host_alive) {
+        (true, false) => format!("{last} is probably down"),
+        (true, true) => format!("{last} probably still runs"),
+        (false, false) => format!("{} and {last} are probably down", first.join(", ")),
+        (false, true) => format!("{} and {last} probably still run", first.join(", ")),
+    })
+}
+
 impl Kinds {
     /// Counts these.
     pub fn of<'a>(names: impl IntoIterator<Item = &'a ServiceName>) -> Self {

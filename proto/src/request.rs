@@ -122,6 +122,14 @@ pub enum ClusterRequest {
         /// The host.
         node: NodeId,
     },
+    /// Switch on a host that is off (`belay switch-on`). The answer comes before a member has done so.
+    SwitchOn {
+        /// The host.
+        node: NodeId,
+        /// The fence method whose devices do it; none for the first one that switches the host's power.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        method: Option<String>,
+    },
     /// A lock manager waits until a failed host is proven down. The answer comes then, or after a while if the host runs.
     AwaitDown {
         /// The host.
@@ -309,6 +317,7 @@ impl ClusterRequest {
             Self::Arm {} => "arm",
             Self::AcknowledgeFence { .. } => "acknowledge fencing",
             Self::Fence { .. } => "fence",
+            Self::SwitchOn { .. } => "switch on",
             Self::AwaitDown { .. } => "wait for the end of",
             Self::Unfence { .. } => "unfence",
             Self::CheckVms {} => "check the VMs",
@@ -375,7 +384,7 @@ crate::since! {
         LOCAL_STATE: UseDisk { vm, target, file, format };
         POWER: ShutDown {}, CancelShutdown {};
         TRUST: Renew {}, ReportRenewal { round, progress };
-        V0_3: Trust { node };
+        V0_3: Trust { node }, SwitchOn { node, method };
     }
     enum NodeMode { FIRST: Active, Maintenance, Standby; }
 }

@@ -162,6 +162,10 @@ rules! {
         ReturnedHostsUnfence,
         /// A member that was leaving fenced no host.
         LeavingMembersFence,
+        /// The event about a failed attempt to switch a host on had the output of the agent.
+        AgentOutputIsApart,
+        /// Belay switched on only hosts that it had fenced.
+        HostsAreSwitchedOnByRequest,
         /// The return of a daemon ended the agreement about its watchdog.
         WatchdogsOutliveDaemons,
         /// The search for a VM did not ask its owner again.

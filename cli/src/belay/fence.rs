@@ -1,13 +1,14 @@
 //! `belay fence` and `belay fence test`: fence a host on purpose, and show that its fence devices work.
 
+use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{ask, named_member};
-use crate::shared::fence::{self, fence_now, running_on, wait_until_back};
+use crate::shared::fence::{self, Awaits, fence_now, running_on, wait_until_back};
 use crate::shared::request::TIMEOUT_STATUS;
 use crate::shared::{mode, simulation};
 use belay_engine::state::State;
 use belay_proto::control::{MemberStatus, Status};
-use belay_proto::{NodeMode, Span};
+use belay_proto::{NodeId, NodeMode, Span};
 use clap::{Args, Subcommand};
 use std::path::Path;
 use std::time::Instant;
@@ -93,6 +94,8 @@ fn test(socket: &Path, test: &FenceTest, console: &mut Console) -> Result<u8, Fa
     for member in members {
         let (_, status) = ask(socket, console)?;
         keeps_quorum(&simulation::copy(socket)?, &status, member)?;
+        // Only root may read the devices. For others, the fencing itself fails.
+        text_in_force(socket).map_or(Ok(()), |text| has_sound_method(&text, member.id))?;
         if !test.yes && !agrees_to_test(member, console)? {
             continue;
         }
@@ -113,6 +116,20 @@ fn keeps_quorum(state: &State, status: &Status, member: &MemberStatus) -> Result
         names => format!("first start {names}"),
     };
     Err(Failure::of(format!("{} is not tested, because the others have no quorum without it: {advice}", member.name)))
+}
+
+/// Belay uses no method that has a flaw, such as the outlet of another host. The host would be emptied in vain.
+fn has_sound_method(text: &str, host: NodeId) -> Result<(), Failure> {
+    let Some(config) = belay_config::read("cluster.conf", text).cluster else { return Ok(()) };
+    let flaws = config.fence_flaws();
+    let flaw_of = |at| flaws.iter().find(|flaw| flaw.node.id == host && flaw.method == Some(at));
+    let methods = config.nodes.get(&host).map_or(0, |node| node.methods.len());
+    match flaw_of(0) {
+        Some(flaw) if (0..methods).all(|at| flaw_of(at).is_some()) => {
+            Err(Failure::of(format!("{} is not tested: {flaw}", flaw.node.name)))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn agrees_to_test(member: &MemberStatus, console: &mut Console) -> Result<bool, Failure> {
@@ -139,7 +156,7 @@ fn test_one(
     let began = Instant::now();
     let fenced = fence_now(client, socket, member, status, console);
     if fenced.is_ok()
-        && let Err(problem) = wait_until_back(socket, member, began, wait, console)
+        && let Err(problem) = wait_until_back(socket, member, began, wait, Awaits::Fencing, console)
     {
         let name = &member.name;
         let text = format!("{problem}\nIt stays in maintenance. When it is back: belay maintenance {name} --off");
@@ -148,4 +165,25 @@ fn test_one(
     mode::set(socket, NodeMode::Maintenance, &member.name, None, wait, console)?;
     fenced?;
     console.print(&format!("The record of this test: belay events --node {}\n", member.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_with_the_outlet_of_another_is_not_emptied_for_a_test() {
+        let host = |(id, port)| {
+            format!(
+                "<clusternode name='n{id}' nodeid='{id}'><fence><method name='m'><device name='pdu' port='{port}'/></method>\
+                 </fence></clusternode>"
+            )
+        };
+        let text = format!(
+            "<cluster name='c' config_version='1'><clusternodes>{}</clusternodes><fencedevices>\
+             <fencedevice name='pdu' agent='fence_apc' ip='192.0.2.9'/></fencedevices></cluster>",
+            [(1, 1), (2, 2), (3, 2)].map(host).concat()
+        );
+        assert_eq!([1, 2, 3].map(|id| has_sound_method(&text, NodeId(id)).is_ok()), [true, false, false]);
+    }
 }

@@ -9,6 +9,7 @@ use crate::shared::console::{Console, Failure, json};
 use belay_proto::alarm::AlarmKind;
 use belay_proto::control::{EventsParameters, MAX_EVENTS, MemberState, MemberStatus, ServiceStatus, Status};
 use belay_proto::history::failover::{Failover, failovers};
+use belay_proto::serving::Serving;
 use belay_proto::{ServiceState, Span, Timestamp};
 use clap::Args;
 use std::collections::BTreeMap;
@@ -119,6 +120,8 @@ fn metrics(known: Option<&(Status, Vec<Failover>)>) -> Result<String, Failure> {
 
 fn alarms(text: &mut Text, status: Option<&Status>) -> Result<(), Failure> {
     let alarms = status.map(Status::all_alarms).unwrap_or_default();
+    let critical = count(&alarms, |alarm| alarm.critical);
+    text.one("belay_alarms_critical", "Alarms about VMs or services that are down or in danger now.", critical);
     // No status has these two. `belay_quorate` and `belay_hosts_unprotected` say the same.
     let kinds = AlarmKind::ALL.iter().filter(|kind| !matches!(kind, AlarmKind::NoQuorum | AlarmKind::HostUnprotected));
     let mut counts: BTreeMap<&str, u64> = kinds.map(|kind| (kind.row().name, 0)).collect();
@@ -164,11 +167,17 @@ fn services(text: &mut Text, status: Option<&Status>, kind: &Kind) -> Result<(),
     let of_state = |state| Ok((format!("{{state={}}}", json(&state)?), count(&services, |it| it.state == state)));
     let states = ServiceState::ALL.into_iter().map(of_state).collect::<Result<Vec<_>, Failure>>()?;
     text.several(&name, &format!("The {word} by state."), states);
+    let of_answer =
+        |answer| Ok((format!("{{serving={}}}", json(&answer)?), count(&services, |it| it.serving() == answer)));
+    let answers = Serving::ALL.into_iter().map(of_answer).collect::<Result<Vec<_>, Failure>>()?;
+    text.several(&format!("{name}_by_serving"), &format!("The {word} by whether they serve, or why not."), answers);
     text.one(&format!("{name}_frozen"), &format!("Frozen {word}."), count(&services, |service| service.frozen));
     // A service that is failed or disabled may have a text too, but does not wait.
     let rests = |state| kind.is_tree && matches!(state, ServiceState::Failed | ServiceState::Disabled);
-    let waits = |it: &ServiceStatus| it.state != ServiceState::Started && !rests(it.state) && it.waiting.is_some();
-    let waits = count(&services, |service| service.paused || waits(service));
+    let waits = |it: &ServiceStatus| {
+        !matches!(it.state, ServiceState::Started | ServiceState::Migrating) && !rests(it.state) && it.waiting.is_some()
+    };
+    let waits = count(&services, |service| service.serving().is_fault() || waits(service));
     text.one(&format!("{name}_waiting"), &format!("The {word} that should run and cannot."), waits);
     if kind.is_tree {
         let partial = count(&services, |service| service.partial);

@@ -31,6 +31,7 @@ mod service;
 mod shutdown;
 mod simulate;
 mod status;
+mod switch_on;
 mod timing;
 mod top;
 mod vm;
@@ -107,6 +108,7 @@ enum Command {
     Lock(lock::LockCommand),
     AckFence(ack_fence::AckFence),
     Fence(fence::Fence),
+    SwitchOn(switch_on::SwitchOn),
     Check(check::Check),
     Doctor(doctor::Doctor),
     #[command(subcommand)]
@@ -152,6 +154,13 @@ type RunOld = fn(&str, &[String], &Path, &mut Console) -> Option<Result<u8, Fail
 
 /// Runs `belay`. The first argument is the command's name.
 pub(crate) fn run(arguments: &[OsString], old: RunOld, console: &mut Console) -> Result<u8, Failure> {
+    // Help is text, also with `--json`. clap takes no options after `help`.
+    if let [rest @ .., last] = arguments
+        && last == "--json"
+        && rest.get(1).is_some_and(|word| word == "help")
+    {
+        return run(rest, old, console);
+    }
     let parsed = command_line()
         .try_get_matches_from(arguments)
         .and_then(|matches| Ok((Options::from_arg_matches(&matches)?, matches)));
@@ -213,6 +222,7 @@ fn carry_out(options: Options, matches: &ArgMatches, old: RunOld, console: &mut 
         Command::Arm(command) => disarm::run(&socket, &command, console),
         Command::Lock(command) => run_for_cluster(&socket, command.request(), console),
         Command::AckFence(options) => ack_fence::run(&socket, &options, console),
+        Command::SwitchOn(options) => switch_on::run(&socket, &options, console),
         Command::Fence(options) => fence::run(&socket, &options, console),
         Command::Check(options) => check::run(&socket, &options, console),
         Command::Doctor(options) => doctor::run(&socket, &options, console),

@@ -37,7 +37,7 @@ pub(crate) const SECTIONS: [(&str, &str, &[&str]); 7] = [
     (
         "Work on hosts",
         "[Planned work](reboots.md), [Fencing](fencing.md), [Power failures](power-failure.md)",
-        &["maintenance", "standby", "disarm", "arm", "shutdown", "fence", "ack-fence"],
+        &["maintenance", "standby", "disarm", "arm", "shutdown", "fence", "ack-fence", "switch-on"],
     ),
     (
         "Configure",

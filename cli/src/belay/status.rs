@@ -4,12 +4,12 @@ use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::connect;
 use crate::shared::forecast::{self, is_coming};
 use crate::shared::names::members_by_id;
-use crate::shared::tables::{Paint, Urgency, members, paint, services, urgency};
+use crate::shared::tables::{Paint, Urgency, alarm_paint, members, paint, running, services, urgency};
 use crate::shared::times::rough;
 use crate::shared::warning;
 use belay_proto::alarm::Alarm;
 use belay_proto::control::{Phase, ServiceStatus, Status};
-use belay_proto::{NodeId, ServiceState, Span};
+use belay_proto::{NodeId, Span};
 use clap::Args;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -79,16 +79,19 @@ fn attention(alarms: &[Alarm], console: &Console) -> String {
         *count += 1;
         // An older daemon sends no names.
         if *count <= ALARMS_SHOWN || !console.terminal || alarm.name.is_empty() {
-            lines.push(alarm.to_string());
+            lines.push((alarm.to_string(), alarm_paint(alarm)));
         }
     }
     counts.retain(|name, count| *count > ALARMS_SHOWN && console.terminal && !name.is_empty());
     for (name, count) in counts {
-        lines.push(format!("[{name}] and {} more; see all with: belay status | less", count - ALARMS_SHOWN));
+        lines.push((
+            format!("[{name}] and {} more; see all with: belay status | less", count - ALARMS_SHOWN),
+            Paint::Attention,
+        ));
     }
     let mut out = "\nNeeds attention\n".to_owned();
-    for line in lines {
-        let _ = writeln!(out, "{}", console.fold(&paint(&format!("  ! {line}"), Paint::Bad, console.colour), 4));
+    for (line, colour) in lines {
+        let _ = writeln!(out, "{}", console.fold(&paint(&format!("  ! {line}"), colour, console.colour), 4));
     }
     if let Some(kind) = alarms.iter().find_map(Alarm::kind) {
         let _ = writeln!(out, "{}", console.fold(&format!("  More about an alarm: belay help {}", kind.row().name), 4));
@@ -103,17 +106,17 @@ fn heading(status: &Status, names: &BTreeMap<NodeId, &str>, console: &Console) -
         ("STANDS STILL", Paint::Bad)
     } else if status.quorate {
         ("quorate", Paint::Good)
+    } else if warning::is_joining(status) {
+        ("JOINING: this host does not know yet whether there is quorum", Paint::Attention)
     } else {
         ("NOT quorate: the cluster starts and moves no services", Paint::Bad)
     };
     let online = status.members.iter().filter(|member| member.online).count();
-    let runs = |service: &&ServiceStatus| service.state == ServiceState::Started && !service.paused;
-    let running = status.services.iter().filter(runs).count();
     let mut out = format!(
-        "Cluster {cluster}: {}, {online} of {} members online, {running} of {} services running\n",
+        "Cluster {cluster}: {}, {online} of {} members online, {}\n",
         paint(quorum, quorum_paint, colour),
         status.members.len(),
-        status.services.len(),
+        running(status),
     );
     let node = names.get(&status.node).map_or_else(|| format!("node {}", status.node), |name| (*name).to_owned());
     let phase = match status.phase {

@@ -5,7 +5,8 @@ use super::console::{Console, Failure};
 use super::daemon::{ask, named_member, refused};
 use super::request::{TIMEOUT_STATUS, progress, report};
 use super::submit::{Submitted, Timeouts, submit_and_watch};
-use belay_proto::control::{MemberStatus, Status};
+use belay_proto::alarm::{Alarm, AlarmKind};
+use belay_proto::control::{MemberState, MemberStatus, Status};
 use belay_proto::entry::{ClusterRequest, Request};
 use belay_proto::{Code, NodeId, ServiceState, Span};
 use std::path::Path;
@@ -30,7 +31,7 @@ pub(crate) fn run(
     let began = Instant::now();
     let code = fence_now(client, socket, member, &status, console)?;
     match wait {
-        Some(wait) if code == 0 => wait_until_back(socket, member, began, wait, console),
+        Some(wait) if code == 0 => wait_until_back(socket, member, began, wait, Awaits::Fencing, console),
         _ => Ok(code),
     }
 }
@@ -79,7 +80,12 @@ pub(crate) fn fence_now(
         Submitted::Verdict(verdict) if verdict.code == Code::Failure => {
             console.print_result(&verdict, |_, _| String::new())?;
             let (name, reason) = (&member.name, &verdict.reason);
-            let text = format!("belay: fence {name}: Failure ({reason}); see why with: belay why {name}");
+            let advice = if member.state == MemberState::Down {
+                "switch it on with: belay switch-on"
+            } else {
+                "see why with: belay why"
+            };
+            let text = format!("belay: fence {name}: Failure ({reason}); {advice} {name}");
             Err(Failure::new(verdict.code.exit_status(), text))
         }
         Submitted::Verdict(verdict) => report(&format!("fence {}", member.name), &verdict, None, status, console),
@@ -93,12 +99,22 @@ fn rounded(began: Instant) -> Span {
     Span::millis(u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX) / 100 * 100)
 }
 
+/// After what a host is to come back.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Awaits {
+    /// An administrator may still switch it on by hand.
+    Fencing,
+    /// The wait ends when the members give up.
+    SwitchOn,
+}
+
 /// Waits until the host is a member again.
 pub(crate) fn wait_until_back(
     socket: &Path,
     member: &MemberStatus,
     began: Instant,
     wait: Span,
+    after: Awaits,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let (id, name) = (member.id, &member.name);
@@ -112,13 +128,22 @@ pub(crate) fn wait_until_back(
             console.print(&format!("{name} is back after {}\n", rounded(began)))?;
             return Ok(0);
         }
-        if member.detail != told {
-            told.clone_from(&member.detail);
-            console.print_error(&format!("{name}: {told}"));
+        let stays_off = |alarm: &&Alarm| alarm.is(AlarmKind::HostStaysOff) && alarm.hosts.contains(name);
+        let news = match status.alarm_details.iter().find(stays_off) {
+            Some(alarm) if after == Awaits::SwitchOn => {
+                let text = format!("belay: {}\nThe output of the fence agent: belay why {name}", alarm.text);
+                return Err(Failure::new(TIMEOUT_STATUS, text));
+            }
+            Some(alarm) => alarm.text.clone(),
+            None => format!("{name}: {}", member.detail),
+        };
+        if news != told {
+            told = news;
+            console.print_error(&told);
         }
     }
-    let text = format!(
-        "belay: {name} was fenced, but is not back after {wait}: look at its console, and switch it on if it is off"
-    );
+    let fenced = if after == Awaits::Fencing { "was fenced, but " } else { "" };
+    let text =
+        format!("belay: {name} {fenced}is not back after {wait}: look at its console, and switch it on if it is off");
     Err(Failure::new(TIMEOUT_STATUS, text))
 }

@@ -49,7 +49,7 @@ pub(crate) fn alarms(status: &Status) -> Vec<Alarm> {
             let count = grouped(patient.len() as u64);
             alarms.push(down.alarm(format!("{count} {kind} have been down for long, and start in their turn")));
         } else {
-            alarms.extend(patient);
+            alarms.extend(patient.into_iter().map(|alarm| Alarm { critical: false, ..alarm }));
         }
     }
     alarms

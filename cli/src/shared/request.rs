@@ -32,9 +32,11 @@ pub(crate) fn carry_out(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let subject = match &request {
-        Request::Cluster(ClusterRequest::AcknowledgeFence { node } | ClusterRequest::Trust { node }) => {
-            member_name(status, *node)
-        }
+        Request::Cluster(
+            ClusterRequest::AcknowledgeFence { node }
+            | ClusterRequest::Trust { node }
+            | ClusterRequest::SwitchOn { node, .. },
+        ) => member_name(status, *node),
         Request::Cluster(ClusterRequest::Lock {} | ClusterRequest::Unlock {}) => "the services".to_owned(),
         Request::Cluster(ClusterRequest::CancelShutdown {}) => "the shutdown".to_owned(),
         Request::Cluster(ClusterRequest::Define { vm, .. })

@@ -3,8 +3,10 @@
 use super::console::Console;
 use super::names::members_by_id;
 use super::times::rough;
+use belay_proto::alarm::Alarm;
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus, Status};
 use belay_proto::history::Severity;
+use belay_proto::serving::Serving;
 use belay_proto::{NodeId, NodeMode, ServiceState};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -39,6 +41,19 @@ pub(crate) fn event_paint(severity: Severity) -> Paint {
         Severity::Warning => Paint::Attention,
         Severity::Notice | Severity::Info => Paint::Plain,
     }
+}
+
+/// An alarm without a name is from an older daemon, and may be critical.
+pub(crate) fn alarm_paint(alarm: &Alarm) -> Paint {
+    if alarm.critical || alarm.name.is_empty() { Paint::Bad } else { Paint::Attention }
+}
+
+/// `3 of 5 services running`: those that serve, of those that should.
+pub(crate) fn running(status: &Status) -> String {
+    let wanted = status.services.len() - status.count_serving(Serving::NotWanted);
+    let unknown = status.count_serving(Serving::Unknown);
+    let unknown = if unknown > 0 { format!(", {unknown} unknown") } else { String::new() };
+    format!("{} of {wanted} services running{unknown}", status.count_serving(Serving::Yes))
 }
 
 /// The table of the members.
@@ -92,9 +107,9 @@ pub(crate) enum Urgency {
 
 pub(crate) fn urgency(service: &ServiceStatus) -> Urgency {
     let problem = service.state == ServiceState::Failed || service.guarded.is_some() || !service.copies.is_empty();
-    if problem || service.waiting.is_some() {
+    if problem || service.waiting.is_some() || service.serving().is_fault() {
         Urgency::Problem
-    } else if service.state != ServiceState::Started {
+    } else if service.state != ServiceState::Started || service.serving() != Serving::Yes {
         Urgency::NotRunning
     } else if service.frozen || service.partial || service.restarts > 0 {
         Urgency::Noted
@@ -151,19 +166,34 @@ pub(crate) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, c
 }
 
 /// Whether `waiting` says what is wrong with a service that runs, and not what it waits for.
-fn runs_with_trouble(service: &ServiceStatus) -> bool {
-    service.paused || service.partial
+pub(crate) fn runs_with_trouble(service: &ServiceStatus) -> bool {
+    service.partial || service.serving().is_fault() && service.serving() != Serving::HostLost
 }
 
-/// The state of a service in one word. A VM whose guest stands still does not count as started.
+/// The state of a service in one word. Only one that serves is `started`.
 pub(crate) fn service_word(service: &ServiceStatus) -> &'static str {
-    if service.paused { "paused" } else { service.state.word() }
+    match (service.serving(), service.state) {
+        (Serving::Down, ServiceState::Started) => "down",
+        (serving, state) => serving.word().unwrap_or(state.word()),
+    }
+}
+
+/// The same after "it is".
+pub(crate) fn predicate(service: &ServiceStatus) -> &'static str {
+    match service.serving() {
+        Serving::HostLost => "probably down",
+        Serving::StorageHangs => "without its storage",
+        Serving::NoNetwork => "without its network",
+        Serving::QemuHangs => "hung with its QEMU",
+        Serving::Unknown => "in an unknown state",
+        _ => service_word(service),
+    }
 }
 
 pub(crate) fn service_paint(service: &ServiceStatus) -> Paint {
     match service.state {
-        _ if service.paused => Paint::Bad,
-        ServiceState::Started => Paint::Good,
+        _ if service.serving().is_fault() => Paint::Bad,
+        _ if service.serving() == Serving::Yes => Paint::Good,
         ServiceState::Failed => Paint::Bad,
         ServiceState::Disabled => Paint::Plain,
         _ => Paint::Attention,
@@ -183,8 +213,10 @@ pub(crate) fn service_notes(service: &ServiceStatus, names: &BTreeMap<NodeId, &s
     if service.restarts > 0 {
         notes.push(format!("restarts: {}", service.restarts));
     }
-    if let (None, Some(last)) = (service.owner, service.last_owner) {
-        notes.push(format!("last on {}", names.get(&last).copied().unwrap_or("an unknown member")));
+    if let (None, Some(last)) = (service.owner, service.ran_on.or(service.last_owner)) {
+        // An older daemon sends neither field.
+        let tried = if service.ran_on.is_none() && service.serving.is_some() { "tried " } else { "" };
+        notes.push(format!("last {tried}on {}", names.get(&last).copied().unwrap_or("an unknown member")));
     }
     for copy in &service.copies {
         let place = names.get(&copy.node).copied().unwrap_or("an unknown member");

@@ -3,7 +3,7 @@
 use super::times::rough;
 use belay_engine::node::Node;
 use belay_proto::Span;
-use belay_proto::control::Status;
+use belay_proto::control::{Phase, Status};
 
 /// For commands that take settings of fence devices. All users of a host can read the arguments of its processes.
 pub(crate) fn visible_password<'a>(arguments: impl Iterator<Item = &'a str>) -> Option<String> {
@@ -32,6 +32,12 @@ fn secret_setting<'a>(arguments: impl Iterator<Item = &'a str>) -> Option<&'a st
 /// The age of a status that is not current.
 pub(crate) fn age(status: &Status) -> Option<Span> {
     (status.age_ms > Node::FRESH_MS).then(|| Span::millis(status.age_ms))
+}
+
+/// Whether the daemon has no quorum only because it has not finished joining the others.
+pub(crate) fn is_joining(status: &Status) -> bool {
+    let joins = matches!(status.phase, Phase::Joining | Phase::Synchronising);
+    joins && !status.quorate && age(status).is_none() && !status.alarm_details.iter().any(|alarm| alarm.critical)
 }
 
 /// The warning; none if the status is current, or shows by its missing quorum that it is not.

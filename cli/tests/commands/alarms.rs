@@ -21,7 +21,8 @@ fn json_has_the_name_the_hosts_and_the_commands() {
         "name": "host-not-fenced",
         "hosts": ["node3.example.com"],
         "services": [],
-        "commands": [{"words": ["belay", "ack-fence", "node3.example.com"], "on": null}],
+        "commands": [{"words": ["belay", "ack-fence", "node3.example.com"], "on": null}, {"words": ["belay", "why", "node3.example.com"], "on": null}],
+        "critical": true,
         "text": status.alarms[0],
     }]);
     assert_eq!(details(&TestCluster::new(Script::new(status))), expected);
@@ -45,7 +46,10 @@ fn the_alarms_of_an_older_daemon_are_shown_and_counted_without_names() {
     let world = TestCluster::new(Script::new(status));
     let screen = run(world.socket(), 80, "belay status").out;
     assert!(screen.contains(&format!("  ! {text}\n")) && !screen.contains("belay help"), "{screen}");
-    assert_eq!(details(&world), json!([{"name": "", "hosts": [], "services": [], "commands": [], "text": text}]));
+    assert_eq!(
+        details(&world),
+        json!([{"name": "", "critical": false, "hosts": [], "services": [], "commands": [], "text": text}])
+    );
     assert!(run(world.socket(), 80, "belay metrics").out.contains("belay_alarms_by_name{name=\"unnamed\"} 1\n"));
 }
 
@@ -59,6 +63,8 @@ fn help_prints_the_section_of_each_alarm_and_lists_all() {
         assert!(!said.out.contains("](") && !said.out.contains("**"), "{said}");
     }
     insta::assert_snapshot!("help_alarm", run_on_terminal(Path::new("/nowhere"), 80, "belay help guest-paused").out);
+    assert_eq!(help("belay help vm-down --json").out, help("belay help vm-down").out);
+    assert_eq!(help("belay help status --json").out, help("belay help status").out);
     assert_eq!(help("belay --json help vm-down").out, help("belay help vm-down").out);
 }
 

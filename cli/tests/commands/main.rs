@@ -26,6 +26,7 @@ mod report;
 mod rg_test;
 mod sanbox;
 mod services;
+mod serving;
 mod setup;
 mod shutdown;
 mod simulate;

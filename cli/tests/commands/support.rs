@@ -42,6 +42,7 @@ pub(crate) fn member(id: u32, name: &str, online: bool) -> MemberStatus {
         detail: if online { String::new() } else { "being fenced, attempt 2".to_owned() },
         fenced: None,
         unprotected: None,
+        agent_output: Vec::new(),
         memory_mib: Some(64_000),
         used_mib: 4096,
     }
@@ -57,6 +58,8 @@ pub(crate) fn service(name: &str, state: ServiceState, owner: u32, last: u32) ->
         paused: false,
         partial: false,
         owner: node(owner),
+        serving: None,
+        ran_on: None,
         last_owner: node(last),
         restarts: 0,
         transition: Some(Timestamp(1_331_027_891_000)),

@@ -192,7 +192,7 @@ rows! { Placement {
     "overcommit" new: Switch(Same) => overcommit;
     /// The most virtual CPUs per CPU. Without it, CPUs only decide which host is better.
     "cpu_ratio" new: Number(1, 1000) => cpu_ratio;
-    /// The most VMs that a host starts at once.
+    /// The most VMs that a host starts at once. Above 32, the further starts wait on the host.
     "max_starts" new: AT_ONCE => max_starts = 8;
     /// The most migrations from and to a host at once.
     "max_migrations" new: AT_ONCE => max_migrations = 2;

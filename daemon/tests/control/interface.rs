@@ -160,6 +160,7 @@ fn requests() -> Vec<Request> {
         ClusterRequest::Fence { node: NodeId(3) }.into(),
         ClusterRequest::Trust { node: NodeId(3) }.into(),
         ClusterRequest::Unfence { node: NodeId(3) }.into(),
+        ClusterRequest::SwitchOn { node: NodeId(3), method: Some("power".into()) }.into(),
         ClusterRequest::AwaitDown { node: NodeId(3), failed_ago: Span::seconds(2) }.into(),
         ClusterRequest::Configure {
             text: "<cluster/>".into(),

@@ -26,6 +26,8 @@ pub(crate) fn status() -> Status {
         paused: false,
         partial: false,
         owner: Some(NodeId(1)),
+        serving: None,
+        ran_on: None,
         last_owner: None,
         restarts: 0,
         transition: Some(Timestamp(1)),
@@ -45,6 +47,7 @@ pub(crate) fn status() -> Status {
         detail: String::new(),
         fenced: Some(Timestamp(1_700_000_000_000)),
         unprotected: Some("no fence device".into()),
+        agent_output: Vec::new(),
         memory_mib: Some(64_000),
         used_mib: 4096,
     };

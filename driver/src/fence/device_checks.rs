@@ -9,6 +9,7 @@ use super::{FenceAction, Purpose, RunEnd, RunId, input};
 use crate::Moment;
 use belay_engine::work::{DeviceOrder, DeviceTarget};
 use belay_proto::entry::{DeviceProblem, What};
+use belay_proto::fence_fault::DeviceFault;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,7 @@ pub(super) struct DeviceChecks {
     /// How often the first device that is left has failed in this round.
     failures: u32,
     /// Why it has failed at last, while its metadata is read: the agent may have no `status`.
-    failure: Option<String>,
+    failure: Option<(Option<DeviceFault>, String)>,
     found: Vec<DeviceProblem>,
     /// The result of the last complete round, until the state has it.
     result: Option<Vec<DeviceProblem>>,
@@ -67,7 +68,10 @@ impl DeviceChecks {
     fn step(&mut self, context: &mut AttemptContext<'_>) {
         let Some(order) = &self.order else { return };
         if let Some(result) = self.result.take() {
-            let known = order.reported.as_ref() == Some(&result);
+            // While an older protocol is in force, the state gets no faults.
+            let plain = |problem: &DeviceProblem| DeviceProblem { fault: None, ..problem.clone() };
+            let known =
+                order.reported.as_ref().is_some_and(|known| known.iter().map(plain).eq(result.iter().map(plain)));
             let pause = if result.is_empty() { AGAIN_AFTER_SUCCESS } else { AGAIN_AFTER_PROBLEM };
             self.next_at = context.now + if known { pause } else { context.settings.report_again };
             if !known {
@@ -86,7 +90,7 @@ impl DeviceChecks {
         let Some(target) = self.left.front() else { return };
         let DeviceTarget { node, name, device, fence_device, flaw } = target;
         if let Some(flaw) = flaw {
-            return self.finish(context, Some((false, flaw.clone())));
+            return self.finish(context, Some((false, None, flaw.clone())));
         }
         match input::arguments(device, fence_device, name) {
             Ok(arguments) => {
@@ -100,7 +104,7 @@ impl DeviceChecks {
                 let within = context.settings.time_limit + input::longer_by(device, fence_device);
                 self.run = Some(context.run(target, &fence_device.agent, arguments, within, purpose, None));
             }
-            Err(error) => self.finish(context, Some((false, error.to_string()))),
+            Err(error) => self.finish(context, Some((false, None, error.to_string()))),
         }
     }
 
@@ -110,16 +114,16 @@ impl DeviceChecks {
             return;
         }
         self.run = None;
-        if let Some(why) = self.failure.take() {
+        if let Some((fault, why)) = self.failure.take() {
             let excused = matches!(how, RunEnd::Succeeded { output } if lacks_status(output));
-            return self.finish(context, (!excused).then_some((false, why)));
+            return self.finish(context, (!excused).then_some((false, fault, why)));
         }
         match how {
             RunEnd::Succeeded { .. } | RunEnd::FoundAnswering => self.finish(context, None),
             RunEnd::FoundOff | RunEnd::StillAnswers { .. } => {
-                self.finish(context, Some((true, "it says that the host is off".to_owned())))
+                self.finish(context, Some((true, None, "it says that the host is off".to_owned())))
             }
-            RunEnd::Failed { why } if self.failures + 1 >= TRIES => self.failure = Some(why.clone()),
+            RunEnd::Failed { why, fault } if self.failures + 1 >= TRIES => self.failure = Some((*fault, why.clone())),
             RunEnd::Failed { .. } => {
                 self.failures += 1;
                 self.next_at = context.now + BETWEEN_TRIES;
@@ -129,13 +133,13 @@ impl DeviceChecks {
     }
 
     /// A device has answered, or does not.
-    fn finish(&mut self, context: &mut AttemptContext<'_>, problem: Option<(bool, String)>) {
+    fn finish(&mut self, context: &mut AttemptContext<'_>, problem: Option<(bool, Option<DeviceFault>, String)>) {
         self.failures = 0;
         self.next_at = context.now;
         let Some(target) = self.left.pop_front() else { return };
-        if let Some((says_off, reason)) = problem {
+        if let Some((says_off, fault, reason)) = problem {
             let device = target.fence_device.name;
-            self.found.push(DeviceProblem { node: target.node, device, says_off, reason });
+            self.found.push(DeviceProblem { node: target.node, device, says_off, fault, reason });
         }
         if self.left.is_empty() {
             self.result = Some(std::mem::take(&mut self.found));

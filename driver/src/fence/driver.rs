@@ -139,7 +139,7 @@ impl FenceDriver {
                 (Severity::Info, format!("fencing {victim} confirmed by method {method}"))
             }
             FenceOutcome::WatchdogFired => (Severity::Info, format!("{victim} has been reset by its own watchdog")),
-            FenceOutcome::Failed { reason } => (Severity::Error, format!("fencing {victim} failed: {reason}")),
+            FenceOutcome::Failed { reason, .. } => (Severity::Error, format!("fencing {victim} failed: {reason}")),
             FenceOutcome::SwitchedOn if target.unfences => {
                 (Severity::Info, format!("{victim} is unfenced: it has access to its storage"))
             }

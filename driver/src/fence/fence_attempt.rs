@@ -17,6 +17,7 @@ use belay_config::model::{Device, FenceDevice, FenceEffect, Method, OffStatus};
 use belay_engine::mutant::{self, Mutant};
 use belay_engine::work::FenceWork;
 use belay_proto::entry::{FenceOutcome, SignOfLife};
+use belay_proto::fence_fault::{DeviceFault, MethodFault};
 use belay_proto::history::Severity;
 use std::time::Duration;
 
@@ -45,6 +46,8 @@ enum DeviceError {
     StillAnswers { name: String, place: String },
     #[error("{0}")]
     Failed(String),
+    #[error("{0}")]
+    Agent(String, DeviceFault),
 }
 
 #[derive(Debug)]
@@ -60,6 +63,8 @@ pub(super) struct FenceAttempt {
     method: MethodProgress,
     /// Why the methods before the current one have failed.
     reasons: Vec<String>,
+    /// The same without the output of their agents.
+    faults: Vec<MethodFault>,
     stage: Option<Stage>,
 }
 
@@ -73,6 +78,7 @@ impl FenceAttempt {
             watchdog: Watchdog::NotArmed,
             method: MethodProgress::default(),
             reasons: Vec::new(),
+            faults: Vec::new(),
             stage: None,
         }
     }
@@ -84,6 +90,7 @@ impl FenceAttempt {
                 if self.work.only_ask {
                     self.method = MethodProgress::default();
                     self.reasons.clear();
+                    self.faults.clear();
                     self.stage = Some(Stage::AsksAgainAt(context.now + ASK_AGAIN_AFTER));
                     return None;
                 }
@@ -91,7 +98,7 @@ impl FenceAttempt {
                 if self.watchdog.due().is_some() {
                     return self.wait_for_watchdog(context, &reason);
                 }
-                return Some(AttemptEnd::Known(FenceOutcome::Failed { reason }));
+                return Some(AttemptEnd::Known(FenceOutcome::Failed { reason, faults: self.faults.clone() }));
             };
             if method.devices.is_empty() {
                 self.method_failed("", &DeviceError::None);
@@ -328,7 +335,14 @@ impl FenceAttempt {
     /// Records the error, and moves on to the next method.
     fn method_failed(&mut self, what: &str, error: &DeviceError) {
         let name = self.current_method().map_or("", |method| method.name.as_str());
-        self.reasons.push(format!("method {name}: {what}{error}"));
+        let why = format!("method {name}: {what}{error}");
+        self.faults.push(match (error, self.fence_device()) {
+            (DeviceError::Agent(_, fault), Some(used)) => {
+                MethodFault::Device { device: used.fence_device.clone(), fault: *fault }
+            }
+            _ => MethodFault::Unusable { why: why.chars().take(REASON_CHARS).collect() },
+        });
+        self.reasons.push(why);
         self.method = MethodProgress { position: self.method.position + 1, ..MethodProgress::default() };
     }
 
@@ -373,7 +387,7 @@ impl Attempt for FenceAttempt {
                 "{victim} has no fence method: make sure that it is off and run 'belay ack-fence {victim}', \
                  or give it a <method> in cluster.conf"
             );
-            return Some(AttemptEnd::Known(FenceOutcome::Failed { reason }));
+            return Some(AttemptEnd::Known(FenceOutcome::Failed { reason, faults: Vec::new() }));
         }
         self.next_device(context)
     }
@@ -484,7 +498,12 @@ impl Attempt for FenceAttempt {
                 self.next_device(context)
             }
             (Some(Stage::Fences(call, _)), RunEnd::Succeeded { .. }) => self.device_succeeded(context, &call),
-            (Some(Stage::Fences(..)), RunEnd::Failed { why }) => self.device_failed(context, DeviceError::Failed(why)),
+            (Some(Stage::Fences(..)), RunEnd::Failed { why, fault: Some(fault) }) => {
+                self.device_failed(context, DeviceError::Agent(why, fault))
+            }
+            (Some(Stage::Fences(..)), RunEnd::Failed { why, fault: None }) => {
+                self.device_failed(context, DeviceError::Failed(why))
+            }
             (Some(Stage::Fences(..)), RunEnd::Cancelled) => Some(AttemptEnd::Cancelled),
             (Some(Stage::Fences(..)), RunEnd::NotQuorate) if self.cancelled => Some(AttemptEnd::Cancelled),
             (Some(Stage::Fences(call, _)), RunEnd::NotQuorate) => {

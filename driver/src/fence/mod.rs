@@ -34,6 +34,7 @@ pub use power_cycle::default_action_in_metadata;
 use belay_engine::work::{Assignments, DeviceOrder, FenceWork, SwitchOnWork, WorkKind};
 use belay_proto::NodeId;
 use belay_proto::entry::What;
+use belay_proto::fence_fault::DeviceFault;
 use belay_proto::history::Severity;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -233,6 +234,8 @@ pub enum RunEnd {
     Failed {
         /// The error, without secrets.
         why: String,
+        /// How the agent failed; none if it did not run.
+        fault: Option<DeviceFault>,
     },
     /// The driver stopped the run.
     Cancelled,

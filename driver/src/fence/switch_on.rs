@@ -67,7 +67,7 @@ impl Attempt for SwitchOnAttempt {
         }
         match how {
             RunEnd::Succeeded { .. } | RunEnd::FoundOff | RunEnd::FoundAnswering | RunEnd::StillAnswers { .. } => {}
-            RunEnd::Failed { why } => self.failed(&why),
+            RunEnd::Failed { why, .. } => self.failed(&why),
             RunEnd::Cancelled => self.failed("it was stopped"),
             // The other hosts may be cutting this one off.
             RunEnd::NotQuorate => {

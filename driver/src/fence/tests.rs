@@ -5,6 +5,7 @@ use crate::Moment;
 use belay_config::model::{Device, FenceDevice, Method};
 use belay_engine::work::{DeviceOrder, DeviceTarget};
 use belay_proto::entry::{DeviceProblem, FenceOutcome, SignOfLife};
+use belay_proto::fence_fault::{DeviceFault, MethodFault};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
@@ -122,7 +123,7 @@ fn succeeded() -> RunEnd {
 }
 
 fn failed() -> RunEnd {
-    RunEnd::Failed { why: "it ended with exit status 1".into() }
+    RunEnd::Failed { why: "it ended with exit status 1".into(), fault: Some(DeviceFault::Other) }
 }
 
 fn metadata_with_default(default: &str) -> RunEnd {
@@ -169,9 +170,9 @@ fn a_fence_device_that_fails_three_times_is_reported_until_the_state_has_it() {
     host.expect("bad metadata of node3", metadata_with_default("reboot"));
     host.expect("other status of node4", RunEnd::FoundOff);
     host.wait(Duration::from_secs(5));
-    let problem = |node, device: &str, says_off, reason: &str| {
+    let problem = |node, device: &str, says_off: bool, reason: &str| {
         let (device, reason) = (device.to_owned(), reason.to_owned());
-        DeviceProblem { node: NodeId(node), device, says_off, reason }
+        DeviceProblem { node: NodeId(node), device, says_off, fault: (!says_off).then_some(DeviceFault::Other), reason }
     };
     let problems = vec![
         problem(3, "bad", false, "it ended with exit status 1"),
@@ -219,7 +220,11 @@ fn a_failed_attempt_reports_the_error_of_each_method() {
     host.list_work(&[work]);
     host.expect("a off of node2 with quorum", failed());
     let reports = host.reported();
-    let [(2, 1, FenceOutcome::Failed { reason })] = reports.as_slice() else { panic!("{reports:?}") };
+    let [(2, 1, FenceOutcome::Failed { reason, faults })] = reports.as_slice() else { panic!("{reports:?}") };
+    assert!(
+        matches!(faults[..], [MethodFault::Device { .. }, MethodFault::Unusable { .. }, MethodFault::Unusable { .. }]),
+        "{faults:?}"
+    );
     let whys = [
         "method m1: device a (a): it ended with exit status 1",
         "method m2: it names no device",

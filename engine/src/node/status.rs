@@ -4,6 +4,7 @@ use super::{Node, Now};
 use crate::state::membership::record::NodeRecord;
 use belay_proto::alarm::Alarm;
 use belay_proto::control::{DefinitionReply, Disarmed, FoundDefinition, Phase, Rights, Status};
+use belay_proto::serving::Serving;
 use belay_proto::{NodeId, ServiceName};
 
 /// The status in one line. It takes no text about any service.
@@ -33,12 +34,22 @@ impl Node {
             // ones.
             if !quorate {
                 member.online = replica.members().contains(&member.id);
+                // The first host of the morning still has the state of the night, in which it shuts down.
+                if member.online {
+                    member.detail.clear();
+                }
             }
             if member.local
                 && let Some(words) = self.chores.leaving.words()
             {
                 member.detail = words;
             }
+        }
+        let mut services = state.service_statuses();
+        if !quorate {
+            // No report of a host reaches the state now.
+            let serving = services.iter_mut().filter(|service| service.serving == Some(Serving::Yes));
+            serving.for_each(|service| service.serving = Some(Serving::Unknown));
         }
         Status {
             cluster: state.config().map(|config| config.name.clone()).unwrap_or_default(),
@@ -55,7 +66,7 @@ impl Node {
             disarmed: state.disarmed().map(|it| Disarmed { until: state.date(it.until), ..it.clone() }),
             members,
             quorum_device: state.quorum_device(),
-            services: state.service_statuses(),
+            services,
             // Without quorum, no turn passes on.
             forecast: quorate.then(|| crate::show::forecast(state.overview(), replica.time(now))).flatten(),
             alarms: alarms.iter().map(|alarm| alarm.text.clone()).collect(),
@@ -84,10 +95,9 @@ impl Node {
         if self.chores.leaving.has_begun() { Phase::Leaving } else { self.replica.phase() }
     }
 
-    /// What needs an administrator: first what only this host knows, then what the state says.
+    /// What needs an administrator, the most urgent first.
     fn alarms(&self, now: Now) -> Vec<Alarm> {
-        let mut alarms: Vec<Alarm> = self.replica.own_alarms(now).collect();
-        alarms.extend(self.chores.file.alarm(&self.replica));
+        let mut alarms = Vec::from_iter(self.chores.file.alarm(&self.replica));
         // Without quorum, the state says nothing about the time since its last entry.
         let time = if self.quorate() { self.replica.time(now) } else { self.state().time() };
         alarms.extend(self.state().alarms_at(time));
@@ -96,7 +106,9 @@ impl Node {
             alarms.extend(self.state().shutdown_alarm());
         }
         alarms.extend(self.replica.unable_to_read_alarms(now));
-        alarms
+        alarms.sort_by_cached_key(Alarm::rank);
+        // These say why this host takes no part, so the others may be out of date.
+        self.replica.own_alarms(now).map(|alarm| Alarm { critical: true, ..alarm }).chain(alarms).collect()
     }
 
     /// The definition of a VM; none if there is no such service.

@@ -1,5 +1,6 @@
 //! What needs an administrator.
 
+use super::serving::serving;
 use super::status::{member_detail, waits_for};
 use super::{cluster, corosync, fencing, hosts, vms};
 use crate::life::{Failure, Phase, moved_away};
@@ -11,6 +12,7 @@ use crate::state::services::IndexKey;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use crate::state::services::stored_waits::MoveWait;
 use belay_proto::alarm::{Alarm, AlarmKind};
+use belay_proto::serving::Serving;
 use belay_proto::text::command;
 use belay_proto::{NodeId, ServiceName, Span, Timestamp};
 
@@ -18,7 +20,7 @@ use belay_proto::{NodeId, ServiceName, Span, Timestamp};
 const LONG_DOWN: Span = Span::seconds(600);
 
 impl State {
-    /// What needs an administrator. The switches of the cluster come first, because they may explain the rest.
+    /// What needs an administrator, the most urgent first.
     #[must_use]
     pub fn alarms(&self) -> Vec<Alarm> {
         self.alarms_at(self.time())
@@ -37,7 +39,7 @@ impl State {
         }
         alarms.extend(vms::renamed_alarms(overview));
         alarms.extend(super::trees::alarms(overview));
-        alarms.extend(fencing::victim_alarms(self.fencing(), overview));
+        alarms.extend(fencing::victim_alarms(self));
         alarms.extend(fencing::device_alarms(self.fencing(), overview));
         alarms.extend(fencing::lock_manager_alarms(self.fencing(), overview));
         alarms.extend(hosts::hanging_storage_alarms(self));
@@ -45,10 +47,11 @@ impl State {
         alarms.extend(super::health::alarms(overview));
         alarms.extend(corosync::alarms(self.corosync(), overview, self.renewal_runs()));
         alarms.extend(cluster::renewal_alarm(self));
-        for (id, record) in membership.missing(context).filter(|(id, _)| !fencing::has_alarm(self.fencing(), *id)) {
+        for (id, record) in membership.missing(context).filter(|(id, record)| !fencing::has_alarm(self, *id, record)) {
             let (name, detail) = (context.node_name(id), member_detail(self, id, record));
-            let detail = if detail.is_empty() { "start belayd there".to_owned() } else { detail };
-            let text = format!("{name} has been missing for more than {LONG_MISSING}: {detail}");
+            let detail = if detail.is_empty() { "switch it on, or start belayd there".to_owned() } else { detail };
+            let text =
+                format!("{name} has been missing for more than {LONG_MISSING}{}: {detail}", fencing::quorum_risk(self));
             alarms.push(AlarmKind::HostMissing.alarm(text).on([name]));
         }
         alarms.extend(rule_alarms(overview));
@@ -73,11 +76,26 @@ impl State {
             }
             alarms.extend(failure_alarm(context, name, record));
         }
-        alarms
+        by_urgency(overview, alarms)
     }
 }
 
-/// Alarms for decisions that a guard took back. They are faults of Belay, and come first.
+/// Marks the alarms about services that do not serve as critical, and sorts all.
+fn by_urgency(overview: Overview<'_>, mut alarms: Vec<Alarm>) -> Vec<Alarm> {
+    // A lost host has its own alarm, and no other one about its services matters meanwhile.
+    let has_fault = |name: &ServiceName| {
+        let serving = overview.services.get(name).map(|record| serving(overview, name, record));
+        serving.is_some_and(|serving| serving.is_fault() && serving != Serving::HostLost)
+    };
+    for alarm in &mut alarms {
+        alarm.critical |=
+            alarm.is(AlarmKind::VmDown) || alarm.is(AlarmKind::ServiceDown) || alarm.services.iter().any(has_fault);
+    }
+    alarms.sort_by_cached_key(Alarm::rank);
+    alarms
+}
+
+/// Alarms for decisions that a guard took back. They are faults of Belay.
 fn guard_alarms(overview: Overview<'_>) -> Vec<Alarm> {
     let services = overview.services.iter().filter_map(|(name, record)| {
         let words = record.tripped.as_ref()?.words();

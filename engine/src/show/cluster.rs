@@ -9,7 +9,6 @@ use belay_proto::alarm::{Alarm, AlarmKind};
 /// How long the alarm about a lost state stays if no service waits.
 const SHOWN: Span = Span::seconds(24 * 3600);
 
-/// The first of all alarms.
 pub(super) fn switch_alarms(context: &Context) -> impl Iterator<Item = Alarm> {
     let disarmed = context.disarmed.as_ref().map(|disarmed| {
         let left = Span::seconds(disarmed.until.since(context.time).0.div_ceil(1000));

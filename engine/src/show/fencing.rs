@@ -1,64 +1,131 @@
 //! Alarms about fencing.
 
+use super::serving::serving;
 use crate::overview::Overview;
+use crate::state::State;
 use crate::state::context::Context;
 use crate::state::fencing::awaited::{ALARM_AFTER, Awaited};
 use crate::state::fencing::protection::counts;
-use crate::state::fencing::victim::{SwitchOn, SwitchOnStage};
-use crate::state::fencing::{Fencing, Victim};
+use crate::state::fencing::switch_on_request::power_methods;
+use crate::state::fencing::victim::SwitchOnStage;
+use crate::state::fencing::{Fencing, Victim, faults};
 use crate::state::membership::ending::Fate;
+use crate::state::membership::record::{NodeRecord, Standing};
 use belay_proto::NodeId;
 use belay_proto::alarm::{Alarm, AlarmKind};
+use belay_proto::kinds::probable_fate;
+use belay_proto::serving::Serving;
 use std::collections::BTreeMap;
 
 /// Whether an alarm says what Belay cannot do about a host.
-pub(super) fn has_alarm(fencing: &Fencing, node: NodeId) -> bool {
-    let failed = |victim: &Victim| victim.no_method || victim.last_failure.is_some();
-    fencing.victim(node).is_some_and(failed) || fencing.switch_ons().get(&node).is_some_and(stays_off)
+pub(super) fn has_alarm(state: &State, node: NodeId, record: &NodeRecord) -> bool {
+    is_not_fenced(state.fencing(), node) || stays_off_alarm(state, node, record).is_some()
 }
 
-/// The hosts that Belay cannot fence, or cannot switch on again.
-pub(super) fn victim_alarms(fencing: &Fencing, Overview { context, services, .. }: Overview<'_>) -> Vec<Alarm> {
-    let of_victims = fencing.victims().filter_map(|(node, victim)| {
-        let name = context.node_name(node);
-        let waiting = services.on(node).filter(|(_, record)| record.waits_for_proof(node)).map(|(name, _)| name);
-        if victim.no_method {
-            let text = format!("{name} cannot be fenced: it has no fence method (belay ack-fence {name})");
-            return Some(AlarmKind::NoFenceMethod.alarm(text).on([name]).of(waiting));
+fn is_not_fenced(fencing: &Fencing, node: NodeId) -> bool {
+    fencing.victim(node).is_some_and(|victim| victim.no_method || victim.last_failure.is_some())
+}
+
+/// The hosts that Belay cannot fence, or does not switch on again.
+pub(super) fn victim_alarms(state: &State) -> impl Iterator<Item = Alarm> {
+    let overview = state.overview();
+    let of_victims =
+        state.fencing().victims().filter_map(move |(node, victim)| not_fenced_alarm(overview, node, victim));
+    of_victims.chain(overview.membership.iter().filter_map(|(node, record)| stays_off_alarm(state, node, record)))
+}
+
+/// What is down, why, and what to do, in this order.
+fn not_fenced_alarm(overview: Overview<'_>, node: NodeId, victim: &Victim) -> Option<Alarm> {
+    let Overview { context, membership, services } = overview;
+    let name = context.node_name(node);
+    let (kind, why) = match &victim.last_failure {
+        _ if victim.no_method => (AlarmKind::NoFenceMethod, "it has no fence method".to_owned()),
+        None => return None,
+        Some(reason) if victim.faults.is_empty() => (AlarmKind::HostNotFenced, format!("fencing fails: {reason}")),
+        Some(_) => (AlarmKind::HostNotFenced, faults::words(context, node, &victim.faults)),
+    };
+    let (mut down, mut unseen) = (Vec::new(), Vec::new());
+    for (service, record) in services.on(node).filter(|(_, record)| record.phase.owner() == Some(node)) {
+        match serving(overview, service, record) {
+            Serving::Yes | Serving::NotWanted => {}
+            Serving::Unknown => unseen.push(service),
+            _ => down.push(service),
         }
-        let text = format!(
-            "fencing {name} failed {} times, and its services wait: {}; to end it by hand, make sure that {name} is \
-             off, then: belay ack-fence {name}",
-            victim.failures,
-            victim.last_failure.as_ref()?
-        );
-        Some(AlarmKind::HostNotFenced.alarm(text).on([name]).of(waiting))
+    }
+    let fates = probable_fate(&down, false).into_iter().chain(probable_fate(&unseen, true));
+    let fates: String = fates.map(|fate| fate + ". ").collect();
+    let daemon =
+        if membership.standing(node) == Some(&Standing::Lost { host_alive: true }) { "belayd on " } else { "" };
+    let text =
+        format!("{fates}{daemon}{name} is lost, and {why}. Make sure that {name} is off, then: belay ack-fence {name}");
+    let waiting = services.on(node).filter(|(_, record)| record.waits_for_proof(node)).map(|(name, _)| name);
+    Some(kind.alarm(text).on([name]).of(waiting))
+}
+
+/// A host that is off, and that neither Belay nor its watchdog brings back.
+fn stays_off_alarm(state: &State, node: NodeId, record: &NodeRecord) -> Option<Alarm> {
+    let context = state.overview().context;
+    let name = context.node_name(node);
+    let (what, advice) = match (state.fencing().switch_ons().get(&node), &record.standing) {
+        (Some(task), _) if task.stage == SwitchOnStage::GivenUp && (record.is_missed() || task.asked) => (
+            "could not be switched on",
+            format!("Switch it on by hand, or repair its fence device, then: belay switch-on {name}"),
+        ),
+        (None, Standing::Down(proof)) if record.is_missed() && context.shutdown.is_none() => {
+            // A host that is only cut off from its storage runs on.
+            let runs = state.view().is_some_and(|view| view.hosts.contains(&node));
+            let has_switch = !power_methods(state, node).is_empty();
+            if runs || !(proof.is_by_hand() || proof.is_by_device() && has_switch) {
+                return None;
+            }
+            (
+                "stays off",
+                if has_switch {
+                    format!("Switch it on: belay switch-on {name}")
+                } else {
+                    "Switch it on by hand".to_owned()
+                },
+            )
+        }
+        _ => return None,
+    };
+    Some(AlarmKind::HostStaysOff.alarm(format!("{name} {what}{}. {advice}", quorum_risk(state))).on([name]))
+}
+
+/// Continues a sentence about an absent host, if the members cannot spare another one.
+pub(super) fn quorum_risk(state: &State) -> &'static str {
+    let online: Vec<NodeId> = state.online().collect();
+    let is_spare =
+        |one: &NodeId| state.are_majority(&online.iter().copied().filter(|id| id != one).collect::<Vec<_>>());
+    if online.iter().all(is_spare) { "" } else { ", and the next failure of a host can cost the quorum" }
+}
+
+/// What the agents of a host's fence devices printed when members checked them.
+pub(super) fn agent_output(Overview { context, membership, .. }: Overview<'_>, node: NodeId) -> Vec<String> {
+    let of_members = membership.iter().filter(|(_, record)| record.in_view()).flat_map(|(id, record)| {
+        let problems = record.devices.iter().flat_map(|report| &report.problems);
+        problems.filter(|problem| problem.node == node && problem.fault.is_some()).map(move |problem| (id, problem))
     });
-    of_victims.chain(switch_on_alarms(fencing, context)).collect()
-}
-
-/// Whether all attempts to switch a host on failed.
-fn stays_off(task: &SwitchOn) -> bool {
-    task.stage == SwitchOnStage::GivenUp
-}
-
-/// Alarms for hosts that could not be switched on.
-fn switch_on_alarms(fencing: &Fencing, context: &Context) -> impl Iterator<Item = Alarm> {
-    fencing.switch_ons().iter().filter(|(_, task)| stays_off(task)).map(|(node, task)| {
-        let said = task.last_failure.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-        let name = context.node_name(*node);
-        let text = format!("{name} was fenced and could not be switched on again, switch it on by hand{said}");
-        AlarmKind::HostStaysOff.alarm(text).on([name])
-    })
+    // One member for each device is enough.
+    let of_devices: BTreeMap<_, _> = of_members.map(|(id, problem)| (&problem.device, (id, &problem.reason))).collect();
+    of_devices
+        .into_iter()
+        .map(|(device, (id, reason))| format!("{} asked {device}: {reason}", context.node_name(id)))
+        .collect()
 }
 
 /// The fence devices that members cannot use.
 pub(super) fn device_alarms(fencing: &Fencing, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
-    let mut members: BTreeMap<(NodeId, &str, &str), Vec<String>> = BTreeMap::new();
+    let mut members: BTreeMap<(NodeId, &str, String), Vec<String>> = BTreeMap::new();
     for (id, record) in overview.membership.iter().filter(|(_, record)| record.in_view()) {
         let report = record.devices.iter();
         for problem in report.flat_map(|r| r.problems.iter().filter(|problem| counts(overview, problem))) {
-            let alike = members.entry((problem.node, &problem.device, &problem.reason)).or_default();
+            // The alarm about a host that is not fenced names its devices.
+            if is_not_fenced(fencing, problem.node) {
+                continue;
+            }
+            let reason = faults::problem_words(overview.context, problem);
+            let alike = members.entry((problem.node, &problem.device, reason)).or_default();
             alike.push(overview.context.node_name(id));
         }
     }

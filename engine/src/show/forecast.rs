@@ -3,12 +3,14 @@
 //! The estimate is the number of services that are on their way, divided by the rate of the latest starts. The records say
 //! when each start began and ended, so the state keeps nothing for it.
 
-use crate::life::{AfterStop, Phase, Wanted};
+use super::serving::serving;
+use crate::life::{Phase, Wanted};
 use crate::overview::Overview;
 use crate::state::membership::record::Standing;
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::Policy;
 use belay_proto::control::Forecast;
+use belay_proto::serving::Serving;
 use belay_proto::{NodeId, ServiceName, Span, Timestamp};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +48,7 @@ pub(crate) fn forecast(overview: Overview<'_>, now: Timestamp) -> Option<Forecas
     let mut followers: BTreeMap<&ServiceName, Vec<&ServiceName>> = BTreeMap::new();
     for (name, record, service) in overview.configured_services() {
         let Some(policy) = service.map(|service| &service.policy) else { continue };
-        let Some(progress) = progress(overview, record, policy, now) else { continue };
+        let Some(progress) = progress(overview, name, record, policy, now) else { continue };
         wanted += 1;
         match progress {
             Progress::Runs => {
@@ -84,6 +86,7 @@ pub(crate) fn forecast(overview: Overview<'_>, now: Timestamp) -> Option<Forecas
 /// `None` if an administrator keeps the service from running.
 fn progress<'a>(
     overview: Overview<'_>,
+    name: &ServiceName,
     record: &ServiceRecord,
     policy: &'a Policy,
     now: Timestamp,
@@ -91,14 +94,11 @@ fn progress<'a>(
     let owner = record.phase.owner().and_then(|owner| overview.membership.get(owner));
     let is_lost = owner.is_some_and(|owner| matches!(owner.standing, Standing::Lost { .. }));
     let is_in_time = || record.work_due(policy).is_some_and(|due| due > now);
+    let serving = serving(overview, name, record);
     Some(match &record.phase {
-        phase if phase.serves() && !is_lost && record.standstill().is_none() => Progress::Runs,
+        _ if serving == Serving::Yes => Progress::Runs,
         Phase::Starting { owner } if !is_lost && is_in_time() => Progress::Starts(*owner),
-        _ if record.frozen => return None,
-        Phase::Disabled
-        | Phase::Stopped { wanted: Wanted::AtNextView }
-        | Phase::Stopping { then: AfterStop::Stop | AfterStop::Disable { .. }, .. }
-        | Phase::Seeking { then: Some(AfterStop::Stop | AfterStop::Disable { .. }), .. } => return None,
+        _ if record.frozen || serving == Serving::NotWanted => return None,
         Phase::Stopped { wanted: Wanted::InTurn } => Progress::InTurn,
         Phase::Stopped { wanted: Wanted::Now } => policy.depend.as_ref().map_or(Progress::Blocked, Progress::Follows),
         _ => Progress::Blocked,

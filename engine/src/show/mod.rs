@@ -8,6 +8,7 @@ mod fencing;
 mod forecast;
 mod health;
 mod hosts;
+mod serving;
 mod status;
 mod trees;
 mod vms;

@@ -60,6 +60,7 @@ fn member_status(state: &State, id: NodeId, record: &NodeRecord, me: NodeId, use
         detail: member_detail(state, id, record),
         fenced: record.fenced.map(|at| state.date(at)),
         unprotected: state.fencing().unprotected(state.overview(), id, record),
+        agent_output: super::fencing::agent_output(state.overview(), id),
         memory_mib: state.capacity(id).0,
         used_mib,
     }
@@ -67,8 +68,12 @@ fn member_status(state: &State, id: NodeId, record: &NodeRecord, me: NodeId, use
 
 pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord) -> String {
     let Overview { context, membership, .. } = state.overview();
-    if let Some(words) = state.fencing().words(context, id) {
+    if let Some(words) = state.fencing().victim_words(context, id) {
         return words;
+    }
+    if let Some(words) = state.fencing().switch_on_words(context, id) {
+        let how = if let Standing::Down(proof) = &record.standing { proof.words() } else { "shut down" };
+        return format!("{how}, {words}");
     }
     if let Some(refused) = &record.refused {
         return format!("a decision about it was refused by Belay itself: {}", refused.words());
@@ -103,11 +108,13 @@ fn service_status(state: &State, name: &ServiceName, record: &ServiceRecord) -> 
     ServiceStatus {
         name: name.clone(),
         state: if record.tree.recovers { ServiceState::Recoverable } else { record.phase.shown() },
+        serving: Some(super::serving::serving(state.overview(), name, record)),
         frozen: record.frozen,
         guarded: record.tripped.as_ref().map(Tripped::words),
         partial: !record.tree.stopped.is_empty(),
         owner: record.phase.owner(),
         last_owner: record.last_owner,
+        ran_on: record.ran_on,
         restarts: u32::try_from(record.restarts.len()).unwrap_or(u32::MAX),
         transition: record.transition.map(|at| state.date(at)),
         epoch: record.epoch,
@@ -137,10 +144,7 @@ fn waits_for_owner(state: &State, record: &ServiceRecord) -> Option<String> {
     match node.standing {
         Standing::Left { .. } if record.phase.rests() => None,
         Standing::Left { .. } => Some(format!("{name} has left: it has to come back, or be proven to be down")),
-        _ => Some(match state.fencing().victim_words(context, owner) {
-            Some(words) => format!("{name} is lost: it has to come back, or be proven to be down; {words}"),
-            None => format!("{name} is lost: it has to come back, or be proven to be down"),
-        }),
+        _ => Some(format!("{name} is lost: it has to come back, or be proven to be down")),
     }
 }
 

@@ -42,7 +42,14 @@ fn fencers(cluster: &Cluster) -> [Option<(NodeId, u32)>; 2] {
 }
 
 fn fails(cluster: &mut Cluster, victim: NodeId, (by, attempt): (NodeId, u32)) {
-    cluster.apply(by, What::FenceOutcome { victim, attempt, outcome: FenceOutcome::Failed { reason: "busy".into() } });
+    cluster.apply(
+        by,
+        What::FenceOutcome {
+            victim,
+            attempt,
+            outcome: FenceOutcome::Failed { reason: "busy".into(), faults: Vec::new() },
+        },
+    );
     cluster.pass(5);
 }
 

@@ -13,5 +13,6 @@ mod local_state;
 mod lock;
 mod recovery;
 mod requests;
+mod serving;
 mod standstill;
 mod watchdogs;

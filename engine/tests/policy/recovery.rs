@@ -183,7 +183,7 @@ fn a_vm_that_a_lost_host_should_stop_names_what_it_waits_for() {
     assert_eq!(cluster.state.service_statuses()[0].waiting, None);
     cluster.view(&[ONE, THREE]);
     let waiting = cluster.state.service_statuses()[0].waiting.clone().unwrap();
-    let expected = "node2 is lost: it has to come back, or be proven to be down; being fenced by node1";
+    let expected = "node2 is lost: it has to come back, or be proven to be down";
     assert_eq!(waiting, expected);
 }
 

@@ -1,4 +1,4 @@
-//! The list of all alarms. After a change, `make pages` rewrites the manual's page.
+//! The list of all alarms, the most urgent one first. After a change, `make pages` rewrites the manual's page.
 
 use super::{Row, Section};
 
@@ -29,9 +29,10 @@ macro_rules! kinds {
 
 kinds! {
 Urgent {
-    HostNotFenced "host-not-fenced" "Fencing of a lost host fails" ["belay ack-fence HOST"]
-        "The fence device of a lost host does not work, so its VMs are down. Look whether the host is off, or pull its plugs. \
-         Then confirm it: its VMs start at once. **Be sure**: a VM that runs twice destroys its disk."
+    HostNotFenced "host-not-fenced" "Fencing of a lost host fails" ["belay ack-fence HOST", "belay why HOST"]
+        "The fence device of a lost host does not work, so its VMs are probably down. Look whether the host is off, or pull its plugs. \
+         Then confirm it: its VMs start at once. **Be sure**: a VM that runs twice destroys its disk.\n\n\
+         Belay keeps trying, and goes on by itself when the device works. `belay why node2` has the output of the fence agent."
     NoFenceMethod "no-fence-method" "A lost host has no fence method" ["belay ack-fence HOST"]
         "Make sure that the host is off, then confirm it. Afterwards add a device: `belay fence-device add --help`."
     NoQuorum "no-quorum" "A host has no quorum" ["belay doctor"]
@@ -159,13 +160,15 @@ Host {
          [messages](monitoring.md#messages) have this name. The status says it beside the host, and in `unprotected`."
     HostMissing "host-missing" "A host has been missing for ten minutes" ["HOST: systemctl start belayd"]
         "Switch it on, or start `belayd` there. If it will not return: [replace it](replace-host.md)."
-    HostStaysOff "host-stays-off" "A fenced host could not be switched on again" []
-        "Its VMs run elsewhere already. Look at its BMC, and switch it on by hand."
+    HostStaysOff "host-stays-off" "A host stays off" ["belay switch-on HOST", "belay why HOST"]
+        "Belay switches on only a host that it has switched off, and gives up after five attempts. Until the host is back, the \
+         cluster has less room and fewer votes. [Switch it on](fencing.md#switch-a-host-on). If it is to stay off, \
+         `belay maintenance node2` ends the alarm."
     FenceMethodWrong "fence-method-wrong" "Belay does not use a fence method" ["belay fence test HOST"]
         "The method has switched another machine off, or none. [Correct it](fencing.md#wrong-cables), then test it."
-    FenceDeviceFails "fence-device-fails" "A fence device does not work" []
+    FenceDeviceFails "fence-device-fails" "A fence device does not work" ["belay why HOST"]
         "Correct the device before the host fails: its address, password or cable, or \
-         [an outlet that two hosts have](fencing.md#two-hosts-one-outlet)."
+         [an outlet that two hosts have](fencing.md#two-hosts-one-outlet). `belay why node2` has the output of the fence agent."
     HypervisorSilent "hypervisor-silent" "The hypervisor of a host does not answer" ["HOST: systemctl restart libvirtd"]
         "libvirt hangs there, so the host gets no VMs. The guests run on through a restart of `libvirtd` (on RHEL `virtqemud`). \
          Belay [tries that, and may fence the host](failover.md#libvirt-does-not-answer)."

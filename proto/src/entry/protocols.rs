@@ -40,11 +40,11 @@ crate::since! {
             Unmanaged { version, found };
     }
     enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; LOCAL_STATE: Saved, Interrupted, Halted; }
-    struct DeviceProblem { FIRST: node, device, says_off, reason; }
+    struct DeviceProblem { FIRST: node, device, says_off, reason; V0_3: fault; }
     enum SignOfLife { FIRST: PoweredOn { device }, Links { up, down }; POWER: AfterOff, Outlived { method }, StayedInRing { method }; }
     enum FenceOutcome {
-        FIRST: Confirmed { method, switch_on }, FoundOff { method }, WatchdogFired, Failed { reason }, SwitchedOn,
-            StaysOff { reason };
+        FIRST: Confirmed { method, switch_on }, FoundOff { method }, WatchdogFired, Failed { reason; V0_3: faults },
+            SwitchedOn, StaysOff { reason };
     }
 }
 

@@ -118,6 +118,8 @@ V0_3 {
         LostHostIsOn "lost-host-is-on" Notice "The fence device of a lost host says that it is on."
         LinksDown "links-down" Notice "corosync on a lost host answers on no link."
         LinksUp "links-up" Warning "corosync on a lost host still answers on a link."
+        AgentOutput "agent-output" Info "What a fence agent printed when it failed. `belay top` and the console leave it out."
+        SwitchOnRequested "switch-on-requested" Notice "An administrator asked to switch a host on."
         SwitchingOn "switching-on" Notice "A member switches a fenced host on again."
         SwitchedOn "switched-on" Notice "A fenced host was switched on again."
         SwitchOnFailed "switch-on-failed" Warning "An attempt to switch a fenced host on failed."

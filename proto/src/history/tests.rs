@@ -2,7 +2,7 @@ use super::*;
 
 /// Scripts, alerts and stores have these names. Add each new one, and never change one.
 const NAMES: &str = "
-    adopted answers-after-off armed back-from-split config-changed config-ignored config-in-force confirmed-off
+    adopted agent-output answers-after-off armed back-from-split config-changed config-ignored config-in-force confirmed-off
     copy-found copy-gone corosync-conf-in-use corosync-conf-not-read corosync-conf-not-written
     corosync-conf-taken-over corosync-stopped daemon-answers daemon-left daemon-lost date-adjusted decision-refused
     definition-differs definition-in-force definition-kept definition-reverted dependency-gone died disabled
@@ -20,7 +20,7 @@ const NAMES: &str = "
     secrets-renewed service-added service-removed shutdown-over shutdown-requested snapshots-refused start-failed
     start-waits started starting state-cannot-follow state-lost stays stays-failed stop-failed stopped
     stopped-for-restart stopping stops-before-dependency stops-for-shutdown storage-answers storage-hangs
-    store-not-writable store-writable switch-on-failed switch-on-given-up switched-on switching-on troubled
+    store-not-writable store-writable switch-on-failed switch-on-given-up switch-on-requested switched-on switching-on troubled
     undo-failed unfenced unfencing unfencing-failed unfencing-requested unfrozen unlocked watchdog-armed
     wrong-fence-device";
 

@@ -52,6 +52,7 @@ fn status() -> Status {
         detail: String::new(),
         fenced: None,
         unprotected: Some("it was never fenced so far".into()),
+        agent_output: Vec::new(),
         memory_mib: Some(64_000),
         used_mib: 4096,
     };
@@ -61,6 +62,8 @@ fn status() -> Status {
         frozen: true,
         partial: false,
         owner: Some(NodeId(1)),
+        serving: None,
+        ran_on: None,
         last_owner: Some(NodeId(2)),
         restarts: 1,
         transition: Some(Timestamp(1_331_028_902_000)),

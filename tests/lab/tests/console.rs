@@ -20,6 +20,7 @@ fn create() -> Result<Lab> {
     ensure!(folder.exists(), "there is no system for the hosts: make deb PROFILE=debug && tests/fresh/host");
     let lab = Lab::create_with(System::Plain(folder), &["node1", "node2", "node3"])?;
     lab.add_guest(Guest::new("web1"), 1)?;
+    lab.add_guest(Guest::new("db1"), 2)?;
     for host in lab.hosts() {
         lab.with_disk(&host.name, |root| install(root, "debug"))?;
     }
@@ -35,7 +36,7 @@ fn boot(lab: &Lab) -> Result<()> {
 fn browse(lab: &Lab) -> Result<()> {
     let mut command = Command::new("node");
     command.arg("tests/cluster.mjs").current_dir(lab::repository().join("console"));
-    command.env("SHOTS", lab::target().join("console"));
+    command.env("SHOTS", lab::target().join("console")).env("GUESTS", guest::SHARED);
     command.env("BMC_ADDRESS", lab::BMC_ADDRESS).env("BMC_USER", bmc::USER).env("BMC_PASSWORD", bmc::PASSWORD);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut script = lab.spawn(command)?;
@@ -66,7 +67,10 @@ fn carry_out(lab: &Lab, words: &[String]) -> Result<String> {
             ensure!(output.ok(), "{}{}", output.stdout, output.stderr);
             Ok(output.stdout)
         }
-        ["on", host] => lab.host(host)?.power_on().map(|()| String::new()),
+        ["hang", host] => {
+            lab.host(host)?.silence_bmc(true)?;
+            lab.host(host)?.freeze(true).map(|()| String::new())
+        }
         ["cut", host] => lab.host(host)?.power_cut().map(|()| String::new()),
         _ => bail!("the lab cannot do this: {words:?}"),
     }

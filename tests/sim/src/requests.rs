@@ -161,7 +161,10 @@ pub(crate) fn is_about_power(request: &Request) -> bool {
     matches!(
         request,
         Request::Cluster(
-            ClusterRequest::AcknowledgeFence { .. } | ClusterRequest::Fence { .. } | ClusterRequest::ShutDown {}
+            ClusterRequest::AcknowledgeFence { .. }
+                | ClusterRequest::Fence { .. }
+                | ClusterRequest::ShutDown {}
+                | ClusterRequest::SwitchOn { .. }
         )
     )
 }
@@ -176,6 +179,7 @@ fn about_modes(request: &Request) -> bool {
                 | ClusterRequest::ShutDown {}
                 | ClusterRequest::Trust { .. }
                 | ClusterRequest::Unfence { .. }
+                | ClusterRequest::SwitchOn { .. }
                 | ClusterRequest::AwaitDown { .. }
                 | ClusterRequest::Define { .. }
                 | ClusterRequest::RevertDefinition { .. }

@@ -3,12 +3,13 @@
 use super::incident::{Incident, Trouble};
 use crate::shared::checks::several;
 use crate::shared::names::{self, members_by_id};
-use crate::shared::tables::service_word;
+use crate::shared::tables::predicate;
 use crate::shared::times::clock;
 use belay_proto::alarm::Alarm;
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus, Status};
 use belay_proto::history::failover::{Failover, Outage};
-use belay_proto::kinds::Kinds;
+use belay_proto::kinds::{Kinds, probable_fate};
+use belay_proto::serving::Serving;
 use belay_proto::text::word;
 use belay_proto::{NodeId, ServiceName, ServiceState, Timestamp};
 use jiff::tz::TimeZone;
@@ -29,6 +30,8 @@ pub(super) enum Kind {
     Failed,
     /// Something stays wrong until an administrator acts.
     Problem,
+    /// A host that stayed off or was missing is a member again.
+    Back,
     /// `belay notify --test`.
     Test,
 }
@@ -87,6 +90,20 @@ impl Message {
         Self { hosts, services, ..Self::new(id, Kind::Problem, status, summary, alarms) }.with_text(String::new())
     }
 
+    /// A message that a host is a member again.
+    pub(super) fn about_return(host: &MemberStatus, status: &Status, zone: &TimeZone) -> Self {
+        let (name, time) = (&host.name, host.since.unwrap_or(status.time));
+        let new = Self::new(
+            format!("back-{}-{}", host.id, time.0),
+            Kind::Back,
+            status,
+            format!("{name} is back"),
+            Vec::new(),
+        );
+        Self { time, hosts: vec![name.clone()], ..new }
+            .with_text(format!("{name} is back since {}.\n", clock(time, zone)))
+    }
+
     /// Writes the text: the details, and what to do.
     pub(super) fn with_text(mut self, mut text: String) -> Self {
         if !self.to_do.is_empty() {
@@ -137,13 +154,18 @@ pub(super) fn about_incident(
     }
     let down: Vec<&ServiceStatus> = incident.services(status).filter(|service| !runs(service)).collect();
     let (id, kind) = if over { ("over", Kind::Failed) } else { ("open", Kind::Failing) };
-    let summary = summary(&hosts, incident, down.len(), &waiting);
+    let summary = summary(&hosts, incident, down.len(), &waiting, status);
     let mut message = Message::new(format!("{}-{id}", incident.first), kind, status, summary, alarms);
     // The alarm of a service has the same words as its status.
     let has_alarm =
         |name: &ServiceName| name.is_tree() && message.alarms.iter().any(|alarm| alarm.services.contains(name));
     let actions = down.iter().filter(|service| !has_alarm(&service.name)).filter_map(|service| action(service));
-    let actions: Vec<String> = actions.collect();
+    // Belay does not fence a host for which nothing waits, so it does not switch it on either.
+    let left_alone = hosts.iter().filter(|host| host.state == MemberState::Lost && host.detail.is_empty());
+    let left_alone = left_alone.map(|MemberStatus { name, .. }| {
+        format!("Belay leaves {name} as it is, because nothing waits for it: look at it, or run: belay fence {name}")
+    });
+    let actions: Vec<String> = actions.chain(left_alone).collect();
     message.to_do.splice(0..0, actions);
     message.time = incident.began;
     message.hosts = hosts.iter().map(|host| host.name.clone()).collect();
@@ -152,7 +174,7 @@ pub(super) fn about_incident(
     message.with_text(details)
 }
 
-fn summary(hosts: &[&MemberStatus], incident: &Incident, down: usize, waiting: &[&Outage]) -> String {
+fn summary(hosts: &[&MemberStatus], incident: &Incident, down: usize, waiting: &[&Outage], status: &Status) -> String {
     let names = hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
     let kinds = Kinds::of(incident.services.keys());
     let all = kinds.total();
@@ -160,7 +182,12 @@ fn summary(hosts: &[&MemberStatus], incident: &Incident, down: usize, waiting: &
         ([], Some((name, trouble))) if all == 1 => return format!("{name} {}", trouble.text),
         ([], None) => return "All hosts are back".to_owned(),
         ([], _) => format!("{} failed", kinds.counted()),
-        _ if hosts.iter().any(|host| host.state == MemberState::Lost) => {
+        _ if !waiting.is_empty() => {
+            let is_down = |name: &&ServiceName| names::service(status, name).is_some_and(|it| it.serving().is_fault());
+            let down: Vec<_> = waiting.iter().map(|service| &service.name).filter(is_down).collect();
+            if let Some(fate) = probable_fate(&down, false) {
+                return format!("{names} failed, and {fate}");
+            }
             let waiting = Kinds::of(waiting.iter().map(|service| &service.name)).plural();
             return format!("{names} failed, and {waiting} wait until fencing succeeds");
         }
@@ -185,7 +212,8 @@ fn lost_words(host: &MemberStatus, waiting: &[&Outage]) -> String {
     let kinds = Kinds::of(there.iter().copied());
     let names: Vec<String> = there.into_iter().map(short).collect();
     let names = if names.is_empty() { String::new() } else { format!(" ({})", several(&names)) };
-    format!(", and is not proven to be off: {}. {} that wait: {}{names}.", host.detail, kinds.capital(), kinds.total())
+    let detail = if host.detail.is_empty() { String::new() } else { format!(": {}", host.detail) };
+    format!(", and is not proven to be off{detail}. {} that wait: {}{names}.", kinds.capital(), kinds.total())
 }
 
 /// What became of a host, and where its VMs and services are. It continues "node1 failed".
@@ -224,21 +252,22 @@ fn service_words(name: &ServiceName, trouble: &Trouble, status: &Status, zone: &
             let partly = if service.partial { ", without some resources" } else { "" };
             format!("{began} It runs on {}{partly}.", name_of(service.owner, status))
         }
-        Some(service) => format!("{began} It is {}.", service_word(service)),
+        Some(service) => format!("{began} It is {}.", predicate(service)),
         None => began,
     }
 }
 
+/// No message calls a service down only because a daemon restarts.
 pub(super) fn runs(service: &ServiceStatus) -> bool {
-    matches!(service.state, ServiceState::Started | ServiceState::Migrating) && !service.paused
+    matches!(service.serving(), Serving::Yes | Serving::Unknown)
 }
 
-/// What to do about a VM that does not run. One that has failed is an alarm, too, and one that is paused or has a
+/// What to do about a VM that does not run. One that has failed is an alarm, too, and one that has a fault or a
 /// copy somewhere only that.
 fn action(service: &ServiceStatus) -> Option<String> {
     let name = &service.name;
     match (service.state, &service.waiting) {
-        _ if service.paused || !service.copies.is_empty() => None,
+        _ if service.serving().is_fault() || !service.copies.is_empty() => None,
         (ServiceState::Disabled, _) => {
             let typed = word(name.as_str());
             Some(format!("{name} stays off: find the cause (belay why {typed}), then run: belay enable {typed}"))

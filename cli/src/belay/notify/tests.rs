@@ -114,14 +114,16 @@ fn the_loss_of_a_host_with_its_vms_is_one_message_from_one_host() {
     let messages = all(&mut hosts[1..], 600, &events, &cluster);
     let [(2, message)] = messages.as_slice() else { panic!("{messages:#?}") };
     assert_eq!((message.kind, message.hosts.len(), message.services.len()), (Kind::Failed, 1, 2));
-    assert!(message.to_do.is_empty(), "{message:?}");
+    assert_eq!(message.to_do, ["node1 stays off. Switch it on: belay switch-on node1"]);
     insta::assert_snapshot!(message.text);
 
     // The host that failed returns, and becomes the one with the lowest id. All know the same events as before.
     let returned = steps(cluster.play(&SimulatedEvent::Join(NodeId(1))).unwrap());
     let past = [events, returned.clone()].concat();
     hosts[0].watch = Watch::new(&past, &status(&cluster, 1, &past), hosts[0].now);
-    assert_eq!(all(&mut hosts, 600, &past, &cluster), []);
+    let messages = all(&mut hosts, 600, &past, &cluster);
+    let [(2, message)] = messages.as_slice() else { panic!("{messages:#?}") };
+    assert_eq!((message.kind, message.summary.as_str()), (Kind::Back, "node1 is back"));
 }
 
 #[test]
@@ -138,7 +140,7 @@ fn if_the_host_that_has_to_send_fails_first_the_next_one_sends() {
         messages.extend(all(&mut others, 600, &back, &cluster));
     }
     let summary = |(sender, message): &(u32, Message)| (*sender, message.hosts.join(" "), message.kind);
-    let sent: Vec<_> = messages.iter().map(summary).collect();
+    let sent: Vec<_> = messages.iter().map(summary).filter(|(.., kind)| *kind != Kind::Back).collect();
     assert_eq!(sent, [(3, "node1".to_owned(), Kind::Failed), (3, "node2".to_owned(), Kind::Failed)]);
 }
 
@@ -159,7 +161,7 @@ fn a_failover_that_waits_for_an_administrator_is_two_messages() {
     let confirmed = [lost, steps(cluster.play(&confirm).unwrap())].concat();
     let messages = all(&mut hosts, 600, &confirmed, &cluster);
     let [(1, end)] = messages.as_slice() else { panic!("{messages:#?}") };
-    assert_eq!((end.kind, end.to_do.len()), (Kind::Failed, 0));
+    assert_eq!((end.kind, end.to_do.len()), (Kind::Failed, 1));
     assert_ne!(end.id, message.id);
 }
 

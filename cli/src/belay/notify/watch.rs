@@ -29,6 +29,9 @@ const SAME: Span = Span::seconds(3600);
 /// How long the other hosts keep a message, and how old an event is that only they have to tell.
 const KEPT: Span = Span::seconds(60);
 
+/// After these alarms, the return of the host gets a message.
+const ABSENCES: [AlarmKind; 2] = [AlarmKind::HostStaysOff, AlarmKind::HostMissing];
+
 /// What a host remembers between two looks. All times are this host's, unless they say otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Watch {
@@ -42,6 +45,9 @@ pub(super) struct Watch {
     /// By their [`key`].
     problems: BTreeMap<String, Problem>,
     outbox: Vec<Ready>,
+    /// The hosts that a message has called off or missing, each with the hosts that may tell of its return.
+    #[serde(default)]
+    awaited: BTreeMap<String, BTreeSet<NodeId>>,
     /// When the last message about VMs that run again was ready.
     told_of_vms: Option<Timestamp>,
 }
@@ -108,6 +114,7 @@ impl Watch {
             self.review_problems(status, now);
         }
         self.incidents = incidents;
+        self.review_returns(status, now, zone);
         self.outbox.retain(|ready| now.since(ready.since) < KEPT);
         let mine = self.outbox.extract_if(.., |ready| ready.witnesses.first() == Some(&status.node));
         mine.map(|ready| ready.message).collect()
@@ -118,7 +125,7 @@ impl Watch {
         let of_incidents = self.incidents.iter_mut().map(|incident| &mut incident.witnesses);
         let of_problems = self.problems.values_mut().map(|problem| &mut problem.witnesses);
         let of_messages = self.outbox.iter_mut().map(|ready| &mut ready.witnesses);
-        for witnesses in of_incidents.chain(of_problems).chain(of_messages) {
+        for witnesses in of_incidents.chain(of_problems).chain(of_messages).chain(self.awaited.values_mut()) {
             witnesses.retain(|host| online.contains(host));
         }
     }
@@ -138,7 +145,7 @@ impl Watch {
         let at = known.or(open).unwrap_or(self.incidents.len());
         if at == self.incidents.len() && bad {
             let (first, began) = loss.map_or((event.id, event.time), |loss| (loss.failover.id, loss.failover.began));
-            self.incidents.push(Incident::new(first, began, online(status), now));
+            self.incidents.push(Incident::new(first, began, witnesses_of(began, status), now));
         }
         let Some(incident) = self.incidents.get_mut(at) else { return };
         if now.since(incident.active) >= LONG {
@@ -170,7 +177,8 @@ impl Watch {
         // A host that was only away for a moment is not worth a message.
         if hosts > 0 || !incident.services.is_empty() || incident.told {
             incident.told = true;
-            let message = about_incident(incident, failovers, settled, status, self.not_told(alarms(status)), zone);
+            let message =
+                about_incident(incident, failovers, settled, status, self.not_told(alarms(status), status), zone);
             self.outbox.push(Ready { message, witnesses: incident.witnesses.clone(), since: now });
             if all_run {
                 self.told_of_vms = Some(now);
@@ -212,12 +220,26 @@ impl Watch {
     }
 
     /// Those of the present problems that no message had so far. They count as told now.
-    fn not_told(&mut self, mut alarms: Vec<Alarm>) -> Vec<Alarm> {
+    fn not_told(&mut self, mut alarms: Vec<Alarm>, status: &Status) -> Vec<Alarm> {
         alarms.retain(|alarm| self.problems.get(&key(alarm)).is_some_and(|problem| !problem.told));
         for alarm in &alarms {
             self.problems.entry(key(alarm)).and_modify(|problem| problem.told = true);
+            if ABSENCES.iter().any(|kind| alarm.is(*kind)) {
+                self.awaited.extend(alarm.hosts.iter().map(|host| (host.clone(), online(status))));
+            }
         }
         alarms
+    }
+
+    fn review_returns(&mut self, status: &Status, now: Timestamp, zone: &TimeZone) {
+        for host in status.members.iter().filter(|host| status.quorate && host.online) {
+            let Some(witnesses) = self.awaited.remove(&host.name) else { continue };
+            self.outbox.push(Ready { message: Message::about_return(host, status, zone), witnesses, since: now });
+            // Its next absence is news.
+            for kind in ABSENCES {
+                self.problems.remove(&key(&kind.alarm("").on([&host.name])));
+            }
+        }
     }
 
     fn review_problems(&mut self, status: &Status, now: Timestamp) {
@@ -226,7 +248,7 @@ impl Watch {
         // A problem that returns on another day has another id.
         let id = format!("problem-{:x}-{}", hash::of(key.as_bytes()), status.time.0 / SAME.0);
         let witnesses = problem.witnesses.clone();
-        let message = Message::about_alarms(id, status, self.not_told(problems(status)));
+        let message = Message::about_alarms(id, status, self.not_told(problems(status), status));
         self.outbox.push(Ready { message, witnesses, since: now });
     }
 }
@@ -235,6 +257,15 @@ impl Watch {
 fn online(status: &Status) -> BTreeSet<NodeId> {
     let online = |member: &&MemberStatus| if status.quorate { member.online } else { member.id == status.node };
     status.members.iter().filter(online).map(|member| member.id).collect()
+}
+
+/// The hosts that may tell of what began at this time. One that has joined since learns of it late, when another one has told of it.
+fn witnesses_of(began: Timestamp, status: &Status) -> BTreeSet<NodeId> {
+    let all = online(status);
+    let early =
+        status.members.iter().filter(|host| all.contains(&host.id) && host.since.is_none_or(|since| since < began));
+    let early: BTreeSet<NodeId> = early.map(|host| host.id).collect();
+    if early.is_empty() { all } else { early }
 }
 
 /// What is wrong now.

@@ -3,13 +3,16 @@
 use super::view::{Popup, View};
 use crate::shared::forecast;
 use crate::shared::names::short_names;
-use crate::shared::tables::{Paint, event_paint, member_notes, service_notes, service_paint, service_word, state_word};
+use crate::shared::tables::{
+    Paint, alarm_paint, event_paint, member_notes, running, runs_with_trouble, service_notes, service_paint,
+    service_word, state_word,
+};
 use crate::shared::times::{clock, rough};
 use crate::shared::warning;
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus};
-use belay_proto::history::HistoryEvent;
+use belay_proto::history::{EventName, HistoryEvent};
 use belay_proto::text::command as line;
-use belay_proto::{ServiceState, Span, Timestamp};
+use belay_proto::{Span, Timestamp};
 use jiff::tz::TimeZone;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -28,6 +31,8 @@ const KEYS_OF_SERVICE: &str = " Enter why  e enable  d disable  s stop  r restar
 const KEYS_OF_PARTIAL: &str = " c convalesce  Enter why  d disable  s stop  r restart  m relocate  z (un)freeze";
 /// The most alarms that are shown.
 const ALARMS: usize = 3;
+/// The most lines of the first alarm.
+const FIRST_ALARM_LINES: usize = 4;
 /// The age above which the view says that it is old. A new status comes every three seconds.
 const LATE: Span = Span::seconds(6);
 /// The widest column of names.
@@ -84,18 +89,17 @@ fn style(paint: Paint) -> Style {
 fn head(view: &View, now: Timestamp, width: u16) -> Vec<Line<'static>> {
     let status = &view.status;
     let online = status.members.iter().filter(|member| member.online).count();
-    let running = status.services.iter().filter(|service| service.state == ServiceState::Started).count();
-    let quorum = if status.quorate { "quorate" } else { "NOT quorate" };
-    let (hosts, services) = (status.members.len(), status.services.len());
-    let title = format!(
-        " {}: {quorum}, {online} of {hosts} hosts online, {running} of {services} services running",
-        status.cluster
-    );
+    let without = if warning::is_joining(status) { "JOINING" } else { "NOT quorate" };
+    let (quorum, hosts) = (if status.quorate { "quorate" } else { without }, status.members.len());
+    let title = format!(" {}: {quorum}, {online} of {hosts} hosts online, {}", status.cluster, running(status));
     let title = Line::from(format!("{title:0$}", usize::from(width))).bold();
     let silent = warning::age(status);
     let age = Span::millis(now.since(view.seen).0.saturating_add(silent.map_or(0, |age| age.0)));
     let old = view.away.is_some() || silent.is_some() || age > LATE;
-    let mut lines = vec![if old || !status.quorate { title.white().on_red() } else { title.black().on_green() }];
+    let alarms = forecast::alarms(status);
+    let is_bad = alarms.iter().any(|alarm| alarm.critical) || status.services.iter().any(|it| it.serving().is_fault());
+    let mut lines =
+        vec![if old || !status.quorate || is_bad { title.white().on_red() } else { title.black().on_green() }];
     if let Some(forecast) = &status.forecast {
         let text = forecast::line(status, forecast);
         lines.push(Line::from(format!(" {}", cut(&text, width.into()))).style(style(Paint::Attention)));
@@ -114,11 +118,13 @@ fn head(view: &View, now: Timestamp, width: u16) -> Vec<Line<'static>> {
     if status.locked {
         warn("The services are LOCKED: the cluster starts none; end this with: belay unlock".to_owned());
     }
-    let alarms = forecast::alarms(status);
     let more = alarms.len().saturating_sub(ALARMS);
     for (at, alarm) in alarms.iter().take(ALARMS).enumerate() {
         let more = if at + 1 == ALARMS && more > 0 { format!("({more} more: belay status) ") } else { String::new() };
-        warn(format!("! {more}{}", alarm.text));
+        // An alarm ends with what to do, so the most urgent one is not cut off after a line.
+        let text = format!("! {more}{}", alarm.text);
+        let parts = folded(&text, width.into(), if at == 0 { FIRST_ALARM_LINES } else { 1 });
+        lines.extend(parts.into_iter().map(|part| Line::from(format!(" {part}")).style(style(alarm_paint(alarm)))));
     }
     lines
 }
@@ -200,7 +206,7 @@ fn draw_services(frame: &mut Frame, view: &View, now: Timestamp, area: Rect) {
         let waits = service.waiting.as_ref().map(|reason| {
             // One reason often holds for many services.
             match told.insert(reason) {
-                true if service.paused || service.partial => reason.clone(),
+                true if runs_with_trouble(service) => reason.clone(),
                 true => format!("waits: {reason}"),
                 false => "waits, as above".to_owned(),
             }
@@ -245,7 +251,8 @@ fn draw_history(frame: &mut Frame, view: &View, zone: &TimeZone, area: Rect) {
         Line::from(format!(" {}", cut(&text, area.width.into()))).style(style(event_paint(event.severity)))
     };
     let title = Line::from(format!("{:1$}", " Last events", usize::from(area.width))).bold().underlined();
-    let events = view.events.iter().skip(view.events.len().saturating_sub(height)).map(line);
+    let events: Vec<_> = view.events.iter().filter(|event| event.name != Some(EventName::AgentOutput)).collect();
+    let events = events.iter().copied().skip(events.len().saturating_sub(height)).map(line);
     frame.render_widget(Text::from_iter(std::iter::once(title).chain(events)), area);
 }
 
@@ -278,6 +285,20 @@ fn draw_popup(frame: &mut Frame, popup: &Popup, area: Rect) {
     let area = area.centered(Constraint::Length(width), Constraint::Length(height));
     frame.render_widget(Clear, area);
     frame.render_widget(paragraph.block(block), area);
+}
+
+/// Breaks a text into at most this many lines that fit beside a blank.
+fn folded(text: &str, width: usize, most: usize) -> Vec<String> {
+    let options = textwrap::Options::new(width.saturating_sub(1))
+        .subsequent_indent("  ")
+        .word_separator(textwrap::WordSeparator::AsciiSpace)
+        .word_splitter(textwrap::WordSplitter::NoHyphenation);
+    let mut lines: Vec<String> = textwrap::wrap(text, options).into_iter().map(String::from).collect();
+    let rest = lines.split_off(most.min(lines.len()));
+    if let Some((last, next)) = lines.last_mut().zip(rest.first()) {
+        *last = cut(&format!("{last} {} …", next.trim_start()), width);
+    }
+    lines
 }
 
 /// Cuts a text that does not fit beside a blank.

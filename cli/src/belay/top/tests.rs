@@ -28,6 +28,7 @@ fn member(id: u32, state: MemberState, detail: &str) -> MemberStatus {
         detail: detail.to_owned(),
         fenced: None,
         unprotected: None,
+        agent_output: Vec::new(),
         memory_mib: Some(64_000),
         used_mib: if id == 1 { 36_864 } else { 28_672 },
     }
@@ -49,6 +50,8 @@ fn service(number: u32) -> ServiceStatus {
         paused: false,
         partial: false,
         owner,
+        serving: None,
+        ran_on: None,
         last_owner: owner.is_none().then_some(NodeId(3)),
         restarts: 0,
         transition: Some(NOW - Span::seconds(u64::from(number) * 700)),
@@ -125,6 +128,13 @@ fn words(line: &str) -> Vec<String> {
 fn the_screen_shows_problems_first_on_a_small_and_on_a_large_terminal() {
     insta::assert_snapshot!("top_80x24", drawn(&view(), 80, 24));
     insta::assert_snapshot!("top_120x40", drawn(&view(), 120, 40));
+}
+
+#[test]
+fn the_most_urgent_alarm_keeps_its_remedy_on_a_small_terminal() {
+    let mut view = view();
+    view.status.alarm_details[0].text = format!("{}then: belay ack-fence node3", "a long reason, ".repeat(11));
+    assert!(drawn(&view, 80, 24).contains("then: belay ack-fence node3"), "{}", drawn(&view, 80, 24));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::chain::steps;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::call;
-use crate::shared::tables::{service_word, state_word};
+use crate::shared::tables::{alarm_paint, paint, service_word, state_word};
 use belay_proto::control::{EventsParameters, MemberStatus, Status};
 use belay_proto::history::{EventKind, HistoryEvent};
 use std::fmt::Write;
@@ -12,6 +12,8 @@ use std::path::Path;
 /// The number of events to fetch, and of those to show.
 const EVENTS_READ: u32 = 500;
 const EVENTS_SHOWN: usize = 16;
+/// The most alarms to show. Each VM of the host may have one.
+const ALARMS_SHOWN: usize = 5;
 
 pub(super) fn explain(
     socket: &Path,
@@ -39,6 +41,12 @@ fn report(status: &Status, member: &MemberStatus, events: &[HistoryEvent], conso
     let has: Vec<String> = here.map(|service| format!("{} ({})", service.name, service_word(service))).collect();
     let has = if has.is_empty() { "no services.".to_owned() } else { has.join(", ") };
     let mut out = format!("{} is {word}{detail}\nIt has {has}\n", member.name);
+    for alarm in status.alarm_details.iter().filter(|alarm| alarm.hosts.contains(&member.name)).take(ALARMS_SHOWN) {
+        let _ = writeln!(out, "{}", console.fold(&paint(&format!("! {alarm}"), alarm_paint(alarm), console.colour), 2));
+    }
+    for output in &member.agent_output {
+        let _ = writeln!(out, "{output}");
+    }
     out.push_str(&steps(events, console));
     let _ = writeln!(out, "\nFor the other events on this host: belay events --node {}", member.name);
     out

@@ -4,12 +4,13 @@ use super::chain::steps;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::call;
 use crate::shared::names::members_by_id;
-use crate::shared::tables::service_word;
+use crate::shared::tables::predicate;
 use crate::shared::times::rough;
+use belay_proto::ServiceName;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{ServiceStatus, Status, WhyParameters, WhyReply};
+use belay_proto::serving::Serving;
 use belay_proto::text::word;
-use belay_proto::{ServiceName, ServiceState};
 use std::fmt::Write;
 use std::path::Path;
 
@@ -26,7 +27,7 @@ pub(super) fn explain(
 pub(crate) fn chain(reply: &WhyReply, status: &Status, console: &Console) -> String {
     let service = &reply.service;
     let names = members_by_id(status);
-    let mut out = format!("{} is {}", service.name, service_word(service));
+    let mut out = format!("{} is {}", service.name, predicate(service));
     if let Some(owner) = service.owner {
         let _ = write!(out, " on {}", names.get(&owner).copied().unwrap_or("an unknown member"));
     }
@@ -55,7 +56,10 @@ pub(crate) fn chain(reply: &WhyReply, status: &Status, console: &Console) -> Str
         };
         let _ = writeln!(out, "{begin}: {waiting}");
     }
-    let holds_it_up = |alarm: &&Alarm| alarm.is(AlarmKind::HypervisorSilent) || alarm.is(AlarmKind::StorageHangs);
+    let holds_it_up = |alarm: &&Alarm| {
+        use AlarmKind::*;
+        matches!(alarm.kind(), Some(HypervisorSilent | StorageHangs | HostNotFenced | NoFenceMethod))
+    };
     for alarm in status.alarm_details.iter().filter(holds_it_up).filter(|alarm| alarm.services.contains(&service.name))
     {
         let _ = writeln!(out, "A host holds it up: {}", alarm.text);
@@ -73,9 +77,9 @@ fn places(reply: &WhyReply, status: &Status) -> String {
     let mut out = String::new();
     for (index, host) in reply.hosts.iter().enumerate() {
         let verdict = match host.obstacle.as_str() {
-            _ if reply.service.owner == Some(host.node) => match reply.service.state {
-                ServiceState::Started | ServiceState::Migrating => "it runs here".to_owned(),
-                state => format!("it is {state} here"),
+            _ if reply.service.owner == Some(host.node) => match reply.service.serving() {
+                Serving::Yes => "it runs here".to_owned(),
+                _ => format!("it is {} here", predicate(&reply.service)),
             },
             "" => match &host.lacks {
                 Some(lacks) => format!("only if there is no other: {lacks}"),

@@ -81,6 +81,11 @@ fn ask(socket: &Path, subject: &Subject) -> Result<Status, Failure> {
     let answer = match subject {
         // Only `belayd` knows the services.
         Subject::Service(_) => status_at(socket),
+        // The restart of a daemon costs no quorum.
+        Subject::Quorum => ring::status(socket).map(|status| {
+            let ring = warning::is_joining(&status).then(ring::Ring::ask).flatten();
+            Status { quorate: ring.map_or(status.quorate, |ring| ring.quorate), ..status }
+        }),
         _ => ring::status(socket),
     };
     answer.map_err(|error| match &error {

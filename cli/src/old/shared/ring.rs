@@ -108,6 +108,7 @@ impl Ring {
             detail: String::new(),
             fenced: None,
             unprotected: None,
+            agent_output: Vec::new(),
             memory_mib: None,
             used_mib: 0,
         };

@@ -97,6 +97,14 @@ fn of_members(status: &Status) -> Vec<Problem> {
     let mut problems = Vec::new();
     let absent = |state| matches!(state, MemberState::Unknown | MemberState::Lost | MemberState::Down);
     for member in status.members.iter().filter(|member| member.configured && absent(member.state)) {
+        // No command runs on a host that is off, and its alarm says what to do.
+        if status
+            .alarm_details
+            .iter()
+            .any(|alarm| alarm.is(AlarmKind::HostStaysOff) && alarm.hosts.contains(&member.name))
+        {
+            continue;
+        }
         let text = format!("it is not in the cluster: {}", member.detail);
         let problem = Problem::new("hosts", text.trim_end_matches([':', ' '])).fixed_by("belay doctor");
         problems.push(Problem { hosts: vec![member.name.clone()], ..problem });

@@ -184,6 +184,12 @@ impl KnownAgent {
         AGENTS.iter().find(matches).unwrap_or(&USUAL)
     }
 
+    /// Whether its device is the BMC of one machine.
+    #[must_use]
+    pub fn is_bmc(&self) -> bool {
+        self.selects_by == Address
+    }
+
     /// Whether the agent may take keys from the order of the hosts. This only warns, so the name of a wrapper counts too.
     pub(crate) fn may_select_by_position(name: &str) -> bool {
         AGENTS.iter().any(|row| row.selects_by == KeyOrPosition && name.ends_with(row.name))

@@ -210,7 +210,7 @@ impl Actor {
             // The task panicked, which is a defect of belayd. The driver tries the next method.
             Err(error) => {
                 let why = format!("belayd failed while it ran the fence agent: {error}");
-                (error.id(), RunEnd::Failed { why })
+                (error.id(), RunEnd::Failed { why, fault: None })
             }
         };
         let run = self.runs.remove(&task)?.run;

@@ -8,6 +8,7 @@ use super::starter::Starter;
 use crate::ring::QuorumProbe;
 use belay_driver::fence::{Purpose, Run, RunEnd, Silence, input_text};
 use belay_proto::entry::{SignOfLife, What};
+use belay_proto::fence_fault::DeviceFault;
 use belay_system::secrets::Secrets;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
@@ -36,7 +37,7 @@ pub(super) async fn run(
     let watched = run.silence.as_ref().zip(settings.links);
     let answers = watched.map(|(silence, links)| (Answers::watch(run.victim, &silence.addresses, links), silence));
     let how = attempt(&run, settings, starter, &mut cancelled).await;
-    let how = how.unwrap_or_else(|error| RunEnd::Failed { why: error.to_string() });
+    let how = how.unwrap_or_else(|error| RunEnd::Failed { why: error.to_string(), fault: None });
     let Some((answers, silence)) = answers else { return how };
     match (&run.purpose, &how) {
         (Purpose::Status { .. }, RunEnd::Succeeded { .. }) if answers.just_now() => RunEnd::FoundAnswering,
@@ -106,8 +107,20 @@ async fn attempt(
             RunEnd::FoundOff
         }
         Ended::Cancelled => RunEnd::Cancelled,
-        ended => RunEnd::Failed { why: format!("{ended}{}", last_lines(&output)) },
+        ended => RunEnd::Failed { why: format!("{ended}{}", last_lines(&output)), fault: Some(fault(&ended, &output)) },
     })
+}
+
+/// Agents end with 1 for all failures. The messages are those of `fencing.py`, the library that they share.
+fn fault(ended: &Ended, output: &str) -> DeviceFault {
+    let says = |messages: &[&str]| messages.iter().any(|message| output.contains(message));
+    if matches!(ended, Ended::TimeLimit(_)) || says(&["Connection timed out"]) {
+        DeviceFault::Silent
+    } else if says(&["Unable to connect/login", "Unable to obtain correct plug status"]) {
+        DeviceFault::NoAccess
+    } else {
+        DeviceFault::Other
+    }
 }
 
 /// Whether an agent that ended with 2 found the host off. It prints `Status: OFF` then. The end alone proves nothing: a

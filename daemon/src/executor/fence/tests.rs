@@ -171,7 +171,7 @@ fn switch_on_work(work: &FenceWork) -> Assignments {
 
 fn reason(outcome: FenceOutcome) -> String {
     match outcome {
-        FenceOutcome::Failed { reason } => reason,
+        FenceOutcome::Failed { reason, .. } => reason,
         other => panic!("{other:?}"),
     }
 }

@@ -138,11 +138,14 @@ impl Proposals {
     }
 }
 
-/// Whether a request switches hosts off, or says that one is off.
+/// Whether a request switches hosts off or on, or says that one is off.
 fn is_about_power(request: &Request) -> bool {
     let Request::Cluster(request) = request else { return false };
     matches!(
         request,
-        ClusterRequest::ShutDown {} | ClusterRequest::Fence { .. } | ClusterRequest::AcknowledgeFence { .. }
+        ClusterRequest::ShutDown {}
+            | ClusterRequest::Fence { .. }
+            | ClusterRequest::SwitchOn { .. }
+            | ClusterRequest::AcknowledgeFence { .. }
     )
 }

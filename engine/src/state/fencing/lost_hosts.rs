@@ -67,7 +67,7 @@ impl State {
                     self.membership.unfence_again(&self.context, node);
                 }
             }
-            FenceOutcome::Failed { reason } => self.fencing.failed(context, from, node, number, reason),
+            FenceOutcome::Failed { reason, faults } => self.fencing.failed(context, from, node, number, reason, faults),
             FenceOutcome::SwitchedOn => self.fencing.switching_on_ended(context, from, node, number, None),
             FenceOutcome::StaysOff { reason } => {
                 self.fencing.switching_on_ended(context, from, node, number, Some(reason));
@@ -83,7 +83,7 @@ impl State {
         let is_unclear = self.fencing.may_read(&self.context, &self.membership, node, method) == Some(false);
         if is_unclear {
             let why = self.fencing.bars(&self.context, node, method).unwrap_or_default();
-            self.fencing.failed(&mut self.context, from, node, number, &format!("method {method}: {why}"));
+            self.fencing.failed(&mut self.context, from, node, number, &format!("method {method}: {why}"), &[]);
         }
         is_unclear
     }

@@ -6,12 +6,14 @@
 
 pub(crate) mod awaited;
 mod checks;
+pub(crate) mod faults;
 mod lost_hosts;
 mod on_request;
 pub mod proof;
 pub(crate) mod protection;
 mod signs;
 mod switch_on;
+pub(crate) mod switch_on_request;
 mod unfencing;
 pub mod victim;
 pub mod watchdog;
@@ -27,6 +29,7 @@ use crate::overview::Overview;
 use awaited::Awaited;
 
 use belay_proto::entry::FenceOutcome;
+use belay_proto::fence_fault::MethodFault;
 use belay_proto::history::{EventId, EventName};
 use belay_proto::{NodeId, RequestId, Span};
 use on_request::FenceRequest;
@@ -288,7 +291,14 @@ impl Fencing {
             && victim.outlived.contains(method)
         {
             // This member does not reach the host, but another one did.
-            self.failed(context, from, node, number, &format!("method {method}: the host still answered after it"));
+            self.failed(
+                context,
+                from,
+                node,
+                number,
+                &format!("method {method}: the host still answered after it"),
+                &[],
+            );
             return None;
         }
         let (name, by, took) = (context.node_name(node), context.node_name(from), context.time.since(victim.since));
@@ -310,14 +320,28 @@ impl Fencing {
     }
 
     /// An attempt failed.
-    pub(super) fn failed(&mut self, context: &mut Context, from: NodeId, node: NodeId, number: u32, reason: &str) {
+    pub(super) fn failed(
+        &mut self,
+        context: &mut Context,
+        from: NodeId,
+        node: NodeId,
+        number: u32,
+        reason: &str,
+        faults: &[MethodFault],
+    ) {
         let Some(victim) = self.victims.get_mut(&node) else { return };
         if victim.attempt.as_ref().map(|attempt| attempt.number) != Some(number) {
             return;
         }
         let (name, by) = (context.node_name(node), context.node_name(from));
-        let text = format!("{by} could not fence {name}, trying again in {RETRY_AFTER}: {reason}");
+        let has_output = faults.iter().any(|fault| matches!(fault, MethodFault::Device { .. }));
+        let why = if has_output { faults::words(context, node, faults) } else { reason.to_owned() };
+        let text = format!("{by} could not fence {name}, trying again in {RETRY_AFTER}: {why}");
         let id = context.note(node_event(EventName::FencingFailed, node, text), victim.cause);
+        if has_output {
+            faults::note_output(context, node, reason, id);
+        }
+        victim.faults = faults.to_vec();
         victim.attempt = None;
         victim.failures = victim.failures.saturating_add(1);
         victim.not_before = context.time + RETRY_AFTER;
@@ -340,19 +364,13 @@ impl Fencing {
         self.victims.insert(node, victim);
     }
 
-    /// The progress of fencing a host or switching it on again, and what an administrator can do.
-    pub(crate) fn words(&self, context: &Context, node: NodeId) -> Option<String> {
-        self.victim_words(context, node).or_else(|| self.switch_on_words(context, node))
-    }
-
-    /// The progress of fencing a host.
+    /// The progress of fencing a host. Its alarm says why that fails, and what an administrator can do.
     pub(crate) fn victim_words(&self, context: &Context, node: NodeId) -> Option<String> {
         let victim = self.victims.get(&node)?;
-        let name = context.node_name(node);
-        let confirm = format!("make sure that it is off, then: belay ack-fence {name}");
         if victim.no_method {
-            return Some(format!("no fence method; {confirm}"));
+            return Some("no fence method".to_owned());
         }
+        let failed = format!("fencing failed {}", faults::times(victim.failures));
         Some(match (&victim.attempt, &victim.last_failure) {
             _ if context.disarmed.is_some() => "not fenced while the cluster is disarmed".to_owned(),
             (Some(Attempt { reset_at: Some(at), by, .. }), _) => format!(
@@ -361,15 +379,8 @@ impl Fencing {
                 at.since(context.time)
             ),
             (Some(attempt), None) => format!("being fenced by {}", context.node_name(attempt.by)),
-            (Some(attempt), Some(failure)) => format!(
-                "being fenced by {} (attempt {}); fencing failed {} times: {failure}; to end it by hand, {confirm}",
-                context.node_name(attempt.by),
-                victim.nth(attempt.number),
-                victim.failures
-            ),
-            (None, Some(failure)) => {
-                format!("fencing failed {} times: {failure}; to end it by hand, {confirm}", victim.failures)
-            }
+            (Some(attempt), Some(_)) => format!("{failed}, {} tries again", context.node_name(attempt.by)),
+            (None, Some(_)) => failed,
             (None, None) => format!("to be fenced in {}", victim.not_before.since(context.time)),
         })
     }

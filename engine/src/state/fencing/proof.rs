@@ -79,8 +79,13 @@ impl FencedProof {
     }
 
     /// Whether an administrator confirmed it.
-    pub(in crate::state) fn is_by_hand(&self) -> bool {
+    pub(crate) fn is_by_hand(&self) -> bool {
         matches!(self.how, How::Acknowledged | How::Removed)
+    }
+
+    /// Whether fence devices confirmed it.
+    pub(crate) fn is_by_device(&self) -> bool {
+        self.how == How::Confirmed
     }
 
     /// The event that records the proof.

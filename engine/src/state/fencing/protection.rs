@@ -49,7 +49,7 @@ impl Fencing {
             ));
         }
         if let Some(problem) = self.unusable(overview, node, methods) {
-            let DeviceProblem { device, reason, .. } = problem;
+            let (device, reason) = (&problem.device, super::faults::problem_words(overview.context, problem));
             return Some(format!("no member could fence it: device {device}: {reason}"));
         }
         record

@@ -8,15 +8,16 @@
 //!
 //! What must never happen here: Belay switches on a host that it did not switch off. It uses only devices of the
 //! method that fenced the host, as the fencing member named them, and only while the host is proven down.
+//! Only an administrator can ask for more (`switch_on_request.rs`).
 
 use super::victim::{Attempt, SwitchOn, SwitchOnStage};
-use super::{Context, Fencing};
+use super::{Context, Fencing, faults};
 use crate::state::journal::node_event;
 
 use belay_config::model::Device;
 
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{NodeId, Span, Timestamp};
+use belay_proto::{NodeId, Rule, Span, Timestamp};
 use std::collections::BTreeMap;
 
 /// The number of attempts to switch a fenced host on, by all members together.
@@ -106,6 +107,7 @@ impl Fencing {
             return;
         }
         let (name, by, last) = (context.node_name(node), context.node_name(from), task.tries >= SWITCH_ON_ATTEMPTS);
+        let is_apart = context.has(Rule::AgentOutputIsApart);
         let (stage, happened, text) = match failure {
             None => {
                 let text = format!("{by} has switched {name} on again; it takes VMs once its belayd is back");
@@ -113,11 +115,18 @@ impl Fencing {
             }
             Some(reason) => {
                 let then = if last { String::new() } else { format!(", trying again in {AGAIN_AFTER}") };
-                let text = format!("{by} could not switch {name} on again{then}: {reason}");
+                let reason = if is_apart { String::new() } else { format!(": {reason}") };
+                let text = format!("{by} could not switch {name} on again{then}{reason}");
                 (SwitchOnStage::Waits { not_before: context.time + AGAIN_AFTER }, EventName::SwitchOnFailed, text)
             }
         };
-        task.cause = Some(context.note(node_event(happened, node, text), task.cause));
+        let event = context.note(node_event(happened, node, text), task.cause);
+        if let Some(output) = failure
+            && is_apart
+        {
+            faults::note_output(context, node, output, event);
+        }
+        task.cause = Some(event);
         task.stage = stage;
         task.last_failure = failure.map(str::to_owned);
         if failure.is_some() && last {
@@ -203,20 +212,20 @@ impl Fencing {
         self.switch_ons.get(&node)?.attempt()
     }
 
-    /// A few words for the status of a fenced host.
-    pub(super) fn switch_on_words(&self, context: &Context, node: NodeId) -> Option<String> {
+    /// A few words for the status of a host that is off.
+    pub(crate) fn switch_on_words(&self, context: &Context, node: NodeId) -> Option<String> {
         let task = self.switch_ons.get(&node)?;
-        let failed = task.last_failure.as_ref().map(|reason| format!(" (failed {} times: {reason})", task.tries));
+        let failed = task.last_failure.as_ref().map(|_| format!(" (failed {})", faults::times(task.tries)));
         let failed = failed.unwrap_or_default();
         Some(match &task.stage {
-            SwitchOnStage::Waits { .. } => format!("fenced, to be switched on again{failed}"),
+            SwitchOnStage::Waits { .. } => format!("to be switched on again{failed}"),
             SwitchOnStage::Tried(attempt) => {
-                format!("fenced, being switched on again by {}", context.node_name(attempt.by))
+                format!("being switched on again by {}", context.node_name(attempt.by))
             }
             SwitchOnStage::Done { by } => {
-                format!("fenced, switched on again by {}, not back yet", context.node_name(*by))
+                format!("switched on again by {}, not back yet", context.node_name(*by))
             }
-            SwitchOnStage::GivenUp => format!("fenced; switch it on by hand{failed}"),
+            SwitchOnStage::GivenUp => format!("switch it on by hand{failed}"),
         })
     }
 }

@@ -1,5 +1,6 @@
 //! Records of a host that must be fenced, and of a fenced host that must be switched on again.
 
+use belay_proto::fence_fault::MethodFault;
 use belay_proto::history::EventId;
 use belay_proto::{Index, NodeId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,9 @@ pub struct Victim {
     pub failures: u32,
     /// The error of the last failed attempt.
     pub last_failure: Option<String>,
+    /// The same without the output of the agents. Empty if no agent ran, or if the member did not say.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<MethodFault>,
     /// The host has no fence method. It must return, or an administrator must confirm that it is off.
     pub no_method: bool,
     /// The event that made it a victim.
@@ -72,6 +76,7 @@ impl Victim {
             attempt: None,
             failures: 0,
             last_failure: None,
+            faults: Vec::new(),
             no_method: false,
             cause: Some(cause),
             outlived: BTreeSet::new(),
@@ -98,7 +103,7 @@ pub struct SwitchOn {
     pub(crate) method: String,
     /// The positions of the devices in that method.
     pub(crate) uses: Vec<u32>,
-    /// An administrator asked to fence it, and expects it back also while it is in maintenance.
+    /// An administrator asked to fence it or to switch it on, and expects it back also while it is in maintenance.
     #[serde(default)]
     pub(crate) asked: bool,
     /// The member that tries next, or the first one after it. It begins with the member that fenced the host, which
@@ -136,7 +141,7 @@ impl SwitchOn {
 }
 
 belay_proto::since! {
-    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: outlived, answered; }
+    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: outlived, answered; V0_3: faults; }
     struct Attempt { FIRST: number, by, decided, since, reset_at, head_start; }
     struct SwitchOn { FIRST: method, uses, asked, next, tries, stage, last_failure, cause; }
     enum SwitchOnStage { FIRST: Waits { not_before }, Tried(attempt), Done { by }, GivenUp; }

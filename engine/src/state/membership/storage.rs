@@ -142,9 +142,9 @@ impl Storage {
                 "came back while it was being fenced, and may be cut off from its storage: look at its VMs, then: \
                  fence_node -U {name}"
             ),
-            (_, Some(reason)) => format!(
-                "is cut off from its storage, unfencing failed {} times: {reason}; to try at once: fence_node -U {name}",
-                self.failures
+            (_, Some(_)) => format!(
+                "is cut off from its storage, unfencing failed {} (belay why {name}); to try at once: fence_node -U {name}",
+                crate::state::fencing::faults::times(self.failures)
             ),
             (_, None) => "is about to unfence itself".to_owned(),
         })

@@ -19,6 +19,9 @@ impl State {
         match request {
             ClusterRequest::AcknowledgeFence { node } => self.acknowledge(id, by, *node),
             ClusterRequest::Fence { node } => self.fence_on_request(id, by, *node),
+            ClusterRequest::SwitchOn { node, method } => {
+                self.switch_on_by_request(id, (via, by), *node, method.as_deref())
+            }
             ClusterRequest::AwaitDown { node, failed_ago } => self.await_down(id, *node, *failed_ago),
             ClusterRequest::Unfence { node } => self.unfence(id, by, *node),
             ClusterRequest::Lock {} => self.set_locked(id, by, true),

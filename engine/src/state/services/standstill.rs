@@ -5,6 +5,7 @@ use super::trouble::Trouble;
 use crate::overview::Overview;
 use belay_proto::ServiceName;
 
+use belay_proto::alarm::is_plain_domain;
 use belay_proto::pause::PauseReason;
 use belay_proto::text::word;
 
@@ -53,8 +54,9 @@ impl Standstill<'_> {
     }
 
     /// The reason, and what ends the pause. `place` is its host.
-    pub(crate) fn words(self, name: &ServiceName, place: &str, frozen: bool) -> String {
-        let domain = word(name.name());
+    pub(crate) fn words(self, name: &ServiceName, uuid: Option<&str>, place: &str, frozen: bool) -> String {
+        // `virsh` would take the name 101 for the number of another domain.
+        let domain = word(if is_plain_domain(name.name()) { name.name() } else { uuid.unwrap_or(name.name()) });
         let belay = if frozen { "unfreeze it, and Belay" } else { "Belay" };
         match self {
             Self::Panicked if frozen => "its guest panicked; unfreeze it to have it restarted".to_owned(),
@@ -80,6 +82,6 @@ impl Overview<'_> {
     /// Why a service's guest stands still, and what ends that.
     pub(crate) fn standstill_words(self, name: &ServiceName, record: &ServiceRecord) -> Option<String> {
         let owner = record.phase.owner()?;
-        Some(record.standstill()?.words(name, &self.context.node_name(owner), record.frozen))
+        Some(record.standstill()?.words(name, record.uuid.as_deref(), &self.context.node_name(owner), record.frozen))
     }
 }

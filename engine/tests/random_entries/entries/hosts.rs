@@ -72,7 +72,7 @@ impl EntryGenerator<'_, '_> {
         }
         let problem = |_| {
             let (node, says_off, reason) = (self.node(), self.dice.once_in(2), self.text());
-            DeviceProblem { node, device: "bmc1".to_owned(), says_off, reason }
+            DeviceProblem { node, device: "bmc1".to_owned(), says_off, fault: None, reason }
         };
         What::DevicesChecked { problems: (0..2).map(problem).collect() }
     }
@@ -124,7 +124,7 @@ impl EntryGenerator<'_, '_> {
         let outcome = match self.dice.below(6) {
             5 => FenceOutcome::WatchdogFired,
             0 => FenceOutcome::Confirmed { method: self.text(), switch_on: vec![0, u32::MAX] },
-            1 => FenceOutcome::Failed { reason: self.text() },
+            1 => FenceOutcome::Failed { reason: self.text(), faults: Vec::new() },
             2 => FenceOutcome::SwitchedOn,
             3 => FenceOutcome::FoundOff { method: self.text() },
             _ => FenceOutcome::StaysOff { reason: self.text() },

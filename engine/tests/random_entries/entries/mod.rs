@@ -222,7 +222,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             }
             WorkKind::Fence(fence) => {
                 let outcome = if bad {
-                    FenceOutcome::Failed { reason: self.text() }
+                    FenceOutcome::Failed { reason: self.text(), faults: Vec::new() }
                 } else if fence.may_be_off && self.dice.once_in(2) {
                     FenceOutcome::FoundOff { method: "1".to_owned() }
                 } else {

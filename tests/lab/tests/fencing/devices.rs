@@ -17,7 +17,7 @@ pub(crate) fn wrong_password(cluster: &Cluster) -> Result<()> {
     cluster.configure(witness, &format!("{device}s/{right}/{wrong}/"))?;
     causes(witness, "could not fence h2", || host.power_cut())?;
     let status = witness.must("belay status")?;
-    ensure!(status.contains("fencing h2 failed"), "{status}");
+    ensure!(status.contains("refuses the login") && !status.contains("ERROR"), "{status}");
     ensure!(vms.iter().all(|vm| cluster.watch.running(vm).is_none()), "a VM was started without proof");
     for text in [status, witness.must("belay events --last 500")?, witness.must("journalctl --output=json")?] {
         ensure!(!text.contains(wrong) && !text.contains(right), "a password is shown");

@@ -65,7 +65,7 @@ impl Sim {
     }
 
     /// An administrator confirms through another host that this one is off, if it is and the cluster waits for it. Some have
-    /// a running host fenced.
+    /// a running host fenced, or one that is off switched on.
     pub(crate) fn confirm_off(&mut self, host: NodeId, rng: &mut Rng) {
         let others: Vec<NodeId> = self.ids().into_iter().filter(|other| *other != host).collect();
         let waits = self
@@ -81,7 +81,14 @@ impl Sim {
         } else if rng.chance(30)
             && let Some(through) = rng.pick(&others)
         {
-            self.ask_with_new_id(through, &ClusterRequest::Fence { node: host }.into());
+            let may_switch_on = self
+                .member()
+                .is_some_and(|(_, state)| state.protocol().has(belay_proto::Rule::HostsAreSwitchedOnByRequest));
+            let request = match self.hosts.get(&host) {
+                Some(h) if !h.powered && may_switch_on => ClusterRequest::SwitchOn { node: host, method: None },
+                _ => ClusterRequest::Fence { node: host },
+            };
+            self.ask_with_new_id(through, &request.into());
         }
     }
 

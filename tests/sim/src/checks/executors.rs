@@ -194,7 +194,13 @@ impl Sim {
         let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
         let record = state.node(victim);
         let by = state.switch_on_attempt(victim).map(|attempt| attempt.by);
-        let down = record.is_some_and(|record| matches!(record.standing, Standing::Down(_)));
+        let requests = self.facts.requests.values().map(|asked| &asked.request).chain(self.facts.abandoned.values());
+        let asked = requests
+            .into_iter()
+            .any(|it| matches!(it, Request::Cluster(ClusterRequest::SwitchOn { node, .. }) if *node == victim));
+        let down = record.is_some_and(|record| {
+            matches!(record.standing, Standing::Down(_)) || asked && record.standing == Standing::Left { stopped: true }
+        });
         if host == victim || by != Some(host) || !down {
             self.report_violation("power", format!("node{host} switches node{victim} on, which is up to {by:?}"));
         }

@@ -196,6 +196,7 @@ fn belay<'a>(mut words: impl Iterator<Item = &'a str>, cluster: &Cluster) -> Res
         ("ack-fence", [name], _) => Ok(ClusterRequest::AcknowledgeFence { node: node(cluster, name)? }.into()),
         ("fence", [name], _) => Ok(ClusterRequest::Fence { node: node(cluster, name)? }.into()),
         ("node", ["trust", name], _) => Ok(ClusterRequest::Trust { node: node(cluster, name)? }.into()),
+        ("switch-on", [name], _) => Ok(ClusterRequest::SwitchOn { node: node(cluster, name)?, method: None }.into()),
         ("maintenance", ..) => mode(NodeMode::Maintenance),
         ("standby", ..) => mode(NodeMode::Standby),
         ("disarm", [], Some(span)) => Ok(ClusterRequest::Disarm { span, reason }.into()),

@@ -9,6 +9,7 @@ use belay_driver::Moment;
 use belay_driver::fence::{FenceAction, FenceDriver, FenceEvent, Purpose, Run, RunEnd, RunId, Settings, wanted};
 use belay_engine::work::Assignments;
 use belay_proto::NodeId;
+use belay_proto::fence_fault::DeviceFault;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -302,5 +303,5 @@ fn succeeded(output: &str) -> RunEnd {
 }
 
 fn failed(why: &str) -> RunEnd {
-    RunEnd::Failed { why: why.to_owned() }
+    RunEnd::Failed { why: why.to_owned(), fault: Some(DeviceFault::Silent) }
 }

@@ -6,9 +6,10 @@ use belay_engine::rehearsal::{Rehearsal, SimulatedEvent};
 use belay_engine::state::State;
 use belay_proto::control::Status;
 use belay_proto::entry::{Entry, FenceOutcome, GoneReason, Seen, View, What, WorkOutcome};
+use belay_proto::fence_fault::{DeviceFault, MethodFault};
 use belay_proto::history::failover::{Failover, failovers};
 use belay_proto::history::{EventKind, HistoryEvent, Severity};
-use belay_proto::{ClusterRequest, NodeId, NodeMode, ServiceName, ServiceState, Span};
+use belay_proto::{ClusterRequest, NodeId, NodeMode, ServiceName, ServiceRequest, ServiceState, Span};
 use jiff::tz::TimeZone;
 use std::collections::BTreeMap;
 
@@ -83,7 +84,10 @@ impl Scene {
         let attempt = attempt(&self.state).unwrap();
         let outcome = match works {
             true => FenceOutcome::Confirmed { method: "1".into(), switch_on: Vec::new() },
-            false => FenceOutcome::Failed { reason: "the BMC does not answer".into() },
+            false => FenceOutcome::Failed {
+                reason: "DeprecationWarning".into(),
+                faults: vec![MethodFault::Device { device: "bmc".into(), fault: DeviceFault::Silent }],
+            },
         };
         self.apply(attempt.by, What::FenceOutcome { victim, attempt: attempt.number, outcome });
     }
@@ -201,7 +205,31 @@ fn the_message_names_the_vms_of_a_lost_host_while_fencing_fails() {
     let messages = dead_bmc().messages();
     let [message] = messages.as_slice() else { panic!("{messages:#?}") };
     assert_eq!(message.services, OF_NODE2);
+    assert_eq!(message.summary, "node2 failed, and service:web1, db1 and web1 are probably down");
+    let count = |words| message.text.matches(words).count();
+    assert_eq!(["does not answer", "belay ack-fence node2", "Deprecation"].map(count), [1, 1, 0], "{}", message.text);
     assert!(message.text.contains("that wait: 3 (service:web1, db1, web1)."), "{}", message.text);
+}
+
+#[test]
+fn a_host_that_is_back_at_once_does_not_tell_of_its_own_failure() {
+    let mut scene = Scene::new();
+    let mut view = scene.state.view().unwrap().clone();
+    let mut without = view.clone();
+    without.members.remove(0);
+    without.hosts.remove(0);
+    scene.play(&SimulatedEvent::Request(
+        ServiceRequest::Migrate { service: ServiceName::vm("db1").unwrap(), target: NodeId(1) }.into(),
+    ));
+    scene.events.clear();
+    scene.apply(NodeId(2), What::View(without));
+    scene.fence(1, true);
+    scene.finish_starts();
+    view.members[0].boot = "another".parse().unwrap();
+    view.members[0].incarnation.0 += 1;
+    scene.apply(NodeId(2), What::View(view));
+    assert_eq!(names(&scene.failovers()[0]), ["vm:db1"]);
+    assert_eq!(scene.messages(), []);
 }
 
 #[test]

@@ -1,0 +1,47 @@
+//! `belay switch-on`: switches on a host that is off, through its fence devices.
+
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::{ask, named_member};
+use crate::shared::fence::{Awaits, wait_until_back};
+use crate::shared::request::carry_out;
+use crate::shared::submit::Timeouts;
+use belay_proto::{ClusterRequest, Span};
+use clap::Args;
+use std::path::Path;
+use std::time::Instant;
+
+/// Switch on a host that is off, through its fence device
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The host must be down, or shut down in order. The members try up to five times.
+The command waits until the host is back.
+
+Example:
+  belay switch-on node2
+
+Exit status: 0 it is back or was on already, 124 it is not back.")]
+pub(super) struct SwitchOn {
+    /// The host (its name, short name or number)
+    node: String,
+    /// Its fence method [default: the first that switches its power]
+    #[arg(long, value_name = "NAME")]
+    method: Option<String>,
+    /// Wait at most this long until the host is back
+    #[arg(long, value_name = "SPAN", default_value = "10m")]
+    wait: Span,
+    /// Do not wait until the host is back
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+}
+
+pub(super) fn run(socket: &Path, options: &SwitchOn, console: &mut Console) -> Result<u8, Failure> {
+    let (client, status) = ask(socket, console)?;
+    let member = named_member(&status, &options.node)?;
+    let request = ClusterRequest::SwitchOn { node: member.id, method: options.method.clone() };
+    let began = Instant::now();
+    let code = carry_out(client, socket, request.into(), Timeouts::from_environment(), &status, console)?;
+    if code != 0 || options.no_wait || member.online {
+        return Ok(code);
+    }
+    wait_until_back(socket, member, began, options.wait, Awaits::SwitchOn, console)
+}

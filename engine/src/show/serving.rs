@@ -1,0 +1,52 @@
+//! Whether a VM or a service serves its users (L6). The status carries the answer to `top`, the console, messages and metrics.
+
+use crate::life::{AfterStop, Phase, Wanted};
+use crate::overview::Overview;
+use crate::state::membership::record::Standing;
+use crate::state::services::record::ServiceRecord;
+use crate::state::services::trouble::Trouble;
+use belay_proto::serving::Serving;
+use belay_proto::{NodeId, ServiceName};
+
+pub(crate) fn serving(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord) -> Serving {
+    if !is_wanted(record) {
+        return Serving::NotWanted;
+    }
+    let Some(owner) = record.phase.owner() else { return Serving::Down };
+    match overview.membership.standing(owner) {
+        Some(Standing::Lost { host_alive: false }) => Serving::HostLost,
+        Some(Standing::Down(_) | Standing::Left { stopped: true }) => Serving::Down,
+        _ if !record.phase.serves() || record.tree.recovers => Serving::Down,
+        _ => stands_in_the_way(overview, name, record, owner).unwrap_or(Serving::Yes),
+    }
+}
+
+fn is_wanted(record: &ServiceRecord) -> bool {
+    match record.phase {
+        Phase::Disabled | Phase::Stopped { wanted: Wanted::AtNextView } => false,
+        Phase::Stopped { .. } => !record.frozen,
+        Phase::Stopping { then, .. } | Phase::Seeking { then: Some(then), .. } => {
+            !matches!(then, AfterStop::Stop | AfterStop::Disable { .. })
+        }
+        _ => true,
+    }
+}
+
+/// What keeps a started service from its users. A cause comes before its effects: a guest without storage hangs, too.
+fn stands_in_the_way(
+    overview: Overview<'_>,
+    name: &ServiceName,
+    record: &ServiceRecord,
+    owner: NodeId,
+) -> Option<Serving> {
+    let Some(host) = overview.membership.get(owner) else { return Some(Serving::Unknown) };
+    let is_unseen = !host.in_view()
+        || !name.is_tree() && host.hypervisor_error().is_some()
+        || matches!(record.trouble, Some(Trouble::Unknown(_) | Trouble::Missing));
+    let reasons = [
+        (record.standstill().is_some(), Serving::Paused),
+        (host.hanging_storage.services.contains_key(name), Serving::StorageHangs),
+        (is_unseen, Serving::Unknown),
+    ];
+    reasons.into_iter().find_map(|(holds, reason)| holds.then_some(reason))
+}

@@ -1,0 +1,56 @@
+//! The words for fence devices that fail. The output of their agents has an event of its own, so that only `belay why` and the
+//! whole history show it.
+
+use super::Context;
+use crate::state::journal::node_event;
+use belay_proto::NodeId;
+use belay_proto::entry::DeviceProblem;
+use belay_proto::fence_fault::{DeviceFault, MethodFault};
+use belay_proto::history::{EventId, EventName};
+
+/// `its BMC (192.0.2.112) does not answer`, for each method of a host.
+pub(crate) fn words(context: &Context, node: NodeId, faults: &[MethodFault]) -> String {
+    let of_method = |fault: &MethodFault| match fault {
+        MethodFault::Device { device, fault } => device_words(context, node, device, *fault),
+        MethodFault::Unusable { why } => format!("Belay cannot use {why}"),
+    };
+    let mut parts: Vec<String> = faults.iter().map(of_method).collect();
+    parts.dedup();
+    parts.join(", and ")
+}
+
+/// The same for the check of a device.
+pub(crate) fn problem_words(context: &Context, problem: &DeviceProblem) -> String {
+    match problem.fault {
+        Some(fault) => device_words(context, problem.node, &problem.device, fault),
+        None => problem.reason.clone(),
+    }
+}
+
+fn device_words(context: &Context, node: NodeId, name: &str, fault: DeviceFault) -> String {
+    let config = context.cluster().filter(|config| !config.hides_fence_devices());
+    let device = config.and_then(|config| config.fence_devices.get(name));
+    let methods = context.host(node).into_iter().flat_map(|host| &host.methods);
+    let used = methods.flat_map(|method| &method.devices).find(|used| used.fence_device == name);
+    let address = device.zip(used).and_then(|(device, used)| device.parameter(used, "ip"));
+    let subject = match address {
+        Some(address) if device.is_some_and(|device| device.known().is_bmc()) => format!("its BMC ({address})"),
+        Some(address) => format!("its fence device {name} ({address})"),
+        None => format!("its fence device {name}"),
+    };
+    match fault {
+        DeviceFault::Silent => format!("{subject} does not answer"),
+        DeviceFault::NoAccess => format!("{subject} refuses the login, has no such plug, or cannot be reached"),
+        DeviceFault::Other => format!("{subject} fails"),
+    }
+}
+
+/// Records the output of the agents after the event about their failure.
+pub(super) fn note_output(context: &mut Context, node: NodeId, output: &str, failure: EventId) {
+    context.note(node_event(EventName::AgentOutput, node, output), Some(failure));
+}
+
+/// `once`, `2 times`.
+pub(crate) fn times(count: u32) -> String {
+    if count == 1 { "once".to_owned() } else { format!("{count} times") }
+}

@@ -1,0 +1,90 @@
+//! `belay switch-on`: an administrator asks to switch on a host that is off. The members then take turns, as after a fencing.
+
+use super::victim::{SwitchOn, SwitchOnStage};
+use crate::state::State;
+use crate::state::journal::node_event;
+use crate::state::membership::record::Standing;
+use belay_config::model::{Device, FenceEffect, Method, OffStatus};
+use belay_proto::history::EventName;
+use belay_proto::{Code, NodeId, RequestId};
+
+impl State {
+    pub(in crate::state) fn switch_on_by_request(
+        &mut self,
+        id: &RequestId,
+        (via, by): (NodeId, &str),
+        node: NodeId,
+        method: Option<&str>,
+    ) {
+        let name = self.context.node_name(node);
+        if let Some((code, reason)) = answer_without_work(self, node) {
+            return self.answer(id, code, reason);
+        }
+        // The devices that have switched it off come first: its BMC may have no power without them.
+        let former = self.fencing.switch_ons.get(&node).map(|task| task.method.as_str());
+        let usable = power_methods(self, node).into_iter().filter(|(own, _)| method.is_none_or(|named| named == own));
+        let Some((method, uses)) = usable.min_by_key(|(own, _)| Some(own.as_str()) != former) else {
+            let which = if method.is_some() { "of that name " } else { "" };
+            let text = format!(
+                "{name} has no fence method {which}that Belay trusts to switch its power: switch it on by hand"
+            );
+            return self.answer(id, Code::Invalid, text);
+        };
+        let text = format!("{by} asked to switch {name} on");
+        let cause = Some(self.context.note(node_event(EventName::SwitchOnRequested, node, text), None));
+        let stage = SwitchOnStage::Waits { not_before: self.context.time };
+        let text = format!("{name} is being switched on by method {method}");
+        let task = SwitchOn { method, uses, asked: true, next: via, tries: 0, stage, last_failure: None, cause };
+        self.fencing.switch_ons.insert(node, task);
+        self.answer(id, Code::Success, text);
+    }
+}
+
+fn answer_without_work(state: &State, node: NodeId) -> Option<(Code, String)> {
+    let name = state.context.node_name(node);
+    Some(match state.membership.standing(node) {
+        None => (Code::NoNode, format!("there is no member {name}")),
+        Some(Standing::Online) => (Code::Success, format!("{name} is on already")),
+        Some(Standing::Leaving { .. }) => (Code::Again, format!("{name} is still leaving the cluster")),
+        Some(Standing::Left { stopped: false }) => {
+            (Code::Failure, format!("only belayd has stopped on {name}; run there: systemctl start belayd"))
+        }
+        // An "on" must not overtake the "off" of a member that fences it.
+        Some(Standing::Unknown | Standing::Lost { .. }) => (
+            Code::Failure,
+            format!("{name} is not proven to be off; to cut its power or find it off, run: belay fence {name}"),
+        ),
+        _ if state.context.disarmed.is_some() => {
+            (Code::Failure, "the cluster is disarmed: end that first, with: belay arm".to_owned())
+        }
+        _ if state.context.shutdown.is_some() => {
+            (Code::Failure, "the cluster shuts down: end that first, with: belay shutdown --cancel".to_owned())
+        }
+        _ if state.fencing.is_being_switched_on(node) => {
+            (Code::Success, format!("{name} is being switched on already"))
+        }
+        _ => return None,
+    })
+}
+
+/// The methods that can switch a host on, each with the positions of the devices that do it.
+pub(crate) fn power_methods(state: &State, node: NodeId) -> Vec<(String, Vec<u32>)> {
+    let Some((config, host)) = state.context.cluster().zip(state.context.host(node)) else { return Vec::new() };
+    let switches = |used: &Device| {
+        let known = config.fence_devices.get(&used.fence_device).map(|device| device.known());
+        known.is_some_and(|known| known.effect == FenceEffect::Power && known.off_status != OffStatus::BeforeReset)
+            && !host.opens_with(&used.fence_device)
+    };
+    // A flawed or wrong method may switch on another machine, in which an administrator works.
+    let flaws = if config.hides_fence_devices() { Vec::new() } else { config.fence_flaws() };
+    let is_trusted = |(at, method): &(usize, &Method)| {
+        !flaws.iter().any(|flaw| flaw.node.id == node && flaw.method == Some(*at))
+            && !state.fencing.is_wrong(node, method)
+            && host.methods.iter().filter(|other| other.name == method.name).count() == 1
+    };
+    let with_uses = |(_, method): (usize, &Method)| {
+        let uses: Vec<u32> = (0..).zip(&method.devices).filter(|(_, used)| switches(used)).map(|(at, _)| at).collect();
+        (!uses.is_empty()).then(|| (method.name.clone(), uses))
+    };
+    host.methods.iter().enumerate().filter(is_trusted).filter_map(with_uses).collect()
+}

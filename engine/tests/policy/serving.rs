@@ -1,0 +1,134 @@
+//! Whether a VM serves, and what an administrator reads if it does not.
+
+use crate::cluster::{Cluster, ONE, THREE, TWO, a};
+use belay_proto::entry::{ClusterRequest, DeviceProblem, FenceOutcome, Seen, ServiceRequest, What, WorkOutcome};
+use belay_proto::fence_fault::{DeviceFault, MethodFault};
+use belay_proto::serving::Serving;
+use belay_proto::{NodeMode, ServiceName};
+
+const OUTPUT: &str = "DeprecationWarning: 'pipes' is deprecated";
+
+fn serving(cluster: &Cluster) -> Serving {
+    cluster.state.service_statuses()[0].serving.unwrap()
+}
+
+/// Three hosts with BMCs. These VMs run on node2.
+fn with_bmcs(vms: &[&str]) -> Cluster {
+    let each = |line: &str| ["1", "2", "3"].map(|id| line.replace('N', id)).concat();
+    let nodes = each(
+        "<clusternode name='nodeN' nodeid='N'><fence><method name='m'><device name='bN'/></method></fence></clusternode>",
+    );
+    let devices = each("<fencedevice name='bN' agent='fence_ipmilan' ipaddr='192.0.2.11N'/>");
+    let rm: String = vms.iter().map(|vm| format!("<vm name='{vm}' path='/vms'/>")).collect();
+    let text = format!(
+        "<cluster name='c' config_version='2'><clusternodes>{nodes}</clusternodes><fencedevices>{devices}</fencedevices>\
+         <rm>{rm}</rm></cluster>"
+    );
+    let mut cluster = Cluster::new();
+    cluster.apply(ONE, What::Config { text });
+    for (node, running) in [(TWO, vms), (ONE, &[]), (THREE, &[])] {
+        cluster.inventory(node, running);
+    }
+    for service in cluster.state.service_statuses() {
+        for node in [ONE, THREE, TWO] {
+            let outcome = WorkOutcome::Looked { running: node == TWO };
+            cluster.apply(node, What::Outcome { service: service.name.clone(), epoch: service.epoch, outcome });
+        }
+    }
+    assert_eq!(serving(&cluster), Serving::Yes);
+    cluster
+}
+
+fn bmc_is_silent(cluster: &mut Cluster) {
+    let faults = vec![MethodFault::Device { device: "b2".into(), fault: DeviceFault::Silent }];
+    let outcome = FenceOutcome::Failed { reason: OUTPUT.into(), faults };
+    cluster.pass(40).apply(ONE, What::FenceOutcome { victim: TWO, attempt: 1, outcome });
+}
+
+#[test]
+fn a_lost_host_with_a_dead_bmc_is_one_critical_alarm_before_all_others() {
+    let mut cluster = with_bmcs(&["db1", "web1"]);
+    let (device, fault, reason) = ("b2".into(), Some(DeviceFault::Silent), OUTPUT.into());
+    let problems = vec![DeviceProblem { node: TWO, device, says_off: false, fault, reason }];
+    cluster.apply(ONE, What::DevicesChecked { problems });
+    assert_eq!(
+        cluster.alarm_texts(),
+        ["node1 could not fence node2 with the device b2: its BMC (192.0.2.112) does not answer"]
+    );
+    assert_eq!(cluster.state.member_statuses(ONE)[1].agent_output, [format!("node1 asked b2: {OUTPUT}")]);
+
+    cluster.ask(ClusterRequest::Lock {});
+    cluster.view(&[ONE, THREE]);
+    assert_eq!(serving(&cluster), Serving::HostLost);
+    bmc_is_silent(&mut cluster);
+    let alarms = cluster.pass(3600).state.alarms();
+    let rated: Vec<_> = alarms.iter().map(|alarm| (alarm.name.as_str(), alarm.critical)).collect();
+    assert_eq!(rated, [("host-not-fenced", true), ("services-locked", false)]);
+    assert_eq!(
+        alarms[0].text,
+        "db1 and web1 are probably down. node2 is lost, and its BMC (192.0.2.112) does not answer. Make sure that node2 is \
+         off, then: belay ack-fence node2"
+    );
+    let rows = format!("{} {:?}", cluster.state.member_statuses(ONE)[1].detail, cluster.state.service_statuses());
+    assert!(["Deprecation", "BMC", "ack-fence"].iter().all(|word| !rows.contains(word)), "{rows}");
+    assert_eq!(cluster.said.iter().filter(|text| text.contains(OUTPUT)).collect::<Vec<_>>(), [OUTPUT]);
+}
+
+#[test]
+fn the_vms_of_a_host_that_has_lost_only_its_daemon_are_not_called_down() {
+    let mut cluster = with_bmcs(&["b", "c", "d", "e", "f", "g"]);
+    cluster.view_on(&[ONE, THREE], &[ONE, TWO, THREE]);
+    bmc_is_silent(&mut cluster);
+    assert_eq!(serving(&cluster), Serving::Unknown);
+    let text = cluster.alarm_texts().remove(0);
+    assert!(text.starts_with("b, c, d, e and 2 more probably still run. belayd on node2 is lost"), "{text}");
+}
+
+#[test]
+fn a_vm_serves_from_its_start_and_through_a_migration() {
+    let mut cluster = Cluster::new();
+    assert_eq!(serving(&cluster), Serving::NotWanted);
+    cluster.ask(ServiceRequest::Enable { service: a(), target: Some(ONE), by_domain: false });
+    assert_eq!(serving(&cluster), Serving::Down);
+    cluster.ends(ONE, WorkOutcome::Started).ask(ServiceRequest::Migrate { service: a(), target: TWO });
+    assert_eq!((cluster.does().as_str(), serving(&cluster)), ("migrating node1 to node2", Serving::Yes));
+}
+
+#[test]
+fn a_vm_whose_storage_hangs_does_not_serve_and_makes_the_alarm_critical() {
+    let mut cluster = Cluster::new().started_on(ONE);
+    cluster.apply(ONE, What::StorageHangs { kind: "vm".into(), domains: [("a".into(), "/vms".into())].into() });
+    let first = cluster.state.alarms().remove(0);
+    assert_eq!(
+        (serving(&cluster), first.name.as_str(), first.critical),
+        (Serving::StorageHangs, "storage-hangs", true)
+    );
+}
+
+#[test]
+fn a_frozen_vm_that_has_died_does_not_serve() {
+    let mut cluster = Cluster::new().started_on(ONE);
+    cluster.ask(ServiceRequest::Freeze { service: a() });
+    assert_eq!(serving(cluster.dies(ONE)), Serving::Down);
+}
+
+#[test]
+fn virsh_gets_the_uuid_of_a_vm_whose_name_is_a_number() {
+    let (mut cluster, uuid) = (with_bmcs(&["101"]), "6695eb01-f6a4-8304-79aa-97f2502e193f");
+    let service = ServiceName::vm("101").unwrap();
+    cluster.apply(TWO, What::Uuids { vms: [(service.clone(), uuid.to_owned())].into() });
+    let epoch = cluster.state.service(&service).unwrap().epoch;
+    cluster.apply(TWO, What::Observation { service, epoch, seen: Seen::Paused { why: "user".into() } });
+    assert_eq!(serving(&cluster), Serving::Paused);
+    assert!(cluster.alarm_texts()[0].ends_with(&format!("virsh resume {uuid}")), "{:?}", cluster.alarm_texts());
+}
+
+#[test]
+fn maintenance_ends_the_alarm_about_a_host_that_stays_off() {
+    let mut cluster = with_bmcs(&["db1"]);
+    cluster.view(&[ONE, THREE]);
+    cluster.ask(ClusterRequest::AcknowledgeFence { node: TWO });
+    assert_eq!(cluster.alarm_data(), ["host-stays-off [node2] [] belay switch-on node2; belay why node2"]);
+    cluster.ask(ClusterRequest::SetMode { node: TWO, mode: NodeMode::Maintenance, reason: String::new() });
+    assert_eq!(cluster.alarm_data(), [""; 0]);
+}

@@ -1,0 +1,77 @@
+//! Whether a VM or a service serves its users. The daemon answers that in one place, and all that shows or counts them reads
+//! the answer.
+
+use crate::ServiceState;
+use crate::control::{ServiceStatus, Status};
+use crate::table::table;
+use serde::{Deserialize, Serialize};
+
+table! {
+    /// Whether a VM or a service serves its users, and why not.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum Serving {
+        /// It runs or migrates, and no fault is known.
+        Yes => None,
+        /// An administrator has disabled or stopped it, so no count has it.
+        NotWanted => None,
+        /// It should run, and does not yet or any more.
+        Down => None,
+        /// Its host is lost and not proven off, so it is probably down.
+        HostLost => Some("host lost"),
+        /// libvirt says that its guest stands still.
+        Paused => Some("paused"),
+        /// Its disks do not answer.
+        StorageHangs => Some("no storage"),
+        /// Its guest gives no sign of life.
+        GuestHangs => Some("hung"),
+        /// Its QEMU does not answer.
+        QemuHangs => Some("QEMU hung"),
+        /// A network that it uses is gone on its host.
+        NoNetwork => Some("no network"),
+        /// It probably runs, but the daemon or the hypervisor of its host does not say. Also an answer of a newer daemon.
+        #[serde(other)]
+        Unknown => Some("unknown"),
+    }
+    /// What tables show instead of the state, which would mislead.
+    pub fn word(self) -> Option<&'static str>;
+}
+
+impl Serving {
+    /// Whether it has a host, and a fault keeps it from its users.
+    #[must_use]
+    pub fn is_fault(self) -> bool {
+        !matches!(self, Self::Yes | Self::NotWanted | Self::Down | Self::Unknown)
+    }
+}
+
+impl ServiceStatus {
+    /// Whether it serves its users. An older daemon sends only the state.
+    #[must_use]
+    pub fn serving(&self) -> Serving {
+        self.serving.unwrap_or(match self.state {
+            _ if self.paused => Serving::Paused,
+            ServiceState::Started | ServiceState::Migrating => Serving::Yes,
+            ServiceState::Disabled => Serving::NotWanted,
+            _ => Serving::Down,
+        })
+    }
+}
+
+impl Status {
+    /// How many VMs and services have this answer.
+    #[must_use]
+    pub fn count_serving(&self, answer: Serving) -> usize {
+        self.services.iter().filter(|service| service.serving() == answer).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_of_a_newer_daemon_does_not_count_as_serving() {
+        assert_eq!(serde_json::from_str::<Serving>(r#""on_fire""#).unwrap(), Serving::Unknown);
+    }
+}
