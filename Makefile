@@ -90,6 +90,7 @@ slow-tests: ## the scenes of the lab that mostly wait (CI does not run it)
 	@packaging/install-prerequisites test
 	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
 	$(LAB) --ignored slow_services/
+	$(LAB) --ignored slow_host_health/
 record-release: ## writes the answers of the last release to tests/release/calls.txt
 	@packaging/install-prerequisites test
 	$(CARGO) build --locked $(WORKSPACE) --bins --test lab

@@ -7,6 +7,7 @@
 pub mod control;
 mod delays;
 pub mod executor;
+mod health;
 pub mod hook;
 mod host;
 mod redundancy;

@@ -64,7 +64,7 @@ impl Shell {
                 Action::GiveUp => super::reset::give_up(),
                 Action::PowerOff => self.power_off(),
                 Action::Reboot => self.reboot(),
-                Action::WatchHealth(_) => {}
+                Action::WatchHealth(list) => self.sensors.watch(list),
                 Action::RestartHypervisor => self.restart_libvirt(),
                 Action::StopAlone(assignments) => {
                     self.trees.assign(&assignments);

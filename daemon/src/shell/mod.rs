@@ -26,6 +26,7 @@ use crate::executor::agent::AgentSettings;
 use crate::executor::fence::{FenceExecutor, FenceSettings};
 use crate::executor::resources::ResourceExecutor;
 use crate::executor::vm::{VmExecutor, VmSettings};
+use crate::health::{News, Sensors};
 use crate::hook::HookFiles;
 use crate::redundancy::Redundancy;
 use crate::ring::corosync::{self, TokenMeter};
@@ -83,6 +84,7 @@ struct Shell {
     hook: Option<HookUpdater>,
     fencing: FenceExecutor,
     watchdog: Watchdog,
+    sensors: Sensors,
     delays: DelayMeter,
     redundancy: Option<Redundancy>,
     /// Executors check this right before they act.
@@ -145,10 +147,11 @@ pub async fn run(settings: Settings) -> Result<()> {
     let recent = recorder::recent(&host.store);
     let store = Arc::new(StoreHandle::spawn(host.store)?);
     let ring = boot::join_ring(&settings, &host.identity, &host.config).await?;
+    let (report, reports) = mpsc::unbounded_channel();
+    let sensors = Sensors::start(&settings, &host.config.name, host.identity.node, report.clone());
     // The node has its own copy, and this function lasts as long as the daemon.
     drop(host.config);
     let may_act = Arc::new(MayAct::default());
-    let (report, reports) = mpsc::unbounded_channel();
     // The node knows whether the view is quorate. The ring knows whether this is still so at this moment.
     let probe = {
         let (may_act, ring_quorate) = (Arc::clone(&may_act), ring.quorum_probe());
@@ -195,6 +198,7 @@ pub async fn run(settings: Settings) -> Result<()> {
     let redundancy = (settings.ring == RingKind::Corosync).then(|| Redundancy::watch(corosync::broken_redundancy));
     let shell = Shell {
         watchdog,
+        sensors,
         delays: DelayMeter::start(token, std::time::Instant::now()),
         redundancy,
         node: if host.lost_state { node.having_lost_its_state() } else { node },
@@ -240,7 +244,11 @@ impl Shell {
             tokio::select! {
                 event = self.ring.next() => self.ring_events(event),
                 event = self.writes.confirmed() => self.step(event),
-                Some(what) = sources.reports.recv() => self.step(Event::Report(what)),
+                Some(what) = sources.reports.recv() => self.report(what),
+                Some(news) = self.sensors.next() => self.step(match news {
+                    News::Report(report) => Event::Health(report),
+                    News::Networks(domains) => Event::Networks(domains),
+                }),
                 Some(event) = sources.persisted.recv() => self.step(event),
                 Some(query) = sources.queries.recv() => self.query(query),
                 Ok(()) = sources.health.changed() => {
@@ -296,6 +304,13 @@ impl Shell {
         self.may_act.stepped(now.mono_ms);
     }
 
+    fn report(&mut self, what: What) {
+        if let Some(report) = self.sensors.urgent() {
+            self.step(Event::Health(report));
+        }
+        self.step(Event::Report(what));
+    }
+
     fn pulse(&mut self) {
         // The whole status has a text for each service, so only a daemon that leaves makes it.
         let status = self.leaving.is_some().then(|| self.node.status(now()));
@@ -338,7 +353,10 @@ impl Shell {
 
     fn ring_event(&mut self, event: RingEvent) {
         match event {
-            RingEvent::View { ring, members, hosts } => self.step(Event::RingView { ring, members, hosts }),
+            RingEvent::View { ring, members, hosts } => {
+                self.sensors.members(members.iter().copied());
+                self.step(Event::RingView { ring, members, hosts });
+            }
             RingEvent::Message { from, bytes } => match RingMessage::decode(&bytes) {
                 Ok(message) => self.step(Event::RingMessage { from, message }),
                 Err(error) => self.step(Event::Unreadable { from, reason: error.to_string() }),

@@ -5,6 +5,7 @@
 
 mod console;
 mod fencing;
+mod host_health;
 mod hosts;
 mod new_user;
 mod planned;
@@ -27,6 +28,7 @@ fn main() -> ExitCode {
         real_guests::tests(),
         release::tests(),
         services::tests(),
+        host_health::tests(),
         console::tests(),
         real_cluster::tests(),
         new_user::tests(),

@@ -79,6 +79,7 @@ const NOT_QUICK: &[&str] = &[
     "config/reader/corosync::corosync_accepts",
     "system/unit/ping::",
     "daemon/unit/executor::fence::tests::",
+    "daemon/unit/health::network::tests::kernel::",
     "daemon/unit/store::tests::an_administrator_can_read",
     "cli/unit/belay::renew::sealed_secrets::",
     "cli/unit/setup::certificates::",

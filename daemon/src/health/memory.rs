@@ -1,0 +1,220 @@
+//! Memory pressure, processes that the kernel kills for lack of memory, and the errors that EDAC counts.
+
+use super::{Board, spawn};
+use belay_proto::health::{Level, Source};
+use std::collections::VecDeque;
+use std::fs;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+const LOOKS_A_MINUTE: usize = 12;
+/// The share of the time in which all programs wait for memory, in percent.
+const PRESSURE_MAX: f64 = 10.0;
+const KILL_COUNTS_FOR: Duration = Duration::from_secs(600);
+/// The kernel counts the cause of a kill first, and may then print for seconds before it kills.
+const CAUSE_COUNTS_FOR: Duration = Duration::from_secs(15);
+const CORRECTED_A_DAY_MAX: u64 = 100;
+const MINUTES_A_DAY: usize = 24 * 60;
+
+#[derive(Clone)]
+pub(super) struct Memory {
+    kills: Arc<Mutex<Kills>>,
+    board: Board,
+}
+
+impl Memory {
+    pub(super) fn watch(board: Board) -> Self {
+        let memory = Self { kills: Arc::default(), board };
+        let this = memory.clone();
+        spawn("memory", move || {
+            let (root, mut pressure, mut errors) = (Path::new("/"), Pressure::default(), Errors::default());
+            loop {
+                this.board.symptom(Source::MemoryErrors, errors.look(root));
+                for _ in 0..LOOKS_A_MINUTE {
+                    this.look_for_kills();
+                    this.board.symptom(Source::MemoryPressure, pressure.look(root));
+                    std::thread::sleep(LOOK_EVERY);
+                }
+            }
+        });
+        memory
+    }
+
+    /// Reads only counters of the kernel, so the main loop may call it.
+    pub(super) fn look_for_kills(&self) {
+        if let Ok(mut kills) = self.kills.try_lock() {
+            self.board.symptom(Source::OutOfMemory, kills.look(Path::new("/"), Instant::now()));
+        }
+    }
+}
+
+/// A kernel without the file has nothing to report.
+fn read(folder: &Path, file: &str) -> String {
+    fs::read_to_string(folder.join(file)).unwrap_or_default()
+}
+
+/// The texts of a file in each subfolder.
+fn read_each(folder: &Path, file: &'static str) -> impl Iterator<Item = String> {
+    fs::read_dir(folder).into_iter().flatten().flatten().map(move |entry| read(&entry.path(), file))
+}
+
+/// The sum of the last numbers of the lines that begin so.
+fn sum(text: &str, prefix: &str) -> u64 {
+    let lines = text.lines().filter(|line| line.starts_with(prefix));
+    lines.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).fold(0, u64::saturating_add)
+}
+
+#[derive(Default)]
+struct Pressure {
+    is_high: bool,
+    /// How many looks in a row have found the opposite.
+    against: usize,
+}
+
+impl Pressure {
+    fn look(&mut self, root: &Path) -> Option<(Level, String)> {
+        let text = read(root, "proc/pressure/memory");
+        let share = text.lines().find_map(|line| line.strip_prefix("full avg10=")?.split(' ').next()?.parse().ok());
+        let is_high = share.is_some_and(|share: f64| share > PRESSURE_MAX);
+        self.against = if is_high == self.is_high { 0 } else { self.against + 1 };
+        if self.against > 2 * LOOKS_A_MINUTE {
+            *self = Self { is_high, against: 0 };
+        }
+        self.is_high
+            .then(|| (Level::Avoid, format!("all programs wait for memory more than {PRESSURE_MAX} % of the time")))
+    }
+}
+
+#[derive(Default)]
+struct Counter {
+    value: Option<u64>,
+    rose: Option<Instant>,
+}
+
+impl Counter {
+    fn set(&mut self, value: u64, now: Instant) -> bool {
+        let rises = self.value.replace(value).is_some_and(|before| value > before);
+        if rises {
+            self.rose = Some(now);
+        }
+        rises
+    }
+
+    fn rose_lately(&self, now: Instant) -> bool {
+        self.rose.is_some_and(|rose| now - rose < CAUSE_COUNTS_FOR)
+    }
+}
+
+/// `oom_kill` also counts kills at the limit of a control group, which are no fault of the host. Before a kill for the whole host,
+/// allocations have stalled, and no group has counted an `oom`. Version 1 of control groups has only the first sign.
+#[derive(Default)]
+struct Kills {
+    all: Counter,
+    stalls: Counter,
+    limits: Counter,
+    last: Option<Instant>,
+}
+
+impl Kills {
+    fn look(&mut self, root: &Path, now: Instant) -> Option<(Level, String)> {
+        let counters = read(root, "proc/vmstat");
+        self.stalls.set(sum(&counters, "allocstall"), now);
+        let has_killed = self.all.set(sum(&counters, "oom_kill "), now);
+        if has_killed || self.limits.value.is_none() {
+            // A group at the top counts for all below it, also after their end.
+            let groups: String = read_each(&root.join("sys/fs/cgroup"), "memory.events").collect();
+            self.limits.set(sum(&groups, "oom "), now);
+        }
+        if has_killed && self.stalls.rose_lately(now) && !self.limits.rose_lately(now) {
+            self.last = Some(now);
+        }
+        let counts = now - self.last? < KILL_COUNTS_FOR;
+        counts.then(|| (Level::Avoid, "memory ran out, and the kernel killed a process".to_owned()))
+    }
+}
+
+/// The number of corrected errors in each minute of the last day.
+#[derive(Default)]
+struct Errors(VecDeque<u64>);
+
+impl Errors {
+    fn look(&mut self, root: &Path) -> Option<(Level, String)> {
+        let controllers = root.join("sys/devices/system/edac/mc");
+        let each = |file| read_each(&controllers, file).map(|text| sum(&text, ""));
+        let corrected = each("ce_count").fold(0, u64::saturating_add);
+        // Errors from before the start of the daemon count if they cannot be older than a day.
+        if self.0.is_empty() && each("seconds_since_reset").all(|seconds| seconds < 60 * MINUTES_A_DAY as u64) {
+            self.0.push_back(0);
+        }
+        if self.0.back().is_some_and(|before| corrected < *before) {
+            self.0.clear();
+        }
+        self.0.push_back(corrected);
+        if self.0.len() > MINUTES_A_DAY {
+            self.0.pop_front();
+        }
+        if each("ue_count").any(|count| count > 0) {
+            return Some((Level::Leave, "the memory had an error that could not be corrected".to_owned()));
+        }
+        let many = corrected - self.0.front()? >= CORRECTED_A_DAY_MAX;
+        many.then(|| (Level::Avoid, format!("the memory had {CORRECTED_A_DAY_MAX} or more corrected errors in a day")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use belay_lab::disk::put;
+
+    #[test]
+    fn pressure_counts_and_ends_after_two_minutes() {
+        let (root, mut pressure) = (tempfile::tempdir().unwrap(), Pressure::default());
+        assert_eq!(pressure.look(root.path()), None, "the kernel has no such file");
+        let mut high_looks = |share: &str, looks| {
+            let text = format!("some avg10=90.00 avg60=0.00 total=1\nfull avg10={share} avg60=0.00 total=1\n");
+            put(root.path(), "proc/pressure/memory", &text).unwrap();
+            (0..looks).filter_map(|_| pressure.look(root.path())).count()
+        };
+        let found = [("50.00", 24), ("9.99", 1), ("10.01", 25), ("0.00", 99)].map(|(share, n)| high_looks(share, n));
+        assert_eq!(found, [0, 0, 1, 24]);
+    }
+
+    #[test]
+    fn a_kill_counts_only_if_the_whole_host_lacked_memory() {
+        let (root, mut kills, start) = (tempfile::tempdir().unwrap(), Kills::default(), Instant::now());
+        let mut counts = |second, killed: u32, stalls: u32, limits: u32| {
+            let counters = format!("allocstall_dma 0\nallocstall_movable {stalls}\noom_kill {killed}\n");
+            put(root.path(), "proc/vmstat", &counters).unwrap();
+            let events = format!("max 7\noom {limits}\noom_kill {killed}\n");
+            put(root.path(), "sys/fs/cgroup/machine.slice/memory.events", &events).unwrap();
+            kills.look(root.path(), start + Duration::from_secs(second)).is_some()
+        };
+        assert!(!counts(0, 3, 10, 1), "before the daemon");
+        assert!(!counts(100, 4, 20, 2), "a VM's limit");
+        assert!(!counts(101, 5, 20, 2), "another process of its group");
+        assert!(!counts(200, 6, 20, 2), "a limit in version 1");
+        assert!(!counts(300, 6, 30, 2) && counts(305, 7, 30, 2) && counts(904, 7, 30, 2) && !counts(905, 7, 30, 2));
+    }
+
+    #[test]
+    fn corrected_errors_count_for_a_day_and_an_uncorrected_one_until_the_reset() {
+        let (root, mut errors) = (tempfile::tempdir().unwrap(), Errors::default());
+        let set = |file, value: u32| {
+            put(root.path(), &format!("sys/devices/system/edac/mc/{file}"), &format!("{value}\n")).unwrap();
+        };
+        let mut after = |file, value| {
+            set(file, value);
+            errors.look(root.path()).map(|found| found.0)
+        };
+        set("mc0/ce_count", 500);
+        set("mc0/seconds_since_reset", 3600);
+        assert!(Errors::default().look(root.path()).is_some());
+        assert_eq!(after("mc0/seconds_since_reset", 9_000_000), None);
+        assert_eq!([after("mc0/ce_count", 599), after("mc1/ce_count", 1)], [None, Some(Level::Avoid)]);
+        assert_eq!((0..2000).filter_map(|_| after("mc1/ce_count", 1)).count(), MINUTES_A_DAY - 3);
+        assert_eq!([after("mc1/ue_count", 1), after("mc1/ue_count", 0)], [Some(Level::Leave), None]);
+        assert_eq!([after("mc0/ce_count", 0), after("mc0/ce_count", 100)], [None, Some(Level::Avoid)]);
+    }
+}

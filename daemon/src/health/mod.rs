@@ -1,0 +1,149 @@
+//! Watches what guests need of this host: their networks, memory, hardware and units. It reports changes, and the engine decides.
+//!
+//! Each part has its own thread and writes its own piece of the report, so one that hangs stops no other. The threads end with
+//! the process.
+
+mod memory;
+mod network;
+mod programs;
+mod units;
+
+use crate::settings::Settings;
+use belay_proto::NodeId;
+use belay_proto::entry::What;
+use belay_proto::health::{HealthReport, Level, NetworksByDomain, Source, Symptom, Watchlist};
+use std::path::Path;
+use tokio::sync::{mpsc, watch};
+
+/// A change for the node.
+pub(crate) enum News {
+    Report(HealthReport),
+    Networks(NetworksByDomain),
+}
+
+/// The main loop's end of the threads. No call waits.
+pub(crate) struct Sensors {
+    report: watch::Receiver<HealthReport>,
+    domains: watch::Receiver<NetworksByDomain>,
+    orders: watch::Sender<network::Orders>,
+    units: units::Units,
+    memory: Option<memory::Memory>,
+}
+
+impl Sensors {
+    pub(crate) fn start(settings: &Settings, cluster: &str, node: NodeId, events: mpsc::UnboundedSender<What>) -> Self {
+        let board = Board::default();
+        let mut report = board.0.subscribe();
+        // The cluster may still have the findings of the last daemon.
+        report.mark_changed();
+        let (tell_domains, domains) = watch::channel(NetworksByDomain::new());
+        let orders = watch::Sender::default();
+        let mut memory = None;
+        if has_the_machine(settings) {
+            let helpers = settings.agent.with_file_name("");
+            programs::watch(vec![helpers.join("health.d"), settings.config.with_file_name("health.d")], board.clone());
+            let repairs = network::Repairs::start(helpers.join("put-tap-back"), events);
+            network::watch(cluster, node, orders.subscribe(), repairs, tell_domains, board.clone());
+            // A container sees the memory of the whole machine.
+            if !Path::new("/run/systemd/container").exists() {
+                memory = Some(memory::Memory::watch(board.clone()));
+            }
+        }
+        Self { report, domains, orders, units: units::Units::new(board), memory }
+    }
+
+    pub(crate) fn watch(&mut self, list: Watchlist) {
+        self.units.watch(&list.units);
+        self.orders.send_modify(|orders| orders.list = list);
+    }
+
+    /// Beacons count only from the members of the ring.
+    pub(crate) fn members(&self, members: impl Iterator<Item = NodeId>) {
+        self.orders.send_modify(|orders| orders.set_members(members));
+    }
+
+    /// The report, if the host has just run out of memory. The engine must know that before it restarts the VM that was killed.
+    pub(crate) fn urgent(&mut self) -> Option<HealthReport> {
+        self.memory.as_ref()?.look_for_kills();
+        let report = self.report.borrow_and_update();
+        report.has_changed().then(|| report.clone())
+    }
+
+    pub(crate) async fn next(&mut self) -> Option<News> {
+        tokio::select! {
+            Ok(()) = self.report.changed() => Some(News::Report(self.report.borrow_and_update().clone())),
+            Ok(()) = self.domains.changed() => Some(News::Networks(self.domains.borrow_and_update().clone())),
+            else => None,
+        }
+    }
+}
+
+/// Daemons that share a machine, as in the demo, must not send on its networks or judge its hardware.
+fn has_the_machine(settings: &Settings) -> bool {
+    settings.socket == Path::new(belay_proto::control::DEFAULT_SOCKET)
+        && matches!(settings.hypervisor.split('?').next(), Some("qemu:///system" | "qemu+unix:///system"))
+}
+
+/// The report, as the threads write it.
+#[derive(Clone, Default)]
+struct Board(watch::Sender<HealthReport>);
+
+impl Board {
+    fn set<T: PartialEq>(&self, piece: fn(&mut HealthReport) -> &mut T, value: T) {
+        self.0.send_if_modified(|report| replace(piece(report), value));
+    }
+
+    /// The first text of a level stays: a temperature in it would make an entry every minute.
+    fn symptom(&self, source: Source, found: Option<(Level, String)>) {
+        self.0.send_if_modified(|HealthReport { symptoms, .. }| {
+            let before = symptoms.iter().find(|symptom| symptom.source == source).map(|symptom| symptom.level);
+            if before == found.as_ref().map(|found| found.0) {
+                return false;
+            }
+            symptoms.retain(|symptom| symptom.source != source);
+            symptoms.extend(found.map(|(level, text)| Symptom { source, level, text }));
+            symptoms.sort();
+            true
+        });
+    }
+}
+
+/// Returns whether the value is another one.
+fn replace<T: PartialEq>(place: &mut T, value: T) -> bool {
+    std::mem::replace(place, value) != *place
+}
+
+fn spawn(subject: &str, work: impl FnOnce() + Send + 'static) {
+    if let Err(error) = std::thread::Builder::new().name(subject.to_owned()).spawn(work) {
+        tracing::error!("cannot watch this host's {subject}: {error}; restart belayd");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+
+    #[test]
+    fn daemons_that_share_a_machine_leave_it_alone() {
+        let has = |line: &str| has_the_machine(&Settings::parse_from(line.split(' ')));
+        assert!(has("belayd") && has("belayd --ring local"));
+        assert!(!has("belayd --socket /tmp/a/control.sock") && !has("belayd --hypervisor qemu:///embed?root=/a"));
+    }
+
+    #[test]
+    fn only_another_level_changes_a_symptom() {
+        let board = Board::default();
+        let mut report = board.0.subscribe();
+        let mut changes = |found: Option<(Level, &str)>| {
+            board.symptom(Source::MemoryErrors, found.map(|(level, text)| (level, text.to_owned())));
+            let report = report.borrow_and_update();
+            (report.has_changed(), report.symptoms.iter().map(|symptom| symptom.text.as_str()).collect::<String>())
+        };
+        assert_eq!(changes(None), (false, String::new()));
+        assert_eq!(changes(Some((Level::Avoid, "70"))), (true, "70".to_owned()));
+        assert_eq!(changes(Some((Level::Avoid, "71"))), (false, "70".to_owned()));
+        assert_eq!(changes(Some((Level::Leave, "90"))), (true, "90".to_owned()));
+        assert_eq!(changes(None), (true, String::new()));
+    }
+}

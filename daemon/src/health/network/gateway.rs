@@ -1,0 +1,99 @@
+//! Finds the gateway of a network in the host's routes, and asks it with ARP.
+
+use super::SILENT_ROUNDS;
+use super::wire::{BROADCAST, Mac, Received, Way, Wire};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+
+const ARP: u16 = 0x0806;
+/// A router may have a million. The default routes come first.
+const ROUTES_MAX: usize = 1000;
+
+struct Route {
+    device: String,
+    target: Ipv4Addr,
+    mask: Ipv4Addr,
+    gateway: Ipv4Addr,
+}
+
+pub(super) struct Routes(Vec<Route>);
+
+impl Routes {
+    pub(super) fn read() -> Self {
+        let route = |line: String| {
+            let fields: Vec<_> = line.split_whitespace().collect();
+            let address = |at: usize| Some(u32::from_str_radix(fields.get(at)?, 16).ok()?.to_ne_bytes().into());
+            Some(Route {
+                device: (*fields.first()?).to_owned(),
+                target: address(1)?,
+                gateway: address(2)?,
+                mask: address(7)?,
+            })
+        };
+        let lines = File::open("/proc/thread-self/net/route").into_iter().flat_map(|file| BufReader::new(file).lines());
+        Self(lines.map_while(Result::ok).take(ROUTES_MAX).filter_map(route).collect())
+    }
+
+    /// `device` is the one by which the host itself is in the network.
+    pub(super) fn question(&self, device: Option<&str>, configured: Option<Ipv4Addr>) -> Option<Question> {
+        let routes = || self.0.iter().filter(|route| Some(route.device.as_str()) == device);
+        let widest = routes().filter(|route| !route.gateway.is_unspecified()).min_by_key(|route| route.mask);
+        let gateway = configured.or(widest.map(|route| route.gateway))?;
+        let best =
+            self.0.iter().rev().filter(|route| gateway & route.mask == route.target).max_by_key(|route| route.mask);
+        let is_neighbour = best.is_some_and(|it| it.gateway.is_unspecified() && Some(it.device.as_str()) == device);
+        // Some routers ignore a request from 0.0.0.0. But the address of another device would mislead them.
+        let sender = is_neighbour.then(|| own_address(gateway)).flatten().unwrap_or(Ipv4Addr::UNSPECIFIED);
+        // A host that is the gateway itself gets no answer.
+        (sender != gateway).then_some(Question { gateway, sender })
+    }
+}
+
+/// The address that the kernel would send from. Nothing is sent.
+fn own_address(target: Ipv4Addr) -> Option<Ipv4Addr> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect((target, 9)).ok()?;
+    if let IpAddr::V4(address) = socket.local_addr().ok()?.ip() { Some(address) } else { None }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Question {
+    pub(super) gateway: Ipv4Addr,
+    pub(super) sender: Ipv4Addr,
+}
+
+impl Question {
+    /// A socket for the gateway's replies to this host.
+    pub(super) fn open(self, way: Way) -> io::Result<Wire> {
+        let [_, _, own @ ..] = way.mac;
+        Wire::open(way, ARP, &[(4, [6, 4, 0, 2]), (14, self.gateway.octets()), (20, own)])
+    }
+
+    pub(super) fn request(self, mac: Mac) -> Vec<u8> {
+        [&[0, 1, 8, 0, 6, 4, 0, 1][..], &mac, &self.sender.octets(), &[0; 6], &self.gateway.octets()].concat()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Gateway {
+    silent_rounds: u32,
+    has_answered: bool,
+}
+
+impl Gateway {
+    /// Returns where to send the next request. A broadcast wakes every guest, so it only follows silence.
+    pub(super) fn round(&mut self, received: &Received, is_guest: impl Fn(Mac) -> bool) -> Mac {
+        let Some((sender, reply)) = received.frames.last() else {
+            self.silent_rounds = self.silent_rounds.saturating_add(1);
+            return BROADCAST;
+        };
+        // A gateway that is a VM of this host also answers without an uplink.
+        *self = Self { silent_rounds: 0, has_answered: !is_guest(*sender) };
+        *reply.get(8..).and_then(<[u8]>::first_chunk).unwrap_or(sender)
+    }
+
+    pub(super) fn answers(&self) -> Option<bool> {
+        if self.silent_rounds >= SILENT_ROUNDS { Some(false) } else { self.has_answered.then_some(true) }
+    }
+}

@@ -1,0 +1,175 @@
+//! The network cards of the running domains, and libvirt's networks, from the files in which libvirt keeps its state.
+//!
+//! The files have hot-plugged cards and the names of tap devices, and can be read while libvirt hangs or is stopped.
+
+use super::wire::{Mac, parse_mac};
+use belay_proto::entry::DomainName;
+use belay_proto::health::{Network, NetworkKind, NetworksByDomain};
+use roxmltree::{Document, Node};
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Card {
+    pub(super) network: Network,
+    pub(super) mac: Mac,
+    /// `None` with macvtap.
+    pub(super) port: Option<Port>,
+}
+
+/// A tap device, and its settings in its bridge.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Port {
+    pub(super) tap: String,
+    pub(super) bridge: String,
+    pub(super) is_isolated: bool,
+    /// Arguments for `put-tap-back`.
+    pub(super) vlans: Vec<String>,
+    /// It has settings that only libvirt can restore.
+    pub(super) is_special: bool,
+}
+
+pub(super) struct Libvirt {
+    domains: Folder<Card>,
+    active_networks: Folder<String>,
+    /// A host may start a network only when a VM needs it.
+    defined_networks: Folder<String>,
+}
+
+impl Libvirt {
+    pub(super) fn below(root: &Path) -> Self {
+        Self {
+            domains: Folder::new(root.join("run/libvirt/qemu"), "domain", cards),
+            active_networks: Folder::new(root.join("run/libvirt/network"), "network", devices),
+            defined_networks: Folder::new(root.join("etc/libvirt/qemu/networks"), "network", devices),
+        }
+    }
+
+    /// Returns whether something may have changed.
+    pub(super) fn refresh(&mut self) -> bool {
+        self.domains.refresh() | self.active_networks.refresh() | self.defined_networks.refresh()
+    }
+
+    pub(super) fn cards(&self) -> impl Iterator<Item = (&DomainName, &Card)> {
+        self.domains.files.iter().flat_map(|(name, (_, cards))| cards.iter().map(move |card| (name, card)))
+    }
+
+    /// A domain without a card is listed too: it may have lost its last one.
+    pub(super) fn networks(&self) -> NetworksByDomain {
+        let networks = |cards: &[Card]| cards.iter().map(|card| card.network.clone()).collect();
+        self.domains.files.iter().map(|(name, (_, cards))| (name.clone(), networks(cards))).collect()
+    }
+
+    /// The bridge of a network, or the devices for its macvtap devices.
+    pub(super) fn devices(&self, Network { kind, name, .. }: &Network) -> Vec<String> {
+        if *kind == NetworkKind::Device {
+            return vec![name.clone()];
+        }
+        let file = self.active_networks.files.get(name).or(self.defined_networks.files.get(name));
+        file.map(|(_, devices)| devices.clone()).unwrap_or_default()
+    }
+}
+
+type Stamp = Option<(u64, i64, i64)>;
+
+fn stamp(path: &Path) -> Stamp {
+    fs::metadata(path).ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))
+}
+
+/// libvirt replaces a file by renaming a new one, so one look at the folder tells whether any file has changed.
+struct Folder<T> {
+    path: PathBuf,
+    element: &'static str,
+    parse: fn(Node<'_, '_>) -> Vec<T>,
+    /// At the last two looks. Times of files are coarse, so a change right after a look can leave the same stamp.
+    stamps: [Stamp; 2],
+    files: BTreeMap<String, (Stamp, Vec<T>)>,
+}
+
+impl<T> Folder<T> {
+    fn new(path: PathBuf, element: &'static str, parse: fn(Node<'_, '_>) -> Vec<T>) -> Self {
+        Self { path, element, parse, stamps: [None; 2], files: BTreeMap::new() }
+    }
+
+    fn refresh(&mut self) -> bool {
+        let now = stamp(&self.path);
+        if self.stamps == [now; 2] {
+            return false;
+        }
+        self.stamps = [self.stamps[1], now];
+        let mut before = std::mem::take(&mut self.files);
+        for path in fs::read_dir(&self.path).into_iter().flatten().flatten().map(|entry| entry.path()) {
+            let Some(name) = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".xml")) else { continue };
+            let now = stamp(&path);
+            let file = before.remove(name).filter(|file| file.0 == now).or_else(|| Some((now, self.read(&path)?)));
+            self.files.extend(file.map(|file| (name.to_owned(), file)));
+        }
+        true
+    }
+
+    fn read(&self, path: &Path) -> Option<Vec<T>> {
+        let text = std::io::read_to_string(belay_system::open(path).ok()?).ok()?;
+        let document = Document::parse(&text).ok()?;
+        // A status has the definition inside.
+        child(document.root(), self.element).or(child(document.root_element(), self.element)).map(self.parse)
+    }
+}
+
+fn child<'a, 'x>(node: Node<'a, 'x>, name: &str) -> Option<Node<'a, 'x>> {
+    node.children().find(|child| child.has_tag_name(name))
+}
+
+fn each<'a, 'x>(node: Option<Node<'a, 'x>>, name: &'static str) -> impl Iterator<Item = Node<'a, 'x>> {
+    node.into_iter().flat_map(|node| node.children()).filter(move |child| child.has_tag_name(name))
+}
+
+fn devices(network: Node<'_, '_>) -> Vec<String> {
+    if let Some(bridge) = child(network, "bridge").and_then(|bridge| bridge.attribute("name")) {
+        return vec![bridge.to_owned()];
+    }
+    each(child(network, "forward"), "interface").filter_map(|it| it.attribute("dev")).map(str::to_owned).collect()
+}
+
+fn cards(domain: Node<'_, '_>) -> Vec<Card> {
+    each(child(domain, "devices"), "interface").filter_map(card).collect()
+}
+
+fn card(card: Node<'_, '_>) -> Option<Card> {
+    // `<actual>` has what a network of libvirt has chosen for the card.
+    let parts = |name: &'static str| each(child(card, "actual"), name).chain(each(Some(card), name));
+    let value = |name, attribute: &str| parts(name).find_map(|part| part.attribute(attribute));
+    let (kind, name) = match card.attribute("type")? {
+        "network" => (NetworkKind::Libvirt, value("source", "network")?),
+        "bridge" => (NetworkKind::Device, value("source", "bridge")?),
+        "direct" => (NetworkKind::Device, value("source", "dev")?),
+        _ => return None,
+    };
+    let tag = |tag: Node<'_, '_>| {
+        let mode = match tag.attribute("nativeMode") {
+            Some("untagged") => "untagged",
+            Some("tagged") => "native",
+            _ => "tagged",
+        };
+        Some((mode, tag.attribute("id")?.parse::<u16>().ok().filter(|id| (1..4095).contains(id))?))
+    };
+    let tags: Vec<_> = each(parts("vlan").next(), "tag").filter_map(tag).collect();
+    // A trunk may have thousands of VLANs, so it counts as its bridge.
+    let (vlan, tags) = match tags[..] {
+        [(_, id)] if value("vlan", "trunk") != Some("yes") => (Some(id), vec![("untagged", id)]),
+        _ => (None, tags),
+    };
+    let port = value("target", "dev").zip(value("source", "bridge")).map(|(tap, bridge)| Port {
+        tap: tap.to_owned(),
+        bridge: bridge.to_owned(),
+        is_isolated: value("port", "isolated") == Some("yes"),
+        vlans: tags.iter().map(|(mode, id)| format!("{mode}={id}")).collect(),
+        is_special: value("virtualport", "type").is_some() || value("source", "macTableManager") == Some("libvirt"),
+    });
+    Some(Card {
+        network: Network { kind, name: name.to_owned(), vlan },
+        mac: parse_mac(value("mac", "address")?)?,
+        port,
+    })
+}

@@ -1,0 +1,184 @@
+//! The guests' networks: their uplinks, beacons and gateways, and the guests' tap devices.
+//!
+//! The thread wakes when the kernel changes a link or a route, and for each round of beacons. A round costs the same with any
+//! number of VMs.
+
+mod beacons;
+mod gateway;
+mod libvirt;
+mod links;
+mod taps;
+#[cfg(test)]
+mod tests;
+mod watched;
+mod wire;
+
+use super::{Board, replace, spawn};
+use beacons::Signer;
+use belay_proto::NodeId;
+use belay_proto::health::{Network, NetworksByDomain, Watchlist};
+use gateway::Routes;
+use libvirt::Libvirt;
+use links::Links;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, socket};
+use std::collections::BTreeMap;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::path::Path;
+use std::time::{Duration, Instant};
+pub(super) use taps::Repairs;
+use taps::Taps;
+use tokio::sync::watch;
+use watched::Watched;
+
+const ROUND: Duration = Duration::from_secs(2);
+/// Silence is counted in rounds and not by the clock, so that a daemon that has stood still does not blame the network.
+const SILENT_ROUNDS: u32 = 5;
+/// Changes of links come in bursts, and each look starts a program.
+const GATHER_FOR: Duration = Duration::from_millis(250);
+const KEY: &str = "/etc/corosync/authkey";
+
+/// The members of the ring, each with the number of the view in which it has joined.
+type Members = BTreeMap<NodeId, u64>;
+
+/// What the main loop tells the thread.
+#[derive(Clone, Default)]
+pub(super) struct Orders {
+    pub(super) list: Watchlist,
+    members: Members,
+    views: u64,
+}
+
+impl Orders {
+    pub(super) fn set_members(&mut self, members: impl Iterator<Item = NodeId>) {
+        self.views += 1;
+        self.members = members.map(|node| (node, *self.members.get(&node).unwrap_or(&self.views))).collect();
+    }
+}
+
+struct Watcher {
+    orders: Orders,
+    libvirt: Libvirt,
+    links: Links,
+    links_are_old: bool,
+    /// The last error of `ip`, which is logged once.
+    error: String,
+    signer: Signer,
+    networks: BTreeMap<Network, Watched>,
+    taps: Taps,
+    domains: watch::Sender<NetworksByDomain>,
+    board: Board,
+}
+
+pub(super) fn watch(
+    cluster: &str,
+    node: NodeId,
+    orders: watch::Receiver<Orders>,
+    repairs: Repairs,
+    domains: watch::Sender<NetworksByDomain>,
+    board: Board,
+) {
+    let watcher = Watcher {
+        orders: Orders::default(),
+        libvirt: Libvirt::below(Path::new("/")),
+        links: Links::default(),
+        links_are_old: true,
+        error: String::new(),
+        signer: Signer::new(cluster, node),
+        networks: BTreeMap::new(),
+        taps: Taps::new(repairs),
+        domains,
+        board,
+    };
+    spawn("networks", move || match subscribe() {
+        Ok(kernel) => watcher.run(orders, &kernel),
+        Err(error) => tracing::error!("cannot watch the guests' networks: {error}"),
+    });
+}
+
+impl Watcher {
+    fn run(mut self, mut orders: watch::Receiver<Orders>, kernel: &OwnedFd) {
+        let mut round = Instant::now();
+        self.libvirt.refresh();
+        self.domains.send_replace(self.libvirt.networks());
+        while let Ok(has_orders) = orders.has_changed() {
+            if has_orders {
+                self.orders = orders.borrow_and_update().clone();
+            }
+            if has_orders | self.libvirt.refresh() | self.refresh_links() {
+                self.review(Instant::now());
+            }
+            let now = Instant::now();
+            if now >= round {
+                round = now + ROUND;
+                self.round();
+            }
+            let networks = self.networks.values_mut().filter_map(|watched| watched.report(now)).collect();
+            self.board.set(|report| &mut report.networks, networks);
+            self.board.set(|report| &mut report.loose_taps, self.taps.repair(now));
+            let due = self.networks.values().filter_map(Watched::due).chain(self.taps.due(now));
+            self.links_are_old |= wait(kernel, due.fold(round, Instant::min));
+        }
+    }
+
+    /// Returns whether it has read them again. After an error the last links count.
+    fn refresh_links(&mut self) -> bool {
+        if !self.links_are_old || self.orders.list.networks.is_empty() {
+            return false;
+        }
+        match Links::read() {
+            Ok(links) => (self.links, self.links_are_old) = (links, false),
+            Err(error) if replace(&mut self.error, error.to_string()) => {
+                tracing::warn!("cannot list the network devices: {error}");
+            }
+            Err(_) => {}
+        }
+        !self.links_are_old
+    }
+
+    fn review(&mut self, now: Instant) {
+        let (list, domains) = (&self.orders.list, self.libvirt.networks());
+        self.domains.send_if_modified(|told| replace(told, domains));
+        self.networks.retain(|network, _| list.networks.contains_key(network));
+        let may_touch = |domain: &str| !self.links_are_old && list.guests.contains(domain);
+        self.taps.review(self.libvirt.cards(), may_touch, &self.links, now);
+        if self.links_are_old {
+            return;
+        }
+        let routes = Routes::read();
+        for (network, gateway) in &list.networks {
+            let watched = self.networks.entry(network.clone()).or_insert_with(|| Watched::new(network.clone()));
+            watched.review(&self.libvirt.devices(network), *gateway, &self.links, &routes, now);
+        }
+    }
+
+    fn round(&mut self) {
+        if self.networks.is_empty() {
+            return;
+        }
+        // `belay renew` replaces the key at any time.
+        self.signer.begin_round(&std::fs::read(KEY).unwrap_or_default());
+        for watched in self.networks.values_mut() {
+            watched.round(&self.signer, &self.orders.members, |mac| self.libvirt.cards().any(|(_, it)| it.mac == mac));
+        }
+    }
+}
+
+fn subscribe() -> nix::Result<OwnedFd> {
+    let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+    let kernel = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
+    bind(kernel.as_raw_fd(), &NetlinkAddr::new(0, (libc::RTMGRP_LINK | libc::RTMGRP_IPV4_ROUTE) as u32))?;
+    Ok(kernel)
+}
+
+/// Returns whether the kernel has changed something.
+fn wait(kernel: &OwnedFd, until: Instant) -> bool {
+    let left = until.saturating_duration_since(Instant::now()) + Duration::from_millis(1);
+    let timeout = PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX);
+    let has_changed = poll(&mut [PollFd::new(kernel.as_fd(), PollFlags::POLLIN)], timeout) == Ok(1);
+    if has_changed {
+        std::thread::sleep(GATHER_FOR);
+        while matches!(recv(kernel.as_raw_fd(), &mut [0; 16], MsgFlags::empty()), Ok(_) | Err(nix::Error::ENOBUFS)) {}
+    }
+    has_changed
+}

@@ -1,0 +1,114 @@
+//! Sends and receives Ethernet frames of one type. `nix` cannot make the address or set the options of such a socket.
+
+#![allow(unsafe_code)]
+
+use nix::errno::Errno;
+use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, recv, send, socket};
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
+
+pub(super) type Mac = [u8; 6];
+
+pub(super) const BROADCAST: Mac = [0xff; 6];
+const HEADER: usize = 14;
+const FRAME_MIN: usize = 60;
+/// So that a flood costs little.
+const FRAMES_A_ROUND_MAX: usize = 512;
+
+pub(super) fn parse_mac(text: &str) -> Option<Mac> {
+    text.split(':').map(|byte| u8::from_str_radix(byte, 16).ok()).collect::<Option<Vec<_>>>()?.try_into().ok()
+}
+
+/// Where this host can send into a network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Way {
+    pub(super) index: i32,
+    pub(super) mac: Mac,
+    pub(super) vlan: Option<u16>,
+    /// The device is a port of a bridge. Only a socket for all types gets a frame before the bridge takes it.
+    pub(super) is_port: bool,
+}
+
+/// What has arrived since the last round.
+#[derive(Default)]
+pub(super) struct Received {
+    /// The sender and the payload of each frame.
+    pub(super) frames: Vec<(Mac, Vec<u8>)>,
+    /// The kernel had no room for all, so silence proves nothing.
+    pub(super) is_flooded: bool,
+}
+
+pub(super) struct Wire {
+    socket: OwnedFd,
+    way: Way,
+    ether_type: u16,
+}
+
+impl Wire {
+    /// The kernel passes on only the frames whose payload has these bytes at these offsets.
+    pub(super) fn open(way: Way, ether_type: u16, wanted: &[(u32, [u8; 4])]) -> io::Result<Self> {
+        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+        let wire = Self { socket: socket(AddressFamily::Packet, SockType::Raw, flags, None)?, way, ether_type };
+        let mut filter = filter(ether_type, wanted);
+        let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
+        wire.set(libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, &program)?;
+        // Saves a copy of each frame that a guest sends. Kernels before 4.20 lack it.
+        let _ = wire.set(libc::SOL_PACKET, libc::PACKET_IGNORE_OUTGOING, &1_i32);
+        let address = libc::sockaddr_ll {
+            sll_family: libc::AF_PACKET as u16,
+            sll_protocol: if way.is_port { libc::ETH_P_ALL as u16 } else { ether_type }.to_be(),
+            sll_ifindex: way.index,
+            sll_hatype: 0,
+            sll_pkttype: 0,
+            sll_halen: 0,
+            sll_addr: [0; 8],
+        };
+        let (socket, length) = (wire.socket.as_raw_fd(), size_of_val(&address) as u32);
+        // SAFETY: the pointer and the length describe `address`.
+        Errno::result(unsafe { libc::bind(socket, (&raw const address).cast(), length) })?;
+        Ok(wire)
+    }
+
+    fn set<T>(&self, level: i32, option: i32, value: &T) -> nix::Result<i32> {
+        let (socket, value) = (self.socket.as_raw_fd(), std::ptr::from_ref(value).cast());
+        // SAFETY: the pointer and the length describe `value`, which the kernel only reads.
+        Errno::result(unsafe { libc::setsockopt(socket, level, option, value, size_of::<T>() as u32) })
+    }
+
+    /// A frame that cannot be sent is like one that the network loses.
+    pub(super) fn send(&self, target: Mac, payload: &[u8]) {
+        let tag = self.way.vlan.map(|vlan| [[0x81, 0], vlan.to_be_bytes()].concat()).unwrap_or_default();
+        let mut frame = [&target[..], &self.way.mac, &tag, &self.ether_type.to_be_bytes(), payload].concat();
+        frame.resize(frame.len().max(FRAME_MIN + tag.len()), 0);
+        let _ = send(self.socket.as_raw_fd(), &frame, MsgFlags::empty());
+    }
+
+    /// The kernel has taken the tag of a VLAN out of each frame.
+    pub(super) fn receive(&self) -> Received {
+        let (socket, mut buffer, mut frames) = (self.socket.as_raw_fd(), [0; FRAME_MIN], Vec::new());
+        for _ in 0..FRAMES_A_ROUND_MAX {
+            let Ok(length) = recv(socket, &mut buffer, MsgFlags::empty()) else { break };
+            frames.extend(buffer[6..].first_chunk().copied().zip(buffer.get(HEADER..length).map(<[u8]>::to_vec)));
+        }
+        let mut counts = libc::tpacket_stats { tp_packets: 0, tp_drops: 0 };
+        let (pointer, mut length) = ((&raw mut counts).cast(), size_of_val(&counts) as u32);
+        // SAFETY: the pointer and the length describe `counts`.
+        unsafe { libc::getsockopt(socket, libc::SOL_PACKET, libc::PACKET_STATISTICS, pointer, &raw mut length) };
+        Received { is_flooded: counts.tp_drops > 0 || frames.len() == FRAMES_A_ROUND_MAX, frames }
+    }
+}
+
+/// A classic BPF program that drops a frame at the first difference.
+fn filter(ether_type: u16, wanted: &[(u32, [u8; 4])]) -> Vec<libc::sock_filter> {
+    let step = |code: u32, jt, k| libc::sock_filter { code: code as u16, jt, jf: 0, k };
+    let compare = |size, offset, value| {
+        let load = step(libc::BPF_LD | libc::BPF_ABS | size, 0, offset);
+        [load, step(libc::BPF_JMP | libc::BPF_JEQ, 1, value), step(libc::BPF_RET, 0, 0)]
+    };
+    let mut program = compare(libc::BPF_H, 12, ether_type.into()).to_vec();
+    for (offset, bytes) in wanted {
+        program.extend(compare(libc::BPF_W, HEADER as u32 + offset, u32::from_be_bytes(*bytes)));
+    }
+    program.push(step(libc::BPF_RET, 0, FRAME_MIN as u32));
+    program
+}

@@ -1,0 +1,121 @@
+//! Runs the programs of `health.d`. Their exit statuses are those of monitoring plug-ins.
+
+#[cfg(test)]
+mod tests;
+
+use super::{Board, spawn};
+use belay_proto::health::{Level, Source};
+use belay_system::program::Program;
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+const LIST_EVERY: Duration = Duration::from_secs(5);
+const RUN_EVERY: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_secs(30);
+/// A program that is stuck in the kernel cannot be killed, and each run would add a process.
+const PAUSE_AFTER_LIMIT: Duration = Duration::from_secs(600);
+const OUTPUT_MAX: usize = 64 << 10;
+const TEXT_MAX: usize = 200;
+/// Editors and package managers leave such copies.
+const COPIES: [&str; 6] = ["~", ".bak", ".orig", ".dpkg-", ".rpm", ".ucf-"];
+
+type Found = Option<(Level, String)>;
+
+#[derive(Clone, PartialEq)]
+struct File {
+    path: PathBuf,
+    changed: (i64, i64),
+}
+
+struct Run {
+    file: File,
+    began: Instant,
+    /// `None` while it runs.
+    next: Option<Instant>,
+}
+
+/// A file hides those of the same name in the folders before it.
+pub(super) fn watch(folders: Vec<PathBuf>, board: Board) {
+    spawn("sensors", move || {
+        let (done, ends) = mpsc::channel::<(String, Found)>();
+        let mut runs = BTreeMap::<String, Run>::new();
+        while !board.0.is_closed() {
+            let (files, now) = (list(&folders), Instant::now());
+            for name in runs.keys().filter(|name| !files.contains_key(*name)) {
+                board.symptom(Source::Program(name.clone()), None);
+            }
+            runs.retain(|name, run| files.contains_key(name) || run.next.is_none());
+            for (name, file) in files {
+                if runs.get(&name).is_some_and(|run| run.next.is_none_or(|next| now < next && run.file == file)) {
+                    continue;
+                }
+                let (done, subject, path) = (done.clone(), name.clone(), file.path.clone());
+                // Without a thread, the next turn tries again.
+                if std::thread::Builder::new().spawn(move || done.send((subject, run(&path, LIMIT)))).is_ok() {
+                    runs.insert(name, Run { file, began: now, next: None });
+                }
+            }
+            if let Ok((name, found)) = ends.recv_timeout(LIST_EVERY)
+                && let Some(run) = runs.get_mut(&name)
+            {
+                run.next = Some(run.began + if run.began.elapsed() < LIMIT { RUN_EVERY } else { PAUSE_AFTER_LIMIT });
+                board.symptom(Source::Program(name), found);
+            }
+        }
+    });
+}
+
+fn list(folders: &[PathBuf]) -> BTreeMap<String, File> {
+    let mut files = BTreeMap::new();
+    for entry in folders.iter().flat_map(fs::read_dir).flatten().flatten() {
+        let (name, path) = (printable(&entry.file_name().to_string_lossy()), entry.path());
+        if name.starts_with('.') || COPIES.iter().any(|mark| name.contains(mark)) {
+            continue;
+        }
+        match fs::metadata(&path) {
+            Ok(file) if !file.is_file() || file.mode() & 0o111 == 0 => files.remove(&name),
+            // A broken link becomes an alarm.
+            file => files.insert(name, File { path, changed: file.map_or((0, 0), |it| (it.ctime(), it.ctime_nsec())) }),
+        };
+    }
+    files
+}
+
+fn run(path: &Path, limit: Duration) -> Found {
+    let (shown, unknown) = (path.display(), |text: String| Some((Level::Alarm, printable(&text))));
+    if let Err(error) = belay_system::open_protected(path) {
+        return unknown(format!("{shown} is not run: {error}"));
+    }
+    let ended = match Program::new(path, limit).output_max(OUTPUT_MAX).run() {
+        Ok(ended) => ended,
+        Err(error) => return unknown(error.to_string()),
+    };
+    let (said, error) = (first_line(&ended.stdout), first_line(&ended.stderr));
+    let level = match ended.status.code() {
+        Some(0) => return None,
+        // A shell ends with 2 at a syntax error, and Python with 1 at an exception. That must not empty a host.
+        _ if said.is_none() && error.is_some() => Level::Alarm,
+        Some(1) => Level::Avoid,
+        Some(2) => Level::Leave,
+        _ => Level::Alarm,
+    };
+    let text = match said.or(error) {
+        Some(line) if level != Level::Alarm => line.to_owned(),
+        Some(line) => format!("{shown} failed: {line}"),
+        None => format!("{shown} ended with {}", ended.status),
+    };
+    Some((level, printable(&text)))
+}
+
+/// Plug-ins put their measurements after a bar.
+fn first_line(output: &str) -> Option<&str> {
+    output.lines().filter_map(|line| line.split('|').next()).map(str::trim).find(|line| !line.is_empty())
+}
+
+fn printable(text: &str) -> String {
+    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(TEXT_MAX).collect()
+}

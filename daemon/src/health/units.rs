@@ -1,0 +1,140 @@
+//! Whether the units that VMs and services require are active.
+//!
+//! A signal on D-Bus only says where to look again. `systemctl` has the answer, because it also works without D-Bus.
+
+use super::{Board, spawn};
+use belay_system::program::Program;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::{Duration, Instant};
+use systemd::bus::Bus;
+
+const LIMIT: Duration = Duration::from_secs(10);
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// In case that a signal is lost.
+const LOOK_EVERY: Duration = Duration::from_secs(120);
+/// A start or stop sends several signals.
+const GATHER_FOR: Duration = Duration::from_millis(200);
+
+enum Message {
+    Watch(BTreeSet<String>),
+    /// The unit with this path on D-Bus has changed.
+    Changed(String),
+    /// Any unit may have changed.
+    Missed,
+}
+
+pub(super) struct Units {
+    board: Board,
+    /// Most clusters require no unit, and need no threads.
+    messages: Option<Sender<Message>>,
+}
+
+impl Units {
+    pub(super) fn new(board: Board) -> Self {
+        Self { board, messages: None }
+    }
+
+    pub(super) fn watch(&mut self, names: &BTreeSet<String>) {
+        if names.is_empty() && self.messages.is_none() || !sd_notify::booted().unwrap_or(false) {
+            self.board.set(|report| &mut report.units, names.iter().map(|name| (name.clone(), false)).collect());
+            return;
+        }
+        let messages = self.messages.get_or_insert_with(|| {
+            let (messages, received) = mpsc::channel();
+            let (signals, board) = (messages.clone(), self.board.clone());
+            spawn("units", move || follow(&received, &board));
+            spawn("systemd", move || listen(&signals));
+            messages
+        });
+        let _ = messages.send(Message::Watch(names.clone()));
+    }
+}
+
+struct Unit {
+    path: String,
+    is_active: Option<bool>,
+    due: Instant,
+}
+
+fn follow(messages: &Receiver<Message>, board: &Board) {
+    let mut units = BTreeMap::<String, Unit>::new();
+    loop {
+        let due = units.values().map(|unit| unit.due.saturating_duration_since(Instant::now())).min();
+        let first = match messages.recv_timeout(due.unwrap_or(LOOK_EVERY)) {
+            Err(RecvTimeoutError::Disconnected) => return,
+            first => first.ok(),
+        };
+        let now = Instant::now();
+        let soon = |unit: &mut Unit| unit.due = unit.due.min(now + GATHER_FOR);
+        for message in first.into_iter().chain(messages.try_iter()) {
+            match message {
+                Message::Watch(names) => {
+                    units.retain(|name, _| names.contains(name));
+                    for name in names {
+                        units.entry(name).or_insert(Unit { path: String::new(), is_active: None, due: now });
+                    }
+                }
+                Message::Changed(path) => units.values_mut().filter(|unit| unit.path == path).for_each(soon),
+                Message::Missed => units.values_mut().for_each(soon),
+            }
+        }
+        for (name, unit) in units.iter_mut().filter(|(_, unit)| unit.due <= now) {
+            match ask(name) {
+                Some(found) => *unit = found,
+                // systemd does not answer while it replaces itself. The units go on.
+                None => unit.due = Instant::now() + RETRY_AFTER,
+            }
+        }
+        let known = units.iter().filter_map(|(name, unit)| Some((name.clone(), unit.is_active?)));
+        board.set(|report| &mut report.units, known.collect());
+    }
+}
+
+fn ask(name: &str) -> Option<Unit> {
+    let said = Program::of_words(["systemctl", "show", "--property=Id,ActiveState", "--", name], LIMIT).run().ok()?;
+    let property = |prefix| said.stdout.lines().find_map(|line| line.strip_prefix(prefix));
+    let is_active = matches!(property("ActiveState=")?, "active" | "reloading" | "refreshing");
+    // The name may be an alias. Signals have the id.
+    Some(Unit { path: path(property("Id=")?), is_active: Some(is_active), due: Instant::now() + LOOK_EVERY })
+}
+
+fn path(id: &str) -> String {
+    let plain = |at: usize, byte: u8| byte.is_ascii_alphabetic() || (at > 0 && byte.is_ascii_digit());
+    let escape = |(at, byte)| if plain(at, byte) { char::from(byte).to_string() } else { format!("_{byte:02x}") };
+    format!("/org/freedesktop/systemd1/unit/{}", id.bytes().enumerate().map(escape).collect::<String>())
+}
+
+fn listen(messages: &Sender<Message>) {
+    let Err(error) = receive_signals(messages);
+    tracing::warn!("D-Bus does not report changes of units ({error}); looking every {} s", RETRY_AFTER.as_secs());
+    while messages.send(Message::Missed).is_ok() {
+        std::thread::sleep(RETRY_AFTER);
+        let _ = receive_signals(messages);
+    }
+}
+
+fn receive_signals(messages: &Sender<Message>) -> systemd::Result<Infallible> {
+    const SYSTEMD: &str = "org.freedesktop.systemd1";
+    const BUS: &str = "org.freedesktop.DBus";
+    let mut bus = Bus::open_system()?;
+    let mut add_match = bus.new_method_call(BUS, "/org/freedesktop/DBus", BUS, "AddMatch")?;
+    let rule = format!("type='signal',sender='{SYSTEMD}',member='PropertiesChanged',arg0='{SYSTEMD}.Unit'");
+    add_match.append(rule.as_str())?;
+    let subscribe =
+        bus.new_method_call(SYSTEMD, "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager", "Subscribe")?;
+    for mut request in [add_match, subscribe] {
+        request.call(LIMIT.as_secs() * 1_000_000).map_err(|error| std::io::Error::other(error.to_string()))?;
+    }
+    let _ = messages.send(Message::Missed);
+    loop {
+        let Some(progress) = bus.process()? else {
+            bus.wait(None)?;
+            continue;
+        };
+        if let Some(path) = progress.as_ref().and_then(|message| message.path()) {
+            let _ = messages.send(Message::Changed(String::from_utf8_lossy(path.to_bytes()).into_owned()));
+        }
+    }
+}
