@@ -1,24 +1,32 @@
 //! Reads the definition of a libvirt domain: the parts that Belay checks and compares.
 
+mod choices;
 mod cpu;
 mod difference;
 mod disks;
+mod media;
 mod needs;
 mod part;
+mod pool;
 mod servers;
 mod values;
 
-use crate::edit::replaced;
+use crate::edit::{escaped, replaced};
 use crate::limits::{XmlError, parse_xml};
 use belay_proto::Size;
 use belay_proto::value::{bytes_per, visible};
 use roxmltree::{ExpandedName, Node, TextPos};
 use std::fmt;
 
+pub use choices::{choices, with_choices};
 pub use cpu::{GuestCpu, with_cpu_of, with_early_cpu_check};
-pub use disks::{ReadyJobs, known_disks, ready_block_jobs, with_file, with_known_disks, without_chains};
+pub use disks::{
+    ReadyJobs, differ_only_in_disks, known_disks, ready_block_jobs, with_file, with_known_disks, without_chains,
+};
+pub use media::{first_media, with_drives_of};
 pub use needs::{DiskImages, Image, NeededFile, Needs};
 pub use part::{Part, deepest_part};
+pub use pool::Pool;
 pub use servers::Servers;
 pub use values::objections;
 
@@ -233,11 +241,11 @@ pub fn with_accepted_firmware(running: &str) -> Option<String> {
     Some(replaced(running, [(os.range(), text_without(running, os, |node| node.has_tag_name("firmware"))?)]))
 }
 
-/// Whether two definitions have the same text apart from their disks.
+/// The definition with another name. `None` if it has none.
 #[must_use]
-pub fn differ_only_in_disks(one: &str, other: &str) -> bool {
-    let rest = |xml| without_devices(xml, |device| device.has_tag_name("disk"));
-    rest(one).is_some_and(|text| rest(other) == Some(text))
+pub fn with_name(xml: &str, name: &str) -> Option<String> {
+    let place = child(parse_xml(xml).ok()?.root_element(), "name")?.range();
+    Some(replaced(xml, [(place, format!("<name>{}</name>", escaped(name)))]))
 }
 
 fn without_devices(xml: &str, left_out: impl Fn(&Node<'_, '_>) -> bool) -> Option<String> {

@@ -111,6 +111,15 @@ pub enum CallKind {
         #[serde(default)]
         lists: bool,
     },
+    /// Give a domain that is shut off another name. Succeeds if libvirt has no domain with the former name and this UUID.
+    Rename {
+        /// The new name.
+        name: String,
+        /// The former name.
+        former: String,
+        /// The domain's UUID.
+        uuid: String,
+    },
     /// Find out whether a domain could start here, without a change.
     Check {
         /// The name that the definition must have.
@@ -271,6 +280,8 @@ pub enum Answer {
     Defined,
     /// Answers [`CallKind::Undefine`], also if there was no definition.
     Undefined,
+    /// Answers [`CallKind::Rename`].
+    Renamed,
     /// Answers [`CallKind::Validate`].
     Validated(Objections),
     /// Answers [`CallKind::Check`]: all problems, or none.
@@ -440,6 +451,15 @@ pub enum AgentEvent {
     StorageHangs {
         /// The domains whose disks lie there, each with the mount point or the device.
         domains: BTreeMap<DomainName, String>,
+    },
+    /// A start has replaced libvirt's definition of the domain by a different one. It comes before the answer, also if the start fails.
+    Replaced {
+        /// The domain's name.
+        name: String,
+        /// The former definition, in libvirt's words.
+        before: DefinitionText,
+        /// The present one, in libvirt's words.
+        now: DefinitionText,
     },
     /// The domain is defined in libvirt, or its definition or its devices changed. The agent sends it for each defined
     /// domain after [`AgentEvent::Connected`].

@@ -72,6 +72,8 @@ pub enum FindingKind {
     NotChecked,
     /// What a resource of a service needs: a program, an agent, a unit, a device or a network.
     Resource,
+    /// The VM needs something of libvirt that is there now, but not after the next boot of the host.
+    AfterBoot,
     /// A kind that older builds do not know.
     #[cfg(feature = "next-protocol")]
     Next,
@@ -154,6 +156,7 @@ crate::since! {
         FIRST: Conflict, Definition, Storage, Network, Cpu, Machine, Firmware, Device, Secret, OtherManager,
             LockManager, Name, Clock, Link, QuorumDevice, Migration, Watchdog, Updates, PowerButton, NotChecked;
         SERVICES: Resource;
+        V0_3: AfterBoot;
         NEXT: #[cfg(feature = "next-protocol")] Next;
     }
     struct Found { FIRST: finding, vms; SERVICES: services; }

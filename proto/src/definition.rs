@@ -1,9 +1,13 @@
 //! The text of a VM's definition.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
+
+/// What libvirt chose where a definition left something open: `pc-q35-7.2` for `machine q35`. Cheap to clone.
+pub type Choices = Arc<BTreeMap<String, String>>;
 
 /// A libvirt definition, word for word. Cheap to clone. It can contain passwords, so debug output does not show it.
 #[derive(Clone, Default)]

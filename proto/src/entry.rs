@@ -170,6 +170,20 @@ pub enum What {
         /// libvirt's definition, if it differs.
         text: Option<DefinitionText>,
     },
+    /// libvirt on the proposer has lost a change of a VM, although no administrator took it back.
+    SetAside {
+        /// The VM.
+        vm: ServiceName,
+        /// The changed definition; none for the one that the proposer has reported.
+        text: Option<DefinitionText>,
+    },
+    /// The proposer runs a VM whose definition leaves something to libvirt.
+    Choices {
+        /// The VM.
+        vm: ServiceName,
+        /// All that libvirt chose.
+        choices: crate::definition::Choices,
+    },
     /// The proposer runs a VM, and has looked at its disks.
     Disks {
         /// The VM.

@@ -25,6 +25,10 @@ pub enum Repair {
     Autostart,
     /// Starts this network of libvirt, now and at each boot.
     Network(String),
+    /// Lets this active network of libvirt start at each boot.
+    NetworkAtBoot(String),
+    /// The same for an active storage pool.
+    PoolAtBoot(String),
 }
 
 /// A part of a repair. The first one that fails ends the repair.
@@ -66,6 +70,8 @@ impl Repair {
             Self::Needrestart => format!("echo '{}' > {NEEDRESTART_FILE}", NEEDRESTART_TEXT.trim_end()),
             Self::Autostart => format!("virsh autostart --disable --domain={NAME}"),
             Self::Network(name) => start(NETWORK, name),
+            Self::NetworkAtBoot(name) => format!("virsh net-autostart --network={}", typed(name)),
+            Self::PoolAtBoot(name) => format!("virsh pool-autostart --pool={}", typed(name)),
         }
     }
 
@@ -76,7 +82,9 @@ impl Repair {
         let network = named_twice(command, "virsh net-start --network=", " && virsh net-autostart --network=");
         let network = network.map(|quoted| Network(unquoted(quoted)));
         let others = [Clock, ResourceAgent, LoadHook, InstallHook, PowerButton, Needrestart, Autostart];
-        others.into_iter().chain(network).find(|repair| repair.command() == command)
+        let name = command.split_once('=').map(|(_, quoted)| unquoted(quoted)).unwrap_or_default();
+        let at_boot = [Self::NetworkAtBoot(name.clone()), Self::PoolAtBoot(name)];
+        others.into_iter().chain(network).chain(at_boot).find(|repair| repair.command() == command)
     }
 
     /// What the command does. Only [`Self::Autostart`] needs the VM.
@@ -94,6 +102,8 @@ impl Repair {
             }
             Self::Needrestart => vec![Step::Write { path: NEEDRESTART_FILE, text: NEEDRESTART_TEXT }],
             Self::Autostart => vec![with("virsh autostart --disable", format!("--domain={vm}"))],
+            Self::NetworkAtBoot(name) => vec![with("virsh net-autostart", format!("--network={name}"))],
+            Self::PoolAtBoot(name) => vec![with("virsh pool-autostart", format!("--pool={name}"))],
             Self::Network(name) => {
                 ["virsh net-start", "virsh net-autostart"].map(|verb| with(verb, format!("--network={name}"))).into()
             }
@@ -107,9 +117,13 @@ const NETWORK: Kind = ("net", "--network");
 const POOL: Kind = ("pool", "--pool");
 
 fn start((kind, option): Kind, name: &str) -> String {
-    // Commands replace `NAME` also between quotes, where the VM's quotes would end them.
-    let name = word(name).replace(NAME, NOT_NAME);
+    let name = typed(name);
     format!("virsh {kind}-start {option}={name} && virsh {kind}-autostart {option}={name}")
+}
+
+/// Commands replace [`NAME`] also between quotes, where the VM's quotes would end them.
+fn typed(name: &str) -> String {
+    word(name).replace(NAME, NOT_NAME)
 }
 
 /// Between quotes, a shell reads this as [`NAME`].
@@ -180,6 +194,11 @@ mod tests {
             assert_eq!(calls(&command.replace(NAME, "'a vm'")), wanted.clone().map(|it| it.join("|") + "\n").concat());
             assert_eq!(repair.steps(""), wanted.map(|words| Step::Run(vec![words])));
             assert_eq!((Repair::with_command(&command), quoted(&command)), (Some(repair), command));
+            for repair in [Repair::NetworkAtBoot(name.to_owned()), Repair::PoolAtBoot(name.to_owned())] {
+                let words = calls(&repair.command()).trim_end().split('|').map(str::to_owned).collect();
+                assert_eq!(repair.steps(""), [Step::Run(vec![words])]);
+                assert_eq!(Repair::with_command(&repair.command()), Some(repair));
+            }
         }
     }
 

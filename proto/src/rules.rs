@@ -123,6 +123,12 @@ rules! {
         ShutdownsCancelMigrations,
         /// Belay did not recognise a VM that was renamed in libvirt.
         VmsAreKnownByUuid,
+        /// A start dropped what an administrator had changed in libvirt, and what libvirt had chosen at the last one.
+        VmsComeBackAsTheyWere,
+        /// A VM with a new name was a new VM.
+        RenamedVmsKeepTheirPast,
+        /// Only the VM's own host kept it defined, also if its TPM is on shared storage.
+        SharedTpmsAreDefinedEverywhere,
         /// The guard refused to resume a guest after a migration while the service that it needs was down.
         HaltedGuestsResumeWithoutDependency,
         /// With `two_node`, the new boot of a host that cannot follow proved that it runs nothing.

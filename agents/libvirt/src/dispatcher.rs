@@ -43,6 +43,7 @@ impl CallClass {
             | CallKind::Definition { .. }
             | CallKind::Define { .. }
             | CallKind::Undefine { .. }
+            | CallKind::Rename { .. }
             | CallKind::PutBack { .. } => Self::Domain,
         }
     }
@@ -60,6 +61,7 @@ impl CallClass {
             | CallKind::Definition { name }
             | CallKind::Define { name, .. }
             | CallKind::Undefine { name, .. }
+            | CallKind::Rename { name, .. }
             | CallKind::PutBack { name, .. } => Some(name.clone()),
         }
     }

@@ -102,16 +102,23 @@ impl Domains {
             if *arriving && let Some(local_state) = &self.local_state {
                 local_state.arrives(name);
             }
-            self.started(name, uuid, if *arriving { DomainState::Incoming } else { DomainState::Running });
-            return;
+            if self.started(name, uuid, if *arriving { DomainState::Incoming } else { DomainState::Running }).is_some()
+            {
+                return;
+            }
         }
         let mut inner = lock(&self.inner);
         if *change == Change::Redefined {
-            return self.tell(&mut inner, vec![AgentEvent::Redefined { name: name.to_owned() }]);
+            self.tell(&mut inner, vec![AgentEvent::Redefined { name: name.to_owned() }]);
         }
         let alive = inner.alive(uuid);
         let events = inner.registry.libvirt_event(uuid, change, alive, Instant::now());
         self.tell(&mut inner, events);
+    }
+
+    /// Sends an event that does not concern the registry.
+    pub(crate) fn send(&self, event: AgentEvent) {
+        self.output.event(event);
     }
 
     /// Notes that a call migrates this domain, or that the migration failed. Meanwhile the end of the process is no
@@ -142,6 +149,7 @@ impl Domains {
         let mut inner = lock(&self.inner);
         for pid in pids {
             inner.processes.remove(pid);
+            inner.registry.suspect_revert(*pid, |name| self.emulators.may_revert(name));
             let events = inner.registry.process_died(*pid, |name| self.emulators.end_is_noted(name), now);
             self.tell(&mut inner, events);
         }
@@ -192,6 +200,7 @@ impl Domains {
         }
         let known: BTreeSet<String> = domains.iter().map(|d| d.uuid.clone()).collect();
         domains.extend(self.processes_alive().into_iter().filter(|d| !known.contains(&d.uuid)));
+        lock(&self.inner).registry.add_reverting(&mut domains);
         domains
     }
 
@@ -257,7 +266,9 @@ impl Domains {
             pid: r.pid,
             size: None,
         };
-        alive.map(domain).collect()
+        let mut domains = alive.map(domain).collect();
+        inner.registry.add_reverting(&mut domains);
+        domains
     }
 
     /// Waits until the domain's process is dead, or for a domain without a process until libvirt reports its end.

@@ -89,6 +89,13 @@ impl Emulators {
         })
     }
 
+    /// Whether libvirt has the job with which it reverts this domain to a snapshot. Its name depends on libvirt's version.
+    pub(crate) fn may_revert(&self, name: &str) -> bool {
+        let status = self.status(name).unwrap_or_default();
+        let jobs = status.split("<domain ").next().unwrap_or_default();
+        jobs.contains("async='start'") || jobs.contains("async='snapshot'")
+    }
+
     fn read(&self, file: &Path) -> Option<Emulator> {
         if self.embedded && file.file_name().is_some_and(|name| name == DRIVERS_LOCK) {
             return None;

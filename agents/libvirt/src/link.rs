@@ -311,7 +311,7 @@ fn open(uri: &str, number: u64, notices: &Sender<Notice>) -> Result<Connection, 
 }
 
 /// Turns keepalive messages on. Returns `false` for a driver inside this process, which has no connection that could hang.
-fn keep_alive(connect: &Connect) -> bool {
+pub(crate) fn keep_alive(connect: &Connect) -> bool {
     connect.set_keep_alive(KEEPALIVE_S, KEEPALIVE_COUNT).is_ok()
 }
 

@@ -15,9 +15,12 @@
 //! while its process is alive: libvirt's notice about the end of a domain may arrive after the domain was started
 //! again.
 
+mod reverts;
+
 use crate::native::{Change, Stopped};
 use belay_proto::agent::{AgentEvent, DomainState, Witness};
 use belay_proto::entry::GoneReason;
+use reverts::{REVERT_WAIT, Revert};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -51,6 +54,7 @@ pub(crate) struct Running {
     died: Option<Instant>,
     /// libvirt knew of the end when the process died, so its event is on the way.
     end_is_noted: bool,
+    revert: Option<Revert>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +107,9 @@ impl Registry {
     pub(crate) fn seen(&mut self, seen: &SeenDomain<'_>, now: Instant) -> Vec<AgentEvent> {
         let mut events = Vec::new();
         if let Some(known) = self.running.get_mut(seen.uuid) {
+            if let Some(events) = known.seen_in_revert(seen) {
+                return events;
+            }
             let same = known.died.is_none() && (seen.pid.is_none() || known.pid.is_none() || known.pid == seen.pid);
             if same {
                 known.pid = known.pid.or(seen.pid);
@@ -133,6 +140,7 @@ impl Registry {
             leaving: None,
             died: None,
             end_is_noted: false,
+            revert: None,
         };
         self.running.insert(seen.uuid.to_owned(), running);
         if !arriving {
@@ -194,6 +202,8 @@ impl Registry {
     /// When to report a death even without a reason.
     fn report_at(&self, running: &Running, died: Instant) -> Instant {
         died + match () {
+            () if running.revert == Some(Revert::Certain) => REVERT_WAIT,
+            () if running.revert.is_some() => STOPPED_WAIT,
             () if running.may_have_moved() || running.end_is_noted => STOPPED_WAIT,
             () if self.heard(died) => REASON_WAIT,
             () => REASON_WAIT_MAX,
@@ -222,11 +232,19 @@ impl Registry {
         self.running.values().filter_map(|running| Some(self.report_at(running, running.died?))).min()
     }
 
-    /// Handles an event of libvirt, except the start of a domain. `alive` says whether the domain's process is alive.
+    /// Handles an event of libvirt, except the start of a process. `alive` says whether the domain's process is alive.
     pub(crate) fn libvirt_event(&mut self, uuid: &str, change: &Change, alive: bool, now: Instant) -> Vec<AgentEvent> {
         let Some(running) = self.running.get_mut(uuid) else { return Vec::new() };
         let name = running.name.clone();
         match change {
+            // libvirt ends a revert with the snapshot's definition. Without a start before, the guest was off then.
+            Change::Redefined if running.waits_for_process() => {
+                self.end(uuid, GoneReason::GuestShutdown, Witness::Libvirt, now)
+            }
+            // libvirt also reports the start if it has failed.
+            Change::Started { .. } if running.waits_for_process() => {
+                self.end(uuid, GoneReason::Died, Witness::Libvirt, now)
+            }
             Change::Started { .. } | Change::Redefined => Vec::new(),
             // Its guest has not run here yet.
             Change::Paused { .. } if running.arriving => Vec::new(),
@@ -261,6 +279,10 @@ impl Registry {
                 events
             }
             Change::Stopped { .. } if alive => Vec::new(),
+            Change::Stopped { why: Stopped::Reverted } => {
+                (running.revert, running.died) = (Some(Revert::Certain), Some(now));
+                Vec::new()
+            }
             Change::Stopped { why } => {
                 let witness = if running.died.is_some() { Witness::Pidfd } else { Witness::Libvirt };
                 let why = match why {
@@ -268,7 +290,7 @@ impl Registry {
                     Stopped::Saved => GoneReason::Saved,
                     _ if running.leaving == Some(Leaving::Migrated) => GoneReason::Interrupted,
                     Stopped::Shutdown => GoneReason::GuestShutdown,
-                    Stopped::Otherwise => GoneReason::Died,
+                    Stopped::Otherwise | Stopped::Reverted => GoneReason::Died,
                 };
                 self.end(uuid, why, witness, now)
             }
@@ -438,6 +460,26 @@ mod tests {
         let [end] = gone(GoneReason::Died, Some(1), Witness::Pidfd);
         assert_eq!(scenario.runs(Some(2)), [end, AgentEvent::Started { name: "web1".into(), pid: Some(2) }]);
         assert_eq!(scenario.later(), []);
+    }
+
+    #[test]
+    fn a_revert_is_no_death_unless_no_process_follows() {
+        let reverts = || {
+            let mut scenario = Scenario::new();
+            scenario.registry.suspect_revert(1, |_| true);
+            assert_eq!([scenario.dies(1), scenario.later()], [[], []]);
+            assert_eq!(scenario.libvirt(Change::Stopped { why: Stopped::Reverted }, false), []);
+            let mut list = Vec::new();
+            scenario.registry.add_reverting(&mut list);
+            assert_eq!(list.len(), 1);
+            scenario
+        };
+        assert_eq!(reverts().runs(Some(2)), [AgentEvent::Started { name: "web1".into(), pid: Some(2) }]);
+        let failed = reverts().libvirt(Change::Started { arriving: false }, false);
+        assert_eq!(failed, gone(GoneReason::Died, Some(1), Witness::Libvirt));
+        let mut silent = reverts();
+        silent.now += REVERT_WAIT;
+        assert_eq!(silent.later(), gone(GoneReason::Died, Some(1), Witness::Pidfd));
     }
 
     const MIGRATED: Change = Change::Stopped { why: Stopped::Migrated };

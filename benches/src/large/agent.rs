@@ -63,6 +63,7 @@ impl Agent {
             CallKind::PutBack { .. } => Answer::PutBack,
             CallKind::Definition { name } => Answer::Definition(self.definition(&name)?),
             CallKind::Define { .. } => Answer::Defined,
+            CallKind::Rename { .. } => Answer::Renamed,
             CallKind::Undefine { .. } => Answer::Undefined,
             CallKind::Check { .. } => Answer::Checked(Vec::new()),
             CallKind::Validate { .. } => Answer::Validated(Objections::default()),

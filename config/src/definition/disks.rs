@@ -1,6 +1,6 @@
 //! The disks of a running domain as they are now, and how its next start gets them.
 
-use super::{Disk, VmDefinition, attribute_of, child, children, disk, text_without};
+use super::{Disk, VmDefinition, attribute_of, child, children, disk, text_without, without_devices};
 use crate::edit::replaced;
 use crate::limits::parse_xml;
 use belay_proto::DefinitionText;
@@ -93,6 +93,27 @@ pub fn with_known_disks(text: &str, known: &[KnownDisk]) -> Option<String> {
         edits.push((named.map_or(end..end, |node| node.range()), element));
     }
     (!edits.is_empty()).then(|| replaced(text, edits))
+}
+
+/// Whether two definitions have the same text, apart from disks that were attached, detached or replaced. Other settings of a disk,
+/// such as its cache, are a difference.
+#[must_use]
+pub fn differ_only_in_disks(one: &str, other: &str) -> bool {
+    let parts = |xml: &str| {
+        let words = |text: String| text.split_whitespace().collect::<Vec<_>>().join(" ");
+        let document = parse_xml(xml).ok()?;
+        let disks = child(document.root_element(), "devices").into_iter().flat_map(|all| children(all, "disk"));
+        let settings = disks.map(|node| {
+            let text = text_without(xml, node, |part| ["source", "backingStore"].contains(&part.tag_name().name()));
+            let Disk { target, source, .. } = disk(node);
+            ((target, source), text.map(words))
+        });
+        Some((words(without_devices(xml, |device| device.has_tag_name("disk"))?), BTreeMap::from_iter(settings)))
+    };
+    one == other
+        || parts(one).zip(parts(other)).is_some_and(|((rest, disks), (other_rest, others))| {
+            rest == other_rest && disks.iter().all(|(disk, own)| others.get(disk).is_none_or(|other| other == own))
+        })
 }
 
 /// The definition without the chains of images that it names below those disks whose images name the next one themselves. libvirt
@@ -200,6 +221,13 @@ mod tests {
         assert_eq!(with_known_disks(&edited, &known), None);
         assert_eq!(with_known_disks(&domain(&[]), &known), None, "the administrator has removed it");
         assert_eq!(with_known_disks("no XML", &known), None);
+    }
+
+    #[test]
+    fn other_settings_of_a_disk_are_a_difference_and_other_disks_are_none() {
+        let own = domain(&[file("vda", "/a") + "\n"]);
+        assert!(differ_only_in_disks(&own, &domain(&[file("vda", "/a.snap") + "\n", file("vdb", "/b") + "\n"])));
+        assert!(!differ_only_in_disks(&own, &own.replace("<driver ", "<driver cache='none' ")));
     }
 
     #[test]

@@ -61,6 +61,8 @@ pub enum Edit {
     AddVm(String, Attributes),
     /// Removes a VM.
     RemoveVm(String),
+    /// Gives a VM another name, also in `depend` and in placement rules.
+    RenameVm(ServiceName, ServiceName),
     /// Adds a service of this name with its resources.
     AddService(String, Attributes, Vec<Element>),
     /// Removes a service. Definitions in `<resources>` stay.
@@ -232,6 +234,7 @@ impl<'a> Change<'a> {
             Edit::Set { subject, attribute, value } => self.set(subject, attribute, value.as_deref()),
             Edit::AddVm(name, attributes) => self.add(root, VM, name, attributes.clone(), Vec::new()),
             Edit::RemoveVm(name) => self.remove(VM.find(root, name)?),
+            Edit::RenameVm(old, new) => self.rename_vm(old, new),
             Edit::AddService(name, attributes, resources) => {
                 self.add(root, SERVICE, name, attributes.clone(), resources.clone())
             }
@@ -320,6 +323,33 @@ impl<'a> Change<'a> {
 
     fn remove(&mut self, element: Xml<'a>) -> Result<(), EditError> {
         self.layout.remove(element);
+        Ok(())
+    }
+
+    fn rename_vm(&mut self, old: &ServiceName, new: &ServiceName) -> Result<(), EditError> {
+        let root = self.root;
+        if VM.all(root).iter().any(|other| VM.name(*other) == Some(new.name())) {
+            return Err(EditError::Exists { kind: VM.called, name: new.name().to_owned() });
+        }
+        self.set(&Subject::Vm(old.name().to_owned()), "name", Some(new.name()))?;
+        let is_old = |name: &str| name == old.as_str() || name == old.plain();
+        for user in [VM, SERVICE, SERVICE_DEFINITION].into_iter().flat_map(|kind| kind.all(root)) {
+            if user.attribute("depend").is_some_and(|name| is_old(name.trim())) {
+                self.layout.set(user, "depend", Some(new.as_str()));
+            }
+        }
+        let between = |c: char| c == ',' || c.is_whitespace();
+        for rule in [AFFINITY, ANTI_AFFINITY].into_iter().flat_map(|kind| kind.all(root)) {
+            let list = rule.attribute("vms").unwrap_or_default();
+            let renamed = list.split_inclusive(between).map(|part| match part.trim_end_matches(between) {
+                name if is_old(name) || is_old(&format!("vm:{name}")) => part.replacen(name, &listed(new.name()), 1),
+                _ => part.to_owned(),
+            });
+            let renamed: String = renamed.collect();
+            if renamed != list {
+                self.layout.set(rule, "vms", Some(&renamed));
+            }
+        }
         Ok(())
     }
 

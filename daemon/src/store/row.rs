@@ -72,6 +72,8 @@ pub(super) fn service(what: &What) -> Option<&str> {
         What::Request { request, .. } => request.service().map(|name| name.as_str()),
         What::Outcome { service, .. } | What::Observation { service, .. } => Some(service.as_str()),
         What::FoundDefinition { vm, .. }
+        | What::SetAside { vm, .. }
+        | What::Choices { vm, .. }
         | What::Disks { vm, .. }
         | What::Carried { vm, .. }
         | What::PutBack { vm, .. } => Some(vm.as_str()),

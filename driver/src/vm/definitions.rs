@@ -10,9 +10,14 @@
 //!
 //! What must never happen here: a change that an administrator made in libvirt is lost without a decision.
 
+mod changes;
+mod choices;
+
 use super::job::may_have_worked;
 use crate::Moment;
-use belay_config::definition::{VmDefinition, differ_only_in_disks, known_disks, with_cpu_of, with_known_disks};
+use belay_config::definition::{
+    VmDefinition, differ_only_in_disks, first_media, known_disks, with_cpu_of, with_drives_of, with_known_disks,
+};
 use belay_engine::work::{Assigned, AssignedDefinition, Assignments};
 use belay_proto::agent::{Answer, CallKind, DomainDefinition, Fault};
 use belay_proto::disks::KnownDisks;
@@ -54,6 +59,12 @@ pub(super) struct Definitions {
     written: BTreeMap<ServiceName, Written>,
     /// The definitions from files with which VMs were started here.
     files: BTreeMap<ServiceName, DefinitionText>,
+    /// What this host remembers of changes in libvirt.
+    changes: BTreeMap<ServiceName, changes::Memory>,
+    /// The texts for which this host has looked at libvirt's choices since it started their VMs.
+    learned: BTreeMap<ServiceName, DefinitionText>,
+    /// The VMs that libvirt here may still have under their former names.
+    to_rename: BTreeSet<ServiceName>,
     /// The last VM that a regular check looked at.
     checked: Option<ServiceName>,
     check_every: Duration,
@@ -72,7 +83,19 @@ impl Definitions {
         let changed = self.assignments.services.changed_since(&before.services);
         for assigned in changed.into_iter().filter(|assigned| is_kept(&self.kind, assigned)) {
             let name = &assigned.service;
-            let has_news = |own: &AssignedDefinition| own.define || own.found.is_some();
+            let own = |assigned: &Assigned| {
+                assigned.definition.as_ref().map(|own| (own.choices.clone(), own.former_name.clone()))
+            };
+            if before.services.get(name).and_then(own) != own(assigned) {
+                if assigned.definition.as_ref().is_some_and(|own| own.former_name.is_some()) {
+                    self.to_rename.insert(name.clone());
+                }
+                if let (Some((version, given, _)), false) = (self.written.get_mut(name), assigned.mine) {
+                    // libvirt here has made choices of its own.
+                    (*version, *given) = Default::default();
+                }
+            }
+            let has_news = |own: &AssignedDefinition| own.define || own.found.is_some() || own.former_name.is_some();
             let concerned = runs_here(assigned)
                 || self.defined.contains(name)
                 || assigned.definition.as_ref().is_some_and(has_news);
@@ -80,6 +103,11 @@ impl Definitions {
                 self.due.insert(name.clone());
             }
         }
+    }
+
+    /// Whether a domain is about to get its new name. A check would take it for another domain with the VM's UUID.
+    pub(super) fn renames(&self) -> bool {
+        self.to_rename.iter().any(|name| self.due.contains(name) || self.asked.as_ref() == Some(name))
     }
 
     /// The files of other VMs in the folders of these disks.
@@ -101,6 +129,7 @@ impl Definitions {
 
     /// A VM starts with this definition from a file.
     pub(super) fn read_from_file(&mut self, name: ServiceName, text: &str) {
+        self.changes.entry(name.clone()).or_default().starts_from_file = true;
         self.files.insert(name, text.into());
     }
 
@@ -160,7 +189,7 @@ impl Definitions {
         let Some(definition) = assigned.definition.as_ref() else { return Next::Nothing };
         match result {
             Ok(Answer::Definition(domain)) => {
-                let next = self.compare(&assigned, definition, &domain);
+                let next = self.examine(&assigned, definition, domain);
                 if let Next::Call(_) = next {
                     self.asked = Some(name);
                 }
@@ -170,6 +199,11 @@ impl Definitions {
                 self.refused.remove(&name);
                 let text = definition.text.clone().unwrap_or_default();
                 self.written.insert(name.clone(), (definition.version, text, None));
+                self.due.insert(name);
+                Next::Nothing
+            }
+            Ok(Answer::Renamed) => {
+                self.to_rename.remove(&name);
                 self.due.insert(name);
                 Next::Nothing
             }
@@ -185,35 +219,61 @@ impl Definitions {
         }
     }
 
-    /// The disks of a VM that runs here, unless the cluster knows them already.
+    /// The disks of a VM that runs here, unless the cluster knows them already. This takes the media of its first run out of
+    /// `domain`: they are no change.
     fn changed_disks(
         &self,
         assigned: &Assigned,
         own: &AssignedDefinition,
-        domain: &DomainDefinition,
+        domain: &mut DomainDefinition,
     ) -> Option<KnownDisks> {
         if !runs_here(assigned) {
             return None;
         }
-        let running = domain.running.as_ref()?;
+        let running = domain.running.as_mut()?;
         let before = own.disks.as_ref()?;
         let started_with = match own.in_file {
             true => self.files.get(&assigned.service),
             false => Some(own.started_with.as_ref().or(own.text.as_ref())?),
         };
-        let known = known_disks(started_with.map(|text| &**text), before, running, &domain.disks)?;
+        let mut known = known_disks(started_with.map(|text| &**text), before, running, &domain.disks)?;
+        if let Some(text) = started_with {
+            let media = first_media(text, before, running);
+            for disk in known.iter_mut().filter(|disk| media.contains(&disk.target)) {
+                (disk.was, disk.element) = (disk.now.clone(), None);
+            }
+            if let Some(without) = with_drives_of(text, running, &media) {
+                *running = without.into();
+            }
+        }
         (known != **before).then(|| known.into())
+    }
+
+    fn examine(&mut self, assigned: &Assigned, own: &AssignedDefinition, mut domain: DomainDefinition) -> Next {
+        let name = &assigned.service;
+        if let Some(disks) = self.changed_disks(assigned, own, &mut domain) {
+            return Next::Report(What::Disks { vm: name.clone(), disks });
+        }
+        if let Some(choices) = self.new_choices(assigned, own, &domain) {
+            return Next::Report(What::Choices { vm: name.clone(), choices });
+        }
+        if let (Some(former), Some(uuid)) = (&own.former_name, &assigned.uuid)
+            && self.to_rename.contains(name)
+        {
+            let (name, former) = (name.name().to_owned(), former.name().to_owned());
+            return Next::Call(CallKind::Rename { name, former, uuid: uuid.clone() });
+        }
+        self.compare(assigned, own, &domain)
     }
 
     fn compare(&mut self, assigned: &Assigned, own: &AssignedDefinition, domain: &DomainDefinition) -> Next {
         let name = &assigned.service;
-        if let Some(disks) = self.changed_disks(assigned, own, domain) {
-            return Next::Report(What::Disks { vm: name.clone(), disks });
-        }
         let is_old = domain.persistent.is_some() && !own.define && domain.extras(own.lists_are_old).is_none();
         let undefine = || CallKind::Undefine { name: name.name().to_owned(), lists: own.lists_are_old };
         if own.in_file {
-            return if is_old { Next::Call(undefine()) } else { Next::Nothing };
+            let found = self.changed_besides_file(assigned, own, domain);
+            let otherwise = if is_old { Next::Call(undefine()) } else { Next::Nothing };
+            return self.news(assigned, own, domain, found.as_ref()).map_or(otherwise, Next::Report);
         }
         if domain.persistent.is_none() {
             self.defined.remove(name);
@@ -235,6 +295,7 @@ impl Definitions {
         }
         if let (Some(text), Some(persistent), true) = (&own.text, &domain.persistent, own.define && !domain.autostart)
             && !self.written.contains_key(name)
+            && own.found.as_ref() != Some(persistent)
             && same(text, persistent)
         {
             // The agent defined it when it started the VM.
@@ -244,23 +305,19 @@ impl Definitions {
         let found =
             other_definition(own, domain, runs_here(assigned), written.and_then(|(_, _, words)| words.as_ref()));
         let words = written.and_then(|(_, _, words)| words.as_deref());
-        let found = found.map(|text| with_running_disks(text, words, domain.running.as_deref()));
+        let found =
+            found.map(|text| with_running_disks(text, words, domain.running.as_deref().or(own.text.as_deref())));
         let found = found.filter(|text| own.text.as_ref() != Some(text) && text.len() <= DefinitionText::MAX_BYTES);
-        let known = match (&own.found, &found) {
-            // The text of a running domain changes with its use of memory.
-            (Some(known), Some(found)) => known == found || domain.persistent.is_none() && same(known, found),
-            (known, found) => known.is_none() && found.is_none(),
-        };
-        if !known {
-            return Next::Report(What::FoundDefinition { vm: name.clone(), version: own.version, text: found });
+        let up_to_date =
+            written.is_some_and(|(version, _, words)| *version == own.version && *words == domain.persistent);
+        if let Some(news) = self.news(assigned, own, domain, found.as_ref()) {
+            return Next::Report(news);
         }
         if found.is_some() && !own.reverted {
             return Next::Nothing;
         }
         let Some(text) = &own.text else { return Next::Nothing };
         let domain_name = name.name().to_owned();
-        let up_to_date =
-            written.is_some_and(|(version, _, words)| *version == own.version && *words == domain.persistent);
         match &domain.persistent {
             Some(_) if is_old => Next::Call(undefine()),
             None if !own.define => Next::Nothing,
@@ -295,7 +352,10 @@ fn other_definition(
         // A host that was away has an old version. Nobody edits the definition of a VM on a host that does not run it.
         // One that lost the VM has the disks of that moment, of which the cluster knows what became.
         let left = || !own.define && texts().any(|text| same_apart_from_disks(text, persistent));
-        let old_version = written.is_none() && (own.define && !runs_here || means_the_same(persistent) || left());
+        let was_away = own.define && !runs_here && !own.ended_here;
+        let old_version = written.is_none()
+            && own.found.as_ref() != Some(persistent)
+            && (was_away || means_the_same(persistent) || left());
         let known = texts().chain(written).any(|text| text == persistent);
         if !known && !old_version {
             return Some(persistent.clone());

@@ -92,6 +92,11 @@ impl VmDriver {
         self.call_about_idle_vms();
         self.call_for_checks();
         self.out.extend(std::iter::from_fn(|| self.monitor.next_report()).map(VmAction::Report));
+        for action in &mut self.out {
+            if let VmAction::Call(Call { question: Question::Agent(what), .. }) = action {
+                self.definitions.add_choices(what);
+            }
+        }
         std::mem::take(&mut self.out)
     }
 
@@ -166,6 +171,9 @@ impl VmDriver {
                 self.agents.insert(uri.to_owned(), false);
             }
             NoticeKind::Event(AgentEvent::Redefined { name }) => return self.definitions.redefined(name),
+            NoticeKind::Event(AgentEvent::Replaced { name, before, now }) => {
+                return self.out.extend(self.definitions.replaced(name, before, now).map(VmAction::Report));
+            }
             NoticeKind::Event(AgentEvent::Connected) => self.definitions.look_at_all(),
             NoticeKind::Event(AgentEvent::Carried { name, part, carried }) => {
                 return self.local_state.changed(name, *part, carried.clone());
@@ -365,7 +373,10 @@ impl VmDriver {
 
     /// Goes on with the checks, unless VMs are being started here.
     fn call_for_checks(&mut self) {
-        if !self.starts.idle() || !self.agents.get(&self.settings.hypervisor).is_some_and(|up| *up) {
+        if !self.starts.idle()
+            || self.definitions.renames()
+            || !self.agents.get(&self.settings.hypervisor).is_some_and(|up| *up)
+        {
             return;
         }
         while let Some((run, step, uri, question)) = self.checks.next(&self.settings) {

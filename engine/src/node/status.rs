@@ -117,8 +117,9 @@ impl Node {
         let vm = &self.state().called(vm);
         self.state().service(vm)?;
         let Some(definition) = self.state().definition(vm) else { return Some(DefinitionReply::default()) };
-        let found = definition.found.iter().map(|(node, found)| FoundDefinition {
-            node: *node,
+        let reverted = definition.found.iter().filter(|(_, found)| found.reverted).map(|(node, found)| (*node, found));
+        let found = definition.undecided().chain(reverted).map(|(node, found)| FoundDefinition {
+            node,
             text: found.text.clone(),
             reverted: found.reverted,
         });

@@ -36,6 +36,8 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
         | What::Observation { .. }
         | What::Request { request: Request::Service(_), .. }
         | What::FoundDefinition { .. }
+        | What::SetAside { .. }
+        | What::Choices { .. }
         | What::Disks { .. }
         | What::Carried { .. }
         | What::PutBack { .. } => true,

@@ -2,10 +2,9 @@
 
 use crate::life::Phase;
 use crate::overview::Overview;
-use crate::state::definitions::Definitions;
+use crate::state::definitions::{Definitions, in_cluster};
 use crate::state::local_state::{AllLocalState, only_there};
 use crate::state::services::standstill::Standstill;
-use belay_proto::NodeId;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::text::{clean, word};
 
@@ -32,25 +31,27 @@ pub(super) fn renamed_alarms(overview: Overview<'_>) -> impl Iterator<Item = Ala
 
 /// What an administrator should decide about definitions.
 pub(super) fn definition_alarms(definitions: &Definitions, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
-    let found = definitions.iter().flat_map(|(vm, record)| {
-        let here = |id: &NodeId| overview.membership.is_present(*id);
-        let open = record.found.iter().filter(move |(id, found)| !found.reverted && here(id));
-        open.map(move |(id, found)| (vm, record, *id, found))
-    });
-    found.map(|(vm, record, id, found)| {
+    let found = definitions.iter().flat_map(|(vm, record)| record.undecided().map(move |found| (vm, record, found)));
+    found.filter_map(move |(vm, record, (id, found))| {
         let (place, name) = (overview.context.node_name(id), word(vm.name()));
-        let alarm = if record.text.is_none() {
-            AlarmKind::DefinitionMissing.alarm(format!(
+        let in_file = in_cluster(overview.context.cluster()?.services.get(vm)?).is_none();
+        let is_there = overview.membership.is_present(id) && record.found.get(&id) == Some(found);
+        let alarm = if record.text.is_none() && !in_file {
+            is_there.then(|| AlarmKind::DefinitionMissing.alarm(format!(
                 "the cluster has no definition of {vm}, and libvirt on {place} has one; take it with: belay vm adopt {name}"
-            ))
+            )))?
         } else {
+            let differences = if in_file { "its file lacks the change" } else { &found.differences };
+            let what = if is_there {
+                format!("libvirt on {place} has another definition of {vm} than the cluster")
+            } else {
+                format!("{vm} starts without a change that was made in libvirt on {place}")
+            };
             AlarmKind::DefinitionDiffers.alarm(format!(
-                "libvirt on {place} has another definition of {vm} than the cluster: {}. See belay vm diff {name}, \
-                 then belay vm adopt {name} or belay vm revert {name}",
-                found.differences
+                "{what}: {differences}. See belay vm diff {name}, then belay vm adopt {name} or belay vm revert {name}"
             ))
         };
-        alarm.on([place]).of([vm])
+        Some(alarm.on([place]).of([vm]))
     })
 }
 

@@ -51,8 +51,13 @@ impl State {
             );
             return self.answer(id, Code::Again, text);
         }
+        let renames = self.renames(definitions);
+        if let Some(why) = renames.iter().find_map(|rename| rename.refusal()) {
+            return self.answer(id, Code::Invalid, why);
+        }
         match self.take_config(text, definitions) {
             Ok(version) => {
+                renames.into_iter().for_each(|rename| self.finish_rename(by, rename));
                 for (vm, text) in definitions {
                     self.set_definition(vm, text, by);
                     if self.context.has(Rule::LocalStateFollows) {
@@ -122,7 +127,7 @@ impl State {
         nodes.iter().for_each(|node| self.membership.note_devices(*node, None));
         self.drop_removed(&nodes);
         if let Some(config) = self.context.cluster() {
-            self.definitions.drop_unused(config);
+            self.definitions.drop_unused(config, self.context.has(Rule::VmsComeBackAsTheyWere));
             self.local_state.drop_unused(config);
         }
         if services.iter().any(|(name, _)| !self.services.contains_key(name)) {

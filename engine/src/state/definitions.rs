@@ -5,6 +5,8 @@
 //! the one of a running VM for which the cluster has none.
 
 mod disks;
+mod rename;
+mod set_aside;
 
 use super::State;
 use super::journal::Cause;
@@ -15,6 +17,7 @@ use belay_config::Cluster;
 use belay_config::definition::VmDefinition;
 use belay_config::model::{Definition as Place, Service, Vm};
 
+use belay_proto::definition::Choices;
 use belay_proto::disks::KnownDisks;
 use belay_proto::history::EventName;
 use belay_proto::text::word;
@@ -43,13 +46,22 @@ pub struct Definition {
     /// When it came into force.
     pub since: Timestamp,
     /// The entry that put it there.
-    set: Index,
+    pub(crate) set: Index,
     /// The other definitions in libvirt, by host.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub found: BTreeMap<NodeId, FoundDefinition>,
     /// The VM's disks as they were last. Also if its definition is in a file.
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
     disks: KnownDisks,
+    /// The changes that libvirt has lost before an administrator decided about them, with their hosts. The newest is the first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub set_aside: Vec<(NodeId, FoundDefinition)>,
+    /// What libvirt chose where the definition leaves something open. Also if that is in a file.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub choices: Choices,
+    /// The name that libvirt on some hosts may still have for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_name: Option<ServiceName>,
 }
 
 /// A definition in libvirt that differs from the one in force.
@@ -98,14 +110,16 @@ impl Definitions {
     }
 
     /// Drops the texts of VMs that were removed, or whose definition is in a file now. The hosts keep all versions in files.
-    pub(super) fn drop_unused(&mut self, config: &Cluster) {
+    pub(super) fn drop_unused(&mut self, config: &Cluster, keeps_changes: bool) {
         for (name, record) in &mut self.records {
             let service = config.services.get(name);
-            if service.and_then(in_cluster).is_none() {
-                (record.text, record.found) = (None, BTreeMap::new());
+            let stays_in_file = keeps_changes && service.is_some() && record.text.is_none();
+            if service.and_then(in_cluster).is_none() && !stays_in_file {
+                (record.text, record.found, record.set_aside) = (None, BTreeMap::new(), Vec::new());
             }
             if service.is_none() {
                 record.disks = KnownDisks::default();
+                (record.choices, record.former_name) = (Choices::default(), None);
             }
         }
     }
@@ -168,12 +182,16 @@ impl State {
 
     /// An administrator decides for the text in force.
     pub(super) fn revert_definition(&mut self, id: &RequestId, by: &str, vm: &ServiceName) {
-        let record = self.definitions.records.get_mut(vm).filter(|record| !record.found.is_empty());
-        let Some(record) = record.filter(|record| record.text.is_some()) else {
+        let in_file = self.keeps_changes_besides_file(vm);
+        let can_revert = |record: &&mut Definition| {
+            !record.set_aside.is_empty() || !record.found.is_empty() && (record.text.is_some() || in_file)
+        };
+        let Some(record) = self.definitions.records.get_mut(vm).filter(can_revert) else {
             let reason = "no host has reported another definition than the one in force";
             return self.answer(id, Code::Success, reason);
         };
         record.found.values_mut().for_each(|found| found.reverted = true);
+        record.set_aside.clear();
         self.services.tell(vm);
         let text = format!("{by} decided to keep the definition in force");
         self.change(vm, |service| service.note(EventName::DefinitionReverted, text, Cause::Before));
@@ -189,9 +207,8 @@ impl State {
         text: Option<&DefinitionText>,
     ) {
         let present = self.definitions.records.get(vm).map_or(0, |record| record.version);
-        let Some(config) = self.context.cluster() else { return };
         // The host compares again when it knows the present version.
-        if version != present || text.is_some_and(|text| check(config, vm, text).is_err()) {
+        if version != present || text.is_some_and(|text| !self.can_be_found(vm, text)) {
             return;
         }
         let Some(text) = text else {
@@ -208,7 +225,8 @@ impl State {
         let place = self.context.node_name(from);
         let runs_there = self.services.get(vm).is_some_and(|record| record.phase == (Phase::Started { owner: from }));
         let in_force = self.definitions.text(vm);
-        if in_force.is_none() && runs_there {
+        let in_file = self.keeps_changes_besides_file(vm);
+        if in_force.is_none() && runs_there && !in_file {
             let version = self.set_definition(vm, text, &place);
             let note = format!("the cluster keeps its definition now, version {version}, as it runs on {place}");
             self.change(vm, |service| service.observe(from, EventName::DefinitionKept, note, Cause::Before));
@@ -217,12 +235,27 @@ impl State {
         let differences = in_force.map_or_else(String::new, |own| differences(own, text));
         let note = match in_force {
             Some(_) => format!("on {place}, libvirt has another definition: {differences}"),
+            None if in_file => format!("on {place}, libvirt has another definition than its file"),
             None => format!("libvirt on {place} has a definition, and the cluster has none"),
         };
         let found = FoundDefinition { text: text.clone(), differences, reverted: false };
-        self.definitions.records.entry(vm.clone()).or_default().found.insert(from, found);
+        let record = self.definitions.records.entry(vm.clone()).or_default();
+        record.set_aside.retain(|(host, older)| !older.is_same(&found, *host != from));
+        record.found.insert(from, found);
         self.services.tell(vm);
         self.change(vm, |service| service.observe(from, EventName::DefinitionDiffers, note, Cause::Before));
+    }
+
+    /// The host that runs a VM has looked at what libvirt chose for it.
+    pub(super) fn apply_choices(&mut self, from: NodeId, vm: &ServiceName, choices: &Choices) {
+        let bytes: usize = choices.iter().map(|(key, chosen)| key.len() + chosen.len()).sum();
+        if bytes <= DefinitionText::MAX_BYTES && self.services.get(vm).is_some_and(|record| record.ran_on == Some(from))
+        {
+            self.definitions.records.entry(vm.clone()).or_default().choices = choices.clone();
+            // Other hosts may lack this machine type or firmware.
+            self.checks.begin(&self.context);
+            self.services.tell(vm);
+        }
     }
 
     /// Puts a definition into force, and returns its version.
@@ -236,6 +269,7 @@ impl State {
         let runs_with_it = !self.context.has(Rule::NewDefinitionsAreNotRunning)
             && owner.and_then(|owner| record.found.get(&owner)).is_some_and(|found| found.text == *text);
         record.found.retain(|_, found| found.text != *text);
+        record.compare_set_aside(former.as_ref());
         let version = record.version;
         self.definitions.changed = self.context.index;
         self.checks.begin(&self.context);
@@ -265,6 +299,10 @@ pub(super) fn check(config: &Cluster, vm: &ServiceName, text: &DefinitionText) -
         let reason = format!("cluster.conf says where the definition of {vm} is (path or xmlfile), so that one counts");
         return Err((Code::Invalid, reason));
     }
+    check_text(vm, text)
+}
+
+fn check_text(vm: &ServiceName, text: &DefinitionText) -> Result<(), (Code, String)> {
     if text.len() > DefinitionText::MAX_BYTES {
         let reason = format!("the definition has {} bytes, and {} are allowed", text.len(), DefinitionText::MAX_BYTES);
         return Err((Code::Invalid, reason));
@@ -280,6 +318,6 @@ fn differences(own: &str, found: &str) -> String {
 
 belay_proto::since! {
     struct Definitions { FIRST: records, changed; }
-    struct Definition { FIRST: version, text, by, since, set, found; LOCAL_STATE: disks; }
+    struct Definition { FIRST: version, text, by, since, set, found; LOCAL_STATE: disks; V0_3: set_aside, choices, former_name; }
     struct FoundDefinition { FIRST: text, differences, reverted; }
 }

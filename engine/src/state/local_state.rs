@@ -69,6 +69,18 @@ impl AllLocalState {
         self.parts.get(name).is_some_and(|parts| parts.keys().any(|part| !part.precedes_start()))
     }
 
+    /// Whether other hosts may see the files of a VM's TPM.
+    pub(crate) fn has_shared_tpm(&self, name: &ServiceName) -> bool {
+        self.parts.get(name).and_then(|parts| parts.get(&Part::Tpm)).is_some_and(|tpm| tpm.storage.is_some())
+    }
+
+    /// Gives a VM the parts that it had under another name.
+    pub(super) fn take_over(&mut self, name: &ServiceName, parts: BTreeMap<Part, Carried>) {
+        for (part, carried) in parts {
+            self.set(name, part, Some(carried), MAX_BYTES);
+        }
+    }
+
     /// Replaces a part, and returns the former one. If all parts have more bytes than this, the new one stays on its host.
     fn set(&mut self, name: &ServiceName, part: Part, carried: Option<Carried>, at_most: usize) -> Option<Carried> {
         let older = self.older.get(name).and_then(|older| older.get(&part)).map_or(0, |files| files.text().len());

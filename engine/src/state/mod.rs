@@ -177,6 +177,8 @@ impl State {
             What::FoundDefinition { vm, version, text } => {
                 self.apply_found_definition(entry.from, vm, *version, text.as_ref());
             }
+            What::SetAside { vm, text } => self.apply_set_aside(entry.from, vm, text.as_ref()),
+            What::Choices { vm, choices } => self.apply_choices(entry.from, vm, choices),
             What::Disks { vm, disks } => self.apply_disks(entry.from, vm, disks),
             What::Carried { vm, epoch, part, carried } => {
                 self.apply_carried(entry.from, vm, *epoch, *part, carried.as_ref());

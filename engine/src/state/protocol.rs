@@ -33,6 +33,9 @@ impl State {
             self.services.guess_where_they_ran();
             self.services.mark_all_told();
         }
+        if gains(Rule::VmsComeBackAsTheyWere) {
+            self.services.mark_all_told();
+        }
         self.context.protocol = known;
         self.services.follow(&self.context);
         if gains(Rule::ServicesRun) {

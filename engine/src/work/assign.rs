@@ -185,7 +185,7 @@ fn assigned(
         paused: record.standstill().is_some(),
         agent_uri: service.and_then(|service| service.kind.agent_uri()).cloned(),
         uuid: record.uuid.clone(),
-        definition: vms::assigned_definition(state.definitions(), me, name, record, service),
+        definition: vms::assigned_definition(state, me, name, record, service),
         local_state: vms::assigned_local_state(state.local_state(), state.overview(), me, name, record, service),
         tree: AssignedTree::of(me, name, record),
     }

@@ -220,6 +220,14 @@ pub struct AssignedDefinition {
     pub found: Option<DefinitionText>,
     /// Whether an administrator decided against that one.
     pub reverted: bool,
+    /// Whether the cluster keeps the changes that libvirt loses.
+    pub sets_aside: bool,
+    /// Whether the VM ended on this host with the version in force. Another text in libvirt is then no older version.
+    pub ended_here: bool,
+    /// What libvirt chose where the definition leaves something open; none before protocol 12.
+    pub choices: Option<belay_proto::definition::Choices>,
+    /// The name that libvirt may still have for it.
+    pub former_name: Option<ServiceName>,
 }
 
 /// Everything that this host's drivers need from the state. A copy costs little.

@@ -3,6 +3,7 @@
 use super::{AssignedDefinition, AssignedLocalState};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
+use crate::state::State;
 use crate::state::context::Context;
 use crate::state::definitions::{Definitions, in_cluster};
 use crate::state::local_state::{AllLocalState, knows_snapshots};
@@ -15,38 +16,53 @@ use belay_proto::{DefinitionText, NodeId, ServiceName};
 
 /// What a host must know of a VM's definition; none if the cluster does not keep it.
 pub(super) fn assigned_definition(
-    definitions: &Definitions,
+    state: &State,
     me: NodeId,
     name: &ServiceName,
     service: &ServiceRecord,
     configured: Option<&Service>,
 ) -> Option<AssignedDefinition> {
+    let (vm, definitions, context) = (configured?.kind.vm()?, state.definitions(), state.overview().context);
     let define = service.ran_on == Some(me) || service.phase.may_run_on(me);
-    let disks = service.ran_on.map(|_| definitions.disks(name));
-    let lists_are_old = !define && service.snapshots_on.is_some_and(|host| host != me);
-    let Some(vm) = in_cluster(configured?) else {
-        // libvirt keeps a copy of the file's text where the VM ran last, and nowhere else. But a file of libvirt's own stays on all
-        // hosts.
-        service.ran_on?;
-        let vm = configured?.kind.vm()?;
-        let define = define || vm.definition.is_in_libvirt(name.name());
-        let lists_are_old = lists_are_old && !define;
-        let in_file =
-            AssignedDefinition { in_file: true, define, lists_are_old, disks, ..AssignedDefinition::default() };
-        return Some(in_file);
-    };
     let record = definitions.get(name);
     let found = record.and_then(|record| record.found.get(&me));
-    Some(AssignedDefinition {
+    let sets_aside = context.has(Rule::VmsComeBackAsTheyWere);
+    let own = AssignedDefinition {
         version: record.map_or(0, |record| record.version),
-        text: record.and_then(|record| record.text.clone()),
-        started_with: service.started_with.clone(),
-        lists_are_old,
-        in_file: false,
-        disks,
-        define: vm.define || define,
+        lists_are_old: !define && service.snapshots_on.is_some_and(|host| host != me),
+        disks: service.ran_on.map(|_| definitions.disks(name)),
         found: found.map(|found| found.text.clone()),
         reverted: found.is_some_and(|found| found.reverted),
+        define,
+        sets_aside,
+        choices: sets_aside.then(|| record.map(|record| record.choices.clone()).unwrap_or_default()),
+        ..AssignedDefinition::default()
+    };
+    if in_cluster(configured?).is_none() {
+        // libvirt keeps a copy of the file's text where the VM ran last, and nowhere else. But a file of libvirt's own stays on all
+        // hosts, and has each change.
+        service.ran_on?;
+        if vm.definition.is_in_libvirt(name.name()) {
+            return Some(AssignedDefinition {
+                in_file: true,
+                define: true,
+                lists_are_old: false,
+                sets_aside: false,
+                ..own
+            });
+        }
+        return Some(AssignedDefinition { in_file: true, ..own });
+    }
+    // When a migration or a start fails on a host without a definition, libvirt deletes the TPM.
+    let shares_tpm = context.has(Rule::SharedTpmsAreDefinedEverywhere) && state.local_state().has_shared_tpm(name);
+    let had_it = service.started_with.is_none() && record.is_some_and(|record| record.set < service.decided);
+    Some(AssignedDefinition {
+        text: record.and_then(|record| record.text.clone()),
+        started_with: service.started_with.clone(),
+        define: vm.define || define || shares_tpm,
+        ended_here: sets_aside && had_it && service.ran_on == Some(me) && service.phase.owner().is_none(),
+        former_name: record.and_then(|record| record.former_name.clone()),
+        ..own
     })
 }
 

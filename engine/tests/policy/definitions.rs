@@ -5,9 +5,11 @@ use belay_config::definition::with_known_disks;
 use belay_engine::state::State;
 use belay_engine::work::{Assigned, AssignedDefinition, WorkKind};
 use belay_proto::control::Verdict;
+use belay_proto::definition::Choices;
 use belay_proto::disks::{DiskFacts, KnownDisk, KnownDisks};
 use belay_proto::entry::{ClusterRequest, ServiceRequest, What, WorkOutcome};
-use belay_proto::{Code, DefinitionText, NodeId, ServiceName, Size};
+use belay_proto::local_state::{Carried, Part};
+use belay_proto::{Code, DefinitionText, NodeId, ServiceName, ServiceState, Size};
 use std::collections::BTreeMap;
 
 fn xml(memory: u32) -> DefinitionText {
@@ -320,4 +322,71 @@ fn a_host_that_reads_a_file_learns_which_disks_the_vm_had_last() {
     let start = work.iter().find_map(|work| if let WorkKind::Start(vm) = &work.what { Some(vm) } else { None });
     let had = &start.unwrap().local_state;
     assert_eq!((had.ran_here, &had.disks), (false, &disk("/a", "/a.snap")));
+}
+
+fn undecided(cluster: &Cluster) -> Vec<DefinitionText> {
+    cluster.state.definition(&a()).unwrap().undecided().map(|(_, found)| found.text.clone()).collect()
+}
+
+#[test]
+fn a_change_that_libvirt_has_lost_is_an_alarm_until_it_is_adopted_or_reverted() {
+    for mut cluster in [cluster().started_on(ONE), Cluster::new().started_on(ONE)] {
+        let version = told(&cluster.state, ONE).version;
+        found(&mut cluster, ONE, version, Some(xml(2)));
+        cluster.apply(ONE, What::SetAside { vm: a(), text: None });
+        assert!(cluster.alarm_texts()[0].starts_with("vm:a starts without a change"), "{:?}", cluster.alarm_texts());
+        cluster.apply(ONE, What::SetAside { vm: a(), text: Some(xml(3)) });
+        assert_eq!(undecided(&cluster), [xml(3), xml(2)]);
+        if version > 0 {
+            define(&mut cluster, xml(3), version);
+            assert_eq!(undecided(&cluster), [xml(2)]);
+        }
+        found(&mut cluster, ONE, version * 2, Some(xml(4)));
+        asks(&mut cluster, ClusterRequest::RevertDefinition { vm: a() });
+        cluster.apply(ONE, What::SetAside { vm: a(), text: None });
+        assert_eq!(cluster.alarm_texts(), [""; 0], "also if the report crosses the decision");
+    }
+}
+
+#[test]
+fn the_change_of_a_lost_host_stays_an_alarm_and_gets_the_newer_disks() {
+    let changed = |file| DefinitionText::from(on(file).replace("'MiB'>1<", "'MiB'>2<"));
+    let mut cluster = cluster();
+    define(&mut cluster, on("/a"), 1);
+    let mut cluster = cluster.started_on(ONE);
+    found(&mut cluster, ONE, 2, Some(changed("/a")));
+    cluster.view(&[TWO, THREE]);
+    cluster.pass(10).fenced(ONE, 1);
+    let owner = cluster.record().phase.owner().unwrap();
+    cluster.ends(owner, WorkOutcome::Started);
+    assert!(cluster.alarm_texts().iter().any(|alarm| alarm.contains("2 MiB of memory instead of 1")));
+    cluster.apply(owner, What::Disks { vm: a(), disks: disk("/a", "/a.snap") });
+    assert_eq!(undecided(&cluster), [changed("/a.snap")]);
+    define(&mut cluster, on("/moved"), 3);
+    assert_eq!(undecided(&cluster), [changed("/moved")]);
+}
+
+#[test]
+fn a_renamed_vm_stays_disabled_and_keeps_what_the_cluster_knows_of_it() {
+    let mut cluster = cluster();
+    define(&mut cluster, with_the_uuid("a"), 1);
+    let mut cluster = cluster.started_on(TWO);
+    let choices = Choices::new([("machine pc".to_owned(), "pc-i440fx-7.2".to_owned())].into());
+    cluster.apply(TWO, What::Choices { vm: a(), choices: choices.clone() });
+    cluster.apply(ONE, What::Choices { vm: a(), choices: Choices::default() });
+    let carried = Some(Carried { files: Ok("keys".to_owned().into()), storage: Some("shared".to_owned()) });
+    assert!(!told(&cluster.state, THREE).define);
+    let epoch = cluster.record().epoch;
+    cluster.apply(TWO, What::Carried { vm: a(), epoch, part: Part::Tpm, carried: carried.clone() });
+    assert!(told(&cluster.state, THREE).define, "a failed migration to that host would delete the TPM");
+    cluster.ask(ServiceRequest::Disable { service: a() });
+    cluster.ends(TWO, WorkOutcome::Stopped);
+
+    configure(&mut cluster, ("<vm name=\"a\"", "<vm name=\"shop\""), Some(with_the_uuid("shop")));
+    let services = cluster.state.assignments(TWO, cluster.state.index()).services;
+    let shop = services.get(&ServiceName::vm("shop").unwrap()).unwrap().clone();
+    let own = shop.definition.unwrap();
+    assert_eq!((shop.state, own.choices, own.former_name), (ServiceState::Disabled, Some(choices), Some(a())));
+    assert_eq!(shop.local_state.unwrap().carried.get(&Part::Tpm), carried.as_ref());
+    assert_eq!(cluster.alarm_texts(), [""; 0]);
 }

@@ -137,7 +137,7 @@ Vm {
         "libvirt has one on a host. Let the cluster take it."
     DefinitionDiffers "definition-differs" "libvirt has another definition of a VM than the cluster"
         ["belay vm diff SERVICE", "belay vm adopt SERVICE", "belay vm revert SERVICE"]
-        "An administrator changed the VM with `virsh`. Look at the difference, then take the change or drop it."
+        "An administrator changed the VM with `virsh`. Look at the difference, then take the change or drop it. Until then the VM starts without it."
 }
 Host {
     HostNetwork "host-network" "A host has trouble with a network for guests" ["HOST: ip link"]

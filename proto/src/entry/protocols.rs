@@ -20,7 +20,8 @@ crate::since! {
         LOCAL_STATE: Disks { vm, disks }, Carried { vm, epoch, part, carried }, PutBack { vm, epoch, trouble };
         ELECTORATE: VotesStored { changed };
         POWER: WatchdogOutdated { asked }, WallClock { ahead };
-        V0_3: Unprotected { domains }, Uuids { vms }, Health(report), Networks(domains), TapPutBack(tap);
+        V0_3: Unprotected { domains }, Uuids { vms }, Health(report), Networks(domains), TapPutBack(tap),
+            SetAside { vm, text }, Choices { vm, choices };
         NEXT: #[cfg(feature = "next-protocol")] Greeting;
     }
     enum Departure { FIRST: Keep, Stop, ShutDown, RingStops; }

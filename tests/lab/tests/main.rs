@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod console;
+mod definitions;
 mod fencing;
 mod host_health;
 mod hosts;
@@ -29,6 +30,7 @@ fn main() -> ExitCode {
         release::tests(),
         services::tests(),
         host_health::tests(),
+        definitions::tests(),
         console::tests(),
         real_cluster::tests(),
         new_user::tests(),

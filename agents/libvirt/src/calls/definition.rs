@@ -98,6 +98,19 @@ pub(super) fn define_without_autostart(connect: &Connect, xml: &str) -> Result<D
     Ok(domain)
 }
 
+pub(super) fn rename(
+    context: &Context,
+    open_call: &Arc<OpenCall>,
+    name: &str,
+    former: &str,
+    uuid: &str,
+) -> Result<Answer, Fault> {
+    // A new VM may have the former name by now.
+    let rename = |domain: Domain| if domain.uuid_string()? == uuid { domain.rename(name, 0).map(drop) } else { Ok(()) };
+    context.session(open_call)?.look_up(former, rename)?;
+    Ok(Answer::Renamed)
+}
+
 pub(super) fn undefine(context: &Context, open_call: &Arc<OpenCall>, name: &str, lists: bool) -> Result<Answer, Fault> {
     let session = context.session(open_call)?;
     let Some(domain) = session.look_up(name, Ok)? else { return Ok(Answer::Undefined) };

@@ -2,17 +2,20 @@
 //!
 //! The answer is libvirt's result. The daemon must list the domains at both ends to learn where the domain runs.
 
-use super::context::Context;
+use super::context::{Context, Session};
 use super::faults::failed;
-use super::restore_metadata;
 use super::standstill::wake;
+use super::{definition, needs, restore_metadata};
 use crate::dispatcher::OpenCall;
+use crate::link::keep_alive;
 use crate::native;
+use belay_config::definition::{VmDefinition, with_accepted_firmware};
 use belay_proto::agent::{Answer, Fault, FaultKind};
 use belay_proto::local_state::Carried;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use virt::connect::Connect;
 use virt::domain::{Domain, MigrateParameters};
 use virt::error::ErrorNumber;
 
@@ -43,6 +46,7 @@ pub(super) fn migrate(
     // QEMU wakes a sleeping guest when it moves. If libvirt hears of that too late, it waits for ever, and the guest hangs.
     wake(open_call, &active, name)?;
     let process = context.domains.emulator(name, &active.uuid).map(|emulator| emulator.process);
+    prepare_target(&session, name, &active.domain, target.to)?;
     let mut flags = flags(target);
     if session.ask("reading the domain", |_| active.domain.is_persistent())? {
         flags |= virt_sys::VIR_MIGRATE_PERSIST_DEST | virt_sys::VIR_MIGRATE_UNDEFINE_SOURCE;
@@ -66,6 +70,37 @@ pub(super) fn migrate(
         return Err(failed(format!("libvirt has moved {name}, but its process still runs here; check both hosts")));
     }
     Ok(Answer::Migrated)
+}
+
+/// Makes the domain's networks and pools ready at the target.
+///
+/// If its TPM is on shared storage, this also defines it there. When a migration fails, libvirt 9 deletes the TPM of a domain that has
+/// no definition at the target, although the guest still uses it at the source.
+fn prepare_target(session: &Session<'_>, name: &str, domain: &Domain, to: &str) -> Result<(), Fault> {
+    let flags = virt_sys::VIR_DOMAIN_XML_MIGRATABLE | virt_sys::VIR_DOMAIN_XML_SECURE;
+    let xml = session.ask("reading the definition", |_| domain.xml_desc(flags | virt_sys::VIR_DOMAIN_XML_INACTIVE))?;
+    let Ok(own) = VmDefinition::read(&xml) else { return Ok(()) };
+    let shares_tpm = session.context.domains.local_state.as_ref().is_some_and(|files| files.shares_tpm(name));
+    if !shares_tpm && needs::networks(&own).next().is_none() && own.needed_disks().all(|disk| disk.kind != "volume") {
+        return Ok(());
+    }
+    let prepared = session.open_call.in_libvirt("preparing the target", || {
+        let target = Connect::open(Some(to))?;
+        keep_alive(&target);
+        needs::prepare(&target, &own, |_| false);
+        if shares_tpm && definition::persistent(&target, name)?.is_none() {
+            definition::define_without_autostart(&target, &with_accepted_firmware(&xml).unwrap_or(xml))?;
+        }
+        Ok::<(), virt::error::Error>(())
+    })?;
+    match prepared {
+        Err(error) if shares_tpm => Err(failed(format!(
+            "{name} cannot be defined at the target, so a failed migration could delete its TPM: {}",
+            error.message()
+        ))),
+        // Otherwise the migration says what is wrong.
+        _ => Ok(()),
+    }
 }
 
 fn flags(target: &Target<'_>) -> u32 {

@@ -9,6 +9,7 @@ mod disks;
 mod faults;
 mod list;
 mod migrate;
+mod needs;
 mod restore_metadata;
 mod standstill;
 mod start;
@@ -39,6 +40,7 @@ pub(crate) fn carry_out(context: &Context, what: &CallKind, open_call: &Arc<Open
         CallKind::Definition { name } => definition::read(context, open_call, name),
         CallKind::Define { name, xml } => definition::define(context, open_call, name, xml),
         CallKind::Undefine { name, lists } => definition::undefine(context, open_call, name, *lists),
+        CallKind::Rename { name, former, uuid } => definition::rename(context, open_call, name, former, uuid),
         CallKind::Check { name, xml, kept_by_libvirt, disks } => {
             check::check(context, open_call, &Candidate { name, xml, kept_by_libvirt: *kept_by_libvirt, disks })
         }

@@ -10,14 +10,15 @@
 
 use super::context::{Active, Context, Session};
 use super::faults::{failed, refused, unless_missing};
-use super::{definition, disks};
+use super::{definition, disks, needs};
 use crate::dispatcher::OpenCall;
 use crate::log::log;
 use crate::native;
 use belay_config::definition::VmDefinition;
-use belay_proto::agent::{Answer, DomainState, Fault};
+use belay_proto::agent::{AgentEvent, Answer, DomainState, Fault};
 use belay_proto::local_state::LocalState;
 use belay_proto::text::word;
+use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -48,6 +49,9 @@ pub(super) fn start(context: &Context, open_call: &Arc<OpenCall>, vm: &Vm<'_>) -
         let Some(active) = session.active(name)? else {
             refuse_unknown_process(context, name)?;
             refuse_renamed(&session, &definition)?;
+            if released.is_none() {
+                prepare(&session, &definition)?;
+            }
             disks::check(&context.paths, &definition, vm.local_state)?;
             let patient = released.get_or_insert_with(Instant::now).elapsed() < RELEASE_WITHIN;
             if let Some(local_state) = &context.domains.local_state {
@@ -80,6 +84,15 @@ pub(super) fn start(context: &Context, open_call: &Arc<OpenCall>, vm: &Vm<'_>) -
         }
         thread::sleep(RETRY_AFTER);
     }
+}
+
+fn prepare(session: &Session<'_>, definition: &VmDefinition) -> Result<(), Fault> {
+    let is_missing = |path: &Path| {
+        let own = path.to_owned();
+        session.context.paths.within_time(path, move || own.exists()) == Some(false)
+    };
+    let prepare = || needs::prepare(session.connection.connect(), definition, is_missing);
+    session.open_call.in_libvirt("starting its networks and pools", prepare)
 }
 
 fn is_dying(context: &Context, name: &str, active: &Active) -> bool {
@@ -163,7 +176,7 @@ fn define(session: &Session<'_>, vm: &Vm<'_>) -> Result<Result<Domain, Error>, F
         Ok(known) => (vm.xml.to_owned(), known),
         Err(error) => return Ok(Err(error)),
     };
-    if let Some((uuid, persistent)) = known {
+    if let Some((uuid, persistent)) = &known {
         if vm.local_state.ran_here {
             xml = disks::with_newer_disks(&context.paths, &xml, persistent.as_str(), &vm.local_state.disks)
                 .unwrap_or(xml);
@@ -174,7 +187,21 @@ fn define(session: &Session<'_>, vm: &Vm<'_>) -> Result<Result<Domain, Error>, F
         }
     }
     let xml = disks::with_present_chains(&context.paths, &xml).unwrap_or(xml);
-    open_call.in_libvirt("defining the domain", || definition::define_without_autostart(connect, &xml))
+    open_call.in_libvirt("defining the domain", || {
+        let domain = definition::define_without_autostart(connect, &xml)?;
+        if let Some((_, before)) = known
+            && let Ok(now) = domain.xml_desc(virt_sys::VIR_DOMAIN_XML_INACTIVE | virt_sys::VIR_DOMAIN_XML_SECURE)
+            && now != before
+        {
+            // This may be the only copy of what an administrator changed a moment ago.
+            context.domains.send(AgentEvent::Replaced {
+                name: vm.name.to_owned(),
+                before: before.into(),
+                now: now.into(),
+            });
+        }
+        Ok(domain)
+    })
 }
 
 /// Starts the domain. Unless it `resumes`, the memory that `virsh managedsave` stored can be older than the disks.

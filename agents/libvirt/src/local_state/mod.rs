@@ -20,6 +20,7 @@ mod links;
 pub(crate) mod metadata;
 mod reading;
 mod restore;
+mod tpm_file;
 
 use crate::file_watch::FileWatch;
 use crate::log::log;
@@ -70,6 +71,8 @@ struct Known {
     arrives: bool,
     /// It had no TPM before this start.
     new_tpm: bool,
+    /// A thread reads its TPM regularly.
+    is_polled: bool,
 }
 
 impl LocalStateFiles {
@@ -128,7 +131,7 @@ impl LocalStateFiles {
         }
     }
 
-    fn changed(&self, path: &Path) {
+    fn changed(self: &Arc<Self>, path: &Path) {
         match self.folders.what_changed(path) {
             Change::Definition(name) => {
                 if path.starts_with(&self.folders.defined) {
@@ -172,7 +175,7 @@ impl LocalStateFiles {
     }
 
     /// Finds out where the domain has its files, and reads them.
-    pub(crate) fn look_at(&self, name: &str) {
+    pub(crate) fn look_at(self: &Arc<Self>, name: &str) {
         let Some(domain) = self.folders.definition(name) else {
             if !self.folders.has(name) {
                 lock(&self.domains).remove(name);
@@ -195,11 +198,20 @@ impl LocalStateFiles {
         for part in known.locations.keys().copied().collect::<Vec<Part>>() {
             self.tell_files(name, &mut known, part);
         }
+        if domain.tpm.is_some_and(|tpm| tpm.in_file) && !known.is_polled {
+            known.is_polled = self.poll_tpm(name);
+        }
         let lists_are_told = known.told.contains_key(&Part::Snapshots);
         drop(known);
         if !lists_are_told {
             self.tell_lists(name);
         }
+    }
+
+    /// Whether other hosts may see the files of a domain's TPM.
+    pub(crate) fn shares_tpm(&self, name: &str) -> bool {
+        let location = self.folders.definition(name).and_then(|domain| self.folders.tpm(&domain));
+        location.is_some_and(|location| same_storage::shared_identity(&self.paths, &location).is_some())
     }
 
     /// Tells the daemon what a domain had at its end, unless it knows. Other hosts start the domain from it.
@@ -216,13 +228,17 @@ impl LocalStateFiles {
     }
 
     fn tell_files(&self, name: &str, known: &mut Known, part: Part) {
-        let (Some(location), last) = (known.locations.get(&part).cloned(), known.read.get(&part).cloned()) else {
+        let (Some(location), mut last) = (known.locations.get(&part).cloned(), known.read.get(&part).cloned()) else {
             return;
         };
         if known.arrives {
             return;
         }
         if part == Part::Tpm {
+            if known.is_polled {
+                // Its time says nothing.
+                last = None;
+            }
             known.new_tpm &= !self.folders.runs(name);
             if known.new_tpm {
                 // libvirt is making it, and it has no certificates yet. Another host would keep it so.

@@ -87,9 +87,10 @@ impl LocalStateFiles {
                     // As libvirt creates them: the TPM's own user can enter the outer one.
                     create_folder(location, 0o711)?;
                     create_folder(&folder, 0o700)?;
-                    write(&folder.join(&name), &content)
+                    write(&folder.join(&name), &content, None)
                 }
-                _ => write(location, &content),
+                Some(_) if part == Part::Tpm => write(location, &content, self.swtpm_user()),
+                _ => write(location, &content, None),
             }
         };
         replace().map_err(|error: io::Error| format!("{}: {error}", location.display()))
@@ -133,13 +134,17 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes a file that only its owner can read, all or nothing. libvirt gives it to the user of the emulator.
-fn write(path: &Path, content: &[u8]) -> io::Result<()> {
+/// Writes a file that only its owner can read, all or nothing. Without a `user`, libvirt gives it to that of the emulator.
+fn write(path: &Path, content: &[u8], user: Option<u32>) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
     create_folder(folder, 0o711)?;
     // libvirt does not, if its configuration says `dynamic_ownership = 0`.
     let owner = folder.metadata()?;
-    file::replace(path, content, Access { user: Some(owner.uid()), group: Some(owner.gid()), ..Access::PRIVATE })
+    file::replace(
+        path,
+        content,
+        Access { user: user.or(Some(owner.uid())), group: Some(owner.gid()), ..Access::PRIVATE },
+    )
 }
 
 fn with_end(path: &Path, end: &str) -> PathBuf {

@@ -60,6 +60,8 @@ pub(crate) enum Stopped {
     Migrated,
     /// An administrator saved it.
     Saved,
+    /// An administrator reverts it to a snapshot. If the guest ran then, a new process follows.
+    Reverted,
     /// Destroyed, crashed, failed.
     Otherwise,
 }
@@ -319,6 +321,7 @@ fn lifecycle(event: u32, detail: u32) -> Option<Change> {
                 virt_sys::VIR_DOMAIN_EVENT_STOPPED_SHUTDOWN => Stopped::Shutdown,
                 virt_sys::VIR_DOMAIN_EVENT_STOPPED_MIGRATED => Stopped::Migrated,
                 virt_sys::VIR_DOMAIN_EVENT_STOPPED_SAVED => Stopped::Saved,
+                virt_sys::VIR_DOMAIN_EVENT_STOPPED_FROM_SNAPSHOT => Stopped::Reverted,
                 _ => Stopped::Otherwise,
             },
         }),

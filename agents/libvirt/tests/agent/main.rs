@@ -6,6 +6,7 @@
 mod agent;
 mod by_hand;
 mod check;
+mod choices;
 mod definitions;
 mod embedded;
 mod guest;
@@ -18,3 +19,4 @@ mod protocol;
 mod standstill;
 mod start_stop;
 mod takeover;
+mod tpm_files;

@@ -3,14 +3,13 @@
 use super::definition::Vm;
 use super::validation;
 use crate::shared::config::change::{self, Approval, Change, Definitions, InForce, Outcome};
-use crate::shared::config::edits::{Setting, set};
+use crate::shared::config::edits::Setting;
 use crate::shared::config::findings::read;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::call;
 use crate::shared::request::run_for_cluster;
-use belay_config::Cluster;
 use belay_config::definition::VmDefinition;
-use belay_config::edit::{Edit, Subject};
+use belay_config::edit::Edit;
 use belay_config::model::Definition;
 use belay_proto::agent::DomainDefinition;
 use belay_proto::control::DomainParameters;
@@ -125,23 +124,15 @@ pub(super) fn define(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let text = from_file(socket, vm.name(), file, console)?;
-    if names_a_file(&InForce::ask(socket)?.cluster, vm) {
-        let none = |setting: &str| (setting.to_owned(), String::new());
-        let edits = set(&Subject::Vm(vm.name().to_owned()), vec![none("path"), none("xmlfile")]);
-        let definitions = Definitions::from([(vm.clone(), change::Definition { text, runs_here: false })]);
-        let change = Change { definitions, ..InForce::ask(socket)?.edited(&edits)? };
-        return change::make(socket, change, approval, console).map(Outcome::status);
+    let own = Vm { vm: vm.clone(), socket };
+    if own.place()? != Definition::InCluster {
+        return own.define_instead_of_file(text, approval, console);
     }
-    let present = Vm { vm: vm.clone(), socket }.present()?;
+    let present = own.present()?;
     if approval.dry_run {
         console.print(&format!("{} can be version {} of its definition\n", file.display(), present.version + 1))?;
         return Ok(0);
     }
     let request = ClusterRequest::Define { vm: vm.clone(), text, replaces: present.version };
     run_for_cluster(socket, request.into(), console)
-}
-
-fn names_a_file(cluster: &Cluster, vm: &ServiceName) -> bool {
-    let vm = cluster.services.get(vm).and_then(|service| service.kind.vm());
-    vm.is_some_and(|vm| vm.definition != Definition::InCluster)
 }

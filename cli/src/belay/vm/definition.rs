@@ -1,7 +1,9 @@
 //! `belay vm show`, `diff`, `adopt`, `revert`, `edit` and `history`: the definition that the cluster keeps of a VM.
 
 use super::validation;
+use crate::shared::config::change::{self, Approval, Change, Definitions, InForce, Outcome};
 use crate::shared::config::difference::{Named, print_difference};
+use crate::shared::config::edits::set;
 use crate::shared::config::history;
 use crate::shared::config::versions::Versions;
 use crate::shared::config::{editor, findings};
@@ -11,10 +13,13 @@ use crate::shared::names::member_name;
 use crate::shared::request::run_for_cluster;
 use crate::shared::submit::new_id;
 use belay_config::definition::VmDefinition;
+use belay_config::edit::Subject;
+use belay_config::model::Definition;
 use belay_proto::control::{DefinitionParameters, DefinitionReply, FoundDefinition};
 use belay_proto::entry::ClusterRequest;
 use belay_proto::text::word;
 use belay_proto::{DefinitionText, ServiceName};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -27,6 +32,27 @@ pub(super) struct Vm<'a> {
 impl Vm<'_> {
     pub(super) fn present(&self) -> Result<DefinitionReply, Failure> {
         call(self.socket, &DefinitionParameters { vm: self.vm.clone() })
+    }
+
+    /// Where `cluster.conf` says that its definition is.
+    pub(super) fn place(&self) -> Result<Definition, Failure> {
+        let cluster = InForce::ask(self.socket)?.cluster;
+        let vm = cluster.services.get(&self.vm).and_then(|service| service.kind.vm());
+        Ok(vm.map_or(Definition::InCluster, |vm| vm.definition.clone()))
+    }
+
+    /// From now on the cluster keeps the definition of a VM that had `path` or `xmlfile`.
+    pub(super) fn define_instead_of_file(
+        &self,
+        text: DefinitionText,
+        approval: Approval,
+        console: &mut Console,
+    ) -> Result<u8, Failure> {
+        let none = |setting: &str| (setting.to_owned(), String::new());
+        let edits = set(&Subject::Vm(self.vm.name().to_owned()), vec![none("path"), none("xmlfile")]);
+        let definitions = Definitions::from([(self.vm.clone(), change::Definition { text, runs_here: false })]);
+        let change = Change { definitions, ..InForce::ask(self.socket)?.edited(&edits)? };
+        change::make(self.socket, change, approval, console).map(Outcome::status)
     }
 
     /// A version, or the one in force, with its number.
@@ -58,8 +84,13 @@ impl Vm<'_> {
         }
         let (_, status) = ask(self.socket, console)?;
         let present = self.present()?;
-        let own = present.text.clone().unwrap_or_default();
-        let in_force = format!("version {}", present.version);
+        let in_file = || {
+            let files = self.place().ok()?.files(self.vm.name());
+            files.iter().find_map(|file| Some((file.display().to_string(), findings::read(file).ok()?.into())))
+        };
+        let in_file = if present.text.is_none() && !present.found.is_empty() { in_file() } else { None };
+        let (in_force, own): (String, DefinitionText) = in_file
+            .unwrap_or_else(|| (format!("version {}", present.version), present.text.clone().unwrap_or_default()));
         for found in &present.found {
             let place = format!("libvirt on {}", member_name(&status, found.node));
             let words = match (VmDefinition::read(&own), VmDefinition::read(&found.text)) {
@@ -74,7 +105,7 @@ impl Vm<'_> {
         Ok(u8::from(!present.found.is_empty()))
     }
 
-    pub(super) fn adopt(&self, from: Option<&str>, console: &mut Console) -> Result<u8, Failure> {
+    pub(super) fn adopt(&self, from: Option<&str>, yes: bool, console: &mut Console) -> Result<u8, Failure> {
         let (_, status) = ask(self.socket, console)?;
         let from = from.map(|name| named_member(&status, name)).transpose()?;
         let present = self.present()?;
@@ -82,6 +113,9 @@ impl Vm<'_> {
         if let Some(from) = from {
             found.retain(|found| found.node == from.id);
         }
+        // The newest change of each host comes first, and those that were reverted come last.
+        let (mut hosts, reverted) = (BTreeSet::new(), found.iter().all(|found| found.reverted));
+        found.retain(|found| found.reverted == reverted && hosts.insert(found.node));
         let name = word(self.vm.name());
         let Some(first) = found.first() else {
             console.print(&format!("libvirt has no other definition of {name} than the cluster\n"))?;
@@ -95,6 +129,12 @@ impl Vm<'_> {
                 hosts.join(", ")
             );
             return Err(Failure::of(text));
+        }
+        if present.text.is_none() && self.place()? != Definition::InCluster {
+            console.print(&format!(
+                "Belay does not write the file of {name}, so the cluster is to keep its definition.\n"
+            ))?;
+            return self.define_instead_of_file(first.text.clone(), Approval { yes, dry_run: false }, console);
         }
         self.define(first.text.clone(), present.version, console)
     }

@@ -5,6 +5,7 @@ mod definition;
 mod disk;
 mod options;
 mod permit;
+mod rename;
 mod validation;
 
 pub(super) use options::VmCommand;
@@ -46,6 +47,9 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
             }
             Ok(outcome.status())
         }
+        VmCommand::Rename { name, new_name, approval } => {
+            rename::run(&defined(&name)?, &named(new_name.strip_prefix("vm:").unwrap_or(&new_name))?, approval, console)
+        }
         VmCommand::Define { name, file, approval } => {
             add::define(socket, &vm(&name, socket)?, &file, approval, console)
         }
@@ -53,7 +57,7 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
             print_text(&defined(&name)?.text(version)?.1, with_passwords, console)
         }
         VmCommand::Diff { name, version, with } => defined(&name)?.diff(version, with, console),
-        VmCommand::Adopt { name, from } => defined(&name)?.adopt(from.as_deref(), console),
+        VmCommand::Adopt { name, from, yes } => defined(&name)?.adopt(from.as_deref(), yes, console),
         VmCommand::Revert { name } => defined(&name)?.revert(console),
         VmCommand::Edit { name } => defined(&name)?.edit(console),
         VmCommand::UseDisk { name, disk, file, format } => {

@@ -60,6 +60,22 @@ Examples:
         #[command(flatten)]
         approval: Approval,
     },
+    /// Give a disabled VM another name, in the cluster and in libvirt
+    #[command(after_help = "\
+The VM keeps its settings, rules, disks, snapshots, TPM and UEFI variables.
+
+Example:
+  belay disable vm:web1
+  belay vm rename web1 shop1
+  belay enable vm:shop1")]
+    Rename {
+        /// The VM
+        name: String,
+        /// Its new name
+        new_name: String,
+        #[command(flatten)]
+        approval: Approval,
+    },
     /// Show the definition of a VM
     #[command(after_help = "\
 Examples:
@@ -98,6 +114,9 @@ Exit status: 0 no difference, 1 some.")]
         /// The host whose definition to take, if there are several
         #[arg(long, value_name = "NODE")]
         from: Option<String>,
+        /// Do not ask before a VM loses its path or xmlfile
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Drop what was changed in libvirt
     #[command(after_help = "\

@@ -74,6 +74,7 @@ impl Problem {
 pub(crate) fn subject(kind: FindingKind) -> &'static str {
     let kind = match kind {
         FindingKind::QuorumDevice => FindingKind::Link,
+        FindingKind::AfterBoot => NEED,
         kind if kind.prevents_start() => NEED,
         kind => kind,
     };

@@ -70,6 +70,9 @@ impl Host {
                 });
                 next = self.carry_out(what.clone());
             }
+            if let Next::Report(What::SetAside { .. }) = next {
+                done.push(format!("sets {} aside", memory(&self.own().found.take().unwrap())));
+            }
             if let Next::Report(What::FoundDefinition { version, text, .. }) = next {
                 assert_eq!(version, self.own().version);
                 done.push(
@@ -271,4 +274,72 @@ fn an_edit_keeps_the_disk_that_was_attached_to_the_running_domain() {
     let edited = written(2).replace("</domain>", "<devices><emulator>/q</emulator></devices></domain>").into();
     let adopted = with_running_disks(edited, Some(&before), Some(&attached(written(1))));
     assert!(memory(&adopted) == 2 && adopted.contains("/b"), "{}", &*adopted);
+}
+
+/// A host that has started web1, in a cluster that keeps lost changes.
+fn started(in_file: bool) -> Host {
+    let mut host = Host::new();
+    let text = (!in_file).then(|| xml(1));
+    *host.own() = AssignedDefinition { define: true, sets_aside: true, in_file, text, ..host.own().clone() };
+    host.defined(written(1));
+    assert_eq!(host.does(), [""; 0]);
+    host
+}
+
+#[test]
+fn a_change_is_set_aside_unless_an_administrator_took_it_back() {
+    for mut host in [false, true].map(started) {
+        for (epoch, then) in [(1, "reports nothing"), (2, "sets 2 aside")] {
+            host.defined(written(2));
+            assert_eq!(host.does(), ["reports 2"]);
+            host.assigned.epoch = OwnershipEpoch(epoch);
+            host.defined(written(1));
+            assert_eq!(host.does(), [then]);
+        }
+        for (running, then) in [(Some(written(3)), "reports 3"), (None, "sets 3 aside")] {
+            host.libvirt.running = running;
+            host.definitions.redefined("web1");
+            assert_eq!(host.does(), [then]);
+        }
+    }
+}
+
+#[test]
+fn a_change_just_before_a_start_is_set_aside_and_an_older_version_is_not() {
+    for mut host in [false, true].map(started) {
+        let lost = What::SetAside { vm: host.assigned.service.clone(), text: Some(written(2)) };
+        assert_eq!(host.definitions.replaced("web1", &written(2), &written(1)), Some(lost));
+        assert_eq!(host.definitions.replaced("web1", &written(1), &written(3)), None);
+    }
+}
+
+#[test]
+fn a_new_daemon_keeps_the_changes_that_it_finds() {
+    let mut host = Host::idle();
+    (host.own().define, host.own().ended_here) = (true, true);
+    host.defined(written(2));
+    assert_eq!(host.does(), ["reports 2"], "it was disabled, and changed while the daemon was stopped");
+
+    let (mut host, detail) = (Host::new(), DefinitionText::from(written(1).replace("<vcpu>", "<title/><vcpu>")));
+    (host.own().define, host.own().found) = (true, Some(detail.clone()));
+    host.defined(detail);
+    assert_eq!(host.does(), [""; 0], "the former daemon has reported it");
+}
+
+#[test]
+fn the_medium_of_the_first_run_is_no_change_but_the_next_one_is() {
+    let with = |source: &str| -> Option<DefinitionText> {
+        let drive = format!("<devices><disk device='cdrom'>{source}<target dev='sda'/></disk></devices></domain>");
+        Some(written(1).replace("</domain>", &drive).into())
+    };
+    let mut host = Host::new();
+    (host.own().text, host.own().define, host.own().disks) = (with(""), true, Some(KnownDisks::default()));
+    (host.libvirt.persistent, host.libvirt.running) = (with(""), with("<source file='/seed.iso'/>"));
+    let Some(Next::Report(What::Disks { disks, .. })) = host.look() else { panic!("no disks") };
+    assert_eq!(disks[0].was, disks[0].now);
+    host.own().disks = Some(disks);
+    assert_eq!(host.look(), Some(Next::Nothing));
+    host.libvirt.running = with("<source file='/drivers.iso'/>");
+    host.definitions.redefined("web1");
+    assert!(matches!(host.look(), Some(Next::Report(What::Disks { disks, .. })) if disks[0].element.is_some()));
 }

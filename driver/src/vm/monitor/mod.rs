@@ -448,6 +448,7 @@ fn domain_of(event: &AgentEvent) -> Option<&str> {
         | AgentEvent::ShuttingDown { name }
         | AgentEvent::IoError { name, .. }
         | AgentEvent::Carried { name, .. }
+        | AgentEvent::Replaced { name, .. }
         | AgentEvent::Redefined { name } => Some(name),
     }
 }

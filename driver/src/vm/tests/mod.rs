@@ -143,6 +143,7 @@ fn words(call: &Call) -> String {
         Question::Agent(CallKind::CancelMigration { name }) => format!("cancel {name}"),
         Question::Agent(CallKind::Definition { name }) => format!("look at {name}"),
         Question::Agent(CallKind::Define { name, .. }) => format!("keep {name} defined"),
+        Question::Agent(CallKind::Rename { name, .. }) => format!("rename {name}"),
         Question::Agent(CallKind::Undefine { name, .. }) => format!("undefine {name}"),
         Question::Agent(CallKind::PutBack { name, .. }) => format!("put back what belongs to {name}"),
         Question::Agent(CallKind::CheckHost { .. }) => "check host".to_owned(),

@@ -66,6 +66,8 @@ impl Proposals {
             | What::FenceOutcome { .. }
             | What::Facts { .. }
             | What::FoundDefinition { .. }
+            | What::SetAside { .. }
+            | What::Choices { .. }
             | What::Disks { .. }
             | What::Carried { .. }
             | What::PutBack { .. }

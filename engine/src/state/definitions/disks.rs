@@ -28,6 +28,7 @@ impl State {
 
     /// Returns whether the disks are others than before.
     fn take_disks(&mut self, by: &str, vm: &ServiceName, disks: &KnownDisks) -> bool {
+        self.update_changes(vm, disks);
         let record = self.definitions.records.entry(vm.clone()).or_default();
         // If the definition is in a file, each start puts the disks into its text.
         let known = if record.text.is_some() { named(disks) } else { disks.clone() };
@@ -45,6 +46,7 @@ impl State {
             (record.text, record.version) = (text, record.version + 1);
             (record.by, record.since, record.set) = (by.to_owned(), self.context.time, self.context.index);
             self.definitions.changed = self.context.index;
+            record.compare_set_aside(None);
             self.services.disks_changed(vm, |text| up_to_date(text, disks));
         }
         self.services.tell(vm);
@@ -116,7 +118,7 @@ fn storage(disks: &KnownDisks) -> BTreeSet<&String> {
     disks.iter().filter_map(|disk| disk.facts.storage.as_ref()).collect()
 }
 
-fn up_to_date(text: &DefinitionText, disks: &KnownDisks) -> Option<DefinitionText> {
+pub(super) fn up_to_date(text: &DefinitionText, disks: &KnownDisks) -> Option<DefinitionText> {
     with_known_disks(text, disks).map(DefinitionText::from)
 }
 

@@ -1,6 +1,8 @@
 //! What a record knows of a VM besides its phase: its size, its UUID, its definition, and which host has its local state.
 
 use super::Services;
+use super::record::ServiceRecord;
+use crate::life::Phase;
 use belay_proto::{DefinitionText, NodeId, ServiceName, Size};
 
 impl Services {
@@ -54,6 +56,15 @@ impl Services {
     /// Its definition comes from libvirt on this host. That counts as its last host, unless it has run in the cluster.
     pub(in crate::state) fn was_defined_on(&mut self, vm: &ServiceName, host: NodeId) {
         self.change(vm, |record| *record.ran_on.get_or_insert(host));
+    }
+
+    /// A VM that was just added is the disabled one that had this record.
+    pub(in crate::state) fn take_over(&mut self, vm: &ServiceName, former: &ServiceRecord) {
+        self.change(vm, |record| {
+            (record.phase, record.last_owner) = (Phase::Disabled, former.last_owner);
+            (record.ran_on, record.may_have_run_on) = (former.ran_on, former.may_have_run_on);
+            record.snapshots_on = former.snapshots_on;
+        });
     }
 
     /// After an upgrade from a protocol that did not keep where a VM ran last.

@@ -129,7 +129,7 @@ pub(crate) fn kind(what: &What) -> &'static str {
         What::Health(_) => "health",
         What::Networks(_) => "networks",
         What::TapPutBack(_) => "tap put back",
-        What::FoundDefinition { .. } => "found definition",
+        What::FoundDefinition { .. } | What::SetAside { .. } | What::Choices { .. } => "found definition",
         What::Disks { .. } => "disks",
         What::Carried { .. } => "carried",
         What::PutBack { .. } => "put back",

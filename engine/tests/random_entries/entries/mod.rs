@@ -415,7 +415,11 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         let version = state.definition(&vm).map_or(0, |definition| definition.version);
         let version = if self.dice.once_in(5) { u64::MAX } else { version };
         let text = if self.dice.once_in(3) { None } else { Some(self.definition(&vm)) };
-        What::FoundDefinition { vm, version, text }
+        match self.dice.below(5) {
+            0 => What::SetAside { vm, text },
+            1 => What::Choices { vm, choices: std::sync::Arc::new([(self.text(), self.text())].into()) },
+            _ => What::FoundDefinition { vm, version, text },
+        }
     }
 
     fn disks(&mut self) -> What {

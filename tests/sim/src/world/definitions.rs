@@ -45,7 +45,10 @@ impl Sim {
         // libvirt ignores the text if the domain runs already.
         if self.hosts.get(&host).is_some_and(|h| !h.hypervisor.domains.contains_key(name)) {
             self.definitions.running.insert((host, name.to_owned()), text.clone());
-            self.definitions.defined.insert((host, name.to_owned()), text.clone());
+            let before = self.definitions.defined.insert((host, name.to_owned()), text.clone());
+            if let Some(before) = before.filter(|before| before != text) {
+                self.send_agent_event(host, AgentEvent::Replaced { name: name.to_owned(), before, now: text.clone() });
+            }
             self.send_agent_event(host, AgentEvent::Redefined { name: name.to_owned() });
         }
     }
@@ -153,7 +156,7 @@ impl Sim {
         for name in names {
             let (Some(state), Ok(vm)) = (self.state_on(through), service_of(&name)) else { return };
             let known = state.definition(&vm).cloned().unwrap_or_default();
-            let found = known.found.values().find(|found| !found.reverted).map(|found| found.text.clone());
+            let found = known.undecided().next().map(|(_, found)| found.text.clone());
             match (known.text, found) {
                 (None, found) => self.define_through(through, &name, found.unwrap_or_else(|| definition(&name, 1))),
                 (Some(_), Some(found)) if adopt => self.define_through(through, &name, found),
@@ -184,7 +187,7 @@ impl Sim {
             let Some(own) = state.definition(&service).filter(|own| own.text.is_some()) else {
                 return Some(format!("the cluster has no definition of {service}"));
             };
-            if let Some((host, _)) = own.found.iter().find(|(_, found)| !found.reverted) {
+            if let Some((host, _)) = own.undecided().next() {
                 return Some(format!("nobody has decided about {service} on node{host}"));
             }
             let record = state.service(&service)?;

@@ -229,7 +229,10 @@ impl Sim {
             },
             CallKind::CancelMigration { .. } => self.call_cancel(host, domain, caller),
             CallKind::Resume { ref name } => self.call_resume(host, name, &caller),
-            CallKind::Definition { .. } | CallKind::Define { .. } | CallKind::Undefine { .. } => {
+            CallKind::Definition { .. }
+            | CallKind::Define { .. }
+            | CallKind::Undefine { .. }
+            | CallKind::Rename { .. } => {
                 self.call_about_definition(host, &what, &caller);
             }
             CallKind::PutBack { ref name, ref carried } => self.put_back(host, name, carried, &caller),

@@ -3,11 +3,14 @@
 use super::candidate::Candidate;
 use super::emulator;
 use crate::calls::faults::{is, unless_missing};
+use crate::calls::needs::{has_volume, mounts_device, networks, pools_with};
 use belay_config::definition::{Needs, Secret, VmDefinition};
 use belay_proto::check::{Finding, FindingKind, NAME};
 use belay_proto::repair::{Repair, start_pool};
+use std::path::Path;
 use virt::connect::Connect;
 use virt::error::{Error, ErrorNumber};
+use virt::storage_pool::StoragePool;
 
 /// All problems that libvirt knows.
 ///
@@ -22,9 +25,12 @@ pub(super) fn findings(
     let mut found = Vec::new();
     found.extend(emulator::finding(connect, candidate.xml)?);
     found.extend(registered(connect, candidate, definition)?);
-    let interfaces = definition.interfaces.iter().filter_map(|interface| interface.source.as_ref());
-    for network in interfaces.filter(|source| source.kind == "network") {
-        found.extend(check_network(connect, &network.name)?);
+    for network in networks(definition) {
+        found.extend(check_network(connect, network)?);
+    }
+    let paths: Vec<&Path> = definition.needed_disks().map(|source| Path::new(&source.name)).collect();
+    for pool in pools_with(connect, &paths) {
+        found.extend(pool_after_boot(&pool)?);
     }
     for volume in definition.needed_disks().filter(|source| source.kind == "volume") {
         found.extend(check_volume(connect, &volume.name)?);
@@ -80,7 +86,28 @@ fn check_network(connect: &Connect, name: &str) -> Result<Option<Finding>, Error
         let start = Repair::Network(name.to_owned());
         return Ok(Some(finding(format!("libvirt's network {name} is not active")).fixed_safely_by(&start)));
     }
-    Ok(None)
+    let repair = Repair::NetworkAtBoot(name.to_owned());
+    Ok(after_boot(&format!("network {name}"), network.is_persistent()?, network.autostart()?, &repair))
+}
+
+/// A start of the VM starts its networks and pools, but `virsh migrate` does not.
+fn after_boot(what: &str, is_persistent: bool, autostart: bool, repair: &Repair) -> Option<Finding> {
+    let finding = |text| Finding::new(FindingKind::AfterBoot, text);
+    if !is_persistent {
+        return Some(finding(format!("libvirt forgets its {what} when this host boots: define it")));
+    }
+    (!autostart)
+        .then(|| finding(format!("libvirt does not start its {what} when this host boots")).fixed_safely_by(repair))
+}
+
+fn pool_after_boot(pool: &StoragePool) -> Result<Option<Finding>, Error> {
+    if !pool.is_active()? {
+        return Ok(None);
+    }
+    let (name, may_mount) = (pool.name()?, !mounts_device(pool)?);
+    let what = format!("storage pool {name}");
+    let finding = after_boot(&what, pool.is_persistent()?, pool.autostart()?, &Repair::PoolAtBoot(name));
+    Ok(finding.map(|finding| Finding { safe: finding.safe && may_mount, ..finding }))
 }
 
 /// `name` is the pool, a slash, and the volume.
@@ -96,8 +123,10 @@ fn check_volume(connect: &Connect, name: &str) -> Result<Option<Finding>, Error>
         let start = start_pool(pool_name);
         return Ok(Some(finding(format!("libvirt's storage pool {pool_name} is not active")).fixed_by(start)));
     }
-    let volume = unless_missing(pool.lookup_storage_vol_by_name(volume), ErrorNumber::NoStorageVolume)?;
-    Ok(volume.is_none().then(|| finding(format!("libvirt finds no volume {name}"))))
+    if !has_volume(&pool, volume)? {
+        return Ok(Some(finding(format!("libvirt finds no volume {name}"))));
+    }
+    pool_after_boot(&pool)
 }
 
 fn check_secret(connect: &Connect, secret: &Secret) -> Result<Option<Finding>, Error> {
@@ -118,6 +147,10 @@ fn check_secret(connect: &Connect, secret: &Secret) -> Result<Option<Finding>, E
         // libvirt does not tell the value of a private one, not even whether there is one.
         Some(secret) if secret.value(0).is_err_and(|error| is(&error, ErrorNumber::NoSecret)) => {
             format!("libvirt's secret {name} has no value: set it with virsh secret-set-value")
+        }
+        Some(secret) if secret.xml_desc(0)?.contains("ephemeral='yes'") => {
+            let text = format!("libvirt forgets its secret {name} when it restarts: define it with ephemeral='no'");
+            return Ok(Some(Finding::new(FindingKind::AfterBoot, text)));
         }
         Some(_) => return Ok(None),
     };

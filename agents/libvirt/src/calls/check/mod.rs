@@ -1,4 +1,4 @@
-//! `check`: finds out whether a domain could start on this host, and changes nothing.
+//! `check`: finds out whether a domain could start on this host. It changes nothing, but may refresh a storage pool.
 //!
 //! libvirt prepares the emulator's command line without running it, which tells whether this host has the emulator, machine
 //! type, firmware and CPU. That works only without the host's own parts: disks, networks and devices are looked up one

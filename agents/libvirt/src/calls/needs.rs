@@ -1,0 +1,88 @@
+//! Makes the networks and storage pools of libvirt ready that a domain needs.
+//!
+//! Without autostart they are inactive after a boot. And a pool does not notice the volumes that other hosts create.
+
+use super::faults::unless_missing;
+use crate::log::log;
+use belay_config::definition::{Pool, VmDefinition};
+use std::path::Path;
+use virt::connect::Connect;
+use virt::error::{Error, ErrorNumber};
+use virt::storage_pool::StoragePool;
+
+/// Only logs what fails: another call may have done it at the same time, and otherwise the start says what is missing.
+/// `is_missing` tells whether this host lacks a file.
+pub(super) fn prepare(connect: &Connect, definition: &VmDefinition, is_missing: impl Fn(&Path) -> bool) {
+    let note = |what: &str, result: Result<(), Error>| {
+        if let Err(error) = result {
+            log!("warning: {} needs {what}, which cannot be made ready: {}", definition.name, error.message());
+        }
+    };
+    for network in networks(definition) {
+        note(network, start_network(connect, network));
+    }
+    for source in definition.disks.iter().filter_map(|disk| disk.source.as_ref()) {
+        let path = Path::new(&source.name);
+        if let ("volume", Some((pool, volume))) = (source.kind.as_str(), source.name.split_once('/')) {
+            let find = |pool| start_pool(&pool).and(has_volume(&pool, volume)).map(drop);
+            note(&source.name, connect.lookup_storage_pool_by_name(pool).and_then(find));
+        } else if path.is_absolute() && is_missing(path) {
+            note(&source.name, pools_with(connect, &[path]).iter().try_for_each(start_pool));
+        }
+    }
+}
+
+pub(super) fn networks(definition: &VmDefinition) -> impl Iterator<Item = &str> {
+    let sources = definition.interfaces.iter().filter_map(|interface| interface.source.as_ref());
+    sources.filter(|source| source.kind == "network").map(|source| source.name.as_str())
+}
+
+fn start_network(connect: &Connect, name: &str) -> Result<(), Error> {
+    let network = connect.lookup_network_by_name(name)?;
+    if !network.is_active()? {
+        network.create()?;
+        log!("note: started libvirt's network {name}");
+    }
+    Ok(())
+}
+
+fn start_pool(pool: &StoragePool) -> Result<(), Error> {
+    if !pool.is_active()? && (!mounts_device(pool)? || pool.autostart()?) {
+        pool.create(0)?;
+        log!("note: started libvirt's storage pool {}", pool.name()?);
+    }
+    Ok(())
+}
+
+/// Only the administrator knows whether two hosts may mount it.
+pub(super) fn mounts_device(pool: &StoragePool) -> Result<bool, Error> {
+    Ok(Pool::read(&pool.xml_desc(0)?).is_none_or(|pool| pool.mounts_device))
+}
+
+/// The pools whose start brings one of these files or devices. `virt-manager` names the volumes of a pool by their paths.
+pub(super) fn pools_with(connect: &Connect, paths: &[&Path]) -> Vec<StoragePool> {
+    let kinds = virt_sys::VIR_CONNECT_LIST_STORAGE_POOLS_FS
+        | virt_sys::VIR_CONNECT_LIST_STORAGE_POOLS_NETFS
+        | virt_sys::VIR_CONNECT_LIST_STORAGE_POOLS_LOGICAL;
+    // Not each hypervisor has a driver for storage.
+    let mut pools = connect.list_all_storage_pools(kinds).unwrap_or_default();
+    pools.retain(|pool| {
+        let folder = pool.xml_desc(0).ok().and_then(|xml| Pool::read(&xml)?.folder);
+        folder.is_some_and(|folder| paths.iter().any(|path| path.starts_with(&folder)))
+    });
+    pools
+}
+
+/// Whether an active pool has a volume. It reads its storage again if it does not know the volume.
+pub(super) fn has_volume(pool: &StoragePool, name: &str) -> Result<bool, Error> {
+    let is_known =
+        || Ok(unless_missing(pool.lookup_storage_vol_by_name(name), ErrorNumber::NoStorageVolume)?.is_some());
+    if is_known()? {
+        return Ok(true);
+    }
+    if let Err(error) = pool.refresh(0) {
+        log!("warning: libvirt cannot refresh its storage pool {}: {}", pool.name()?, error.message());
+        return Ok(false);
+    }
+    is_known()
+}

@@ -1,0 +1,43 @@
+//! A TPM whose state is one file (`<source type="file">`, since libvirt 10.10).
+
+use super::LocalStateFiles;
+use crate::threads::{lock, spawn};
+use belay_proto::local_state::Part;
+use nix::unistd::User;
+use std::sync::Arc;
+use std::time::Duration;
+
+const READ_EVERY: Duration = Duration::from_secs(1);
+
+impl LocalStateFiles {
+    /// Reads the file until the domain ends, and returns whether that has begun. swtpm writes it through a shared mapping, for which
+    /// inotify has no event.
+    pub(super) fn poll_tpm(self: &Arc<Self>, name: &str) -> bool {
+        let (this, own) = (Arc::clone(self), name.to_owned());
+        let poll = move || {
+            let known = this.known(&own);
+            loop {
+                std::thread::sleep(READ_EVERY);
+                let mut known = lock(&known);
+                this.tell_files(&own, &mut known, Part::Tpm);
+                if !this.folders.runs(&own) {
+                    known.is_polled = false;
+                    return;
+                }
+            }
+        };
+        self.folders.runs(name) && spawn("tpm", poll)
+    }
+
+    /// The user as which libvirt runs swtpm. libvirt gives a folder to that user, but not a single file.
+    pub(super) fn swtpm_user(&self) -> Option<u32> {
+        let settings = std::fs::read_to_string(self.folders.defined.with_file_name("qemu.conf")).unwrap_or_default();
+        // libvirt's file shows the default of its build in a comment.
+        let setting = |key: &str| {
+            let value = settings.lines().find_map(|line| line.trim().strip_prefix(key)?.trim().strip_prefix('='))?;
+            value.split(['"', '\'']).nth(1)
+        };
+        let name = setting("swtpm_user").or_else(|| setting("#swtpm_user")).unwrap_or("tss");
+        User::from_name(name).ok().flatten().map(|user| user.uid.as_raw()).or_else(|| name.parse().ok())
+    }
+}

@@ -1,0 +1,55 @@
+//! `belay vm rename`: one change of the configuration replaces the VM by one with its UUID. The cluster then knows that it is the same
+//! VM, and each host renames its domain.
+
+use super::definition::Vm;
+use crate::shared::config::change::{self, Approval, Change, Definitions, InForce};
+use crate::shared::config::difference::{Named, print_difference};
+use crate::shared::config::versions::Versions;
+use crate::shared::console::{Console, Failure, declines};
+use crate::shared::daemon::ask;
+use crate::shared::service_check;
+use belay_config::definition::{VmDefinition, with_name};
+use belay_config::edit::Edit;
+use belay_config::model::Definition;
+use belay_proto::text::word;
+use belay_proto::{Rule, ServiceName, ServiceState};
+
+pub(super) fn run(old: &Vm<'_>, new: &ServiceName, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
+    let in_force = InForce::ask(old.socket)?;
+    let change = in_force.edited(&[Edit::RenameVm(old.vm.clone(), new.clone())])?;
+    refuse(old, console)?;
+    let has_uuid = |text: &String| VmDefinition::read(text).is_ok_and(|definition| definition.uuid.is_some());
+    let text = with_name(&old.text(None)?.1, new.name()).filter(has_uuid).ok_or_else(|| {
+        Failure::of(format!("its definition has no <uuid>. Add it with: belay vm edit {}", word(old.vm.name())))
+    })?;
+    print_difference(Named("in force", &in_force.text), Named("renamed", &change.text), console)?;
+    if approval.dry_run {
+        return Ok(0);
+    }
+    if declines(approval.yes, &format!("\nRename {} to {new} on all hosts?", old.vm), console)? {
+        return Ok(1);
+    }
+    // Another administrator may have enabled it meanwhile.
+    refuse(old, console)?;
+    let definitions = Definitions::from([(new.clone(), change::Definition { text: text.into(), runs_here: false })]);
+    change::make_quietly(old.socket, Change { definitions, ..change }, console)?;
+    console.print(&format!("{} is {new} now. To start it: belay enable {}\n", old.vm, word(new.as_str())))?;
+    service_check::tell_after_add(old.socket, new, console);
+    Ok(0)
+}
+
+fn refuse(old: &Vm<'_>, console: &mut Console) -> Result<(), Failure> {
+    let (name, present, (_, status)) = (word(old.vm.name()), old.present()?, ask(old.socket, console)?);
+    let why = if !Versions::new(old.socket).kept()?.protocol.has(Rule::RenamedVmsKeepTheirPast) {
+        "Belay is older on some hosts, and cannot rename a VM: upgrade it there first".to_owned()
+    } else if old.place()? != Definition::InCluster {
+        format!("Belay does not write the file of {name}. First give it to the cluster: belay vm define {name} FILE")
+    } else if status.services.iter().any(|vm| vm.name == old.vm && vm.state != ServiceState::Disabled) {
+        format!("libvirt renames only a VM that is shut off. First type: belay disable {}", word(old.vm.as_str()))
+    } else if present.found.iter().any(|found| !found.reverted) {
+        format!("{name} was changed in libvirt. First type belay vm adopt {name} or belay vm revert {name}")
+    } else {
+        return Ok(());
+    };
+    Err(Failure::of(why))
+}

@@ -1,0 +1,69 @@
+//! The PCI addresses that a definition leaves to libvirt. Guests name their network interfaces by them.
+
+use super::{Device, Gap, Place, Xml, all_devices, devices, is_q35, written};
+use crate::definition::{attribute_of, child, number, text_without};
+use crate::limits::parse_xml;
+use belay_proto::definition::Choices;
+use std::collections::BTreeSet;
+
+/// The devices that libvirt adds if the definition has none of their kind, besides buses.
+const ADDED: [(&str, Option<&str>); 4] = [
+    ("controller", Some("usb")),
+    ("controller", Some("scsi")),
+    ("controller", Some("virtio-serial")),
+    ("memballoon", None),
+];
+
+pub(super) fn gaps<'a>(own: Xml<'a>, running: Option<Xml<'a>>) -> Vec<Gap<'a>> {
+    let running = running.filter(|running| is_q35(*running) == is_q35(own));
+    let is_bus = |node: &Xml<'_>| node.has_tag_name("controller") && node.attribute("type") == Some("pci");
+    let indexes: Option<Vec<&str>> = all_devices(own).filter(is_bus).map(|bus| bus.attribute("index")).collect();
+    // Without their numbers, the buses of the text cannot be told from those that libvirt adds.
+    let (Some(list), Some(indexes)) = (child(own, "devices"), indexes) else { return Vec::new() };
+    // An address means nothing on other buses.
+    let buses = format!("{} {}", if is_q35(own) { "q35" } else { "other" }, indexes.join(","));
+    let mut gaps = Vec::new();
+    for Device { name, node, shown } in devices(own, running) {
+        if child(node, "address").is_none() {
+            let model = attribute_of(node, "model", "type").unwrap_or_default();
+            let chosen = shown.and_then(address).map(|address| written(address).to_owned());
+            gaps.push(Gap { key: format!("address {buses} {name} {model}"), place: Place::Inside(node), chosen });
+        }
+    }
+    // libvirt's own words leave nothing open, and a controller that is attached later is no choice.
+    if running.is_some() && gaps.iter().all(|gap| gap.chosen.is_none()) {
+        return gaps;
+    }
+    let mut add = |name: &str, is_added: &dyn Fn(&Xml<'_>) -> bool| {
+        let added = running.into_iter().flat_map(all_devices).filter(|node| is_added(node) && address(*node).is_some());
+        // These parts belong to this run.
+        let is_of_run = |part: &roxmltree::Node<'_, '_>| ["alias", "stats"].contains(&part.tag_name().name());
+        let text: String =
+            added.filter_map(|node| text_without(node.document().input_text(), node, is_of_run)).collect();
+        let chosen = (!text.is_empty()).then_some(text);
+        gaps.push(Gap { key: format!("added {buses} {name}"), place: Place::Inside(list), chosen });
+    };
+    add("pci", &|node| is_bus(node) && node.attribute("index").is_some_and(|index| !indexes.contains(&index)));
+    for (tag, kind) in ADDED {
+        let is_of_kind = |node: &Xml<'_>| node.has_tag_name(tag) && node.attribute("type") == kind;
+        if !all_devices(own).any(|node| is_of_kind(&node)) {
+            add(kind.unwrap_or(tag), &is_of_kind);
+        }
+    }
+    gaps
+}
+
+/// Whether no address would be used twice. An administrator may have given one of the chosen ones to another device.
+pub(super) fn fit(own: Xml<'_>, gaps: &[Gap<'_>], choices: &Choices) -> bool {
+    let chosen: String = gaps.iter().filter_map(|gap| choices.get(&gap.key)).map(String::as_str).collect();
+    let chosen = format!("<all>{chosen}</all>");
+    let Ok(chosen) = parse_xml(&chosen) else { return false };
+    let numbers =
+        |node: Xml<'_>| ["bus", "slot", "function"].map(|key| node.attribute(key).and_then(number).unwrap_or(0));
+    let mut used: BTreeSet<_> = all_devices(own).filter_map(address).map(numbers).collect();
+    chosen.descendants().filter(|node| node.has_tag_name("address")).all(|node| used.insert(numbers(node)))
+}
+
+fn address(device: Xml<'_>) -> Option<Xml<'_>> {
+    child(device, "address").filter(|address| address.attribute("type") == Some("pci"))
+}

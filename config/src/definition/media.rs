@@ -1,0 +1,45 @@
+//! Media that a domain has for its first run only.
+//!
+//! `virt-install` starts a domain with an installer or a seed for cloud-init, and defines it without. It deletes the seed at once.
+
+use super::{VmDefinition, child, children, disk};
+use crate::edit::replaced;
+use crate::limits::parse_xml;
+use belay_proto::disks::KnownDisk;
+use roxmltree::{Document, Node};
+
+/// The drives that are empty or missing in the definition, and have had their medium since the cluster first saw the domain run.
+/// `before` is what it knows of the disks.
+#[must_use]
+pub fn first_media(text: &str, before: &[KnownDisk], running: &str) -> Vec<String> {
+    let Ok(document) = parse_xml(running) else { return Vec::new() };
+    let first = drives(&document).map(disk).filter(|drive| {
+        let now = drive.source.as_ref().map(ToString::to_string);
+        let is_unchanged = |known: &KnownDisk| known.target == drive.target && known.was == now && known.now == now;
+        let lacks_it =
+            |own: VmDefinition| own.disks.iter().all(|own| own.target != drive.target || own.source.is_none());
+        now.is_some()
+            && (before.is_empty() || before.iter().any(is_unchanged))
+            && VmDefinition::read(text).is_ok_and(lacks_it)
+    });
+    first.map(|drive| drive.target).collect()
+}
+
+/// The definition of a running domain, with these drives as they are in `text`. `None` if nothing changes.
+#[must_use]
+pub fn with_drives_of(text: &str, running: &str, targets: &[String]) -> Option<String> {
+    if targets.is_empty() {
+        return None;
+    }
+    let (own, shown) = (parse_xml(text).ok()?, parse_xml(running).ok()?);
+    let place = |document, target: &String| Some(drives(document).find(|node| disk(*node).target == *target)?.range());
+    let edits = targets.iter().filter_map(|target| {
+        Some((place(&shown, target)?, place(&own, target).and_then(|range| text.get(range)).unwrap_or_default()))
+    });
+    Some(replaced(running, edits))
+}
+
+fn drives<'a, 'i>(document: &'a Document<'i>) -> impl Iterator<Item = Node<'a, 'i>> {
+    let disks = child(document.root_element(), "devices").into_iter().flat_map(|devices| children(devices, "disk"));
+    disks.filter(|node| node.attribute("device") == Some("cdrom"))
+}

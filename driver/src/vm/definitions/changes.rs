@@ -1,0 +1,111 @@
+//! Tells a change that an administrator took back from one that libvirt lost at the end or the start of a domain. The cluster
+//! sets the second kind aside. In doubt a change counts as lost.
+
+use super::{Definitions, runs_here, same, same_apart_from_disks, with_running_disks};
+use belay_config::definition::{differ_only_in_disks, with_cpu_of, with_known_disks};
+use belay_engine::work::{Assigned, AssignedDefinition};
+use belay_proto::agent::DomainDefinition;
+use belay_proto::entry::What;
+use belay_proto::{DefinitionText, OwnershipEpoch, ServiceName, ServiceState};
+
+#[derive(Debug, Default)]
+pub(super) struct Memory {
+    /// When this host last saw the change: the VM's epoch, and whether the domain ran.
+    seen: Option<(OwnershipEpoch, bool)>,
+    /// For a definition in a file: libvirt's text before any change.
+    unchanged: Option<DefinitionText>,
+    /// The next look finds the text of the file in libvirt.
+    pub(super) starts_from_file: bool,
+}
+
+impl Definitions {
+    /// The report about what a look has `found`, unless the cluster knows it.
+    pub(super) fn news(
+        &mut self,
+        assigned: &Assigned,
+        own: &AssignedDefinition,
+        domain: &DomainDefinition,
+        found: Option<&DefinitionText>,
+    ) -> Option<What> {
+        let is_known = match (&own.found, found) {
+            (None, None) => return None,
+            // The text of a running domain changes with its use of memory.
+            (Some(known), Some(found)) => known == found || domain.persistent.is_none() && same(known, found),
+            _ => false,
+        };
+        let (vm, now) = (assigned.service.clone(), Some((assigned.epoch, domain.running.is_some())));
+        let memory = self.changes.entry(vm.clone()).or_default();
+        let is_open = own.sets_aside && own.found.is_some() && !own.reverted && (own.in_file || own.text.is_some());
+        if is_open && !is_known && memory.seen != now && own.found != domain.persistent {
+            return Some(What::SetAside { vm, text: None });
+        }
+        if found.is_some() {
+            memory.seen = now;
+        }
+        (!is_known).then(|| What::FoundDefinition { vm, version: own.version, text: found.cloned() })
+    }
+
+    /// A start has replaced libvirt's definition. An administrator may have changed that since the last look.
+    pub(in crate::vm) fn replaced(
+        &mut self,
+        domain: &str,
+        before: &DefinitionText,
+        now: &DefinitionText,
+    ) -> Option<What> {
+        let vm = ServiceName::of_kind(&self.kind, domain).ok()?;
+        let own = self.assignments.services.get(&vm)?.definition.as_ref()?;
+        let memory = self.changes.entry(vm.clone()).or_default();
+        memory.seen = None;
+        let unchanged = if own.in_file {
+            memory.unchanged.replace(now.clone())?
+        } else {
+            let (version, given, words) = self.written.get_mut(&vm)?;
+            // A newer version may have come during the start.
+            (*version, *given) = match &own.started_with {
+                Some(older) => (0, older.clone()),
+                None => (own.version, own.text.clone()?),
+            };
+            words.replace(now.clone())?
+        };
+        let is_known = [Some(&unchanged), own.text.as_ref(), own.found.as_ref()].contains(&Some(before));
+        if !own.sets_aside || is_known || differ_only_in_disks(&unchanged, before) && (own.in_file || same(now, before))
+        {
+            return None;
+        }
+        let text = with_running_disks(before.clone(), Some(&unchanged), Some(now));
+        (text.len() <= DefinitionText::MAX_BYTES).then_some(What::SetAside { vm, text: Some(text) })
+    }
+
+    /// libvirt's definition of a VM that starts from a file, if an administrator has changed it.
+    pub(super) fn changed_besides_file(
+        &mut self,
+        assigned: &Assigned,
+        own: &AssignedDefinition,
+        domain: &DomainDefinition,
+    ) -> Option<DefinitionText> {
+        let is_here = own.sets_aside && own.define && assigned.state != ServiceState::Migrating;
+        let (Some(persistent), true) = (&domain.persistent, is_here) else {
+            self.changes.remove(&assigned.service);
+            return None;
+        };
+        let memory = self.changes.entry(assigned.service.clone()).or_default();
+        if std::mem::take(&mut memory.starts_from_file) && domain.running.is_some() {
+            memory.unchanged = Some(persistent.clone());
+        }
+        if memory.unchanged.is_none() && own.found.as_ref() == Some(persistent) {
+            // An earlier daemon has found it.
+            return own.found.clone();
+        }
+        let unchanged = memory.unchanged.get_or_insert_with(|| persistent.clone());
+        let text = if differ_only_in_disks(unchanged, persistent) {
+            let running = if runs_here(assigned) { domain.running.as_ref() } else { None };
+            with_cpu_of(unchanged, running.filter(|running| !same_apart_from_disks(unchanged, running))?).into()
+        } else if domain.running.is_some() {
+            with_running_disks(persistent.clone(), Some(unchanged), domain.running.as_deref())
+        } else {
+            let last = own.disks.as_ref().and_then(|disks| with_known_disks(persistent, disks));
+            last.map_or_else(|| persistent.clone(), DefinitionText::from)
+        };
+        (text.len() <= DefinitionText::MAX_BYTES).then_some(text)
+    }
+}

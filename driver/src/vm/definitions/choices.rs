@@ -1,0 +1,54 @@
+//! Learns what libvirt chose for a VM, and puts it into each definition that libvirt gets later.
+
+use super::{Definitions, runs_here};
+use belay_config::definition::{choices, with_choices};
+use belay_engine::work::{Assigned, AssignedDefinition};
+use belay_proto::ServiceName;
+use belay_proto::agent::{CallKind, DomainDefinition};
+use belay_proto::definition::Choices;
+
+impl Definitions {
+    /// Completes the definition in a call. So the checks also find a host that lacks the chosen machine type or firmware.
+    pub(in crate::vm) fn add_choices(&mut self, what: &mut CallKind) {
+        let filled = |name: &str, xml: &str| {
+            let assigned = self.assignments.services.get(&ServiceName::of_kind(&self.kind, name).ok()?)?;
+            with_choices(xml, assigned.definition.as_ref()?.choices.as_ref()?)
+        };
+        match what {
+            CallKind::Start { name, xml, .. } | CallKind::Define { name, xml } => {
+                if let Some(filled) = filled(name, xml) {
+                    *xml = filled.into();
+                }
+            }
+            CallKind::Check { name, xml, .. } => {
+                if let Some(filled) = filled(name, xml) {
+                    *xml = filled;
+                }
+            }
+            _ => {}
+        }
+        if let CallKind::Start { name, .. } = what
+            && let Ok(name) = ServiceName::of_kind(&self.kind, name)
+        {
+            self.learned.remove(&name);
+        }
+    }
+
+    /// What libvirt chose for a VM that runs here, unless the cluster knows it already.
+    pub(super) fn new_choices(
+        &mut self,
+        assigned: &Assigned,
+        own: &AssignedDefinition,
+        domain: &DomainDefinition,
+    ) -> Option<Choices> {
+        let (name, before, running) = (&assigned.service, own.choices.as_ref()?, domain.running.as_ref()?);
+        let text = if own.in_file { self.files.get(name) } else { own.started_with.as_ref().or(own.text.as_ref()) }?;
+        if !runs_here(assigned) || self.learned.insert(name.clone(), text.clone()).as_ref() == Some(text) {
+            return None;
+        }
+        let chosen = choices(text, before, running).filter(|chosen| chosen != before)?;
+        // The rest of this look is still to do.
+        self.due.insert(name.clone());
+        Some(chosen)
+    }
+}

@@ -1,0 +1,66 @@
+//! A change of the configuration removes a disabled VM, and adds a definition with its UUID. That is the same VM with another
+//! name, so it keeps its disks, its TPM and all else that the cluster knows of it (invariant S15).
+
+use super::{Definition, State};
+use crate::life::Phase;
+use crate::state::journal::Cause;
+use crate::state::services::record::ServiceRecord;
+use belay_config::definition::VmDefinition;
+use belay_proto::history::EventName;
+use belay_proto::local_state::{Carried, Part};
+use belay_proto::{DefinitionText, Rule, ServiceName};
+use std::collections::BTreeMap;
+
+/// What the state has under the old name.
+pub(in crate::state) struct Rename {
+    old: ServiceName,
+    new: ServiceName,
+    record: ServiceRecord,
+    definition: Definition,
+    carried: BTreeMap<Part, Carried>,
+}
+
+impl Rename {
+    pub(in crate::state) fn refusal(&self) -> Option<String> {
+        let old = &self.old;
+        self.record
+            .saved_on
+            .map(|_| format!("{old} has a saved state, so libvirt cannot rename it: enable and disable it first"))
+    }
+}
+
+impl State {
+    /// The VMs that get another name if these definitions come into force. The cluster refuses them if the old name stays.
+    pub(in crate::state) fn renames(&self, definitions: &BTreeMap<ServiceName, DefinitionText>) -> Vec<Rename> {
+        if !self.context.has(Rule::RenamedVmsKeepTheirPast) {
+            return Vec::new();
+        }
+        let added = definitions.iter().filter(|(vm, _)| !self.services.contains_key(vm));
+        let added: BTreeMap<_, _> =
+            added.filter_map(|(vm, text)| Some((VmDefinition::read(text).ok()?.uuid?, vm))).collect();
+        let disabled = self.services.iter().filter(|(_, record)| record.phase == Phase::Disabled);
+        let renames = disabled.filter_map(|(old, record)| {
+            let new = (*added.get(record.uuid.as_ref()?)?).clone();
+            let definition = self.definitions.get(old).cloned().unwrap_or_default();
+            Some(Rename {
+                old: old.clone(),
+                new,
+                record: record.clone(),
+                definition,
+                carried: self.local_state.of(old),
+            })
+        });
+        renames.collect()
+    }
+
+    /// The configuration with the new name is in force.
+    pub(in crate::state) fn finish_rename(&mut self, by: &str, rename: Rename) {
+        let Rename { old, new, record, definition, carried } = rename;
+        let note = format!("{by} renamed it from {old}; it stays disabled");
+        let own = self.definitions.records.entry(new.clone()).or_default();
+        (own.disks, own.choices, own.former_name) = (definition.disks, definition.choices, Some(old));
+        self.local_state.take_over(&new, carried);
+        self.services.take_over(&new, &record);
+        self.change(&new, |service| service.note(EventName::NameChanged, note, Cause::Before));
+    }
+}

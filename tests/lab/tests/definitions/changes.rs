@@ -1,0 +1,87 @@
+//! What administrators do with `virsh` to a protected VM.
+
+use super::{Vm, hosts, lacks, shows};
+use anyhow::{Result, ensure};
+use belay_lab::cluster::Cluster;
+use std::time::Instant;
+
+const SET_ASIDE: &str = "vm:web1 starts without a change";
+
+pub(super) fn survive(cluster: &Cluster) -> Result<()> {
+    let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "web1", 1)?);
+    vm.add(first, "")?;
+    let adopt = |wanted: &str| {
+        shows(second, "belay status", SET_ASIDE)?;
+        second.must("belay vm adopt web1")?;
+        shows(second, "belay vm show web1", wanted)?;
+        lacks(second, "belay status", "belay vm adopt")
+    };
+    let attach = "virsh attach-interface web1 bridge br0 --model e1000 --live --mac 52:54:00:aa:00:0";
+    vm.boots_after("a shutdown", || {
+        first.must(&format!("{attach}1 --config && virsh setmaxmem web1 64M --config && virsh shutdown web1"))
+    })?;
+    adopt("52:54:00:aa:00:01")?;
+
+    vm.boots_after_command(
+        first,
+        "belay disable vm:web1 && virt-xml web1 --edit --disk cache=writethrough && belay enable vm:web1 --to h1",
+    )?;
+    shows(first, "virsh dominfo web1", "Max memory: 65536")?;
+    adopt("writethrough")?;
+
+    first.must(&format!("{attach}2"))?;
+    shows(second, "belay status", "aa:00:02")?;
+    vm.boots_after_command(first, "kill -KILL $(cat /run/libvirt/qemu/web1.pid)")?;
+    shows(second, "belay status", SET_ASIDE)?;
+    second.must("belay vm revert web1")?;
+
+    first.must("virsh setmaxmem web1 96M --config")?;
+    shows(second, "belay status", "96 MiB")?;
+    let next = vm.boots_after("a power cut", || first.power_cut())?;
+    next.must("virsh snapshot-create-as web1 newer --disk-only --no-metadata")?;
+    shows(second, "belay vm show web1", "web1.newer")?;
+    adopt("98304")?;
+    shows(second, "belay vm show web1", "web1.newer")?;
+    let next = vm.boots_after_command(second, "belay restart vm:web1")?;
+    shows(next, "virsh dominfo web1", "Max memory: 98304")?;
+    first.power_on()?;
+    first.wait_booted(super::PATIENCE)?;
+    shows(first, "virsh domstate web1", "failed to get domain")?;
+    lacks(second, "belay status", "belay vm adopt")?;
+    vm.remove(second)
+}
+
+pub(super) fn revert_and_rename(cluster: &Cluster) -> Result<()> {
+    let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "old1", 2)?);
+    first.must("virsh define /srv/vm/old1.xml && virsh snapshot-create-as old1 off")?;
+    vm.add(first, "recovery=relocate guest_shutdown=stop")?;
+    first.must("virsh snapshot-create-as old1 running")?;
+    for snapshot in ["running", "off --running"] {
+        let start = Instant::now();
+        first.must(&format!("virsh snapshot-revert old1 {snapshot}"))?;
+        ensure!(vm.serves()?.name == first.name, "it was moved");
+        eprintln!("   a revert to {snapshot}: no answer for {:.1} s", vm.client.gap(start).as_secs_f64());
+    }
+    lacks(second, "belay why vm:old1", "died")?;
+    shows(second, "belay vm rename old1 new1 --yes", "belay disable vm:old1")?;
+    first.must("virsh snapshot-revert old1 off")?;
+    shows(second, "clustat -s vm:old1", "(h1)")?;
+    cluster.lab.forget_writes("old1")?;
+
+    second.must("belay vm add after1 path=/srv/vm autostart=0 depend=vm:old1 --yes && belay rule add apart anti-affinity after1 old1 --yes")?;
+    second.must("belay disable vm:old1 && belay vm rename old1 new1 --yes")?;
+    lacks(second, "belay config show", "old1")?;
+    lacks(second, "belay status", "same UUID")?;
+    shows(second, "clustat -s vm:new1", "disabled")?;
+    shows(first, "virsh snapshot-list new1 --name", "off running")?;
+    let vm = Vm { name: "new1", ..vm };
+    second.must("belay enable vm:new1 --to h2")?;
+    vm.serves()?;
+    shows(second, "virsh snapshot-list new1 --name", "off running")?;
+    second.must("virsh snapshot-revert new1 running")?;
+    ensure!(vm.serves()?.name == second.name, "it was moved");
+    lacks(second, "belay status", "belay vm adopt")?;
+    second.must("belay rule remove apart --yes && belay vm remove after1 --yes")?;
+    vm.remove(second)?;
+    cluster.lab.forget_writes("old1")
+}
