@@ -55,6 +55,9 @@ impl Cluster {
         for (number, vm) in vms.iter().enumerate() {
             lab.add_guest(*vm, number + 1)?;
         }
+        if vms.iter().any(|vm| vm.networked) {
+            lab.add_guest_network()?;
+        }
         let text = configuration(hosts, vms)?;
         for name in names {
             let text = text.clone();

@@ -6,6 +6,7 @@
 //! acknowledged, so the next boot proves whether it has the same disk with all of them ([`crate::writes`]).
 
 use crate::lab::{Lab, repository};
+use crate::network::{self, Station};
 use crate::thread::BASE;
 use crate::writes::{self, Boot};
 use crate::{Host, command, linux};
@@ -21,6 +22,8 @@ pub const SHARED: &str = "/srv/vm";
 
 /// The program of each guest.
 const SOURCE: &str = "tests/lab/src/guest.S";
+/// What a guest on the guests' network has besides.
+const DRIVERS: &str = "tests/lab/src/networked.S";
 
 /// A disk of 64 MiB. The guest can fill it.
 const DISK_BYTES: u64 = 64 << 20;
@@ -37,6 +40,8 @@ pub struct Guest {
     pub obeys_acpi: bool,
     /// Whether it is the Linux guest of [`crate::linux`].
     pub linux: bool,
+    /// Whether it is on the guests' network.
+    pub networked: bool,
     /// Further attributes of its `<vm>`.
     pub attributes: &'static str,
 }
@@ -45,13 +50,19 @@ impl Guest {
     /// A guest that obeys ACPI, without further attributes.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
-        Self { name, obeys_acpi: true, linux: false, attributes: "" }
+        Self { name, obeys_acpi: true, linux: false, networked: false, attributes: "" }
     }
 
     /// A Linux guest with UEFI, a TPM and the guest agent.
     #[must_use]
     pub const fn linux(name: &'static str) -> Self {
         Self { linux: true, ..Self::new(name) }
+    }
+
+    /// The same guest with a card on the guests' [`network`], a balloon that reports statistics, and a screen.
+    #[must_use]
+    pub const fn networked(self) -> Self {
+        Self { networked: true, ..self }
     }
 }
 
@@ -61,7 +72,11 @@ impl Lab {
     /// # Errors
     /// When they cannot be written.
     pub fn add_guest(&self, guest: Guest, number: usize) -> Result<()> {
-        self.thread().ask(move |_| make(guest, number))
+        let station = guest.networked.then(|| Station::new(number, guest.linux)).transpose()?;
+        self.thread().ask(move |machines| {
+            machines.switch.guests.extend(station.map(|station| (guest.name.to_owned(), station)));
+            make(guest, number, station)
+        })
     }
 
     /// The boots of a guest so far, in order.
@@ -135,7 +150,7 @@ impl Host {
 }
 
 /// Writes a guest's disk and definition to the shared storage. It must run in the lab's thread.
-fn make(guest: Guest, number: usize) -> Result<()> {
+fn make(guest: Guest, number: usize, station: Option<Station>) -> Result<()> {
     let (name, shared) = (guest.name, format!("{BASE}/shared"));
     // An earlier scene may have had a guest of this name, with another disk.
     match fs::remove_file(format!("{shared}/{name}.serial")) {
@@ -146,11 +161,11 @@ fn make(guest: Guest, number: usize) -> Result<()> {
     let text = if guest.linux {
         disk.as_file().set_len(DISK_BYTES)?;
         linux::prepare(disk.path())?;
-        linux::definition(name, number)
+        linux::definition(name, number, station)
     } else {
-        assemble(disk.path(), guest.obeys_acpi)?;
+        assemble(disk.path(), guest)?;
         disk.as_file().set_len(DISK_BYTES)?;
-        definition(name, number)
+        definition(name, number, station)
     };
     let mut convert = Command::new("qemu-img");
     convert.args(["convert", "-f", "raw", "-O", "qcow2"]).arg(disk.path()).arg(format!("{shared}/{name}.qcow2"));
@@ -159,17 +174,19 @@ fn make(guest: Guest, number: usize) -> Result<()> {
     Ok(())
 }
 
-fn assemble(sector: &Path, obeys_acpi: bool) -> Result<()> {
+fn assemble(sector: &Path, guest: Guest) -> Result<()> {
     let object = tempfile::NamedTempFile::new()?;
     let mut assembler = Command::new("as");
-    assembler.arg("--32").args(if obeys_acpi { &[][..] } else { &["--defsym", "DEAF=1"] });
+    assembler.arg("--32").args(if guest.obeys_acpi { &[][..] } else { &["--defsym", "DEAF=1"] });
+    assembler.args(guest.networked.then(|| repository().join(DRIVERS)));
     command::must(assembler.arg("-o").arg(object.path()).arg(repository().join(SOURCE)), LIMIT)?;
     let mut linker = Command::new("ld");
     linker.args(["-m", "elf_i386", "-Ttext", "0x7c00", "--oformat", "binary", "-o"]).arg(sector).arg(object.path());
     command::must(&mut linker, LIMIT).map(drop)
 }
 
-fn definition(name: &str, number: usize) -> String {
+fn definition(name: &str, number: usize, station: Option<Station>) -> String {
+    let devices = network::devices(station);
     format!(
         "<domain type='qemu'>\n  <name>{name}</name>\n  <uuid>be1a0000-0000-4000-8000-{number:012x}</uuid>\n  \
          <memory unit='MiB'>32</memory>\n  <vcpu>1</vcpu>\n  \
@@ -180,7 +197,7 @@ fn definition(name: &str, number: usize) -> String {
          <disk type='file' device='disk'>\n      <driver name='qemu' type='qcow2'/>\n      \
          <source file='{SHARED}/{name}.qcow2'/>\n      <target dev='vda' bus='virtio'/>\n    </disk>\n    \
          <serial type='file'><source path='{SHARED}/{name}.serial' append='on'/></serial>\n    \
-         <controller type='usb' model='none'/>\n    <memballoon model='none'/>\n    <audio id='1' type='none'/>\n  \
+         <controller type='usb' model='none'/>\n    {devices}\n    <audio id='1' type='none'/>\n  \
          </devices>\n</domain>\n"
     )
 }

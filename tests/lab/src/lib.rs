@@ -27,6 +27,7 @@ pub mod host;
 pub mod lab;
 pub mod linux;
 pub mod netns;
+pub mod network;
 pub mod power;
 mod processes;
 pub mod released;

@@ -6,6 +6,7 @@
 use crate::command;
 use crate::guest::{LIMIT, SHARED};
 use crate::lab::target;
+use crate::network::{self, Station};
 use crate::thread::BASE;
 use anyhow::{Context, Result};
 use std::fs;
@@ -35,8 +36,9 @@ pub fn prepare(disk: &Path) -> Result<()> {
 }
 
 /// The definition of a Linux guest.
-#[must_use]
-pub fn definition(name: &str, number: usize) -> String {
+pub(crate) fn definition(name: &str, number: usize, station: Option<Station>) -> String {
+    let devices = network::devices(station);
+    let address = station.map(|it| format!(" address={}/{}", it.address, network::PREFIX)).unwrap_or_default();
     let [kernel, initrd] = FILES;
     // The small firmware boots faster with a TPM.
     let size = if Path::new("/usr/share/OVMF/OVMF_CODE.fd").exists() { "" } else { "_4M" };
@@ -47,7 +49,7 @@ pub fn definition(name: &str, number: usize) -> String {
          <loader readonly='yes' type='pflash'>/usr/share/OVMF/OVMF_CODE{size}.fd</loader>\n    \
          <nvram template='/usr/share/OVMF/OVMF_VARS{size}.fd'>/var/lib/libvirt/qemu/nvram/{name}_VARS.fd</nvram>\n    \
          <kernel>{SHARED}/{kernel}</kernel>\n    <initrd>{SHARED}/{initrd}</initrd>\n    \
-         <cmdline>{KERNEL_OPTIONS}</cmdline>\n  </os>\n  \
+         <cmdline>{KERNEL_OPTIONS}{address}</cmdline>\n  </os>\n  \
          <features><acpi/><tcg><tb-cache unit='MiB'>128</tb-cache></tcg></features>\n  \
          <on_poweroff>destroy</on_poweroff>\n  <on_reboot>restart</on_reboot>\n  <on_crash>destroy</on_crash>\n  \
          <pm><suspend-to-mem enabled='yes'/></pm>\n  \
@@ -58,7 +60,7 @@ pub fn definition(name: &str, number: usize) -> String {
          <serial type='file'><source path='{SHARED}/{name}.console' append='on'/><target port='0'/></serial>\n    \
          <serial type='file'><source path='{SHARED}/{name}.serial' append='on'/><target port='1'/></serial>\n    \
          <channel type='unix'><target type='virtio' name='org.qemu.guest_agent.0'/></channel>\n    \
-         <controller type='usb' model='none'/>\n    <memballoon model='none'/>\n    <audio id='1' type='none'/>\n  \
+         <controller type='usb' model='none'/>\n    {devices}\n    <audio id='1' type='none'/>\n  \
          </devices>\n</domain>\n"
     )
 }

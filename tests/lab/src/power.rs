@@ -3,6 +3,7 @@
 
 use crate::cgroup;
 use crate::command::must;
+use crate::network::switch::Switch;
 use crate::storage::{self, Storage};
 use crate::thread::BASE;
 use anyhow::{Context, Result, anyhow, bail};
@@ -35,6 +36,8 @@ pub struct Machines {
     /// The power supplies that are switched off, of the hosts that have two: `h1` and `h1.2`.
     supplies_off: BTreeSet<String>,
     devices: BTreeMap<String, Child>,
+    /// The guests' network.
+    pub(crate) switch: Switch,
     closed: bool,
 }
 
@@ -70,11 +73,12 @@ impl Machines {
         self.power_off(name)?;
         let groups = cgroup::make(gettid().as_raw(), name)?;
         let storage = Storage::connect(name)?;
-        let mut outer = boot(name, &groups)?;
+        let mut outer = boot(name, &groups, &self.switch)?;
         let (around, leader) = find_leader(&mut outer).with_context(|| format!("{name} does not boot"))?;
         self.open_namespaces.push(File::open(format!("/proc/{leader}/ns/pid"))?);
         self.host_namespaces.insert(pid_namespace(leader)?, name.to_owned());
         self.running.insert(name.to_owned(), Running { outer, leader, around, groups, storage });
+        self.switch.connect(name)?;
         if self.unplugged.contains(name) { set_link(name, false) } else { Ok(()) }
     }
 
@@ -102,6 +106,7 @@ impl Machines {
         cgroup::remove(&running.groups);
         // The kernel removes the network card some time after the last process, but the next boot needs its name.
         let _ = ip(&["link", "del", &card(name)]);
+        self.switch.disconnect(name);
         Ok(())
     }
 
@@ -285,7 +290,7 @@ pub(crate) fn bound_to_this_thread(program: &str) -> Command {
 
 /// When `systemd-nspawn` is killed, its host goes on. So it runs in a process id namespace of its own, which the kernel
 /// kills as a whole. The shell enters the host's control groups and then becomes `unshare`.
-fn boot(name: &str, groups: &[PathBuf]) -> Result<Child> {
+fn boot(name: &str, groups: &[PathBuf], switch: &Switch) -> Result<Child> {
     let disk = format!("{BASE}/{name}");
     let console = File::options().create(true).append(true).open(format!("{disk}/console"))?;
     let enter: String = groups.iter().map(|group| format!("echo $$ >{}/cgroup.procs && ", group.display())).collect();
@@ -296,6 +301,7 @@ fn boot(name: &str, groups: &[PathBuf]) -> Result<Child> {
         // The hosts share the clock of this machine.
         .arg("--drop-capability=CAP_SYS_TIME")
         .arg(format!("--network-bridge={BRIDGE}"))
+        .args(switch.option(name))
         .arg(format!("--machine={name}"))
         .arg(format!("--directory={disk}/root"))
         .arg(format!("--bind={}:{}", storage::folder(name), storage::SERVER))
@@ -357,6 +363,6 @@ fn set_link(name: &str, up: bool) -> Result<()> {
     ip(&["link", "set", &card(name), if up { "up" } else { "down" }])
 }
 
-fn ip(arguments: &[&str]) -> Result<()> {
+pub(crate) fn ip(arguments: &[&str]) -> Result<()> {
     must(Command::new("ip").args(arguments), LIMIT).map(|_| ())
 }

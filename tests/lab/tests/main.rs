@@ -8,6 +8,7 @@ mod definitions;
 mod fencing;
 mod host_health;
 mod hosts;
+mod lab_network;
 mod new_user;
 mod planned;
 mod real_cluster;
@@ -36,6 +37,7 @@ fn main() -> ExitCode {
         new_user::tests(),
         standstill::tests(),
         watchdog::tests(),
+        lab_network::tests(),
         hosts::tests(),
     ];
     belay_lab::suite::main(suites.into_iter().flatten().collect())
