@@ -14,7 +14,7 @@ CONSOLE := console/dist/belay.js
 WORKSPACE := --workspace --exclude belay-sim
 LAB := $(CARGO) test --locked $(WORKSPACE) --test lab --
 DEMO_CRATES := belayd belay-cli belay-agent-libvirt fence-belay-demo belay-demo
-.PHONY: help demo check test lint shellcheck sim fuzz fresh fresh-12 fresh-13 distributions machines slow-tests record-release \
+.PHONY: help demo check test lint shellcheck sim fuzz fresh fresh-12 fresh-13 distributions machines slow-tests silence record-release \
     bench bench-hosts bench-peers pages book console build install deb rpm clean
 
 help:
@@ -89,8 +89,15 @@ machines: ## emulated machines with watchdogs, AppArmor, GFS2, SCSI reservations
 slow-tests: ## the scenes of the lab that mostly wait (CI does not run it)
 	@packaging/install-prerequisites test
 	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
+	tests/lab/linux/make
+	$(LAB) --ignored slow_lab_network/
 	$(LAB) --ignored slow_services/
 	$(LAB) --ignored slow_host_health/
+silence: MINUTES ?= 122
+silence: ## how long a healthy Linux guest gives no sign of life, in target/silence/report.md (MINUTES=122; CI does not run it)
+	@packaging/install-prerequisites test
+	tests/lab/linux/make
+	tests/lab/linux/silence $(BUILT)/guest $(BUILT)/silence $(MINUTES)
 record-release: ## writes the answers of the last release to tests/release/calls.txt
 	@packaging/install-prerequisites test
 	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
