@@ -1,9 +1,9 @@
 //! `cargo bench --package belay-benches` runs all benchmarks and prints their tables. An argument selects a part:
-//! `growth`, `engine`, `status`, `death`, `idle`. The part `hosts` needs root, and runs only if it is named.
+//! `growth`, `engine`, `status`, `death`, `idle`, `guests`. The part `hosts` needs root, and runs only if it is named.
 
 use belay_benches::noise::Noise;
 use belay_benches::table::Table;
-use belay_benches::{daemon, death, engine, idle, large, status};
+use belay_benches::{daemon, death, engine, guests, idle, large, status};
 use std::process::ExitCode;
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -24,7 +24,7 @@ fn main() -> anyhow::Result<ExitCode> {
     if wanted("engine") {
         engine::measure(&mut table);
     }
-    if wanted("status") || wanted("death") || wanted("idle") {
+    if wanted("status") || wanted("death") || wanted("idle") || wanted("guests") {
         let programs = daemon::Programs::find()?;
         if wanted("status") {
             status::measure(&mut table, &programs)?;
@@ -34,6 +34,9 @@ fn main() -> anyhow::Result<ExitCode> {
         }
         if wanted("idle") {
             idle::measure(&mut table, &programs)?;
+        }
+        if wanted("guests") {
+            guests::measure(&mut table, &programs)?;
         }
     }
     if !table.is_empty() {

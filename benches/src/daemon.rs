@@ -63,11 +63,19 @@ impl OneHost {
     /// # Errors
     /// When that takes too long.
     pub fn boot(programs: &Programs, vms: &[String], autostart: bool) -> Result<Self> {
+        Self::boot_with(programs, vms, &format!("autostart=\"{}\"", u8::from(autostart)))
+    }
+
+    /// The same with these attributes of each VM.
+    ///
+    /// # Errors
+    /// When that takes too long.
+    pub fn boot_with(programs: &Programs, vms: &[String], attributes: &str) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("bb").tempdir_in("/tmp")?;
         let run = Run::at(folder.path())?;
         shared_files::build(&run, &programs.folder, &programs.folder.join("bench-qemu-cache"), &Reaper::start()?)?;
         let host = run.host(1);
-        fs::write(host.config(), cluster_conf(&run, vms, autostart))?;
+        fs::write(host.config(), cluster_conf(&run, vms, attributes))?;
         fs::write(host.power(), "on\n")?;
         let mut command = power::supervisor(&run, &host, &programs.folder, Duration::ZERO);
         command.env("RUST_LOG", "belayd=debug").env("NO_COLOR", "1");
@@ -124,16 +132,15 @@ impl Drop for OneHost {
     }
 }
 
-fn cluster_conf(run: &Run, vms: &[String], autostart: bool) -> String {
+fn cluster_conf(run: &Run, vms: &[String], attributes: &str) -> String {
     let mut text = String::from(
         "<cluster name=\"bench\" config_version=\"1\">\n<clusternodes><clusternode name=\"node1\" nodeid=\"1\"/></clusternodes>\n<rm>\n",
     );
     for vm in vms {
         let _ = writeln!(
             text,
-            "<vm name=\"{vm}\" path=\"{}/\" autostart=\"{}\" recovery=\"restart\"/>",
-            run.definitions().display(),
-            u8::from(autostart)
+            "<vm name=\"{vm}\" path=\"{}/\" {attributes} recovery=\"restart\"/>",
+            run.definitions().display()
         );
     }
     text + "</rm>\n</cluster>\n"

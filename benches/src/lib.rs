@@ -8,6 +8,7 @@ pub mod cluster;
 pub mod daemon;
 pub mod death;
 pub mod engine;
+pub mod guests;
 pub mod idle;
 pub mod large;
 pub mod noise;

@@ -9,6 +9,7 @@ mod needs;
 mod part;
 mod pool;
 mod servers;
+mod signs;
 mod values;
 
 use crate::edit::{escaped, replaced};
@@ -28,6 +29,7 @@ pub use needs::{DiskImages, Image, NeededFile, Needs};
 pub use part::{Part, deepest_part};
 pub use pool::Pool;
 pub use servers::Servers;
+pub use signs::SignsOfLife;
 pub use values::objections;
 
 /// What a definition says. Everything that it leaves to libvirt is `None`.

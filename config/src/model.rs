@@ -237,6 +237,19 @@ pub enum GuestShutdown {
     Stop,
 }
 
+/// What to do when a VM hangs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GuestHang {
+    /// Raise an alarm.
+    #[default]
+    Alarm,
+    /// End it, and recover it as after a death.
+    Restart,
+    /// Do not watch it.
+    Ignore,
+}
+
 /// What happens to a service before its host shuts down.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -381,6 +394,12 @@ pub struct Vm {
     pub migration_mapping: BTreeMap<String, String>,
     /// The libvirt URI; by default the daemon's.
     pub hypervisor_uri: Option<String>,
+    /// `@guest_hang`.
+    pub guest_hang: GuestHang,
+    /// `@hang_timeout`: how long its guest may be silent.
+    pub hang_timeout: Span,
+    /// `@status_program`: a shell command that succeeds while its guest serves.
+    pub status_program: Option<String>,
 }
 
 /// Where the definition of a VM is.

@@ -130,7 +130,14 @@ export interface Outage {
   runs_on: number | null;
 }
 
+export interface Screenshot {
+  node: number;
+  file: string;
+  time: number;
+}
+
 export interface Why {
+  screenshot?: Screenshot;
   service: Service;
   chain: HistoryEvent[];
   hosts: { node: number; obstacle: string; lacks: string | null }[];

@@ -11,6 +11,7 @@ import { consoleOf } from "./other-consoles";
 import { Alert, Button, Card, Cell, Label, Row, Table } from "./patternfly";
 import { actions, move } from "./requests";
 import { Resources } from "./resources";
+import { ScreenshotCard } from "./screenshot";
 import { servingOf, short, toneOfService, wordOfService } from "./words";
 
 export function ServicePage({ cluster, name }: { cluster: Cluster; name: string }) {
@@ -49,6 +50,7 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
       </Card>
       {tree && <Resources cluster={cluster} name={name} />}
       {problem && <Alert tone="warning" title={problem} />}
+      {why?.screenshot && <ScreenshotCard cluster={cluster} screenshot={why.screenshot} />}
       {why && (
         <Card title="Its places">
           <Table label="Its places" head={["Host", "Can it run there?", ""]}>

@@ -50,6 +50,7 @@ const members = Array.from({ length: HOSTS }, (_, at) => ({
   used_mib: 400_000,
 }));
 let storm = {};
+let screenshot;
 const status = () => ({
   cluster: "large",
   config_version: 1,
@@ -100,7 +101,7 @@ const daemon = createServer((client) => {
         feeds.add((events) => reply({ events }, true));
       } else if (method.endsWith(".Why")) {
         const hosts = members.slice(0, 3).map(({ id }) => ({ node: id, obstacle: "", lacks: id === 3 ? "nginx.service is not installed" : null }));
-        reply({ chain: [{ ...event(1), service: "service:guest0", severity: "warning", text: "runs on host1 without script:backup" }], hosts });
+        reply({ chain: [{ ...event(1), service: "service:guest0", severity: "warning", text: "runs on host1 without script:backup" }], hosts, screenshot });
       } else {
         reply(status());
       }
@@ -256,6 +257,22 @@ try {
   await page.getByRole("button", convalesce).click();
   await page.getByRole("dialog").getByRole("button", convalesce).click();
   await page.getByText("got: convalesce service:guest0").waitFor();
+
+  // The screen of a guest that hung, first on this host and then on another one.
+  screenshot = { node: 1, file: join(folder, "guest50.png"), time: now };
+  await page.screenshot({ path: screenshot.file });
+  storm = { rights: "configure" };
+  const open = async (vm) => {
+    await page.goto(page.url().replace(/[^/]*$/, encodeURIComponent(vm)));
+    await page.reload();
+  };
+  await open("vm:guest50");
+  await page.waitForFunction(() => document.querySelector("img.screenshot")?.naturalWidth === 1280);
+  await inspect(page, "screenshot");
+  screenshot.node = 2;
+  await open("vm:guest51");
+  await page.getByRole("link", { name: "See it in the console of host2" }).waitFor();
+  assert.equal(await page.locator("img.screenshot").count(), 0);
 } finally {
   await browser.close();
   server.kill();

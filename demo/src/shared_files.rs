@@ -143,7 +143,8 @@ pub fn cluster_conf(run: &Run) -> String {
 }
 
 /// A small VM: 32 MiB, and no CPU time once it is up.
-fn definition(run: &Run, vm: &str) -> String {
+#[must_use]
+pub fn definition(run: &Run, vm: &str) -> String {
     format!(
         "<domain type='qemu'>
   <name>{vm}</name>

@@ -6,6 +6,7 @@ use crate::definition::DefinitionText;
 use crate::disks::{DiskFacts, KnownDisks};
 use crate::entry::{DomainName, GoneReason};
 use crate::facts::{HostFacts, Size};
+use crate::guest::{Depth, Vitals};
 use crate::ids::NodeId;
 use crate::local_state::{Carried, LocalState, Part};
 use serde::{Deserialize, Serialize};
@@ -59,6 +60,30 @@ pub enum CallKind {
     Resume {
         /// The domain's name.
         name: String,
+    },
+    /// Read the signs of life of running domains.
+    Vitals {
+        /// How closely to look at each.
+        guests: BTreeMap<DomainName, Depth>,
+    },
+    /// Find out whether QEMU's agent in a guest answers.
+    AskGuestAgent {
+        /// The domain's name.
+        name: String,
+    },
+    /// Save a picture of a guest's screen, in place of the last one.
+    Screenshot {
+        /// The domain's name.
+        name: String,
+        /// Where to save it.
+        folder: String,
+    },
+    /// Run the `status_program` of a VM.
+    StatusProgram {
+        /// The domain's name.
+        name: String,
+        /// The command for the shell.
+        command: String,
     },
     /// Migrate a running domain to another host. A guest that sleeps is woken first.
     Migrate {
@@ -267,6 +292,23 @@ pub enum Answer {
     StorageFull {
         /// The file.
         file: String,
+    },
+    /// Answers [`CallKind::Vitals`], for the domains that have a process on this machine.
+    Vitals(BTreeMap<DomainName, Vitals>),
+    /// Answers [`CallKind::AskGuestAgent`].
+    GuestAgent {
+        /// False if the guest has no agent, or that is silent. An error of the agent is an answer.
+        answers: bool,
+    },
+    /// Answers [`CallKind::Screenshot`].
+    Screenshot {
+        /// The picture's path.
+        file: String,
+    },
+    /// Answers [`CallKind::StatusProgram`].
+    ProgramEnded {
+        /// How it has failed, if it has.
+        failure: Option<String>,
     },
     /// Answers [`CallKind::Migrate`]: libvirt reports success.
     Migrated,

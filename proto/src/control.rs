@@ -9,6 +9,7 @@ use crate::alarm::{Alarm, Section};
 use crate::check::Finding;
 use crate::code::Code;
 use crate::definition::DefinitionText;
+use crate::guest::{Crashes, Screenshot};
 use crate::history::{EventId, HistoryEvent};
 use crate::ids::{Index, NodeId, OwnershipEpoch, RequestId, Term};
 use crate::name::ServiceName;
@@ -267,6 +268,9 @@ pub struct ServiceStatus {
     pub ran_on: Option<NodeId>,
     /// The number of restarts in place within `restart_expire_time`.
     pub restarts: u32,
+    /// Set for a VM that has crashed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crashes: Option<Crashes>,
     /// The time of its last state change; none if it was never started.
     pub transition: Option<Timestamp>,
     /// The epoch of the last decision about it.
@@ -394,6 +398,9 @@ pub struct WhyReply {
     /// Whether each host may run it, ascending by node.
     #[serde(default)]
     pub hosts: Vec<HostVerdict>,
+    /// Where the picture from its last hang is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub screenshot: Option<Screenshot>,
 }
 
 /// Whether a host may run a service.

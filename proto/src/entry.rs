@@ -12,6 +12,7 @@ use crate::definition::DefinitionText;
 use crate::disks::KnownDisks;
 use crate::facts::{Delays, HostFacts, Size};
 use crate::fence_fault::{DeviceFault, MethodFault};
+use crate::guest::Hang;
 use crate::health::{HealthReport, NetworksByDomain, Tap};
 use crate::ids::{BootId, Incarnation, Index, NodeId, OwnershipEpoch, RequestId, Term};
 use crate::local_state::{Carried, Part};
@@ -452,6 +453,13 @@ pub enum Seen {
         /// The guest has started again, since libvirt or the guest itself reset it. Otherwise it stands still until its process
         /// ends.
         restarted: bool,
+    },
+    /// The VM hangs although its process runs, or does so no more.
+    Health {
+        /// The host's verdict.
+        hang: Option<Hang>,
+        /// The file on the host with a picture of the guest's screen.
+        screenshot: Option<String>,
     },
     /// A disk of the guest failed.
     IoError {

@@ -15,6 +15,7 @@ pub mod disks;
 pub mod entry;
 pub mod facts;
 pub mod fence_fault;
+pub mod guest;
 pub mod hash;
 pub mod health;
 pub mod history;

@@ -152,6 +152,10 @@ rules! {
         PairsRestartInPlace,
         /// A stop that had failed was not repeated.
         FailedStopsAreRepeated,
+        /// No host looked whether a guest or its QEMU hangs, and the error of a disk outlasted the guest's reboot.
+        GuestsAreWatched,
+        /// The crashes of a VM were not counted, and each restart began at once.
+        CrashLoopsPause,
         /// A host that gave up ended its daemon for good.
         HostsVoteUntilFenced,
         /// A host gave up for its storage only if a started VM hung there, and also if most hosts had the same trouble.

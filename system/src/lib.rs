@@ -5,6 +5,7 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+pub mod activity;
 pub mod address;
 pub mod file;
 pub mod migration_keys;

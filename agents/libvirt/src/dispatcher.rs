@@ -28,6 +28,7 @@ enum CallClass {
     Migration,
     Cancellation,
     Check,
+    Guest,
 }
 
 impl CallClass {
@@ -35,8 +36,12 @@ impl CallClass {
         match what {
             CallKind::Migrate { .. } => Self::Migration,
             CallKind::CancelMigration { .. } => Self::Cancellation,
+            CallKind::AskGuestAgent { .. } | CallKind::Screenshot { .. } | CallKind::StatusProgram { .. } => {
+                Self::Guest
+            }
             CallKind::Check { .. } | CallKind::Validate { .. } | CallKind::CheckHost { .. } => Self::Check,
             CallKind::List
+            | CallKind::Vitals { .. }
             | CallKind::Start { .. }
             | CallKind::Stop { .. }
             | CallKind::Resume { .. }
@@ -50,10 +55,13 @@ impl CallClass {
 
     fn domain(what: &CallKind) -> Option<String> {
         match what {
-            CallKind::List | CallKind::CheckHost { .. } => None,
+            CallKind::List | CallKind::Vitals { .. } | CallKind::CheckHost { .. } => None,
             CallKind::Start { name, .. }
             | CallKind::Stop { name, .. }
             | CallKind::Resume { name }
+            | CallKind::AskGuestAgent { name }
+            | CallKind::Screenshot { name, .. }
+            | CallKind::StatusProgram { name, .. }
             | CallKind::Migrate { name, .. }
             | CallKind::Check { name, .. }
             | CallKind::Validate { name, .. }
@@ -71,7 +79,7 @@ impl CallClass {
         match self {
             Self::Domain => 64,
             Self::Migration => 16,
-            Self::Cancellation | Self::Check => 4,
+            Self::Cancellation | Self::Check | Self::Guest => 4,
         }
     }
 }

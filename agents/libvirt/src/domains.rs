@@ -9,7 +9,7 @@ use crate::native::{self, Change, Notice, Row};
 use crate::output::Output;
 use crate::registry::{Registry, SeenDomain};
 use crate::threads::lock;
-use belay_config::definition::Servers;
+use belay_config::definition::{Servers, SignsOfLife};
 use belay_proto::agent::{AgentEvent, Domain, DomainState};
 use belay_proto::entry::GoneReason;
 use belay_system::Waker;
@@ -141,6 +141,11 @@ impl Domains {
     /// The servers of the disks that a running domain has on the network.
     pub(crate) fn servers(&self, name: &str) -> Vec<Servers> {
         Servers::of_disks(&self.emulators.status(name).unwrap_or_default())
+    }
+
+    /// The devices that show whether the guest of a running domain lives.
+    pub(crate) fn signs_of_life(&self, name: &str) -> Option<SignsOfLife> {
+        SignsOfLife::read(&self.emulators.status(name)?)
     }
 
     /// Handles the end of these processes.

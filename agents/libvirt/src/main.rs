@@ -132,6 +132,7 @@ fn run(options: &Options) -> anyhow::Result<()> {
         domains,
         link,
         lister,
+        vitals: Default::default(),
         cannot_migrate,
         is_system,
         paths,

@@ -59,6 +59,10 @@ impl Agent {
             CallKind::Stop { name, .. } => self.stop(name)?,
             CallKind::Migrate { .. } => return Ok(fault(FaultKind::Unsupported, "the benchmark migrates no VM")),
             CallKind::Resume { .. } => Answer::Resumed,
+            CallKind::Vitals { .. } => Answer::Vitals(BTreeMap::new()),
+            CallKind::AskGuestAgent { .. } | CallKind::Screenshot { .. } | CallKind::StatusProgram { .. } => {
+                return Ok(fault(FaultKind::Unsupported, "the benchmark has no guests"));
+            }
             CallKind::CancelMigration { .. } => Answer::Cancelled,
             CallKind::PutBack { .. } => Answer::PutBack,
             CallKind::Definition { name } => Answer::Definition(self.definition(&name)?),

@@ -106,6 +106,7 @@ fn metrics(known: Option<&(Status, Vec<Failover>)>) -> Result<String, Failure> {
     text.one("belay_alarms", "Problems that need an administrator.", number(&|status| count(&status.alarms, |_| true)));
     alarms(&mut text, status)?;
     members(&mut text, status)?;
+    crashes(&mut text, status)?;
     for kind in [&VMS, &TREES] {
         services(&mut text, status, kind)?;
         let last = known.and_then(|(_, failovers)| last_failover(failovers, kind)).unwrap_or_default();
@@ -131,6 +132,17 @@ fn alarms(text: &mut Text, status: Option<&Status>) -> Result<(), Failure> {
     let samples = counts.into_iter().map(|(name, count)| Ok((format!("{{name={}}}", json(&name)?), count)));
     let samples = samples.collect::<Result<Vec<_>, Failure>>()?;
     text.several("belay_alarms_by_name", "Alarms by name; belay help NAME explains one.", samples);
+    Ok(())
+}
+
+fn crashes(text: &mut Text, status: Option<&Status>) -> Result<(), Failure> {
+    let crashed: Vec<_> =
+        VMS.of(status).into_iter().filter_map(|vm| Some((vm.name.name(), vm.crashes?.total))).collect();
+    let all = crashed.iter().map(|(_, count)| *count).fold(0, u64::saturating_add);
+    text.one("belay_services_crashes", "How often VMs have died, panicked, or were restarted because they hung.", all);
+    let samples = crashed.into_iter().map(|(name, count)| Ok((format!("{{vm={}}}", json(&name)?), count)));
+    let samples = samples.collect::<Result<Vec<_>, Failure>>()?;
+    text.several("belay_service_crashes", "The same for each VM that has crashed.", samples);
     Ok(())
 }
 

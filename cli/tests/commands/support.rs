@@ -62,6 +62,7 @@ pub(crate) fn service(name: &str, state: ServiceState, owner: u32, last: u32) ->
         ran_on: None,
         last_owner: node(last),
         restarts: 0,
+        crashes: None,
         transition: Some(Timestamp(1_331_027_891_000)),
         epoch: OwnershipEpoch(3),
         waiting: None,
@@ -241,6 +242,7 @@ fn answer(
         ControlQuery::Why { service, answer } => {
             let found = script.status.services.iter().find(|s| s.name == service);
             drop(answer.send(found.map(|s| WhyReply {
+                screenshot: None,
                 service: s.clone(),
                 chain: script.events.clone(),
                 hosts: script.hosts.clone(),

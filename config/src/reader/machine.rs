@@ -4,7 +4,8 @@ use super::fields::Model;
 use super::findings::quoted;
 use super::members::Members;
 use super::values::Values;
-use crate::model::{Definition, Vm};
+use crate::model::{Definition, GuestHang, Vm};
+use belay_proto::Span;
 use belay_proto::value::switch;
 use std::ops::Range;
 
@@ -22,7 +23,28 @@ pub(super) fn read(values: &mut Values<'_, '_, '_>, mut vm: Vm, members: &Member
         }
     }
     migration(values, &mut vm, members);
+    hangs(values, &mut vm);
     vm
+}
+
+/// `@hang_timeout` and `@status_program`.
+fn hangs(values: &mut Values<'_, '_, '_>, vm: &mut Vm) {
+    if !(Span::seconds(10)..=Span::seconds(24 * 3600)).contains(&vm.hang_timeout) {
+        values
+            .error(values.place("hang_timeout"), format!("hang_timeout is {}", vm.hang_timeout))
+            .help("write a time from 10s to 1d, or guest_hang=\"ignore\" to switch the watch off");
+    }
+    let Some(program) = values.text("status_program") else { return };
+    if vm.guest_hang == GuestHang::Ignore {
+        values.warning(program.at, "status_program is not run, because guest_hang is ignore");
+        return;
+    }
+    vm.status_program = Some(program.value.to_owned());
+    if values.at("guest_hang").is_none() {
+        values
+            .warning(program.at, "a failure of status_program is only an alarm")
+            .help("add guest_hang=\"restart\" to have the VM recovered as in RHCS, or guest_hang=\"alarm\"");
+    }
 }
 
 /// `@xmlfile` and `@path`.

@@ -294,9 +294,15 @@ rows! { Vm {
     /// Where the VM migrates to. `%s` is the target's `address` or name. Without it, that of `rm` applies, or else
     /// `qemu+ssh://%s/system`.
     "migration_uri": Text;
+    /// What Belay does when [the VM hangs](guest-health.md). With `ignore`, it does not look.
+    "guest_hang" new: Words(&["alarm", "restart", "ignore"], "write alarm, restart or ignore") => guest_hang;
+    /// How long the guest may give no sign of life, from 10 seconds to a day.
+    "hang_timeout" new: Duration => hang_timeout = Span::seconds(120);
+    /// A shell command that [checks the guest](guest-health.md#a-check-of-your-own) from its host. A failure counts as a hang.
+    "status_program": Text;
     /// A reference to `resources`, as in RHCS. Belay does not manage a VM that has it instead of `name`.
     "ref": Text;
-} other fields { definition, definition_writers, migration_uri, migration_mapping, hypervisor_uri }}
+} other fields { definition, definition_writers, migration_uri, migration_mapping, hypervisor_uri, status_program }}
 
 rows! { const ACTION {
     /// `start` or `stop`; for a VM also `migrate`, and for a resource also `status` or `monitor`, which mean its checks.

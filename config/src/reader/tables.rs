@@ -121,7 +121,6 @@ const ELEMENTS: &[Rule] = &[
         unused: &[
             (&["migrate_options"], "virsh's words are not passed on; migrate and tunnelled are"),
             (&["snapshot"], "the VM is shut down, not saved, when it is stopped"),
-            (&["status_program"], "the VM counts as running when its process runs and libvirt agrees"),
             (&["__independent_subtree"], "a VM has no subtree"),
             (&["__enforce_timeouts"], "Belay enforces the time limits of every action"),
             (&["__max_failures", "__failure_expire_time"], EVENTS),

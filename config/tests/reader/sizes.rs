@@ -46,6 +46,15 @@ fn a_vms_priority_is_any_whole_number() {
 }
 
 #[test]
+fn settings_about_hangs_that_would_surprise_are_named() {
+    assert_eq!(said(&vm("hang_timeout='0'")), ["error: hang_timeout is 0s"]);
+    assert_eq!(said(&vm("guest_hang='reboot'")), ["error: guest_hang='reboot' is not known"]);
+    assert_eq!(said(&vm("status_program='x'")), ["warning: a failure of status_program is only an alarm"]);
+    let ignored = said(&vm("status_program='x' guest_hang='ignore'"));
+    assert_eq!(ignored, ["warning: status_program is not run, because guest_hang is ignore"]);
+}
+
+#[test]
 fn guest_shutdown_is_recover_or_stop() {
     let read = |text: &str| model(&vm(text)).services[&ServiceName::vm("web").unwrap()].policy.guest_shutdown;
     assert_eq!(read(""), GuestShutdown::Recover);

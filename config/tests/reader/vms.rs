@@ -1,6 +1,7 @@
 use super::{found, model, said, with, with_rm};
 use belay_config::model::{
-    Definition, DefinitionWriters, DependMode, GuestShutdown, Migration, OnShutdown, Policy, Recovery, Service, Vm,
+    Definition, DefinitionWriters, DependMode, GuestHang, GuestShutdown, Migration, OnShutdown, Policy, Recovery,
+    Service, Vm,
 };
 use belay_proto::{ServiceName, Span};
 
@@ -59,7 +60,8 @@ fn every_used_attribute_reaches_the_model() {
          <vm name='web' domain='one' autostart='0' exclusive='2' recovery='restart-disable' max_restarts='3'
              restart_expire_time='1h30m' use_virsh='1' path='/a:/b/' migrate='pause' tunnelled='yes'
              migration_mapping='n1:t1, n2:fe80::2' hypervisor='qemu' hypervisor_uri='qemu:///system'
-             migration_uri='qemu+tcp://%s/system' no_kill='true' on_shutdown='return'>
+             migration_uri='qemu+tcp://%s/system' no_kill='true' on_shutdown='return'
+             guest_hang='restart' hang_timeout='5m' status_program='ping -c1 web'>
            <action name='start' timeout='30'/><action name='stop' timeout='2m'/><action name='migrate' timeout='90s'/>
          </vm>",
     );
@@ -92,6 +94,9 @@ fn every_used_attribute_reaches_the_model() {
         migration_uri: Some("qemu+tcp://%s/system".to_owned()),
         migration_mapping: [("n1", "t1"), ("n2", "fe80::2")].map(|(m, t)| (m.to_owned(), t.to_owned())).into(),
         hypervisor_uri: Some("qemu:///system".to_owned()),
+        guest_hang: GuestHang::Restart,
+        hang_timeout: Span::seconds(300),
+        status_program: Some("ping -c1 web".to_owned()),
     };
     assert_eq!(named(&text, "web"), (policy, expected));
 }
@@ -216,7 +221,7 @@ fn a_vm_is_managed_once() {
 
 #[test]
 fn each_unused_attribute_is_a_warning() {
-    for attribute in ["migrate_options", "snapshot", "status_program", "__enforce_timeouts"] {
+    for attribute in ["migrate_options", "snapshot", "__enforce_timeouts"] {
         let text = with_rm(&format!("<vm name='web' path='/vms'\n{attribute}='x'/>"));
         assert_eq!(found(&text), [format!("9:1: warning: {attribute} of <vm> is not used by Belay yet")]);
     }

@@ -160,7 +160,8 @@ pub async fn run(settings: Settings) -> Result<()> {
     let agent = AgentSettings::new(&settings.agent);
     let hook = (settings.hypervisor == HOOKED)
         .then(|| HookFiles::new(settings.socket.parent().unwrap_or(Path::new("/")), &settings.state_dir));
-    let driver = belay_driver::vm::Settings::new(&settings.hypervisor, host.identity.boot.clone());
+    let mut driver = belay_driver::vm::Settings::new(&settings.hypervisor, host.identity.boot.clone());
+    driver.screenshots = settings.state_dir.join("screenshots").display().to_string();
     let service_settings = VmSettings { agent, driver, hook: hook.clone(), resources: settings.resources.clone() };
     let vms = VmExecutor::spawn(service_settings, report.clone(), probe.clone());
     let trees =

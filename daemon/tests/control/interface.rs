@@ -98,14 +98,15 @@ fn replies_match_the_declared_types() {
     status.forecast = Some(Forecast { running: 1, wanted: 2, blocked: 0, coming, left_ms: Some(1000) });
     replies("Status", &status).unwrap();
     let mut service = status.services.remove(0);
-    replies("Why", &WhyReply { service: service.clone(), chain: Vec::new(), hosts: Vec::new() }).unwrap();
+    replies("Why", &WhyReply { screenshot: None, service: service.clone(), chain: Vec::new(), hosts: Vec::new() })
+        .unwrap();
     service.waiting = Some("fencing".into());
     service.last_owner = Some(NodeId(2));
     let mut last = event(2, "vm:web1");
     last.name = Some(belay_proto::history::EventName::Started);
     last.cause = Some(EventId { index: Index(1), part: 0 });
     last.node = Some(NodeId(1));
-    replies("Why", &WhyReply { service, chain: vec![last.clone()], hosts: Vec::new() }).unwrap();
+    replies("Why", &WhyReply { screenshot: None, service, chain: vec![last.clone()], hosts: Vec::new() }).unwrap();
     last.service = None;
     replies("Events", &EventsReply { events: vec![last] }).unwrap();
     let text: DefinitionText = "<domain/>".into();

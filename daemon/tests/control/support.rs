@@ -30,6 +30,7 @@ pub(crate) fn status() -> Status {
         ran_on: None,
         last_owner: None,
         restarts: 0,
+        crashes: None,
         transition: Some(Timestamp(1)),
         epoch: OwnershipEpoch(1),
         waiting: None,
@@ -124,6 +125,7 @@ impl Backend {
                 let status = self.status.lock().unwrap();
                 let found = status.services.iter().find(|known| known.name == service).cloned();
                 drop(answer.send(found.map(|service| WhyReply {
+                    screenshot: None,
                     service,
                     chain: vec![event(1, "vm:web1")],
                     hosts: Vec::new(),

@@ -2,6 +2,7 @@
 
 use super::checks::{Checks, Step};
 use super::definitions::{Definitions, Next};
+use super::guests::{GuestCall, GuestWatch};
 use super::job::{
     CallOwner, EndedJob, Input, Job, JobContext, Kind, PendingCalls, Task, WakeCause, WorkId, WorkStatus,
 };
@@ -25,6 +26,7 @@ const RETRY_DROPPED_AFTER: Duration = Duration::from_millis(200);
 pub struct VmDriver {
     settings: Arc<Settings>,
     monitor: DomainMonitor,
+    guests: GuestWatch,
     definitions: Definitions,
     local_state: LocalStateReports,
     /// The last list.
@@ -56,6 +58,7 @@ impl VmDriver {
         let settings = Arc::new(settings);
         Self {
             monitor: DomainMonitor::new(Arc::clone(&settings), now),
+            guests: GuestWatch::new(Arc::clone(&settings)),
             definitions: Definitions::new(&settings.kind, settings.check_every, now),
             local_state: LocalStateReports::new(&settings.kind),
             assignments: Arc::default(),
@@ -89,6 +92,7 @@ impl VmDriver {
         self.run_jobs(now);
         self.run_timers(now);
         self.call_for_lists(now);
+        self.call_about_guests(now);
         self.call_about_idle_vms();
         self.call_for_checks();
         self.out.extend(std::iter::from_fn(|| self.monitor.next_report()).map(VmAction::Report));
@@ -103,7 +107,7 @@ impl VmDriver {
     /// When to send the next [`VmEvent::Woken`].
     #[must_use]
     pub fn wake_at(&self) -> Moment {
-        let jobs = self.jobs.values().filter_map(Job::due);
+        let jobs = self.jobs.values().filter_map(Job::due).chain(self.guests.wake_at());
         jobs.chain(self.retry_dropped_at).chain([self.definitions.next_check]).fold(self.monitor.wake_at(), Moment::min)
     }
 
@@ -123,6 +127,7 @@ impl VmDriver {
         }
         if self.settings.kind == ServiceName::VM {
             self.checks.assign(now, assignments.check.as_ref());
+            self.guests.assign(now, &assignments, &before);
         }
         self.definitions.assign(Arc::clone(&assignments));
         self.local_state.assign(Arc::clone(&assignments));
@@ -178,7 +183,7 @@ impl VmDriver {
             NoticeKind::Event(AgentEvent::Carried { name, part, carried }) => {
                 return self.local_state.changed(name, *part, carried.clone());
             }
-            NoticeKind::Event(_) => {}
+            NoticeKind::Event(event) => self.guests.notice(now, uri, event),
         }
         self.monitor.notice(now, uri, what);
     }
@@ -187,6 +192,7 @@ impl VmDriver {
         match self.calls.end(call) {
             Some(CallOwner::DomainMonitor { uri, issued }) => self.monitor.listed(now, &uri, issued, reply.listing()),
             Some(CallOwner::Resume { uri, domain }) => self.monitor.attempted(now, &uri, &domain, reply.answer()),
+            Some(CallOwner::Guests(purpose)) => self.out.extend(self.guests.answered(now, purpose, reply.answer())),
             Some(CallOwner::Definitions { uri }) => self.definition_answered(uri, reply),
             Some(CallOwner::LocalState) => {
                 self.out.extend(self.local_state.answered(reply.answer()).map(VmAction::Report));
@@ -281,10 +287,12 @@ impl VmDriver {
         service: &ServiceName,
         act: impl FnOnce(&mut Job, &mut JobContext<'_>) -> Option<EndedJob>,
     ) {
-        let Self { jobs, agents, settings, calls, out, monitor, .. } = self;
+        let Self { jobs, agents, settings, calls, out, monitor, guests, .. } = self;
         let Some(job) = jobs.get_mut(service) else { return };
         let agent_up = agents.get(job.uri()).is_some_and(|up| *up);
-        let Some(ended) = act(job, &mut JobContext { now, settings, agent_up, calls, out, monitor }) else { return };
+        let Some(ended) = act(job, &mut JobContext { now, settings, agent_up, calls, out, monitor, guests }) else {
+            return;
+        };
         let Some(job) = self.jobs.remove(&ended.service) else { return };
         self.starts.leave(&ended.service);
         self.stops.leave(&ended.service);
@@ -329,6 +337,13 @@ impl VmDriver {
         for (uri, domain) in self.monitor.due_attempts(now) {
             let owner = CallOwner::Resume { uri: uri.clone(), domain: domain.clone() };
             self.call_agent(owner, uri, CallKind::Resume { name: domain });
+        }
+    }
+
+    fn call_about_guests(&mut self, now: Moment) {
+        for GuestCall { purpose, uri, what, within } in self.guests.step(now, &mut self.out) {
+            let (id, question) = (self.calls.begin(CallOwner::Guests(purpose)), Question::Agent(what));
+            self.out.push(VmAction::Call(Call { id, uri, question, within, needs_quorum: false, work: None }));
         }
     }
 

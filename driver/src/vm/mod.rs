@@ -13,6 +13,7 @@
 mod checks;
 mod definitions;
 mod driver;
+mod guests;
 mod job;
 mod local_state;
 mod monitor;

@@ -12,6 +12,8 @@ pub struct Settings {
     pub hypervisor: String,
     /// This host's boot id, part of every inventory.
     pub boot: BootId,
+    /// The folder for pictures of the screens of guests that hang.
+    pub screenshots: String,
     /// The most starts that run in parallel. The engine's `max_starts` normally keeps the number lower. This limit
     /// protects the host when many VMs die at once: the engine restarts them in place without a queue, and too many
     /// parallel starts would all time out.
@@ -43,6 +45,7 @@ impl Settings {
             kind: ServiceName::VM.to_owned(),
             hypervisor: hypervisor.into(),
             boot,
+            screenshots: "/var/lib/belay/screenshots".to_owned(),
             starts_at_once: 32,
             stops_at_once: 256,
             check_every: Duration::from_secs(30),

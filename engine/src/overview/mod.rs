@@ -2,6 +2,7 @@
 
 mod depend;
 mod explain;
+mod hangs;
 mod health;
 mod left;
 mod rules;
@@ -19,6 +20,7 @@ use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::{CannotStart, Hindrance};
 use belay_config::model::{Policy, Service};
 use belay_proto::{Code, NodeId, NodeMode, Rule, ServiceName, Size};
+pub(crate) use hangs::Spared;
 pub(crate) use health::Stays;
 pub(crate) use left::Left;
 pub(crate) use turns::Turns;

@@ -1,6 +1,7 @@
 //! Reports the drains that have ended: the host is empty, or what is left there cannot move.
 //!
-//! Belay never stops a VM to empty a host: a VM that cannot be migrated, has no other allowed host or is frozen stays. An
+//! Belay stops no VM to empty a host, unless its QEMU hangs (`hangs.rs`).
+//! A VM that cannot be migrated, has no other allowed host or is frozen stays. An
 //! administrator can relocate it (`clusvcadm -r`). Belay retries the migrations for as long as the host should be empty.
 
 use super::Plan;

@@ -19,6 +19,7 @@ mod fencing;
 pub(crate) mod give_up;
 mod going_down;
 mod groups;
+mod hangs;
 mod health;
 mod homes;
 mod leaving;
@@ -67,6 +68,7 @@ const PLANS: &[Plan] = &[
     silent_hosts::PLAN,
     stuck::PLAN,
     cancel_moves::PLAN,
+    hangs::PLAN,
     leaving::PLAN,
     reboots::PLAN,
     fence_requests::PLAN,

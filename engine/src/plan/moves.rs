@@ -22,6 +22,7 @@ use crate::state::membership::record::NodeRecord;
 use crate::state::services::record::{Search, ServiceRecord};
 use crate::state::services::stored_waits::MoveWait;
 use crate::state::services::{Changes, IndexKey};
+use belay_proto::guest::Doubt;
 use belay_proto::history::EventId;
 use belay_proto::{Code, NodeId, NodeMode, Rule, ServiceName, Span, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -285,6 +286,11 @@ fn target(
         }
     } else if membership.get(wanted.from).is_some_and(|node| node.hypervisor_error().is_some()) {
         return wait(Code::Depend, format!("the hypervisor of {} does not answer", context.node_name(wanted.from)));
+    }
+    if let Some(hang) = record.hung_qemu() {
+        // `hangs.rs` stops it when the verdict is certain.
+        let code = if hang.doubt == Some(Doubt::Early) { Code::Again } else { Code::Depend };
+        return wait(code, "cannot migrate, because its QEMU does not answer".into());
     }
     if let Some(other) = record.extra_copies.keys().chain(&record.suspects).next() {
         let reason = format!("a copy of it may be on {}, and must be gone first", context.node_name(*other));

@@ -74,6 +74,7 @@ impl State {
                 let kind = if name.is_tree() { AlarmKind::ServiceDown } else { AlarmKind::VmDown };
                 alarms.push(kind.alarm(text).on(owner()).of([name]));
             }
+            alarms.extend(super::guests::alarms(overview, name, record, now));
             alarms.extend(failure_alarm(context, name, record));
         }
         by_urgency(overview, alarms)

@@ -6,6 +6,7 @@ mod cluster;
 mod corosync;
 mod fencing;
 mod forecast;
+mod guests;
 mod health;
 mod hosts;
 mod serving;

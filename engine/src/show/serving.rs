@@ -46,6 +46,8 @@ fn stands_in_the_way(
     let reasons = [
         (record.standstill().is_some(), Serving::Paused),
         (host.hanging_storage.services.contains_key(name), Serving::StorageHangs),
+        (host.in_view() && record.hung_qemu().is_some(), Serving::QemuHangs),
+        (host.in_view() && record.hang().is_some(), Serving::GuestHangs),
         (is_unseen, Serving::Unknown),
     ];
     reasons.into_iter().find_map(|(holds, reason)| holds.then_some(reason))

@@ -8,6 +8,7 @@ use crate::state::membership::record::{NodeRecord, Standing};
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_proto::control::{Copy, CopyFate, MemberStatus, ServiceStatus, WhyReply};
 use belay_proto::entry::Departure;
+use belay_proto::guest::{Crashes, Screenshot};
 use belay_proto::{NodeId, ServiceName, ServiceState};
 use std::collections::BTreeMap;
 
@@ -42,7 +43,8 @@ impl State {
         let name = &self.called(name);
         let record = services.get(name)?;
         let hosts = self.overview().obstacles(name);
-        Some(WhyReply { service: service_status(self, name, record), chain: record.chain.clone(), hosts })
+        let screenshot = record.guest.screenshot.clone().map(|it| Screenshot { time: self.date(it.time), ..it });
+        Some(WhyReply { service: service_status(self, name, record), chain: record.chain.clone(), hosts, screenshot })
     }
 }
 
@@ -116,6 +118,11 @@ fn service_status(state: &State, name: &ServiceName, record: &ServiceRecord) -> 
         last_owner: record.last_owner,
         ran_on: record.ran_on,
         restarts: u32::try_from(record.restarts.len()).unwrap_or(u32::MAX),
+        crashes: record.guest.crashes.map(|it| Crashes {
+            first: state.date(it.first),
+            last: state.date(it.last),
+            ..it
+        }),
         transition: record.transition.map(|at| state.date(at)),
         epoch: record.epoch,
         paused: record.standstill().is_some(),
@@ -128,6 +135,7 @@ fn service_status(state: &State, name: &ServiceName, record: &ServiceRecord) -> 
 pub(super) fn waits_for(state: &State, name: &ServiceName, record: &ServiceRecord) -> Option<String> {
     let noted =
         record.waiting.as_ref().map(ToString::to_string).or_else(|| state.overview().standstill_words(name, record));
+    let noted = noted.or_else(|| super::guests::words(record));
     let noted = noted.or_else(|| record.trouble.as_ref().map(ToString::to_string));
     let noted = noted.or_else(|| waits_to_move(record)).or_else(|| waits_for_owner(state, record));
     let dependants =

@@ -183,6 +183,7 @@ fn assigned(
         place: record.only_place(),
         frozen: record.frozen,
         paused: record.standstill().is_some(),
+        guest: super::AssignedGuest::of(state.overview().context, me, record, service),
         agent_uri: service.and_then(|service| service.kind.agent_uri()).cloned(),
         uuid: record.uuid.clone(),
         definition: vms::assigned_definition(state, me, name, record, service),

@@ -4,12 +4,14 @@
 mod assign;
 mod corosync;
 mod fencing;
+mod guests;
 mod list;
 mod trees;
 mod vms;
 
 pub(crate) use assign::{inventory_wanted, work_of};
 pub use corosync::CorosyncWork;
+pub use guests::AssignedGuest;
 pub use list::ServiceList;
 pub use trees::{AssignedTree, Trees};
 
@@ -156,6 +158,8 @@ pub struct Assigned {
     pub frozen: bool,
     /// Whether the cluster believes that its guest stands still.
     pub paused: bool,
+    /// Set for a VM whose process runs on this host.
+    pub guest: Option<AssignedGuest>,
     /// The URI of the hypervisor that runs it; `None` for the daemon's default. A daemon that has just started learns
     /// from here which agents it must ask for its inventory.
     pub agent_uri: Option<String>,
@@ -181,6 +185,7 @@ impl Assigned {
             place: None,
             frozen: false,
             paused: false,
+            guest: None,
             agent_uri: None,
             uuid: None,
             definition: None,

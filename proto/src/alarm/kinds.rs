@@ -94,6 +94,21 @@ Urgent {
 Vm {
     GuestPanicked "guest-panicked" "A guest panicked" ["belay restart SERVICE"]
         "The VM's process runs, but [its guest stands still](status.md#guests-that-stand-still). Restart it."
+    GuestHangs "guest-hangs" "A guest hangs" ["belay why SERVICE", "belay restart SERVICE"]
+        "Its kernel [gives no sign of life](guest-health.md#a-guest-that-hangs). `belay why` names a picture of its screen. \
+         Restart it. With `guest_hang=\"restart\"`, Belay does that itself."
+    QemuHangs "qemu-hangs" "The QEMU of a VM hangs" ["belay restart SERVICE", "belay relocate SERVICE"]
+        "The process [does not answer libvirt](guest-health.md#a-qemu-that-hangs), so the VM can neither migrate nor shut down. \
+         A restart kills the process."
+    StatusProgramFails "status-program-fails" "The status_program of a VM fails" ["belay why SERVICE", "belay restart SERVICE"]
+        "[The program](guest-health.md#a-check-of-your-own) has worked before. The journal of `belayd` on the VM's host has \
+         its last line."
+    VmKeepsCrashing "vm-keeps-crashing" "A VM crashes again and again" ["belay why SERVICE", "belay relocate SERVICE"]
+        "Belay [restarts it with pauses](guest-health.md#a-vm-that-keeps-crashing). Look for the cause on its host, in \
+         `/var/log/libvirt/qemu` and in the kernel's log: the host may lack memory."
+    GuestGotDiskError "guest-got-disk-error" "A guest got an error from a disk" ["belay restart SERVICE"]
+        "The guest runs on, but may have made its file systems read-only. Repair the storage, and look at the guest. The alarm \
+         ends when the guest reboots, or when the VM restarts or migrates."
     GuestSleeps "guest-sleeps" "A guest sleeps" ["HOST: virsh dompmwakeup --domain VM"]
         "The guest has suspended itself, and [stands still](status.md#guests-that-stand-still) until you wake it."
     GuestDiskFull "guest-disk-full" "The storage of a guest is full" []

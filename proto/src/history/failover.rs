@@ -242,7 +242,7 @@ impl<'a> Reader<'a> {
     }
 
     fn service_event(&mut self, name: &'a ServiceName, event: &'a HistoryEvent) {
-        use EventName::{Died, EndedWithHost, Panicked, RemainsEndedWithHost, ResourceFailed};
+        use EventName::{Died, EndedForHang, EndedWithHost, Panicked, RemainsEndedWithHost, ResourceFailed};
         self.outage_goes_on(name, event);
         // One that was being stopped has no event of its own for the end of its host.
         let follows_proof = self.cause_of(event).is_some_and(|(_, cause)| {
@@ -255,7 +255,7 @@ impl<'a> Reader<'a> {
                 self.outage_goes_on(name, event);
             }
             // A frozen VM stays as it is, and libvirt itself may have restarted a guest that panicked.
-            (Some(Died | Panicked | ResourceFailed), _) if !is_service(event, ServiceState::Started) => {
+            (Some(Died | EndedForHang | Panicked | ResourceFailed), _) if !is_service(event, ServiceState::Started) => {
                 let soon = |group: &Group<'_>| group.hosts.is_empty() && group.is_followed_within(SAME, event);
                 if !self.groups.last().is_some_and(soon) {
                     self.groups.push(Group::default());

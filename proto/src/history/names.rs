@@ -152,6 +152,8 @@ V0_3 {
         LostInMigration "lost-in-migration" Error "A VM runs at neither end of its migration."
         PanickedAndRestarted "panicked-and-restarted" Warning "A guest panicked, and libvirt has restarted it."
         Panicked "panicked" Warning "A guest panicked."
+        Hangs "hangs" Warning "A guest or its QEMU hangs, or its `status_program` fails."
+        EndedForHang "ended-for-hang" Warning "Belay ends a VM that hangs, as `guest_hang` says."
         Rebooted "rebooted" Info "A guest rebooted itself."
         RunsNormally "runs-normally" Notice "A VM runs normally again."
         ResourceFailed "resource-failed" Warning "A resource of a service failed."
@@ -204,6 +206,7 @@ V0_3 {
         StaysFailed "stays-failed" Critical
             "A failed service waits for an administrator, because its host is not fenced."
         StartWaits "start-waits" Warning "It cannot be started yet."
+        RestartPaused "restart-paused" Warning "A VM crashes again and again, so its next start follows a pause."
         NoHostCouldStart "no-host-could-start" Error "All hosts failed to start it. Belay tries again later."
         NoFenceMethod "no-fence-method" Critical "A lost host has no fence method."
         SwitchOnGivenUp "switch-on-given-up" Error "All attempts to switch a fenced host on failed."

@@ -6,8 +6,10 @@ const NAMES: &str = "
     copy-found copy-gone corosync-conf-in-use corosync-conf-not-read corosync-conf-not-written
     corosync-conf-taken-over corosync-stopped daemon-answers daemon-left daemon-lost date-adjusted decision-refused
     definition-differs definition-in-force definition-kept definition-reverted dependency-gone died disabled
-    disabled-by-upgrade disarmed disk-chosen disks-changed drain-blocked enabled ended-with-host fails-back
+    disabled-by-upgrade disarmed disk-chosen disks-changed drain-blocked enabled ended-for-hang
+    ended-with-host fails-back
     fencing-attempted fencing-averted fencing-decided fencing-failed fencing-requested frozen frozen-by-guard
+    hangs
     host-assumed-off host-emptied-for-fencing host-empty host-excluded host-fenced host-gives-up host-joined
     host-leaves host-left host-left-out host-lost host-may-be-back host-stays host-stays-off hosts-power-off
     hypervisor-answers hypervisor-restarts hypervisor-silent killed left-with-locks links-down links-up lock-manager-waits locked
@@ -16,7 +18,8 @@ const NAMES: &str = "
     nothing-to-stop panicked panicked-and-restarted partly-switched-on paused powered-off protocol-in-force quorate
     rebooted recovery-decided relocates remains-ended-with-host remains-gone renewal-failed renewal-requested
     request-refused requested requested-fencing-failed reset-by-watchdog resource-failed resource-in-the-way
-    resource-released resources-changed resources-not-changed runs-in-part runs-normally runs-twice runs-whole saved
+    resource-released resources-changed resources-not-changed restart-paused
+    runs-in-part runs-normally runs-twice runs-whole saved
     secrets-renewed service-added service-removed shutdown-over shutdown-requested snapshots-refused start-failed
     start-waits started starting state-cannot-follow state-lost stays stays-failed stop-failed stopped
     stopped-for-restart stopping stops-before-dependency stops-for-shutdown storage-answers storage-hangs

@@ -66,6 +66,7 @@ fn status() -> Status {
         ran_on: None,
         last_owner: Some(NodeId(2)),
         restarts: 1,
+        crashes: None,
         transition: Some(Timestamp(1_331_028_902_000)),
         epoch: OwnershipEpoch(3),
         waiting: None,

@@ -6,6 +6,7 @@
 mod console;
 mod definitions;
 mod fencing;
+mod hangs;
 mod host_health;
 mod hosts;
 mod lab_network;
@@ -35,6 +36,7 @@ fn main() -> ExitCode {
         console::tests(),
         real_cluster::tests(),
         new_user::tests(),
+        hangs::tests(),
         standstill::tests(),
         watchdog::tests(),
         lab_network::tests(),

@@ -149,6 +149,9 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
         let rules = shape.placement.trim().strip_prefix("<placement>").unwrap_or("</placement>");
         shape.placement = format!("    <placement max_starts=\"1\" max_migrations=\"1\">{rules}\n");
     }
+    if extras.contains(&Extra::Hangs) {
+        shape.watch_closely();
+    }
     shape.keeps_definitions = options.definitions || extras.contains(&Extra::Definitions);
     shape.switch = options.switch || extras.contains(&Extra::Switch) && !shape.two_node;
     shape.quorum_device = shape.two_node && extras.contains(&Extra::QuorumDevice);
@@ -181,6 +184,9 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     // The first protocol can lose entries when votes change. And the hosts that do not stay broken need a quorum.
     if extras.contains(&Extra::Votes) && !sim.shape.two_node && !sim.begins_without(Protocol::ELECTORATE) && !breaks {
         chaos.add(Fault::VotesChange);
+    }
+    if extras.contains(&Extra::Hangs) {
+        chaos.add(Fault::GuestHangs);
     }
     if extras.contains(&Extra::HangingDisks) {
         chaos.add(Fault::DiskHangs);
@@ -440,7 +446,7 @@ impl Sim {
         {
             return Some(what);
         }
-        if let Some(what) = self.forgotten_standstill(state) {
+        if let Some(what) = self.forgotten_standstill(state).or_else(|| self.open_hang(state)) {
             return Some(what);
         }
         self.shape.all().find_map(|vm| {

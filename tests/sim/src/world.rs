@@ -4,6 +4,7 @@ pub(crate) mod daemon;
 pub(crate) mod definitions;
 pub(crate) mod disk;
 pub(crate) mod fence_executor;
+pub(crate) mod hangs;
 pub(crate) mod host_health;
 pub(crate) mod hosts;
 pub(crate) mod hypervisor;

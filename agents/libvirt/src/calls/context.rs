@@ -8,8 +8,10 @@ use crate::lister::DomainLister;
 use crate::native;
 use crate::paths::Paths;
 use crate::servers::Attempts;
+use belay_config::definition::SignsOfLife;
 use belay_proto::agent::{DomainState, Fault, FaultKind};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use virt::connect::Connect;
 use virt::domain::Domain;
 use virt::error::{Error, ErrorNumber};
@@ -19,12 +21,22 @@ pub(crate) struct Context {
     pub(crate) domains: Arc<Domains>,
     pub(crate) link: Arc<Link>,
     pub(crate) lister: DomainLister,
+    pub(crate) vitals: VitalsReader,
     /// The reason if this hypervisor cannot migrate domains.
     pub(crate) cannot_migrate: Option<&'static str>,
     /// Whether the hypervisor is the one that systemd starts.
     pub(crate) is_system: bool,
     pub(crate) paths: Paths,
     pub(crate) servers: Attempts,
+}
+
+/// What lasts from one reading of the signs of life to the next.
+#[derive(Default)]
+pub(crate) struct VitalsReader {
+    /// By process.
+    pub(super) devices: Mutex<BTreeMap<u32, Arc<SignsOfLife>>>,
+    /// Each thread that asks has a reference.
+    pub(super) threads: Arc<()>,
 }
 
 impl Context {

@@ -7,6 +7,7 @@ mod context;
 mod definition;
 mod disks;
 mod faults;
+mod guest;
 mod list;
 mod migrate;
 mod needs;
@@ -14,6 +15,7 @@ mod restore_metadata;
 mod standstill;
 mod start;
 mod stop;
+mod vitals;
 
 use check::Candidate;
 pub(crate) use context::Context;
@@ -30,6 +32,10 @@ pub(crate) fn carry_out(context: &Context, what: &CallKind, open_call: &Arc<Open
         }
         CallKind::Stop { name, grace_ms, destroy } => stop::stop(context, open_call, name, *grace_ms, *destroy),
         CallKind::Resume { name } => standstill::resume(context, open_call, name),
+        CallKind::Vitals { guests } => Ok(vitals::read(context, open_call, guests)),
+        CallKind::AskGuestAgent { name } => guest::ask_agent(context, open_call, name),
+        CallKind::Screenshot { name, folder } => guest::screenshot(context, open_call, name, folder),
+        CallKind::StatusProgram { name, command } => guest::status_program(open_call, name, command),
         CallKind::Migrate { name, to, live, tunnelled, tls_name, snapshots } => {
             let (live, tunnelled, snapshots) = (*live, *tunnelled, snapshots.as_ref());
             let target = migrate::Target { to, live, tunnelled, tls_name: tls_name.as_deref(), snapshots };

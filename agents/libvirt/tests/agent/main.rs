@@ -20,3 +20,4 @@ mod standstill;
 mod start_stop;
 mod takeover;
 mod tpm_files;
+mod vitals;

@@ -54,6 +54,7 @@ fn service(number: u32) -> ServiceStatus {
         ran_on: None,
         last_owner: owner.is_none().then_some(NodeId(3)),
         restarts: 0,
+        crashes: None,
         transition: Some(NOW - Span::seconds(u64::from(number) * 700)),
         epoch: OwnershipEpoch(1),
         waiting: (11..14).contains(&number).then(|| "no host has enough memory".to_owned()),

@@ -52,6 +52,7 @@ pub(crate) fn chain(reply: &WhyReply, status: &Status, console: &Console) -> Str
         let begin = match service {
             ServiceStatus { paused: true, .. } => "It stands still",
             ServiceStatus { partial: true, .. } => "Parts of it are stopped",
+            _ if matches!(service.serving(), Serving::GuestHangs | Serving::QemuHangs) => "It hangs",
             _ => "It waits",
         };
         let _ = writeln!(out, "{begin}: {waiting}");
@@ -64,8 +65,26 @@ pub(crate) fn chain(reply: &WhyReply, status: &Status, console: &Console) -> Str
     {
         let _ = writeln!(out, "A host holds it up: {}", alarm.text);
     }
+    out.push_str(&crashes_and_hangs(reply, status, console));
     out.push_str(&steps(&reply.chain, console));
     out.push_str(&places(reply, status));
+    out
+}
+
+/// The chain of events has only the last crash or hang.
+fn crashes_and_hangs(reply: &WhyReply, status: &Status, console: &Console) -> String {
+    let (mut out, ago) = (String::new(), |time| rough((console.now)().since(time)));
+    if let Some(crashes) = reply.service.crashes.filter(|crashes| crashes.total > 1) {
+        let _ = write!(out, "It has crashed {} times", crashes.total);
+        if crashes.in_a_row > 1 {
+            let _ = write!(out, ", {} of them within {}", crashes.in_a_row, rough(crashes.last.since(crashes.first)));
+        }
+        let _ = writeln!(out, ", the last time {} ago", ago(crashes.last));
+    }
+    if let Some(picture) = &reply.screenshot {
+        let host = members_by_id(status).get(&picture.node).copied().unwrap_or("an unknown member");
+        let _ = writeln!(out, "Its screen when it hung, {} ago: {} on {host}", ago(picture.time), word(&picture.file));
+    }
     out
 }
 

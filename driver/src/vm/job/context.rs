@@ -3,6 +3,7 @@
 use super::{Backoff, JobEnd, Presence, Task, Wait, WorkId, WorkStatus, shorten};
 use crate::Moment;
 use crate::vm::checks::Step;
+use crate::vm::guests::{GuestWatch, Purpose};
 use crate::vm::monitor::DomainMonitor;
 use crate::vm::{Call, CallId, Question, Reply, Settings, VmAction};
 use belay_engine::mutant::{self, Mutant};
@@ -19,6 +20,8 @@ pub(in crate::vm) enum CallOwner {
     DomainMonitor { uri: String, issued: u64 },
     /// The monitor resumes a domain whose disk failed.
     Resume { uri: String, domain: String },
+    /// The watch for VMs that hang.
+    Guests(Purpose),
     /// The comparison of definitions asked this hypervisor.
     Definitions { uri: String },
     /// The reports of what belongs to VMs asked.
@@ -39,6 +42,7 @@ pub(in crate::vm) struct JobContext<'a> {
     pub(in crate::vm) calls: &'a mut PendingCalls,
     pub(in crate::vm) out: &'a mut Vec<VmAction>,
     pub(in crate::vm) monitor: &'a mut DomainMonitor,
+    pub(in crate::vm) guests: &'a GuestWatch,
 }
 
 /// The calls without an answer.

@@ -73,6 +73,12 @@ impl Migrate {
                     WAITING
                 }
             },
+            // The call would last until its deadline. The work that follows tries to cancel the migration.
+            (Self::Migrates(_), Input::Wake)
+                if state.status == WorkStatus::Superseded && context.guests.qemu_hangs(&state.task.id.service) =>
+            {
+                Some(DROPPED)
+            }
             (Self::Migrates(call_state), Input::Wake) => {
                 call_state.wakes_on(state, context);
                 WAITING

@@ -108,6 +108,7 @@ impl Stop {
         // and never zero, which would destroy it.
         let (left, destroy) = match self.goal {
             Goal::ShutDown if state.task.service.policy.no_kill => (grace(state).max(Duration::from_secs(1)), false),
+            Goal::ShutDown if context.guests.cannot_shut_down(&state.task.id.service) => (Duration::ZERO, true),
             Goal::ShutDown => (grace(state).saturating_sub(context.now.since(self.began)), true),
             Goal::DestroyStray | Goal::UndoStart(_) => (Duration::ZERO, true),
         };

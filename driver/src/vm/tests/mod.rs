@@ -136,6 +136,10 @@ fn words(call: &Call) -> String {
         Question::Agent(CallKind::Start { name, .. }) => format!("start {name}"),
         Question::Agent(CallKind::Stop { name, grace_ms, .. }) => format!("stop {name} in {grace_ms}"),
         Question::Agent(CallKind::Resume { name }) => format!("resume {name}"),
+        Question::Agent(CallKind::Vitals { .. }) => "vitals".to_owned(),
+        Question::Agent(
+            CallKind::AskGuestAgent { name } | CallKind::Screenshot { name, .. } | CallKind::StatusProgram { name, .. },
+        ) => format!("examine {name}"),
         Question::Agent(CallKind::Migrate { name, snapshots: Some(_), .. }) => {
             format!("migrate {name} without its snapshots")
         }

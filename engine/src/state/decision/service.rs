@@ -27,6 +27,8 @@ pub(crate) enum ServiceOrder {
     Stop { then: AfterStop, why: StopReason },
     /// The host that could not stop it tries again.
     StopAgain,
+    /// It hangs, so its host ends it, and its recovery policy applies.
+    RecoverHung,
     /// The host that could not stop it is not fenced, because this other service cannot leave.
     StayFailed { host: NodeId, other: ServiceName },
 
@@ -102,4 +104,6 @@ pub(crate) enum CancelReason {
     Late(NodeId),
     /// The source shuts down, and other services need the turn.
     HoldsUp(NodeId),
+    /// QEMU on the source does not answer.
+    QemuHangs,
 }

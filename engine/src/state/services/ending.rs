@@ -35,6 +35,7 @@ use std::collections::BTreeSet;
 impl ManagedService<'_> {
     /// The service left its owner.
     pub(super) fn ended(&mut self, owner: NodeId, how: GoneReason) {
+        self.record.guest.process_ended();
         if let Some(other) = self.record.surviving_copy() {
             return self.adopt(other);
         }
@@ -124,7 +125,9 @@ impl ManagedService<'_> {
             self.note(EventName::AvoidsHost, format!("{place} has run out of memory"), Cause::Before);
         }
         let decision = if lacks_memory { Decision::Relocate } else { decision };
-        let in_place = matches!(decision, Decision::Restart(_)) && may_stay;
+        self.count_crash();
+        let pauses = self.needs_pause(owner);
+        let in_place = matches!(decision, Decision::Restart(_)) && may_stay && !pauses;
         self.happens(&Event::Died { decision, policy: &policy, in_place }, Cause::Before);
         self.record.search = match decision {
             Decision::Restart(_) if !in_place => Search { prefer: Some(owner), ..Search::default() },
@@ -133,6 +136,9 @@ impl ManagedService<'_> {
         };
         if may_stay && self.record.phase.needs_host() && self.overview().other_half_has_left() {
             return self.start_on(owner, Cause::Before);
+        }
+        if pauses {
+            self.begin_pause();
         }
         // Before it starts on another host, its owner looks again. The report may be old: a daemon that hung reports
         // late, and an administrator may have started the VM again meanwhile.

@@ -90,6 +90,7 @@ impl ManagedService<'_> {
         record.transition = Some(self.context.time);
         record.waiting = None;
         record.trouble = None;
+        record.guest.changes_phase(&record.phase, &phase);
         record.lost_end = None;
         record.stop_again = StopAgain::default();
         record.resumes = false;

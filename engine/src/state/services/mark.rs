@@ -11,6 +11,7 @@ use crate::placement::Demand;
 use crate::state::context::Context;
 use crate::state::guard::Claim;
 use belay_config::model::Policy;
+use belay_proto::guest::Hang;
 use belay_proto::{NodeId, OwnershipEpoch, Rule, ServiceName, ServiceState, Span, Timestamp};
 
 /// Why a plan or a host may have to look at a service that an entry does not name.
@@ -32,6 +33,8 @@ pub(crate) enum IndexKey {
     Tripped,
     /// It is failed.
     Failed,
+    /// It is a VM that hangs.
+    Hangs,
     /// It is a tree of resources, and its host could not stop it.
     NotStopped,
     /// A request stops it when its dependants have stopped.
@@ -142,6 +145,7 @@ pub(super) struct Told {
     frozen: bool,
     /// Whether its guest stands still.
     paused: bool,
+    hang: Option<Hang>,
     tree: Option<Box<TreeRecord>>,
 }
 
@@ -167,6 +171,7 @@ impl Mark {
                 place: record.only_place(),
                 frozen: record.frozen,
                 paused: record.standstill().is_some(),
+                hang: record.hang(),
                 tree: Abilities::of(name).stops_in_part.then(|| Box::new(record.tree.clone())),
             }),
             ..Self::default()
@@ -217,6 +222,7 @@ fn concerns(context: &Context, name: &ServiceName, policy: Option<&Policy>, reco
         (IndexKey::Tripped, record.tripped.is_some()),
         (IndexKey::NotStopped, matches!(phase, Phase::Failed { .. }) && Abilities::of(name).stops_in_part),
         (IndexKey::Failed, matches!(phase, Phase::Failed { .. })),
+        (IndexKey::Hangs, record.hang().is_some()),
         (IndexKey::DependantsFirst, record.tree.dependants_first),
         (IndexKey::NeedsHost, needs_host),
         (IndexKey::NeedsRoom, needs_host && record.hindrance().is_some_and(Hindrance::is_about_room)),

@@ -6,6 +6,7 @@ mod cluster;
 mod configured;
 mod ending;
 mod extra_copies;
+pub mod guest;
 mod host_down;
 mod index;
 #[cfg(test)]

@@ -48,6 +48,7 @@ pub(in crate::state) fn apply(service: &mut ManagedService<'_>, order: ServiceOr
         ServiceOrder::Resume => drop(record.quietly(&Event::WaitOver)),
         ServiceOrder::Stop { then, why } => stop(service, then, why, cause),
         ServiceOrder::StopAgain => service.stop_again(),
+        ServiceOrder::RecoverHung => service.recover_hung(),
         ServiceOrder::StayFailed { host, other } => {
             record.tree.stays_failed = true;
             let wait = StartWait::StaysFailed { host: service.place(host), other: other.to_string() };
@@ -208,6 +209,7 @@ fn cancel_move(service: &mut ManagedService<'_>, why: CancelReason, cause: Cause
     service.record.moves.given_up = matches!(why, CancelReason::Late(_) | CancelReason::HoldsUp(_));
     let text = match why {
         CancelReason::GoesDown => GOES_DOWN.to_owned(),
+        CancelReason::QemuHangs => "its QEMU does not answer".to_owned(),
         CancelReason::TargetLeaves(host) => format!("{} shuts down", service.place(host)),
         CancelReason::Late(host) => format!("{} shuts down, and the time for migrations is over", service.place(host)),
         CancelReason::HoldsUp(host) => format!("{} shuts down, and other VMs wait for a turn", service.place(host)),

@@ -31,6 +31,13 @@ impl ManagedService<'_> {
             return self.observe(owner, EventName::PanickedAndRestarted, text, Cause::Before);
         }
         self.observe(owner, EventName::Panicked, format!("its guest panicked on {place}"), Cause::Root);
+        self.recover_living(owner, restarted);
+    }
+
+    /// Applies its recovery policy to a VM whose guest has failed, and whose process lives.
+    pub(super) fn recover_living(&mut self, owner: NodeId, restarted: bool) {
+        let (place, policy) = (self.place(owner), self.context.policy(self.name).cloned().unwrap_or_default());
+        self.count_crash();
         let decision = recovery::decide(&policy, &mut self.record.restarts, self.context.time);
         self.note(EventName::RecoveryDecided, decision.words(&policy, &place), Cause::Before);
         let then = match decision {

@@ -1,5 +1,6 @@
 //! One service's record: its phase, its last decision, and what is left to try.
 
+use super::guest::GuestRecord;
 use super::resources::TreeRecord;
 use super::stop_again::StopAgain;
 use super::stored_waits::{MoveWait, StartWait};
@@ -157,6 +158,9 @@ pub struct ServiceRecord {
     pub waiting: Option<StartWait>,
     /// What its hypervisor reports: paused, an I/O error, not answering.
     pub trouble: Option<Trouble>,
+    /// The hangs and crashes of a VM.
+    #[serde(default, skip_serializing_if = "GuestRecord::is_default")]
+    pub guest: GuestRecord,
     /// The hosts that have yet to say whether they have it, because it left its owner or is new to the configuration.
     pub unanswered: BTreeSet<NodeId>,
     /// The size of its domain, as a host last reported it.
@@ -323,6 +327,6 @@ belay_proto::since! {
         LOCAL_STATE: ran_on, by_hand_on, snapshots_on, saved_on, resumes;
         ELECTORATE: state_lost;
         SERVICES: tree;
-        V0_3: uuid, may_have_run_on, stop_again;
+        V0_3: uuid, may_have_run_on, stop_again, guest;
     }
 }

@@ -116,7 +116,9 @@ impl ManagedService<'_> {
             }
             AfterStop::Start { prefer, avoid } => {
                 self.record.search = Search { prefer, avoid, ..Search::default() };
-                if let Some(owner) = owner.filter(|owner| prefer == Some(*owner) && !self.record.frozen) {
+                if owner.is_some_and(|owner| self.needs_pause(owner)) {
+                    self.begin_pause();
+                } else if let Some(owner) = owner.filter(|owner| prefer == Some(*owner) && !self.record.frozen) {
                     self.restart_in_place(owner);
                 }
             }
@@ -229,7 +231,8 @@ impl ManagedService<'_> {
             Seen::IoError { detail } => self.show_trouble(from, Some(Trouble::IoError(detail.clone()))),
             Seen::Unknown { reason } => self.show_trouble(from, Some(Trouble::Unknown(reason.clone()))),
             Seen::Resumed => self.show_trouble(from, None),
-            Seen::Rebooted => self.observe(from, EventName::Rebooted, "the guest rebooted itself", Cause::Before),
+            Seen::Rebooted => self.rebooted(from),
+            Seen::Health { hang, screenshot } => self.note_health(from, *hang, screenshot.as_ref()),
         }
     }
 

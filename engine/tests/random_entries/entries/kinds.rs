@@ -3,7 +3,7 @@
 use belay_proto::entry::{FenceOutcome, Seen, What, WorkOutcome};
 
 /// All values that [`kind`] returns.
-pub(crate) const KINDS: [&str; 85] = [
+pub(crate) const KINDS: [&str; 86] = [
     "acknowledge fencing",
     "arm",
     "carried",
@@ -30,6 +30,7 @@ pub(crate) const KINDS: [&str; 85] = [
     "found off",
     "freeze",
     "gone",
+    "hang",
     "health",
     "inventory",
     "io error",
@@ -116,6 +117,7 @@ pub(crate) fn kind(what: &What) -> &'static str {
             Seen::Resumed => "resumed",
             Seen::Rebooted => "rebooted",
             Seen::Panicked { .. } => "panicked",
+            Seen::Health { .. } => "hang",
             Seen::IoError { .. } => "io error",
             Seen::Unknown { .. } => "unknown",
             Seen::ResourceFailed { .. } => "resource failed",

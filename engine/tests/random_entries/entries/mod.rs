@@ -13,6 +13,7 @@ use belay_engine::work::WorkKind;
 use belay_proto::DefinitionText;
 use belay_proto::disks::{DiskFacts, KnownDisk};
 use belay_proto::entry::{Entry, FenceOutcome, GoneReason, Member, Seen, SignOfLife, View, What, WorkOutcome};
+use belay_proto::guest::{Doubt, Hang, Hung};
 use belay_proto::local_state::{Carried, Part};
 use belay_proto::renewal::{Progress, RenewalStep};
 use belay_proto::ring::{RingId, RoundId};
@@ -383,7 +384,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
     fn observation(&mut self, state: &State) -> What {
         let service = self.service();
         let epoch = self.epoch(state, &service);
-        let seen = match self.dice.below(13) {
+        let seen = match self.dice.below(14) {
             0 if self.dice.once_in(4) => Seen::Gone { why: GoneReason::Saved },
             0 => Seen::Gone { why: GoneReason::Died },
             1 => Seen::Gone { why: GoneReason::GuestShutdown },
@@ -397,6 +398,11 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             9 => Seen::Gone { why: GoneReason::Interrupted },
             10 => Seen::Gone { why: GoneReason::Halted },
             11 => Seen::Panicked { restarted: self.dice.once_in(2) },
+            12 => {
+                let what = if self.dice.once_in(2) { Hung::Qemu } else { Hung::Guest };
+                let hang = Hang { what, doubt: self.dice.once_in(3).then_some(Doubt::Early) };
+                Seen::Health { hang: (!self.dice.once_in(4)).then_some(hang), screenshot: Some(self.text()) }
+            }
             _ => Seen::Unknown { reason: self.text() },
         };
         What::Observation { service, epoch, seen }

@@ -24,10 +24,12 @@ pub(crate) enum Extra {
     Maintenance,
     /// VMs have networks and require units, and hosts lose these or have failing hardware.
     HostHealth,
+    /// Guests and their QEMU hang, and Belay restarts most of them soon.
+    Hangs,
 }
 
 /// Each with its name and its share of the seeds, in percent.
-const EXTRAS: [(Extra, &str, u64); 9] = [
+const EXTRAS: [(Extra, &str, u64); 10] = [
     (Extra::Definitions, "definitions", 15),
     (Extra::Switch, "switch", 6),
     (Extra::LateHosts, "late_hosts", 15),
@@ -37,6 +39,7 @@ const EXTRAS: [(Extra, &str, u64); 9] = [
     (Extra::QuorumDevice, "quorum_device", 30),
     (Extra::Maintenance, "maintenance", 20),
     (Extra::HostHealth, "host_health", 20),
+    (Extra::Hangs, "hangs", 12),
 ];
 
 impl Extra {

@@ -89,6 +89,7 @@ faults! {
     PowerCutInShutdown,
     /// A guest panics, or stands still for a while.
     GuestStandsStill,
+    GuestHangs,
     /// An administrator changes the votes, perhaps while disks hang and just before a power cut.
     VotesChange,
     /// Writes to a host's store hang.
@@ -171,6 +172,11 @@ impl Sim {
             Fault::GuestStandsStill => {
                 if let Some(name) = self.some_guest(host, rng) {
                     self.guest_stands_still(host, name, long, rng);
+                }
+            }
+            Fault::GuestHangs => {
+                if let Some(name) = self.some_guest(host, rng) {
+                    self.hang_for_a_while(host, name, rng);
                 }
             }
             Fault::StartedByHand => self.start_any_vm(host, rng),

@@ -62,6 +62,8 @@ pub(crate) struct Facts {
     pub(crate) committed: BTreeMap<Index, u64>,
     /// How often something happened that may move a VM after the faults, such as a request that arrived a second time.
     pub(crate) late_causes: u32,
+    /// The VMs that have really hung at some time.
+    pub(crate) have_hung: BTreeSet<String>,
     /// The requests whose clients have given up. The cluster may still carry them out.
     pub(crate) abandoned: BTreeMap<RequestId, Request>,
     /// When a fence device last switched each host off.

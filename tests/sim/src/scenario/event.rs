@@ -6,9 +6,11 @@ use super::services::{self, ResourceEvent};
 use super::setup::Setup;
 use super::words::{LineError, Words, line_error, milliseconds};
 use crate::scenario::rules::{Operation, Outcome, Rule};
+use crate::world::hangs::Ailment;
 use belay_config::Cluster;
 use belay_proto::NodeId;
 use belay_proto::entry::Departure;
+use belay_proto::guest::Hung;
 
 /// An event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -187,7 +189,17 @@ pub enum GuestEvent {
     Panics,
     /// Its kernel panicked, and libvirt has reset the guest.
     PanicsAndReboots,
+    /// It hangs or seems to, or is healthy again.
+    Ails(Option<Ailment>),
 }
+
+const AILMENTS: [(&str, Option<Ailment>); 5] = [
+    ("hangs in qemu", Some(Ailment::Hangs(Hung::Qemu))),
+    ("hangs", Some(Ailment::Hangs(Hung::Guest))),
+    ("fails its check", Some(Ailment::Hangs(Hung::Program))),
+    ("loses its heartbeat", Some(Ailment::NoHeartbeat)),
+    ("recovers", None),
+];
 
 const HELP: &str = "what can happen: power off|on HOST…|all, shut down HOST, reboot HOST [within SPAN], freeze|thaw HOST, freeze|thaw|kill|start|stop daemon on HOST, \
                     kill agent on HOST, restart corosync on HOST, silence|hang|restore libvirt on HOST, hang|fail|restore storage on HOST, split HOST… | HOST…, mend, sides hear themselves, swap devices of HOST and HOST, reports come again, events are lost|arrive, kill vm VM, VM powers off|reboots|falls asleep|wakes up|panics [and reboots], \
@@ -379,6 +391,8 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
             Event::Guest { vm, what: GuestEvent::FallsAsleep }
         } else if words.take("wakes up") {
             Event::Guest { vm, what: GuestEvent::Resumed }
+        } else if let Some((_, what)) = AILMENTS.into_iter().find(|(phrase, _)| words.take(phrase)) {
+            Event::Guest { vm, what: GuestEvent::Ails(what) }
         } else if words.take("panics and reboots") {
             Event::Guest { vm, what: GuestEvent::PanicsAndReboots }
         } else if words.take("panics") {

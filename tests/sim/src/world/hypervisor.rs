@@ -6,6 +6,7 @@ use crate::chaos::lasting::Broken;
 use crate::scenario::rules::{Operation, Outcome};
 use crate::sim::{DaemonEvent, HostEvent, Sim};
 use crate::tables::Watched;
+use crate::world::hangs::Ailing;
 use crate::world::migration::ROUND_MS;
 use crate::world::standstill::Still;
 use crate::world::storage_faults::StorageFault;
@@ -14,6 +15,7 @@ use belay_driver::vm::{CallId, Listing, NoticeKind, Reply};
 use belay_proto::NodeId;
 use belay_proto::agent::{AgentEvent, Answer, Domain, DomainState, FaultKind, Witness};
 use belay_proto::entry::GoneReason;
+use belay_proto::guest::Hung;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +63,10 @@ pub(crate) struct Hypervisor {
     pub(crate) busy: BTreeSet<String>,
     /// Guests that stand still.
     pub(crate) still: BTreeMap<String, Still>,
+    /// VMs that hang, or seem to.
+    pub(crate) ailing: BTreeMap<String, Ailing>,
+    /// The second of the last heartbeat, by process.
+    pub(crate) heartbeats: BTreeMap<u32, u64>,
     /// When domains ended that were started by hand.
     pub(crate) ended_by_hand: BTreeMap<String, u64>,
 }
@@ -266,7 +272,8 @@ impl Sim {
             Some(outcome) => outcome == Outcome::Fails,
             None => self.rng.chance(self.odds.shutdown_ignored),
         } || guest > grace
-            || stays_in_migration;
+            || stays_in_migration
+            || matches!(self.hung(host, name), Some(Hung::Guest | Hung::Qemu));
         if ignores_shutdown && !destroy {
             return self.failed(host, grace, &caller, FaultKind::Failed, "the guest did not shut down");
         }

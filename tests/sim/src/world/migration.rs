@@ -8,6 +8,7 @@ use crate::world::vm_executor::done;
 use belay_proto::NodeId;
 use belay_proto::agent::{Answer, FaultKind};
 use belay_proto::entry::GoneReason;
+use belay_proto::guest::Hung;
 use belay_proto::local_state::Carried;
 
 /// How long a migration that does not converge takes for one more round through the guest's memory.
@@ -72,6 +73,7 @@ impl Sim {
     pub(super) fn cancel_migration(&mut self, host: NodeId, name: &str) -> Result<(), Outcome> {
         let ongoing = self.ongoing(host, name).filter(|call| matches!(call, OngoingCall::Migrating(_)));
         match self.rules.of_vm(Operation::Cancellation, host, name) {
+            _ if self.hung(host, name) == Some(Hung::Qemu) => return Err(Outcome::Hangs),
             Some(outcome @ (Outcome::Fails | Outcome::Hangs)) if ongoing.is_some() => return Err(outcome),
             // QEMU has sent the last page. libvirt reports success, and completes the migration.
             Some(Outcome::ReportsSuccess) if ongoing.is_some() => {
@@ -96,6 +98,7 @@ impl Sim {
     pub(crate) fn needs_another_round(&self, host: NodeId, name: &str, op: u64, to: NodeId) -> bool {
         let (Some(source), Some(target)) = (self.hosts.get(&host), self.hosts.get(&to)) else { return false };
         let is_busy = source.hypervisor.busy.contains(name)
+            || self.hung(host, name) == Some(Hung::Qemu)
             || self.rules.of_vm(Operation::Migration, host, name) == Some(Outcome::NeverConverges);
         let connected = target.powered && target.partition == source.partition;
         is_busy && connected && self.ongoing(host, name) == Some(OngoingCall::Migrating(op))
@@ -189,9 +192,11 @@ impl Sim {
 
     fn moves(&mut self, host: NodeId, name: &str, to: NodeId) {
         let origin = self.hosts.get(&host).and_then(|h| h.hypervisor.domains.get(name)).map(|domain| domain.origin);
+        let ailing = self.ailing(host, name);
         self.definition_moves(host, name, to);
         self.end_domain(host, name, GoneReason::Migrated);
         self.create(to, name, origin.unwrap_or(Origin::Belay));
+        self.ailment_arrives(to, name, ailing);
         self.goes_on(name);
     }
 

@@ -15,7 +15,7 @@ use belay_proto::{NodeId, Protocol};
 
 /// Why a guest stands still.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Why {
+pub(super) enum Why {
     Suspended,
     Sleeps,
     Panicked,
@@ -47,7 +47,7 @@ impl Why {
 }
 
 impl Hypervisor {
-    fn standstill(&self, name: &str) -> Option<Why> {
+    pub(super) fn standstill(&self, name: &str) -> Option<Why> {
         let pid = self.domains.get(name).filter(|domain| domain.state == DomainState::Running)?.pid;
         self.still.get(name).filter(|still| still.pid == pid).map(|still| still.why)
     }
@@ -68,6 +68,7 @@ impl Sim {
         let domain = || name.to_owned();
         match what {
             GuestEvent::Reboot => self.send_agent_event(host, AgentEvent::Rebooted { name: domain() }),
+            GuestEvent::Ails(what) => self.set_ailment(host, name, what),
             GuestEvent::Suspended => self.pause_guest(host, name, Why::Suspended),
             GuestEvent::FallsAsleep => self.pause_guest(host, name, Why::Sleeps),
             GuestEvent::Resumed => self.resume_guest(host, name),

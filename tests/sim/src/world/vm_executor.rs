@@ -138,7 +138,10 @@ impl Sim {
                     self.after(delay, SimEvent::World(WorldEvent::AgentUp(host, run_id)));
                 }
                 VmAction::Call(call) => self.calls(host, call),
-                VmAction::Report(what) => self.report(host, what),
+                VmAction::Report(what) => {
+                    self.check_verdict(host, &what);
+                    self.report(host, what);
+                }
                 VmAction::Warn { service, text } => self.trace.note(self.now, host, || format!("{service}: {text}")),
             }
         }
@@ -229,6 +232,10 @@ impl Sim {
             },
             CallKind::CancelMigration { .. } => self.call_cancel(host, domain, caller),
             CallKind::Resume { ref name } => self.call_resume(host, name, &caller),
+            CallKind::Vitals { .. }
+            | CallKind::AskGuestAgent { .. }
+            | CallKind::Screenshot { .. }
+            | CallKind::StatusProgram { .. } => self.call_about_health(host, what, &caller),
             CallKind::Definition { .. }
             | CallKind::Define { .. }
             | CallKind::Undefine { .. }

@@ -80,6 +80,9 @@ impl ManagedService<'_> {
             Phase::Started { owner } if !self.membership.can_look(owner) && self.context.has(Rule::SilenceHasAnEnd) => {
                 Err((Code::Depend, format!("the hypervisor of {} does not answer", self.place(owner))))
             }
+            Phase::Started { .. } if self.record.hung_qemu().is_some() => {
+                Err((Code::Depend, "its QEMU does not answer: relocate it, which kills that process".into()))
+            }
             Phase::Started { owner } => {
                 self.refuse_unfit(to)?;
                 self.ask_move(owner, to);

@@ -48,6 +48,7 @@ impl ManagedService<'_> {
         };
         self.record.search = Search { prefer, ..Search::default() };
         self.record.restarts.clear();
+        self.record.guest.end_series();
         (self.record.tree.ignored, self.record.tree.cost_a_host) = (false, None);
         self.forbid_starts_by_hand();
         self.happens(&Event::Enabled, Cause::Before);
@@ -107,6 +108,7 @@ impl ManagedService<'_> {
                 if let Some(wait) = self.overview().in_the_way(self.record).filter(|wait| wait.code != Code::Again) {
                     return Err(wait.refusal(self.context));
                 }
+                self.record.guest.end_series();
                 self.begin_stop(AfterStop::Start { prefer: Some(owner), avoid: None });
                 Ok(Progress::UnderWay)
             }

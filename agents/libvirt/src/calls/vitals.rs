@@ -1,0 +1,117 @@
+//! `vitals`: the signs of life of many domains, from the kernel and, where the call asks for it, from QEMU.
+//!
+//! A question to a QEMU that hangs never returns. So another thread asks, and a new one goes on with the other domains when it
+//! is stuck. The next call finds libvirt waiting for that QEMU, and asks it nothing.
+
+use super::context::Context;
+use crate::dispatcher::OpenCall;
+use crate::native;
+use crate::threads::{lock, spawn};
+use belay_config::definition::SignsOfLife;
+use belay_proto::agent::{Answer, DomainState};
+use belay_proto::guest::{Depth, DiskRequests, Heartbeat, Monitor, Vitals};
+use belay_system::activity::{self, Packets};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, mpsc};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use virt::domain::Domain;
+use virt::error::Error;
+
+/// A question that takes this long is left to its thread.
+const STUCK_AFTER: Duration = Duration::from_secs(2);
+/// Each stuck question occupies one of the 20 workers of libvirt's daemon. Further threads only ask whether libvirt waits.
+const STUCK_MAX: usize = 8;
+const THREADS_MAX: usize = STUCK_MAX + 2;
+
+struct Question {
+    name: String,
+    depth: Depth,
+    devices: Arc<SignsOfLife>,
+}
+
+pub(super) fn read(context: &Context, open_call: &Arc<OpenCall>, guests: &BTreeMap<String, Depth>) -> Answer {
+    let (mut all, mut questions) = (BTreeMap::new(), Vec::new());
+    let processes: BTreeMap<u32, String> =
+        context.domains.processes().into_iter().map(|(name, pid)| (pid, name)).collect();
+    let mut known = lock(&context.vitals.devices);
+    known.retain(|pid, _| processes.contains_key(pid));
+    let interfaces = activity::packets();
+    let count = |names: &[String], side: fn(&Packets) -> u64| {
+        names.iter().filter_map(|name| interfaces.get(name)).map(side).fold(0, u64::wrapping_add)
+    };
+    for (pid, name) in processes {
+        let Some(&depth) = guests.get(&name) else { continue };
+        // An administrator may have added a device.
+        if !known.contains_key(&pid) || matches!(depth, Depth::All { .. }) {
+            known.extend(context.domains.signs_of_life(&name).map(|devices| (pid, Arc::new(devices))));
+        }
+        let Some(devices) = known.get(&pid) else { continue };
+        let packets = count(&devices.taps, |it| it.received).wrapping_add(count(&devices.macvtaps, |it| it.sent));
+        let (wakeups, bytes) = (activity::wakeups(pid), activity::storage_bytes(pid).unwrap_or(0));
+        if depth != Depth::Counters {
+            questions.push(Question { name: name.clone(), depth, devices: Arc::clone(devices) });
+        }
+        all.insert(name, Vitals { pid, wakeups, bytes, packets, monitor: None });
+    }
+    drop(known);
+    for (name, monitor) in ask_all(context, open_call, questions) {
+        all.entry(name).and_modify(|vitals| vitals.monitor = monitor);
+    }
+    Answer::Vitals(all)
+}
+
+fn ask_all(context: &Context, open_call: &Arc<OpenCall>, questions: Vec<Question>) -> Vec<(String, Option<Monitor>)> {
+    let (queue, mut answers) = (Arc::new(Mutex::new(questions)), Vec::new());
+    let has_time = || open_call.left() > STUCK_AFTER * 3 / 2;
+    while !lock(&queue).is_empty() && has_time() {
+        let threads = Arc::strong_count(&context.vitals.threads);
+        if threads > THREADS_MAX {
+            break;
+        }
+        let (counted, (sender, answered)) = (Arc::clone(&context.vitals.threads), mpsc::channel());
+        let (link, open_call, queue) = (Arc::clone(&context.link), Arc::clone(open_call), Arc::clone(&queue));
+        let begun = spawn("vitals", move || {
+            let _counted = counted;
+            let Ok(connection) = link.connection_for(&open_call) else { return lock(&queue).clear() };
+            for question in std::iter::from_fn(|| lock(&queue).pop()) {
+                let domain = connection.connect().lookup_domain_by_name(&question.name);
+                let monitor = domain.and_then(|domain| match native::monitor_in_use(&domain)? {
+                    None if threads <= STUCK_MAX => ask(&domain, &question).map(Some),
+                    in_use => Ok(in_use),
+                });
+                // An error means that the domain has ended, or that libvirt fails. Lists report both.
+                if sender.send((question.name, monitor.ok().flatten())).is_err() {
+                    return;
+                }
+            }
+        });
+        if !begun {
+            break;
+        }
+        answers.extend(std::iter::from_fn(|| has_time().then(|| answered.recv_timeout(STUCK_AFTER).ok())?));
+    }
+    answers
+}
+
+fn ask(domain: &Domain, Question { depth, devices, .. }: &Question) -> Result<Monitor, Error> {
+    let at = if devices.balloon_period.is_some() { native::last_heartbeat(domain)? } else { None };
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let heartbeat = at.map(|at| Heartbeat { at, age: now.saturating_sub(at) });
+    // The empty name stands for all disks.
+    let requests = || domain.block_stats("").map(|all| all.rd_req.wrapping_add(all.wr_req).cast_unsigned());
+    let Depth::All { period } = *depth else {
+        if devices.balloon_period.is_none() {
+            // QEMU has had no question yet.
+            requests()?;
+        }
+        return Ok(Monitor::Answers { heartbeat, disks: None });
+    };
+    let disks = DiskRequests { finished: requests()?, on_network: devices.has_network_disk };
+    if native::look(domain)? != Some((DomainState::Running, None)) || domain.job_info()?.r#type != native::job_none() {
+        return Ok(Monitor::Busy);
+    }
+    if devices.balloon_period.is_some_and(|present| present == 0 || present > period) {
+        domain.set_memory_stats_period(period.try_into().unwrap_or(i32::MAX), virt_sys::VIR_DOMAIN_AFFECT_LIVE)?;
+    }
+    Ok(Monitor::Answers { heartbeat, disks: Some(disks) })
+}

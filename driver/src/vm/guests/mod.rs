@@ -1,0 +1,242 @@
+//! Watches the VMs whose processes run on this host, and reports those that hang.
+//!
+//! One call reads the signs of life of all VMs of a hypervisor. `signs.rs` says how closely it looks at each, and what follows.
+//!
+//! What must never happen here: a guest counts as hung because the host, its storage or libvirt was slow.
+
+mod program;
+mod signs;
+#[cfg(test)]
+mod tests;
+mod watched;
+
+use super::monitor::uri_of;
+use super::{Settings, VmAction};
+use crate::Moment;
+use belay_config::model::GuestHang;
+use belay_engine::work::{Assigned, Assignments};
+use belay_proto::agent::{AgentEvent, Answer, CallKind, Fault};
+use belay_proto::entry::What;
+use belay_proto::guest::{Depth, Doubt, Hang, Hung};
+use belay_proto::{ServiceName, ServiceState};
+use program::ProgramRuns;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use watched::{Errand, Watched};
+
+/// The time until the next reading of a VM that seems to hang.
+const SOON: Duration = Duration::from_secs(2);
+/// A host that is this late with a reading may not have run its guests either.
+const LATE: Duration = Duration::from_secs(10);
+
+/// What a call was made for.
+#[derive(Clone, Debug)]
+pub(super) enum Purpose {
+    Reading(String),
+    Errand(ServiceName, (Errand, Moment)),
+}
+
+/// A call for the driver to make.
+pub(super) struct GuestCall {
+    pub(super) purpose: Purpose,
+    pub(super) uri: String,
+    pub(super) what: CallKind,
+    pub(super) within: Duration,
+}
+
+/// The readings of one hypervisor.
+#[derive(Debug, Default)]
+struct Readings {
+    /// When to read all VMs; none without VMs.
+    all_at: Option<Moment>,
+    /// When to read the urgent ones.
+    urgent_at: Option<Moment>,
+    /// When the open call was due, and what it asks for.
+    open: Option<(Moment, Vec<(ServiceName, Depth)>)>,
+    /// The domains whose storage hangs.
+    without_storage: BTreeSet<String>,
+}
+
+impl Readings {
+    fn due(&self) -> Option<Moment> {
+        if self.open.is_some() { None } else { self.all_at.into_iter().chain(self.urgent_at).min() }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct GuestWatch {
+    settings: Arc<Settings>,
+    guests: BTreeMap<ServiceName, Watched>,
+    readings: BTreeMap<String, Readings>,
+    /// The VMs of which an answer has said something.
+    to_review: Vec<ServiceName>,
+    /// Whether reports can reach the cluster. One that waited for that could end a guest that has recovered.
+    is_member: bool,
+}
+
+impl GuestWatch {
+    pub(super) fn new(settings: Arc<Settings>) -> Self {
+        Self { settings, guests: BTreeMap::new(), readings: BTreeMap::new(), to_review: Vec::new(), is_member: false }
+    }
+
+    pub(super) fn assign(&mut self, now: Moment, assignments: &Assignments, before: &Assignments) {
+        let (list, older) = (&assignments.services, &before.services);
+        self.is_member = assignments.inventory_wanted.is_some();
+        if !list.has_names_of(older) {
+            self.guests.retain(|name, _| list.get(name).is_some());
+        }
+        for assigned in list.changed_since(older) {
+            let has_migrated = older.get(&assigned.service).is_some_and(|old| old.state == ServiceState::Migrating);
+            self.assign_one(now, assigned, has_migrated);
+        }
+    }
+
+    fn assign_one(&mut self, now: Moment, assigned: &Assigned, has_migrated: bool) {
+        let Some(order) = &assigned.guest else { return drop(self.guests.remove(&assigned.service)) };
+        let uri = uri_of(assigned, &self.settings.hypervisor);
+        let new = || Watched::new(now, uri.to_owned(), order.clone(), !has_migrated);
+        let guest = self.guests.entry(assigned.service.clone()).or_insert_with(new);
+        let former = std::mem::replace(&mut guest.order, order.clone());
+        (guest.epoch, guest.state, guest.uri) = (assigned.epoch, assigned.state, uri.to_owned());
+        if guest.is_ignored() || former.action == GuestHang::Ignore || former.timeout != order.timeout {
+            guest.boots(now);
+        } else if former.program != order.program || order.program.is_none() {
+            guest.program = ProgramRuns::new(now, None);
+        }
+        let first = now + guest.times().read_every();
+        let all_at = &mut self.readings.entry(uri.to_owned()).or_default().all_at;
+        *all_at = Some(all_at.map_or(first, |at| at.min(first)));
+    }
+
+    pub(super) fn notice(&mut self, now: Moment, uri: &str, event: &AgentEvent) {
+        let (name, boots) = match event {
+            AgentEvent::StorageHangs { domains } => {
+                self.readings.entry(uri.to_owned()).or_default().without_storage = domains.keys().cloned().collect();
+                return;
+            }
+            // A crash kernel has no heartbeat while it writes its dump.
+            AgentEvent::Rebooted { name } | AgentEvent::Panicked { name } => (name, true),
+            AgentEvent::Paused { name, .. } | AgentEvent::Resumed { name } => (name, false),
+            _ => return,
+        };
+        match ServiceName::vm(name).ok().and_then(|vm| self.guests.get_mut(&vm)).filter(|guest| guest.uri == uri) {
+            Some(guest) if boots => guest.boots(now),
+            Some(guest) => guest.cannot_tell(now),
+            None => {}
+        }
+    }
+
+    pub(super) fn wake_at(&self) -> Option<Moment> {
+        self.readings.values().filter_map(Readings::due).min()
+    }
+
+    /// The calls that are due. Reports go to `out`.
+    pub(super) fn step(&mut self, now: Moment, out: &mut Vec<VmAction>) -> Vec<GuestCall> {
+        let mut calls = self.begin_readings(now);
+        for service in std::mem::take(&mut self.to_review) {
+            let has_company = self.hangs_with_others(&service);
+            let Some(guest) = self.guests.get_mut(&service) else { continue };
+            guest.is_one_of_several |= has_company;
+            while let Some((errand, what, within)) = guest.next_errand(now, service.name(), &self.settings.screenshots)
+            {
+                let purpose = Purpose::Errand(service.clone(), (errand, now));
+                calls.push(GuestCall { purpose, uri: guest.uri.clone(), what, within });
+            }
+            if guest.is_urgent() {
+                self.readings.entry(guest.uri.clone()).or_default().urgent_at.get_or_insert(now + SOON);
+            }
+            if let Some(seen) = guest.news(now)
+                && self.is_member
+            {
+                out.push(VmAction::Report(What::Observation { service, epoch: guest.epoch, seen }));
+            }
+        }
+        calls
+    }
+
+    fn begin_readings(&mut self, now: Moment) -> Vec<GuestCall> {
+        let mut calls = Vec::new();
+        for (uri, readings) in &mut self.readings {
+            let Some(due) = readings.due().filter(|due| *due <= now) else { continue };
+            let is_all = readings.all_at.is_some_and(|at| at <= now);
+            if is_all {
+                let here = self.guests.values().filter(|guest| guest.uri == *uri);
+                readings.all_at = here.map(|guest| now + guest.times().read_every()).min();
+            }
+            readings.urgent_at = None;
+            let mut asked = Vec::new();
+            for (name, guest) in self.guests.iter_mut().filter(|(_, guest)| guest.uri == *uri) {
+                if guest.is_ignored() || readings.without_storage.contains(name.name()) {
+                    // A question to a QEMU without storage would only occupy one of libvirt's threads.
+                    guest.signs.storage_hangs(now);
+                    guest.cannot_tell(now);
+                    self.to_review.push(name.clone());
+                } else if guest.is_urgent() || is_all && readings.all_at.is_some_and(|next| guest.is_due(next)) {
+                    asked.push((name.clone(), guest.depth(now)));
+                }
+            }
+            if !asked.is_empty() {
+                let guests = asked.iter().map(|(name, depth)| (name.name().to_owned(), *depth)).collect();
+                let (purpose, within) = (Purpose::Reading(uri.clone()), self.settings.list_within);
+                calls.push(GuestCall { purpose, uri: uri.clone(), what: CallKind::Vitals { guests }, within });
+                readings.open = Some((due, asked));
+            }
+        }
+        calls
+    }
+
+    pub(super) fn answered(
+        &mut self,
+        now: Moment,
+        purpose: Purpose,
+        answer: Result<Answer, Fault>,
+    ) -> Option<VmAction> {
+        match purpose {
+            Purpose::Errand(service, call) => {
+                self.to_review.push(service.clone());
+                let text = self.guests.get_mut(&service)?.answered(now, call, answer)?;
+                Some(VmAction::Warn { service, text })
+            }
+            Purpose::Reading(uri) => {
+                let (due, asked) = self.readings.get_mut(&uri)?.open.take()?;
+                let all = match answer {
+                    Ok(Answer::Vitals(all)) if now.since(due) < LATE => all,
+                    _ => BTreeMap::new(),
+                };
+                for (service, depth) in asked {
+                    if let Some(guest) = self.guests.get_mut(&service) {
+                        guest.read(now, depth, all.get(service.name()).copied());
+                        self.to_review.push(service);
+                    }
+                }
+                None
+            }
+        }
+    }
+
+    fn hangs_with_others(&self, service: &ServiceName) -> bool {
+        let hung = self.guests.get(service).filter(|guest| guest.verdict().is_some() && !guest.is_one_of_several);
+        let Some((since, times)) = hung.and_then(|guest| Some((guest.silent_since()?, guest.times()))) else {
+            return false;
+        };
+        let others = self.guests.iter().filter(|(name, _)| *name != service);
+        others
+            .filter_map(|(_, other)| other.silent_since())
+            .any(|other| other.max(since).since(other.min(since)) < times.0)
+    }
+
+    /// Whether QEMU does not answer, so that it can neither finish nor cancel a migration.
+    pub(super) fn qemu_hangs(&self, service: &ServiceName) -> bool {
+        self.guests.get(service).and_then(Watched::verdict).is_some_and(|hang| hang.what == Hung::Qemu)
+    }
+
+    /// Whether a stop need not wait for the guest. With `guest_hang="alarm"` a guest keeps its time, since the verdict may be false.
+    pub(super) fn cannot_shut_down(&self, service: &ServiceName) -> bool {
+        self.guests.get(service).is_some_and(|guest| match guest.verdict() {
+            Some(Hang { what: Hung::Qemu, doubt: None | Some(Doubt::Early) }) => true,
+            Some(Hang { what: Hung::Guest, doubt: None }) => guest.order.action == GuestHang::Restart,
+            _ => false,
+        })
+    }
+}

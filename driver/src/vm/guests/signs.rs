@@ -1,0 +1,248 @@
+//! Concludes from the signs of life of one VM whether its guest or its QEMU hangs.
+//!
+//! ```text
+//!   no packet, no byte for hang_timeout ─► heartbeat? ─ none ─► QEMU's disk requests stay the same ─► guest agent? ─ silent ─► hangs
+//!   QEMU's main thread does not wake up ─► heartbeat? ─ libvirt waits for QEMU for 20 s ─► QEMU hangs
+//! ```
+//!
+//! A question to QEMU costs far more than the kernel's counters, so only a VM that is silent gets one. Time in which the host
+//! cannot tell never counts as silence.
+
+use crate::Moment;
+use belay_proto::guest::{Depth, DiskRequests, Doubt, Hang, Heartbeat, Hung, Monitor, Vitals};
+use std::time::Duration;
+
+/// The longest time between two readings of the counters. Two of them and [`QEMU_ANSWERS_WITHIN`] fit into a minute.
+const READ_EVERY: Duration = Duration::from_secs(15);
+const QEMU_ANSWERS_WITHIN: Duration = Duration::from_secs(20);
+/// A main thread may wake up and still not answer, so each QEMU gets a question this often.
+const ASK_EVERY: Duration = Duration::from_secs(600);
+/// A driver sends its first statistics unasked. Only the second ones show that it answers.
+const BEATS_NEEDED: u8 = 2;
+
+/// The times that follow from `hang_timeout`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Times(pub(super) Duration);
+
+impl Times {
+    pub(super) fn read_every(self) -> Duration {
+        (self.0 / 8).min(READ_EVERY)
+    }
+
+    /// No guest counts as hung for this long after its boot began.
+    pub(super) fn boot(self) -> Duration {
+        self.0 * 5
+    }
+
+    /// The heartbeat also wakes QEMU's main thread, which must happen between any two readings.
+    pub(super) fn closest_look(self) -> Depth {
+        Depth::All { period: u32::try_from(self.read_every().as_secs() * 2 / 3).unwrap_or(1).max(1) }
+    }
+
+    /// Whether this reading is the nearest one to the end of a time, or a later one.
+    pub(super) fn is_over(self, now: Moment, since: Moment, length: Duration) -> bool {
+        now.since(since) + self.read_every() / 2 >= length
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Signs {
+    /// When the guest was reset, or this host began to watch it. Older heartbeats may be those of another boot.
+    began: Moment,
+    /// Whether the guest may have been booting then.
+    boots: bool,
+    last: Option<Vitals>,
+    /// When the kernel's counters last showed the guest at work.
+    worked: Moment,
+    /// The last sign of life, or the last time at which its absence meant nothing.
+    alive: Moment,
+    /// When QEMU last answered.
+    answered: Moment,
+    /// Whether the agent has switched the heartbeat on.
+    is_prepared: bool,
+    heartbeat: u64,
+    beats: u8,
+    /// QEMU has had no heartbeat for the whole silence.
+    is_suspect: bool,
+    /// The disk requests of a suspect, and since when they are the same.
+    requests: Option<(u64, Moment)>,
+    guest_hangs: bool,
+    /// QEMU has to show that it answers.
+    is_stalled: bool,
+    /// A question has had no answer since then.
+    has_missed: bool,
+    /// Since when libvirt waits for a QEMU that makes no progress.
+    waits_since: Option<Moment>,
+    qemu_hang: Option<Hang>,
+    /// The next reading should come soon.
+    pub(super) is_urgent: bool,
+    /// Only the guest agent can still clear the guest.
+    pub(super) needs_guest_agent: bool,
+}
+
+impl Signs {
+    /// `known` is the verdict of an earlier daemon or of the VM's last host. It stands until there is a sign of life.
+    pub(super) fn new(now: Moment, boots: bool, known: Option<Hang>) -> Self {
+        let guest_hangs = known.is_some_and(|hang| hang.what == Hung::Guest);
+        let qemu_hang = known.filter(|hang| hang.what == Hung::Qemu);
+        Self {
+            began: now,
+            boots,
+            alive: now,
+            answered: now,
+            beats: if guest_hangs { BEATS_NEEDED } else { 0 },
+            is_suspect: guest_hangs,
+            guest_hangs,
+            qemu_hang,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn pid(&self) -> Option<u32> {
+        self.last.map(|last| last.pid)
+    }
+
+    pub(super) fn verdict(&self) -> Option<Hang> {
+        self.qemu_hang.or(self.guest_hangs.then_some(Hang { what: Hung::Guest, doubt: None }))
+    }
+
+    /// Since when the VM hangs, or seems to.
+    pub(super) fn silent_since(&self) -> Option<Moment> {
+        self.qemu_hang.and(self.waits_since).or(self.is_suspect.then_some(self.alive))
+    }
+
+    /// How closely the next reading has to look.
+    pub(super) fn depth(&self, now: Moment, times: Times) -> Depth {
+        let ask_every = match self.beats {
+            BEATS_NEEDED.. => ASK_EVERY,
+            _ if now.since(self.began) < times.0 => times.0 / 4,
+            _ => times.0.min(ASK_EVERY),
+        };
+        if self.is_suspect || !self.is_prepared {
+            times.closest_look()
+        } else if self.is_stalled || self.is_silent(now, times) || times.is_over(now, self.answered, ask_every) {
+            Depth::Heartbeat
+        } else {
+            Depth::Counters
+        }
+    }
+
+    fn is_silent(&self, now: Moment, times: Times) -> bool {
+        let has_booted = !self.boots || now.since(self.began) >= times.boot();
+        self.beats >= BEATS_NEEDED && has_booted && times.is_over(now, self.alive, times.0)
+    }
+
+    pub(super) fn read(&mut self, now: Moment, times: Times, depth: Depth, vitals: Vitals) {
+        let last = self.last.replace(vitals);
+        let changed = |counter: fn(Vitals) -> u64| last.is_some_and(|last| counter(last) != counter(vitals));
+        let (sent, stored) = (changed(|it| it.packets), changed(|it| it.bytes));
+        let woke = vitals.wakeups.is_some() && last.is_none_or(|last| last.wakeups != vitals.wakeups);
+        if sent || stored {
+            self.worked = now;
+        }
+        // QEMU also writes for itself, such as a screenshot. Its count of the guest's requests is exact.
+        if sent || stored && !self.is_suspect {
+            self.lives(now);
+        }
+        self.is_urgent = false;
+        match vitals.monitor {
+            None if depth == Depth::Counters => (self.is_stalled, self.is_urgent) = (!woke, !woke),
+            None => {
+                self.cannot_tell(now);
+                self.is_stalled = true;
+                // If this question hangs in QEMU, libvirt says so at the next one.
+                self.is_urgent = !std::mem::replace(&mut self.has_missed, true);
+            }
+            Some(Monitor::Waits { for_ms }) => {
+                self.cannot_tell(now);
+                // A long command, such as the deletion of a snapshot, is no hang while QEMU works on it.
+                self.libvirt_waits(now, times, for_ms, woke && (stored || for_ms.is_none()));
+            }
+            Some(Monitor::Busy) => {
+                self.cannot_tell(now);
+                self.qemu_answers(now);
+            }
+            Some(Monitor::Answers { heartbeat, disks }) => {
+                self.note_heartbeat(now, heartbeat);
+                self.qemu_answers(now);
+                self.judge_guest(now, times, disks);
+            }
+        }
+    }
+
+    fn libvirt_waits(&mut self, now: Moment, times: Times, for_ms: Option<u64>, makes_progress: bool) {
+        let began = Moment(now.0.saturating_sub(for_ms.unwrap_or(0)));
+        let since = match self.waits_since {
+            _ if makes_progress => now,
+            Some(since) if for_ms.is_none() => since,
+            since => began.max(since.unwrap_or_default()),
+        };
+        let doubt = match () {
+            () if self.worked > since + times.read_every() && now.since(self.worked) < times.0 => {
+                Some(Doubt::GuestWorks)
+            }
+            () if now.since(since.max(self.began)) < times.0 => Some(Doubt::Early),
+            () => None,
+        };
+        self.qemu_hang = (now.since(since) >= QEMU_ANSWERS_WITHIN).then_some(Hang { what: Hung::Qemu, doubt });
+        (self.waits_since, self.is_stalled, self.is_urgent) = (Some(since), true, self.qemu_hang.is_none());
+    }
+
+    fn qemu_answers(&mut self, now: Moment) {
+        (self.answered, self.is_stalled, self.has_missed) = (now, false, false);
+        (self.waits_since, self.qemu_hang) = (None, None);
+    }
+
+    fn note_heartbeat(&mut self, now: Moment, heartbeat: Option<Heartbeat>) {
+        let Some(Heartbeat { at, age }) = heartbeat else {
+            self.beats = 0;
+            return self.lives(now);
+        };
+        let (former, age) = (std::mem::replace(&mut self.heartbeat, at), Duration::from_secs(age));
+        if at != former && at != 0 && (former != 0 || age < now.since(self.began)) {
+            self.beats = self.beats.saturating_add(1);
+            // It came after the last answer, whatever the wall clock says.
+            self.lives(self.answered + now.since(self.answered).saturating_sub(age));
+        }
+    }
+
+    fn judge_guest(&mut self, now: Moment, times: Times, disks: Option<DiskRequests>) {
+        self.is_prepared |= disks.is_some();
+        self.is_suspect |= self.is_silent(now, times);
+        match (disks, self.requests) {
+            _ if !self.is_suspect => {}
+            (None, _) => self.is_urgent = true,
+            (Some(disks), None) => self.requests = Some((disks.finished, now)),
+            (Some(disks), Some((finished, _))) if disks.finished != finished => self.lives(now),
+            (Some(disks), Some((_, since))) => {
+                let needed = if disks.on_network { times.0 } else { times.0 / 4 };
+                self.needs_guest_agent = !self.guest_hangs && times.is_over(now, since, needed);
+            }
+        }
+    }
+
+    pub(super) fn guest_agent_is_silent(&mut self) {
+        self.guest_hangs |= std::mem::take(&mut self.needs_guest_agent);
+    }
+
+    /// The guest was alive at this moment.
+    pub(super) fn lives(&mut self, at: Moment) {
+        self.guest_hangs = false;
+        self.cannot_tell(at);
+    }
+
+    /// The guest's silence until this moment proves nothing. A verdict stands.
+    pub(super) fn cannot_tell(&mut self, until: Moment) {
+        if !self.guest_hangs {
+            self.alive = self.alive.max(until);
+            (self.is_suspect, self.requests, self.needs_guest_agent) = (false, None, false);
+        }
+    }
+
+    /// The storage explains any silence, and has an alarm of its own.
+    pub(super) fn storage_hangs(&mut self, now: Moment) {
+        self.lives(now);
+        self.qemu_answers(now);
+        self.is_urgent = false;
+    }
+}

@@ -1,0 +1,193 @@
+//! One VM that this host watches: the calls that it needs, and what the cluster has to hear.
+
+use super::program::ProgramRuns;
+use super::signs::{Signs, Times};
+use crate::Moment;
+use belay_config::model::GuestHang;
+use belay_engine::work::AssignedGuest;
+use belay_proto::agent::{Answer, CallKind, Fault};
+use belay_proto::entry::Seen;
+use belay_proto::guest::{Depth, Doubt, Hang, Hung, Monitor, Vitals};
+use belay_proto::{OwnershipEpoch, ServiceState};
+use std::time::Duration;
+
+/// A report that the state does not show is repeated after this time.
+const TELL_AGAIN: Duration = Duration::from_secs(30);
+/// libvirt waits 30 s for a guest agent that is busy, and 5 s for one that is silent.
+const GUEST_AGENT_WITHIN: Duration = Duration::from_secs(40);
+/// The alarm waits for the screenshot.
+const SCREENSHOT_WITHIN: Duration = Duration::from_secs(10);
+
+/// A call about one VM.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::vm) enum Errand {
+    GuestAgent,
+    Screenshot,
+    Program,
+}
+
+#[derive(Debug)]
+pub(super) struct Watched {
+    pub(super) uri: String,
+    pub(super) epoch: OwnershipEpoch,
+    pub(super) state: ServiceState,
+    pub(super) order: AssignedGuest,
+    pub(super) signs: Signs,
+    pub(super) program: ProgramRuns,
+    /// Its last reading.
+    read_at: Option<Moment>,
+    /// The open calls, each with its beginning. An answer to any other is from before a reboot.
+    errands: Vec<(Errand, Moment)>,
+    /// Set when the present hang needs no further attempt at a screenshot.
+    screenshot: Option<Option<String>>,
+    /// It lasts as long as the hang. Otherwise Belay would restart the last of the VMs when an administrator has begun with the others.
+    pub(super) is_one_of_several: bool,
+    told: Option<(Option<Hang>, Moment)>,
+}
+
+impl Watched {
+    pub(super) fn new(now: Moment, uri: String, order: AssignedGuest, boots: bool) -> Self {
+        Self {
+            uri,
+            epoch: OwnershipEpoch::default(),
+            state: ServiceState::Started,
+            signs: Signs::new(now, boots, order.hang),
+            program: ProgramRuns::new(now, order.hang),
+            read_at: None,
+            errands: Vec::new(),
+            screenshot: order.hang.map(|_| None),
+            is_one_of_several: order.hang.is_some_and(|hang| hang.doubt == Some(Doubt::Several)),
+            told: None,
+            order,
+        }
+    }
+
+    pub(super) fn times(&self) -> Times {
+        Times(self.order.timeout.into())
+    }
+
+    pub(super) fn boots(&mut self, now: Moment) {
+        (self.signs, self.program) = (Signs::new(now, true, None), ProgramRuns::new(now, None));
+        self.errands.clear();
+    }
+
+    pub(super) fn is_ignored(&self) -> bool {
+        self.order.action == GuestHang::Ignore
+    }
+
+    pub(super) fn is_urgent(&self) -> bool {
+        self.signs.is_urgent || self.program.is_unexplained
+    }
+
+    /// Another VM with a shorter `hang_timeout` must not make this one look stalled.
+    pub(super) fn is_due(&self, next_reading: Moment) -> bool {
+        self.read_at.is_none_or(|at| next_reading.since(at) > self.times().read_every())
+    }
+
+    pub(super) fn depth(&self, now: Moment) -> Depth {
+        if self.program.is_unexplained { self.times().closest_look() } else { self.signs.depth(now, self.times()) }
+    }
+
+    pub(super) fn read(&mut self, now: Moment, depth: Depth, vitals: Option<Vitals>) {
+        self.read_at = Some(now);
+        let Some(vitals) = vitals else {
+            self.signs.is_urgent = false;
+            return self.cannot_tell(now);
+        };
+        if self.signs.pid().is_some_and(|pid| pid != vitals.pid) {
+            self.boots(now);
+        }
+        self.signs.read(now, self.times(), depth, vitals);
+        if self.state != ServiceState::Started {
+            self.cannot_tell(now);
+        } else if let Depth::All { .. } = depth {
+            self.program.explain(now, matches!(vitals.monitor, Some(Monitor::Answers { .. })));
+        }
+    }
+
+    pub(super) fn cannot_tell(&mut self, now: Moment) {
+        self.signs.cannot_tell(now);
+        self.program.explain(now, false);
+    }
+
+    pub(super) fn silent_since(&self) -> Option<Moment> {
+        self.signs.silent_since().or(self.program.fails_since())
+    }
+
+    pub(super) fn verdict(&self) -> Option<Hang> {
+        let hang = self.signs.verdict().or(self.program.verdict())?;
+        let is_several = self.is_one_of_several && hang.doubt != Some(Doubt::GuestWorks);
+        Some(if is_several { Hang { doubt: Some(Doubt::Several), ..hang } } else { hang })
+    }
+
+    fn needs_screenshot(&self) -> bool {
+        self.screenshot.is_none() && self.verdict().is_some_and(|hang| hang.what != Hung::Qemu)
+    }
+
+    /// The next call to make, with its time limit.
+    pub(super) fn next_errand(
+        &mut self,
+        now: Moment,
+        name: &str,
+        folder: &str,
+    ) -> Option<(Errand, CallKind, Duration)> {
+        let (times, name) = (self.times(), || name.to_owned());
+        let may = |errand| self.errands.iter().all(|(open, _)| *open != errand);
+        let next = if self.signs.needs_guest_agent && may(Errand::GuestAgent) {
+            (Errand::GuestAgent, CallKind::AskGuestAgent { name: name() }, GUEST_AGENT_WITHIN)
+        } else if self.needs_screenshot() && may(Errand::Screenshot) {
+            (Errand::Screenshot, CallKind::Screenshot { name: name(), folder: folder.to_owned() }, SCREENSHOT_WITHIN)
+        } else if let Some(command) = &self.order.program
+            && self.state == ServiceState::Started
+            && may(Errand::Program)
+            && self.program.begin_run(now, times)
+        {
+            // The agent keeps the last 5 s for the end of the program.
+            let within = times.0 / 2 + Duration::from_secs(5);
+            (Errand::Program, CallKind::StatusProgram { name: name(), command: command.clone() }, within)
+        } else {
+            return None;
+        };
+        self.errands.push((next.0, now));
+        Some(next)
+    }
+
+    /// Returns a warning for the log.
+    pub(super) fn answered(
+        &mut self,
+        now: Moment,
+        call: (Errand, Moment),
+        answer: Result<Answer, Fault>,
+    ) -> Option<String> {
+        let open = self.errands.iter().position(|open| *open == call)?;
+        match (self.errands.remove(open).0, answer) {
+            (Errand::GuestAgent, Ok(Answer::GuestAgent { answers: false })) => self.signs.guest_agent_is_silent(),
+            (Errand::GuestAgent, _) => self.signs.cannot_tell(now),
+            (Errand::Screenshot, Ok(Answer::Screenshot { file })) => self.screenshot = Some(Some(file)),
+            (Errand::Screenshot, answer) => {
+                self.screenshot = Some(None);
+                return Some(format!("there is no screenshot: {}", answer.err()?));
+            }
+            (Errand::Program, Ok(Answer::ProgramEnded { failure: None })) => self.program.succeeded(),
+            (Errand::Program, Ok(Answer::ProgramEnded { failure: Some(failure) })) => {
+                return self.program.has_failed(now, self.times()).then(|| format!("status_program fails: {failure}"));
+            }
+            (Errand::Program, _) => {}
+        }
+        None
+    }
+
+    /// What the cluster has to hear now.
+    pub(super) fn news(&mut self, now: Moment) -> Option<Seen> {
+        let hang = self.verdict();
+        if hang.is_none() {
+            (self.screenshot, self.is_one_of_several) = (None, false);
+        }
+        let is_told = self.told.is_some_and(|(told, at)| told == hang && now.since(at) < TELL_AGAIN);
+        if hang == self.order.hang || is_told || self.needs_screenshot() || self.state == ServiceState::Stopping {
+            return None;
+        }
+        self.told = Some((hang, now));
+        Some(Seen::Health { hang, screenshot: self.screenshot.clone().flatten() })
+    }
+}

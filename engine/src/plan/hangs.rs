@@ -1,0 +1,57 @@
+//! Restarts the VMs that hang, if `guest_hang` says so, and keeps a QEMU that hangs from holding up its host.
+//!
+//! Such a QEMU cannot migrate, and its guest serves no client. So it is the one VM that Belay stops to empty a host.
+
+use super::{Plan, never};
+use crate::life::{AfterStop, MigrationStage, Phase};
+use crate::overview::{Overview, Place};
+use crate::state::decision::{CancelReason, Cause, Decision, Draft, ServiceOrder, StopReason};
+use crate::state::services::IndexKey;
+use crate::state::services::record::{Search, ServiceRecord};
+use belay_proto::guest::Doubt;
+use belay_proto::{NodeId, NodeMode, ServiceName};
+
+pub(super) const PLAN: Plan = Plan { run, due: never };
+
+fn run(draft: &mut Draft<'_>) {
+    for name in draft.overview().services.names_with(IndexKey::Hangs) {
+        // The end of a migration can allow a stop. Without it, the drain would count as blocked in this pass.
+        for _ in 0..2 {
+            let Some(order) = order(draft.overview(), &name) else { break };
+            draft.decide(Decision::Service(name.clone(), order), Cause::Before);
+        }
+    }
+}
+
+fn order(overview: Overview<'_>, name: &ServiceName) -> Option<ServiceOrder> {
+    let record = overview.services.get(name).filter(|record| record.hang().is_some() && !record.frozen)?;
+    match record.phase {
+        Phase::Migrating { stage: MigrationStage::Moving, .. } => {
+            record.hung_qemu().map(|_| ServiceOrder::CancelMove(CancelReason::QemuHangs))
+        }
+        // The target waits for the rest of the memory for as long as the source lives, and cannot answer until then.
+        Phase::Migrating { stage: MigrationStage::Looking { source: Some(true), target: None }, .. } => {
+            (record.hung_qemu()?.doubt != Some(Doubt::Early)).then_some(ServiceOrder::EndMoveAtSource)
+        }
+        Phase::Started { owner } if !record.has_requests() && record.extra_copies.is_empty() => {
+            let restart = || overview.keeps_from_restart(name, record).is_none().then_some(ServiceOrder::RecoverHung);
+            leave(overview, name, record, owner).or_else(restart)
+        }
+        _ => None,
+    }
+}
+
+/// The stop of a QEMU that hangs on a host that should be empty, if another host can start the VM.
+fn leave(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord, host: NodeId) -> Option<ServiceOrder> {
+    let mode = overview.membership.get(host)?.mode;
+    if mode == NodeMode::Active || record.hung_qemu().is_none() || overview.spares_hung(name, record).is_some() {
+        return None;
+    }
+    let search = Search { avoid: Some(host), tried: [host].into(), ..Search::default() };
+    let probe = ServiceRecord { search, ..record.clone() };
+    let mut input = overview.placement_input()?;
+    overview.take_out(&mut input, name);
+    let Place::On(_) = overview.place(name, &probe, &input).0 else { return None };
+    let why = StopReason::HostLeaves { host, comes_back: mode == NodeMode::Maintenance };
+    Some(ServiceOrder::Stop { then: AfterStop::Start { prefer: None, avoid: Some(host) }, why })
+}

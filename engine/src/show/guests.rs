@@ -1,0 +1,77 @@
+//! VMs that hang, got an error from a disk, or crash again and again.
+
+use crate::life::{Phase, Wanted};
+use crate::overview::{Overview, Spared};
+use crate::state::services::guest::{RESTARTS_A_DAY, hang_words};
+use crate::state::services::record::ServiceRecord;
+use belay_proto::alarm::{Alarm, AlarmKind};
+use belay_proto::guest::{Doubt, Hung};
+use belay_proto::text::command;
+use belay_proto::{NodeMode, ServiceName, Span, Timestamp};
+
+pub(super) fn alarms(
+    overview: Overview<'_>,
+    name: &ServiceName,
+    record: &ServiceRecord,
+    now: Timestamp,
+) -> impl Iterator<Item = Alarm> {
+    let all =
+        [hang(overview, name, record), disk_error(overview, name, record), crash_loop(overview, name, record, now)];
+    all.into_iter().flatten()
+}
+
+/// What is wrong with a VM that hangs, or why one that has crashed does not start yet.
+pub(super) fn words(record: &ServiceRecord) -> Option<String> {
+    let pause = record.guest.pause().filter(|(_, until)| record.retry_at() == Some(*until));
+    let pause = pause.map(|(pause, _)| format!("it crashes again and again, and starts after a pause of {pause}"));
+    pause.or_else(|| Some(hang_words(record.hang()?.what).to_owned()))
+}
+
+fn hang(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord) -> Option<Alarm> {
+    let hang = record.hang()?;
+    let owner = record.phase.owner().filter(|owner| overview.membership.is_present(*owner))?;
+    let host = overview.context.node_name(owner);
+    let note = match (hang.doubt, overview.keeps_from_restart(name, record)) {
+        (Some(Doubt::Several), _) => " Other VMs there began to hang with it, so look at the host first.".to_owned(),
+        (Some(Doubt::GuestWorks), _) => " Its guest still works, so shut it down from inside if you can.".to_owned(),
+        (_, Some(Spared::UsedUp)) => {
+            format!(" Belay has restarted it {RESTARTS_A_DAY} times in 24 hours, and gives up.")
+        }
+        (_, Some(Spared::Doubt(_))) => " Belay restarts it if that lasts.".to_owned(),
+        (_, Some(Spared::Frozen)) => " Belay leaves it alone while it is frozen.".to_owned(),
+        (_, Some(Spared::NoKill)) => " Belay leaves it alone, because it has no_kill.".to_owned(),
+        (_, Some(Spared::Locked)) => " Belay leaves it alone while the services are locked.".to_owned(),
+        (_, Some(Spared::NotAsked | Spared::Unclear) | None) => String::new(),
+    };
+    let kind = match hang.what {
+        Hung::Guest => AlarmKind::GuestHangs,
+        Hung::Qemu => AlarmKind::QemuHangs,
+        Hung::Program => AlarmKind::StatusProgramFails,
+    };
+    let may_stay = overview.membership.get(owner)?.mode == NodeMode::Active;
+    let restart = command(&["belay", if may_stay { "restart" } else { "relocate" }, name.as_str()]);
+    let text = format!("{name} hangs on {host}: {}.{note} To restart it: {restart}", hang_words(hang.what));
+    Some(kind.alarm(text).on([host]).of([name]))
+}
+
+fn disk_error(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord) -> Option<Alarm> {
+    let (error, host) = (record.passed_disk_error()?, overview.context.node_name(record.phase.owner()?));
+    let text = format!(
+        "the guest of {name} on {host} got an error from a disk ({error}), and may have stopped writing. Repair the storage, \
+         then reboot the guest"
+    );
+    Some(AlarmKind::GuestGotDiskError.alarm(text).on([host]).of([name]))
+}
+
+fn crash_loop(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord, now: Timestamp) -> Option<Alarm> {
+    let crashes = record.guest.crash_loop(now)?;
+    if matches!(record.phase, Phase::Disabled | Phase::Stopped { wanted: Wanted::AtNextView }) {
+        return None;
+    }
+    let within = Span::seconds(crashes.last.since(crashes.first).0.div_ceil(1000));
+    let has_limit = overview.context.policy(name)?.max_restarts > 0;
+    let limit = if has_limit { "" } else { " With max_restarts, Belay would try another host." };
+    let why = command(&["belay", "why", name.as_str()]);
+    let text = format!("{name} has crashed {} times within {within}.{limit} See how: {why}", crashes.in_a_row);
+    Some(AlarmKind::VmKeepsCrashing.alarm(text).of([name]))
+}

@@ -1,0 +1,33 @@
+//! What a host must know to tell whether a VM hangs.
+
+use crate::state::context::Context;
+use crate::state::services::record::ServiceRecord;
+use belay_config::model::{GuestHang, Service};
+use belay_proto::guest::Hang;
+use belay_proto::{NodeId, Rule, ServiceState, Span};
+
+/// How a host watches a VM that it runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AssignedGuest {
+    /// `guest_hang`.
+    pub action: GuestHang,
+    /// `hang_timeout`.
+    pub timeout: Span,
+    /// `status_program`. As in RHCS, it does not run for a frozen VM.
+    pub program: Option<String>,
+    /// The verdict that the cluster has.
+    pub hang: Option<Hang>,
+}
+
+impl AssignedGuest {
+    pub(super) fn of(context: &Context, me: NodeId, record: &ServiceRecord, service: Option<&Service>) -> Option<Self> {
+        let runs_here = record.phase.owner() == Some(me) && record.phase.shown() != ServiceState::Starting;
+        let vm = service?.kind.vm()?;
+        (runs_here && context.has(Rule::GuestsAreWatched)).then(|| Self {
+            action: vm.guest_hang,
+            timeout: vm.hang_timeout,
+            program: if record.frozen { None } else { vm.status_program.clone() },
+            hang: record.hang(),
+        })
+    }
+}

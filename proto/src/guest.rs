@@ -1,0 +1,138 @@
+//! The health of a guest whose process runs: what the libvirt agent reads, and what its host concludes.
+
+use crate::{NodeId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// A host's verdict that a VM hangs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hang {
+    /// What does not answer.
+    pub what: Hung,
+    /// Why the verdict is enough for an alarm, and not for a restart.
+    pub doubt: Option<Doubt>,
+}
+
+/// The part of a VM that does not answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Hung {
+    /// The guest has no heartbeat, finishes no disk request and sends no packet.
+    Guest,
+    /// QEMU does not answer libvirt.
+    Qemu,
+    /// The VM's `status_program` fails.
+    Program,
+}
+
+/// Why Belay does not end a VM that hangs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Doubt {
+    /// It has not lasted long enough.
+    Early,
+    /// QEMU does not answer, but its guest still uses its disks or its network.
+    GuestWorks,
+    /// Other VMs of the host began to hang at the same time, so the cause is probably not in them.
+    Several,
+}
+
+/// A picture of the screen of a VM that hung. A screen can show secrets, so the picture stays on its host, for root only.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Screenshot {
+    /// The host.
+    pub node: NodeId,
+    /// The file there.
+    pub file: String,
+    /// When the host reported it.
+    pub time: Timestamp,
+}
+
+/// How often a VM died, panicked, or was restarted because it hung. The loss of its host does not count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Crashes {
+    /// All of them.
+    pub total: u64,
+    /// The length of the last series, in which each came soon after the one before.
+    pub in_a_row: u32,
+    /// The first one of that series.
+    pub first: Timestamp,
+    /// The last one.
+    pub last: Timestamp,
+}
+
+crate::since! {
+    struct Hang { V0_3: what, doubt; }
+    enum Hung { V0_3: Guest, Qemu, Program; }
+    enum Doubt { V0_3: Early, GuestWorks, Several; }
+    struct Screenshot { V0_3: node, file, time; }
+    struct Crashes { V0_3: total, in_a_row, first, last; }
+}
+
+/// How closely the agent looks at a guest. Each one includes those before it, and costs more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Depth {
+    /// It reads the kernel's counters.
+    Counters,
+    /// It asks QEMU for the last heartbeat.
+    Heartbeat,
+    /// It asks for libvirt's job and for the disk requests, and switches the heartbeat on.
+    All {
+        /// The longest time between two heartbeats, in seconds.
+        period: u32,
+    },
+}
+
+/// The signs of life of a VM. Only the changes of the counters have a meaning.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Vitals {
+    /// The process id of QEMU.
+    pub pid: u32,
+    /// How often QEMU's main thread has gone to sleep; none if a signal has stopped it.
+    pub wakeups: Option<u64>,
+    /// What QEMU has read from and written to the kernel's storage.
+    pub bytes: u64,
+    /// The packets that the guest has sent.
+    pub packets: u64,
+    /// None if libvirt was not asked, or has not answered in time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub monitor: Option<Monitor>,
+}
+
+/// What libvirt knows from QEMU's monitor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Monitor {
+    /// QEMU answers.
+    Answers {
+        /// None without a balloon device.
+        heartbeat: Option<Heartbeat>,
+        /// Only with [`Depth::All`].
+        disks: Option<DiskRequests>,
+    },
+    /// QEMU answers, but the guest is paused, or libvirt has a job on it.
+    Busy,
+    /// libvirt waits for QEMU.
+    Waits {
+        /// For how long. libvirt does not say that during a job, such as a migration.
+        for_ms: Option<u64>,
+    },
+}
+
+/// The last answer of the balloon driver in the guest's kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Heartbeat {
+    /// The host's wall clock at that time, in seconds; 0 if the guest has never answered.
+    pub at: u64,
+    /// The seconds since then. A clock that has jumped makes them wrong.
+    pub age: u64,
+}
+
+/// QEMU's count for all disks of a guest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskRequests {
+    /// The finished reads and writes.
+    pub finished: u64,
+    /// Whether QEMU reaches a disk over the network. [`Vitals::bytes`] misses that one.
+    pub on_network: bool,
+}

@@ -1,0 +1,166 @@
+//! Guests and QEMU processes that hang, and the signs of life that the agent reads.
+//!
+//! A healthy guest is idle, so only its heartbeat shows that it lives. That is the hardest case for the verdict.
+
+use crate::chaos::lasting::Broken;
+use crate::rng::Rng;
+use crate::scenario::GuestEvent;
+use crate::shape::{Shape, domain_of, service_of};
+use crate::sim::{Sim, SimEvent, WorldEvent};
+use crate::world::hypervisor::{Caller, Hypervisor};
+use crate::world::vm_executor::done;
+use belay_engine::life::Phase;
+use belay_engine::state::State;
+use belay_proto::NodeId;
+use belay_proto::agent::{Answer, CallKind, DomainState};
+use belay_proto::entry::{Seen, What};
+use belay_proto::guest::{Depth, DiskRequests, Heartbeat, Hung, Monitor, Vitals};
+
+/// What is wrong in a VM whose process runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ailment {
+    /// This part hangs.
+    Hangs(Hung),
+    /// The balloon driver is silent, and the guest agent answers.
+    NoHeartbeat,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ailing {
+    pid: u32,
+    what: Ailment,
+    since: u64,
+    /// Since when libvirt waits for a QEMU that hangs.
+    asked: Option<u64>,
+}
+
+impl Hypervisor {
+    fn ailing(&self, name: &str) -> Option<Ailing> {
+        self.ailing.get(name).copied().filter(|it| self.domains.get(name).is_some_and(|domain| domain.pid == it.pid))
+    }
+
+    fn vitals(&mut self, name: &str, depth: Depth, now: u64) -> Option<Vitals> {
+        let (domain, ailing) = (self.domains.get(name)?, self.ailing(name));
+        let mut vitals = Vitals { pid: domain.pid, wakeups: Some(now), ..Vitals::default() };
+        let (is_asked, has_job) =
+            (depth != Depth::Counters && self.silent_until <= now, self.ongoing.contains_key(name));
+        if let Some(Ailing { what: Ailment::Hangs(Hung::Qemu), since, asked, .. }) = ailing {
+            vitals.wakeups = Some(since);
+            if is_asked {
+                self.ailing.get_mut(name)?.asked.get_or_insert(now);
+                vitals.monitor = asked.map(|asked| Monitor::Waits { for_ms: (!has_job).then_some(now - asked) });
+            }
+            return Some(vitals);
+        }
+        let stands_still = self.standstill(name).is_some() || domain.state != DomainState::Running;
+        let last = self.heartbeats.entry(domain.pid).or_default();
+        match ailing.filter(|it| it.what != Ailment::Hangs(Hung::Program)) {
+            _ if stands_still => {}
+            // The QEMU to which it has migrated has never heard it.
+            Some(it) if it.since < domain.since => {}
+            silent => *last = silent.map_or(now, |it| it.since) / 1000,
+        }
+        let heartbeat = Some(Heartbeat { at: *last, age: now / 1000 - *last });
+        vitals.monitor = is_asked.then_some(match depth {
+            Depth::All { .. } if stands_still || has_job => Monitor::Busy,
+            Depth::All { .. } => {
+                Monitor::Answers { heartbeat, disks: Some(DiskRequests { finished: 0, on_network: false }) }
+            }
+            _ => Monitor::Answers { heartbeat, disks: None },
+        });
+        Some(vitals)
+    }
+}
+
+impl Shape {
+    /// Makes the verdicts come while the faults go on.
+    pub(crate) fn watch_closely(&mut self) {
+        let kinds = [r#""restart""#, r#""alarm""#, r#""restart" status_program="check""#];
+        for (vm, kind) in self.vms.iter_mut().zip(kinds.into_iter().cycle()) {
+            vm.attributes += &format!(r#" hang_timeout="10" guest_hang={kind}"#);
+        }
+    }
+}
+
+impl Sim {
+    pub(crate) fn hang_for_a_while(&mut self, host: NodeId, name: String, rng: &mut Rng) {
+        let what = rng.pick(&[Hung::Guest, Hung::Qemu, Hung::Program]).map(Ailment::Hangs);
+        self.guest_event(host, &name, GuestEvent::Ails(what));
+        self.after(rng.range(5000, 120_000), SimEvent::World(WorldEvent::Guest(host, name, GuestEvent::Ails(None))));
+    }
+
+    pub(crate) fn set_ailment(&mut self, host: NodeId, name: &str, what: Option<Ailment>) {
+        let (pid, since) = (self.pid_of(host, name), self.now);
+        let Some((what, pid)) = what.zip(pid) else {
+            // It may have migrated.
+            let cured = self.hosts.values_mut().filter_map(|h| h.hypervisor.ailing.remove(name)).count();
+            self.facts.late_causes += u64::from(cured > 0);
+            return;
+        };
+        if let Ailment::Hangs(_) = what {
+            self.facts.have_hung.insert(name.to_owned());
+        }
+        if let Some(h) = self.hosts.get_mut(&host) {
+            h.hypervisor.ailing.insert(name.to_owned(), Ailing { pid, what, since, asked: None });
+        }
+    }
+
+    pub(crate) fn ailing(&self, host: NodeId, name: &str) -> Option<Ailing> {
+        self.hosts.get(&host)?.hypervisor.ailing(name)
+    }
+
+    /// A guest has migrated with its ailment.
+    pub(crate) fn ailment_arrives(&mut self, host: NodeId, name: &str, ailing: Option<Ailing>) {
+        if let (Some(ailing), Some(pid), Some(h)) = (ailing, self.pid_of(host, name), self.hosts.get_mut(&host)) {
+            h.hypervisor.ailing.insert(name.to_owned(), Ailing { pid, ..ailing });
+        }
+    }
+
+    pub(crate) fn hung(&self, host: NodeId, name: &str) -> Option<Hung> {
+        if let Ailment::Hangs(what) = self.ailing(host, name)?.what { Some(what) } else { None }
+    }
+
+    pub(crate) fn call_about_health(&mut self, host: NodeId, what: CallKind, caller: &Caller) {
+        let (takes, answer) = match what {
+            CallKind::Vitals { guests } => {
+                let Some(h) = self.hosts.get_mut(&host) else { return };
+                let read =
+                    |(name, depth): (String, _)| h.hypervisor.vitals(&name, depth, self.now).map(|it| (name, it));
+                (5, Answer::Vitals(guests.into_iter().filter_map(read).collect()))
+            }
+            CallKind::StatusProgram { name, .. } => {
+                let is_paused = self.hosts.get(&host).is_some_and(|h| h.hypervisor.standstill(&name).is_some());
+                let fails = is_paused || self.hung(host, &name).is_some();
+                (100, Answer::ProgramEnded { failure: fails.then(|| "exit status: 1".to_owned()) })
+            }
+            _ if self.libvirt_is_silent(host) => return,
+            CallKind::AskGuestAgent { name } => {
+                let answers = self.ailing(host, &name).is_some_and(|it| it.what == Ailment::NoHeartbeat);
+                (if self.hung(host, &name).is_some() { 5000 } else { 5 }, Answer::GuestAgent { answers })
+            }
+            CallKind::Screenshot { name, folder } => (200, Answer::Screenshot { file: format!("{folder}/{name}.png") }),
+            _ => return,
+        };
+        self.reply(host, takes, caller, done(answer));
+    }
+
+    /// No fault of a host, of libvirt or of the storage makes a healthy VM count as hung.
+    pub(crate) fn check_verdict(&mut self, host: NodeId, report: &What) {
+        if let What::Observation { service, seen: Seen::Health { hang: Some(hang), .. }, .. } = report
+            && !self.facts.have_hung.contains(domain_of(service))
+        {
+            self.report_violation("hangs", format!("node{host} reports {hang:?} of {service}, which has never hung"));
+        }
+    }
+
+    /// A hang that has not ended, or that the cluster still believes in.
+    pub(crate) fn open_hang(&self, state: &State) -> Option<String> {
+        self.facts.have_hung.iter().find_map(|name| {
+            let record = state.service(&service_of(name).ok()?)?;
+            let Phase::Started { owner } = record.phase else { return None };
+            let can_tell = self.has_working_daemon(owner) && self.broken.get(&owner) != Some(&Broken::Libvirt);
+            let (real, believed) = (self.hung(owner, name), record.hang());
+            (real.is_some() || believed.is_some() && can_tell).then(|| format!("{name} hangs: {real:?}, {believed:?}"))
+        })
+    }
+}
