@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// How the agent of a fence device failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeviceFault {
     /// The device did not answer in time.
