@@ -132,8 +132,10 @@ fn a_vm_needs_its_unit(cluster: &Cluster) -> Result<()> {
     ensure!(cluster.host_of("plain")?.name == host.name, "the VM runs without its unit");
     let why = host.must("belay why vm:plain")?;
     ensure!(why.contains("gfs-lock.service"), "{why}");
+    let alarm = format!("belay status --json | grep -q 'is not active on [^;]*{}[^;]* so '", host.name);
+    host.must(&format!("! {alarm}"))?;
     host.must("systemctl stop gfs-lock")?;
-    println!("the end of the unit was an alarm after {:.1?}", has_alarm(host, "unit-inactive", true)?);
+    println!("the end of the unit was an alarm after {:.1?}", succeeds(host, &alarm)?);
     cluster.configure(host, r#"s/ requires_units="[^"]*"//"#)?;
     settled(cluster)
 }
