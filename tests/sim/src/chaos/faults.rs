@@ -89,11 +89,12 @@ faults! {
     PowerCutInShutdown,
     /// A guest panics, or stands still for a while.
     GuestStandsStill,
-    GuestHangs,
     /// An administrator changes the votes, perhaps while disks hang and just before a power cut.
     VotesChange,
     /// Writes to a host's store hang.
     DiskHangs,
+    /// A guest or its QEMU hangs, or its `status_program` fails, for up to two minutes.
+    GuestHangs,
     /// A host loses a network for guests, a part of its hardware, or a unit.
     PartLost,
     /// The checks of a resource fail.
