@@ -70,6 +70,7 @@ fn every_used_attribute_reaches_the_model() {
         domain: Some("one".to_owned()),
         autostart: false,
         exclusive: Some(2),
+        requires_units: Vec::new(),
         recovery: Recovery::RestartDisable,
         max_restarts: 3,
         restart_expire_time: Span::seconds(5400),

@@ -2,11 +2,11 @@
 
 use crate::life::Phase;
 use crate::overview::{Overview, Stays};
-use crate::state::membership::health::{Health, Problem, Subject};
+use crate::state::membership::health::{Health, Probe, Problem, Subject};
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::stored_waits::MoveWait;
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::health::{Level, Tap, Uplink};
+use belay_proto::health::{Level, Network, Tap, Uplink};
 use belay_proto::text::{clean, command};
 use belay_proto::{NodeId, ServiceName};
 use std::collections::BTreeMap;
@@ -30,6 +30,25 @@ pub(super) fn alarms(overview: Overview<'_>) -> Vec<Alarm> {
     }
     alarms.extend(overview.context.rules().units().iter().filter_map(|unit| of_unit(overview, unit)));
     alarms
+}
+
+/// Whether one of the networks of a VM is known not to reach it. If no host hears another, any of them may be the one that works.
+pub(super) fn has_no_network(overview: Overview<'_>, name: &ServiceName, owner: NodeId) -> bool {
+    let Some(health) = overview.membership.get(owner).map(|record| &record.health) else { return false };
+    let is_proven = |network: &Network| {
+        let members = overview.membership.iter().filter(|(_, record)| record.in_view());
+        members.filter_map(|(_, record)| record.health.sees(network)).any(|seen| seen.hears_any())
+            || health.has_worked(network, Probe::Gateway)
+                && health.sees(network).is_some_and(|seen| seen.gateway_answers == Some(false))
+    };
+    let cuts_off = |problem: &Problem| {
+        let Subject::Network { network, probe } = &problem.subject else { return false };
+        problem.confirmed.is_some()
+            && overview.services.networks().of(name).any(|its| its == network)
+            && (*probe == Probe::Uplink || *probe == Probe::Beacons && is_proven(network))
+    };
+    health.problems().any(cuts_off)
+        || !name.is_tree() && health.report.loose_taps.iter().any(|tap| tap.domain == name.name())
 }
 
 fn of_problem(overview: Overview<'_>, id: NodeId, problem: &Problem) -> Alarm {

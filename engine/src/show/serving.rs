@@ -48,6 +48,7 @@ fn stands_in_the_way(
         (host.hanging_storage.services.contains_key(name), Serving::StorageHangs),
         (host.in_view() && record.hung_qemu().is_some(), Serving::QemuHangs),
         (host.in_view() && record.hang().is_some(), Serving::GuestHangs),
+        (host.in_view() && super::health::has_no_network(overview, name, owner), Serving::NoNetwork),
         (is_unseen, Serving::Unknown),
     ];
     reasons.into_iter().find_map(|(holds, reason)| holds.then_some(reason))
