@@ -94,7 +94,7 @@ impl Sim {
         let Some((what, pid)) = what.zip(pid) else {
             // It may have migrated.
             let cured = self.hosts.values_mut().filter_map(|h| h.hypervisor.ailing.remove(name)).count();
-            self.facts.late_causes += u64::from(cured > 0);
+            self.facts.late_causes += u32::from(cured > 0);
             return;
         };
         if let Ailment::Hangs(_) = what {
