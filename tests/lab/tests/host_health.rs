@@ -12,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(180);
 const VM: &str = "web1";
 
 pub(crate) fn tests() -> Vec<Trial> {
-    let suite = |name| Suite::new(name, boot).ready(settled).after_each(trust_all);
+    let suite = |name| Suite::new(name, boot).ready(ready).after_each(trust_all);
     let quick = suite("host_health")
         .scene("tap devices are put back, also a hot-plugged and isolated one", taps_are_put_back)
         .scene("a VM starts only where its unit is active", a_vm_needs_its_unit)
@@ -22,12 +22,18 @@ pub(crate) fn tests() -> Vec<Trial> {
     let slow = suite("slow_host_health")
         .ignored()
         .scene("a switch that fails for all hosts moves nothing", a_shared_switch_moves_nothing)
-        .scene("a host that keeps crashing gets no VM back", a_crashing_host_gets_no_vm_back);
+        .scene("a host that keeps crashing gets no VM back", a_crashing_host_gets_no_vm_back)
+        .scene("watching 80 cards starts no program", watching_is_cheap);
     quick.tests().into_iter().chain(slow.tests()).collect()
 }
 
 fn boot() -> Result<Cluster> {
     Cluster::boot(&[("h1", "off"), ("h2", "off"), ("h3", "off")], &[Guest::new(VM).networked(), Guest::new("plain")])
+}
+
+fn ready(cluster: &Cluster) -> Result<()> {
+    cluster.vms().iter().for_each(|vm| cluster.watch.migrating(vm));
+    settled(cluster)
 }
 
 fn settled(cluster: &Cluster) -> Result<()> {
@@ -91,7 +97,9 @@ fn a_vm_leaves(cluster: &Cluster, fault: Uplink) -> Result<()> {
     host.set_uplink(fault)?;
     has_left(cluster, VM, host)?;
     client.is_served(LIMIT)?;
-    println!("the client had no answer for {:.1?}\n{}", client.gap(start), host.run("belay status")?.stdout);
+    println!("the client had no answer for {:.1?}", client.gap(start));
+    let began = cluster.watch.history(VM).last().map(|copy| copy.first - start).unwrap_or_default();
+    println!("the target of the migration had its process after {began:.1?}");
     settled(cluster)?;
     has_alarm(host, "host-network", true)?;
     ensure!(cluster.lab.boots(VM)? == boots && cluster.fenced() == 0, "the VM was not migrated live");
@@ -102,8 +110,7 @@ fn a_vm_leaves(cluster: &Cluster, fault: Uplink) -> Result<()> {
 
 fn taps_are_put_back(cluster: &Cluster) -> Result<()> {
     let (host, client) = (cluster.host_of(VM)?, served(cluster)?);
-    let network =
-        "<network><name>lan</name><forward mode='bridge'/><bridge name='br0'/><port isolated='yes'/></network>";
+    let network = "<network><name>lan</name><forward mode='bridge'/><bridge name='br0'/></network>";
     for host in cluster.lab.hosts() {
         host.must(&format!(
             "echo \"{network}\" | virsh net-define /dev/stdin && virsh net-autostart lan && virsh net-start lan"
@@ -111,6 +118,11 @@ fn taps_are_put_back(cluster: &Cluster) -> Result<()> {
     }
     // A slow machine may need so long for the new bridge that the VM would leave.
     host.must(&format!("belay disarm --for 10m --reason bridge && virsh attach-interface {VM} network lan --model virtio --target second"))?;
+    // libvirt cannot isolate a port in a container. When the first device is back, the host has seen the second one isolated.
+    let first = host.must("ls /sys/class/net/br0/brif | grep vnet")?;
+    host.must(&format!("bridge link set dev second isolated on && ip link set {} nomaster", first.trim()))?;
+    println!("a device was back after {:.1?}", succeeds(host, "ls /sys/class/net/br0/brif | grep vnet")?);
+    client.is_served(LIMIT)?;
     let start = Instant::now();
     host.must("ip link del br0; systemctl restart systemd-networkd")?;
     succeeds(host, "ip -details link show dev second up | grep -q 'isolated on'")?;
@@ -193,4 +205,30 @@ fn a_crashing_host_gets_no_vm_back(cluster: &Cluster) -> Result<()> {
     ensure!(cluster.host_of(VM)?.name != bad.name, "the VM is back on the host that crashes");
     ensure!(cluster.lab.boots(VM)? <= boots + 2, "the host has killed the VM three times");
     Ok(())
+}
+
+/// The cards have real tap devices and status files, but no QEMU.
+fn watching_is_cheap(cluster: &Cluster) -> Result<()> {
+    const SPAN: Duration = Duration::from_secs(60);
+    let host = cluster.host_of(VM)?;
+    host.must(&format!(
+        "cd /run/libvirt/qemu; for n in $(seq 79); do ip tuntap add idle$n mode tap && ip link set idle$n up master br0 \
+         && sed \"s/vnet[0-9]*/idle$n/\" {VM}.xml >idle$n.xml; done"
+    ))?;
+    hosts_hear_each_other(cluster)?;
+    host.must("printf '#!/bin/sh\\ntouch /run/ip-ran; exec /bin/ip \"$@\"' | install /dev/stdin /usr/local/sbin/ip")?;
+    let threads = format!("grep -lxE 'networks|sensors' /proc/{}/task/*/comm", Cluster::daemon(host)?.unwrap());
+    let used = || {
+        let times = host.must(&format!("cut -d' ' -f1 $({threads} | sed s/comm$/schedstat/)")).unwrap();
+        times.lines().map(|line| Duration::from_nanos(line.parse().unwrap())).sum::<Duration>()
+    };
+    std::thread::sleep(Duration::from_secs(10));
+    let (used, _) = until("a minute without a program", LIMIT, || {
+        let before = used();
+        host.must("rm -f /run/ip-ran").ok()?;
+        std::thread::sleep(SPAN);
+        host.must("[ ! -e /run/ip-ran ]").ok().map(|_| used().saturating_sub(before))
+    })?;
+    println!("the threads used {:.3} % of a core", 100.0 * used.div_duration_f64(SPAN));
+    host.must("rm /run/libvirt/qemu/idle*.xml").map(drop)
 }
