@@ -57,6 +57,8 @@ impl<'a> Vm<'a> {
             (self.cluster.clustat(host).ok()?.owner_of_started(self.name) == Some(host.name.as_str())).then_some(host)
         };
         let (host, _) = until(&format!("{} is started", self.name), PATIENCE, started)?;
+        // Other guests send something when they boot, from which the switch learns their port.
+        host.must(&format!("virsh qemu-monitor-command {} --hmp announce_self", self.name))?;
         self.client.is_served(PATIENCE)?;
         Ok(host)
     }
