@@ -170,6 +170,8 @@ impl Cluster {
 
     /// Applies the death and the restart of a VM: two entries.
     pub fn die_and_restart(&mut self, number: u32) -> usize {
+        // Deaths that are closer are a series, whose restarts have pauses.
+        self.now_ms += 600_000;
         let (owner, death) = self.death_of(number);
         let seen = self.apply(owner, death);
         let (service, epoch, owner) = self.service(number);
