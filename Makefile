@@ -46,6 +46,7 @@ shellcheck: ## all scripts, by their first lines
 
 sim: ## simulated clusters with everything going wrong (SEEDS=0..1000 STEPS=3000 HOSTS=3)
 ## SERVICES=1: all have services with resources. DEFINITIONS=1: all keep the definitions, TPMs and snapshots of their VMs
+## HOST_HEALTH=1: in all of them, hosts lose networks for guests, hardware and units
 ## LASTING=libvirt: this stays broken on a host after the faults; another word lists the choices
 ## SEED=42: one of them. TRACE=1: line by line. CUT=…: without the parts that the shrinker names
 ## SCENARIO=FILE: one scenario of tests/data/scenarios, with all that happens in it
@@ -54,6 +55,7 @@ ifdef SCENARIO
 else
 	$(CARGO) run --quiet --locked --profile sim --package belay-sim -- --steps $(STEPS) $(addprefix --hosts ,$(HOSTS)) $(addprefix --lasting ,$(LASTING)) \
 	    $(if $(filter-out 0 no,$(DEFINITIONS)),--definitions) $(if $(filter-out 0 no,$(SERVICES)),--services) \
+	    $(if $(filter-out 0 no,$(HOST_HEALTH)),--host-health) \
 	    $(if $(SEED),--seed $(SEED),--seeds $(SEEDS)) $(if $(filter-out 0 no,$(TRACE)),--trace) $(if $(CUT),--cut '$(CUT)')
 endif
 fuzz: SECONDS ?= 60

@@ -11,7 +11,7 @@ use crate::state::membership::health::{Health, Probe, Problem, Stage, Subject};
 use crate::state::membership::record::NodeRecord;
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::{OnBadHealth, Policy};
-use belay_proto::health::{Level, Network, Source};
+use belay_proto::health::{Level, Network};
 use belay_proto::{NodeId, NodeMode, Rule, ServiceName};
 use std::collections::BTreeSet;
 
@@ -55,13 +55,13 @@ fn recent(health: &Health) -> impl Iterator<Item = &Subject> {
     health.problems().map(|problem| &problem.subject).chain(fresh.map(|recovery| &recovery.subject))
 }
 
-/// How far a network is known to get from a target. Each probe that has failed at the source must be answered there.
+/// How far a network is known to get from a target. If the source has its link and meets silence, the target must get an answer.
 fn reach_of_target(source: &Health, target: &Health, network: &Network) -> Reach {
     let Some(seen) = target.sees(network) else { return Reach::Nothing };
     let fails = |probe| source.problems().any(|it| it.subject == Subject::Network { network: network.clone(), probe });
     let never_had = |probe| source.has_worked(network, probe) && !target.has_worked(network, probe);
     let (has_gateway, by_problems) = (seen.gateway_answers == Some(true), reach(recent(target), network));
-    let needs_answer = fails(Probe::Beacons) || by_problems != Reach::Whole;
+    let needs_answer = fails(Probe::Beacons) && !fails(Probe::Uplink) || by_problems != Reach::Whole;
     if never_had(Probe::Uplink) || never_had(Probe::Beacons) || needs_answer && !has_gateway && !seen.hears_any() {
         Reach::Nothing
     } else if fails(Probe::Gateway) && !has_gateway {
@@ -210,8 +210,7 @@ impl<'a> Overview<'a> {
 
     /// Whether the host of a service that has died is out of memory, and a healthy one could start the service at once.
     pub(crate) fn finds_memory_elsewhere(self, name: &ServiceName, record: &ServiceRecord, owner: NodeId) -> bool {
-        let is_out = |health: &Health| health.problems().any(|it| it.subject == Subject::Hardware(Source::OutOfMemory));
-        if self.context.locked || !self.health(owner).is_some_and(is_out) {
+        if self.context.locked || !self.health(owner).is_some_and(Health::is_out_of_memory) {
             return false;
         }
         let is_healthy = |node| self.health(node).is_some_and(|health| self.weakness(name, health).is_none());

@@ -64,7 +64,8 @@ fn is_known(overview: Overview<'_>, record: &NodeRecord, subject: &Subject) -> b
             record.in_view()
                 && record.health.sees(network).is_some_and(|it| *probe == Probe::Uplink || has_listened(it))
         }
-        _ => true,
+        Subject::Hardware(_) => record.health.awaited_until.is_none(),
+        Subject::Network { .. } | Subject::Crashes => true,
     }
 }
 

@@ -44,6 +44,9 @@ struct Arguments {
     /// By default this is so in some of the seeds.
     #[arg(long)]
     definitions: bool,
+    /// Hosts lose networks for guests, hardware and units. By default this is so in some of the seeds.
+    #[arg(long)]
+    host_health: bool,
     /// The cluster has services with addresses, file systems and programs. By default this is so in some of the seeds.
     #[arg(long, conflicts_with = "scenario")]
     services: bool,
@@ -167,6 +170,7 @@ fn run() -> Result<()> {
         trace: arguments.trace,
         wire: arguments.wire,
         definitions: arguments.definitions,
+        host_health: arguments.host_health,
         services: arguments.services.then_some(true),
         long_queues: arguments.long_queues,
         lasting: arguments.lasting,
@@ -301,6 +305,7 @@ fn print_smallest(seed: u64, options: &Options) {
     let lasting = smallest.options.lasting.as_ref().and_then(ValueEnum::to_possible_value);
     let hosts = hosts + &lasting.map(|what| format!(" LASTING={}", what.get_name())).unwrap_or_default();
     let hosts = hosts + if smallest.options.definitions { " DEFINITIONS=1" } else { "" };
+    let hosts = hosts + if smallest.options.host_health { " HOST_HEALTH=1" } else { "" };
     let steps = smallest.options.steps;
     println!(
         "after {} runs; to run this one again:  make sim SEED={seed} STEPS={steps}{hosts} CUT='{}' TRACE=1",

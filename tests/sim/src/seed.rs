@@ -48,6 +48,8 @@ pub struct Options {
     pub definitions: bool,
     /// Fence hosts by a switch that cuts them off from their storage. Otherwise the seed decides.
     pub switch: bool,
+    /// Hosts lose networks for guests, hardware and units. Otherwise the seed decides.
+    pub host_health: bool,
     /// What stays broken on a host after the faults, if the cluster can have that. Otherwise the seed decides.
     pub lasting: Option<Broken>,
     /// The newest protocol that hosts know.
@@ -70,6 +72,7 @@ impl Default for Options {
             services: None,
             definitions: false,
             switch: false,
+            host_health: false,
             lasting: None,
             protocol: Software::this_build().newest,
             cut: Cut::default(),
@@ -163,7 +166,7 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
         chaos.add_services(&mut shape);
     }
     let mut host_health = HostHealth::default();
-    if extras.contains(&Extra::HostHealth) {
+    if options.host_health || extras.contains(&Extra::HostHealth) {
         host_health = HostHealth::draw(&mut shape, &mut Rng::new(seed.rotate_left(29)));
         (0..3).for_each(|_| chaos.add(Fault::PartLost));
     }

@@ -11,8 +11,8 @@ use belay_proto::{NodeId, NodeMode, Rule, Span, Timestamp};
 /// Hosts that are lost within this time have a common cause.
 const TOGETHER: Span = Span::seconds(30);
 const AVOIDED_AFTER_SECOND: Span = Span::seconds(2 * 3600);
-/// A host knows its networks after 10 s.
-const NETWORKS_AWAITED: Span = Span::seconds(30);
+/// A new daemon knows its networks after 12 s, and its programs have 30 s.
+const REPORTS_AWAITED: Span = Span::seconds(40);
 
 impl Health {
     /// If it has crashed more than once: how often, for how long it is avoided, and until when.
@@ -54,7 +54,10 @@ impl Membership {
             }
             if is_new_boot {
                 health.report = Default::default();
-                health.awaited_until = (!health.worked.is_empty()).then(|| now + NETWORKS_AWAITED);
+            }
+            let is_new_daemon = is_new_boot || member(id).is_some_and(|it| record.incarnation != Some(it.incarnation));
+            if is_new_daemon && (!health.worked.is_empty() || !health.problems.is_empty()) {
+                health.awaited_until = Some(now + REPORTS_AWAITED);
             }
         }
     }

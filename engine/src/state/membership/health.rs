@@ -35,7 +35,7 @@ pub struct Health {
     pub(crate) report: Arc<HealthReport>,
     /// The probes that have worked. The others say nothing: a bridge may be local, and a router may ignore the question.
     pub(crate) worked: BTreeSet<(Network, Probe)>,
-    /// After a boot, VMs do not return before it knows their networks, or before this time.
+    /// Its daemon has just started. Until then, a network or a symptom that its report lacks is unknown.
     pub(crate) awaited_until: Option<Timestamp>,
     pub(crate) problems: Vec<Problem>,
     pub(crate) recoveries: Vec<Recovery>,
@@ -183,6 +183,12 @@ impl Health {
     #[must_use]
     pub fn has_unit(&self, unit: &str) -> Option<bool> {
         self.report.units.get(unit).copied()
+    }
+
+    /// Whether its kernel has just killed a process for lack of memory.
+    #[must_use]
+    pub fn is_out_of_memory(&self) -> bool {
+        self.problems().any(|problem| problem.subject == Subject::Hardware(Source::OutOfMemory))
     }
 
     /// When time alone changes it.

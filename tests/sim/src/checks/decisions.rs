@@ -287,8 +287,10 @@ impl Sim {
         };
         let Some(state) = self.daemon(change.host).map(|daemon| daemon.node.state()) else { return };
         let Some(vm) = state.config().and_then(|config| config.policy(change.service)) else { return };
-        let able = state.node(owner).is_some_and(NodeRecord::takes_services)
-            && state.config().is_some_and(|config| permits(config, vm, owner));
+        // The kernel of a host that is out of memory would kill it again.
+        let able =
+            state.node(owner).is_some_and(|host: &NodeRecord| host.takes_services() && !host.health.is_out_of_memory())
+                && state.config().is_some_and(|config| permits(config, vm, owner));
         let waits_for_owner = state.service(change.service).is_some_and(|record| record.search.prefer == Some(owner));
         let restarts = matches!(vm.recovery, Recovery::Restart | Recovery::RestartDisable);
         let accepted = vm.guest_shutdown == GuestShutdown::Stop && change.after.phase == Phase::Disabled;

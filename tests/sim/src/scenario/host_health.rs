@@ -48,7 +48,7 @@ impl HealthEvent {
     pub(super) fn happen(&self, sim: &mut Sim) {
         match self {
             Self::Connect(vm, network) => {
-                drop(sim.host_health.networks.entry(vm.clone()).or_default().insert(network.clone()))
+                sim.host_health.networks.entry(vm.clone()).or_default().insert(network.clone());
             }
             Self::Lose(hosts, part, for_ms) => {
                 hosts.iter().for_each(|host| sim.lose_part(*host, part.clone(), *for_ms))

@@ -115,7 +115,9 @@ impl Sim {
             return;
         };
         let mut sensors = std::mem::take(&mut daemon.sensors);
-        let mut report = HealthReport { symptoms: self.symptoms(host), ..HealthReport::default() };
+        // A daemon reports once before its programs have ended.
+        let symptoms = if sensors.report.is_some() { self.symptoms(host) } else { Vec::new() };
+        let mut report = HealthReport { symptoms, ..HealthReport::default() };
         for (network, gateway) in &sensors.watched.networks {
             let listener =
                 sensors.listeners.entry(network.clone()).or_insert(Listener { since: self.now, ..Listener::default() });
