@@ -113,7 +113,20 @@ start_devices:
         movw    $8, rx_available + 2
         write   STATUS, 7, %al
         write   NOTIFY, 0
+        mov     $answer + HEADER, %di   # a gratuitous ARP request, or the switch would keep the port of its last host for minutes
+        copy    everyone, 6
+        copy    mac, 6
+        copy    request, 10
+        copy    mac, 6
+        copy    mac+2, 4
+        copy    everyone, 6
+        copy    mac+2, 4
+        call    send
 4:      ret
+everyone:
+        .fill   6, 1, 0xff
+request:
+        .byte   8, 6, 0, 1, 8, 0, 6, 4, 0, 1
 
 # Resets the virtio device with the PCI id in %cx, and returns its first port in %bp. Sets the carry flag if there is none.
 find:   mov     $0xb102, %ax
@@ -183,7 +196,7 @@ arp:    add     $HEADER, %bx
         copy    mac, 6
         copy    mac+2, 4
         copy    22(%bx), 10
-        incw    tx_available + 2
+send:   incw    tx_available + 2
         write   NOTIFY, 1
 1:      ret
 

@@ -66,7 +66,12 @@ fn play(cluster: &Cluster, guest: Guest) -> Result<()> {
     ensure!(second.must(&format!("virsh domstate {VM}"))?.trim() == "running", "QEMU has noticed the hang");
     second.must(&format!("virsh screenshot {VM} /tmp/screen && test -s /tmp/screen && virsh reset {VM}"))?;
     client.is_served(PATIENCE)?;
-    beats(second)
+    beats(second)?;
+
+    second.must(&format!("virsh destroy {VM}"))?;
+    first.must(&format!("virsh create {SHARED}/{VM}.xml"))?;
+    // After 300 s the switch forgets the old port by itself.
+    client.is_served(Duration::from_secs(280)).context("the guest has not announced itself on its new host")
 }
 
 fn cut_the_way(lab: &Lab, host: &Host, client: &Client) -> Result<()> {
