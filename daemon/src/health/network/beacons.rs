@@ -132,18 +132,18 @@ impl Beacons {
             if beacon.is_signed && is_new {
                 self.peers
                     .insert(beacon.node, Peer { joined, mac: *sender, counter: beacon.counter, silent_rounds: 0 });
-                is_asked |= beacon.asks;
             }
             // Only a replay says nothing. Another key, as during a renewal, is no fault of the network. Without a key, the
             // counter that makes this beacon old may have been forged.
             if is_new || !beacon.is_signed || !signer.has_secret {
                 self.silent_rounds = 0;
+                is_asked |= beacon.asks;
             }
         }
-        let heard: Vec<Mac> = self.heard_within(SILENT_ROUNDS).map(|(_, peer)| peer.mac).collect();
+        let known = self.peers.values().map(|peer| peer.mac).collect();
         let asks = others > 0 && self.heard_within(ASK_AFTER).next().is_none();
-        let searches = heard.len() < others && signer.counter.is_multiple_of(SEARCH_EVERY);
-        (signer.write(label, mac, asks), if asks || is_asked || searches { vec![BROADCAST] } else { heard })
+        let searches = self.heard_within(SILENT_ROUNDS).count() < others && signer.counter.is_multiple_of(SEARCH_EVERY);
+        (signer.write(label, mac, asks), if asks || is_asked || searches { vec![BROADCAST] } else { known })
     }
 
     fn heard_within(&self, rounds: u32) -> impl Iterator<Item = (&NodeId, &Peer)> {
