@@ -1,6 +1,6 @@
 //! Memory pressure, processes that the kernel kills for lack of memory, and the errors that EDAC counts.
 
-use super::{Board, spawn};
+use super::{Board, replace, spawn};
 use belay_proto::health::{Level, Source};
 use std::collections::VecDeque;
 use std::fs;
@@ -71,16 +71,21 @@ struct Pressure {
     is_high: bool,
     /// How many looks in a row have found the opposite.
     against: usize,
+    reclaims: u64,
 }
 
 impl Pressure {
     fn look(&mut self, root: &Path) -> Option<(Level, String)> {
         let text = read(root, "proc/pressure/memory");
         let share = text.lines().find_map(|line| line.strip_prefix("full avg10=")?.split(' ').next()?.parse().ok());
-        let is_high = share.is_some_and(|share: f64| share > PRESSURE_MAX);
+        // A control group that waits at its own limit is in that share too, but in none of these counters.
+        let is_high = share.is_some_and(|share: f64| share > PRESSURE_MAX) && {
+            let counters = read(root, "proc/vmstat");
+            replace(&mut self.reclaims, sum(&counters, "allocstall").wrapping_add(sum(&counters, "pgscan_kswapd")))
+        };
         self.against = if is_high == self.is_high { 0 } else { self.against + 1 };
         if self.against > 2 * LOOKS_A_MINUTE {
-            *self = Self { is_high, against: 0 };
+            (self.is_high, self.against) = (is_high, 0);
         }
         self.is_high
             .then(|| (Level::Avoid, format!("all programs wait for memory more than {PRESSURE_MAX} % of the time")))
@@ -175,10 +180,16 @@ mod tests {
         let mut high_looks = |share: &str, looks| {
             let text = format!("some avg10=90.00 avg60=0.00 total=1\nfull avg10={share} avg60=0.00 total=1\n");
             put(root.path(), "proc/pressure/memory", &text).unwrap();
-            (0..looks).filter_map(|_| pressure.look(root.path())).count()
+            let look = |scanned: u32| {
+                put(root.path(), "proc/vmstat", &format!("pgscan_kswapd {scanned}\n")).unwrap();
+                pressure.look(root.path())
+            };
+            (1..=looks).filter_map(look).count()
         };
         let found = [("50.00", 24), ("9.99", 1), ("10.01", 25), ("0.00", 99)].map(|(share, n)| high_looks(share, n));
         assert_eq!(found, [0, 0, 1, 24]);
+        high_looks("50.00", 1);
+        assert!((0..99).all(|_| pressure.look(root.path()).is_none()), "only a control group lacks memory");
     }
 
     #[test]

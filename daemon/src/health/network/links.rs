@@ -144,11 +144,10 @@ impl Links {
         let works = |link: &&Link| link.has("UP") && matches!(self.follow(link, 0), Uplink::Up { .. } | Uplink::Hidden);
         let mut link = self.get(device).filter(works)?;
         // The bridge's own device is seldom in the guests' VLANs, and the bridge would drop its frames.
-        let is_port = vlan.is_some() && link.kind() == "bridge";
-        if is_port {
+        if vlan.is_some() && link.kind() == "bridge" {
             link = self.ports(link).filter(works).find(|port| port.linkinfo.info_slave_data.state == "forwarding")?;
         }
-        Some(Way { index: link.ifindex, mac: link.mac()?, vlan, is_port })
+        Some(Way { index: link.ifindex, mac: link.mac()?, vlan, needs_all_types: link.kind() != "bridge" })
     }
 
     /// The device that would have the host's own address in a network.

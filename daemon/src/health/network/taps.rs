@@ -45,7 +45,13 @@ impl Repairs {
 }
 
 fn put_back(program: &Path, (tap, settings): &Repair) -> anyhow::Result<()> {
-    let properties = ["CapabilityBoundingSet=CAP_NET_ADMIN", "NoNewPrivileges=yes", "TimeoutStartSec=10"];
+    let properties = [
+        "CapabilityBoundingSet=CAP_NET_ADMIN",
+        "NoNewPrivileges=yes",
+        "ProtectSystem=strict",
+        "ProtectHome=yes",
+        "TimeoutStartSec=10",
+    ];
     let said = Program::of_words(["systemd-run", "--quiet", "--collect", "--service-type=oneshot"], LIMIT)
         .args(properties.map(|property| format!("--property={property}")))
         .arg(program)
@@ -71,6 +77,8 @@ struct Seen {
 #[derive(Default)]
 struct Device {
     seen: Seen,
+    /// A repair that has failed may have left it down.
+    is_in_repair: bool,
     /// The last repair, and the pause after it.
     repaired: Option<(Instant, Duration)>,
 }
@@ -114,12 +122,17 @@ impl Taps {
             if link.master.is_some() {
                 // A repair sets it down until it has its settings.
                 if link.has("UP") {
+                    device.is_in_repair = false;
                     device.seen =
                         Seen { is_isolated: link.is_isolated(), has_vlans: bridge.is_some_and(Link::filters_vlans) };
                 }
             } else if may_touch(domain) {
                 let tap = Tap { domain: domain.clone(), device: port.tap.clone(), bridge: port.bridge.clone() };
-                let settings = settings(port, bridge, device.seen);
+                let settings = if link.has("UP") || device.is_in_repair {
+                    settings(port, bridge, device.seen)
+                } else {
+                    Err("it was set down, perhaps on purpose; set it up with ip link")
+                };
                 let same = loose.remove(&index).filter(|before| before.tap == tap && before.settings == settings);
                 if let (None, Err(reason)) = (&same, &settings) {
                     warn(&tap, reason);
@@ -138,6 +151,7 @@ impl Taps {
             if waits || now < loose.since + REPAIR_AFTER || last.is_some_and(|(at, pause)| now < at + pause) {
                 continue;
             }
+            device.is_in_repair = true;
             device.repaired = Some((now, last.map_or(PAUSES[0], |(_, pause)| PAUSES[1].min(2 * pause))));
             let repair = loose.queued.insert(Arc::new((loose.tap.clone(), settings.clone())));
             let _ = self.repairs.0.send(Arc::downgrade(repair));

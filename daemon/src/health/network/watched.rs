@@ -52,7 +52,13 @@ impl Watched {
             [] => (Uplink::Absent, None, None),
             [device] => {
                 let vlan = self.network.vlan;
-                (links.uplink(device), links.way(device, vlan), routes.question(links.of_host(device, vlan), gateway))
+                let (way, own) = (links.way(device, vlan), links.of_host(device, vlan));
+                let mut question = routes.question(own, gateway);
+                // The gateway would learn the host's address with the wrong MAC address.
+                if own.and_then(|own| links.get(own)?.mac()) != way.map(|way| way.mac) {
+                    question = question.map(|question| Question { sender: Ipv4Addr::UNSPECIFIED, ..question });
+                }
+                (links.uplink(device), way, question)
             }
             // libvirt chooses one of them for each guest.
             _ => (Uplink::Hidden, None, None),

@@ -25,8 +25,8 @@ pub(super) struct Way {
     pub(super) index: i32,
     pub(super) mac: Mac,
     pub(super) vlan: Option<u16>,
-    /// The device is a port of a bridge. Only a socket for all types gets a frame before the bridge takes it.
-    pub(super) is_port: bool,
+    /// Only a socket for all types sees the VLAN of a frame, and gets it before a bridge or a macvtap device above takes it.
+    pub(super) needs_all_types: bool,
 }
 
 /// What has arrived since the last round.
@@ -49,14 +49,14 @@ impl Wire {
     pub(super) fn open(way: Way, ether_type: u16, wanted: &[(u32, [u8; 4])]) -> io::Result<Self> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let wire = Self { socket: socket(AddressFamily::Packet, SockType::Raw, flags, None)?, way, ether_type };
-        let mut filter = filter(ether_type, wanted);
+        let mut filter = filter(ether_type, way.vlan, wanted);
         let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
         wire.set(libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, &program)?;
         // Saves a copy of each frame that a guest sends. Kernels before 4.20 lack it.
         let _ = wire.set(libc::SOL_PACKET, libc::PACKET_IGNORE_OUTGOING, &1_i32);
         let address = libc::sockaddr_ll {
             sll_family: libc::AF_PACKET as u16,
-            sll_protocol: if way.is_port { libc::ETH_P_ALL as u16 } else { ether_type }.to_be(),
+            sll_protocol: if way.needs_all_types { libc::ETH_P_ALL as u16 } else { ether_type }.to_be(),
             sll_ifindex: way.index,
             sll_hatype: 0,
             sll_pkttype: 0,
@@ -99,13 +99,20 @@ impl Wire {
 }
 
 /// A classic BPF program that drops a frame at the first difference.
-fn filter(ether_type: u16, wanted: &[(u32, [u8; 4])]) -> Vec<libc::sock_filter> {
+fn filter(ether_type: u16, vlan: Option<u16>, wanted: &[(u32, [u8; 4])]) -> Vec<libc::sock_filter> {
     let step = |code: u32, jt, k| libc::sock_filter { code: code as u16, jt, jf: 0, k };
     let compare = |size, offset, value| {
         let load = step(libc::BPF_LD | libc::BPF_ABS | size, 0, offset);
         [load, step(libc::BPF_JMP | libc::BPF_JEQ, 1, value), step(libc::BPF_RET, 0, 0)]
     };
     let mut program = compare(libc::BPF_H, 12, ether_type.into()).to_vec();
+    let about_frame = |field: i32| (libc::SKF_AD_OFF + field) as u32;
+    program.extend(compare(libc::BPF_W, about_frame(libc::SKF_AD_VLAN_TAG_PRESENT), vlan.is_some().into()));
+    if let Some(vlan) = vlan {
+        let [load, jump, refuse] = compare(libc::BPF_W, about_frame(libc::SKF_AD_VLAN_TAG), vlan.into());
+        // The tag also has a priority.
+        program.extend([load, step(libc::BPF_ALU | libc::BPF_AND, 0, 0xfff), jump, refuse]);
+    }
     for (offset, bytes) in wanted {
         program.extend(compare(libc::BPF_W, HEADER as u32 + offset, u32::from_be_bytes(*bytes)));
     }

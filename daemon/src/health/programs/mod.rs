@@ -6,6 +6,7 @@ mod tests;
 use super::{Board, spawn};
 use belay_proto::health::{Level, Source};
 use belay_system::program::Program;
+use belay_system::secrets::Secrets;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -108,7 +109,7 @@ fn run(path: &Path, limit: Duration) -> Found {
         Some(line) => format!("{shown} failed: {line}"),
         None => format!("{shown} ended with {}", ended.status),
     };
-    Some((level, printable(&text)))
+    Some((level, printable(&Secrets::default().hide(&text))))
 }
 
 /// Plug-ins put their measurements after a bar.

@@ -27,6 +27,8 @@ fn the_exit_status_is_the_level_and_a_broken_program_is_only_an_alarm() {
         let found = run(&script(folder.path(), "a", text), PATIENCE).unwrap();
         assert!(found.0 == level && found.1.ends_with(ends), "{text}: {found:?}");
     }
+    let found = run(&script(folder.path(), "a", "echo no https://me:hunter22@ups/; exit 1"), PATIENCE).unwrap();
+    assert!(found.1.contains("ups") && !found.1.contains("hunter22"), "{found:?}");
     let found = run(&script(folder.path(), "a", "sleep 999"), Duration::from_millis(50)).unwrap();
     assert!(found.0 == Level::Alarm && found.1.contains("did not end"), "{found:?}");
 }
@@ -83,7 +85,6 @@ fn the_program_for_the_bmc_judges_temperatures_fans_and_power_supplies() {
     for (kind, line, status) in [
         ("Temperature", "Inlet Temp       | 04h | unc |  7.1 | 43 degrees C", 0),
         ("Temperature", "Inlet Temp       | 04h | lcr |  7.1 | 2 degrees C", 0),
-        ("Temperature", "CPU2 Temp        | 05h | ns  |  3.2 | No Reading", 0),
         ("Temperature", "Inlet Temp       | 04h | ucr |  7.1 | 48 degrees C", 2),
         ("Fan", "Fan1             | 30h | ucr |  7.1 | 25000 RPM", 0),
         ("Fan", "Fan1             | 30h | lnr |  7.1 | 0 RPM", 1),
@@ -94,5 +95,6 @@ fn the_program_for_the_bmc_judges_temperatures_fans_and_power_supplies() {
         let found = bmc(kind, &format!("echo '{line}'"));
         assert_eq!((found.0, found.1.contains(line[..16].trim())), (status, status != 0), "{line}: {found:?}");
     }
-    assert_eq!(bmc("Fan", "exit 1").0, 3);
+    let silent = ["exit 1", "exit 0", "echo 'Fan1 | 30h | ns  |  7.1 | No Reading'"];
+    assert_eq!(silent.map(|line| bmc("Fan", line).0), [3; 3]);
 }

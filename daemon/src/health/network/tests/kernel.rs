@@ -131,3 +131,20 @@ fn a_tap_device_that_cannot_get_its_settings_stays_out_of_the_bridge() {
         }
     });
 }
+
+#[test]
+fn a_socket_gets_only_its_own_vlan_also_below_a_macvlan_device_that_takes_all_frames() {
+    with_switch(|| {
+        shell("ip link set eno0 nomaster; ip link add link eno0 name guest up type macvlan mode passthru");
+        let way = |device, vlan| Links::read().unwrap().way(device, vlan).unwrap();
+        let open = |device, vlan| Wire::open(way(device, vlan), 0x88b5, &[]).unwrap();
+        for (own, others) in [(Some(7), [None, Some(8)]), (None, [Some(7), Some(8)])] {
+            let (near, mac) = (open("eno0", own), way("eno0", own).mac);
+            others.into_iter().for_each(|vlan| open("br1", vlan).send(mac, b"other"));
+            open("br1", own).send(mac, b"own");
+            let first = || near.receive().frames.into_iter().next();
+            let ((_, payload), _) = belay_lab::until("a frame", PATIENCE, first).unwrap();
+            assert!(payload.starts_with(b"own"), "{own:?}");
+        }
+    });
+}

@@ -62,6 +62,7 @@ fn a_device_in_another_bridge_or_of_another_or_frozen_guest_is_left_alone() {
     for device in ["vnet0 tun in=br1", "vnet0 tun mac=fe:54:00:00:00:02"] {
         assert!(!host.has(&[device, "br0 bridge"], 9) && host.repair().is_none());
     }
+    assert!(host.has(&["vnet0 tun off", "br0 bridge"], 9) && host.repair().is_none(), "it was cut off on purpose");
     assert!(!host.has(&LOOSE, 0) && host.repair().is_none(), "libvirt may be working on it");
     host.has(&LOOSE, 1);
     host.may_touch = false;
