@@ -495,6 +495,7 @@ pub enum AgentEvent {
         domains: BTreeMap<DomainName, String>,
     },
     /// A start has replaced libvirt's definition of the domain by a different one. It comes before the answer, also if the start fails.
+    /// When the domain runs, it comes with the present text in both fields, since libvirt can add to it during the start.
     Replaced {
         /// The domain's name.
         name: String,

@@ -129,7 +129,6 @@ impl Definitions {
 
     /// A VM starts with this definition from a file.
     pub(super) fn read_from_file(&mut self, name: ServiceName, text: &str) {
-        self.changes.entry(name.clone()).or_default().starts_from_file = true;
         self.files.insert(name, text.into());
     }
 

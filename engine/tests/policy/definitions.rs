@@ -370,20 +370,20 @@ fn the_change_of_a_lost_host_stays_an_alarm_and_gets_the_newer_disks() {
 fn a_renamed_vm_stays_disabled_and_keeps_what_the_cluster_knows_of_it() {
     let mut cluster = cluster();
     define(&mut cluster, with_the_uuid("a"), 1);
-    let mut cluster = cluster.started_on(TWO);
+    let mut cluster = cluster.started_on(ONE);
     let choices = Choices::new([("machine pc".to_owned(), "pc-i440fx-7.2".to_owned())].into());
-    cluster.apply(TWO, What::Choices { vm: a(), choices: choices.clone() });
-    cluster.apply(ONE, What::Choices { vm: a(), choices: Choices::default() });
+    cluster.apply(ONE, What::Choices { vm: a(), choices: choices.clone() });
+    cluster.apply(TWO, What::Choices { vm: a(), choices: Choices::default() });
     let carried = Some(Carried { files: Ok("keys".to_owned().into()), storage: Some("shared".to_owned()) });
     assert!(!told(&cluster.state, THREE).define);
     let epoch = cluster.record().epoch;
-    cluster.apply(TWO, What::Carried { vm: a(), epoch, part: Part::Tpm, carried: carried.clone() });
+    cluster.apply(ONE, What::Carried { vm: a(), epoch, part: Part::Tpm, carried: carried.clone() });
     assert!(told(&cluster.state, THREE).define, "a failed migration to that host would delete the TPM");
     cluster.ask(ServiceRequest::Disable { service: a() });
-    cluster.ends(TWO, WorkOutcome::Stopped);
+    cluster.ends(ONE, WorkOutcome::Stopped);
 
     configure(&mut cluster, ("<vm name=\"a\"", "<vm name=\"shop\""), Some(with_the_uuid("shop")));
-    let services = cluster.state.assignments(TWO, cluster.state.index()).services;
+    let services = cluster.state.assignments(ONE, cluster.state.index()).services;
     let shop = services.get(&ServiceName::vm("shop").unwrap()).unwrap().clone();
     let own = shop.definition.unwrap();
     assert_eq!((shop.state, own.choices, own.former_name), (ServiceState::Disabled, Some(choices), Some(a())));

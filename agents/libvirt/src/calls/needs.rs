@@ -47,16 +47,16 @@ fn start_network(connect: &Connect, name: &str) -> Result<(), Error> {
 }
 
 fn start_pool(pool: &StoragePool) -> Result<(), Error> {
-    if !pool.is_active()? && (!mounts_device(pool)? || pool.autostart()?) {
+    if !pool.is_active()? && (!takes_device(pool)? || pool.autostart()?) {
         pool.create(0)?;
         log!("note: started libvirt's storage pool {}", pool.name()?);
     }
     Ok(())
 }
 
-/// Only the administrator knows whether two hosts may mount it.
-pub(super) fn mounts_device(pool: &StoragePool) -> Result<bool, Error> {
-    Ok(Pool::read(&pool.xml_desc(0)?).is_none_or(|pool| pool.mounts_device))
+/// Only the administrator knows whether two hosts may start such a pool.
+pub(super) fn takes_device(pool: &StoragePool) -> Result<bool, Error> {
+    Ok(Pool::read(&pool.xml_desc(0)?).is_none_or(|pool| pool.takes_device))
 }
 
 /// The pools whose start brings one of these files or devices. `virt-manager` names the volumes of a pool by their paths.
@@ -73,15 +73,20 @@ pub(super) fn pools_with(connect: &Connect, paths: &[&Path]) -> Vec<StoragePool>
     pools
 }
 
-/// Whether an active pool has a volume. It reads its storage again if it does not know the volume.
+/// Whether an active pool has a volume. It reads its storage again if it does not know the volume, and that is harmless.
 pub(super) fn has_volume(pool: &StoragePool, name: &str) -> Result<bool, Error> {
     let is_known =
         || Ok(unless_missing(pool.lookup_storage_vol_by_name(name), ErrorNumber::NoStorageVolume)?.is_some());
     if is_known()? {
         return Ok(true);
     }
+    if !Pool::read(&pool.xml_desc(0)?).is_some_and(|pool| pool.can_refresh) {
+        return Ok(false);
+    }
     if let Err(error) = pool.refresh(0) {
         log!("warning: libvirt cannot refresh its storage pool {}: {}", pool.name()?, error.message());
+        // libvirt has stopped it. If it stays so, the next check says that.
+        let _ = start_pool(pool);
         return Ok(false);
     }
     is_known()

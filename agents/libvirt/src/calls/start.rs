@@ -141,7 +141,9 @@ fn create(session: &Session<'_>, vm: &Vm<'_>, patient: bool) -> Result<Option<An
     let (Session { context, open_call, connection }, name) = (session, vm.name);
     let created = match define(session, vm)? {
         // The deadline may have passed, and another host may start the domain.
-        Ok(domain) => open_call.in_libvirt("starting the domain", || boot(&domain, vm.local_state.resumes))?,
+        Ok(domain) => open_call.in_libvirt("starting the domain", || {
+            boot(&domain, vm.local_state.resumes).inspect(|_| tell_definition(context, name, &domain, None))
+        })?,
         Err(error) => Err(error),
     };
     match created {
@@ -189,19 +191,22 @@ fn define(session: &Session<'_>, vm: &Vm<'_>) -> Result<Result<Domain, Error>, F
     let xml = disks::with_present_chains(&context.paths, &xml).unwrap_or(xml);
     open_call.in_libvirt("defining the domain", || {
         let domain = definition::define_without_autostart(connect, &xml)?;
-        if let Some((_, before)) = known
-            && let Ok(now) = domain.xml_desc(virt_sys::VIR_DOMAIN_XML_INACTIVE | virt_sys::VIR_DOMAIN_XML_SECURE)
-            && now != before
-        {
+        if let Some((_, before)) = &known {
             // This may be the only copy of what an administrator changed a moment ago.
-            context.domains.send(AgentEvent::Replaced {
-                name: vm.name.to_owned(),
-                before: before.into(),
-                now: now.into(),
-            });
+            tell_definition(context, vm.name, &domain, Some(before));
         }
         Ok(domain)
     })
+}
+
+/// Tells the daemon libvirt's definition, unless it is the same as `before`.
+fn tell_definition(context: &Context, name: &str, domain: &Domain, before: Option<&str>) {
+    if let Ok(now) = domain.xml_desc(virt_sys::VIR_DOMAIN_XML_INACTIVE | virt_sys::VIR_DOMAIN_XML_SECURE)
+        && before != Some(now.as_str())
+    {
+        let before = before.unwrap_or(&now).into();
+        context.domains.send(AgentEvent::Replaced { name: name.to_owned(), before, now: now.into() });
+    }
 }
 
 /// Starts the domain. Unless it `resumes`, the memory that `virsh managedsave` stored can be older than the disks.

@@ -1,4 +1,4 @@
-//! What may be in one definition only: a UUID, a MAC address, and a disk to which the domain writes. Two domains that write
+//! What may be in one definition only: a UUID, a MAC address, UEFI variables, and a disk to which the domain writes. Two domains that write
 //! to one disk destroy its data.
 
 use belay_config::definition::VmDefinition;
@@ -13,6 +13,7 @@ pub(super) struct Claims(BTreeMap<Claim, BTreeSet<String>>);
 enum Claim {
     Uuid(String),
     Mac(String),
+    Variables(String),
     Disk(String),
 }
 
@@ -22,7 +23,9 @@ impl Claims {
         let disks = definition.disks.iter().filter(|disk| runs_here && disk.writable && !disk.shareable);
         let disks = disks.filter_map(|disk| disk.source.as_ref()).map(|source| Claim::Disk(source.name.clone()));
         let macs = definition.interfaces.iter().filter_map(|interface| interface.mac.clone()).map(Claim::Mac);
-        for claim in definition.uuid.clone().map(Claim::Uuid).into_iter().chain(macs).chain(disks) {
+        // A renamed VM keeps its file, and libvirt gives the same one to a new VM with the former name.
+        let variables = definition.nvram.clone().map(Claim::Variables);
+        for claim in definition.uuid.clone().map(Claim::Uuid).into_iter().chain(macs).chain(variables).chain(disks) {
             self.0.entry(claim).or_default().insert(name.to_owned());
         }
     }
@@ -34,11 +37,26 @@ impl Claims {
             let text = match claim {
                 Claim::Uuid(uuid) => format!("their definitions have the same UUID {uuid}: give each its own"),
                 Claim::Mac(mac) => format!("their definitions have the same MAC address {mac}: give each its own"),
+                Claim::Variables(path) => format!("they have their UEFI variables in the same file {path}: give each its own <nvram>"),
                 Claim::Disk(path) => format!(
                     "they write to the same disk {path}, which destroys its data: give each its own, or mark it as <shareable/>"
                 ),
             };
             (Finding::new(FindingKind::Conflict, text), names)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_file_with_the_variables_of_two_vms_is_a_conflict() {
+        let definition =
+            VmDefinition::read("<domain><name>a</name><os><nvram>/a_VARS.fd</nvram></os></domain>").unwrap();
+        let mut claims = Claims::default();
+        ["a", "renamed"].into_iter().for_each(|name| claims.add(name, &definition, true));
+        assert!(claims.conflicts().any(|(finding, _)| finding.text.contains("/a_VARS.fd")));
     }
 }

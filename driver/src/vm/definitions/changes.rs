@@ -14,8 +14,6 @@ pub(super) struct Memory {
     seen: Option<(OwnershipEpoch, bool)>,
     /// For a definition in a file: libvirt's text before any change.
     unchanged: Option<DefinitionText>,
-    /// The next look finds the text of the file in libvirt.
-    pub(super) starts_from_file: bool,
 }
 
 impl Definitions {
@@ -45,7 +43,8 @@ impl Definitions {
         (!is_known).then(|| What::FoundDefinition { vm, version: own.version, text: found.cloned() })
     }
 
-    /// A start has replaced libvirt's definition. An administrator may have changed that since the last look.
+    /// A start has written libvirt's definition. An administrator may have changed the former one since the last look, and may change
+    /// this one before the next.
     pub(in crate::vm) fn replaced(
         &mut self,
         domain: &str,
@@ -53,21 +52,22 @@ impl Definitions {
         now: &DefinitionText,
     ) -> Option<What> {
         let vm = ServiceName::of_kind(&self.kind, domain).ok()?;
-        let own = self.assignments.services.get(&vm)?.definition.as_ref()?;
         let memory = self.changes.entry(vm.clone()).or_default();
         memory.seen = None;
+        // Before the first start from a file, the cluster says nothing about the definition.
+        let from_file = memory.unchanged.replace(now.clone());
+        let own = self.assignments.services.get(&vm)?.definition.as_ref()?;
         let unchanged = if own.in_file {
-            memory.unchanged.replace(now.clone())?
+            from_file?
         } else {
-            let (version, given, words) = self.written.get_mut(&vm)?;
             // A newer version may have come during the start.
-            (*version, *given) = match &own.started_with {
+            let (version, given) = match &own.started_with {
                 Some(older) => (0, older.clone()),
                 None => (own.version, own.text.clone()?),
             };
-            words.replace(now.clone())?
+            self.written.insert(vm.clone(), (version, given, Some(now.clone())))?.2?
         };
-        let is_known = [Some(&unchanged), own.text.as_ref(), own.found.as_ref()].contains(&Some(before));
+        let is_known = [Some(now), Some(&unchanged), own.text.as_ref(), own.found.as_ref()].contains(&Some(before));
         if !own.sets_aside || is_known || differ_only_in_disks(&unchanged, before) && (own.in_file || same(now, before))
         {
             return None;
@@ -89,9 +89,6 @@ impl Definitions {
             return None;
         };
         let memory = self.changes.entry(assigned.service.clone()).or_default();
-        if std::mem::take(&mut memory.starts_from_file) && domain.running.is_some() {
-            memory.unchanged = Some(persistent.clone());
-        }
         if memory.unchanged.is_none() && own.found.as_ref() == Some(persistent) {
             // An earlier daemon has found it.
             return own.found.clone();

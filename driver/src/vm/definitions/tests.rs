@@ -343,3 +343,17 @@ fn the_medium_of_the_first_run_is_no_change_but_the_next_one_is() {
     host.definitions.redefined("web1");
     assert!(matches!(host.look(), Some(Next::Report(What::Disks { disks, .. })) if disks[0].element.is_some()));
 }
+
+#[test]
+fn a_change_before_the_first_look_after_a_start_is_found() {
+    for in_file in [false, true] {
+        let mut host = Host::new();
+        *host.own() = started(in_file).own().clone();
+        host.settled = false;
+        assert_eq!(host.look(), None);
+        assert_eq!(host.definitions.replaced("web1", &written(1), &written(1)), None);
+        host.defined(written(1).replace("<vcpu>", "<title/><vcpu>").into());
+        host.settled = true;
+        assert_eq!(host.does(), ["reports 1"]);
+    }
+}

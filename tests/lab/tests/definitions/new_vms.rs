@@ -44,7 +44,9 @@ pub(super) fn keep_choices(cluster: &Cluster) -> Result<()> {
     ensure!(before.contains("<uuid>") && after == before, "it was {before}, and is {after}");
     lacks(first, "belay status", "belay vm adopt")?;
 
-    vm.boots_after_command(second, "virsh setmaxmem open1 64M --config && virsh destroy open1")?;
+    second.must("virsh setmaxmem open1 64M --config")?;
+    shows(first, "belay status", "its file lacks the change")?;
+    vm.boots_after_command(second, "virsh destroy open1")?;
     shows(first, "belay status", "vm:open1 starts without a change")?;
     shows(first, "belay vm diff open1", "64 MiB of memory instead of 32")?;
     let host = vm.boots_after_command(first, "belay vm adopt open1 --yes && belay restart vm:open1")?;

@@ -46,9 +46,8 @@ impl Sim {
         if self.hosts.get(&host).is_some_and(|h| !h.hypervisor.domains.contains_key(name)) {
             self.definitions.running.insert((host, name.to_owned()), text.clone());
             let before = self.definitions.defined.insert((host, name.to_owned()), text.clone());
-            if let Some(before) = before.filter(|before| before != text) {
-                self.send_agent_event(host, AgentEvent::Replaced { name: name.to_owned(), before, now: text.clone() });
-            }
+            let before = before.unwrap_or_else(|| text.clone());
+            self.send_agent_event(host, AgentEvent::Replaced { name: name.to_owned(), before, now: text.clone() });
             self.send_agent_event(host, AgentEvent::Redefined { name: name.to_owned() });
         }
     }

@@ -3,7 +3,7 @@
 use super::candidate::Candidate;
 use super::emulator;
 use crate::calls::faults::{is, unless_missing};
-use crate::calls::needs::{has_volume, mounts_device, networks, pools_with};
+use crate::calls::needs::{has_volume, networks, pools_with, takes_device};
 use belay_config::definition::{Needs, Secret, VmDefinition};
 use belay_proto::check::{Finding, FindingKind, NAME};
 use belay_proto::repair::{Repair, start_pool};
@@ -104,10 +104,10 @@ fn pool_after_boot(pool: &StoragePool) -> Result<Option<Finding>, Error> {
     if !pool.is_active()? {
         return Ok(None);
     }
-    let (name, may_mount) = (pool.name()?, !mounts_device(pool)?);
+    let (name, may_start) = (pool.name()?, !takes_device(pool)?);
     let what = format!("storage pool {name}");
     let finding = after_boot(&what, pool.is_persistent()?, pool.autostart()?, &Repair::PoolAtBoot(name));
-    Ok(finding.map(|finding| Finding { safe: finding.safe && may_mount, ..finding }))
+    Ok(finding.map(|finding| Finding { safe: finding.safe && may_start, ..finding }))
 }
 
 /// `name` is the pool, a slash, and the volume.
@@ -124,7 +124,8 @@ fn check_volume(connect: &Connect, name: &str) -> Result<Option<Finding>, Error>
         return Ok(Some(finding(format!("libvirt's storage pool {pool_name} is not active")).fixed_by(start)));
     }
     if !has_volume(&pool, volume)? {
-        return Ok(Some(finding(format!("libvirt finds no volume {name}"))));
+        let next = "if it exists, activate it (LVM: lvchange -ay), and refresh the pool with virsh pool-refresh";
+        return Ok(Some(finding(format!("libvirt finds no volume {name}: {next}"))));
     }
     pool_after_boot(&pool)
 }
