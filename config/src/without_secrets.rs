@@ -100,7 +100,8 @@ fn cleared_value(element: Node<'_, '_>, attribute: Attribute<'_, '_>, reader: Re
     let (kind, name, text) = (element.tag_name().name(), attribute.name(), attribute.value());
     let is_of_fencing = matches!(kind, "fencedevice" | "device") && !CHECKED.contains(&name);
     let is_doubtful = reader == Reader::Report && (kind, name) == ("parameter", "value") && may_be_secret(text);
-    if name == "query" || is_of_fencing || is_doubtful {
+    // A command can have a password anywhere.
+    if matches!(name, "query" | "status_program") || is_of_fencing || is_doubtful {
         return HIDDEN.to_owned();
     }
     let mut secrets = secret::parts(element, attribute);
@@ -135,6 +136,12 @@ fn write(element: Node<'_, '_>, texts: &[&str], reader: Reader, out: &mut String
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_command_that_checks_a_guest_is_hidden() {
+        let cleared = without_secrets("<vm name='db' status_program='mysqladmin -ps3cret ping'/>").unwrap();
+        assert!(!cleared.contains("s3cret"), "{cleared}");
+    }
 
     #[test]
     fn passwords_are_removed_and_the_rest_keeps_its_meaning() {

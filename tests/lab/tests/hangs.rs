@@ -11,17 +11,21 @@ use std::time::{Duration, Instant};
 const LIMIT: Duration = Duration::from_secs(400);
 
 pub(crate) fn tests() -> Vec<Trial> {
-    let quick = || boot(r#"hang_timeout="10""#, r#"hang_timeout="10" guest_hang="restart""#);
+    let quick = || boot(r#"hang_timeout="10""#, Guest::new, r#"hang_timeout="10" guest_hang="restart""#);
     let quick = Suite::new("hangs", quick).ready(ready);
     let quick = quick
         .scene("a VM that keeps dying is an alarm, and restarts after a pause", crash_loop)
         .scene("a status_program that fails is an alarm", status_program);
-    // The same with the default times.
-    let slow = Suite::new("slow_hangs", || boot("", r#"guest_hang="restart""#)).ignored().ready(|cluster| {
-        ready(cluster)?;
-        std::thread::sleep(Duration::from_secs(600));
-        Ok(())
-    });
+    // The same with the default times, and with Linux in db1.
+    let slow =
+        Suite::new("slow_hangs", || boot("", Guest::linux, r#"guest_hang="restart""#)).ignored().ready(|cluster| {
+            ready(cluster)?;
+            // From here on, libvirt waits for the guest agent without a limit.
+            cluster.host_of("db1")?.must("virsh domtime db1")?;
+            // With the wait for heartbeats, the time for its boot is over.
+            std::thread::sleep(Duration::from_secs(360));
+            Ok(())
+        });
     let with_hangs = |suite: Suite<Cluster>| {
         suite
             .after_each(|cluster, _| cluster.check_guests())
@@ -32,9 +36,12 @@ pub(crate) fn tests() -> Vec<Trial> {
     [quick, slow].into_iter().flat_map(with_hangs).collect()
 }
 
-fn boot(web: &'static str, db: &'static str) -> Result<Cluster> {
-    let guest = |(name, attributes)| Guest { attributes, ..Guest::new(name).networked() };
-    Cluster::boot(&[("h1", "off"), ("h2", "off"), ("h3", "off")], &[("web1", web), ("db1", db)].map(guest))
+fn boot(web: &'static str, kind: fn(&'static str) -> Guest, db: &'static str) -> Result<Cluster> {
+    let guest = |(guest, attributes): (Guest, _)| Guest { attributes, ..guest.networked() };
+    Cluster::boot(
+        &[("h1", "off"), ("h2", "off"), ("h3", "off")],
+        &[(Guest::new("web1"), web), (kind("db1"), db)].map(guest),
+    )
 }
 
 /// From here on, only its heartbeat keeps db1 from a restart.

@@ -12,6 +12,7 @@ use belay_config::definition::SignsOfLife;
 use belay_proto::agent::{DomainState, Fault, FaultKind};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 use virt::connect::Connect;
 use virt::domain::Domain;
 use virt::error::{Error, ErrorNumber};
@@ -37,6 +38,8 @@ pub(crate) struct VitalsReader {
     pub(super) devices: Mutex<BTreeMap<u32, Arc<SignsOfLife>>>,
     /// Each thread that asks has a reference.
     pub(super) threads: Arc<()>,
+    /// When each open question to a guest agent began, by domain.
+    pub(super) agent_questions: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
 impl Context {

@@ -77,6 +77,8 @@ fn ask_all(context: &Context, open_call: &Arc<OpenCall>, questions: Vec<Question
                 let domain = connection.connect().lookup_domain_by_name(&question.name);
                 let monitor = domain.and_then(|domain| match native::monitor_in_use(&domain)? {
                     None if threads <= STUCK_MAX => ask(&domain, &question).map(Some),
+                    // The kernel does not count the work of a long command on such a disk. As in a job, only wakeups show it.
+                    Some(_) if question.devices.has_network_disk => Ok(Some(Monitor::Waits { for_ms: None })),
                     in_use => Ok(in_use),
                 });
                 // An error means that the domain has ended, or that libvirt fails. Lists report both.

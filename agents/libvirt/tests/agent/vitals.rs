@@ -71,6 +71,10 @@ fn a_status_program_knows_its_vm_and_fails_by_its_status_or_by_its_time() {
     let ended = |failure: Option<&str>| Ok(Answer::ProgramEnded { failure: failure.map(str::to_owned) });
     assert_eq!(agent.call(run("[[ $OCF_RESKEY_name == 'web 1' ]]")), ended(None));
     assert_eq!(agent.call(run("echo a; echo refused >&2; exit 7")), ended(Some("refused (exit status: 7)")));
+    assert_eq!(agent.call(run("yes")), ended(Some("it printed more than 4194304 bytes")));
+    assert_eq!(agent.call(run("! grep s3cret /proc/$$/cmdline")), ended(None));
+    let said = format!("{:?}", agent.call(run("echo http://me:s3cret@web/; false")));
+    assert!(said.contains("@web") && !said.contains("s3cret"), "{said}");
     wait_until("an answer before the deadline", || {
         let call = agent.send(run("sleep 600"), Duration::from_millis(5200));
         agent.answer(call) == ended(Some("it did not end in time"))

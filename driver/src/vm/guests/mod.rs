@@ -23,7 +23,7 @@ use program::ProgramRuns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use watched::{Errand, Watched};
+use watched::{Errand, Others, Watched};
 
 /// The time until the next reading of a VM that seems to hang.
 const SOON: Duration = Duration::from_secs(2);
@@ -135,9 +135,9 @@ impl GuestWatch {
     pub(super) fn step(&mut self, now: Moment, out: &mut Vec<VmAction>) -> Vec<GuestCall> {
         let mut calls = self.begin_readings(now);
         for service in std::mem::take(&mut self.to_review) {
-            let has_company = self.hangs_with_others(&service);
+            let others = self.others_of(&service);
             let Some(guest) = self.guests.get_mut(&service) else { continue };
-            guest.is_one_of_several |= has_company;
+            guest.others = others.unwrap_or(guest.others);
             while let Some((errand, what, within)) = guest.next_errand(now, service.name(), &self.settings.screenshots)
             {
                 let purpose = Purpose::Errand(service.clone(), (errand, now));
@@ -215,15 +215,15 @@ impl GuestWatch {
         }
     }
 
-    fn hangs_with_others(&self, service: &ServiceName) -> bool {
-        let hung = self.guests.get(service).filter(|guest| guest.verdict().is_some() && !guest.is_one_of_several);
-        let Some((since, times)) = hung.and_then(|guest| Some((guest.silent_since()?, guest.times()))) else {
-            return false;
-        };
-        let others = self.guests.iter().filter(|(name, _)| *name != service);
-        others
-            .filter_map(|(_, other)| other.silent_since())
-            .any(|other| other.max(since).since(other.min(since)) < times.0)
+    /// None if the VM does not hang, or the answer is final.
+    fn others_of(&self, service: &ServiceName) -> Option<Others> {
+        let hung =
+            self.guests.get(service).filter(|guest| guest.verdict().is_some() && guest.others != Others::Hang)?;
+        let since = hung.silent_since()?;
+        let is_close = |other: Moment| other.max(since).since(other.min(since)) < hung.times().0;
+        let others =
+            self.guests.iter().filter(|(name, other)| *name != service && other.silent_since().is_some_and(is_close));
+        Some(others.map(|(_, other)| other.as_other()).fold(Others::Well, Others::max))
     }
 
     /// Whether QEMU does not answer, so that it can neither finish nor cancel a migration.
@@ -234,7 +234,8 @@ impl GuestWatch {
     /// Whether a stop need not wait for the guest. With `guest_hang="alarm"` a guest keeps its time, since the verdict may be false.
     pub(super) fn cannot_shut_down(&self, service: &ServiceName) -> bool {
         self.guests.get(service).is_some_and(|guest| match guest.verdict() {
-            Some(Hang { what: Hung::Qemu, doubt: None | Some(Doubt::Early) }) => true,
+            Some(Hang { what: Hung::Qemu, doubt: None }) => true,
+            Some(Hang { what: Hung::Qemu, .. }) => guest.signs.is_stopped_by_signal(),
             Some(Hang { what: Hung::Guest, doubt: None }) => guest.order.action == GuestHang::Restart,
             _ => false,
         })

@@ -1,7 +1,7 @@
 //! Concludes from the signs of life of one VM whether its guest or its QEMU hangs.
 //!
 //! ```text
-//!   no packet, no byte for hang_timeout ─► heartbeat? ─ none ─► QEMU's disk requests stay the same ─► guest agent? ─ silent ─► hangs
+//!   no packet, no byte for hang_timeout ─► heartbeat? ─ none ─► guest agent silent, and no disk request in QEMU ─► hangs
 //!   QEMU's main thread does not wake up ─► heartbeat? ─ libvirt waits for QEMU for 20 s ─► QEMU hangs
 //! ```
 //!
@@ -66,6 +66,9 @@ pub(super) struct Signs {
     is_suspect: bool,
     /// The disk requests of a suspect, and since when they are the same.
     requests: Option<(u64, Moment)>,
+    /// These two confirm a suspicion. Each takes its time, so they run side by side.
+    disks_are_silent: bool,
+    agent_is_silent: bool,
     guest_hangs: bool,
     /// QEMU has to show that it answers.
     is_stalled: bool,
@@ -76,8 +79,6 @@ pub(super) struct Signs {
     qemu_hang: Option<Hang>,
     /// The next reading should come soon.
     pub(super) is_urgent: bool,
-    /// Only the guest agent can still clear the guest.
-    pub(super) needs_guest_agent: bool,
 }
 
 impl Signs {
@@ -100,6 +101,10 @@ impl Signs {
 
     pub(super) fn pid(&self) -> Option<u32> {
         self.last.map(|last| last.pid)
+    }
+
+    pub(super) fn is_stopped_by_signal(&self) -> bool {
+        self.last.is_some_and(|last| last.wakeups.is_none())
     }
 
     pub(super) fn verdict(&self) -> Option<Hang> {
@@ -216,13 +221,19 @@ impl Signs {
             (Some(disks), Some((finished, _))) if disks.finished != finished => self.lives(now),
             (Some(disks), Some((_, since))) => {
                 let needed = if disks.on_network { times.0 } else { times.0 / 4 };
-                self.needs_guest_agent = !self.guest_hangs && times.is_over(now, since, needed);
+                self.disks_are_silent = times.is_over(now, since, needed);
+                self.guest_hangs |= self.disks_are_silent && self.agent_is_silent;
             }
         }
     }
 
+    pub(super) fn needs_guest_agent(&self) -> bool {
+        self.requests.is_some() && !self.agent_is_silent && !self.guest_hangs
+    }
+
     pub(super) fn guest_agent_is_silent(&mut self) {
-        self.guest_hangs |= std::mem::take(&mut self.needs_guest_agent);
+        self.agent_is_silent = self.requests.is_some();
+        self.guest_hangs |= self.disks_are_silent;
     }
 
     /// The guest was alive at this moment.
@@ -235,7 +246,8 @@ impl Signs {
     pub(super) fn cannot_tell(&mut self, until: Moment) {
         if !self.guest_hangs {
             self.alive = self.alive.max(until);
-            (self.is_suspect, self.requests, self.needs_guest_agent) = (false, None, false);
+            (self.is_suspect, self.requests) = (false, None);
+            (self.disks_are_silent, self.agent_is_silent) = (false, false);
         }
     }
 

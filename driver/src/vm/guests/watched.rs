@@ -13,8 +13,8 @@ use std::time::Duration;
 
 /// A report that the state does not show is repeated after this time.
 const TELL_AGAIN: Duration = Duration::from_secs(30);
-/// libvirt waits 30 s for a guest agent that is busy, and 5 s for one that is silent.
-const GUEST_AGENT_WITHIN: Duration = Duration::from_secs(40);
+/// It takes more than 30 s to tell a guest agent that is silent from one that is busy.
+const GUEST_AGENT_WITHIN: Duration = Duration::from_secs(45);
 /// The alarm waits for the screenshot.
 const SCREENSHOT_WITHIN: Duration = Duration::from_secs(10);
 
@@ -24,6 +24,15 @@ pub(in crate::vm) enum Errand {
     GuestAgent,
     Screenshot,
     Program,
+}
+
+/// The other VMs of the host that fell silent at about the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Others {
+    Well,
+    MayHang,
+    /// This lasts until the VM's own hang ends. Otherwise Belay would restart the last one when an administrator has begun with the rest.
+    Hang,
 }
 
 #[derive(Debug)]
@@ -40,8 +49,7 @@ pub(super) struct Watched {
     errands: Vec<(Errand, Moment)>,
     /// Set when the present hang needs no further attempt at a screenshot.
     screenshot: Option<Option<String>>,
-    /// It lasts as long as the hang. Otherwise Belay would restart the last of the VMs when an administrator has begun with the others.
-    pub(super) is_one_of_several: bool,
+    pub(super) others: Others,
     told: Option<(Option<Hang>, Moment)>,
 }
 
@@ -56,7 +64,11 @@ impl Watched {
             read_at: None,
             errands: Vec::new(),
             screenshot: order.hang.map(|_| None),
-            is_one_of_several: order.hang.is_some_and(|hang| hang.doubt == Some(Doubt::Several)),
+            others: if order.hang.is_some_and(|hang| hang.doubt == Some(Doubt::Several)) {
+                Others::Hang
+            } else {
+                Others::Well
+            },
             told: None,
             order,
         }
@@ -114,9 +126,16 @@ impl Watched {
         self.signs.silent_since().or(self.program.fails_since())
     }
 
+    /// What its silence means for the others.
+    pub(super) fn as_other(&self) -> Others {
+        let is_certain =
+            self.signs.verdict().or(self.program.verdict()).is_some_and(|hang| hang.doubt != Some(Doubt::Early));
+        if is_certain { Others::Hang } else { Others::MayHang }
+    }
+
     pub(super) fn verdict(&self) -> Option<Hang> {
         let hang = self.signs.verdict().or(self.program.verdict())?;
-        let is_several = self.is_one_of_several && hang.doubt != Some(Doubt::GuestWorks);
+        let is_several = self.others != Others::Well && hang.doubt != Some(Doubt::GuestWorks);
         Some(if is_several { Hang { doubt: Some(Doubt::Several), ..hang } } else { hang })
     }
 
@@ -133,7 +152,7 @@ impl Watched {
     ) -> Option<(Errand, CallKind, Duration)> {
         let (times, name) = (self.times(), || name.to_owned());
         let may = |errand| self.errands.iter().all(|(open, _)| *open != errand);
-        let next = if self.signs.needs_guest_agent && may(Errand::GuestAgent) {
+        let next = if self.signs.needs_guest_agent() && may(Errand::GuestAgent) {
             (Errand::GuestAgent, CallKind::AskGuestAgent { name: name() }, GUEST_AGENT_WITHIN)
         } else if self.needs_screenshot() && may(Errand::Screenshot) {
             (Errand::Screenshot, CallKind::Screenshot { name: name(), folder: folder.to_owned() }, SCREENSHOT_WITHIN)
@@ -172,7 +191,7 @@ impl Watched {
             (Errand::Program, Ok(Answer::ProgramEnded { failure: Some(failure) })) => {
                 return self.program.has_failed(now, self.times()).then(|| format!("status_program fails: {failure}"));
             }
-            (Errand::Program, _) => {}
+            (Errand::Program, answer) => return Some(format!("status_program has no result: {}", answer.err()?)),
         }
         None
     }
@@ -181,7 +200,7 @@ impl Watched {
     pub(super) fn news(&mut self, now: Moment) -> Option<Seen> {
         let hang = self.verdict();
         if hang.is_none() {
-            (self.screenshot, self.is_one_of_several) = (None, false);
+            (self.screenshot, self.others) = (None, Others::Well);
         }
         let is_told = self.told.is_some_and(|(told, at)| told == hang && now.since(at) < TELL_AGAIN);
         if hang == self.order.hang || is_told || self.needs_screenshot() || self.state == ServiceState::Stopping {

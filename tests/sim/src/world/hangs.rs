@@ -136,7 +136,14 @@ impl Sim {
             _ if self.libvirt_is_silent(host) => return,
             CallKind::AskGuestAgent { name } => {
                 let answers = self.ailing(host, &name).is_some_and(|it| it.what == Ailment::NoHeartbeat);
-                (if self.hung(host, &name).is_some() { 5000 } else { 5 }, Answer::GuestAgent { answers })
+                // After ten minutes a backup has used the guest agent, and libvirt waits for it without a limit.
+                let is_old = self
+                    .hosts
+                    .get(&host)
+                    .and_then(|h| h.hypervisor.domains.get(&name))
+                    .is_some_and(|it| self.now - it.since > 600_000);
+                let is_awaited = is_old && self.hung(host, &name).is_some();
+                (if is_awaited { 33_000 } else { 5 }, Answer::GuestAgent { answers })
             }
             CallKind::Screenshot { name, folder } => (200, Answer::Screenshot { file: format!("{folder}/{name}.png") }),
             _ => return,
