@@ -154,19 +154,19 @@ type RunOld = fn(&str, &[String], &Path, &mut Console) -> Option<Result<u8, Fail
 
 /// Runs `belay`. The first argument is the command's name.
 pub(crate) fn run(arguments: &[OsString], old: RunOld, console: &mut Console) -> Result<u8, Failure> {
-    // Help is text, also with `--json`. clap takes no options after `help`.
-    if let [rest @ .., last] = arguments
-        && last == "--json"
-        && rest.get(1).is_some_and(|word| word == "help")
-    {
-        return run(rest, old, console);
-    }
     let parsed = command_line()
         .try_get_matches_from(arguments)
         .and_then(|matches| Ok((Options::from_arg_matches(&matches)?, matches)));
     let (options, matches) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {
+            // Help is text, also with `--json`. clap takes each word after `help` for a command.
+            if let [rest @ .., last] = arguments
+                && last == "--json"
+                && error.kind() == ErrorKind::InvalidSubcommand
+            {
+                return run(rest, old, console);
+            }
             if error.kind() == ErrorKind::InvalidSubcommand
                 && let Some(topic) = help::topic(command_line(), arguments)
             {

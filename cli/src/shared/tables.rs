@@ -7,7 +7,7 @@ use belay_proto::alarm::Alarm;
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus, Status};
 use belay_proto::history::Severity;
 use belay_proto::serving::Serving;
-use belay_proto::{NodeId, NodeMode, ServiceState};
+use belay_proto::{NodeId, NodeMode, ServiceState, Timestamp};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -150,7 +150,7 @@ pub(crate) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, c
     for service in shown {
         let word = paint(&format!("{:11}", service_word(service)), service_paint(service), console.colour);
         let owner = service.owner.map_or("-", |owner| names.get(&owner).copied().unwrap_or("unknown"));
-        let since = service.transition.map_or_else(|| "never".to_owned(), |at| rough(status.time.since(at)));
+        let since = changed(service, status).map_or_else(|| "never".to_owned(), |at| rough(status.time.since(at)));
         let mut notes = service_notes(service, &names);
         match &service.waiting {
             Some(reason) if runs_with_trouble(service) => notes.push(reason.clone()),
@@ -178,7 +178,15 @@ pub(crate) fn service_word(service: &ServiceStatus) -> &'static str {
     }
 }
 
-/// The same after "it is".
+/// Since when [`service_word`] holds, as far as the status says.
+pub(crate) fn changed(service: &ServiceStatus, status: &Status) -> Option<Timestamp> {
+    if service.serving() != Serving::HostLost {
+        return service.transition;
+    }
+    status.members.iter().find(|host| Some(host.id) == service.owner)?.since
+}
+
+/// The state of a service after "it is".
 pub(crate) fn predicate(service: &ServiceStatus) -> &'static str {
     match service.serving() {
         Serving::HostLost => "probably down",
