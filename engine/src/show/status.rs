@@ -9,7 +9,7 @@ use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_proto::control::{Copy, CopyFate, MemberStatus, ServiceStatus, WhyReply};
 use belay_proto::entry::Departure;
 use belay_proto::guest::{Crashes, Screenshot};
-use belay_proto::{NodeId, ServiceName, ServiceState};
+use belay_proto::{NodeId, Rule, ServiceName, ServiceState};
 use std::collections::BTreeMap;
 
 impl State {
@@ -116,7 +116,7 @@ fn service_status(state: &State, name: &ServiceName, record: &ServiceRecord) -> 
         partial: !record.tree.stopped.is_empty(),
         owner: record.phase.owner(),
         last_owner: record.last_owner,
-        ran_on: record.ran_on,
+        ran_on: if state.protocol().has(Rule::LocalStateFollows) { record.ran_on } else { record.last_owner },
         restarts: u32::try_from(record.restarts.len()).unwrap_or(u32::MAX),
         crashes: record.guest.crashes.map(|it| Crashes {
             first: state.date(it.first),

@@ -50,6 +50,10 @@ fn opens_whole(commit: &str, version: u64, events: usize, [disabled, frozen]: [&
     let alone = until("the daemon to answer", || Ok(cluster.status(1).ok()))?;
     let (then, now) =
         (fs::read_to_string(stored(commit).join("status-then.txt"))?, cluster.command(1, &["belay", "status"])?.text);
+    // A host without quorum does not know whether a started VM serves.
+    let started = alone.services.iter().filter(|service| service.state == ServiceState::Started).count();
+    ensure!(started == services(&then).iter().filter(|words| words[1] == "started").count(), "{alone:#?}");
+    let then = then.replace(" started ", " unknown ");
     ensure!(services(&then).len() >= 5 && services(&now) == services(&then), "{now}");
     let disarmed = alone.disarmed.map(|disarmed| disarmed.reason);
     ensure!(disarmed.as_deref() == then.contains("DISARMED").then_some("new switch"), "{now}");
