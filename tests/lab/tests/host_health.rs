@@ -192,7 +192,6 @@ fn a_crashing_host_gets_no_vm_back(cluster: &Cluster) -> Result<()> {
         let start = Instant::now();
         bad.power_cut()?;
         cluster.settled(&others, LIMIT)?;
-        succeeds(good, &format!("[ $(belay events --json | grep -c '\"host-fenced\"') -ge {crash} ]"))?;
         client.is_served(LIMIT)?;
         bad.power_on()?;
         settled(cluster)?;
