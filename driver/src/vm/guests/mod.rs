@@ -17,7 +17,7 @@ use belay_config::model::GuestHang;
 use belay_engine::work::{Assigned, Assignments};
 use belay_proto::agent::{AgentEvent, Answer, CallKind, Fault};
 use belay_proto::entry::What;
-use belay_proto::guest::{Depth, Doubt, Hang, Hung};
+use belay_proto::guest::{Depth, Hang, Hung};
 use belay_proto::{ServiceName, ServiceState};
 use program::ProgramRuns;
 use std::collections::{BTreeMap, BTreeSet};
