@@ -88,7 +88,8 @@ export function ServiceTable({ cluster, kind, services, survival, act }: Props) 
               state={JSON.stringify(service)}
               host={hosts.get(service.owner ?? -1) ?? ""}
               since={since(service)}
-              next={notHere(next.get(service.name), service)}
+              // The simulation is about the loss of one more host, and not about the end of this fencing.
+              next={servingOf(service) === "host_lost" ? "" : notHere(next.get(service.name), service)}
               hosts={online}
               names={online.map((host) => host.name).join()}
               rights={`${cluster.rights} ${cluster.mayConfigure}`}
