@@ -97,7 +97,7 @@ slow-tests: ## the scenes of the lab that mostly wait (CI does not run it)
 	$(LAB) --ignored slow_host_health/
 	$(LAB) --ignored slow_hangs/
 silence: MINUTES ?= 122
-silence: ## how long a healthy Linux guest gives no sign of life, in target/silence/report.md (MINUTES=122; CI does not run it)
+silence: ## how long a healthy Linux guest gives no sign of life, in target/silence/report.txt (MINUTES=122; CI does not run it)
 	@packaging/install-prerequisites test
 	tests/lab/linux/make
 	tests/lab/linux/silence $(BUILT)/guest $(BUILT)/silence $(MINUTES)

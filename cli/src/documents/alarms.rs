@@ -60,7 +60,7 @@ fn the_command_line_accepts_each_command_of_an_alarm() {
                     "{words:?}: {result:?}"
                 );
             } else {
-                assert!(["virsh", "systemctl", "corosync-keygen"].contains(&words[0].as_str()), "{words:?}");
+                assert!(["virsh", "systemctl", "corosync-keygen", "ip"].contains(&words[0].as_str()), "{words:?}");
             }
         }
     }

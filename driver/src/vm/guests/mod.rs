@@ -23,7 +23,7 @@ use program::ProgramRuns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use watched::{Errand, Others, Watched};
+use watched::{Others, Question, Watched};
 
 /// The time until the next reading of a VM that seems to hang.
 const SOON: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ const LATE: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub(super) enum Purpose {
     Reading(String),
-    Errand(ServiceName, (Errand, Moment)),
+    Question(ServiceName, (Question, Moment)),
 }
 
 /// A call for the driver to make.
@@ -138,9 +138,10 @@ impl GuestWatch {
             let others = self.others_of(&service);
             let Some(guest) = self.guests.get_mut(&service) else { continue };
             guest.others = others.unwrap_or(guest.others);
-            while let Some((errand, what, within)) = guest.next_errand(now, service.name(), &self.settings.screenshots)
+            while let Some((question, what, within)) =
+                guest.next_question(now, service.name(), &self.settings.screenshots)
             {
-                let purpose = Purpose::Errand(service.clone(), (errand, now));
+                let purpose = Purpose::Question(service.clone(), (question, now));
                 calls.push(GuestCall { purpose, uri: guest.uri.clone(), what, within });
             }
             if guest.is_urgent() {
@@ -193,7 +194,7 @@ impl GuestWatch {
         answer: Result<Answer, Fault>,
     ) -> Option<VmAction> {
         match purpose {
-            Purpose::Errand(service, call) => {
+            Purpose::Question(service, call) => {
                 self.to_review.push(service.clone());
                 let text = self.guests.get_mut(&service)?.answered(now, call, answer)?;
                 Some(VmAction::Warn { service, text })

@@ -20,7 +20,7 @@ const SCREENSHOT_WITHIN: Duration = Duration::from_secs(10);
 
 /// A call about one VM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::vm) enum Errand {
+pub(in crate::vm) enum Question {
     GuestAgent,
     Screenshot,
     Program,
@@ -46,7 +46,7 @@ pub(super) struct Watched {
     /// Its last reading.
     read_at: Option<Moment>,
     /// The open calls, each with its beginning. An answer to any other is from before a reboot.
-    errands: Vec<(Errand, Moment)>,
+    questions: Vec<(Question, Moment)>,
     /// Set when the present hang needs no further attempt at a screenshot.
     screenshot: Option<Option<String>>,
     pub(super) others: Others,
@@ -62,7 +62,7 @@ impl Watched {
             signs: Signs::new(now, boots, order.hang),
             program: ProgramRuns::new(now, order.hang),
             read_at: None,
-            errands: Vec::new(),
+            questions: Vec::new(),
             screenshot: order.hang.map(|_| None),
             others: if order.hang.is_some_and(|hang| hang.doubt == Some(Doubt::Several)) {
                 Others::Hang
@@ -80,7 +80,7 @@ impl Watched {
 
     pub(super) fn boots(&mut self, now: Moment) {
         (self.signs, self.program) = (Signs::new(now, true, None), ProgramRuns::new(now, None));
-        self.errands.clear();
+        self.questions.clear();
     }
 
     pub(super) fn is_ignored(&self) -> bool {
@@ -144,30 +144,30 @@ impl Watched {
     }
 
     /// The next call to make, with its time limit.
-    pub(super) fn next_errand(
+    pub(super) fn next_question(
         &mut self,
         now: Moment,
         name: &str,
         folder: &str,
-    ) -> Option<(Errand, CallKind, Duration)> {
+    ) -> Option<(Question, CallKind, Duration)> {
         let (times, name) = (self.times(), || name.to_owned());
-        let may = |errand| self.errands.iter().all(|(open, _)| *open != errand);
-        let next = if self.signs.needs_guest_agent() && may(Errand::GuestAgent) {
-            (Errand::GuestAgent, CallKind::AskGuestAgent { name: name() }, GUEST_AGENT_WITHIN)
-        } else if self.needs_screenshot() && may(Errand::Screenshot) {
-            (Errand::Screenshot, CallKind::Screenshot { name: name(), folder: folder.to_owned() }, SCREENSHOT_WITHIN)
+        let may = |question| self.questions.iter().all(|(open, _)| *open != question);
+        let next = if self.signs.needs_guest_agent() && may(Question::GuestAgent) {
+            (Question::GuestAgent, CallKind::AskGuestAgent { name: name() }, GUEST_AGENT_WITHIN)
+        } else if self.needs_screenshot() && may(Question::Screenshot) {
+            (Question::Screenshot, CallKind::Screenshot { name: name(), folder: folder.to_owned() }, SCREENSHOT_WITHIN)
         } else if let Some(command) = &self.order.program
             && self.state == ServiceState::Started
-            && may(Errand::Program)
+            && may(Question::Program)
             && self.program.begin_run(now, times)
         {
             // The agent keeps the last 5 s for the end of the program.
             let within = times.0 / 2 + Duration::from_secs(5);
-            (Errand::Program, CallKind::StatusProgram { name: name(), command: command.clone() }, within)
+            (Question::Program, CallKind::StatusProgram { name: name(), command: command.clone() }, within)
         } else {
             return None;
         };
-        self.errands.push((next.0, now));
+        self.questions.push((next.0, now));
         Some(next)
     }
 
@@ -175,23 +175,23 @@ impl Watched {
     pub(super) fn answered(
         &mut self,
         now: Moment,
-        call: (Errand, Moment),
+        call: (Question, Moment),
         answer: Result<Answer, Fault>,
     ) -> Option<String> {
-        let open = self.errands.iter().position(|open| *open == call)?;
-        match (self.errands.remove(open).0, answer) {
-            (Errand::GuestAgent, Ok(Answer::GuestAgent { answers: false })) => self.signs.guest_agent_is_silent(),
-            (Errand::GuestAgent, _) => self.signs.cannot_tell(now),
-            (Errand::Screenshot, Ok(Answer::Screenshot { file })) => self.screenshot = Some(Some(file)),
-            (Errand::Screenshot, answer) => {
+        let open = self.questions.iter().position(|open| *open == call)?;
+        match (self.questions.remove(open).0, answer) {
+            (Question::GuestAgent, Ok(Answer::GuestAgent { answers: false })) => self.signs.guest_agent_is_silent(),
+            (Question::GuestAgent, _) => self.signs.cannot_tell(now),
+            (Question::Screenshot, Ok(Answer::Screenshot { file })) => self.screenshot = Some(Some(file)),
+            (Question::Screenshot, answer) => {
                 self.screenshot = Some(None);
                 return Some(format!("there is no screenshot: {}", answer.err()?));
             }
-            (Errand::Program, Ok(Answer::ProgramEnded { failure: None })) => self.program.succeeded(),
-            (Errand::Program, Ok(Answer::ProgramEnded { failure: Some(failure) })) => {
+            (Question::Program, Ok(Answer::ProgramEnded { failure: None })) => self.program.succeeded(),
+            (Question::Program, Ok(Answer::ProgramEnded { failure: Some(failure) })) => {
                 return self.program.has_failed(now, self.times()).then(|| format!("status_program fails: {failure}"));
             }
-            (Errand::Program, answer) => return Some(format!("status_program has no result: {}", answer.err()?)),
+            (Question::Program, answer) => return Some(format!("status_program has no result: {}", answer.err()?)),
         }
         None
     }

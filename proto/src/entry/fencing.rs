@@ -1,0 +1,89 @@
+//! What hosts report about fence devices, and about their attempts to fence.
+
+use crate::fence_fault::{DeviceFault, MethodFault};
+use crate::ids::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// A fence device that does not work for a host.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DeviceProblem {
+    /// The host that it should fence.
+    pub node: NodeId,
+    /// The device.
+    pub device: String,
+    /// The device answers, and says that the host is off.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub says_off: bool,
+    /// Set if its agent ran and failed. `reason` has the agent's output then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<DeviceFault>,
+    /// The error, without secrets.
+    pub reason: String,
+}
+
+/// What shows whether a lost host lives. It changes no decision, and helps to recognise a false alarm.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SignOfLife {
+    /// A fence device says that the host is on.
+    PoweredOn {
+        /// The device.
+        device: String,
+    },
+    /// The numbers of the links on which corosync there answers, and of the others.
+    Links {
+        /// It answers.
+        up: Vec<u8>,
+        /// It does not.
+        down: Vec<u8>,
+    },
+    /// It answers a moment after "off", and the proposer waits for its silence.
+    AfterOff,
+    /// It still answers, although the devices of a method say that it is off.
+    Outlived {
+        /// The method.
+        method: String,
+    },
+    /// The same, but only the member's last view says so, which may be old.
+    StayedInRing {
+        /// The method.
+        method: String,
+    },
+}
+
+/// The outcome of an attempt to fence a host or to switch it on again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FenceOutcome {
+    /// Every device of a method confirmed that the host is off.
+    Confirmed {
+        /// The method's name.
+        method: String,
+        /// The positions, in that method, of the devices that must switch the host on again: the second half of a power
+        /// cycle, which is separate work. Empty if the configuration leaves the host off.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        switch_on: Vec<u32>,
+    },
+    /// The host was off already: every device of a method says so. No device had to switch it off, so none switches it on.
+    FoundOff {
+        /// The method.
+        method: String,
+    },
+    /// The host's watchdog has reset it: the member has waited for the longest time that this can take.
+    WatchdogFired,
+    /// All methods failed.
+    Failed {
+        /// The error of each method, without secrets.
+        reason: String,
+        /// The same without the output of the agents.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        faults: Vec<MethodFault>,
+    },
+    /// All devices switched the fenced host on again, or gave the proposer access to its storage.
+    SwitchedOn,
+    /// Some devices failed to do so.
+    StaysOff {
+        /// Their errors, without secrets.
+        reason: String,
+    },
+}
