@@ -3,6 +3,7 @@
 use crate::cluster::{Cluster, ONE, THREE, TWO, a};
 use belay_proto::entry::{ClusterRequest, DeviceProblem, FenceOutcome, Seen, ServiceRequest, What, WorkOutcome};
 use belay_proto::fence_fault::{DeviceFault, MethodFault};
+use belay_proto::health::{HealthReport, Network, NetworkReport, Uplink};
 use belay_proto::serving::Serving;
 use belay_proto::{NodeMode, ServiceName};
 
@@ -131,4 +132,29 @@ fn maintenance_ends_the_alarm_about_a_host_that_stays_off() {
     assert_eq!(cluster.alarm_data(), ["host-stays-off [node2] [] belay switch-on node2; belay why node2"]);
     cluster.ask(ClusterRequest::SetMode { node: TWO, mode: NodeMode::Maintenance, reason: String::new() });
     assert_eq!(cluster.alarm_data(), [""; 0]);
+}
+
+#[test]
+fn a_vm_does_not_serve_while_its_host_has_no_uplink_for_it() {
+    let (mut cluster, network) = (with_bmcs(&["a"]), Network::device("br0"));
+    cluster.apply(TWO, What::Networks([("a".to_owned(), [network.clone()].into())].into()));
+    let lost = vec!["eno2".to_owned()];
+    for (uplink, expected) in
+        [(Uplink::Down { lost: lost.clone() }, Serving::NoNetwork), (Uplink::Up { lost }, Serving::Yes)]
+    {
+        let networks = vec![NetworkReport { network: network.clone(), uplink, hears: None, gateway_answers: None }];
+        cluster.apply(TWO, What::Health(HealthReport { networks, ..HealthReport::default() }.into()));
+        assert_eq!(serving(cluster.pass(3)), expected);
+        // A bond that has lost one port is an alarm too.
+        assert!(cluster.alarm_data().iter().any(|alarm| alarm.starts_with("host-network [node2]")));
+    }
+}
+
+#[test]
+fn a_disk_error_that_has_reached_the_guest_is_an_alarm_until_it_reboots() {
+    let mut cluster = with_bmcs(&["a"]);
+    for (seen, expected) in [(Seen::IoError { detail: "vda eio".into() }, true), (Seen::Rebooted, false)] {
+        cluster.apply(TWO, What::Observation { service: a(), epoch: cluster.record().epoch, seen });
+        assert_eq!(cluster.alarm_data().iter().any(|alarm| alarm.starts_with("guest-got-disk-error")), expected);
+    }
 }

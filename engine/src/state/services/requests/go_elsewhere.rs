@@ -106,7 +106,7 @@ impl ManagedService<'_> {
     fn refuse_unfit(&self, to: NodeId) -> Result<(), Refusal> {
         match self.overview().against(self.name, self.record, to, self.record.phase.owner()) {
             Some((Obstacle::NotReady | Obstacle::CutOff, reason)) => Err((Code::Again, reason)),
-            Some((what, reason)) if what.is_about_room() => Err((Code::Depend, reason)),
+            Some((what, reason)) if what.is_about_room() || what == Obstacle::Unit => Err((Code::Depend, reason)),
             _ => Ok(()),
         }
     }

@@ -105,6 +105,10 @@ impl ManagedService<'_> {
                 if let Some(wait) = policy.and_then(|p| self.overview().dependency_missing(p)) {
                     return Err(wait.refusal(self.context));
                 }
+                if policy.is_some_and(|policy| self.overview().missing_unit(policy, owner).is_some()) {
+                    let reason = self.overview().in_words(self.name, owner, Obstacle::Unit);
+                    return Err((Code::Depend, format!("{reason}; start that unit, or relocate it")));
+                }
                 if let Some(wait) = self.overview().in_the_way(self.record).filter(|wait| wait.code != Code::Again) {
                     return Err(wait.refusal(self.context));
                 }
