@@ -250,6 +250,8 @@ impl Definitions {
 
     fn examine(&mut self, assigned: &Assigned, own: &AssignedDefinition, mut domain: DomainDefinition) -> Next {
         let name = &assigned.service;
+        let started_with = self.started_from_file(name, own, &domain).or_else(|| own.started_with.clone());
+        let own = &AssignedDefinition { started_with, ..own.clone() };
         if let Some(disks) = self.changed_disks(assigned, own, &mut domain) {
             return Next::Report(What::Disks { vm: name.clone(), disks });
         }

@@ -14,6 +14,8 @@ pub(super) struct Memory {
     seen: Option<(OwnershipEpoch, bool)>,
     /// For a definition in a file: libvirt's text before any change.
     unchanged: Option<DefinitionText>,
+    /// The running domain, if it was started from a file.
+    running_from_file: Option<DefinitionText>,
 }
 
 impl Definitions {
@@ -53,7 +55,7 @@ impl Definitions {
     ) -> Option<What> {
         let vm = ServiceName::of_kind(&self.kind, domain).ok()?;
         let memory = self.changes.entry(vm.clone()).or_default();
-        memory.seen = None;
+        (memory.seen, memory.running_from_file) = (None, None);
         // Before the first start from a file, the cluster says nothing about the definition.
         let from_file = memory.unchanged.replace(now.clone());
         let own = self.assignments.services.get(&vm)?.definition.as_ref()?;
@@ -76,6 +78,28 @@ impl Definitions {
         (text.len() <= DefinitionText::MAX_BYTES).then_some(What::SetAside { vm, text: Some(text) })
     }
 
+    /// What a domain was started with, if the cluster has taken over from its file since. The cluster never had that text.
+    /// Without it, the domain would look like a change that undoes the one that was adopted.
+    pub(super) fn started_from_file(
+        &mut self,
+        name: &ServiceName,
+        own: &AssignedDefinition,
+        domain: &DomainDefinition,
+    ) -> Option<DefinitionText> {
+        if own.in_file || own.text.is_none() {
+            return None;
+        }
+        let memory = self.changes.get_mut(name)?;
+        let started = memory.running_from_file.as_ref()?;
+        if let Some(unchanged) = memory.unchanged.take() {
+            self.written.insert(name.clone(), (0, unchanged.clone(), Some(unchanged)));
+        }
+        if !domain.running.as_ref().is_some_and(|running| same(started, running)) {
+            memory.running_from_file = None;
+        }
+        memory.running_from_file.clone()
+    }
+
     /// libvirt's definition of a VM that starts from a file, if an administrator has changed it.
     pub(super) fn changed_besides_file(
         &mut self,
@@ -89,6 +113,7 @@ impl Definitions {
             return None;
         };
         let memory = self.changes.entry(assigned.service.clone()).or_default();
+        memory.running_from_file.clone_from(&domain.running);
         if memory.unchanged.is_none() && own.found.as_ref() == Some(persistent) {
             // An earlier daemon has found it.
             return own.found.clone();

@@ -314,6 +314,16 @@ fn a_change_just_before_a_start_is_set_aside_and_an_older_version_is_not() {
 }
 
 #[test]
+fn the_domain_from_a_file_is_no_change_after_an_adoption() {
+    let mut host = started(true);
+    *host.own() = AssignedDefinition { in_file: false, version: 2, text: Some(xml(2)), ..host.own().clone() };
+    assert_eq!(host.does(), ["defines 2"]);
+    host.libvirt.running = Some(written(3));
+    host.definitions.redefined("web1");
+    assert_eq!(host.does(), ["reports 3"]);
+}
+
+#[test]
 fn a_new_daemon_keeps_the_changes_that_it_finds() {
     let mut host = Host::idle();
     (host.own().define, host.own().ended_here) = (true, true);

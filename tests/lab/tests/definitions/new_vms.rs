@@ -49,7 +49,10 @@ pub(super) fn keep_choices(cluster: &Cluster) -> Result<()> {
     vm.boots_after_command(second, "virsh destroy open1")?;
     shows(first, "belay status", "vm:open1 starts without a change")?;
     shows(first, "belay vm diff open1", "64 MiB of memory instead of 32")?;
-    let host = vm.boots_after_command(first, "belay vm adopt open1 --yes && belay restart vm:open1")?;
+    first.must("belay vm adopt open1 --yes")?;
+    shows(second, "virsh dumpxml --inactive open1", "65536")?;
+    lacks(first, "belay status", "belay vm adopt")?;
+    let host = vm.boots_after_command(first, "belay restart vm:open1")?;
     shows(host, "virsh dominfo open1", "Max memory: 65536")?;
     ensure!(machine(host)? == before, "it was {before}, and is {}", machine(host)?);
     lacks(first, "belay status", "belay vm adopt")?;
