@@ -9,7 +9,7 @@ use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, HostOrder};
 use crate::state::membership::health::{Health, HealthChange, Probe, Subject};
 use crate::state::membership::record::NodeRecord;
-use belay_proto::health::{Level, NetworkReport, Uplink};
+use belay_proto::health::{Level, NetworkReport, Source, Uplink};
 use belay_proto::text::clean;
 use belay_proto::{NodeId, Timestamp};
 use std::collections::BTreeMap;
@@ -79,7 +79,9 @@ fn problems(overview: Overview<'_>, id: NodeId, record: &NodeRecord) -> BTreeMap
         add(Subject::Crashes, Level::Avoid, text);
     }
     for symptom in health.report.symptoms.iter().filter(|symptom| symptom.level > Level::Alarm) {
-        add(Subject::Hardware(symptom.source.clone()), symptom.level, format!("{}: {}", name(), symptom.text));
+        let by =
+            if let Source::Program(file) = &symptom.source { format!(" (health.d/{file})") } else { String::new() };
+        add(Subject::Hardware(symptom.source.clone()), symptom.level, format!("{}: {}{by}", name(), symptom.text));
     }
     let networks = if record.in_view() { &health.report.networks[..] } else { &[] };
     for seen @ NetworkReport { network, .. } in networks {

@@ -79,13 +79,22 @@ fn unprotected(overview: Overview<'_>, name: &ServiceName, silent: &BTreeMap<Nod
         return Some(Unprotected { service: name.clone(), only: None, reason: wait.words(overview.context) });
     }
     let (unfit, allowed) = (overview.unfit_hosts(name), allowed_hosts(overview, policy));
-    let mut usable = allowed.iter().filter(|id| !unfit.contains(id) && !silent.contains_key(id));
+    let without_unit = |id: &NodeId| Some((*id, format!("{} is not active", overview.missing_unit(policy, *id)?)));
+    let without_unit: BTreeMap<NodeId, String> = allowed.iter().filter_map(without_unit).collect();
+    let mut usable =
+        allowed.iter().filter(|id| !unfit.contains(id) && !without_unit.contains_key(id) && !silent.contains_key(id));
     let only = usable.next().copied();
     if usable.next().is_some() {
         return None;
     }
     let mut lacking: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    let why = |id| overview.lacks(name, id).map(|finding| finding.text.as_str()).or_else(|| silent.get(&id).copied());
+    let why = |id| {
+        overview
+            .lacks(name, id)
+            .map(|finding| finding.text.as_str())
+            .or_else(|| silent.get(&id).copied())
+            .or_else(|| without_unit.get(&id).map(String::as_str))
+    };
     for (id, text) in allowed.iter().filter_map(|id| Some((*id, why(*id)?))) {
         lacking.entry(text).or_default().push(overview.context.node_name(id));
     }

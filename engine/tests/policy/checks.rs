@@ -5,6 +5,7 @@ use belay_proto::NodeId;
 use belay_proto::check::{Finding, FindingKind, Found};
 use belay_proto::disks::{DiskFacts, KnownDisk, KnownDisks};
 use belay_proto::entry::{ClusterRequest, What};
+use belay_proto::health::HealthReport;
 
 fn missing_bridge() -> Finding {
     Finding::new(FindingKind::Network, "there is no bridge br0")
@@ -49,6 +50,16 @@ fn hosts_check_after_a_change_at_night_on_request_and_when_they_join() {
     cluster.view(&[ONE, TWO]);
     cluster.reborn(&[ONE, TWO, THREE]);
     check_all(&mut cluster);
+}
+
+#[test]
+fn a_vm_whose_unit_is_active_on_one_host_is_unprotected() {
+    let mut cluster = Cluster::with("requires_units='dlm'");
+    for node in [ONE, TWO, THREE] {
+        let units = [("dlm.service".to_owned(), node == ONE)].into();
+        cluster.apply(node, What::Health(HealthReport { units, ..HealthReport::default() }.into()));
+    }
+    assert_eq!(cluster.state.check_results().unprotected[0].reason, "node2, node3: dlm.service is not active");
 }
 
 #[test]

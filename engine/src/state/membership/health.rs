@@ -280,12 +280,15 @@ impl Membership {
         let had_any = health.problems().next().is_some() || health.recoveries().next().is_some();
         (health.recoveries, health.crashes, health.lost_at) = (Vec::new(), Vec::new(), None);
         health.problems.iter_mut().for_each(|problem| problem.trusted = true);
+        let lasting = health.problems.iter().filter(|problem| problem.subject != Subject::Crashes);
+        let ignored: String =
+            lasting.flat_map(|problem| ["; still so, and now without an alarm: ", &problem.text]).collect();
         if !had_any {
-            return Some(format!("nothing kept VMs from {name}"));
+            return Some(format!("nothing kept VMs from {name}{ignored}"));
         }
-        let text = format!("{by} trusts {name}, which gets VMs as before");
+        let text = format!("{by} trusts {name}, which gets VMs as before{ignored}");
         health.better_since = Some(context.note(node_event(EventName::HostTrusted, node, text), None));
-        Some(format!("{name} gets VMs as before"))
+        Some(format!("{name} gets VMs as before{ignored}"))
     }
 }
 

@@ -85,6 +85,11 @@ impl ManagedService<'_> {
             }
             Phase::Started { owner } => {
                 self.refuse_unfit(to)?;
+                if let Ok(problem) = self.overview().leaves_for(self.name, to) {
+                    let advice =
+                        format!("it would leave again at once; to use {called} anyway: belay node trust {called}");
+                    return Err((Code::Failure, format!("{}, so {advice}", problem.text)));
+                }
                 self.ask_move(owner, to);
                 Ok(Progress::UnderWay)
             }
