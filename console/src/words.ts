@@ -40,7 +40,7 @@ const FAULTS: Record<string, string> = {
   paused: "paused",
   storage_hangs: "without its storage",
   guest_hangs: "hung",
-  qemu_hangs: "hung with its QEMU",
+  qemu_hangs: "in a QEMU that hangs",
   no_network: "without its network",
 };
 

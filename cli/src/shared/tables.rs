@@ -150,7 +150,7 @@ pub(crate) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, c
     for service in shown {
         let word = paint(&format!("{:11}", service_word(service)), service_paint(service), console.colour);
         let owner = service.owner.map_or("-", |owner| names.get(&owner).copied().unwrap_or("unknown"));
-        let since = changed(service, status).map_or_else(|| "never".to_owned(), |at| rough(status.time.since(at)));
+        let since = age(service, status, status.time);
         let mut notes = service_notes(service, &names);
         match &service.waiting {
             Some(reason) if runs_with_trouble(service) => notes.push(reason.clone()),
@@ -180,10 +180,17 @@ pub(crate) fn service_word(service: &ServiceStatus) -> &'static str {
 
 /// Since when [`service_word`] holds, as far as the status says.
 pub(crate) fn changed(service: &ServiceStatus, status: &Status) -> Option<Timestamp> {
-    if service.serving() != Serving::HostLost {
-        return service.transition;
+    match service.serving() {
+        Serving::HostLost => status.members.iter().find(|host| Some(host.id) == service.owner)?.since,
+        Serving::GuestHangs | Serving::QemuHangs | Serving::NoNetwork | Serving::StorageHangs => None,
+        _ => service.transition,
     }
-    status.members.iter().find(|host| Some(host.id) == service.owner)?.since
+}
+
+/// For how long [`service_word`] has held, as a cell of a table.
+pub(crate) fn age(service: &ServiceStatus, status: &Status, now: Timestamp) -> String {
+    let unknown = if service.transition.is_some() { "-" } else { "never" };
+    changed(service, status).map_or_else(|| unknown.to_owned(), |at| rough(now.since(at)))
 }
 
 /// The state of a service after "it is".
@@ -192,7 +199,7 @@ pub(crate) fn predicate(service: &ServiceStatus) -> &'static str {
         Serving::HostLost => "probably down",
         Serving::StorageHangs => "without its storage",
         Serving::NoNetwork => "without its network",
-        Serving::QemuHangs => "hung with its QEMU",
+        Serving::QemuHangs => "in a QEMU that hangs",
         Serving::Unknown => "in an unknown state",
         _ => service_word(service),
     }

@@ -4,7 +4,7 @@ use super::view::{Popup, View};
 use crate::shared::forecast;
 use crate::shared::names::short_names;
 use crate::shared::tables::{
-    Paint, alarm_paint, changed, event_paint, member_notes, running, runs_with_trouble, service_notes, service_paint,
+    Paint, age, alarm_paint, event_paint, member_notes, running, runs_with_trouble, service_notes, service_paint,
     service_word, state_word,
 };
 use crate::shared::times::{clock, rough};
@@ -212,7 +212,7 @@ fn draw_services(frame: &mut Frame, view: &View, now: Timestamp, area: Rect) {
             }
         });
         let notes: Vec<String> = waits.into_iter().chain(service_notes(service, &names)).collect();
-        let since = changed(service, &view.status).map_or_else(|| "never".to_owned(), |at| rough(now.since(at)));
+        let since = age(service, &view.status, now);
         let row = Row::new([
             Cell::from(format!(" {}", service.name)),
             Cell::from(service_word(service)).style(style(service_paint(service))),
