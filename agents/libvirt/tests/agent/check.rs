@@ -208,7 +208,8 @@ fn networks_of_libvirt_are_looked_up() {
              <interface type='network'><source network='{network}'/></interface></devices></domain>"
         )
     };
-    assert_eq!(check(&mut agent, "web1", &xml("default")), []);
+    let kinds = Vec::from_iter(check(&mut agent, "web1", &xml("default")).iter().map(|finding| finding.kind));
+    assert_eq!(kinds, [FindingKind::AfterBoot], "it is active, but has no autostart");
     let found = check(&mut agent, "web1", &xml("lan"));
     assert_eq!(found, [Finding::new(FindingKind::Network, "libvirt has no network lan")]);
 }
