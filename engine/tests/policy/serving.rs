@@ -136,7 +136,7 @@ fn maintenance_ends_the_alarm_about_a_host_that_stays_off() {
 
 #[test]
 fn a_vm_does_not_serve_while_its_host_has_no_uplink_for_it() {
-    let (mut cluster, network) = (with_bmcs(&["a"]), Network::device("br0"));
+    let (mut cluster, network) = (Cluster::new().started_on(TWO), Network::device("br0"));
     cluster.apply(TWO, What::Networks([("a".to_owned(), [network.clone()].into())].into()));
     let lost = vec!["eno2".to_owned()];
     for (uplink, expected) in
@@ -152,7 +152,7 @@ fn a_vm_does_not_serve_while_its_host_has_no_uplink_for_it() {
 
 #[test]
 fn a_disk_error_that_has_reached_the_guest_is_an_alarm_until_it_reboots() {
-    let mut cluster = with_bmcs(&["a"]);
+    let mut cluster = Cluster::new().started_on(TWO);
     for (seen, expected) in [(Seen::IoError { detail: "vda eio".into() }, true), (Seen::Rebooted, false)] {
         cluster.apply(TWO, What::Observation { service: a(), epoch: cluster.record().epoch, seen });
         assert_eq!(cluster.alarm_data().iter().any(|alarm| alarm.starts_with("guest-got-disk-error")), expected);
