@@ -15,6 +15,7 @@ use std::time::Duration;
 
 /// How often to look at a guest that stands still for a migration. libvirt does not report when it gives the migration up.
 const LOOK_AT_MIGRATIONS_EVERY: Duration = Duration::from_secs(2);
+const LOOK_AT_PANIC_AFTER: Duration = Duration::from_secs(1);
 /// When a migration has brought a guest here, its owner reports within this time that it has left. So the cluster adopts it
 /// without taking it for a second copy.
 const OWNER_REPORTS_WITHIN: Duration = Duration::from_secs(10);
@@ -267,6 +268,12 @@ impl DomainMonitor {
                     Some(listed) => self.domain_listed(now, uri, assigned, listed),
                     None => self.domain_missing(now, uri, issued, domain, assigned),
                 }
+            } else if matches!(assigned.state, ServiceState::Starting | ServiceState::Started)
+                && list.get(domain).is_some_and(|listed| listed.state == DomainState::Crashed)
+                && let Some(hypervisor) = self.hypervisors.get_mut(uri)
+            {
+                // It has panicked while its start ends, and no further event will come.
+                hypervisor.list_after(now, LOOK_AT_PANIC_AFTER);
             }
             self.review(now, assigned);
         }
