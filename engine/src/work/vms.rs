@@ -55,7 +55,7 @@ pub(super) fn assigned_definition(
     }
     // When a migration or a start fails on a host without a definition, libvirt deletes the TPM.
     let shares_tpm = context.has(Rule::SharedTpmsAreDefinedEverywhere) && state.local_state().has_shared_tpm(name);
-    let had_it = service.started_with.is_none() && record.is_some_and(|record| record.set < service.decided);
+    let had_it = service.started_with.is_none() && record.is_some_and(|record| Some(record.since) < service.transition);
     Some(AssignedDefinition {
         text: record.and_then(|record| record.text.clone()),
         started_with: service.started_with.clone(),

@@ -140,6 +140,8 @@ pub(super) struct Told {
     owner: Option<NodeId>,
     /// The host on which it ran last.
     ran_on: Option<NodeId>,
+    /// Since when it runs nowhere. That host has had each definition from before.
+    rests_since: Option<Timestamp>,
     /// The only host where libvirt may start it without Belay.
     place: Option<NodeId>,
     frozen: bool,
@@ -168,6 +170,7 @@ impl Mark {
                 hosts: phase.hosts(),
                 owner: phase.owner(),
                 ran_on: record.ran_on,
+                rests_since: if phase.owner().is_none() { record.ran_on.and(record.transition) } else { None },
                 place: record.only_place(),
                 frozen: record.frozen,
                 paused: record.standstill().is_some(),
