@@ -97,9 +97,9 @@ fn a_vm_leaves(cluster: &Cluster, fault: Uplink) -> Result<()> {
     host.set_uplink(fault)?;
     has_left(cluster, VM, host)?;
     client.is_served(LIMIT)?;
-    println!("the client had no answer for {:.1?}", client.gap(start));
+    eprintln!("the client had no answer for {:.1?}", client.gap(start));
     let began = cluster.watch.history(VM).last().map(|copy| copy.first - start).unwrap_or_default();
-    println!("the target of the migration had its process after {began:.1?}");
+    eprintln!("the target of the migration had its process after {began:.1?}");
     settled(cluster)?;
     has_alarm(host, "host-network", true)?;
     ensure!(cluster.lab.boots(VM)? == boots && cluster.fenced() == 0, "the VM was not migrated live");
@@ -121,13 +121,13 @@ fn taps_are_put_back(cluster: &Cluster) -> Result<()> {
     // libvirt cannot isolate a port in a container. When the first device is back, the host has seen the second one isolated.
     let first = host.must("ls /sys/class/net/br0/brif | grep vnet")?;
     host.must(&format!("bridge link set dev second isolated on && ip link set {} nomaster", first.trim()))?;
-    println!("a device was back after {:.1?}", succeeds(host, "ls /sys/class/net/br0/brif | grep vnet")?);
+    eprintln!("a device was back after {:.1?}", succeeds(host, "ls /sys/class/net/br0/brif | grep vnet")?);
     client.is_served(LIMIT)?;
     let start = Instant::now();
     host.must("ip link del br0; systemctl restart systemd-networkd")?;
     succeeds(host, "ip -details link show dev second up | grep -q 'isolated on'")?;
     client.is_served(LIMIT)?;
-    println!("the client had no answer for {:.1?}", client.gap(start));
+    eprintln!("the client had no answer for {:.1?}", client.gap(start));
     succeeds(host, "belay events --json | grep -q tap-put-back")?;
     has_alarm(host, "tap-loose", false)?;
     has_alarm(host, "host-network", false)?;
@@ -139,7 +139,7 @@ fn a_vm_needs_its_unit(cluster: &Cluster) -> Result<()> {
     host.must("clusvcadm -d vm:plain")?;
     cluster.configure(host, r#"s/<vm name="plain"/& requires_units="gfs-lock.service"/"#)?;
     host.must("systemd-run --unit=gfs-lock sleep infinity")?;
-    println!("the VM ran after {:.1?}", succeeds(host, "clusvcadm -e vm:plain")?);
+    eprintln!("the VM ran after {:.1?}", succeeds(host, "clusvcadm -e vm:plain")?);
     settled(cluster)?;
     ensure!(cluster.host_of("plain")?.name == host.name, "the VM runs without its unit");
     let why = host.must("belay why vm:plain")?;
@@ -147,7 +147,7 @@ fn a_vm_needs_its_unit(cluster: &Cluster) -> Result<()> {
     let alarm = format!("belay status --json | grep -q 'is not active on [^;]*{}[^;]* so '", host.name);
     host.must(&format!("! {alarm}"))?;
     host.must("systemctl stop gfs-lock")?;
-    println!("the end of the unit was an alarm after {:.1?}", succeeds(host, &alarm)?);
+    eprintln!("the end of the unit was an alarm after {:.1?}", succeeds(host, &alarm)?);
     cluster.configure(host, r#"s/ requires_units="[^"]*"//"#)?;
     settled(cluster)
 }
@@ -158,7 +158,7 @@ fn a_program_empties_a_host(cluster: &Cluster) -> Result<()> {
     host.must(&format!("printf '#!/bin/sh\\necho the inlet is too hot; exit 2' >{file} && chmod 755 {file}"))?;
     cluster.vms().iter().try_for_each(|vm| has_left(cluster, vm, host))?;
     client.is_served(LIMIT)?;
-    println!("empty after {:.1?}; the client had no answer for {:.1?}", start.elapsed(), client.gap(start));
+    eprintln!("empty after {:.1?}; the client had no answer for {:.1?}", start.elapsed(), client.gap(start));
     succeeds(host, "belay status | grep -q 'too hot'")?;
     ensure!(cluster.lab.boots(VM)? == boots, "the VM was not migrated live");
     host.must(&format!("rm {file}"))?;
@@ -171,7 +171,7 @@ fn a_shared_switch_moves_nothing(cluster: &Cluster) -> Result<()> {
     for fault in [Uplink::Pulled, Uplink::DeadSwitch] {
         hosts_hear_each_other(cluster)?;
         cluster.lab.set_switch(fault)?;
-        println!("an alarm after {:.1?}", has_alarm(host, "host-network", true)?);
+        eprintln!("an alarm after {:.1?}", has_alarm(host, "host-network", true)?);
         std::thread::sleep(Duration::from_secs(10));
         cluster.lab.set_switch(Uplink::Working)?;
         client.is_served(LIMIT)?;
@@ -198,7 +198,7 @@ fn a_crashing_host_gets_no_vm_back(cluster: &Cluster) -> Result<()> {
         // Time for a failback.
         std::thread::sleep(Duration::from_secs(10));
         settled(cluster)?;
-        println!("crash {crash}: the client had no answer for {:.1?}", client.gap(start));
+        eprintln!("crash {crash}: the client had no answer for {:.1?}", client.gap(start));
     }
     has_alarm(good, "host-unstable", true)?;
     ensure!(cluster.host_of(VM)?.name != bad.name, "the VM is back on the host that crashes");
@@ -228,6 +228,6 @@ fn watching_is_cheap(cluster: &Cluster) -> Result<()> {
         std::thread::sleep(SPAN);
         host.must("[ ! -e /run/ip-ran ]").ok().map(|_| used().saturating_sub(before))
     })?;
-    println!("the threads used {:.3} % of a core", 100.0 * used.div_duration_f64(SPAN));
+    eprintln!("the threads used {:.3} % of a core", 100.0 * used.div_duration_f64(SPAN));
     host.must("rm /run/libvirt/qemu/idle*.xml").map(drop)
 }

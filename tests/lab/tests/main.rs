@@ -2,6 +2,8 @@
 //! plays it.
 
 #![allow(clippy::unwrap_used)]
+// `make test` reads the results of the scenes there.
+#![deny(clippy::print_stdout)]
 
 mod console;
 mod definitions;
