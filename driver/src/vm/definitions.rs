@@ -49,6 +49,8 @@ pub(super) struct Definitions {
     due: BTreeSet<ServiceName>,
     /// The VM of the open call.
     asked: Option<ServiceName>,
+    /// A start of that VM has begun since, so the answer may have the definition of the start.
+    is_overtaken: bool,
     /// Calls about these failed. The next regular check repeats them.
     failed: BTreeSet<ServiceName>,
     /// The last refusal for each VM, to warn of it once.
@@ -132,6 +134,13 @@ impl Definitions {
         self.files.insert(name, text.into());
     }
 
+    /// The agent gets the order to start this domain.
+    pub(super) fn starts(&mut self, domain: &str) {
+        let Ok(name) = ServiceName::of_kind(&self.kind, domain) else { return };
+        self.learned.remove(&name);
+        self.is_overtaken |= self.asked == Some(name);
+    }
+
     /// libvirt on this host has defined this domain, or has changed it.
     pub(super) fn redefined(&mut self, domain: &str) {
         let Ok(name) = ServiceName::of_kind(&self.kind, domain) else { return };
@@ -177,7 +186,7 @@ impl Definitions {
                 break assigned;
             }
         };
-        self.asked = Some(next.service.clone());
+        (self.asked, self.is_overtaken) = (Some(next.service.clone()), false);
         Some(next)
     }
 
@@ -187,6 +196,11 @@ impl Definitions {
         let Some(assigned) = self.assignments.services.get(&name).cloned() else { return Next::Nothing };
         let Some(definition) = assigned.definition.as_ref() else { return Next::Nothing };
         match result {
+            // The start tells which text it has replaced, and that may be newer than the reported one.
+            Ok(Answer::Definition(_)) if self.is_overtaken && definition.found.is_some() => {
+                self.due.insert(name);
+                Next::Nothing
+            }
             Ok(Answer::Definition(domain)) => {
                 let next = self.examine(&assigned, definition, domain);
                 if let Next::Call(_) = next {

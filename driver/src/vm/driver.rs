@@ -99,6 +99,9 @@ impl VmDriver {
         for action in &mut self.out {
             if let VmAction::Call(Call { question: Question::Agent(what), .. }) = action {
                 self.definitions.add_choices(what);
+                if let CallKind::Start { name, .. } = what {
+                    self.definitions.starts(name);
+                }
             }
         }
         std::mem::take(&mut self.out)

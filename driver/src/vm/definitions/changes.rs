@@ -12,6 +12,8 @@ use belay_proto::{DefinitionText, OwnershipEpoch, ServiceName, ServiceState};
 pub(super) struct Memory {
     /// When this host last saw the change: the VM's epoch, and whether the domain ran.
     seen: Option<(OwnershipEpoch, bool)>,
+    /// Whether all of the change was in the definition for the next start, which outlasts the domain.
+    is_persistent: bool,
     /// For a definition in a file: libvirt's text before any change.
     unchanged: Option<DefinitionText>,
     /// The running domain, if it was started from a file.
@@ -36,11 +38,13 @@ impl Definitions {
         let (vm, now) = (assigned.service.clone(), Some((assigned.epoch, domain.running.is_some())));
         let memory = self.changes.entry(vm.clone()).or_default();
         let is_open = own.sets_aside && own.found.is_some() && !own.reverted && (own.in_file || own.text.is_some());
-        if is_open && !is_known && memory.seen != now && own.found != domain.persistent {
+        let has_ended = memory.seen.is_some_and(|(_, ran)| ran) && domain.running.is_none();
+        let is_edited_again = has_ended && memory.is_persistent && found.is_some();
+        if is_open && !is_known && !is_edited_again && memory.seen != now && own.found != domain.persistent {
             return Some(What::SetAside { vm, text: None });
         }
         if found.is_some() {
-            memory.seen = now;
+            (memory.seen, memory.is_persistent) = (now, found == domain.persistent.as_ref());
         }
         (!is_known).then(|| What::FoundDefinition { vm, version: own.version, text: found.cloned() })
     }

@@ -9,7 +9,7 @@ use belay_proto::definition::Choices;
 
 impl Definitions {
     /// Completes the definition in a call. So the checks also find a host that lacks the chosen machine type or firmware.
-    pub(in crate::vm) fn add_choices(&mut self, what: &mut CallKind) {
+    pub(in crate::vm) fn add_choices(&self, what: &mut CallKind) {
         let filled = |name: &str, xml: &str| {
             let assigned = self.assignments.services.get(&ServiceName::of_kind(&self.kind, name).ok()?)?;
             with_choices(xml, assigned.definition.as_ref()?.choices.as_ref()?)
@@ -26,11 +26,6 @@ impl Definitions {
                 }
             }
             _ => {}
-        }
-        if let CallKind::Start { name, .. } = what
-            && let Ok(name) = ServiceName::of_kind(&self.kind, name)
-        {
-            self.learned.remove(&name);
         }
     }
 

@@ -305,6 +305,34 @@ fn a_change_is_set_aside_unless_an_administrator_took_it_back() {
 }
 
 #[test]
+fn a_second_edit_replaces_the_first_one_although_the_domain_has_ended() {
+    for mut host in [false, true].map(started) {
+        host.defined(written(2));
+        assert_eq!(host.does(), ["reports 2"]);
+        (host.libvirt.running, host.assigned.epoch) = (None, OwnershipEpoch(2));
+        host.defined(written(3));
+        assert_eq!(host.does(), ["reports 3"]);
+    }
+}
+
+#[test]
+fn a_look_that_overlaps_a_start_is_repeated() {
+    for mut host in [false, true].map(started) {
+        host.defined(written(2));
+        assert_eq!(host.does(), ["reports 2"]);
+        host.defined(written(3));
+        assert!(host.definitions.next(|_| true).is_some());
+        (host.assigned.state, host.assigned.epoch) = (ServiceState::Starting, OwnershipEpoch(2));
+        assert_eq!(host.look(), None);
+        host.definitions.starts("web1");
+        // The answer has the definition of the start, and comes before the event with the one that it has replaced.
+        let late = DomainDefinition { persistent: Some(written(1)), ..DomainDefinition::default() };
+        assert_eq!(host.definitions.answered(Ok(Answer::Definition(late))), Next::Nothing);
+        assert!(host.definitions.next(|_| true).is_some());
+    }
+}
+
+#[test]
 fn a_change_just_before_a_start_is_set_aside_and_an_older_version_is_not() {
     for mut host in [false, true].map(started) {
         let lost = What::SetAside { vm: host.assigned.service.clone(), text: Some(written(2)) };
