@@ -212,6 +212,8 @@ fn may_serve(overview: Overview<'_>, host: NodeId, node: &NodeRecord) -> bool {
             && may_have_process(overview, node, name)
             && !waits(overview, (host, node), name, record)
     };
+    // A VM may have ended since it was removed from the configuration.
+    let runs = |name: &ServiceName| !Abilities::of(name).needs_hypervisor || node.running.contains(name);
     !mutant::is(Mutant::SilenceKillsVms)
-        && (there.any(is_bystander) || !node.unprotected.is_empty() || !node.left_behind.is_empty())
+        && (there.any(is_bystander) || !node.unprotected.is_empty() || node.left_behind.iter().any(runs))
 }
