@@ -7,7 +7,7 @@ use crate::support::{
 use belay_proto::alarm::AlarmKind;
 use belay_proto::control::{Disarmed, HostVerdict, Phase, Status};
 use belay_proto::entry::{ClusterRequest, Request, ServiceRequest};
-use belay_proto::history::{EventKind, HistoryEvent, Severity};
+use belay_proto::history::{EventKind, EventName, HistoryEvent, Severity};
 use belay_proto::{Code, NodeId, ServiceState};
 use std::fs::Permissions;
 use std::io::{BufRead, BufReader};
@@ -102,6 +102,26 @@ fn why_shows_the_events_of_a_host() {
     assert_eq!((value["member"]["id"].as_u64(), value["events"].as_array().map(Vec::len)), (Some(3), Some(3)));
     script.events.clear();
     snapshot("belay_why_host_new", script, "belay why node1");
+}
+
+#[test]
+fn why_keeps_the_loss_of_a_host_before_many_attempts_to_fence_it() {
+    let about = |index, name: EventName, text| HistoryEvent {
+        name: Some(name),
+        kind: name.kind(),
+        node: Some(NodeId(3)),
+        service: None,
+        state: None,
+        ..event(index, text, None, name.severity())
+    };
+    let mut status = alpha();
+    status.members.iter_mut().for_each(|member| member.online = member.id != NodeId(3));
+    let mut script = Script::new(status);
+    script.events = vec![about(1, EventName::HostLost, "it fell silent")];
+    script.events.extend((2..50).map(|index| about(index, EventName::FencingFailed, "no answer")));
+    let world = TestCluster::new(script);
+    let said = run(world.socket(), 80, "belay why node3").out;
+    assert!(said.contains("it fell silent") && said.matches("no answer").count() <= 16, "{said}");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::call;
 use crate::shared::tables::{alarm_paint, paint, service_word, state_word};
 use belay_proto::control::{EventsParameters, MemberStatus, Status};
-use belay_proto::history::{EventKind, HistoryEvent};
+use belay_proto::history::{EventKind, EventName, HistoryEvent};
 use std::fmt::Write;
 use std::path::Path;
 
@@ -24,7 +24,11 @@ pub(super) fn explain(
     let parameters = EventsParameters { node: Some(member.id), last: Some(EVENTS_READ), ..EventsParameters::default() };
     let reply = call(socket, &parameters)?;
     let mut events: Vec<HistoryEvent> = reply.events.into_iter().filter(is_about_host).collect();
-    events.drain(..events.len().saturating_sub(EVENTS_SHOWN));
+    let older = events.len().saturating_sub(EVENTS_SHOWN);
+    // After an hour of attempts to fence a host, the reader must still see when it was lost.
+    let loss = events.iter().rposition(|event| event.name == Some(EventName::HostLost));
+    let loss = loss.filter(|at| *at < older && !member.online).and_then(|at| events.get(at).cloned());
+    events.splice(..older, loss);
     let value = serde_json::json!({ "member": member, "events": events });
     console.print_result(&value, |_, console| report(status, member, &events, console))
 }
