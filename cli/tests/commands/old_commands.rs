@@ -2,7 +2,7 @@
 //! printed on two hosts.
 
 use crate::support::{CommandOutput, Script, TestCluster, alpha, binary, said};
-use belay_proto::control::{ControlError, Status};
+use belay_proto::control::{ControlError, Phase, Status};
 use belay_proto::{NodeId, NodeMode};
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Write};
@@ -76,6 +76,15 @@ fn host(status: Status) -> TestCluster {
     let world = TestCluster::new(Script::new(status));
     prepare(world.folder.path());
     world
+}
+
+#[test]
+fn corosync_answers_for_the_quorum_while_belayd_joins() {
+    let world = host(Status { phase: Phase::Joining, quorate: false, alarm_details: Vec::new(), ..alpha() });
+    let folder = world.folder.path();
+    assert_eq!(run(folder, "clustat -Q").status, 0);
+    fs::write(folder.join("quorum"), QUORUM.replace("Yes", "No")).unwrap();
+    assert_eq!(run(folder, "clustat -Q").status, 1);
 }
 
 #[test]

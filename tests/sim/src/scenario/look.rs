@@ -89,7 +89,11 @@ fn of_cluster_is(world: &dyn ClusterUnderTest, expect: &Expect, by: Option<NodeI
         }
         Expect::Says(host, text) => {
             let detail = member(world, by, *host)?.detail;
-            if detail.contains(text) { Ok(()) } else { Err(format!("it says {detail:?}")) }
+            if detail.contains(text) && text.is_empty() == detail.is_empty() {
+                Ok(())
+            } else {
+                Err(format!("it says {detail:?}"))
+            }
         }
         Expect::Fenced(host, times) => {
             equal(fencing(world, *host, " is fenced: "), *times, "confirmations are in the history")
