@@ -118,5 +118,5 @@ fn first_line(output: &str) -> Option<&str> {
 }
 
 fn printable(text: &str) -> String {
-    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(TEXT_MAX).collect()
+    belay_proto::text::clean(text).chars().take(TEXT_MAX).collect()
 }

@@ -17,7 +17,7 @@ fn the_exit_status_is_the_level_and_a_broken_program_is_only_an_alarm() {
     assert_eq!(run(&script(folder.path(), "a", "echo fine"), PATIENCE), None);
     for (text, level, ends) in [
         ("echo 'fan 2 is slow | rpm=3'; echo more; exit 1", Level::Avoid, "fan 2 is slow"),
-        ("printf 'too\\033hot'; echo noise >&2; exit 2", Level::Leave, "too hot"),
+        ("printf 'too\\033hot'; echo noise >&2; exit 2", Level::Leave, "too?hot"),
         ("exit 2", Level::Leave, "ended with exit status: 2"),
         ("echo no sensor; exit 3", Level::Alarm, "/a failed: no sensor"),
         ("if then", Level::Alarm, ""),
