@@ -42,6 +42,7 @@ pub(super) fn ask_agent(context: &Context, open_call: &Arc<OpenCall>, name: &str
     {
         let mut open = lock(&open);
         let is_stuck = |since: &Instant| since.elapsed() >= AGENT_SILENT_AFTER;
+        // Without room for a question, the guest counts as one without an agent. Otherwise it could never raise an alarm.
         if open.get(name).is_some_and(is_stuck)
             || open.values().filter(|since| is_stuck(since)).count() >= QUESTIONS_MAX
         {

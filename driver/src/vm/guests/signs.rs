@@ -206,7 +206,7 @@ impl Signs {
         let (former, age) = (std::mem::replace(&mut self.heartbeat, at), Duration::from_secs(age));
         if at != former && at != 0 && (former != 0 || age < now.since(self.began)) {
             self.beats = self.beats.saturating_add(1);
-            // It came after the last answer, whatever the wall clock says.
+            // Its age comes from the wall clock, which can jump. A new heartbeat is never older than QEMU's last answer.
             self.lives(self.answered + now.since(self.answered).saturating_sub(age));
         }
     }

@@ -198,6 +198,7 @@ impl Sim {
         let asked = requests
             .into_iter()
             .any(|it| matches!(it, Request::Cluster(ClusterRequest::SwitchOn { node, .. }) if *node == victim));
+        // `belay switch-on` also takes a host that has shut down in order. Belay never does that by itself.
         let down = record.is_some_and(|record| {
             matches!(record.standing, Standing::Down(_)) || asked && record.standing == Standing::Left { stopped: true }
         });

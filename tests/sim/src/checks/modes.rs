@@ -108,6 +108,7 @@ impl Sim {
         let active = |node: NodeId| state.node(node).is_some_and(|node| node.mode == NodeMode::Active);
         let takes = |node: NodeId| active(node) && self.can_run(name, node);
         let is_blocked = matches!(record.moves.waits, Some(MoveWait::Blocked(_)));
+        // A VM does not return to a host that is or was unhealthy. The scenarios of host-health/ check how long that lasts.
         if !is_blocked
             && let Some(home) =
                 record.home.filter(|home| *home != owner && takes(*home) && state.may_return(name, owner, *home))

@@ -94,6 +94,7 @@ impl Sim {
         let Some((what, pid)) = what.zip(pid) else {
             // It may have migrated.
             let cured = self.hosts.values_mut().filter_map(|h| h.hypervisor.ailing.remove(name)).count();
+            // Moves and stops that have waited for the guest go on now, so this is a new cause for L2.
             self.facts.late_causes += u32::from(cured > 0);
             return;
         };
