@@ -15,8 +15,9 @@ use std::time::{Duration, Instant};
 const VMS: usize = 80;
 /// A host asks a new guest more often until then.
 const SETTLES: Duration = Duration::from_secs(135);
-/// Each QEMU gets two questions in this time.
-const WATCHED: Duration = Duration::from_secs(240);
+/// A multiple of the periods of all regular work. Otherwise one host may look for new disks once more than the other, which costs more
+/// than the watch.
+const WATCHED: Duration = Duration::from_secs(600);
 
 /// Runs the benchmark on two hosts side by side, so that both have the same noise.
 ///
