@@ -11,9 +11,6 @@ use std::sync::LazyLock;
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
-/// A job that takes longer hangs. No job comes near it, even on a busy machine.
-const LIMIT: &str = "70m";
-
 /// The status with which `timeout` says that it has ended its program.
 const TIMED_OUT: i32 = 124;
 
@@ -51,6 +48,14 @@ impl Lane {
             Self::Lab | Self::Daemons => cores.clamp(2, 8),
             Self::First | Self::Build => 3,
             Self::Compute => cores,
+        }
+    }
+
+    /// A job that takes longer hangs. On a slow machine, one with a low priority gets hardly any CPU time until the lab has ended.
+    fn limit(self) -> &'static str {
+        match self {
+            Self::First | Self::Lab | Self::Ring | Self::Daemons => "70m",
+            Self::Cargo | Self::Build | Self::Compute => "3h",
         }
     }
 
@@ -170,7 +175,7 @@ impl Job {
         let status = child.wait()?;
         Ok(match status.code() {
             Some(0) => None,
-            Some(TIMED_OUT) => Some(format!("it still ran after {LIMIT}")),
+            Some(TIMED_OUT) => Some(format!("it still ran after {}", self.lane.limit())),
             _ => Some(status.to_string()),
         })
     }
@@ -179,7 +184,9 @@ impl Job {
     fn start(&self, log: &Path, output: Option<&Path>) -> Result<Child> {
         let log = File::create(log).with_context(|| format!("cannot write {}", log.display()))?;
         let mut command = Command::new("timeout");
-        command.args(["--foreground", "--kill-after=10s", LIMIT, "nice", "-n", self.lane.nice()]).args(&self.words);
+        command
+            .args(["--foreground", "--kill-after=10s", self.lane.limit(), "nice", "-n", self.lane.nice()])
+            .args(&self.words);
         // Without it, insta asks cargo in each process.
         command.env("INSTA_WORKSPACE_ROOT", std::env::current_dir()?);
         command.stdout(output.map_or_else(|| log.try_clone(), File::create)?).stderr(log);
