@@ -145,10 +145,11 @@ fn write_identity(root: &Path, name: &str, number: usize) -> Result<()> {
 }
 
 /// With token 1000 and coefficient 0 the others notice a dead host after 2.1 s. Without `sched_rr` the hosts share the cores:
-/// one that waits for the others would keep them from running. Corosync needs each `{` at the end of its line.
+/// one that waits for the others would keep them from running. For the same reason the token rests after 4 rounds without a message,
+/// and not after 30. Corosync needs each `{` at the end of its line.
 fn write_corosync(root: &Path, hosts: &[String]) -> Result<()> {
     let mut text = "totem {\n  version: 2\n  cluster_name: lab\n  transport: knet\n  token: 1000\n  \
-        token_coefficient: 0\n  crypto_cipher: none\n  crypto_hash: none\n  \
+        token_coefficient: 0\n  seqno_unchanged_const: 4\n  crypto_cipher: none\n  crypto_hash: none\n  \
         interface {\n    linknumber: 0\n    knet_ping_interval: 200\n    knet_ping_timeout: 1000\n  }\n}\n\
         system {\n  sched_rr: no\n  priority: max\n}\n\
         logging {\n  to_syslog: yes\n  to_stderr: no\n}\n\

@@ -72,7 +72,7 @@ program:
 start_devices:
         cld
         xor     %al, %al                # a reboot keeps the memory
-        zero    stats, 0x7000
+        zero    stats, stats_used + 0x800       # the stack follows
         zero    card, 0x8600
         zero    rx, 0x10000
         mov     $0x1002, %cx
