@@ -25,7 +25,7 @@ pub(super) fn explain(
     let reply = call(socket, &parameters)?;
     let mut events: Vec<HistoryEvent> = reply.events.into_iter().filter(is_about_host).collect();
     let older = events.len().saturating_sub(EVENTS_SHOWN);
-    // After an hour of attempts to fence a host, the reader must still see when it was lost.
+    // After many attempts to fence a host, the reader must still see when it was lost.
     let loss = events.iter().rposition(|event| event.name == Some(EventName::HostLost));
     let loss = loss.filter(|at| *at < older && !member.online).and_then(|at| events.get(at).cloned());
     events.splice(..older, loss);
