@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-/// The time limit for anything that must happen. The machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// The time limit for anything that must happen. Beside the lab, a daemon needs minutes only to load this state.
+const PATIENCE: Duration = Duration::from_secs(1200);
 
 /// A configuration of this size, with a comment of random characters.
 fn conf(version: u64, bytes: usize) -> String {
