@@ -4,22 +4,17 @@
 use belay_engine::state::State;
 use belay_proto::entry::Entry;
 
-/// `last` is the last answer and its state. To read that snapshot again would take most of the time, and show nothing new.
-fn replay(line: &str, last: &mut Option<(String, State)>) -> Result<String, Box<dyn std::error::Error>> {
+fn replay(line: &str) -> Result<String, Box<dyn std::error::Error>> {
     let (snapshot, entries): (String, Vec<Entry>) = serde_json::from_str(line)?;
-    let mut state = match last.take() {
-        Some((own, state)) if own == snapshot => state,
-        _ => State::restore(&snapshot)?,
-    };
+    let mut state = State::restore(&snapshot)?;
     for entry in &entries {
         state.apply(entry);
     }
-    Ok(last.insert((state.snapshot(), state)).0.clone())
+    Ok(state.snapshot())
 }
 
 fn main() {
-    let mut last = None;
     for line in std::io::stdin().lines().map_while(Result::ok) {
-        println!("{}", replay(&line, &mut last).unwrap_or_else(|error| format!("{:?}", error.to_string())));
+        println!("{}", replay(&line).unwrap_or_else(|error| format!("{:?}", error.to_string())));
     }
 }
