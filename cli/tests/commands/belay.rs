@@ -114,9 +114,7 @@ fn why_keeps_the_loss_of_a_host_before_many_attempts_to_fence_it() {
         state: None,
         ..event(index, text, None, name.severity())
     };
-    let mut status = alpha();
-    status.members.iter_mut().for_each(|member| member.online = member.id != NodeId(3));
-    let mut script = Script::new(status);
+    let mut script = Script::new(alpha());
     script.events = vec![about(1, EventName::HostLost, "it fell silent")];
     script.events.extend((2..50).map(|index| about(index, EventName::FencingFailed, "no answer")));
     let world = TestCluster::new(script);
