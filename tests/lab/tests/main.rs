@@ -2,7 +2,7 @@
 //! plays it.
 
 #![allow(clippy::unwrap_used)]
-// `make test` reads the results of the scenes there.
+// `make test` reads the results of the scenes from the standard output, so they print to the standard error.
 #![deny(clippy::print_stdout)]
 
 mod console;
