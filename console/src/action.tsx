@@ -2,11 +2,12 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { Plan } from "./change";
 import { type Cluster, useCluster } from "./cluster";
 import { type Ended, type Running, belay } from "./commands";
 import { Events } from "./failover-page";
 import { isTree, kindsIn } from "./kinds";
-import { Alert, Button, Dialog, DialogBody, DialogButtons, Input } from "./patternfly";
+import { Alert, Button, Checkbox, Dialog, DialogBody, DialogButtons, Input } from "./patternfly";
 import { type Simulation, simulate } from "./simulation";
 import { list, short } from "./words";
 
@@ -16,6 +17,10 @@ export interface Action {
   words: string[];
   /** The words of the request, if the cluster can say what it would do. */
   simulated?: string;
+  /** The words of a command that prints the plan. The action is possible only if that succeeds. */
+  preview?: string[];
+  /** Flags that the user may add to both commands, each with its label. */
+  options?: Record<string, string>;
   explanation?: ComponentChildren;
   /** What the user must type before. */
   typed?: string;
@@ -37,17 +42,39 @@ export function whyNot(cluster: Cluster, action?: Action): string | false {
   return watches && "You may watch only. Root and members of group belay may act: usermod --append --groups belay NAME";
 }
 
+export function ActionButton({ cluster, action, act }: { cluster: Cluster; action: Action; act: (action: Action) => void }) {
+  return (
+    <Button kind={action.danger ? "danger" : "secondary"} disabledBecause={whyNot(cluster, action)} onClick={() => act(action)}>
+      {action.title}
+    </Button>
+  );
+}
+
+/** The result of this command. A late answer to other words must not pass for its plan. */
+function usePlan(words: string[] | undefined, asRoot: boolean): Ended | undefined {
+  const [plans, setPlans] = useState<Record<string, Ended>>({});
+  const key = String(words);
+  useEffect(() => {
+    if (words) belay(words, { asRoot }).ended.then((plan) => setPlans((plans) => ({ ...plans, [key]: plan })));
+  }, [key]);
+  return plans[key];
+}
+
 export function ActionDialog({ cluster, action, onClose }: { cluster: Cluster; action: Action; onClose: () => void }) {
   const [typed, setTyped] = useState("");
   const [running, setRunning] = useState<Running>();
   const [output, setOutput] = useState("");
   const [ended, setEnded] = useState<Ended>();
   const [began, setBegan] = useState(0);
+  const [flags, setFlags] = useState<string[]>([]);
+  const asRoot = action.asRoot || cluster.asRoot;
+  const plan = usePlan(action.preview && [...action.preview, ...flags], asRoot);
+  const unplanned = action.preview && plan?.status !== 0 && (plan ? "This is not possible now" : "Asking the cluster what it would do …");
   useCluster(cluster);
 
   const start = () => {
     setBegan(cluster.now);
-    const running = belay(action.words, { asRoot: action.asRoot || cluster.asRoot, onOutput: (text) => setOutput((before) => before + text) });
+    const running = belay([...action.words, ...flags], { asRoot, onOutput: (text) => setOutput((before) => before + text) });
     setRunning(running);
     running.ended.then(setEnded);
   };
@@ -56,10 +83,13 @@ export function ActionDialog({ cluster, action, onClose }: { cluster: Cluster; a
   }, []);
   const events = running && !action.reads ? cluster.events.filter((event) => event.time >= began - 500).slice(-12) : [];
   return (
-    <Dialog title={action.title} onClose={onClose}>
+    <Dialog title={action.title} wide={Boolean(action.preview)} onClose={onClose}>
       <DialogBody>
         {action.explanation}
         {!running && action.simulated && <Prediction cluster={cluster} request={action.simulated} />}
+        {!running && action.options && <Options options={action.options} flags={flags} onInput={setFlags} />}
+        {!running && plan && <Plan label="What will happen" text={plan.output} />}
+        {!running && unplanned && <Alert tone={plan ? "danger" : "info"} title={unplanned} />}
         {!running && action.typed && (
           <Input label={`Type ${action.typed} to confirm`} value={typed} onInput={setTyped} required />
         )}
@@ -79,7 +109,7 @@ export function ActionDialog({ cluster, action, onClose }: { cluster: Cluster; a
           <>
             <Button
               kind={action.danger ? "danger" : "primary"}
-              disabledBecause={action.typed && typed !== action.typed && `Type ${action.typed} first`}
+              disabledBecause={unplanned || (action.typed && typed !== action.typed && `Type ${action.typed} first`)}
               onClick={start}
             >
               {action.title}
@@ -92,6 +122,12 @@ export function ActionDialog({ cluster, action, onClose }: { cluster: Cluster; a
       </DialogButtons>
     </Dialog>
   );
+}
+
+function Options({ options, flags, onInput }: { options: Record<string, string>; flags: string[]; onInput: (flags: string[]) => void }) {
+  return Object.entries(options).map(([flag, label]) => (
+    <Checkbox key={flag} label={label} checked={flags.includes(flag)} onInput={(on) => onInput(on ? [...flags, flag] : flags.filter((other) => other !== flag))} />
+  ));
 }
 
 /** What the cluster's engine does with the request on a copy of the state. */

@@ -2,12 +2,15 @@
 
 import { useState } from "preact/hooks";
 import { type Action, whyNot } from "./action";
+import { BALANCE, wordsOfBalance } from "./balance";
 import type { Cluster } from "./cluster";
 import { alarmsOf } from "./forecast";
-import type { Alarm } from "./interface";
+import type { Alarm, Member } from "./interface";
 import { kindsIn } from "./kinds";
+import { withRisks } from "./maintenance";
 import { consoleOf } from "./other-consoles";
 import { usePaged } from "./paging";
+import { ABORT, RESUME, SKIP, presentPatch } from "./patch";
 import { Alert, Button, type Tone } from "./patternfly";
 import { untested } from "./protection";
 import { convalesce } from "./requests";
@@ -33,7 +36,7 @@ const request = (verb: string, title: string) => (name: string) => ({
 });
 
 /** What the page makes of the commands of `belay` that alarms have. `NAME` is their last word. Others get no button. */
-const COMMANDS: Record<string, (name: string) => Action> = {
+const COMMANDS: Record<string, (name: string, members: Member[]) => Action> = {
   "ack-fence NAME": (name) => acknowledge(name),
   arm: () => ARM,
   check: () => ({ title: "See why", words: ["check"], reads: true, asRoot: true }),
@@ -46,8 +49,11 @@ const COMMANDS: Record<string, (name: string) => Action> = {
   doctor: () => ({ title: "See why", words: ["doctor"], reads: true, asRoot: true }),
   "enable NAME": request("enable", "Enable"),
   "fence NAME": (name) => ({ title: `Cut the power of ${name}`, words: ["fence", name, "--yes"], typed: name, danger: true }),
-  "maintenance NAME": request("maintenance", "Move the VMs off"),
+  "maintenance NAME": (name, members) => withRisks(request("maintenance", "Move the VMs off")(name), members.find((host) => host.name === name)),
   "node trust NAME": (name) => ({ title: `Give ${name} VMs again`, words: ["node", "trust", name] }),
+  "patch --abort": () => ABORT,
+  "patch --resume": () => RESUME,
+  "patch --skip": () => SKIP,
   "relocate NAME": request("relocate", "Relocate"),
   "restart NAME": request("restart", "Restart"),
   "service check": () => ({ title: "See why", words: ["service", "check"], reads: true }),
@@ -64,11 +70,11 @@ const COMMANDS: Record<string, (name: string) => Action> = {
 };
 
 /** The buttons of an alarm: its commands, and the manual's section. */
-export function actionsOf({ name, commands }: Alarm): Action[] {
+export function actionsOf({ name, commands }: Alarm, members: Member[] = []): Action[] {
   const actions = commands.flatMap(({ words: [program, ...words] }) => {
     if (program === "clusvcadm" && words.length === 2 && words[0] === "-c") return [convalesce(words[1]!)];
     const make = COMMANDS[words.join(" ")] ?? COMMANDS[`${words.slice(0, -1).join(" ")} NAME`];
-    return program === "belay" && make ? [make(words.at(-1) ?? "")] : [];
+    return program === "belay" && make ? [make(words.at(-1) ?? "", members)] : [];
   });
   return name ? [...actions, { title: `Help: ${name}`, words: ["help", name], reads: true }] : actions;
 }
@@ -111,12 +117,15 @@ export function AlarmList({ cluster, act }: { cluster: Cluster; act: (action: Ac
     // The time in this one stands still while nothing happens.
     if (alarm.name === "cluster-disarmed") continue;
     const subject = [alarm.name, ...alarm.hosts, ...alarm.services].join(" ");
-    alarms.push({ subject, tone: alarm.critical ? "danger" : "warning", text: alarm.text, actions: actionsOf(alarm) });
+    alarms.push({ subject, tone: alarm.critical ? "danger" : "warning", text: alarm.text, actions: actionsOf(alarm, status.members) });
   }
   alarms.sort((one, other) => Number(other.tone === "danger") - Number(one.tone === "danger"));
   // This is no time for a test of fencing.
   const notice = alarms[0]?.tone !== "danger" && untested(status.members);
   if (notice) alarms.push({ subject: "untested", tone: "info", text: notice.text, actions: notice.action ? [notice.action] : [], from: notice.from });
+  if (status.balance && alarms[0]?.tone !== "danger" && !presentPatch(status)) {
+    alarms.push({ subject: "balance", tone: "info", text: wordsOfBalance(status.balance, cluster.nameOf), actions: [BALANCE] });
+  }
   const [paged, more] = usePaged(alarms);
   const shown = all ? paged : alarms.slice(0, SHOWN);
   return (

@@ -32,7 +32,7 @@ export function ChangeDialog({ change, onClose }: { change: Change; onClose: (ma
       <DialogBody>
         {change.explanation}
         {!plan && <p>Checking the change …</p>}
-        {plan && !made && <Plan text={plan.output} />}
+        {plan && !made && <Plan label="Difference and effects" text={plan.output} />}
         {plan && plan.status !== 0 && <Alert tone="danger" title="This change is not possible" />}
         {made && (
           <Alert tone={made.status === 0 ? "success" : "danger"} title={made.status === 0 ? "Done" : "The command failed"}>
@@ -64,10 +64,10 @@ export function ChangeDialog({ change, onClose }: { change: Change; onClose: (ma
   );
 }
 
-/** The output of a dry run: the difference, then the effects. */
-function Plan({ text }: { text: string }) {
+/** The output of a dry run, with colours for the lines of a difference. */
+export function Plan({ label, text }: { label: string; text: string }) {
   return (
-    <pre class="output" tabIndex={0} aria-label="Difference and effects">
+    <pre class="output" tabIndex={0} aria-label={label}>
       {text.split("\n").map((line, at) => (
         <span key={at} class={/^\+(?!\+\+)/.test(line) ? "added" : /^-(?!--)/.test(line) ? "removed" : ""}>
           {line}

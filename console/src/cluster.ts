@@ -91,6 +91,8 @@ export class Cluster {
     return this.status?.members.find((member) => member.id === id);
   }
 
+  nameOf = (id: number): string => this.host(id)?.name ?? `node ${id}`;
+
   subscribe(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);

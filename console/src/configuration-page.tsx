@@ -11,6 +11,7 @@ import { isTree } from "./kinds";
 import { Alert, Button, Card, Cell, Row, Table } from "./patternfly";
 import { RuleForm } from "./rule-form";
 import { TextEditor } from "./text-editor";
+import { UnmanagedTable, unmanagedIn } from "./unmanaged";
 import { short } from "./words";
 
 interface FenceDevice {
@@ -77,30 +78,17 @@ export function ConfigurationPage({ cluster }: { cluster: Cluster }) {
       Remove
     </Button>
   );
+  const unmanaged = unmanagedIn(status, parts.free);
   const close = () => setOpen(undefined);
   const hosts = status.members.filter((member) => member.configured).map((member) => member.name);
   return (
     <div class="stack">
       {problem && <Alert tone="warning" title={`This page may be out of date: ${problem}`} />}
       <Card title="VMs to protect">
-        {parts.free.length > 0 ? (
-          <Table label="VMs on this host that are not protected" head={["VM on this host", ""]}>
-            {parts.free.map((name) => (
-              <Row key={name}>
-                <Cell label="VM on this host">{name}</Cell>
-                <Cell label="">
-                  <Button
-                    label={`Protect ${name}`}
-                    onClick={() => setChange({ title: `Protect ${name}`, words: ["vm", "add", name] })}
-                  >
-                    Protect
-                  </Button>
-                </Cell>
-              </Row>
-            ))}
-          </Table>
+        {unmanaged.length > 0 ? (
+          <UnmanagedTable cluster={cluster} vms={unmanaged} act={setChange} />
         ) : (
-          <p>libvirt on this host has no VM that the cluster does not protect.</p>
+          <p>No host reports a VM that Belay does not protect. A stopped VM appears only in the console of its host.</p>
         )}
       </Card>
       <Card title="Hosts" actions={<Button onClick={() => setOpen("invitation")}>Add a host</Button>}>

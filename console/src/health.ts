@@ -51,6 +51,7 @@ export function healthOf(status: Status, away: boolean): [Tone, string] {
   if (status.forecast) return ["warning", `${starting(status)} are starting`];
   const exposed = members.filter((host) => host.unprotected && !isUntested(host)).map((host) => host.name);
   if (exposed.length > 0) return ["warning", are(exposed, "not protected")];
+  if (status.patch?.state === "running") return ["info", "Belay patches the hosts"];
   if (members.some(isUntested)) return ["info", "Fencing needs a test"];
   return ["success", "All is well"];
 }

@@ -1,13 +1,16 @@
 /** The hosts: their state, load and protection. */
 
 import { useState } from "preact/hooks";
-import { type Action, whyNot } from "./action";
+import { type Action, ActionButton, whyNot } from "./action";
 import { acknowledge, switchOn } from "./alarms";
+import { BALANCE } from "./balance";
 import type { Cluster } from "./cluster";
 import type { Member } from "./interface";
 import { type Kinds, kindsOf } from "./kinds";
+import { withRisks } from "./maintenance";
 import { Menu } from "./menu";
-import { Button, Card, Dialog, DialogBody, Input, Label, NextButtons, Select } from "./patternfly";
+import { PATCH, presentPatch } from "./patch";
+import { Button, Card, Dialog, DialogBody, Input, Label, Meter, NextButtons, Select } from "./patternfly";
 import { fenceTest, isUntested } from "./protection";
 import { TONES, gib, urgencyOfHost, wordOfHost } from "./words";
 
@@ -44,6 +47,12 @@ export function HostTable({ cluster, act }: { cluster: Cluster; act: (action: Ac
           {all ? "Show fewer" : `Show all ${members.length}`}
         </Button>
       )}
+      {members.length > 1 && !presentPatch(cluster.status!) && (
+        <div class="row">
+          <ActionButton cluster={cluster} action={BALANCE} act={act} />
+          <ActionButton cluster={cluster} action={PATCH} act={act} />
+        </div>
+      )}
       {disarming && <Disarm kinds={kindsOf(services.map(({ name }) => name))} act={act} onClose={() => disarm(false)} />}
     </Card>
   );
@@ -60,19 +69,20 @@ function Host(props: HostProps) {
   const { host, has, refused, act } = props;
   const { name, mode, memory_mib: total, used_mib: used } = host;
   const state = wordOfHost(host);
-  const share = total ? Math.min(100, Math.round((used / total) * 100)) : 0;
+  const unmanaged = host.unmanaged_vms?.length ?? 0;
+  const empty: Action = {
+    title: `Empty ${name} for work on it`,
+    words: ["maintenance", name],
+    simulated: `maintenance ${name}`,
+    explanation: (
+      <p>
+        Its VMs move to other hosts while they run. {has.trees > 0 && "Its services stop, and start on other hosts. "}They return when the work ends.
+      </p>
+    ),
+  };
   const choices: Action[] = [
     mode === "active"
-      ? {
-          title: `Empty ${name} for work on it`,
-          words: ["maintenance", name],
-          simulated: `maintenance ${name}`,
-          explanation: (
-            <p>
-              Its VMs move to other hosts while they run. {has.trees > 0 && "Its services stop, and start on other hosts. "}They return when the work ends.
-            </p>
-          ),
-        }
+      ? withRisks(empty, host)
       : { title: `Put ${name} back into service`, words: [mode, "--off", name], simulated: `${mode} --off ${name}` },
     { title: `Why is ${name} ${state}?`, words: ["why", name], reads: true },
   ];
@@ -89,18 +99,14 @@ function Host(props: HostProps) {
       <Menu label={`Actions for ${name}`} refused={refused} actions={choices} act={act} />
       <span class="host-load">
         {has.counted}
+        {unmanaged > 0 && `, ${unmanaged} more not protected`}
         {total !== null && (
           <>
             , <span class="unbroken">{`${gib(used)} of ${gib(total)} GiB`}</span>
           </>
         )}
       </span>
-      {total !== null && (
-        <svg class="meter" viewBox="0 0 100 4" preserveAspectRatio="none" aria-hidden="true">
-          <rect class="meter-all" width="100" height="4" />
-          <rect class="meter-used" width={share} height="4" />
-        </svg>
-      )}
+      {total !== null && <Meter share={total && used / total} />}
       {host.detail && <p class="note">{host.detail}</p>}
       {host.unprotected && !isUntested(host) && (
         <p class="note" title={`If this host fails, its ${has.all} may wait for you`}>

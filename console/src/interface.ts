@@ -15,6 +15,12 @@ export type Mode = "active" | "maintenance" | "standby";
 export type Rights = "read" | "operate" | "configure";
 export type Severity = "critical" | "error" | "warning" | "notice" | "info";
 
+/** A running VM that Belay does not protect. */
+export interface UnmanagedVm {
+  name: string;
+  size?: { memory_mib: number; vcpus: number } | null;
+}
+
 export interface Member {
   id: number;
   name: string;
@@ -29,6 +35,18 @@ export interface Member {
   unprotected: string | null;
   memory_mib: number | null;
   used_mib: number;
+  /** An older daemon sends neither of these. */
+  unmanaged_vms?: UnmanagedVm[] | null;
+  needed_for_quorum?: boolean | null;
+}
+
+export interface Transfer {
+  round: number;
+  total_bytes: number;
+  /** What is left of this round. */
+  left_bytes: number;
+  bytes_per_second: number;
+  throttle_percent: number;
 }
 
 /** A VM (`vm:NAME`) or a service with resources (`service:NAME`). */
@@ -43,6 +61,8 @@ export interface Service {
   partial: boolean;
   owner: number | null;
   last_owner: number | null;
+  /** It began at `transition`. An older daemon does not say. */
+  migration?: { to: number; transfer?: Transfer | null } | null;
   restarts: number;
   transition: number | null;
   /** Its guest stands still although its process runs, and `waiting` says why. An older daemon does not say. */
@@ -68,6 +88,29 @@ export interface Forecast {
   left_ms: number | null;
 }
 
+/** The first migration of `belay balance`. Loads are thousandths of a host. */
+export interface BalanceMove {
+  vm: string;
+  with: string[];
+  from: number;
+  to: number;
+  from_load: number;
+  to_load: number;
+}
+
+/** A run of `belay patch`. `step` and `since` are about the first host of `left`. */
+export interface Patch {
+  state: "running" | "paused" | "done" | "aborted";
+  by: string;
+  began: number;
+  done: number[];
+  skipped: number[];
+  left: number[];
+  step: string;
+  since: number;
+  detail: string;
+}
+
 export interface Status {
   cluster: string;
   config_version: number;
@@ -83,6 +126,8 @@ export interface Status {
   services: Service[];
   /** Only while VMs wait for their turn. An older daemon sends none. */
   forecast?: Forecast;
+  balance?: BalanceMove | null;
+  patch?: Patch | null;
   alarms: string[];
   /** An older daemon sends none. */
   alarm_details?: Alarm[];
@@ -140,5 +185,5 @@ export interface Why {
   screenshot?: Screenshot;
   service: Service;
   chain: HistoryEvent[];
-  hosts: { node: number; obstacle: string; lacks: string | null }[];
+  hosts: { node: number; obstacle: string; lacks: string | null; preferred?: boolean | null }[];
 }

@@ -43,6 +43,16 @@ export function Label({ tone, children }: { tone: Tone; children: ComponentChild
   );
 }
 
+/** A bar for a share from 0 to 1. A text beside it must have the numbers. */
+export function Meter({ share }: { share: number }) {
+  return (
+    <svg class="meter" viewBox="0 0 100 4" preserveAspectRatio="none" aria-hidden="true">
+      <rect class="meter-all" width="100" height="4" />
+      <rect class="meter-used" width={Math.min(100, Math.max(0, share * 100))} height="4" />
+    </svg>
+  );
+}
+
 interface ButtonProps {
   kind?: "primary" | "secondary" | "danger" | "link" | "plain";
   /** Why the button does nothing now. The reader of a screen hears it too. */

@@ -14,6 +14,12 @@ export function move({ name }: Service, host: string): Action {
   return { ...request(`Relocate ${name} to ${host}`, "relocate", name, "--to", host), explanation };
 }
 
+const cancelMigration = ({ name }: Service): Action => ({
+  title: `Cancel the migration of ${short(name)}`,
+  words: ["migrate", name, "--cancel"],
+  explanation: <p>The VM keeps running on its present host, unless the migration ends first.</p>,
+});
+
 export const convalesce = (name: string) => request(`Start the stopped resources of ${name}`, "convalesce", name);
 
 /** The least loaded hosts, of which the menu offers so many. */
@@ -33,7 +39,7 @@ export function actions(service: Service, hosts: Member[]): Action[] {
     case "started":
       break;
     case "migrating":
-      return [disable(`Stop ${name} after its migration`)];
+      return [...(service.migration ? [cancelMigration(service)] : []), disable(`Stop ${name} after its migration`)];
     case "failed": {
       const advice = tree
         ? "First look which of its addresses, mounts and programs are left on its host, and remove them there."
@@ -49,6 +55,7 @@ export function actions(service: Service, hosts: Member[]): Action[] {
   const others = hosts.filter((host) => host.id !== service.owner).sort((one, other) => load(one) - load(other));
   return [
     ...(service.partial ? [convalesce(service.name)] : []),
+    ...(tree ? [] : [request(`Migrate ${name} to the best host`, "migrate", service.name)]),
     ...others.slice(0, TARGETS).map((host) => move(service, host.name)),
     request(`Restart ${name}`, "restart", service.name),
     request(tree ? `Relocate ${name}` : `Restart ${name} on another host`, "relocate", service.name),

@@ -1,25 +1,27 @@
 /** One VM or service: how it got into its state, and which hosts may run it. */
 
 import { useEffect, useState } from "preact/hooks";
-import { type Action, ActionDialog, whyNot } from "./action";
+import { type Action, ActionButton, ActionDialog, whyNot } from "./action";
 import { cockpit } from "./cockpit";
 import type { Cluster } from "./cluster";
 import { Events } from "./failover-page";
 import type { Why } from "./interface";
 import { bare, isTree } from "./kinds";
+import { MigrationProgress } from "./migration";
 import { consoleOf } from "./other-consoles";
 import { Alert, Button, Card, Cell, Label, Row, Table } from "./patternfly";
 import { actions, move } from "./requests";
 import { Resources } from "./resources";
 import { ScreenshotCard } from "./screenshot";
-import { servingOf, short, toneOfService, wordOfService } from "./words";
+import { servingOf, short, span, toneOfService, wordOfService } from "./words";
 
 export function ServicePage({ cluster, name }: { cluster: Cluster; name: string }) {
   const [why, setWhy] = useState<Why>();
   const [problem, setProblem] = useState<string>();
   const [action, act] = useState<Action>();
   const service = cluster.status!.services.find((service) => service.name === name);
-  const state = JSON.stringify(service);
+  // The progress of a migration changes no verdict.
+  const state = JSON.stringify({ ...service, migration: service?.migration?.to });
   useEffect(() => {
     cluster.call<Why>("Why", { service: name }).then(
       (why) => {
@@ -33,17 +35,19 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
   if (!service) return <Alert tone="warning" title={`There is no ${tree ? "service" : "VM"} ${bare(name)} in this cluster`} />;
 
   const refused = whyNot(cluster);
+  const { migration, transition } = service;
+  const word = wordOfService(service);
   const owner = cluster.host(service.owner);
   return (
     <div class="stack">
-      <Card title={`${short(name)} is ${wordOfService(service)}${owner ? ` on ${owner.name}` : ""}${service.partial ? ", without some resources" : ""}`}>
+      <Card title={`${short(name)} is ${word}${owner ? ` ${word === "migrating" ? "from" : "on"} ${owner.name}` : ""}${service.partial ? ", without some resources" : ""}`}>
         {service.guarded && <Alert tone="danger" title={service.guarded} />}
+        {migration && <MigrationProgress to={cluster.nameOf(migration.to)} transfer={migration.transfer} />}
+        {migration && transition !== null && <p class="note">It began {span(cluster.now - transition)} ago.</p>}
         {service.waiting && <p>{service.waiting}</p>}
         <div class="row">
           {actions(service, []).map((action) => (
-            <Button key={action.title} kind={action.danger ? "danger" : "secondary"} disabledBecause={refused} onClick={() => act(action)}>
-              {action.title}
-            </Button>
+            <ActionButton key={action.title} cluster={cluster} action={action} act={act} />
           ))}
           {!tree && owner && <MachineLink local={owner.local} host={owner.name} vm={short(name)} />}
         </div>
@@ -54,8 +58,8 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
       {why && (
         <Card title="Its places">
           <Table label="Its places" head={["Host", "Can it run there?", ""]}>
-            {why.hosts.map(({ node, obstacle, lacks }) => {
-              const host = cluster.host(node)?.name ?? `node ${node}`;
+            {why.hosts.map(({ node, obstacle, lacks, preferred }) => {
+              const host = cluster.nameOf(node);
               const here = node === service.owner;
               const runs = servingOf(service) === "yes";
               return (
@@ -63,10 +67,13 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
                   <Cell label="Host">{host}</Cell>
                   <Cell label="Can it run there?">
                     {here ? (
-                      <Label tone={runs ? "success" : toneOfService(service)}>{runs ? "it runs here" : `it is ${wordOfService(service)} here`}</Label>
+                      <Label tone={runs ? "success" : toneOfService(service)}>{runs ? "it runs here" : `it is ${word} here`}</Label>
+                    ) : node === migration?.to ? (
+                      <Label tone="info">it migrates here</Label>
                     ) : (
                       <Label tone={obstacle ? "warning" : lacks ? "info" : "success"}>{obstacle || lacks || "yes"}</Label>
                     )}
+                    {preferred && <p class="note">its failover domain prefers this host</p>}
                   </Cell>
                   <Cell label="">
                     {!here && !obstacle && service.state === "started" && (

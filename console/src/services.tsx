@@ -9,6 +9,7 @@ import { comingOf } from "./forecast";
 import type { Member, Service } from "./interface";
 import { bare, capital, pathOf } from "./kinds";
 import { Menu } from "./menu";
+import { MigrationProgress } from "./migration";
 import { usePaged } from "./paging";
 import { Button, Card, Cell, Label, Row, Table } from "./patternfly";
 import { actions } from "./requests";
@@ -87,9 +88,10 @@ export function ServiceTable({ cluster, kind, services, survival, act }: Props) 
               service={service}
               state={JSON.stringify(service)}
               host={hosts.get(service.owner ?? -1) ?? ""}
+              target={service.migration ? cluster.nameOf(service.migration.to) : ""}
               since={since(service)}
-              // The simulation is about the loss of one more host, and not about the end of this fencing.
-              next={servingOf(service) === "host_lost" ? "" : notHere(next.get(service.name), service)}
+              // The simulation is about the loss of one more host, and not about the end of this fencing or migration.
+              next={servingOf(service) === "host_lost" || service.state === "migrating" ? "" : notHere(next.get(service.name), service)}
               hosts={online}
               names={online.map((host) => host.name).join()}
               rights={`${cluster.rights} ${cluster.mayConfigure}`}
@@ -110,6 +112,7 @@ interface LineProps {
   /** The service as text, to compare. */
   state: string;
   host: string;
+  target: string;
   since: string;
   next: string;
   hosts: Member[];
@@ -120,7 +123,7 @@ interface LineProps {
 }
 
 const Line = memo(
-  ({ kind, service, host, since, next, hosts, refused, act }: LineProps) => {
+  ({ kind, service, host, target, since, next, hosts, refused, act }: LineProps) => {
     // The list of hosts and the alarm say why its host is lost.
     const note = service.guarded ?? (servingOf(service) === "host_lost" ? null : service.waiting);
     return (
@@ -132,6 +135,7 @@ const Line = memo(
         </Cell>
         <Cell label="State">
           <Label tone={toneOfService(service)}>{labelOfService(service)}</Label>
+          {service.migration && <MigrationProgress to={target} transfer={service.migration.transfer} />}
           {note && <p class="note">{note}</p>}
         </Cell>
         <Cell label="Host">{host}</Cell>

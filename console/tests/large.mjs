@@ -1,6 +1,6 @@
 /**
  * The page with 50 hosts and 10,000 VMs: a burst of 1,000 events, the start after a power failure, and 200 services beside the
- * VMs. The answers come from this script, because no test machine has such a cluster.
+ * VMs. Then planned work. The answers come from this script, because no test machine has such a cluster.
  */
 
 import assert from "node:assert/strict";
@@ -100,7 +100,7 @@ const daemon = createServer((client) => {
         reply({ events: [event(1)] }, true);
         feeds.add((events) => reply({ events }, true));
       } else if (method.endsWith(".Why")) {
-        const hosts = members.slice(0, 3).map(({ id }) => ({ node: id, obstacle: "", lacks: id === 3 ? "nginx.service is not installed" : null }));
+        const hosts = members.slice(0, 3).map(({ id }) => ({ node: id, obstacle: "", preferred: id === 3, lacks: id === 3 ? "nginx.service is not installed" : null }));
         reply({ chain: [{ ...event(1), service: "service:guest0", severity: "warning", text: "runs on host1 without script:backup" }], hosts, screenshot });
       } else {
         reply(status());
@@ -121,6 +121,7 @@ const script = `#!/bin/sh
 case "$*" in
   "--json service list") echo '${listed}' ;;
   "--json events --failovers") cat '${join(folder, "failovers")}' ;;
+  "patch --dry-run") echo "guest7 cannot migrate"; exit 1 ;;
   *) echo "got: $*" ;;
 esac
 `;
@@ -273,6 +274,62 @@ try {
   await open("vm:guest51");
   await page.getByRole("link", { name: "See it in the console of host2" }).waitFor();
   assert.equal(await page.locator("img.screenshot").count(), 0);
+
+  // Planned work on four hosts.
+  screenshot = undefined;
+  const transfer = { round: 4, total_bytes: 2 ** 34, left_bytes: 2200 * 2 ** 20, bytes_per_second: 110 * 2 ** 20, throttle_percent: 30 };
+  const progress = page.getByText("to host2: round 4, 2.1 GiB of 16.0 GiB left, 110 MiB/s, guest slowed by 30 %, at least 20s more");
+  const risks = { needed_for_quorum: true, unmanaged_vms: [{ name: "build", size: { memory_mib: 4096, vcpus: 2 } }] };
+  storm = {
+    rights: "configure",
+    members: members.slice(0, 4).map((host) => ({ ...host, unprotected: null, ...(host.id === 2 && risks) })),
+    services: [{ ...services[50], state: "migrating", migration: { to: 2, transfer } }, services[51]],
+    balance: { vm: "vm:guest51", with: [], from: 2, to: 3, from_load: 780, to_load: 120 },
+    alarms: [],
+    alarm_details: [],
+  };
+  const dialog = page.getByRole("dialog");
+  const press = (name) => page.getByRole("button", { name, exact: true }).first().click();
+  const confirm = async (name, command) => {
+    await dialog.getByRole("button", { name }).click();
+    await dialog.getByText(`got: ${command}`, { exact: true }).waitFor();
+    await press("Close");
+  };
+  await open("vm:guest50");
+  await progress.waitFor();
+  await page.getByText("its failover domain prefers this host").waitFor();
+  await inspect(page, "migration");
+  await press("Cancel the migration of guest50");
+  await confirm("Cancel the migration", "migrate vm:guest50 --cancel");
+  await page.getByRole("link", { name: "Cluster" }).click();
+  await page.getByText("host2 is 78 % full, and host3 is 12 % full. guest51 could migrate.").waitFor();
+  await progress.waitFor();
+  await press("Protect build");
+  await confirm("Put it into force", "vm add build --yes");
+  await press("Actions for host2");
+  await page.getByRole("menuitem", { name: "Empty host2" }).click();
+  for (const risk of ["The quorum needs host2", "build will stay on host2"]) await dialog.getByText(risk).waitFor();
+  await confirm("Empty host2", "maintenance host2 --force");
+  await press("Balance the hosts");
+  await dialog.getByText("got: balance --dry-run").waitFor();
+  await confirm("Balance the hosts", "balance --yes");
+  await press("Patch the hosts");
+  await dialog.getByText("guest7 cannot migrate").waitFor();
+  assert.ok(await dialog.getByRole("button", { name: "Patch the hosts" }).getAttribute("aria-disabled"));
+  await inspect(page, "patch-plan");
+  await dialog.getByLabel("Restart the VMs that cannot migrate").check();
+  await dialog.getByText("got: patch --dry-run --restart-vms").waitFor();
+  await confirm("Patch the hosts", "patch --yes --no-wait --restart-vms");
+  storm.patch = { state: "running", by: "root", began: now, done: [3], skipped: [4], left: [1, 2], step: "update", since: now, detail: "" };
+  await page.getByText("host1: updating its packages").waitFor();
+  assert.equal(await page.getByRole("button", { name: /Resume|Patch the|Balance/ }).count(), 0);
+  Object.assign(storm.patch, { state: "paused", detail: "apt-get failed: no space left on device" });
+  const choices = ["--resume", "--skip", "--abort"].map((option) => ({ words: ["belay", "patch", option], on: null }));
+  storm.alarm_details = [{ name: "patch-paused", hosts: ["host1"], services: [], commands: choices, text: "belay patch has paused at host1" }];
+  await press("Resume patching");
+  await confirm("Resume patching", "patch --resume --yes --no-wait");
+  assert.equal(await page.getByRole("button", { name: "Resume patching" }).count(), 2);
+  await inspect(page, "patch");
 } finally {
   await browser.close();
   server.kill();

@@ -32,7 +32,7 @@ test("the heading tells a service from the VM of the same name", () => {
 });
 
 test("a service is relocated where a VM migrates", () => {
-  assert.equal(commands(service("vm:web"))[0], "migrate vm:web --to node2");
+  assert.deepEqual(commands(service("vm:web")).slice(0, 2), ["migrate vm:web", "migrate vm:web --to node2"]);
   const verbs = ["restart", "relocate", "disable", "freeze"].map((verb) => `${verb} service:web`);
   assert.deepEqual(commands(service("service:web")), ["relocate service:web --to node2", ...verbs]);
 });
