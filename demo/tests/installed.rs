@@ -48,10 +48,13 @@ fn an_installation_contains_all_files_with_their_final_paths() {
         "usr/bin/belay",
         "usr/libexec/belay/belay-agent-libvirt",
         "usr/libexec/belay/belay-agent-resources",
+        "usr/libexec/belay/patch.d/ceph-functions",
+        "usr/libexec/belay/patch.d/update",
         "usr/lib/systemd/system/belayd.service",
         "usr/lib/systemd/system/belay-resources.service",
         "usr/lib/systemd/system/belay-resources.socket",
         "usr/lib/systemd/system/belay-notify.service",
+        "usr/lib/systemd/system/belay-patch.service",
         "usr/lib/systemd/system/belay-renew.service",
         "usr/lib/systemd/system/belay-shutdown.service",
         "usr/lib/systemd/system/belay-metrics.socket",
@@ -107,6 +110,7 @@ fn systemd_accepts_the_units() {
     };
     for name in [
         "belay-notify.service",
+        "belay-patch.service",
         "belay-renew.service",
         "belay-shutdown.service",
         "belay-metrics.socket",

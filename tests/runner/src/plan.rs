@@ -143,6 +143,7 @@ pub fn jobs(target: &Path, selection: &Selection) -> Vec<Job> {
         test("lints/formatting", Lane::First, &[], FORMATTING),
         test("lints/scripts", Lane::First, &[], "make --silent shellcheck"),
         test("lints/licences", Lane::First, &[], "tests/licences"),
+        test("packaging/patch programs", Lane::First, &[], "tests/patch-programs"),
         test("lints/clippy", Lane::Cargo, &[TESTS], clippy),
         test("proto/examples in comments", Lane::Cargo, &[TESTS], &format!("cargo test --doc {WORKSPACE}")),
         test("console/types", Lane::Compute, &[CONSOLE], "npm --prefix console run --silent check"),
@@ -173,7 +174,7 @@ pub fn builds_of_tests(selection: &Selection) -> Vec<&'static str> {
     let has = |build: &&str| match *build {
         PROGRAMS => selection.has_part(|part| part == "lab"),
         SIMULATOR => selection.has_part(|part| part == "sim"),
-        _ => selection.has_part(|part| !["sim", "lints", "console"].contains(&part)),
+        _ => selection.has_part(|part| !["sim", "lints", "console", "packaging"].contains(&part)),
     };
     [PROGRAMS, TESTS, SIMULATOR].into_iter().filter(has).collect()
 }
