@@ -28,20 +28,25 @@ pub(crate) fn configuration(guests: &[Guest], fencing: Fencing) -> Result<String
     Ok(changed)
 }
 
-/// Installs the release build on a host's disk.
-pub(crate) fn install(root: &Path, settings: &str) -> Result<()> {
+/// Installs a build on a host's disk.
+pub(crate) fn install(root: &Path, build: &str, settings: &str) -> Result<()> {
     // systemd opens the device for a reboot, and would wait for ever for a pipe without a reader.
     let device = "[Unit]\nBefore=belayd.service\n[Service]\nExecStartPre=/usr/bin/mkfifo /dev/watchdog\n\
                   ExecStart=/bin/sh -c 'exec cat <>/dev/watchdog >/dev/null'\nExecStopPost=/bin/rm /dev/watchdog\n";
     disk::put(root, "usr/lib/systemd/system/stand-in.service", device)?;
     disk::enable(root, "stand-in.service", "multi-user.target")?;
-    cluster::set_up(root, "release", settings)
+    cluster::set_up(root, build, settings)
 }
 
 /// Waits until the others rely on the watchdog of the first host.
 pub(crate) fn wait_until_armed(host: &Host) -> Result<()> {
     let says = format!("{} resets itself", HOSTS[0]);
     until(&says, PATIENCE, || host.run("belay events --last 1000").ok()?.stdout.contains(&says).then_some(())).map(drop)
+}
+
+/// A round of checks follows the first start of the VMs. The doctor ends after it, with or without a problem.
+pub(crate) fn wait_for_checks(host: &Host) -> Result<()> {
+    host.run_within("belay doctor --wait 5m", PATIENCE).map(drop)
 }
 
 /// Whether all hosts are members and all VMs are started.

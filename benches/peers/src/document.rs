@@ -33,8 +33,9 @@ const ROWS: &[(What, &str, Unit)] = &[
 const PACKAGES: &[&str] =
     &["pacemaker", "resource-agents", "corosync", "fence-agents", "libvirt-daemon-system", "qemu-system-x86"];
 
-/// The heading with which the second part of the page begins.
+/// The headings with which the second and the third part of the page begin.
 const SERVICES: &str = "\n## A service\n";
+const DRAIN: &str = "\n## Emptying a host\n";
 
 /// Writes the part about VMs from all measurements.
 pub(crate) fn write(measurements: &Measurements) -> Result<()> {
@@ -46,7 +47,7 @@ pub(crate) fn write(measurements: &Measurements) -> Result<()> {
     replace(Part::Vms, &text)
 }
 
-/// Writes one part of the page, and keeps the other one.
+/// Writes one part of the page, and keeps the others.
 pub(crate) fn replace(part: Part, text: &str) -> Result<()> {
     let path = lab::repository().join("docs/benchmarks.md");
     fs::write(&path, with_part(&fs::read_to_string(&path)?, part, text))?;
@@ -55,10 +56,12 @@ pub(crate) fn replace(part: Part, text: &str) -> Result<()> {
 }
 
 fn with_part(page: &str, part: Part, text: &str) -> String {
+    let (page, drain) = page.split_at(page.find(DRAIN).unwrap_or(page.len()));
     let (vms, services) = page.split_at(page.find(SERVICES).unwrap_or(page.len()));
     match part {
-        Part::Vms => format!("{text}{services}"),
-        Part::Services => format!("{vms}{SERVICES}\n{text}"),
+        Part::Vms => format!("{text}{services}{drain}"),
+        Part::Services => format!("{vms}{SERVICES}\n{text}{drain}"),
+        Part::Drain => format!("{vms}{services}{DRAIN}\n{text}"),
     }
 }
 
@@ -141,9 +144,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_part_of_the_page_is_written_and_the_other_one_stays() {
-        let page = with_part(&with_part("VMs\n", Part::Services, "old\n"), Part::Services, "new\n");
-        assert_eq!(with_part(&page, Part::Vms, "more VMs\n"), "more VMs\n\n## A service\n\nnew\n");
+    fn one_part_of_the_page_is_written_and_the_others_stay() {
+        let mut page = "VMs\n".to_owned();
+        for text in ["old\n", "new\n"] {
+            page = with_part(&with_part(&page, Part::Drain, text), Part::Services, text);
+        }
+        let expected = "more VMs\n\n## A service\n\nnew\n\n## Emptying a host\n\nnew\n";
+        assert_eq!(with_part(&page, Part::Vms, "more VMs\n"), expected);
     }
 
     #[test]

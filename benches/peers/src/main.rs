@@ -3,6 +3,7 @@
 
 mod belay;
 mod document;
+mod drain;
 mod machine;
 mod measurements;
 mod pacemaker;
@@ -10,7 +11,7 @@ mod scenes;
 mod services;
 mod site;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Parser;
 use measurements::{Manager, Measurements};
 use site::{Fencing, Site};
@@ -30,12 +31,13 @@ struct Options {
     /// Measure only this one of the two.
     #[arg(long)]
     only: Option<Manager>,
-    /// Measure only this part, and keep the other one on the page.
+    /// Measure only this part, and keep the others on the page.
     #[arg(long)]
     part: Vec<Part>,
-    /// Try the part `services` with the debug build. It prints its section instead of writing the page.
-    #[arg(long)]
-    debug: bool,
+    /// Measure `services` and `drain` with these programs of Belay, and print the sections instead of writing the page.
+    /// `released` is a debug build of the last release, from tests/release/build.
+    #[arg(long, value_parser = ["debug", "release", belay_lab::released::BUILD], conflicts_with = "rewrite")]
+    build: Option<String>,
 }
 
 /// A part of the page.
@@ -43,20 +45,29 @@ struct Options {
 enum Part {
     Vms,
     Services,
+    Drain,
 }
 
 fn main() -> Result<()> {
     let options = Options::parse();
     let is_wanted = |part| options.part.is_empty() || options.part.contains(&part);
-    if options.debug {
-        println!("{}", services::measure("debug", options.only)?);
-        return Ok(());
-    }
-    if is_wanted(Part::Vms) {
+    let is_trial = options.build.is_some();
+    ensure!(!is_trial || !options.part.contains(&Part::Vms), "--build is only for the parts services and drain");
+    if is_wanted(Part::Vms) && !is_trial {
         measure_vms(&options)?;
     }
-    if is_wanted(Part::Services) && !options.rewrite {
-        document::replace(Part::Services, &services::measure("release", options.only)?)?;
+    // The lab's thread needs the name for the whole run.
+    let build: &'static str = options.build.clone().map_or("release", |name| name.leak());
+    for (part, measure) in [(Part::Services, services::measure as fn(_, _) -> _), (Part::Drain, drain::measure)] {
+        if !is_wanted(part) || options.rewrite {
+            continue;
+        }
+        let section = measure(build, options.only)?;
+        if is_trial {
+            println!("{section}");
+        } else {
+            document::replace(part, &section)?;
+        }
     }
     Ok(())
 }
@@ -73,7 +84,7 @@ fn measure_vms(options: &Options) -> Result<()> {
             }
             for fencing in [Fencing::Watchdog, Fencing::Bmc] {
                 eprintln!("── {manager} with {vms} VMs and fencing by {fencing:?}");
-                let site = Site::boot(manager, vms, fencing)?;
+                let site = Site::boot(manager, "release", vms, fencing)?;
                 let play = if fencing == Fencing::Bmc { scenes::play_all } else { scenes::play_watchdog };
                 if let Err(error) = play(&site, &mut measurements) {
                     site.lab.save_logs(&belay_lab::lab::log_folder())?;

@@ -60,8 +60,7 @@ fn cpu(site: &Site) -> Result<f64> {
         Manager::Pacemaker => pacemaker::SERVICE,
     };
     if site.manager == Manager::Belay {
-        // A round of checks follows the first start of the VMs. The doctor ends after it, with or without a problem.
-        site.witness().run_within("belay doctor --wait 5m", PATIENCE)?;
+        belay::wait_for_checks(site.witness())?;
     }
     let used = || Ok::<_, anyhow::Error>(site.home().cpu_time(manager)? + site.home().cpu_time("libvirtd")?);
     let (start, before) = (Instant::now(), used()?);

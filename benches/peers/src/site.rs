@@ -31,7 +31,7 @@ pub(crate) struct Site {
 
 impl Site {
     /// Boots the hosts and waits until all VMs run on the first one.
-    pub(crate) fn boot(manager: Manager, count: usize, fencing: Fencing) -> Result<Self> {
+    pub(crate) fn boot(manager: Manager, build: &'static str, count: usize, fencing: Fencing) -> Result<Self> {
         let lab = Lab::create_hosts(&HOSTS)?;
         let vms: Vec<String> = (1..=count).map(|number| format!("vm{number}")).collect();
         // The lab keeps the names of guests for the whole run.
@@ -46,7 +46,7 @@ impl Site {
         for host in HOSTS {
             let settings = settings.clone();
             lab.with_disk(host, move |root| match manager {
-                Manager::Belay => belay::install(root, &settings),
+                Manager::Belay => belay::install(root, build, &settings),
                 Manager::Pacemaker => pacemaker::install(root, &settings, fencing),
             })?;
         }
@@ -75,6 +75,11 @@ impl Site {
     /// Another host.
     pub(crate) fn witness(&self) -> &Host {
         &self.lab.hosts()[1]
+    }
+
+    /// The host with the only process of a VM.
+    pub(crate) fn host_of(&self, vm: &str) -> Result<&Host> {
+        self.lab.host(&self.watch.running(vm).with_context(|| format!("{vm} has no process, or two"))?.host)
     }
 
     /// Waits until all hosts are members, all VMs run on the first host, and the manager has nothing left to do.
