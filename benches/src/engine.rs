@@ -4,6 +4,7 @@ use crate::cluster::{Cluster, LARGE, RULED, SMALL, cluster_conf};
 use crate::ring_of_one::RingOfOne;
 use crate::sample::Sample;
 use crate::table::Table;
+use belay_engine::placement::Threshold;
 use belay_engine::rehearsal::{Rehearsal, SimulatedEvent};
 use belay_engine::state::State;
 use belay_proto::entry::{ClusterRequest, Request};
@@ -21,6 +22,7 @@ pub fn measure(table: &mut Table) {
     lost_host(table, &Cluster::running(RULED), "16 hosts, capacity and affinity on");
     derived(table, &large);
     long_queues(table, &large);
+    assert!(balance(table).is_some(), "no VM moves to the empty host");
     snapshots(table, &large);
     changed_configuration(table, &large);
     whole_node(table, &small, &large);
@@ -100,6 +102,24 @@ fn long_queues(table: &mut Table, large: &Cluster) {
         assert_eq!(play(&mut copy()), Some(Code::Success), "{words}");
         table.time(&format!("engine: all entries while {words}"), &Sample::of(3, copy, play), None);
     }
+}
+
+/// A host has returned, and is empty.
+fn balance(table: &mut Table) -> Option<()> {
+    let hosts: String = (1..=32).map(|id| format!("<clusternode name='n{id}' nodeid='{id}' memory='256G'/>")).collect();
+    let vms: String = (0..1000).map(|n| format!("<vm name='v{n}' path='/v' memory='{}G'/>", 1 << (n % 5))).collect();
+    let rules: String =
+        (0..100).map(|n| format!("<anti-affinity name='r{n}' vms='v{n} v{}' required='1'/>", n + 100)).collect();
+    let text = format!(
+        "<cluster name='c' config_version='1'><fence_daemon clean_start='1'/><clusternodes>{hosts}</clusternodes>\
+         <rm><placement>{rules}</placement>{vms}</rm></cluster>"
+    );
+    let (mut cluster, _) = Rehearsal::cold(&text, &[NodeId(32)].into()).ok()?;
+    cluster.play(&SimulatedEvent::Join(NodeId(32))).ok()?;
+    let plan = || cluster.state().next_balance_move(Threshold::ON_REQUEST, &|_| false);
+    let sample = Sample::of(20, || (), |()| plan());
+    table.time("engine: one move for the balance, 32 hosts, 1,000 VMs", &sample, Some(Duration::from_millis(50)));
+    plan().map(drop)
 }
 
 fn snapshots(table: &mut Table, large: &Cluster) {

@@ -173,6 +173,13 @@ impl VmDefinition {
         Self::read_checked(xml, Some(name))
     }
 
+    /// Whether it has a device of its host with which few VMs can migrate. Only an attempt shows it.
+    #[must_use]
+    pub fn is_bound_to_host(&self) -> bool {
+        let cards = self.interfaces.iter().filter_map(|card| card.source.as_ref()).filter(|it| it.kind == "hostdev");
+        self.host_devices.iter().chain(cards).any(|device| !matches!(device.kind.as_str(), "usb" | "mdev"))
+    }
+
     /// What its disks show, without those that the domain can do without.
     pub fn needed_disks(&self) -> impl Iterator<Item = &Source> {
         self.disks.iter().filter(|disk| !disk.optional).filter_map(|disk| disk.source.as_ref())

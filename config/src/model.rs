@@ -18,7 +18,7 @@ pub use fence_agents::ReservationKey;
 pub use fence_flaws::{FenceFlaw, FlawKind};
 pub use known_agents::{FenceEffect, KnownAgent, OffStatus};
 pub use notifications::Notifications;
-pub use placement::{Affinity, OnBadHealth, Placement};
+pub use placement::{Affinity, Balance, OnBadHealth, Placement};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -91,6 +91,8 @@ pub struct Node {
     pub name: String,
     /// `@address`: where corosync on the other hosts reaches it; by default its name.
     pub address: Option<String>,
+    /// `@migration_address`: where the memory of migrating VMs goes.
+    pub migration_address: Option<String>,
     /// `altname/@name`: its address in a second network.
     pub altname: Option<String>,
     /// `@votes`.
@@ -103,6 +105,18 @@ pub struct Node {
     pub memory_mib: Option<u64>,
     /// `@cpus`: logical CPUs for VMs; by default what the host reports.
     pub cpus: Option<u32>,
+}
+
+impl Node {
+    /// Its `migration_address`, unless the VM has a way of its own.
+    #[must_use]
+    pub fn migration_address_for(&self, vm: &Vm) -> Option<String> {
+        if vm.tunnelled || vm.migration_mapping.contains_key(&self.name) {
+            None
+        } else {
+            self.migration_address.clone()
+        }
+    }
 }
 
 /// A method to fence a member. It succeeds if all its devices succeed, in order.
@@ -335,8 +349,8 @@ pub struct Policy {
     pub start_timeout: Span,
     /// The time to stop before it is killed.
     pub stop_timeout: Span,
-    /// The time limit of a migration.
-    pub migrate_timeout: Span,
+    /// The time limit of a migration. Without one, only a lack of progress ends it.
+    pub migrate_timeout: Option<Span>,
 }
 
 /// The kinds of services. Each has an agent, and its own part of `cluster.conf`.
@@ -396,6 +410,10 @@ pub struct Vm {
     pub hypervisor_uri: Option<String>,
     /// `@guest_hang`.
     pub guest_hang: GuestHang,
+    /// `@max_pause`: how long its guest may stand still at the end of a migration.
+    pub max_pause: Span,
+    /// `@balance`: whether it may migrate to even out the load.
+    pub balance: bool,
     /// `@hang_timeout`: how long its guest may be silent.
     pub hang_timeout: Span,
     /// `@status_program`: a shell command that succeeds while its guest serves.
@@ -524,6 +542,12 @@ impl Cluster {
     pub fn quorum(&self) -> u32 {
         if self.two_node { 1 } else { self.expected_votes() / 2 + 1 }
     }
+}
+
+/// The URI of libvirt on another host, by a `migration_uri`.
+#[must_use]
+pub fn libvirt_uri(migration_uri: Option<&str>, host: &str) -> String {
+    crate::secret::without_password(migration_uri.unwrap_or("qemu+ssh://%s/system")).replace("%s", host)
 }
 
 /// Whether `short` is the host name `full` without its domain. False for addresses.

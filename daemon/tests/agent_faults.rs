@@ -127,6 +127,7 @@ async fn answers_may_arrive_in_any_order() {
         tunnelled: false,
         tls_name: None,
         snapshots: None,
+        route: None,
     };
     let (first, second) = tokio::join!(cancel, agent.call(migrate, SOON));
     assert_eq!((first, second), (Ok(Answer::Cancelled), Ok(Answer::Migrated)));

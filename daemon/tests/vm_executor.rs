@@ -268,7 +268,7 @@ async fn a_migration_is_given_up_when_its_time_is_over_or_other_work_waits() {
         let mut test = Scripted::new();
         assert_eq!(test.start(1).await, "vm:web1 1 Started");
         fs::write(test.dir.path().join("slow-migration"), "").unwrap();
-        test.web1.service.policy.migrate_timeout = Span::seconds(if time_is_over { 1 } else { 600 });
+        test.web1.service.policy.migrate_timeout = time_is_over.then_some(Span::seconds(1));
         test.host.state("web1", 2, ServiceState::Migrating, true);
         test.host.work(vec![migration(&test.web1, 2)]);
         while test.calls("migrate") == 0 {
@@ -277,7 +277,8 @@ async fn a_migration_is_given_up_when_its_time_is_over_or_other_work_waits() {
         if !time_is_over {
             test.host.work(vec![WorkKind::Stop(work_on(&test.web1, 3))]);
         }
-        assert_eq!(test.host.report().await, "vm:web1 2 MigrateEnded { ok: false, reason: \"scripted failed\" }");
+        let why = if time_is_over { "it has used up its time limit of 1s" } else { "other work needs the VM" };
+        assert_eq!(test.host.report().await, format!("vm:web1 2 MigrateEnded {{ ok: false, reason: {why:?} }}"));
         assert!(test.calls("cancel_migration") >= 1);
         if !time_is_over {
             assert_eq!(test.host.report().await, "vm:web1 3 Killed");

@@ -9,6 +9,7 @@ use crate::facts::{HostFacts, Size};
 use crate::guest::{Depth, Vitals};
 use crate::ids::NodeId;
 use crate::local_state::{Carried, LocalState, Part};
+use crate::migration::{Route, Transfer};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -102,6 +103,18 @@ pub enum CallKind {
         /// data stays in the disks.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         snapshots: Option<Carried>,
+        /// An older daemon sends none, and gets only [`Answer::Migrated`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        route: Option<Route>,
+    },
+    /// Find out how far a migration is that this agent has begun, and change its limits.
+    SteerMigration {
+        /// The domain's name.
+        name: String,
+        /// QEMU pauses the guest as soon as it can send the rest in this time. None leaves the limit as it is.
+        pause_ms: Option<u64>,
+        /// Replaces [`Route::shared_by`].
+        shared_by: u32,
     },
     /// Cancel a migration that is under way.
     CancelMigration {
@@ -194,6 +207,9 @@ pub struct MigrationTarget {
     pub uri: String,
     /// Whether all data takes libvirt's own connection. Otherwise the emulators need a port of their own.
     pub tunnelled: bool,
+    /// See [`Route::address`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
 }
 
 /// What libvirt on a host has against a definition.
@@ -312,6 +328,13 @@ pub enum Answer {
     },
     /// Answers [`CallKind::Migrate`]: libvirt reports success.
     Migrated,
+    /// The same, if libvirt has also said how long the guest stood still.
+    Switched {
+        /// That time.
+        pause_ms: u64,
+    },
+    /// Answers [`CallKind::SteerMigration`]; none before and after the transfer.
+    Transfers(Option<Transfer>),
     /// Answers [`CallKind::CancelMigration`].
     Cancelled,
     /// Answers [`CallKind::PutBack`], also if nothing was missing.

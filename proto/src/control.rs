@@ -2,6 +2,7 @@
 //! [Varlink](https://varlink.org) (NUL-terminated JSON). [`INTERFACE`] describes it for introspection. These types must
 //! match it.
 
+mod error;
 mod files;
 mod methods;
 
@@ -9,15 +10,19 @@ use crate::alarm::{Alarm, Section};
 use crate::check::Finding;
 use crate::code::Code;
 use crate::definition::DefinitionText;
+use crate::facts::UnmanagedVm;
 use crate::guest::{Crashes, Screenshot};
 use crate::history::{EventId, HistoryEvent};
 use crate::ids::{Index, NodeId, OwnershipEpoch, RequestId, Term};
+use crate::migration::{BalanceMove, MigrationStatus};
 use crate::name::ServiceName;
+use crate::patch::PatchStatus;
 use crate::request::{NodeMode, Request};
 use crate::service::ServiceState;
 use crate::serving::Serving;
 use crate::table::table;
 use crate::time::Timestamp;
+pub use error::ControlError;
 pub use files::{
     FileParameters, FileReply, HostFile, KeptVersion, ReloadParameters, ReloadReply, TextParameters, TextReply,
     VersionsParameters, VersionsReply,
@@ -101,6 +106,12 @@ pub struct Status {
     /// Set while services wait for their turn to start. An older daemon sends none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<Forecast>,
+    /// Set if the load is so uneven that `belay balance` is worth it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balance: Option<BalanceMove>,
+    /// The present run of `belay patch`, or the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub patch: Option<PatchStatus>,
     /// The texts of the alarms, for older clients.
     pub alarms: Vec<String>,
     /// What needs an administrator. An older daemon sends none: read [`Status::all_alarms`].
@@ -221,9 +232,15 @@ pub struct MemberStatus {
     /// Its memory for services in MiB, if it is known.
     #[serde(default)]
     pub memory_mib: Option<u64>,
-    /// The most memory that its services may use, in MiB.
+    /// The most memory that its services and its unmanaged VMs may use, in MiB.
     #[serde(default)]
     pub used_mib: u64,
+    /// The VMs that run there, and that Belay does not protect, by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmanaged_vms: Vec<UnmanagedVm>,
+    /// Whether the other online members would have no quorum without it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needed_for_quorum: bool,
 }
 
 /// What the cluster knows about a host.
@@ -266,6 +283,12 @@ pub struct ServiceStatus {
     /// The host on which it ran last. Its previous owner may only have tried to start it.
     #[serde(default)]
     pub ran_on: Option<NodeId>,
+    /// Set while it migrates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration: Option<MigrationStatus>,
+    /// The host that it has left for maintenance, a reboot or a fault, and returns to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<NodeId>,
     /// The number of restarts in place within `restart_expire_time`.
     pub restarts: u32,
     /// Set for a VM that has crashed.
@@ -413,6 +436,9 @@ pub struct HostVerdict {
     /// What the service would lack there, as the host's last check says. The cluster uses such a host last.
     #[serde(default)]
     pub lacks: Option<String>,
+    /// Whether its failover domain prefers this host to the one that it has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub preferred: bool,
 }
 
 /// The reply to `Checks`: whether the VMs can run on each host, as the hosts last found out.
@@ -501,45 +527,6 @@ pub struct ValidateParameters {
 pub struct SnapshotReply {
     /// This host's copy of the replicated state, without the arguments of fence agents.
     pub snapshot: String,
-}
-
-/// The errors of the interface. Their full names are `io.belay.Cluster.NoSuchService` and so on.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[serde(tag = "error", content = "parameters")]
-pub enum ControlError {
-    /// The caller may not change the cluster.
-    #[serde(rename = "io.belay.Cluster.PermissionDenied")]
-    #[error("Permission denied: only root and members of group belay may change the cluster")]
-    PermissionDenied {},
-    /// The service does not exist.
-    #[serde(rename = "io.belay.Cluster.NoSuchService")]
-    #[error("Service {name} does not exist")]
-    NoSuchService {
-        /// The requested name.
-        name: String,
-    },
-    /// The daemon cannot answer now.
-    #[serde(rename = "io.belay.Cluster.Unavailable")]
-    #[error("{reason}")]
-    Unavailable {
-        /// The reason, and what to do.
-        reason: String,
-    },
-    /// The message is not a valid call or is too long ([`MAX_MESSAGE_BYTES`]). The daemon closes the connection
-    /// afterwards.
-    #[serde(rename = "io.belay.Cluster.InvalidMessage")]
-    #[error("{reason}")]
-    InvalidMessage {
-        /// The error.
-        reason: String,
-    },
-}
-
-impl ControlError {
-    /// The reason of a daemon that loads its state. A status would have to name a state for each service, and "unknown" is none
-    /// that clients can read. Clients know this reason by its text.
-    pub const LOADING: &str =
-        "the daemon has started and loads its state; VMs keep running: try again, or ask another host";
 }
 
 /// The interface in Varlink's description language, for `org.varlink.service.GetInterfaceDescription`.

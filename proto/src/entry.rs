@@ -11,11 +11,12 @@ use crate::check::Found;
 use crate::corosync::CorosyncFile;
 use crate::definition::DefinitionText;
 use crate::disks::KnownDisks;
-use crate::facts::{Delays, HostFacts, Size};
+use crate::facts::{Delays, HostFacts, Size, UnmanagedVm};
 use crate::guest::Hang;
 use crate::health::{HealthReport, NetworksByDomain, Tap};
 use crate::ids::{BootId, Incarnation, Index, NodeId, OwnershipEpoch, RequestId, Term};
 use crate::local_state::{Carried, Part};
+use crate::migration::Transfer;
 use crate::name::ServiceName;
 use crate::pause::{DiskError, PauseReason};
 use crate::protocol::{Protocol, Software};
@@ -295,8 +296,8 @@ pub enum What {
 /// The name of a domain: what runs for a service, as its hypervisor or agent calls it. For a VM it is the libvirt domain.
 pub type DomainName = String;
 
-/// The names of domains by their UUIDs, as libvirt prints them.
-pub type DomainsByUuid = Arc<BTreeMap<String, DomainName>>;
+/// Domains by their UUIDs, as libvirt prints them.
+pub type DomainsByUuid = Arc<BTreeMap<String, UnmanagedVm>>;
 
 /// Entries about VMs do not name their kind.
 fn vm() -> String {
@@ -461,6 +462,13 @@ pub enum Seen {
         hang: Option<Hang>,
         /// The file on the host with a picture of the guest's screen.
         screenshot: Option<String>,
+    },
+    /// Its migration has come so far.
+    Transfers(Transfer),
+    /// libvirt has completed its migration.
+    Switched {
+        /// How long the guest stood still.
+        pause: Span,
     },
     /// A disk of the guest failed.
     IoError {

@@ -21,6 +21,26 @@ pub struct Size {
     pub vcpus: u32,
 }
 
+impl Size {
+    /// The size of both together.
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            memory_mib: self.memory_mib.saturating_add(other.memory_mib),
+            vcpus: self.vcpus.saturating_add(other.vcpus),
+        }
+    }
+}
+
+/// A running domain that has the name of no VM in the configuration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnmanagedVm {
+    /// Its name in libvirt.
+    pub name: String,
+    /// Its size, if libvirt has reported it.
+    pub size: Option<Size>,
+}
+
 /// The longest delays on a host. A host that is held up for too long counts as lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delays {
@@ -41,5 +61,6 @@ impl Delays {
 crate::since! {
     struct HostFacts { FIRST: memory_mib, cpus; }
     struct Size { FIRST: memory_mib, vcpus; }
+    struct UnmanagedVm { V0_3: name, size; }
     struct Delays { FIRST: pause, token; }
 }

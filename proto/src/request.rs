@@ -3,6 +3,7 @@
 use crate::definition::DefinitionText;
 use crate::ids::NodeId;
 use crate::name::ServiceName;
+use crate::patch::{PatchChoice, PatchOptions, PatchOrder};
 use crate::renewal::Progress;
 use crate::time::Span;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -197,6 +198,29 @@ pub enum ClusterRequest {
         /// It replaces what the host said before.
         progress: Progress,
     },
+    /// End the migration of a VM (`belay migrate --cancel`). The answer comes first, and the migration may complete all the same.
+    CancelMigration {
+        /// The VM.
+        vm: ServiceName,
+    },
+    /// Update one host after the other (`belay patch`). The answer comes at the beginning.
+    Patch(PatchOptions),
+    /// Say how that goes on.
+    SteerPatch {
+        /// The choice.
+        choice: PatchChoice,
+        /// If set, the request has an effect only during the turn of this host.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        node: Option<NodeId>,
+    },
+    /// The host that receives this request has carried out an order of that run.
+    ReportPatch {
+        /// The order.
+        order: PatchOrder,
+        /// Why it has failed, if it has.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        failure: Option<String>,
+    },
 }
 
 /// serde's own reader of untagged enums does not say what is wrong.
@@ -238,10 +262,12 @@ impl Request {
 
     /// The service that the request is about, to replace its name.
     pub fn service_mut(&mut self) -> Option<&mut ServiceName> {
-        use ClusterRequest::{Define, RevertDefinition, UseDisk};
+        use ClusterRequest::{CancelMigration, Define, RevertDefinition, UseDisk};
         match self {
             Self::Service(request) => Some(request.service_mut()),
-            Self::Cluster(Define { vm, .. } | RevertDefinition { vm } | UseDisk { vm, .. }) => Some(vm),
+            Self::Cluster(
+                Define { vm, .. } | RevertDefinition { vm } | UseDisk { vm, .. } | CancelMigration { vm },
+            ) => Some(vm),
             Self::Cluster(_) => None,
         }
     }
@@ -326,6 +352,9 @@ impl ClusterRequest {
             Self::CancelShutdown {} => "cancel",
             Self::Renew {} => "renew the secrets",
             Self::ReportRenewal { .. } => "report on the renewal",
+            Self::CancelMigration { .. } => "cancel the migration of",
+            Self::Patch(_) | Self::SteerPatch { .. } => "patch",
+            Self::ReportPatch { .. } => "report on the patch run",
             Self::WriteCorosync {} => "write corosync.conf",
             Self::Define { .. } => "define",
             Self::RevertDefinition { .. } => "revert the definition of",
@@ -384,7 +413,8 @@ crate::since! {
         LOCAL_STATE: UseDisk { vm, target, file, format };
         POWER: ShutDown {}, CancelShutdown {};
         TRUST: Renew {}, ReportRenewal { round, progress };
-        V0_3: Trust { node }, SwitchOn { node, method };
+        V0_3: Trust { node }, SwitchOn { node, method }, CancelMigration { vm }, Patch(options),
+            SteerPatch { choice, node }, ReportPatch { order, failure };
     }
     enum NodeMode { FIRST: Active, Maintenance, Standby; }
 }

@@ -202,6 +202,12 @@ rules! {
         SearchesKeepTheirHost,
         /// A host that had shut down counted as lost if a frozen VM had ended there.
         EndedVmsLeaveHostsEmpty,
+        /// No VM moved to even out the load, and records did not say when a VM had moved last.
+        LoadIsBalanced,
+        /// A VM stayed where it was when its failover domain changed, until a better host joined.
+        DomainsActWhenSet,
+        /// A host that shut down stopped a VM without an attempt, if an earlier migration of it had failed.
+        ShutdownsMigrateAnew,
     }
 }
 

@@ -64,6 +64,15 @@ pub fn command(words: &[impl AsRef<str>]) -> String {
     words.iter().map(|it| word(it.as_ref())).collect::<Vec<_>>().join(" ")
 }
 
+/// The first five names, and how many others there are.
+#[must_use]
+pub fn several(names: &[String]) -> String {
+    match names.split_at_checked(5) {
+        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

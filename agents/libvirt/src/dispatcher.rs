@@ -26,6 +26,7 @@ const DEADLINE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 enum CallClass {
     Domain,
     Migration,
+    Steering,
     Cancellation,
     Check,
     Guest,
@@ -35,6 +36,7 @@ impl CallClass {
     fn of(what: &CallKind) -> Self {
         match what {
             CallKind::Migrate { .. } => Self::Migration,
+            CallKind::SteerMigration { .. } => Self::Steering,
             CallKind::CancelMigration { .. } => Self::Cancellation,
             CallKind::AskGuestAgent { .. } | CallKind::Screenshot { .. } | CallKind::StatusProgram { .. } => {
                 Self::Guest
@@ -63,6 +65,7 @@ impl CallClass {
             | CallKind::Screenshot { name, .. }
             | CallKind::StatusProgram { name, .. }
             | CallKind::Migrate { name, .. }
+            | CallKind::SteerMigration { name, .. }
             | CallKind::Check { name, .. }
             | CallKind::Validate { name, .. }
             | CallKind::CancelMigration { name }
@@ -78,7 +81,7 @@ impl CallClass {
     fn slots(self) -> usize {
         match self {
             Self::Domain => 64,
-            Self::Migration => 16,
+            Self::Migration | Self::Steering => 16,
             Self::Cancellation | Self::Check | Self::Guest => 4,
         }
     }
@@ -122,6 +125,8 @@ struct Progress {
     answered: bool,
     /// It waits for a slot.
     queued: bool,
+    /// It must take no further step.
+    cancelled: bool,
 }
 
 impl CallDispatcher {
@@ -148,6 +153,13 @@ impl CallDispatcher {
             progress: Mutex::default(),
         });
         let mut state = lock(&self.state);
+        if open_call.class == CallClass::Cancellation {
+            // libvirt cannot cancel a migration that this agent still prepares.
+            let migrations = state.deadlines.iter().filter(|other| other.class == CallClass::Migration);
+            migrations
+                .filter(|other| other.domain == open_call.domain)
+                .for_each(|other| lock(&other.progress).cancelled = true);
+        }
         if state.calls >= CALLS_MAX {
             drop(state);
             let message = format!("{CALLS_MAX} calls are open, so this one was not started");
@@ -222,8 +234,11 @@ impl OpenCall {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Fails if the deadline has answered the call. Callers check this before each step that changes something.
+    /// Fails if the deadline has answered the call, or it is cancelled. Callers check this before each step that changes something.
     pub(crate) fn check(&self) -> Result<(), Fault> {
+        if lock(&self.progress).cancelled {
+            return Err(Fault { kind: FaultKind::Failed, message: "it was cancelled before it began".to_owned() });
+        }
         if lock(&self.progress).answered || self.left().is_zero() { Err(self.overdue("")) } else { Ok(()) }
     }
 

@@ -42,6 +42,7 @@ mod sizes;
 mod storage;
 mod threads;
 mod unfinished;
+mod uplink;
 mod watch;
 
 use belay_agent_libvirt::emulator::embed_root;
@@ -133,6 +134,7 @@ fn run(options: &Options) -> anyhow::Result<()> {
         link,
         lister,
         vitals: Default::default(),
+        bandwidths: Default::default(),
         cannot_migrate,
         is_system,
         paths,

@@ -57,7 +57,9 @@ impl Agent {
             CallKind::List => Answer::Domains(self.domains.iter().map(|(name, size)| domain(name, *size)).collect()),
             CallKind::Start { name, xml, .. } => return self.start(name, &xml),
             CallKind::Stop { name, .. } => self.stop(name)?,
-            CallKind::Migrate { .. } => return Ok(fault(FaultKind::Unsupported, "the benchmark migrates no VM")),
+            CallKind::Migrate { .. } | CallKind::SteerMigration { .. } => {
+                return Ok(fault(FaultKind::Unsupported, "the benchmark migrates no VM"));
+            }
             CallKind::Resume { .. } => Answer::Resumed,
             CallKind::Vitals { .. } => Answer::Vitals(BTreeMap::new()),
             CallKind::AskGuestAgent { .. } | CallKind::Screenshot { .. } | CallKind::StatusProgram { .. } => {

@@ -25,10 +25,10 @@ failover domain brings it back.
 Examples:
   belay maintenance node2 --reason 'new memory'
   belay maintenance node2 --wait 30m && ssh node2 reboot
-  belay maintenance node2 --off
+  belay maintenance node2 --off --wait 30m
 
-Exit status: 0 the host is empty, 237 some VMs stay on it, 124 VMs are still
-leaving after --wait.")]
+Exit status: 0 the host is empty; 237 some VMs stay on it, also unmanaged ones,
+or the quorum needs it; 124 VMs still move after --wait.")]
     Maintenance(Host),
     /// Migrate all VMs away from a host, and leave them there
     #[command(after_help = "\

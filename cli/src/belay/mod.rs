@@ -2,6 +2,7 @@
 //! options and help texts. It imports no other command: this file passes in what it needs of one.
 
 mod ack_fence;
+mod balance;
 mod check;
 mod completion;
 mod config;
@@ -20,8 +21,10 @@ mod leave;
 mod lock;
 mod maintenance;
 mod metrics;
+mod migrate;
 mod node;
 mod notify;
+mod patch;
 mod renew;
 mod report;
 mod requests;
@@ -42,6 +45,7 @@ use crate::shared::console::{Console, Failure, Json};
 use crate::shared::paths::default_socket;
 use crate::shared::request::run_for_cluster;
 use crate::shared::{spans, warning};
+use belay_engine::state::State;
 use belay_proto::Request;
 use belay_proto::control::{EventsReply, Status, WhyReply};
 use clap::error::ErrorKind;
@@ -99,6 +103,9 @@ enum Command {
     Why(why::Why),
     #[command(flatten)]
     Request(requests::RequestCommand),
+    Migrate(migrate::Migrate),
+    Balance(balance::Balance),
+    Patch(patch::Patch),
     #[command(flatten)]
     Mode(maintenance::ModeCommand),
     Shutdown(shutdown::Shutdown),
@@ -217,6 +224,9 @@ fn carry_out(options: Options, matches: &ArgMatches, old: RunOld, console: &mut 
         Command::Events(options) => events::run(&socket, &options, console),
         Command::Why(options) => why::run(&socket, &options, console),
         Command::Request(command) => requests::run(&socket, &command, console),
+        Command::Migrate(options) => migrate::run(&socket, &options, console),
+        Command::Balance(options) => balance::run(&socket, &options, console),
+        Command::Patch(options) => patch::run(&socket, &options, console),
         Command::Mode(command) => maintenance::run(&socket, &command, console),
         Command::Shutdown(options) => shutdown::run(&socket, &options, console),
         Command::Arm(command) => disarm::run(&socket, &command, console),
@@ -252,7 +262,7 @@ fn carry_out(options: Options, matches: &ArgMatches, old: RunOld, console: &mut 
 }
 
 /// Parses a request that is written as a `belay` command, for `belay simulate`.
-fn parse_request(words: &str, status: &Status) -> Result<Request, Failure> {
+fn parse_request(words: &str, status: &Status, state: &State) -> Result<Request, Failure> {
     let quoted = || Failure::new(2, format!("belay: --request '{words}': a quote is not closed"));
     let line = std::iter::once("belay".to_owned()).chain(shlex::split(words).ok_or_else(quoted)?);
     let options = Options::try_parse_from(line).map_err(|error| {
@@ -262,6 +272,7 @@ fn parse_request(words: &str, status: &Status) -> Result<Request, Failure> {
     })?;
     match options.command {
         Command::Request(command) => command.request(status),
+        Command::Migrate(options) => options.request(status, state),
         Command::Mode(command) => command.request(status),
         Command::Arm(command) => Ok(command.request()),
         Command::Lock(command) => Ok(command.request()),

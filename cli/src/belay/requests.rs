@@ -1,11 +1,10 @@
-//! `belay enable`, `disable`, `stop`, `restart`, `relocate`, `migrate`, `freeze`, `unfreeze` and `convalesce`: a request for
+//! `belay enable`, `disable`, `stop`, `restart`, `relocate`, `freeze`, `unfreeze` and `convalesce`: a request for
 //! one VM or service. The comments are also the `--help` texts.
 
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{ask, named_member, named_service};
 use crate::shared::request::carry_out;
-use crate::shared::submit::Timeouts;
-use belay_proto::Span;
+use crate::shared::submit::Patience;
 use belay_proto::control::Status;
 use belay_proto::entry::{Request, ServiceRequest};
 use clap::{Args, Subcommand};
@@ -35,11 +34,6 @@ clusvcadm -e starts it on the local member instead.")]
         after_help = "Examples:\n  belay relocate vm:web1\n  belay relocate vm:web1 --to node2\n\nTo move a running VM, use migrate."
     )]
     Relocate(ServiceToArgs),
-    /// Move a running VM to another member
-    #[command(
-        after_help = "Example:\n  belay migrate vm:web1 --to node2\n\nIf the migration fails, the VM runs on where it is."
-    )]
-    Migrate(ServiceMustToArgs),
     /// Take no action on a service until it is unfrozen
     #[command(after_help = "Example:\n  belay freeze vm:web1     # before you work on the VM yourself")]
     Freeze(ServiceArgs),
@@ -56,12 +50,8 @@ clusvcadm -e starts it on the local member instead.")]
 pub(super) struct ServiceArgs {
     /// The service (vm:web1, service:db, or web1 if only one kind has that name)
     service: String,
-    /// Wait at most this long for the result (90, 10m) [default: no limit]
-    #[arg(long, value_name = "SPAN")]
-    wait: Option<Span>,
-    /// Try at most this long to reach a daemon that went away [default: 60s]
-    #[arg(long, value_name = "SPAN")]
-    reconnect: Option<Span>,
+    #[command(flatten)]
+    patience: Patience,
 }
 
 /// The arguments of a request with an optional target.
@@ -74,21 +64,10 @@ pub(super) struct ServiceToArgs {
     to: Option<String>,
 }
 
-/// The arguments of a request with a target.
-#[derive(Debug, Args)]
-pub(super) struct ServiceMustToArgs {
-    #[command(flatten)]
-    of: ServiceArgs,
-    /// The target member (its name, short name or number)
-    #[arg(long, value_name = "NODE")]
-    to: String,
-}
-
 impl RequestCommand {
     fn arguments(&self) -> &ServiceArgs {
         match self {
             Self::Enable(ServiceToArgs { of, .. }) | Self::Relocate(ServiceToArgs { of, .. }) => of,
-            Self::Migrate(ServiceMustToArgs { of, .. }) => of,
             Self::Disable(of)
             | Self::Stop(of)
             | Self::Restart(of)
@@ -99,17 +78,13 @@ impl RequestCommand {
     }
 
     pub(super) fn request(&self, status: &Status) -> Result<Request, Failure> {
-        let name = &self.arguments().service;
-        // Only a VM migrates, so a service of the same name is not meant.
-        let vm = matches!(self, Self::Migrate(_)).then(|| named_service(status, &format!("vm:{name}")));
-        let service = vm.and_then(Result::ok).map_or_else(|| named_service(status, name), Ok)?;
+        let service = named_service(status, &self.arguments().service)?;
         let id = |name: &str| named_member(status, name).map(|member| member.id);
         let target = |to: &ServiceToArgs| to.to.as_deref().map(id).transpose();
         let request = match self {
             // `belay enable` lets the cluster choose the member, unlike `clusvcadm -e`.
             Self::Enable(to) => ServiceRequest::Enable { service, target: target(to)?, by_domain: to.to.is_none() },
             Self::Relocate(to) => ServiceRequest::Relocate { service, target: target(to)? },
-            Self::Migrate(to) => ServiceRequest::Migrate { service, target: id(&to.to)? },
             Self::Disable(_) => ServiceRequest::Disable { service },
             Self::Stop(_) => ServiceRequest::Stop { service },
             Self::Restart(_) => ServiceRequest::Restart { service },
@@ -123,8 +98,5 @@ impl RequestCommand {
 
 pub(super) fn run(socket: &Path, command: &RequestCommand, console: &mut Console) -> Result<u8, Failure> {
     let (client, status) = ask(socket, console)?;
-    let ServiceArgs { wait, reconnect, .. } = *command.arguments();
-    let reconnect = reconnect.map_or(Timeouts::from_environment().reconnect, Into::into);
-    let timeouts = Timeouts { wait: wait.map(Into::into), reconnect };
-    carry_out(client, socket, command.request(&status)?, timeouts, &status, console)
+    carry_out(client, socket, command.request(&status)?, command.arguments().patience.timeouts(), &status, console)
 }

@@ -17,13 +17,14 @@ pub(crate) const SECTIONS: [(&str, &str, &[&str]); 7] = [
     ),
     (
         "Start, stop and move VMs and services",
-        "[Protect VMs](protect.md)",
+        "[Protect VMs](protect.md), [Migrations](migrations.md)",
         &[
             "enable",
             "disable",
             "stop",
             "restart",
             "migrate",
+            "balance",
             "relocate",
             "freeze",
             "unfreeze",
@@ -36,8 +37,8 @@ pub(crate) const SECTIONS: [(&str, &str, &[&str]); 7] = [
     ("Protect services", "[Services](services.md)", &["service"]),
     (
         "Work on hosts",
-        "[Planned work](reboots.md), [Fencing](fencing.md), [Power failures](power-failure.md)",
-        &["maintenance", "standby", "disarm", "arm", "shutdown", "fence", "ack-fence", "switch-on"],
+        "[Patch day](patch.md), [Planned work](reboots.md), [Fencing](fencing.md), [Power failures](power-failure.md)",
+        &["patch", "maintenance", "standby", "disarm", "arm", "shutdown", "fence", "ack-fence", "switch-on"],
     ),
     (
         "Configure",

@@ -4,7 +4,8 @@ use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::connect;
 use crate::shared::forecast::{self, is_coming};
 use crate::shared::names::members_by_id;
-use crate::shared::tables::{Paint, Urgency, alarm_paint, members, paint, running, services, urgency};
+use crate::shared::planned;
+use crate::shared::tables::{Paint, Urgency, alarm_paint, members, paint, running, services, unmanaged_vms, urgency};
 use crate::shared::times::rough;
 use crate::shared::warning;
 use belay_proto::alarm::Alarm;
@@ -65,7 +66,7 @@ pub(super) fn screen(status: &Status, console: &Console) -> String {
         let more = if has_trees { ", belay service list" } else { "" };
         let _ = writeln!(out, "  {healthy} services run without problems; list them with: belay vm list{more}");
     }
-    out
+    out + &unmanaged_vms(status, console.terminal)
 }
 
 /// The alarms. On a terminal, many of one name would push the others off the screen.
@@ -139,6 +140,9 @@ fn heading(status: &Status, names: &BTreeMap<NodeId, &str>, console: &Console) -
     }
     if let Some(forecast) = &status.forecast {
         let _ = writeln!(out, "{}", paint(&forecast::line(status, forecast), Paint::Attention, colour));
+    }
+    if let Some(line) = planned::line(status) {
+        let _ = writeln!(out, "{}", paint(&line, Paint::Attention, colour));
     }
     if let Some(warning) = warning::disarmed(status) {
         let _ = writeln!(out, "{}", paint(&warning, Paint::Bad, colour));

@@ -4,11 +4,12 @@
 use super::client::status_at;
 use super::console::{Console, Failure};
 use super::daemon::{ask, named_member, refused};
-use super::request::{TIMEOUT_STATUS, report};
+use super::request::{TIMEOUT_STATUS, report, wait_until};
 use super::submit::{Submitted, Timeouts, submit_and_watch};
-use belay_proto::control::{MemberStatus, Verdict};
+use belay_proto::control::{MemberStatus, ServiceStatus, Status, Verdict};
 use belay_proto::entry::{ClusterRequest, NodeMode, Request};
-use belay_proto::{Code, Span};
+use belay_proto::text::several;
+use belay_proto::{Code, NodeId, ServiceState, Span};
 use clap::Args;
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -24,12 +25,15 @@ pub(crate) struct Host {
     /// The reason, which status shows
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
-    /// Wait at most this long until the host is empty (90, 10m) [default: no limit]
+    /// Wait at most this long until the host is empty (90, 10m) [default: no limit]; with --off, until its VMs are back
     #[arg(long, value_name = "SPAN")]
     pub(crate) wait: Option<Span>,
     /// Do not wait until the host is empty
     #[arg(long, conflicts_with = "wait")]
     pub(crate) no_wait: bool,
+    /// Succeed also if the quorum needs the host, or VMs run there that Belay does not manage
+    #[arg(long, conflicts_with = "off")]
+    pub(crate) force: bool,
 }
 
 pub(crate) fn run(socket: &Path, request_for: NodeMode, host: &Host, console: &mut Console) -> Result<u8, Failure> {
@@ -56,18 +60,17 @@ pub(crate) fn run(socket: &Path, request_for: NodeMode, host: &Host, console: &m
     let ended = submit_and_watch(client, socket, request.clone(), timeouts, &mut watcher, console);
     let (name, word) = (&member.name, mode.word());
     match ended.map_err(refused)? {
-        Submitted::Verdict(verdict) if verdict.code == Code::Success => {
+        Submitted::Verdict(verdict) if verdict.code == Code::Success && host.off => {
             console.print_result(&verdict, |verdict, _| done(name, mode, verdict))?;
+            if let Some(limit) = timeouts.wait {
+                wait_until(socket, limit, |status| still_away(status, member.id), console)?;
+            }
             Ok(0)
         }
-        Submitted::Verdict(verdict) if verdict.code == Code::Warning => {
-            console.print_result(&verdict, |_, _| String::new())?;
-            let text = format!(
-                "belay: {name} is in {word}, but {}\nThe cluster migrates them when that becomes possible. To stop a VM and start it \
-                 elsewhere: belay relocate SERVICE",
-                verdict.reason
-            );
-            Err(Failure::new(Code::Warning.exit_status(), text))
+        Submitted::Verdict(verdict) if matches!(verdict.code, Code::Success | Code::Warning) => {
+            // Another host may have gone meanwhile.
+            let now = status_at(socket).unwrap_or_else(|_| status.clone());
+            emptied(verdict, &now, (member, mode), host.force, console)
         }
         Submitted::Verdict(verdict) => report(&format!("{} {name}", request.verb()), &verdict, None, &status, console),
         Submitted::TimedOut(_) if host.no_wait => {
@@ -84,6 +87,49 @@ pub(crate) fn run(socket: &Path, request_for: NodeMode, host: &Host, console: &m
     }
 }
 
+/// Says whether the host can go off now.
+fn emptied(
+    mut verdict: Verdict,
+    status: &Status,
+    (member, mode): (&MemberStatus, NodeMode),
+    force: bool,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let member = status.members.iter().find(|now| now.id == member.id).unwrap_or(member);
+    let is_there = |it: &ServiceStatus| {
+        it.owner == Some(member.id) || it.state == ServiceState::Failed && it.last_owner == Some(member.id)
+    };
+    let keeps_services =
+        verdict.code == Code::Warning && (member.unmanaged_vms.is_empty() || status.services.iter().any(is_there));
+    let mut reasons = Vec::from_iter((verdict.code == Code::Warning).then(|| verdict.reason.clone()));
+    let mut advice = Vec::from_iter(keeps_services.then_some(
+        "The cluster migrates them when that becomes possible. To stop a VM and start it elsewhere: belay relocate SERVICE",
+    ));
+    if !member.unmanaged_vms.is_empty() {
+        advice.push("To let Belay move a VM that it does not manage: belay vm add NAME");
+    }
+    if member.needed_for_quorum && mode == NodeMode::Maintenance && status.members.len() > 1 {
+        reasons.push("the other hosts have no quorum without it".to_owned());
+        advice.push("While it is off, no VM is recovered. Start the missing hosts first, or accept that with --force.");
+    }
+    if reasons.is_empty() {
+        return console.print_result(&verdict, |verdict, _| done(&member.name, mode, verdict)).map(|()| 0);
+    }
+    (verdict.code, verdict.reason) = (Code::Warning, reasons.join("; "));
+    let text = format!("{} is in {}, but {}\n", member.name, mode.word(), verdict.reason);
+    if force && !keeps_services {
+        return console.print_result(&verdict, |_, _| text).map(|()| 0);
+    }
+    console.print_result(&verdict, |_, _| String::new())?;
+    Err(Failure::new(Code::Warning.exit_status(), format!("belay: {text}{}", advice.join("\n"))))
+}
+
+fn still_away(status: &Status, host: NodeId) -> Option<String> {
+    let away = status.services.iter().filter(|it| it.home == Some(host) && it.owner.is_some() && !it.frozen);
+    let names: Vec<String> = away.map(|it| it.name.to_string()).collect();
+    (!names.is_empty()).then(|| format!("not back yet: {}", several(&names)))
+}
+
 /// Puts a host into a mode for this reason, and waits at most `wait` until it is empty. Without a reason, ends the mode.
 pub(crate) fn set(
     socket: &Path,
@@ -94,7 +140,9 @@ pub(crate) fn set(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let (node, reason) = (name.to_owned(), reason.map(str::to_owned));
-    run(socket, mode, &Host { node, off: reason.is_none(), reason, wait: Some(wait), no_wait: false }, console)
+    // Standby does not end the VMs that Belay does not manage, and what follows maintenance may.
+    let (off, force) = (reason.is_none(), mode == NodeMode::Standby);
+    run(socket, mode, &Host { node, off, reason, wait: (!off).then_some(wait), no_wait: false, force }, console)
 }
 
 /// The request of `belay maintenance` or `belay standby`.

@@ -4,17 +4,21 @@ use super::client::{Client, status_at};
 use super::console::{Console, Failure};
 use super::daemon::{ask, connect, refused};
 use super::names::{member_name, service};
+use super::planned::migration_bar;
 use super::submit::{Submitted, Timeouts, submit, submit_and_watch};
 use belay_proto::control::{Status, Verdict};
 use belay_proto::entry::{ClusterRequest, Request};
 use belay_proto::text::word;
 use belay_proto::{Code, ServiceName, Span};
+use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The exit status after the time limit, as for `timeout`.
 pub(crate) const TIMEOUT_STATUS: u8 = 124;
+/// How often a command that waits asks the daemon.
+pub(crate) const ASK_EVERY: Duration = Duration::from_millis(500);
 
 /// Sends a request for the whole cluster.
 pub(crate) fn run_for_cluster(socket: &Path, request: Request, console: &mut Console) -> Result<u8, Failure> {
@@ -46,8 +50,20 @@ pub(crate) fn carry_out(
     };
     let what = format!("{} {subject}", request.verb());
     let service = request.service().cloned();
-    let mut watcher = progress(socket, |status| service_progress(status, service.as_ref()?));
-    match submit_and_watch(client, socket, request, timeouts, &mut watcher, console).map_err(refused)? {
+    let mut shown = ServiceProgress::default();
+    let mut watcher = |console: &mut Console| {
+        // Ignore an error here: `submit` reports it.
+        if console.hints
+            && let Some(name) = &service
+            && let Ok(status) = status_at(socket)
+        {
+            shown.update(&status, name, console);
+        }
+        ControlFlow::Continue(())
+    };
+    let submitted = submit_and_watch(client, socket, request, timeouts, &mut watcher, console);
+    shown.clear_bar(console);
+    match submitted.map_err(refused)? {
         Submitted::Verdict(verdict) => report(&what, &verdict, service.as_ref(), status, console),
         Submitted::TimedOut(id) => {
             let waited = timeouts.wait.map(|wait| Span::from(wait).to_string()).unwrap_or_default();
@@ -80,6 +96,36 @@ pub(crate) fn granted(
     }
 }
 
+/// Asks for the status until `open` names nothing more, and shows a terminal what it names. The daemon may restart meanwhile.
+pub(crate) fn wait_until(
+    socket: &Path,
+    limit: Duration,
+    open: impl Fn(&Status) -> Option<String>,
+    console: &mut Console,
+) -> Result<Status, Failure> {
+    let (began, mut told) = (Instant::now(), String::new());
+    loop {
+        let text = match status_at(socket) {
+            Ok(status) if !status.quorate => "this host has no quorum".to_owned(),
+            Ok(status) => match open(&status) {
+                Some(text) => text,
+                None => return Ok(status),
+            },
+            Err(error) => error.to_string(),
+        };
+        if began.elapsed() >= limit {
+            return Err(Failure::new(
+                TIMEOUT_STATUS,
+                format!("belay: after {}, {text}; see: belay status", Span::from(limit)),
+            ));
+        } else if console.hints && text != told {
+            console.print_error(&text);
+            told = text;
+        }
+        std::thread::sleep(ASK_EVERY);
+    }
+}
+
 /// Prints what `describe` says about the status, whenever it changes. Scripts get only the result.
 pub(crate) fn progress<'a>(
     socket: &'a Path,
@@ -98,6 +144,38 @@ pub(crate) fn progress<'a>(
             told = Some(text);
         }
         ControlFlow::Continue(())
+    }
+}
+
+/// What a terminal shows while a request for a service is under way.
+#[derive(Default)]
+struct ServiceProgress {
+    told: Option<String>,
+    /// The lines of the bar of a migration.
+    bar_lines: usize,
+}
+
+impl ServiceProgress {
+    fn update(&mut self, status: &Status, name: &ServiceName, console: &mut Console) {
+        self.clear_bar(console);
+        let bar = service(status, name).and_then(|service| migration_bar(service, status));
+        let cancel =
+            || format!("{name} migrates, also after Ctrl-C. To end that: belay migrate {} --cancel", word(name.name()));
+        let text = if bar.is_some() { Some(cancel()) } else { service_progress(status, name) };
+        if let Some(text) = text.filter(|text| self.told.as_ref() != Some(text)) {
+            console.print_error(self.told.insert(text));
+        }
+        if let Some(bar) = bar {
+            let lines = textwrap::fill(&bar, console.width);
+            self.bar_lines = lines.lines().count();
+            console.print_error(&lines);
+        }
+    }
+
+    fn clear_bar(&mut self, console: &mut Console) {
+        if self.bar_lines > 0 {
+            let _ = write!(console.err, "\x1b[{}A\r\x1b[J", std::mem::take(&mut self.bar_lines));
+        }
     }
 }
 

@@ -39,6 +39,24 @@ impl Timeouts {
     }
 }
 
+/// The options for these time limits.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct Patience {
+    /// Wait at most this long for the result (90, 10m) [default: no limit]
+    #[arg(long, value_name = "SPAN")]
+    wait: Option<Span>,
+    /// Try at most this long to reach a daemon that went away [default: 60s]
+    #[arg(long, value_name = "SPAN")]
+    reconnect: Option<Span>,
+}
+
+impl Patience {
+    pub(crate) fn timeouts(self) -> Timeouts {
+        let reconnect = self.reconnect.map_or(Timeouts::from_environment().reconnect, Into::into);
+        Timeouts { wait: self.wait.map(Into::into), reconnect }
+    }
+}
+
 /// Says so if the environment has a time that is ignored, or that has an unusual spelling.
 pub(crate) fn environment_note() -> Option<String> {
     let text = std::env::var(RECONNECT_VARIABLE).ok().filter(|text| !text.is_empty())?;

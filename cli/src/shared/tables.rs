@@ -6,6 +6,7 @@ use super::times::rough;
 use belay_proto::alarm::Alarm;
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus, Status};
 use belay_proto::history::Severity;
+use belay_proto::migration::amount;
 use belay_proto::serving::Serving;
 use belay_proto::{NodeId, NodeMode, ServiceState, Timestamp};
 use std::collections::BTreeMap;
@@ -165,6 +166,34 @@ pub(crate) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, c
     out
 }
 
+/// The table of the running VMs that Belay does not protect, with its heading; empty without any. With `brief`, only the first.
+pub(crate) fn unmanaged_vms(status: &Status, brief: bool) -> String {
+    let all: Vec<_> =
+        status.members.iter().flat_map(|host| host.unmanaged_vms.iter().map(move |vm| (host, vm))).collect();
+    if all.is_empty() {
+        return String::new();
+    }
+    let (names, hosts) =
+        (widest(all.iter().map(|(_, vm)| vm.name.as_str())), widest(all.iter().map(|(host, _)| host.name.as_str())));
+    let mut out = "\nNot protected (protect one with: belay vm add NAME)\n".to_owned();
+    let shown = if brief { NAMES_MAX } else { all.len() };
+    for (host, vm) in all.iter().take(shown) {
+        let size = vm.size.map(|it| format!("{}, {} vCPU", amount(it.memory_mib.saturating_mul(1 << 20)), it.vcpus));
+        let old = if host.online { "" } else { "; as last reported" };
+        let _ = writeln!(
+            out,
+            "  {:names$}  {:hosts$}  {}{old}",
+            vm.name,
+            host.name,
+            size.as_deref().unwrap_or("size unknown")
+        );
+    }
+    if all.len() > shown {
+        let _ = writeln!(out, "  and {} more; list them with: belay vm list", all.len() - shown);
+    }
+    out
+}
+
 /// Whether `waiting` says what is wrong with a service that runs, and not what it waits for.
 pub(crate) fn runs_with_trouble(service: &ServiceStatus) -> bool {
     service.partial || service.serving().is_fault() && service.serving() != Serving::HostLost
@@ -217,6 +246,10 @@ pub(crate) fn service_paint(service: &ServiceStatus) -> Paint {
 
 pub(crate) fn service_notes(service: &ServiceStatus, names: &BTreeMap<NodeId, &str>) -> Vec<String> {
     let mut notes = Vec::new();
+    if let Some(migration) = service.migration {
+        let transfer = migration.transfer.map(|it| format!(": {it}")).unwrap_or_default();
+        notes.push(format!("to {}{transfer}", names.get(&migration.to).copied().unwrap_or("an unknown member")));
+    }
     if let Some(guarded) = &service.guarded {
         notes.push(format!("frozen by a guard: {guarded}"));
     } else if service.frozen {

@@ -126,7 +126,8 @@ fn why_keeps_the_loss_of_a_host_before_many_attempts_to_fence_it() {
 fn a_chain_of_causes_is_indented() {
     let mut script = Script::new(alpha());
     script.events = history();
-    let verdict = |id, obstacle: &str| HostVerdict { node: NodeId(id), obstacle: obstacle.into(), lacks: None };
+    let verdict =
+        |id, obstacle: &str| HostVerdict { node: NodeId(id), obstacle: obstacle.into(), lacks: None, preferred: false };
     script.hosts = vec![verdict(1, ""), verdict(2, ""), verdict(3, "node3.example.com is not online")];
     snapshot("belay_why", script.clone(), "belay why vm:guest1");
     snapshot("belay_why_unknown", script, "belay why nosuch");
@@ -397,7 +398,7 @@ fn help_has_examples_and_invalid_command_lines_exit_with_2() {
     let nowhere = folder.path().join("nowhere");
     insta::assert_snapshot!("belay_help", run(&nowhere, 80, "belay --help").to_string());
     insta::assert_snapshot!("belay_help_migrate", run(&nowhere, 80, "belay migrate --help").to_string());
-    insta::assert_snapshot!("belay_mistake", run(&nowhere, 80, "belay migrate vm:a").to_string());
+    insta::assert_snapshot!("belay_mistake", run(&nowhere, 80, "belay migrate --to node1").to_string());
 }
 
 #[test]

@@ -56,6 +56,8 @@ fn each_value_has_the_documented_fields() {
         (&format!("check {file}"), "Check"),
         ("check --survives 1", "Survival"),
         ("simulate --fail node1", "Simulation"),
+        ("balance", "Balance"),
+        ("patch --dry-run", "PatchPlan"),
         ("timing", "Timing"),
         ("doctor --wait 1", "DoctorReport"),
         ("freeze guest1", "Verdict"),

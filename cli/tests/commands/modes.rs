@@ -54,6 +54,26 @@ fn each_command_asks_for_what_it_says() {
 }
 
 #[test]
+fn maintenance_fails_if_the_quorum_needs_the_host_unless_it_is_forced() {
+    let mut status = alpha();
+    status.members[1].needed_for_quorum = true;
+    let world = TestCluster::new(Script::new(status));
+    let [plain, forced] =
+        ["", " --force"].map(|more| run(world.socket(), 80, &format!("belay maintenance node2{more}")));
+    assert!(plain.status == 237 && plain.err.contains("have no quorum without it"), "{plain}");
+    assert!(forced.status == 0 && forced.out.contains("have no quorum without it"), "{forced}");
+}
+
+#[test]
+fn the_end_of_maintenance_waits_for_the_vms_only_on_request() {
+    let mut status = in_mode(2, NodeMode::Maintenance, "");
+    status.services.iter_mut().for_each(|service| service.home = Some(NodeId(2)));
+    let world = TestCluster::new(Script::new(status));
+    assert_eq!(run(world.socket(), 80, "belay maintenance node2 --off").status, 0);
+    assert_eq!(run(world.socket(), 80, "belay maintenance node2 --off --wait 1").status, 124);
+}
+
+#[test]
 fn maintenance_reports_an_empty_host_or_the_vms_that_stay() {
     let script = |code, reason: &str| script(alpha(), code, reason);
     let empty = script(Code::Success, "no VM is left there");

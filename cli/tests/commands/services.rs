@@ -59,7 +59,8 @@ fn a_service_is_added_moved_stopped_and_removed() {
     expect(&hosts, "clustat -s web", 0, " service:web                    node2                          started");
     expect(&hosts, "clustat -x", 0, "<group name=\"service:web\" state=\"112\"");
     expect(&hosts, "belay service list", 0, "service:web starts, in this order\n  script:web  node1/web\n");
-    assert_eq!(hosts.run(1, "belay vm list").to_string(), "--- exit 0");
+    let vms = hosts.run(1, "belay vm list");
+    assert!(vms.status == 0 && !vms.to_string().contains("web"), "{vms}");
     expect(&hosts, "belay vm remove web --yes", 1, "there is no VM 'web'");
     expect(&hosts, "belay service remove web --yes", 1, "First run: belay disable service:web");
     let migration = hosts.run(1, "clusvcadm -M web -m node1");

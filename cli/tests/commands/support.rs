@@ -45,6 +45,8 @@ pub(crate) fn member(id: u32, name: &str, online: bool) -> MemberStatus {
         agent_output: Vec::new(),
         memory_mib: Some(64_000),
         used_mib: 4096,
+        needed_for_quorum: false,
+        unmanaged_vms: Vec::new(),
     }
 }
 
@@ -67,6 +69,8 @@ pub(crate) fn service(name: &str, state: ServiceState, owner: u32, last: u32) ->
         epoch: OwnershipEpoch(3),
         waiting: None,
         copies: Vec::new(),
+        home: None,
+        migration: None,
     }
 }
 
@@ -110,6 +114,8 @@ pub(crate) fn alpha() -> Status {
         alarms: vec![NOT_FENCED.to_owned()],
         alarm_details: vec![AlarmKind::HostNotFenced.alarm(NOT_FENCED).on(["node3.example.com"])],
         rights: belay_proto::control::Rights::Configure,
+        balance: None,
+        patch: None,
     }
 }
 

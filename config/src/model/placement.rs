@@ -17,6 +17,10 @@ pub struct Placement {
     pub max_starts: u32,
     /// The most VMs that a host migrates at once, in either direction.
     pub max_migrations: u32,
+    /// What these may use together, in MiB/s.
+    pub migration_bandwidth: Option<u64>,
+    /// Whether Belay evens out the load by itself.
+    pub balance: Balance,
     /// What happens to VMs before their host shuts down.
     pub on_shutdown: OnShutdown,
     /// How long the VMs of a host that shuts down may take to leave it.
@@ -40,6 +44,17 @@ pub enum OnBadHealth {
     Migrate,
     /// They stay.
     Alarm,
+}
+
+/// When VMs migrate to even out the load.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Balance {
+    /// Only with `belay balance`.
+    #[default]
+    Off,
+    /// Also when Belay finds it worth it.
+    Auto,
 }
 
 impl Placement {

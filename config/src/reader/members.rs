@@ -49,6 +49,8 @@ pub(super) fn read(
         let id = id(*element, name.as_deref(), &mut lines, findings);
         let node = settings(&mut Values::of(*element, findings));
         let (address, altname) = (addresses::address(*element, findings), addresses::altname(*element, findings));
+        let migration_address = Values::of(*element, findings).find("migration_address");
+        let migration_address = migration_address.and_then(|value| addresses::host(&value, findings));
         let methods = fencing::methods(*element, name.as_deref().unwrap_or("?"), devices, findings);
         let unfence = unfencing::devices(*element, devices, findings);
         unfencing::check_methods(*element, name.as_deref().unwrap_or("?"), (&methods, &unfence), devices, findings);
@@ -57,7 +59,7 @@ pub(super) fn read(
         };
         members.names.insert(name.clone(), id);
         if let Some(id) = id {
-            members.nodes.insert(id, Node { id, name, address, altname, methods, unfence, ..node });
+            members.nodes.insert(id, Node { id, name, address, migration_address, altname, methods, unfence, ..node });
         }
     }
     if elements.is_empty() {

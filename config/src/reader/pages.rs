@@ -48,10 +48,10 @@ fn cells(rule: &Rule, row: &Attribute) -> [String; 4] {
         Kind::Words(words, _) | Kind::OldWords(words, _) => format!("`{}`", words.join("`, `")),
         Kind::Text | Kind::Name | Kind::Program | Kind::Mapping => "text".to_owned(),
     };
-    let Policy { start_timeout: start, stop_timeout: stop, migrate_timeout: migrate, .. } = Policy::default();
+    let Policy { start_timeout: start, stop_timeout: stop, .. } = Policy::default();
     let default = match (rule.name, row.name) {
         _ if row.required => "required".to_owned(),
-        ("action", "timeout") => format!("start `{start}`, stop `{stop}`, migrate `{migrate}`"),
+        ("action", "timeout") => format!("start `{start}`, stop `{stop}`, migrate none"),
         _ => default(row).map(|default| format!("`{default}`")).unwrap_or_default(),
     };
     [format!("`{}`{}", row.name, if row.new { "+" } else { "" }), values, default, row.help.trim().to_owned()]

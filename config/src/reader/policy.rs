@@ -114,9 +114,9 @@ fn timeouts(element: Xml<'_>, policy: &mut Policy, findings: &mut Findings<'_>) 
             continue;
         };
         let limit = match name.value {
-            "start" => &mut policy.start_timeout,
-            "stop" => &mut policy.stop_timeout,
-            "migrate" => &mut policy.migrate_timeout,
+            "start" => Some(&mut policy.start_timeout),
+            "stop" => Some(&mut policy.stop_timeout),
+            "migrate" => None,
             _ => {
                 findings
                     .once(name.at, format!("action {} of <vm> is not used by Belay yet", quoted(name.value)))
@@ -125,10 +125,16 @@ fn timeouts(element: Xml<'_>, policy: &mut Policy, findings: &mut Findings<'_>) 
             }
         };
         match (values.get::<Span>("timeout"), values.at("timeout")) {
-            (Some(span), Some(at)) if span.is_zero() => values
-                .warning(at, "a time limit of 0 is ignored")
-                .help(format!("it stays at {limit}; every action has a limit")),
-            (Some(span), _) => *limit = span,
+            (Some(span), Some(at)) if span.is_zero() => {
+                values.warning(at, "a time limit of 0 is ignored").help(match limit {
+                    Some(limit) => format!("it stays at {limit}; every action has a limit"),
+                    None => "without a limit, a migration goes on while it makes progress".to_owned(),
+                })
+            }
+            (Some(span), _) => match limit {
+                Some(limit) => *limit = span,
+                None => policy.migrate_timeout = Some(span),
+            },
             (None, _) => {}
         }
     }

@@ -83,13 +83,16 @@ rows! { Node {
     "nodeid": Number(1, 65_535);
     /// The IP address or name with which corosync on the other hosts reaches this one. Without it, corosync uses `name`.
     "address" new: Host;
+    /// The IP address or name to which the memory of [migrating VMs](migrations.md#the-network) goes. A VM with `tunnelled`, or
+    /// with a `migration_mapping` for this host, does not use it.
+    "migration_address" new: Host;
     /// The host's votes for quorum.
     "votes": Number(0, 255) => votes = 1;
     /// The memory that VMs may use. Without it, they may use all that libvirt reports.
     "memory" new: Memory(2049..1 << 23) => memory_mib;
     /// The logical CPUs that VMs may use. Without it, they may use all that libvirt reports.
     "cpus" new: PROCESSORS => cpus;
-} other fields { id, name, address, altname, methods, unfence }}
+} other fields { id, name, address, migration_address, altname, methods, unfence }}
 
 rows! { const ALTNAME {
     /// The address of the node in a second network, which corosync uses while the first one fails. Write it for all nodes, or
@@ -196,6 +199,11 @@ rows! { Placement {
     "max_starts" new: AT_ONCE => max_starts = 8;
     /// The most migrations from and to a host at once.
     "max_migrations" new: AT_ONCE => max_migrations = 2;
+    /// How many MiB per second all migrations from or to a host may use together. Without it, the limit
+    /// [follows the link](migrations.md#the-network).
+    "migration_bandwidth" new: Number(1, 1_000_000) => migration_bandwidth;
+    /// With `auto`, Belay [evens out the load](placement.md#balance) by itself.
+    "balance" new: Words(&["off", "auto"], "write auto to let Belay even out the load, or off") => balance;
     /// What happens to VMs before their host shuts down or reboots. `migrate`: a VM that cannot migrate is shut down and starts
     /// elsewhere. `stop`: it is shut down and starts elsewhere. `return`: it is shut down and starts there again after the reboot.
     "on_shutdown" new: ON_SHUTDOWN => on_shutdown;
@@ -268,7 +276,7 @@ rows! { Policy {
     "vcpus" new: PROCESSORS => vcpus;
 } other fields {
     domain, exclusive, depend, requires_units,
-    start_timeout = Span::seconds(300), stop_timeout = Span::seconds(120), migrate_timeout = Span::seconds(600)
+    start_timeout = Span::seconds(300), stop_timeout = Span::seconds(120), migrate_timeout
 }}
 
 rows! { Vm {
@@ -285,6 +293,11 @@ rows! { Vm {
     "define" new: Switch(Same) => define;
     /// Whether the VM runs or pauses during a migration.
     "migrate": OldWords(&["live", "pause"], "write live or pause") => migrate;
+    /// How long a busy guest may [stand still](migrations.md#busy-guests) at the end of a migration. With 0, it stays at QEMU's
+    /// 0.3 s.
+    "max_pause" new: Duration => max_pause = Span::seconds(5);
+    /// The VM may migrate to [even out the load](placement.md#balance).
+    "balance" new: Switch(Same) => balance = true;
     /// Other addresses of hosts as targets of migrations, as `member:target` pairs with commas between them.
     "migration_mapping": Mapping;
     /// It has no effect. Another value than `auto`, `qemu` or `kvm` causes a warning.

@@ -44,7 +44,7 @@ fn vms_are_consistent(cluster: &Cluster) {
         assert_eq!(name.kind(), "vm");
         assert!(vm.domain.as_ref().is_none_or(|domain| cluster.failover_domains.contains_key(domain)));
         assert!(vm.memory_mib != Some(0) && vm.vcpus != Some(0) && vm.exclusive != Some(0));
-        assert!(![vm.start_timeout, vm.stop_timeout, vm.migrate_timeout].contains(&Span::ZERO));
+        assert!(![Some(vm.start_timeout), Some(vm.stop_timeout), vm.migrate_timeout].contains(&Some(Span::ZERO)));
         let mut at = vm;
         let mut steps = 0;
         while let Some(next) = &at.depend {

@@ -1,5 +1,5 @@
 use super::{found, model, said, with, with_rm};
-use belay_config::model::{Affinity, OnBadHealth, OnShutdown, Placement};
+use belay_config::model::{Affinity, Balance, OnBadHealth, OnShutdown, Placement};
 use belay_proto::{ServiceName, Span};
 
 /// Three VMs and, in line 9, a placement with these attributes and rules.
@@ -39,7 +39,7 @@ fn a_wrong_gateway_or_unit_is_named_and_the_others_count() {
 fn limits_and_rules_reach_the_model_in_order() {
     let text = placement(
         "overcommit='1' cpu_ratio='2' max_starts='3' max_migrations='1' on_shutdown='stop' shutdown_timeout='90' \
-         return_timeout='2m' health='alarm' gateways='lan.20=192.0.2.1'",
+         return_timeout='2m' health='alarm' balance='auto' migration_bandwidth='80' gateways='lan.20=192.0.2.1'",
         "<anti-affinity name='apart' vms='vm:a, c' required='1'/><affinity name='near' vms='b a'/>",
     );
     assert_eq!(found(&text), Vec::<String>::new());
@@ -50,6 +50,8 @@ fn limits_and_rules_reach_the_model_in_order() {
         max_starts: 3,
         max_migrations: 1,
         on_shutdown: OnShutdown::Stop,
+        balance: Balance::Auto,
+        migration_bandwidth: Some(80),
         health: OnBadHealth::Alarm,
         gateways: [("lan.20".to_owned(), [192, 0, 2, 1].into())].into(),
         shutdown_timeout: Span::seconds(90),

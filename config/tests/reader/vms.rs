@@ -61,7 +61,7 @@ fn every_used_attribute_reaches_the_model() {
              restart_expire_time='1h30m' use_virsh='1' path='/a:/b/' migrate='pause' tunnelled='yes'
              migration_mapping='n1:t1, n2:fe80::2' hypervisor='qemu' hypervisor_uri='qemu:///system'
              migration_uri='qemu+tcp://%s/system' no_kill='true' on_shutdown='return'
-             guest_hang='restart' hang_timeout='5m' status_program='ping -c1 web'>
+             guest_hang='restart' hang_timeout='5m' max_pause='2' balance='0' status_program='ping -c1 web'>
            <action name='start' timeout='30'/><action name='stop' timeout='2m'/><action name='migrate' timeout='90s'/>
          </vm>",
     );
@@ -77,7 +77,7 @@ fn every_used_attribute_reaches_the_model() {
         no_kill: true,
         start_timeout: Span::seconds(30),
         stop_timeout: Span::seconds(120),
-        migrate_timeout: Span::seconds(90),
+        migrate_timeout: Some(Span::seconds(90)),
         priority: 0,
         depend: None,
         depend_mode: DependMode::Hard,
@@ -96,6 +96,8 @@ fn every_used_attribute_reaches_the_model() {
         migration_mapping: [("n1", "t1"), ("n2", "fe80::2")].map(|(m, t)| (m.to_owned(), t.to_owned())).into(),
         hypervisor_uri: Some("qemu:///system".to_owned()),
         guest_hang: GuestHang::Restart,
+        max_pause: Span::seconds(2),
+        balance: false,
         hang_timeout: Span::seconds(300),
         status_program: Some("ping -c1 web".to_owned()),
     };

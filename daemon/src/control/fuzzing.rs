@@ -89,5 +89,7 @@ fn empty_status() -> Status {
         alarms: Vec::new(),
         alarm_details: Vec::new(),
         rights: belay_proto::control::Rights::default(),
+        balance: None,
+        patch: None,
     }
 }

@@ -341,7 +341,7 @@ fn only_root(peer: Peer, action: &str) -> Result<(), CallError> {
 }
 
 /// A configuration names fence agents, and definitions name emulators. All hosts run both as root. `corosync.conf` decides who
-/// is a member.
+/// is a member. A patch run installs packages.
 fn gives_rights_of_root(request: &Request) -> bool {
     use ClusterRequest::{Configure, Define, Renew, ReportRenewal, RevertDefinition, UseDisk, WriteCorosync};
     matches!(
@@ -349,6 +349,9 @@ fn gives_rights_of_root(request: &Request) -> bool {
         Request::Cluster(
             Renew {}
                 | ReportRenewal { .. }
+                | ClusterRequest::Patch(_)
+                | ClusterRequest::SteerPatch { .. }
+                | ClusterRequest::ReportPatch { .. }
                 | Configure { .. }
                 | Define { .. }
                 | RevertDefinition { .. }

@@ -66,6 +66,7 @@ impl Shell {
                 Action::Reboot => self.reboot(),
                 Action::WatchHealth(list) => self.sensors.watch(list),
                 Action::RestartHypervisor => self.restart_libvirt(),
+                Action::Patch => self.start_patch_unit(),
                 Action::StopAlone(assignments) => {
                     self.trees.assign(&assignments);
                     self.vms.assign(assignments);

@@ -133,7 +133,7 @@ impl HookUpdater {
 /// The other name under which a VM runs. A host's report can be older than the configuration, and then has the VM's own name.
 fn other_name<'a>(vm: &Assigned, unprotected: &'a [DomainsByUuid]) -> Option<&'a String> {
     let uuid = vm.uuid.as_ref()?;
-    unprotected.iter().filter_map(|domains| domains.get(uuid)).find(|name| *name != vm.service.name())
+    unprotected.iter().filter_map(|domains| Some(&domains.get(uuid)?.name)).find(|name| *name != vm.service.name())
 }
 
 /// Why libvirt may not start a VM that runs under another name.
@@ -286,7 +286,10 @@ mod tests {
         let mut all = Assignments { services: [web1].into_iter().collect(), ..Assignments::default() };
         let refusal = "refuse\nvm:web1 runs already, under the name shop.";
         for (domain, said) in [("web1", "start\n"), ("shop", refusal), ("web1", "start\n")] {
-            all.unprotected_elsewhere = vec![BTreeMap::from([("1".to_owned(), domain.to_owned())]).into()];
+            all.unprotected_elsewhere = vec![
+                BTreeMap::from([("1".to_owned(), belay_proto::UnmanagedVm { name: domain.to_owned(), size: None })])
+                    .into(),
+            ];
             hook.tell(&all, HERE, |node| format!("node{node}"));
             assert!(host.says("web1").starts_with(said), "{}", host.says("web1"));
         }

@@ -47,6 +47,19 @@ impl Shell {
         });
     }
 
+    pub(super) fn start_patch_unit(&self) {
+        if !self.is_service_of_a_host() {
+            return tracing::warn!(
+                "this daemon is no service of a host, so it patches none; type: belay patch --abort"
+            );
+        }
+        tokio::spawn(async {
+            if let Err(error) = systemd::start_patch_unit().await {
+                tracing::error!("this host cannot do its part of belay patch: {error}");
+            }
+        });
+    }
+
     pub(super) fn arm_watchdog(&mut self, asked: Index, configured: Span) {
         if let Some(timeout) = self.need(configured).and_then(|need| self.watchdog.arm(asked, need)) {
             // Fails only when the main loop has ended.

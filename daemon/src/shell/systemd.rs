@@ -115,6 +115,11 @@ pub(super) async fn restart_libvirt() -> std::io::Result<()> {
     order(&["try-restart", "--no-block", "libvirt[d].service", "virtqemu[d].service"]).await
 }
 
+/// Has no effect while the unit runs.
+pub(super) async fn start_patch_unit() -> std::io::Result<()> {
+    order(&["start", "--no-block", "belay-patch.service"]).await
+}
+
 async fn order(arguments: &[&str]) -> std::io::Result<()> {
     let ended = systemctl(arguments, ACCEPTS_WITHIN).await?;
     if ended.status.success() { Ok(()) } else { Err(std::io::Error::other(ended.stderr.trim())) }

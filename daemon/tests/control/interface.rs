@@ -12,6 +12,8 @@ use belay_proto::control::{
 };
 use belay_proto::entry::{ClusterRequest, Request, ServiceRequest};
 use belay_proto::history::{EventId, EventKind, Severity};
+use belay_proto::migration::{BalanceMove, MigrationStatus};
+use belay_proto::patch::{PatchChoice, PatchOptions, PatchOrder, PatchState, PatchStatus, PatchStep, PatchTask};
 use belay_proto::renewal::{Progress, Renewal, RenewalReply, RenewalStep};
 use belay_proto::{Code, DefinitionText, Index, NodeId, NodeMode, Protocol, ServiceState, Span, Timestamp};
 use serde::Serialize;
@@ -96,6 +98,7 @@ fn replies_match_the_declared_types() {
     replies("Status", &status).unwrap();
     let coming = vec!["vm:web2".parse().unwrap()];
     status.forecast = Some(Forecast { running: 1, wanted: 2, blocked: 0, coming, left_ms: Some(1000) });
+    with_planned_work(&mut status);
     replies("Status", &status).unwrap();
     let mut service = status.services.remove(0);
     replies("Why", &WhyReply { screenshot: None, service: service.clone(), chain: Vec::new(), hosts: Vec::new() })
@@ -130,6 +133,31 @@ fn replies_match_the_declared_types() {
     for owner in [None, Some(NodeId(1))] {
         replies("Submit", &Verdict { code: Code::Success, reason: String::new(), owner }).unwrap();
     }
+}
+
+fn order() -> PatchOrder {
+    PatchOrder { number: Default::default(), time: Default::default(), task: PatchTask::Update }
+}
+
+fn with_planned_work(status: &mut belay_proto::control::Status) {
+    let (host, vm, to) = (&mut status.members[0], &mut status.services[0], NodeId(2));
+    host.unmanaged_vms = vec![belay_proto::UnmanagedVm { name: "test".into(), size: Some(Default::default()) }];
+    (host.needed_for_quorum, vm.home) = (true, Some(to));
+    vm.migration = Some(MigrationStatus { to, transfer: Some(Default::default()) });
+    let vm = vm.name.clone();
+    status.balance = Some(BalanceMove { with: vec![vm.clone()], vm, from: to, to, from_load: 2, to_load: 0, gain: 1 });
+    status.patch = Some(PatchStatus {
+        state: PatchState::Paused,
+        by: "root".into(),
+        began: status.time,
+        done: vec![to],
+        skipped: vec![to],
+        left: vec![to],
+        step: PatchStep::Confirm,
+        since: status.time,
+        detail: String::new(),
+        order: Some(order()),
+    });
 }
 
 fn progress() -> Progress {
@@ -183,6 +211,10 @@ fn requests() -> Vec<Request> {
         ClusterRequest::CancelShutdown {}.into(),
         ClusterRequest::Renew {}.into(),
         ClusterRequest::ReportRenewal { round: 1, progress: progress() }.into(),
+        ClusterRequest::CancelMigration { vm: "vm:a".parse().unwrap() }.into(),
+        ClusterRequest::Patch(PatchOptions::default()).into(),
+        ClusterRequest::SteerPatch { choice: PatchChoice::Skip, node: Some(NodeId(1)) }.into(),
+        ClusterRequest::ReportPatch { order: order(), failure: Some("a full disk".into()) }.into(),
     ]
 }
 

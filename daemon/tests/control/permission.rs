@@ -66,6 +66,9 @@ async fn only_root_may_read_and_change_what_gives_the_rights_of_root() {
         r#"{"define":{"vm":"vm:web1","text":"","replaces":1}}"#,
         r#"{"write_corosync":{}}"#,
         r#"{"renew":{}}"#,
+        r#"{"patch":{"hosts":[],"reboot":true,"restart_vms":false,"watch":0}}"#,
+        r#"{"steer_patch":{"choice":"resume"}}"#,
+        r#"{"report_patch":{"order":{"number":1,"time":1,"task":"ready"}}}"#,
         r#"{"report_renewal":{"round":1,"progress":{"step":"done"}}}"#,
     ] {
         let submit = call("io.belay.Cluster.Submit", &format!(r#"{{"id":"a","request":{request}}}"#));

@@ -35,6 +35,8 @@ pub(crate) fn status() -> Status {
         epoch: OwnershipEpoch(1),
         waiting: None,
         copies: Vec::new(),
+        home: None,
+        migration: None,
     };
     let member = belay_proto::control::MemberStatus {
         id: NodeId(1),
@@ -51,6 +53,8 @@ pub(crate) fn status() -> Status {
         agent_output: Vec::new(),
         memory_mib: Some(64_000),
         used_mib: 4096,
+        needed_for_quorum: false,
+        unmanaged_vms: Vec::new(),
     };
     Status {
         cluster: "alpha".into(),
@@ -72,6 +76,8 @@ pub(crate) fn status() -> Status {
         alarms: vec!["an alarm".into()],
         alarm_details: vec![belay_proto::alarm::AlarmKind::HostMissing.alarm("an alarm").on(["node2"])],
         rights: belay_proto::control::Rights::Configure,
+        balance: None,
+        patch: None,
     }
 }
 

@@ -12,7 +12,7 @@ use super::slots::Slots;
 use super::{Call, CallId, NoticeKind, Question, Reply, Settings, VmAction, VmEvent};
 use crate::Moment;
 use belay_engine::work::{Assigned, Assignments};
-use belay_proto::agent::{AgentEvent, CallKind};
+use belay_proto::agent::{AgentEvent, Answer, CallKind};
 use belay_proto::{OwnershipEpoch, ServiceName};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -31,6 +31,7 @@ pub struct VmDriver {
     local_state: LocalStateReports,
     /// The last list.
     assignments: Arc<Assignments>,
+    shuts_down_since: Option<Moment>,
     tasks: Vec<Task>,
     /// The services of these tasks.
     worked_on: Arc<BTreeSet<ServiceName>>,
@@ -62,6 +63,7 @@ impl VmDriver {
             definitions: Definitions::new(&settings.kind, settings.check_every, now),
             local_state: LocalStateReports::new(&settings.kind),
             assignments: Arc::default(),
+            shuts_down_since: None,
             tasks: Vec::new(),
             worked_on: Arc::default(),
             agents: BTreeMap::new(),
@@ -115,6 +117,7 @@ impl VmDriver {
     }
 
     fn assign(&mut self, now: Moment, assignments: Assignments) {
+        self.shuts_down_since = assignments.migrations.shuts_down.then(|| self.shuts_down_since.unwrap_or(now));
         let assignments = Arc::new(assignments);
         let before = std::mem::replace(&mut self.assignments, Arc::clone(&assignments));
         let (list, older) = (&assignments.services, &before.services);
@@ -216,6 +219,8 @@ impl VmDriver {
                             self.monitor.note_uuids(job.uri(), None, list);
                         }
                     }
+                    // libvirt may answer this while it can start and stop nothing.
+                    Reply::Answer(Ok(Answer::Transfers(_))) => {}
                     Reply::Answer(Ok(_)) => {
                         if let Some(job) = self.jobs.get(&service) {
                             self.monitor.carried_out_a_call(now, job.uri());
@@ -290,12 +295,13 @@ impl VmDriver {
         service: &ServiceName,
         act: impl FnOnce(&mut Job, &mut JobContext<'_>) -> Option<EndedJob>,
     ) {
-        let Self { jobs, agents, settings, calls, out, monitor, guests, .. } = self;
+        let Self { jobs, agents, settings, calls, out, monitor, guests, assignments, .. } = self;
+        let shuts_down_since = self.shuts_down_since;
         let Some(job) = jobs.get_mut(service) else { return };
         let agent_up = agents.get(job.uri()).is_some_and(|up| *up);
-        let Some(ended) = act(job, &mut JobContext { now, settings, agent_up, calls, out, monitor, guests }) else {
-            return;
-        };
+        let mut context =
+            JobContext { now, settings, agent_up, calls, out, monitor, guests, assignments, shuts_down_since };
+        let Some(ended) = act(job, &mut context) else { return };
         let Some(job) = self.jobs.remove(&ended.service) else { return };
         self.starts.leave(&ended.service);
         self.stops.leave(&ended.service);

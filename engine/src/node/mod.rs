@@ -181,6 +181,7 @@ impl Node {
             replica.probe_store(step);
             chores.health.compare(replica, step);
             chores.hypervisor.restart_if_due(replica, step);
+            chores.patch.start_if_due(replica, step);
             chores.cut_off.restart_if_due(replica, step);
         }
         chores.lease.give_sign(replica, step, chores.drivers.catches_up());

@@ -69,6 +69,8 @@ impl Node {
             services,
             // Without quorum, no turn passes on.
             forecast: quorate.then(|| crate::show::forecast(state.overview(), replica.time(now))).flatten(),
+            balance: if quorate && !state.overview().context.balances() { replica.balance_hint() } else { None },
+            patch: state.patch_status(super::chores::patch::order(replica)),
             alarms: alarms.iter().map(|alarm| alarm.text.clone()).collect(),
             alarm_details: alarms,
             rights: Rights::Read,

@@ -254,6 +254,8 @@ pub enum Action {
     Reboot,
     /// Ask the operating system to restart libvirt, unless an administrator has stopped it.
     RestartHypervisor,
+    /// Start `belay-patch.service`, unless it runs.
+    Patch,
     /// The whole cluster shuts down. Ask the operating system to shut this host down in order.
     PowerOff,
     /// This host shuts down without quorum. Give this list to the drivers of services only: the cluster has not decided it.

@@ -27,7 +27,15 @@ impl<'a> Overview<'a> {
                 .map(|finding| finding.text.clone())
                 .or_else(|| self.weakness_words(name, host.node))
         };
-        weighed.map(|host| HostVerdict { node: host.node, obstacle: words(host), lacks: lacks(&host) }).collect()
+        let preferred = |host: Weighed| record.phase.owner().is_some_and(|at| self.is_better(name, at, host.node));
+        weighed
+            .map(|host| HostVerdict {
+                node: host.node,
+                obstacle: words(host),
+                lacks: lacks(&host),
+                preferred: preferred(host),
+            })
+            .collect()
     }
 
     fn keeps_tree_from_all_hosts(self, name: &ServiceName, record: &ServiceRecord) -> Option<String> {

@@ -100,7 +100,11 @@ impl<'a> Overview<'a> {
     /// What speaks against each host, without forbidding it.
     pub(crate) fn doubts(self, name: &ServiceName) -> Doubts {
         let weak = self.membership.iter().filter_map(|(id, record)| Some((id, self.weakness(name, &record.health)?)));
-        Doubts { unfit: self.unfit_hosts(name), weak: weak.collect() }
+        // Without a limit of memory, the first patched host would get all VMs of the second one.
+        let has_limit = name.is_tree() || self.context.cluster().is_some_and(|config| !config.placement.overcommit);
+        let run = if has_limit { self.context.patch_run() } else { None };
+        let unpatched = run.iter().flat_map(|run| &run.left).copied().collect();
+        Doubts { unfit: self.unfit_hosts(name), weak: weak.collect(), unpatched }
     }
 
     fn weakness(self, name: &ServiceName, health: &Health) -> Option<Weakness> {
@@ -108,7 +112,7 @@ impl<'a> Overview<'a> {
         self.worst_problem(name, health).map(|(weakness, _)| weakness).or_else(recovers)
     }
 
-    fn worst_problem<'h>(self, name: &ServiceName, health: &'h Health) -> Option<(Weakness, &'h Problem)> {
+    pub(crate) fn worst_problem<'h>(self, name: &ServiceName, health: &'h Health) -> Option<(Weakness, &'h Problem)> {
         let weakness = |problem: &Problem| match &problem.subject {
             subject if !self.concerns(subject, name) => {
                 // The networks of a VM are not known before it has run.

@@ -6,10 +6,8 @@ use crate::state::membership::record::NodeRecord;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::stored_waits::MoveWait;
 use belay_proto::kinds::Kinds;
+use belay_proto::text::several;
 use belay_proto::{NodeId, NodeMode, ServiceName};
-
-/// How many names a sentence lists before it only counts.
-const NAMES_MAX: usize = 5;
 
 /// The services that are left on a host that should be empty.
 #[derive(Debug, Default)]
@@ -33,13 +31,9 @@ impl Left {
     pub(crate) fn words(&self) -> String {
         let mut parts = Vec::new();
         for (list, verb) in [(&self.moving, ""), (&self.blocked, ""), (&self.waiting, "waiting: ")] {
-            if list.is_empty() {
-                continue;
+            if !list.is_empty() {
+                parts.push(format!("{verb}{}", several(list)));
             }
-            let shown: Vec<&str> = list.iter().take(NAMES_MAX).map(String::as_str).collect();
-            let more = list.len().saturating_sub(NAMES_MAX);
-            let more = if more == 0 { String::new() } else { format!(" and {more} more") };
-            parts.push(format!("{verb}{}{more}", shown.join(", ")));
         }
         parts.join("; ")
     }
@@ -91,7 +85,7 @@ impl Overview<'_> {
         let because = if record.mode_reason.is_empty() { String::new() } else { format!(" ({})", record.mode_reason) };
         let left = self.left_on(node);
         let here = match left.count() {
-            0 => "no VM is left here".to_owned(),
+            0 => record.unmanaged_words(self.context).unwrap_or_else(|| "no VM is left here".to_owned()),
             _ => format!("{} still here: {}", left.kinds.counted(), left.words()),
         };
         Some(format!("{}{because}: {here}", record.mode.word()))

@@ -1,6 +1,8 @@
 //! Questions about hosts and services that plans, requests and commands have in common. Nothing here changes the state.
 
+mod balance;
 mod depend;
+mod elsewhere;
 mod explain;
 mod hangs;
 mod health;
@@ -92,8 +94,9 @@ impl<'a> Overview<'a> {
     pub(crate) fn is_overbooked(self) -> bool {
         let index = self.services.index();
         let Some(input) = self.hosts_with(&index.booked) else { return false };
-        self.membership.iter().any(|(id, _)| {
-            let (Host { load, memory_limit, vcpu_limit, .. }, placed) = (input.host(id), index.placed.of_host(id));
+        self.membership.iter().any(|(id, node)| {
+            let (Host { load, memory_limit, vcpu_limit, .. }, placed) =
+                (input.host(id), index.placed.of_host(id).beside(node.unmanaged_size));
             memory_limit.is_some_and(|limit| load.memory_mib > limit.max(placed.memory_mib))
                 || vcpu_limit.is_some_and(|limit| load.vcpus > limit.max(placed.vcpus))
         })
@@ -105,7 +108,7 @@ impl<'a> Overview<'a> {
             let (memory_mib, cpus) = self.capacity(id);
             let memory_limit = if config.placement.overcommit { None } else { memory_mib };
             let vcpu_limit = cpus.and_then(|cpus| config.placement.most_vcpus(cpus));
-            let load = loads.of_host(id);
+            let load = loads.of_host(id).beside(node.unmanaged_size);
             let (unavailable, in_trouble) = (unavailable(node), node.store_trouble.is_some());
             let takes_trees = unavailable.is_some() && node.takes_trees();
             (id, Host { unavailable, takes_trees, load, in_trouble, memory_mib, cpus, memory_limit, vcpu_limit })

@@ -2,8 +2,8 @@
 //!
 //! The order of hosts without an obstacle: not the one where the service just failed; one that has
 //! all that the service needs, by its last check; one with room for all services
-//! that must run with it; the healthier one; one whose disk is not full; the better one by its failover domain; fewer broken preferences; a
-//! smaller share of its memory and CPUs in use; fewer services; the lower id.
+//! that must run with it; the healthier one; one whose disk is not full; the better one by its failover domain; fewer broken preferences; one
+//! that is patched already; a smaller share of its memory and CPUs in use; fewer services; the lower id.
 
 use super::domain::{Preference, permits};
 use super::input::{Host, Input, Wanted};
@@ -113,6 +113,8 @@ pub struct Doubts {
     pub unfit: BTreeSet<NodeId>,
     /// The hosts that are not healthy.
     pub weak: BTreeMap<NodeId, Weakness>,
+    /// The hosts that `belay patch` has yet to empty.
+    pub unpatched: BTreeSet<NodeId>,
 }
 
 /// The result for one host.
@@ -126,7 +128,21 @@ pub struct Weighed {
 }
 
 /// The smallest rank is the best.
-type Rank = (bool, bool, bool, Option<Weakness>, bool, Reverse<Preference>, u32, u64, u32);
+type Rank = (bool, bool, bool, Option<Weakness>, bool, Reverse<Preference>, u32, bool, u64, u32);
+
+impl Weighed {
+    /// Whether nothing speaks against this host, and no preference is for the other one.
+    pub(crate) fn is_as_good_as(&self, other: &Self) -> bool {
+        let ((_, unfit, _, weak, in_trouble, domain, broken, ..), (.., its_domain, its_broken, _, _, _)) =
+            (self.rank, other.rank);
+        self.obstacle.is_none()
+            && !unfit
+            && weak.is_none()
+            && !in_trouble
+            && domain <= its_domain
+            && broken <= its_broken
+    }
+}
 
 impl Input {
     /// Ranks every host for a service that is not counted in the input. The services in `companions` wait for a host
@@ -145,6 +161,7 @@ impl Input {
                 host.in_trouble,
                 Reverse(self.preference(wanted.policy, *node, wanted.owner)),
                 self.broken_preferences(wanted.name, *node),
+                doubts.unpatched.contains(node),
                 host.in_use(self.guess),
                 host.load.services,
             );

@@ -66,6 +66,18 @@ pub struct HostLoad {
     pub vcpus: u64,
 }
 
+impl HostLoad {
+    /// With the VMs that Belay does not manage.
+    pub(crate) fn beside(self, unmanaged: Option<Size>) -> Self {
+        let Size { memory_mib, vcpus } = unmanaged.unwrap_or_default();
+        Self {
+            memory_mib: self.memory_mib.saturating_add(memory_mib),
+            vcpus: self.vcpus.saturating_add(vcpus.into()),
+            ..self
+        }
+    }
+}
+
 impl Host {
     /// How much of the host its services take, in thousandths: the larger share of memory and CPU. Several virtual CPUs
     /// usually share a CPU.
@@ -166,6 +178,13 @@ impl Input {
             load.vcpus = load.vcpus.saturating_sub(size.vcpus.into());
         }
         self.ties.count(&self.rules, name, node, -1);
+    }
+
+    /// A host takes nothing any more.
+    pub(crate) fn close(&mut self, node: NodeId) {
+        if let Some(host) = self.hosts.get_mut(&node) {
+            (host.unavailable, host.takes_trees) = (Some(Obstacle::Offline), false);
+        }
     }
 
     /// One host; an empty one if it is unknown.

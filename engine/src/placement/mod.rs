@@ -12,13 +12,16 @@
 //! What must never happen here: a host gets more than it has room for, or a required rule is broken.
 
 mod affinity;
+mod balance;
 mod choice;
 mod domain;
 mod input;
 mod loads;
 mod rules;
 
+pub use balance::Threshold;
 pub use choice::{Doubts, Obstacle, Weakness, Weighed, best};
+pub(crate) use domain::domain_of;
 pub use domain::{Preference, Score, permits, preference};
 pub use input::{Host, HostLoad, Input, Wanted};
 pub(crate) use loads::{Demand, Loads};

@@ -4,6 +4,7 @@
 //! [`Draft`], which applies it at once, so the next decision sees its effect. A plan keeps nothing between entries.
 
 mod asked_moves;
+mod balance;
 mod better_hosts;
 mod cancel_moves;
 pub(crate) mod checks;
@@ -26,6 +27,7 @@ mod leaving;
 mod lock_managers;
 mod long_queue;
 mod moves;
+pub(crate) mod patch;
 mod place;
 mod rearm;
 mod reboots;
@@ -78,6 +80,7 @@ const PLANS: &[Plan] = &[
     unfencing::PLAN,
     copies::PLAN,
     health::PLAN,
+    patch::PLAN,
     better_hosts::PLAN,
     dependants_first::PLAN,
     place::PLAN,
@@ -86,6 +89,7 @@ const PLANS: &[Plan] = &[
     shutdown::PLAN,
     dependants::PLAN,
     failback::PLAN,
+    balance::PLAN,
     watchdogs::PLAN,
 ];
 

@@ -86,7 +86,7 @@ pub(crate) fn widens(decision: &Decision) -> bool {
         decision,
         Decision::Service(..)
             | Decision::Host(_, HostOrder::Drain(_) | HostOrder::Watchdog { .. } | HostOrder::SwitchOn { .. })
-            | Decision::Cluster(ClusterOrder::BeginChecks)
+            | Decision::Cluster(ClusterOrder::BeginChecks | ClusterOrder::BalanceAt(_))
     )
 }
 

@@ -18,14 +18,17 @@ mod world;
 pub use survival::{Loss, Survival, possible_losses};
 
 use crate::life::Phase;
+use crate::placement::Threshold;
 use crate::state::State;
 use crate::state::membership::record::NodeRecord;
 use crate::state::services::record::ServiceRecord;
 use crate::work::{inventory_wanted, work_of};
 use belay_config::Validated;
+use belay_proto::ServiceRequest;
 use belay_proto::control::Verdict;
 use belay_proto::entry::{Entry, Request, What};
 use belay_proto::history::HistoryEvent;
+use belay_proto::migration::BalanceMove;
 use belay_proto::{Index, NodeId, RequestId, ServiceName, Span, Timestamp};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -144,7 +147,8 @@ impl Rehearsal {
         Ok((rehearsal, played))
     }
 
-    fn new(online: BTreeSet<NodeId>, state: State) -> Self {
+    fn new(online: BTreeSet<NodeId>, mut state: State) -> Self {
+        state.drop_planned_work();
         let world = World::of(&state);
         Self { state, world, online, inventories: BTreeMap::new(), quorate: true, serial: 1, events: Vec::new() }
     }
@@ -178,6 +182,22 @@ impl Rehearsal {
             }
         }
         Ok(self.finish(began, request_id))
+    }
+
+    /// Plays `belay balance`, and returns its migrations.
+    pub fn balance(&mut self) -> Vec<BalanceMove> {
+        let (mut moves, mut refused) = (Vec::new(), BTreeSet::new());
+        while let Some(next) = self.state.next_balance_move(Threshold::ON_REQUEST, &|vm| refused.contains(vm)) {
+            self.ask(&ServiceRequest::Migrate { service: next.vm.clone(), target: next.to }.into());
+            while self.work() {}
+            if self.state.service(&next.vm).and_then(|record| record.phase.owner()) == Some(next.to) {
+                moves.push(next);
+            } else {
+                refused.insert(next.vm);
+            }
+        }
+        self.events.clear();
+        moves
     }
 
     /// Plays what follows from an event, and returns what the engine has recorded since it `began`.

@@ -46,6 +46,7 @@ impl State {
         alarms.extend(hosts::alarms(self));
         alarms.extend(super::health::alarms(overview));
         alarms.extend(corosync::alarms(self.corosync(), overview, self.renewal_runs()));
+        alarms.extend(super::patch::alarm(self));
         alarms.extend(cluster::renewal_alarm(self));
         for (id, record) in membership.missing(context).filter(|(id, record)| !fencing::has_alarm(self, *id, record)) {
             let (name, detail) = (context.node_name(id), member_detail(self, id, record));

@@ -9,6 +9,7 @@ mod forecast;
 mod guests;
 mod health;
 mod hosts;
+mod patch;
 mod serving;
 mod status;
 mod trees;

@@ -9,6 +9,7 @@ use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_proto::control::{Copy, CopyFate, MemberStatus, ServiceStatus, WhyReply};
 use belay_proto::entry::Departure;
 use belay_proto::guest::{Crashes, Screenshot};
+use belay_proto::migration::MigrationStatus;
 use belay_proto::{NodeId, Rule, ServiceName, ServiceState};
 use std::collections::BTreeMap;
 
@@ -64,7 +65,9 @@ fn member_status(state: &State, id: NodeId, record: &NodeRecord, me: NodeId, use
         unprotected: state.fencing().unprotected(state.overview(), id, record),
         agent_output: super::fencing::agent_output(state.overview(), id),
         memory_mib: state.capacity(id).0,
-        used_mib,
+        used_mib: used_mib.saturating_add(record.unmanaged_size.unwrap_or_default().memory_mib),
+        unmanaged_vms: record.unmanaged_vms(context).into_iter().cloned().collect(),
+        needed_for_quorum: record.in_view() && state.is_needed_for_quorum(id),
     }
 }
 
@@ -117,6 +120,11 @@ fn service_status(state: &State, name: &ServiceName, record: &ServiceRecord) -> 
         owner: record.phase.owner(),
         last_owner: record.last_owner,
         ran_on: if state.protocol().has(Rule::LocalStateFollows) { record.ran_on } else { record.last_owner },
+        migration: match record.phase {
+            Phase::Migrating { to, .. } => Some(MigrationStatus { to, transfer: record.transfer.map(|(it, _)| it) }),
+            _ => None,
+        },
+        home: record.home.filter(|home| record.phase.owner() != Some(*home)),
         restarts: u32::try_from(record.restarts.len()).unwrap_or(u32::MAX),
         crashes: record.guest.crashes.map(|it| Crashes {
             first: state.date(it.first),

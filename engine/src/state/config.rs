@@ -4,6 +4,7 @@ use super::definitions::check;
 use super::fencing::proof::FencedProof;
 use super::journal::{event, node_event};
 use super::membership::record::{NodeRecord, Standing};
+use crate::placement::domain_of;
 
 use super::{State, renamed, trees};
 
@@ -62,7 +63,9 @@ impl State {
                     self.set_definition(vm, text, by);
                     if self.context.has(Rule::LocalStateFollows) {
                         // libvirt there had the VM until now, with its snapshots and its TPM.
-                        self.services.was_defined_on(vm, via);
+                        let runs_it = |node: &NodeRecord| node.unprotected.values().any(|it| it.name == vm.name());
+                        let host = self.membership.iter().find(|(_, node)| runs_it(node)).map_or(via, |(id, _)| id);
+                        self.services.was_defined_on(vm, host);
                     }
                 }
                 let words = format!("{by} changed the configuration");
@@ -147,6 +150,30 @@ impl State {
         self.fencing.review_switch_ons(&mut self.context, &switch_ons);
         self.find_victims(true);
         self.doubt_all_places();
+        self.membership.count_unmanaged(&self.context);
+        self.context.postpone_balance();
+        if let Some(old) = old
+            && self.context.has(Rule::DomainsActWhenSet)
+        {
+            self.follow_new_domains(&old);
+        }
+    }
+
+    /// A VM whose failover domain is new or changed migrates if that prefers another host. A service would have to stop, so it stays.
+    fn follow_new_domains(&mut self, old: &Validated) {
+        let (overview, Some(new)) = (self.overview(), self.context.cluster()) else { return };
+        let has_changed = |name: &ServiceName| {
+            let policies = old.policy(name).zip(new.policy(name));
+            policies.is_some_and(|(before, now)| domain_of(old, before) != domain_of(new, now))
+        };
+        let vms = self.services.iter().filter(|(name, record)| !name.is_tree() && !record.frozen && has_changed(name));
+        let better = vms.filter_map(|(name, record)| {
+            let at = record.destination()?;
+            Some((name.clone(), new.nodes.keys().copied().filter(|to| overview.is_better(name, at, *to)).collect()))
+        });
+        for (name, hosts) in better.collect::<Vec<_>>() {
+            self.services.note_better_hosts(&name, hosts);
+        }
     }
 
     /// Looks at all running services again, since the rules may have changed.

@@ -3,18 +3,22 @@
 
 use super::calendar::Calendar;
 use super::journal::Journal;
+use super::patch::PatchRun;
 use super::shutdown::Shutdown;
 use crate::mutant::{self, Mutant};
 use crate::placement::{Rules, permits};
 use belay_config::Validated;
-use belay_config::model::{Cluster, Node, Placement, Policy};
+use belay_config::model::{Balance, Cluster, Node, Placement, Policy};
 use belay_proto::control::Disarmed;
 use belay_proto::history::{EventId, HistoryEvent};
 
-use belay_proto::{Index, NodeId, Protocol, Rule, ServiceName, Timestamp};
+use belay_proto::{Index, NodeId, Protocol, Rule, ServiceName, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// So long after a change of the hosts or of the configuration, Belay does not balance by itself.
+const CALM_BEFORE_BALANCE: Span = Span::seconds(1800);
 
 /// See the module's description.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -48,6 +52,12 @@ pub(crate) struct Context {
     pub(crate) hosts_go_in_a_row: bool,
     #[serde(default, skip_serializing_if = "Calendar::is_default")]
     pub(crate) calendar: Calendar,
+    /// The present run of `belay patch`, or the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) patch: Option<PatchRun>,
+    /// When Belay next looks whether the load is even.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) balances_at: Option<Timestamp>,
     pub(crate) journal: Journal,
 }
 
@@ -65,6 +75,23 @@ impl Context {
     /// Whether the whole cluster shuts down, so that no service starts or moves.
     pub(crate) fn goes_down(&self) -> bool {
         self.shutdown.is_some() || self.hosts_go_in_a_row
+    }
+
+    /// The run of `belay patch` that has not ended.
+    pub(crate) fn patch_run(&self) -> Option<&PatchRun> {
+        self.patch.as_ref().filter(|run| !run.has_ended)
+    }
+
+    /// Whether Belay evens out the load by itself.
+    pub(crate) fn balances(&self) -> bool {
+        self.has(Rule::LoadIsBalanced) && self.cluster().is_some_and(|config| config.placement.balance == Balance::Auto)
+    }
+
+    /// A host or the configuration has changed.
+    pub(super) fn postpone_balance(&mut self) {
+        if self.balances() {
+            self.balances_at = self.balances_at.max(Some(self.time + CALM_BEFORE_BALANCE));
+        }
     }
 
     /// Begins the next entry.
@@ -163,6 +190,7 @@ belay_proto::since! {
     struct Context {
         FIRST: index, time, config_text, configured, locked, disarmed, journal;
         POWER: shutdown, hosts_shut_down, hosts_go_in_a_row, calendar;
+        V0_3: patch, balances_at;
         [skipped: protocol, config, rules]
     }
 }

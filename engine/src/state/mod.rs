@@ -21,6 +21,7 @@
 //! | [`requests`] | what administrators asked for, and the answers |
 //! | [`corosync`] | the `corosync.conf` of each host, and when corosync reads a new one |
 //! | [`shutdown`] | whether the whole cluster goes down |
+//! | [`patch`] | how far `belay patch` is |
 //! | [`calendar`] | how far wall clocks are from the clock of the cluster |
 //! | [`loss`] | how a state begins again after its loss |
 //! | [`trees`] | what a configuration, an upgrade or a host's end means for services with resources |
@@ -45,6 +46,7 @@ pub(crate) mod local_state;
 pub(crate) mod loss;
 pub mod membership;
 mod needless_tick;
+pub(crate) mod patch;
 mod protocol;
 pub(crate) mod renamed;
 mod renewal;
@@ -64,7 +66,7 @@ use crate::overview::Overview;
 use crate::plan;
 use belay_config::Validated;
 use belay_proto::control::{Disarmed, Verdict};
-use belay_proto::entry::{DomainName, Entry, Request, View, What};
+use belay_proto::entry::{Departure, DomainName, Entry, Request, View, What};
 use belay_proto::history::{EventKind, HistoryEvent, SubjectState};
 use belay_proto::ring::{Outlived, RoundId};
 use belay_proto::text::clean;
@@ -166,7 +168,7 @@ impl State {
             }
             What::Facts { kind, host, domains } => self.apply_facts(entry.from, kind, *host, domains),
             What::StorageHangs { kind, domains } => self.apply_storage_hangs(entry.from, kind, domains),
-            What::Unprotected { domains } => self.membership.note_unprotected(entry.from, domains),
+            What::Unprotected { domains } => self.membership.note_unprotected(&self.context, entry.from, domains),
             What::Uuids { vms } => renamed::note_uuids(&mut self.services, &self.definitions, entry.from, vms),
             What::Health(report) => {
                 self.membership.note_health(entry.from, report, |network| self.services.networks().is_used(network));
@@ -201,7 +203,7 @@ impl State {
                 watchdog::note_outdated(&self.context, &mut self.membership, entry.from, *asked)
             }
             What::WasReset { reason } => watchdog::note_reset(&mut self.context, entry.from, reason),
-            What::Leave { how } => self.membership.leaves(&mut self.context, entry.from, *how),
+            What::Leave { how } => self.apply_leave(entry.from, *how),
             What::RingRuns => self.membership.ring_runs(&mut self.context, entry.from, self.term),
             What::Silent { node, incarnation } => self.apply_silent(*node, *incarnation),
             What::VotesStored { changed } => self.apply_votes_stored(*changed),
@@ -245,6 +247,11 @@ impl State {
     #[must_use]
     pub fn wake_at_or_due(&self) -> Option<Timestamp> {
         plan::next_due(self).into_iter().chain(self.membership.missing_due(&self.context)).min()
+    }
+
+    /// A rehearsal shows what follows from one event, so its copy neither patches nor balances.
+    pub(crate) fn drop_planned_work(&mut self) {
+        (self.context.patch, self.context.balances_at) = (None, Some(Timestamp(u64::MAX)));
     }
 
     pub(crate) fn overview(&self) -> Overview<'_> {
@@ -299,6 +306,14 @@ impl State {
                     self.answer(id, Code::NoService, format!("there is no service {name}"));
                 }
             }
+        }
+    }
+
+    fn apply_leave(&mut self, host: NodeId, how: Departure) {
+        let is_new = self.node(host).is_some_and(|node| node.shutdown_began.is_none());
+        self.membership.leaves(&mut self.context, host, how);
+        if is_new && how == Departure::ShutDown && self.context.has(Rule::ShutdownsMigrateAnew) {
+            self.services.forget_failed_moves(host);
         }
     }
 

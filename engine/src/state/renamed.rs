@@ -36,9 +36,11 @@ pub(super) fn note_uuids(
     }
 }
 
-/// Takes the UUID of a VM from its definition.
+/// Takes the UUID of a VM from its definition, and whether it can migrate.
 pub(super) fn note_definition(services: &mut Services, vm: &ServiceName, text: &DefinitionText) {
-    if let Some(uuid) = uuid_in(text) {
+    let Ok(definition) = VmDefinition::read(text) else { return };
+    services.note_bound(vm, definition.is_bound_to_host());
+    if let Some(uuid) = definition.uuid {
         services.note_uuid(vm, uuid);
     }
 }
@@ -47,7 +49,7 @@ impl<'a> Overview<'a> {
     /// The hosts on which a VM runs under another name, with that name.
     pub(crate) fn renamed(self, record: &'a ServiceRecord) -> impl Iterator<Item = (NodeId, &'a str)> {
         let found = record.uuid.iter().flat_map(move |uuid| {
-            self.membership.iter().filter_map(move |(id, node)| Some((id, node.unprotected.get(uuid)?.as_str())))
+            self.membership.iter().filter_map(move |(id, node)| Some((id, node.unprotected.get(uuid)?.name.as_str())))
         });
         // A report can be older than the configuration.
         found.filter(move |(_, domain)| !ServiceName::vm(domain).is_ok_and(|vm| self.context.policy(&vm).is_some()))

@@ -1,6 +1,8 @@
 //! Derives the work of one host from the state.
 
-use super::{Assigned, AssignedTree, Assignments, CheckOrder, ServiceList, ServiceWork, Trees, Work, WorkKind};
+use super::{
+    Assigned, AssignedTree, Assignments, CheckOrder, Migrations, ServiceList, ServiceWork, Trees, Work, WorkKind,
+};
 use super::{fencing, vms};
 use crate::life::{Phase, Task};
 use crate::mutant::{self, Mutant};
@@ -43,6 +45,9 @@ impl State {
         let trees = Trees::of(self, committed);
         changed |= trees != assignments.trees;
         assignments.trees = trees;
+        let migrations = Migrations::of(self.overview(), me);
+        changed |= migrations != assignments.migrations;
+        assignments.migrations = migrations;
         changed |= assign_unprotected(self, me, assignments);
         changed |= order_check(self, me, &mut assignments.check);
         changed |= fencing::order_devices(self.fencing(), self.overview(), me, &mut assignments.devices);

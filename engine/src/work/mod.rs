@@ -6,6 +6,7 @@ mod corosync;
 mod fencing;
 mod guests;
 mod list;
+mod migrations;
 mod trees;
 mod vms;
 
@@ -13,6 +14,7 @@ pub(crate) use assign::{inventory_wanted, work_of};
 pub use corosync::CorosyncWork;
 pub use guests::AssignedGuest;
 pub use list::ServiceList;
+pub use migrations::{Migrations, Outgoing};
 pub use trees::{AssignedTree, Trees};
 
 use belay_config::Validated;
@@ -244,6 +246,8 @@ pub struct Assignments {
     pub services: ServiceList,
     /// Set if some are trees of resources.
     pub trees: Option<Trees>,
+    /// The limits of the migrations from this host.
+    pub migrations: Migrations,
     /// Changes when the host should send new inventories: once in each quorate term that contains this host.
     pub inventory_wanted: Option<u64>,
     /// Whether the state knows the sizes that this host reported. If not, the host must report them again.

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // The tests' own tools stop a test that cannot go on.
 
 mod affinity;
+mod balance;
 mod cluster;
 mod depend;
 mod domains;

@@ -113,7 +113,16 @@ fn with_the_uuid(name: &str) -> DefinitionText {
 }
 
 fn runs_as_shop(cluster: &mut Cluster, on: NodeId) {
-    cluster.apply(on, What::Unprotected { domains: BTreeMap::from([(UUID.to_owned(), "shop".to_owned())]).into() });
+    cluster.apply(
+        on,
+        What::Unprotected {
+            domains: BTreeMap::from([(
+                UUID.to_owned(),
+                belay_proto::UnmanagedVm { name: "shop".to_owned(), size: None },
+            )])
+            .into(),
+        },
+    );
 }
 
 /// Replaces a part of the configuration.

@@ -249,6 +249,8 @@ Configuration {
         "Make a key on one host, and copy `/etc/corosync/authkey` to the others with `scp -p`."
     AuthkeyDiffers "authkey-differs" "Hosts have different keys" []
         "Copy `/etc/corosync/authkey` as the alarm says, with `scp -p`."
+    PatchPaused "patch-paused" "belay patch has paused" ["belay patch --resume", "belay patch --skip", "belay patch --abort"]
+        "No further host is touched. Correct the cause that the alarm names, and [say how the run goes on](patch.md#if-it-pauses)."
     RenewalFailed "renewal-failed" "The renewal of secrets did not finish" ["belay renew"]
         "Old secrets may still count. Correct the cause that the alarm names, and \
          [renew them](replace-host.md#a-host-that-you-no-longer-trust) again."

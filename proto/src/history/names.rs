@@ -182,6 +182,9 @@ V0_3 {
         RemainsEndedWithHost "remains-ended-with-host" Notice
             "The resources that a failed stop had left ended with their host."
         MigrationCancelled "migration-cancelled" Warning "Belay cancels a migration."
+        MigrationSwitched "migration-switched" Notice "The memory of a VM has reached the target. The text has the guest's pause."
+        Balances "balances" Notice "A VM migrates to even out the load."
+        StopsForPatch "stops-for-patch" Notice "A VM that cannot migrate is shut down for `belay patch --restart-vms`."
         MigrationFailed "migration-failed" Error "A migration failed."
         RecoveryDecided "recovery-decided" Notice "The recovery policy says what follows from a failure."
         Killed "killed" Warning "A VM was switched off, because its guest did not shut down."
@@ -245,6 +248,10 @@ V0_3 {
         SecretsRenewed "secrets-renewed" Notice "All hosts have new secrets."
         RenewalRequested "renewal-requested" Notice "An administrator asked for new secrets."
         RenewalFailed "renewal-failed" Error "A host could not take the new secrets."
+        PatchRequested "patch-requested" Notice "An administrator began, resumed or ended `belay patch`, or skipped a host."
+        PatchStep "patch-step" Notice "`belay patch` begins a step for a host."
+        PatchPaused "patch-paused" Error "`belay patch` has paused, and waits for an administrator."
+        PatchEnded "patch-ended" Notice "`belay patch` has ended."
         DisabledByUpgrade "disabled-by-upgrade" Warning "A service that the former version ignored is disabled."
     }
     Guard {

@@ -2,7 +2,7 @@ use super::*;
 
 /// Scripts, alerts and stores have these names. Add each new one, and never change one.
 const NAMES: &str = "
-    adopted agent-output answers-after-off armed avoids-host back-from-split config-changed config-ignored
+    adopted agent-output answers-after-off armed avoids-host back-from-split balances config-changed config-ignored
     config-in-force confirmed-off copy-found copy-gone corosync-conf-in-use corosync-conf-not-read
     corosync-conf-not-written corosync-conf-taken-over corosync-stopped daemon-answers daemon-left daemon-lost
     date-adjusted decision-refused definition-differs definition-in-force definition-kept definition-reverted
@@ -12,18 +12,18 @@ const NAMES: &str = "
     host-excluded host-fenced host-gives-up host-healthy host-joined host-leaves host-left host-left-out host-lost
     host-may-be-back host-stays host-stays-off host-trusted host-unhealthy hosts-power-off hypervisor-answers
     hypervisor-restarts hypervisor-silent killed left-with-locks links-down links-up lock-manager-waits locked
-    lost-host-is-on lost-host-removed lost-in-migration makes-room may-be-cut-off migrated migrating
-    migration-cancelled migration-failed missing mode-changed moved-away name-changed no-fence-method
-    no-host-could-start nothing-to-stop panicked panicked-and-restarted partly-switched-on paused powered-off
-    protocol-in-force quorate rebooted recovery-decided relocates remains-ended-with-host remains-gone renewal-failed
-    renewal-requested request-refused requested requested-fencing-failed reset-by-watchdog resource-failed
-    resource-in-the-way resource-released resources-changed resources-not-changed restart-paused runs-in-part
-    runs-normally runs-twice runs-whole saved secrets-renewed service-added service-removed shutdown-over
-    shutdown-requested snapshots-refused start-failed start-waits started starting state-cannot-follow state-lost
-    stays stays-failed stop-failed stopped stopped-for-restart stopping stops-before-dependency stops-for-shutdown
-    storage-answers storage-hangs store-not-writable store-writable switch-on-failed switch-on-given-up
-    switch-on-requested switched-on switching-on tap-put-back troubled undo-failed unfenced unfencing unfencing-failed
-    unfencing-requested unfrozen unlocked watchdog-armed wrong-fence-device";
+    lost-host-is-on lost-host-removed lost-in-migration makes-room may-be-cut-off migrated migrating migration-cancelled
+    migration-failed migration-switched missing mode-changed moved-away name-changed no-fence-method no-host-could-start
+    nothing-to-stop panicked panicked-and-restarted partly-switched-on patch-ended patch-paused patch-requested
+    patch-step paused powered-off protocol-in-force quorate rebooted recovery-decided relocates remains-ended-with-host
+    remains-gone renewal-failed renewal-requested request-refused requested requested-fencing-failed reset-by-watchdog
+    resource-failed resource-in-the-way resource-released resources-changed resources-not-changed restart-paused
+    runs-in-part runs-normally runs-twice runs-whole saved secrets-renewed service-added service-removed shutdown-over
+    shutdown-requested snapshots-refused start-failed start-waits started starting state-cannot-follow state-lost stays
+    stays-failed stop-failed stopped stopped-for-restart stopping stops-before-dependency stops-for-patch
+    stops-for-shutdown storage-answers storage-hangs store-not-writable store-writable switch-on-failed
+    switch-on-given-up switch-on-requested switched-on switching-on tap-put-back troubled undo-failed unfenced unfencing
+    unfencing-failed unfencing-requested unfrozen unlocked watchdog-armed wrong-fence-device";
 
 #[test]
 fn no_name_changes_and_none_is_there_twice() {

@@ -4,6 +4,7 @@
 //! processes that the program leaves behind, even if they keep its output open.
 
 mod child;
+mod folders;
 mod pipes;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 pub use child::end_with_this_thread;
+pub use folders::in_folders;
 
 /// How many bytes a program may print, unless the caller says otherwise.
 const OUTPUT_MAX: usize = 16 << 20;

@@ -55,6 +55,8 @@ fn status() -> Status {
         agent_output: Vec::new(),
         memory_mib: Some(64_000),
         used_mib: 4096,
+        needed_for_quorum: false,
+        unmanaged_vms: Vec::new(),
     };
     let service = |name: &str| ServiceStatus {
         name: name.parse().unwrap(),
@@ -73,6 +75,8 @@ fn status() -> Status {
         copies: Vec::new(),
         guarded: None,
         paused: false,
+        home: None,
+        migration: None,
     };
     Status {
         cluster: "c".into(),
@@ -94,5 +98,7 @@ fn status() -> Status {
         alarms: Vec::new(),
         alarm_details: Vec::new(),
         rights: belay_proto::control::Rights::default(),
+        balance: None,
+        patch: None,
     }
 }

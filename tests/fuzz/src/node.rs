@@ -127,6 +127,7 @@ impl Fed {
                     | Action::GiveUp
                     | Action::Reboot
                     | Action::WatchHealth(_)
+                    | Action::Patch
                     | Action::RestartHypervisor
                     | Action::KeepWatchdog { .. }
                     | Action::LeaveRing

@@ -12,6 +12,7 @@ mod hangs;
 mod host_health;
 mod hosts;
 mod lab_network;
+mod migrations;
 mod new_user;
 mod planned;
 mod real_cluster;
@@ -39,6 +40,7 @@ fn main() -> ExitCode {
         real_cluster::tests(),
         new_user::tests(),
         hangs::tests(),
+        migrations::tests(),
         standstill::tests(),
         watchdog::tests(),
         lab_network::tests(),

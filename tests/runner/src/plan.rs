@@ -33,6 +33,7 @@ const WITH_MESSAGES: &str = "--message-format=json-render-diagnostics";
 const NEEDS: &[(&str, &[&str])] = &[
     ("lab/changes/belayd is upgraded", &[NEXT]),
     ("lab/linux_guests/", &[LINUX_GUEST]),
+    ("lab/patch/", &[LINUX_GUEST]),
     ("lab/upgrade/", &[RELEASE, LINUX_GUEST]),
     ("lab/calls", &[RELEASE]),
     ("lab/interfaces/", &[RELEASE]),

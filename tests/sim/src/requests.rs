@@ -27,6 +27,7 @@ impl Sim {
             }
             self.facts.proven_off(*node);
         }
+        self.patching.was_asked |= matches!(request, Request::Cluster(ClusterRequest::Patch(_)));
         self.facts.new_request_about(request.service());
         let cluster_time_ms = self.daemon(host).map_or(0, |daemon| daemon.node.state().time().0);
         let asked =

@@ -234,9 +234,12 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
         sim.heal();
         sim.end_modes();
         let holds = sim.settle(CONVERGES_WITHIN_MS) && sim.stays_converged(STAYS_CONVERGED_MS);
-        let has_maintenance = Extra::draw(seed, &options.cut).0.contains(&Extra::Maintenance);
-        if holds && (!has_maintenance || sim.live_with_maintenance()) {
+        let has = |extra| Extra::draw(seed, &options.cut).0.contains(&extra);
+        if holds && (!has(Extra::Maintenance) || sim.live_with_maintenance()) {
             sim.repeat_an_answered_request();
+            if has(Extra::Patch) {
+                sim.live_with_patch();
+            }
         }
     }
     let excused = sim.facts.violation.take_if(|(invariant, _)| invariant == KNOWN_FAULT).is_some();

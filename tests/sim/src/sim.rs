@@ -20,6 +20,7 @@ use crate::world::fence_executor::{FenceExecutor, FenceExecutorEvent};
 use crate::world::host_health::{HostHealth, Sensors};
 use crate::world::hypervisor::{Hypervisor, HypervisorEvent};
 use crate::world::local_state::LocalState;
+use crate::world::patch::Patching;
 use crate::world::resource_agent::ResourceAgentEvent;
 use crate::world::resource_executor::{ResourceExecutor, ResourceExecutorEvent};
 use crate::world::resources::Resources;
@@ -71,6 +72,7 @@ pub(crate) enum HostEvent {
     ShutDown,
     /// The operating system ends.
     Halt,
+    PatchUnit,
     Hypervisor(HypervisorEvent),
     /// For the process of the resource agent before which so many have ended.
     ResourceAgent {
@@ -235,6 +237,7 @@ pub struct Sim {
     pub(crate) definitions: Definitions,
     pub(crate) virsh_migrations: Vec<VirshMigration>,
     pub(crate) local_state: LocalState,
+    pub(crate) patching: Patching,
 }
 
 impl Sim {
@@ -304,6 +307,7 @@ impl Sim {
             definitions: Definitions::default(),
             virsh_migrations: Vec::new(),
             local_state: LocalState::default(),
+            patching: Patching::default(),
         }
     }
 
@@ -399,6 +403,7 @@ impl Sim {
                     HostEvent::ShutDown => {
                         self.shut_down(host, (self.chaos.is_some() || self.after_faults).then_some(20_000))
                     }
+                    HostEvent::PatchUnit => self.patch_unit_runs(host),
                     HostEvent::Halt => self.halt(host),
                     HostEvent::Hypervisor(event) => self.hypervisor_event(host, event),
                     HostEvent::ResourceAgent { ends, what } => self.resource_agent_event(host, ends, what),

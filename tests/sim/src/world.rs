@@ -11,6 +11,7 @@ pub(crate) mod hypervisor;
 pub(crate) mod local_state;
 pub(crate) mod migration;
 pub(crate) mod network;
+pub(crate) mod patch;
 pub(crate) mod resource_agent;
 pub(crate) mod resource_executor;
 pub(crate) mod resource_orders;

@@ -23,12 +23,33 @@ pub(crate) struct Context {
     pub(crate) link: Arc<Link>,
     pub(crate) lister: DomainLister,
     pub(crate) vitals: VitalsReader,
+    /// The last migration of each domain, while it has a limit.
+    pub(crate) bandwidths: Mutex<BTreeMap<String, Bandwidth>>,
     /// The reason if this hypervisor cannot migrate domains.
     pub(crate) cannot_migrate: Option<&'static str>,
     /// Whether the hypervisor is the one that systemd starts.
     pub(crate) is_system: bool,
     pub(crate) paths: Paths,
     pub(crate) servers: Attempts,
+}
+
+/// The limits of a migration, in MiB/s.
+#[derive(Clone, Copy)]
+pub(crate) struct Bandwidth {
+    /// For all migrations together.
+    pub(super) of_all: u64,
+    /// The one that the domain had before, from `virsh migrate-setspeed`.
+    pub(super) own: u64,
+    /// How many migrations share the first.
+    pub(super) shared_by: u32,
+}
+
+impl Bandwidth {
+    pub(super) fn limit(self) -> u64 {
+        // libvirt takes 0 for no limit.
+        let share = (self.of_all / u64::from(self.shared_by.max(1))).max(1);
+        if self.own == 0 { share } else { share.min(self.own) }
+    }
 }
 
 /// What lasts from one reading of the signs of life to the next.

@@ -1,17 +1,20 @@
-//! `migrate` and `cancel_migration`: libvirt's own peer-to-peer migration, which continues without this agent.
+//! `migrate`, `steer_migration` and `cancel_migration`: libvirt's own peer-to-peer migration, which continues without this agent.
 //!
 //! The answer is libvirt's result. The daemon must list the domains at both ends to learn where the domain runs.
 
-use super::context::{Context, Session};
+use super::context::{Bandwidth, Context, Session};
 use super::faults::failed;
 use super::standstill::wake;
 use super::{definition, needs, restore_metadata};
 use crate::dispatcher::OpenCall;
 use crate::link::keep_alive;
 use crate::native;
+use crate::threads::lock;
+use crate::uplink::Uplink;
 use belay_config::definition::{VmDefinition, with_accepted_firmware};
 use belay_proto::agent::{Answer, Fault, FaultKind};
 use belay_proto::local_state::Carried;
+use belay_proto::migration::Route;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +22,10 @@ use virt::connect::Connect;
 use virt::domain::{Domain, MigrateParameters};
 use virt::error::ErrorNumber;
 
+/// libvirt sends the event with the guest's pause before it answers the call.
+const EVENT_WITHIN: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
 pub(super) struct Target<'a> {
     pub(super) to: &'a str,
     pub(super) live: bool,
@@ -27,6 +34,7 @@ pub(super) struct Target<'a> {
     pub(super) tls_name: Option<&'a str>,
     /// Those that the cluster has.
     pub(super) snapshots: Option<&'a Carried>,
+    pub(super) route: Option<&'a Route>,
 }
 
 pub(super) fn migrate(
@@ -47,7 +55,17 @@ pub(super) fn migrate(
     wake(open_call, &active, name)?;
     let process = context.domains.emulator(name, &active.uuid).map(|emulator| emulator.process);
     prepare_target(&session, name, &active.domain, target.to)?;
+    let uplink = Uplink::to(data_address(target).as_deref().unwrap_or(host_in(target.to)));
+    let bandwidth = bandwidth(&session, &active.domain, target, &uplink)?;
+    let parameters = MigrateParameters {
+        bandwidth: bandwidth.map(Bandwidth::limit),
+        parallel_connections: if target.tunnelled { None } else { uplink.connections() },
+        ..parameters(target)
+    };
     let mut flags = flags(target);
+    if parameters.parallel_connections.is_some() {
+        flags |= virt_sys::VIR_MIGRATE_PARALLEL;
+    }
     if session.ask("reading the domain", |_| active.domain.is_persistent())? {
         flags |= virt_sys::VIR_MIGRATE_PERSIST_DEST | virt_sys::VIR_MIGRATE_UNDEFINE_SOURCE;
     }
@@ -58,9 +76,18 @@ pub(super) fn migrate(
     if let Some(known) = target.snapshots {
         restore_metadata::forget_snapshots(&session, name, &active.domain, known)?;
     }
+    let listen = || target.route.and_then(|_| native::Completion::listen(session.connection.connect(), &active.domain));
+    let completion = open_call.in_libvirt("listening for the end of the migration", listen)?;
     context.domains.migrating(&active.uuid, true);
     let result = open_call.in_libvirt("migrating the domain", || {
-        active.domain.migrate_to_uri3(Some(target.to), parameters(target), flags)
+        lock(&context.bandwidths).extend(bandwidth.map(|it| (name.to_owned(), it)));
+        let result = active.domain.migrate_to_uri3(Some(target.to), parameters, flags);
+        lock(&context.bandwidths).remove(name);
+        if let (Err(_), Some(bandwidth)) = (&result, bandwidth) {
+            // A `steer` that came just after the end would limit the next migration too.
+            let _ = active.domain.migrate_set_max_speed(bandwidth.own, 0);
+        }
+        result
     });
     let Ok(Ok(())) = result else {
         context.domains.migrating(&active.uuid, false);
@@ -69,7 +96,45 @@ pub(super) fn migrate(
     if process.is_some() && !context.domains.wait_gone(&active.uuid, process.as_deref(), Duration::from_secs(5)) {
         return Err(failed(format!("libvirt has moved {name}, but its process still runs here; check both hosts")));
     }
-    Ok(Answer::Migrated)
+    let pause = completion.and_then(|completion| completion.pause_ms(EVENT_WITHIN));
+    Ok(pause.map_or(Answer::Migrated, |pause_ms| Answer::Switched { pause_ms }))
+}
+
+fn bandwidth(
+    session: &Session<'_>,
+    domain: &Domain,
+    target: &Target<'_>,
+    uplink: &Uplink,
+) -> Result<Option<Bandwidth>, Fault> {
+    let Some(route) = target.route else { return Ok(None) };
+    let of_link = || uplink.limit_beside(&Uplink::to(route.only_ring.as_ref()?));
+    let Some(of_all) = route.bandwidth_mib.or_else(of_link) else { return Ok(None) };
+    let own = session.ask("reading the limit of migrations", |_| domain.migrate_max_speed(0))?;
+    Ok(Some(Bandwidth { of_all, own, shared_by: route.shared_by }))
+}
+
+pub(super) fn steer(
+    context: &Context,
+    open_call: &Arc<OpenCall>,
+    name: &str,
+    pause_ms: Option<u64>,
+    shared_by: u32,
+) -> Result<Answer, Fault> {
+    let session = context.session(open_call)?;
+    session.ask("steering the migration", |connect| {
+        let domain = connect.lookup_domain_by_name(name)?;
+        // libvirt takes back a pause at the end of a migration, but not one that was set outside of it.
+        let Some(transfer) = native::transfer(&domain)? else { return Ok(Answer::Transfers(None)) };
+        if let Some(pause_ms) = pause_ms {
+            domain.migrate_set_max_downtime(pause_ms, 0)?;
+        }
+        let outdated = lock(&context.bandwidths).get(name).copied().filter(|it| it.shared_by != shared_by);
+        if let Some(outdated) = outdated {
+            domain.migrate_set_max_speed(Bandwidth { shared_by, ..outdated }.limit(), 0)?;
+            lock(&context.bandwidths).entry(name.to_owned()).and_modify(|it| it.shared_by = shared_by);
+        }
+        Ok(Answer::Transfers(Some(transfer)))
+    })
 }
 
 /// Makes the domain's networks and pools ready at the target.
@@ -107,7 +172,7 @@ fn flags(target: &Target<'_>) -> u32 {
     // After an I/O error during the migration, the guest stays here.
     let mut flags = virt_sys::VIR_MIGRATE_PEER2PEER | virt_sys::VIR_MIGRATE_ABORT_ON_ERROR;
     if target.live {
-        flags |= virt_sys::VIR_MIGRATE_LIVE;
+        flags |= virt_sys::VIR_MIGRATE_LIVE | virt_sys::VIR_MIGRATE_AUTO_CONVERGE;
     }
     if target.tunnelled {
         flags |= virt_sys::VIR_MIGRATE_TUNNELLED;
@@ -122,17 +187,30 @@ fn flags(target: &Target<'_>) -> u32 {
 
 /// By default the target names itself, and this host may not know that name. If the administrator gave an address, the
 /// data goes there too.
+fn data_address(target: &Target<'_>) -> Option<String> {
+    match target.route.and_then(|route| route.address.as_ref()) {
+        _ if target.tunnelled => None,
+        Some(address) if address.contains(':') => Some(format!("[{address}]")),
+        Some(address) => Some(address.clone()),
+        None => address_in(target.to).map(str::to_owned),
+    }
+}
+
 fn parameters(target: &Target<'_>) -> MigrateParameters {
-    let uri = if target.tunnelled { None } else { address_in(target.to).map(|host| format!("tcp://{host}")) };
+    let uri = data_address(target).map(|host| format!("tcp://{host}"));
     MigrateParameters { uri, tls_destination: target.tls_name.map(str::to_owned), ..MigrateParameters::default() }
 }
 
 /// The address in a URI, as it is written there. None if the URI has a name.
 pub(super) fn address_in(uri: &str) -> Option<&str> {
+    Some(host_in(uri)).filter(|host| host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok())
+}
+
+fn host_in(uri: &str) -> &str {
     let place = uri.split_once("://").map_or("", |(_, rest)| rest.split('/').next().unwrap_or_default());
     let host = place.rsplit('@').next().unwrap_or_default();
     let host = if host.starts_with('[') { host.split_inclusive(']').next() } else { host.split(':').next() };
-    host.filter(|host| host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok())
+    host.unwrap_or_default()
 }
 
 pub(super) fn cancel(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
@@ -164,28 +242,24 @@ mod tests {
     #[test]
     fn encrypted_memory_never_uses_the_connection_that_carries_answers() {
         let both = virt_sys::VIR_MIGRATE_TLS | virt_sys::VIR_MIGRATE_PARALLEL;
-        let flags =
-            |tls_name| flags(&Target { to: "", live: true, tunnelled: false, tls_name, snapshots: None }) & both;
+        let flags = |tls_name| flags(&Target { tls_name, ..Target::default() }) & both;
         assert_eq!((flags(Some("node2")), flags(None)), (both, 0));
     }
 
     #[test]
     fn the_data_goes_to_the_address_that_the_uri_names() {
-        let uri = |to| parameters(&Target { to, live: true, tunnelled: false, tls_name: None, snapshots: None }).uri;
+        let uri = |to| parameters(&Target { to, ..Target::default() }).uri;
         assert_eq!(uri("qemu+tls://192.0.2.12/system").as_deref(), Some("tcp://192.0.2.12"));
         assert_eq!(uri("qemu+ssh://root@192.0.2.12:2222/system").as_deref(), Some("tcp://192.0.2.12"));
         assert_eq!(uri("qemu+tls://[2001:db8::12]:16514/system").as_deref(), Some("tcp://[2001:db8::12]"));
         assert_eq!(uri("qemu+tls://node2/system"), None);
-        assert_eq!(
-            parameters(&Target {
-                to: "qemu+tls://192.0.2.12/system",
-                live: true,
-                tunnelled: true,
-                tls_name: None,
-                snapshots: None
-            })
-            .uri,
-            None
-        );
+    }
+
+    #[test]
+    fn the_address_for_migrations_comes_first_and_a_tunnel_has_none() {
+        let (to, route) =
+            ("qemu+tls://192.0.2.12/system", Route { address: Some("2001:db8::2".into()), ..Route::default() });
+        let uri = |tunnelled| parameters(&Target { to, tunnelled, route: Some(&route), ..Target::default() }).uri;
+        assert_eq!((uri(false).as_deref(), uri(true)), (Some("tcp://[2001:db8::2]"), None));
     }
 }

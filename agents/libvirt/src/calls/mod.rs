@@ -36,10 +36,20 @@ pub(crate) fn carry_out(context: &Context, what: &CallKind, open_call: &Arc<Open
         CallKind::AskGuestAgent { name } => guest::ask_agent(context, open_call, name),
         CallKind::Screenshot { name, folder } => guest::screenshot(context, open_call, name, folder),
         CallKind::StatusProgram { name, command } => guest::status_program(open_call, name, command),
-        CallKind::Migrate { name, to, live, tunnelled, tls_name, snapshots } => {
+        CallKind::Migrate { name, to, live, tunnelled, tls_name, snapshots, route } => {
             let (live, tunnelled, snapshots) = (*live, *tunnelled, snapshots.as_ref());
-            let target = migrate::Target { to, live, tunnelled, tls_name: tls_name.as_deref(), snapshots };
+            let target = migrate::Target {
+                to,
+                live,
+                tunnelled,
+                tls_name: tls_name.as_deref(),
+                snapshots,
+                route: route.as_ref(),
+            };
             migrate::migrate(context, open_call, name, &target)
+        }
+        CallKind::SteerMigration { name, pause_ms, shared_by } => {
+            migrate::steer(context, open_call, name, *pause_ms, *shared_by)
         }
         CallKind::CancelMigration { name } => migrate::cancel(context, open_call, name),
         CallKind::PutBack { name, carried } => restore_metadata::restore(context, open_call, name, carried),

@@ -353,6 +353,7 @@ fn a_migrated_guest_is_not_reported_dead_and_a_failed_migration_leaves_it_runnin
             tunnelled,
             tls_name: None,
             snapshots: None,
+            route: None,
         };
         let nowhere = format!("qemu+unix:///system?socket={}/nowhere", hypervisor.dir().display());
         assert_eq!(source.call(move_to(nowhere)).expect_err("there is no libvirtd").kind, FaultKind::Failed);

@@ -172,6 +172,7 @@ fn a_domain_with_a_snapshot_migrates_when_the_cluster_knows_the_snapshot() {
             tunnelled: false,
             tls_name: None,
             snapshots,
+            route: None,
         })
     };
     let refused = migrate(None).expect_err("libvirt refuses it");

@@ -136,6 +136,7 @@ fn a_call_that_the_hypervisor_lacks_is_unsupported() {
         tunnelled: false,
         tls_name: None,
         snapshots: None,
+        route: None,
     };
     assert_eq!(agent.call(migrate).expect_err("a fake migration").kind, FaultKind::Unsupported);
     let cancel = CallKind::CancelMigration { name: "test".into() };

@@ -46,8 +46,15 @@ fn an_embedded_hypervisor_refuses_to_migrate() {
     let mut agent = hypervisor.agent();
     let pid = agent.start_domain("web1", &hypervisor.definition("web1", Guest::Idle));
     let to = "qemu+tcp://elsewhere/system".to_owned();
-    let migrate =
-        CallKind::Migrate { name: "web1".into(), to, live: true, tunnelled: false, tls_name: None, snapshots: None };
+    let migrate = CallKind::Migrate {
+        name: "web1".into(),
+        to,
+        live: true,
+        tunnelled: false,
+        tls_name: None,
+        snapshots: None,
+        route: None,
+    };
     assert_eq!(agent.call(migrate).expect_err("not in an embedded one").kind, FaultKind::Unsupported);
     assert_eq!(agent.list()[0].pid, Some(pid), "it stays where it runs");
 }

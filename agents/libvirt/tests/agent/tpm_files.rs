@@ -54,7 +54,8 @@ fn a_failed_migration_leaves_a_shared_tpm_alone() {
     agent.start_domain("web1", &with_tpm(&hypervisor, "").replace("</devices>", serial));
 
     let (name, to) = ("web1".into(), there.uri());
-    let migrate = CallKind::Migrate { name, to, live: true, tunnelled: false, tls_name: None, snapshots: None };
+    let migrate =
+        CallKind::Migrate { name, to, live: true, tunnelled: false, tls_name: None, snapshots: None, route: None };
     let fault = agent.call(migrate).expect_err("it fails");
     assert!(fault.message.contains("only-here"), "{fault}");
     assert!(shared.join(uuid("web1")).join("tpm2/tpm2-00.permall").exists(), "the TPM is gone");

@@ -62,6 +62,8 @@ fn status_of(state: &State, me: u32, events: &[HistoryEvent]) -> Status {
         forecast: None,
         alarms: alarms.iter().map(|alarm| alarm.text.clone()).collect(),
         alarm_details: alarms,
+        balance: None,
+        patch: None,
     }
 }
 

@@ -12,7 +12,7 @@ use clap::ArgMatches;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Parses a request that is written as a `belay` command.
-pub(super) type ParseRequest = fn(&str, &Status) -> Result<belay_proto::Request, Failure>;
+pub(super) type ParseRequest = fn(&str, &Status, &State) -> Result<belay_proto::Request, Failure>;
 
 /// One step, as written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +58,9 @@ impl Step {
                 let node = node(&name)?;
                 (SimulatedEvent::Join(node), format!("{} joins", state.node_name(node)))
             }
-            Self::Request(words) => (SimulatedEvent::Request(parse(&words, &status)?), format!("Request: {words}")),
+            Self::Request(words) => {
+                (SimulatedEvent::Request(parse(&words, &status, state)?), format!("Request: {words}"))
+            }
             Self::Set(setting) => {
                 let text = changed(state, &setting)?;
                 let title = format!("Setting: {setting}{}", findings(&text, state));
@@ -131,6 +133,8 @@ fn status_of(state: &State) -> Status {
         alarms: Vec::new(),
         alarm_details: Vec::new(),
         rights: belay_proto::control::Rights::default(),
+        balance: None,
+        patch: None,
     }
 }
 

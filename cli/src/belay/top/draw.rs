@@ -1,7 +1,6 @@
 //! Draws the view. The smallest terminal that shows everything has 80 columns and 24 lines.
 
 use super::view::{Popup, View};
-use crate::shared::forecast;
 use crate::shared::names::short_names;
 use crate::shared::tables::{
     Paint, age, alarm_paint, event_paint, member_notes, running, runs_with_trouble, service_notes, service_paint,
@@ -9,6 +8,7 @@ use crate::shared::tables::{
 };
 use crate::shared::times::{clock, rough};
 use crate::shared::warning;
+use crate::shared::{forecast, planned};
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus};
 use belay_proto::history::{EventName, HistoryEvent};
 use belay_proto::text::command as line;
@@ -100,8 +100,7 @@ fn head(view: &View, now: Timestamp, width: u16) -> Vec<Line<'static>> {
     let is_bad = alarms.iter().any(|alarm| alarm.critical) || status.services.iter().any(|it| it.serving().is_fault());
     let mut lines =
         vec![if old || !status.quorate || is_bad { title.white().on_red() } else { title.black().on_green() }];
-    if let Some(forecast) = &status.forecast {
-        let text = forecast::line(status, forecast);
+    for text in status.forecast.iter().map(|forecast| forecast::line(status, forecast)).chain(planned::line(status)) {
         lines.push(Line::from(format!(" {}", cut(&text, width.into()))).style(style(Paint::Attention)));
     }
     let mut warn =

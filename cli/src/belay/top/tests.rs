@@ -31,6 +31,8 @@ fn member(id: u32, state: MemberState, detail: &str) -> MemberStatus {
         agent_output: Vec::new(),
         memory_mib: Some(64_000),
         used_mib: if id == 1 { 36_864 } else { 28_672 },
+        needed_for_quorum: false,
+        unmanaged_vms: Vec::new(),
     }
 }
 
@@ -59,6 +61,8 @@ fn service(number: u32) -> ServiceStatus {
         epoch: OwnershipEpoch(1),
         waiting: (11..14).contains(&number).then(|| "no host has enough memory".to_owned()),
         copies: Vec::new(),
+        home: None,
+        migration: None,
     }
 }
 
@@ -87,6 +91,8 @@ fn view() -> View {
         alarms: vec![NOT_FENCED.to_owned()],
         alarm_details: vec![AlarmKind::HostNotFenced.alarm(NOT_FENCED).on(["node3.example.com"])],
         rights: belay_proto::control::Rights::default(),
+        balance: None,
+        patch: None,
     };
     let event = |part, severity, text: &str| HistoryEvent {
         id: EventId { index: Index(5), part },

@@ -1,12 +1,15 @@
 //! `belay vm add` and `belay vm define`: give the cluster the definition of a VM.
 
 use super::definition::Vm;
+use super::other_host::{Domain, host_of_unmanaged};
 use super::validation;
+use crate::shared::client::status_at;
 use crate::shared::config::change::{self, Approval, Change, Definitions, InForce, Outcome};
 use crate::shared::config::edits::Setting;
 use crate::shared::config::findings::read;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::call;
+use crate::shared::names::member_name;
 use crate::shared::request::run_for_cluster;
 use belay_config::definition::VmDefinition;
 use belay_config::edit::Edit;
@@ -37,7 +40,13 @@ pub(super) fn run(
     if on_shared_storage {
         return change::make(socket, InForce::ask(socket)?.edited(&edits)?, approval, console);
     }
-    let domain: DomainDefinition = match (domain(socket, name), file) {
+    let status = status_at(socket)?;
+    let elsewhere = host_of_unmanaged(&status, name)?.filter(|host| *host != status.node);
+    let found = match elsewhere {
+        Some(host) => Domain::on(host, vm, socket, &status)?.definition(),
+        None => domain(socket, name),
+    };
+    let domain: DomainDefinition = match (found, file) {
         (Ok(domain), _) => domain,
         // The file is enough.
         (Err(_), Some(_)) => DomainDefinition::default(),
@@ -55,12 +64,13 @@ pub(super) fn run(
         );
         return Err(Failure::of(text));
     }
-    let definition = change::Definition { text, runs_here: domain.running.is_some() };
+    let definition = change::Definition { text, runs_on: elsewhere.or(domain.running.as_ref().map(|_| status.node)) };
     let definitions = Definitions::from([(vm.clone(), definition)]);
     let change = Change { definitions, ..InForce::ask(socket)?.edited(&edits)? };
     let outcome = change::make(socket, change, approval, console)?;
     if outcome == Outcome::InForce {
-        console.print(&what_happens(name, &domain, keeps_defined))?;
+        let host = elsewhere.map_or("this host".to_owned(), |host| member_name(&status, host));
+        console.print(&what_happens(name, &host, &domain, keeps_defined))?;
     }
     Ok(outcome)
 }
@@ -98,14 +108,13 @@ fn from_file(socket: &Path, name: &str, file: &Path, console: &mut Console) -> R
     Ok(text.into())
 }
 
-fn what_happens(name: &str, domain: &DomainDefinition, keeps_defined: bool) -> String {
+fn what_happens(name: &str, host: &str, domain: &DomainDefinition, keeps_defined: bool) -> String {
     let typed = word(name);
     let mut text = format!("The cluster keeps the definition of {name} now. See it with: belay vm show {typed}\n");
     if domain.running.is_some() {
-        text += &format!("{name} keeps running on this host, and Belay manages it.\n");
+        text += &format!("{name} keeps running on {host}, and Belay manages it.\n");
         if domain.persistent.is_none() {
-            text +=
-                &format!("Its <cpu> lists the features of this host's CPU. Correct it with: belay vm edit {typed}\n");
+            text += &format!("Its <cpu> lists the features of {host}'s CPU. Correct it with: belay vm edit {typed}\n");
         }
     }
     if !keeps_defined && domain.persistent.is_some() {

@@ -50,7 +50,7 @@ impl Vm<'_> {
     ) -> Result<u8, Failure> {
         let none = |setting: &str| (setting.to_owned(), String::new());
         let edits = set(&Subject::Vm(self.vm.name().to_owned()), vec![none("path"), none("xmlfile")]);
-        let definitions = Definitions::from([(self.vm.clone(), change::Definition { text, runs_here: false })]);
+        let definitions = Definitions::from([(self.vm.clone(), change::Definition { text, runs_on: None })]);
         let change = Change { definitions, ..InForce::ask(self.socket)?.edited(&edits)? };
         change::make(self.socket, change, approval, console).map(Outcome::status)
     }

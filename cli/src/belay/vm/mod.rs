@@ -4,6 +4,7 @@ mod add;
 mod definition;
 mod disk;
 mod options;
+mod other_host;
 mod permit;
 mod rename;
 mod validation;
@@ -35,6 +36,7 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
             }
             Ok(outcome.status())
         }
+        VmCommand::Console { name, screen } => other_host::console(socket, &vm(&name, socket)?, screen, console),
         VmCommand::Set { name, settings, approval } => {
             make(socket, &set(&Subject::Vm(bare(&name, socket)), settings), approval, console)
         }
@@ -96,6 +98,8 @@ fn list(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let (_, now) = ask(socket, console)?;
     let vms = now.services.iter().filter(|service| service.name.kind() == ServiceName::VM);
     let vms: Vec<&ServiceStatus> = vms.collect();
-    console.print_result(&vms, |vms, console| tables::services(vms, &now, false, console))?;
+    console.print_result(&vms, |vms, console| {
+        tables::services(vms, &now, false, console) + &tables::unmanaged_vms(&now, false)
+    })?;
     Ok(0)
 }

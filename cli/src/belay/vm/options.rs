@@ -13,10 +13,26 @@ pub(crate) enum VmCommand {
     /// List the VMs with their states and hosts, problems first
     #[command(after_help = "Example:\n  belay vm list")]
     List,
+    /// Open the serial console of a VM on any host, or show the address of its screen
+    #[command(after_help = "\
+Ctrl-] ends the serial console. If the VM has none, the command shows the
+address of its screen.
+
+Examples:
+  belay vm console web1
+  belay vm console web1 --screen")]
+    Console {
+        /// The VM; it need not be protected
+        name: String,
+        /// Show the address of its screen
+        #[arg(long)]
+        screen: bool,
+    },
     /// Protect a VM
     #[command(after_help = "\
-The cluster takes the VM's definition from libvirt on this host, and starts the VM
-on any host with it. A running VM keeps running.
+The cluster takes the VM's definition from libvirt on the host that runs it, or
+else on this one, and starts the VM on any host with it. A running VM keeps
+running.
 
 Examples:
   belay vm add web2

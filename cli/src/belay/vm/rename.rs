@@ -31,7 +31,7 @@ pub(super) fn run(old: &Vm<'_>, new: &ServiceName, approval: Approval, console: 
     }
     // Another administrator may have enabled it meanwhile.
     refuse(old, console)?;
-    let definitions = Definitions::from([(new.clone(), change::Definition { text: text.into(), runs_here: false })]);
+    let definitions = Definitions::from([(new.clone(), change::Definition { text: text.into(), runs_on: None })]);
     change::make_quietly(old.socket, Change { definitions, ..change }, console)?;
     console.print(&format!("{} is {new} now. To start it: belay enable {}\n", old.vm, word(new.as_str())))?;
     service_check::tell_after_add(old.socket, new, console);

@@ -102,6 +102,7 @@ fn places(reply: &WhyReply, status: &Status) -> String {
             },
             "" => match &host.lacks {
                 Some(lacks) => format!("only if there is no other: {lacks}"),
+                None if host.preferred => "it could run here, and its failover domain prefers that".to_owned(),
                 None => "it could run here".to_owned(),
             },
             obstacle => format!("no: {obstacle}"),

@@ -111,6 +111,8 @@ impl Ring {
             agent_output: Vec::new(),
             memory_mib: None,
             used_mib: 0,
+            needed_for_quorum: false,
+            unmanaged_vms: Vec::new(),
         };
         Status {
             cluster: conf.name.clone(),
@@ -133,6 +135,8 @@ impl Ring {
             alarms: Vec::new(),
             alarm_details: Vec::new(),
             rights: belay_proto::control::Rights::default(),
+            balance: None,
+            patch: None,
         }
     }
 }

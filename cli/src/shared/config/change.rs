@@ -15,7 +15,7 @@ use belay_engine::node::too_large;
 use belay_proto::control::Status;
 use belay_proto::entry::ClusterRequest;
 use belay_proto::text::word;
-use belay_proto::{Code, DefinitionText, Protocol, Rule, ServiceName};
+use belay_proto::{Code, DefinitionText, NodeId, Protocol, Rule, ServiceName};
 use clap::Args;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -52,8 +52,8 @@ pub(crate) type Definitions = BTreeMap<ServiceName, Definition>;
 /// The definition that the cluster takes of a VM.
 pub(crate) struct Definition {
     pub(crate) text: DefinitionText,
-    /// Whether the VM runs on this host now, so that the cluster does not start it.
-    pub(crate) runs_here: bool,
+    /// Where the VM runs now, so that the cluster does not start it.
+    pub(crate) runs_on: Option<NodeId>,
 }
 
 impl Change {
@@ -202,8 +202,8 @@ pub(crate) fn make_checked(
     console.print(&difference(Named(&before, &old), Named(&after, &text), console.colour))?;
     console.print(&of_services(&old, &text, protocol))?;
     if status.quorate {
-        let running = definitions.iter().filter(|(_, definition)| definition.runs_here).map(|(vm, _)| vm);
-        console.print_plain(&simulation::configure(socket, &text, running, status.node)?)?;
+        let running = definitions.iter().filter_map(|(vm, definition)| Some((vm, definition.runs_on?)));
+        console.print_plain(&simulation::configure(socket, &text, running)?)?;
     }
     if let Some((file, _)) = other_edit {
         console

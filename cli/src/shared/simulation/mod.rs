@@ -43,15 +43,14 @@ pub(crate) fn live(socket: &Path, out: &mut String) -> Result<Rehearsal, Failure
 }
 
 /// Plays a new configuration on a copy of the running cluster, and describes the effects. The cluster finds the VMs in
-/// `running` on `node`.
+/// `running` on their hosts.
 pub(crate) fn configure<'a>(
     socket: &Path,
     text: &str,
-    running: impl Iterator<Item = &'a ServiceName>,
-    node: NodeId,
+    running: impl Iterator<Item = (&'a ServiceName, NodeId)>,
 ) -> Result<String, Failure> {
     let mut rehearsal = live(socket, &mut String::new())?;
-    running.for_each(|vm| rehearsal.runs(vm.clone(), node));
+    running.for_each(|(vm, node)| rehearsal.runs(vm.clone(), node));
     let (before, already) = (rehearsal.places(), rehearsal.without_a_place());
     let played = rehearsal.play(&SimulatedEvent::Configure(text.to_owned())).map_err(Failure::of)?;
     let mut without_place = rehearsal.without_a_place();

@@ -5,7 +5,7 @@ mod tests;
 
 use super::{Board, spawn};
 use belay_proto::health::{Level, Source};
-use belay_system::program::Program;
+use belay_system::program::{Program, in_folders};
 use belay_system::secrets::Secrets;
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,8 +21,6 @@ const LIMIT: Duration = Duration::from_secs(30);
 const PAUSE_AFTER_LIMIT: Duration = Duration::from_secs(600);
 const OUTPUT_MAX: usize = 64 << 10;
 const TEXT_MAX: usize = 200;
-/// Editors and package managers leave such copies.
-const COPIES: [&str; 6] = ["~", ".bak", ".orig", ".dpkg-", ".rpm", ".ucf-"];
 
 type Found = Option<(Level, String)>;
 
@@ -71,19 +69,10 @@ pub(super) fn watch(folders: Vec<PathBuf>, board: Board) {
 }
 
 fn list(folders: &[PathBuf]) -> BTreeMap<String, File> {
-    let mut files = BTreeMap::new();
-    for entry in folders.iter().flat_map(fs::read_dir).flatten().flatten() {
-        let (name, path) = (printable(&entry.file_name().to_string_lossy()), entry.path());
-        if name.starts_with('.') || COPIES.iter().any(|mark| name.contains(mark)) {
-            continue;
-        }
-        match fs::metadata(&path) {
-            Ok(file) if !file.is_file() || file.mode() & 0o111 == 0 => files.remove(&name),
-            // A broken link becomes an alarm.
-            file => files.insert(name, File { path, changed: file.map_or((0, 0), |it| (it.ctime(), it.ctime_nsec())) }),
-        };
-    }
-    files
+    let file = |path| File { changed: fs::metadata(&path).map_or((0, 0), |it| (it.ctime(), it.ctime_nsec())), path };
+    let mut files = in_folders(folders);
+    files.retain(|_, path| !fs::metadata(path).is_ok_and(|it| it.mode() & 0o111 == 0));
+    files.into_iter().map(|(name, path)| (printable(&name), file(path))).collect()
 }
 
 fn run(path: &Path, limit: Duration) -> Found {

@@ -18,7 +18,11 @@ pub(in crate::vm) fn of(order: &CheckOrder) -> Vec<OtherHost> {
     let other = |node: &Node| {
         let (name, address) = (node.name.clone(), corosync::address(node).to_owned());
         let to = Target { name: name.clone(), address: address.clone() };
-        let target = |vm: &&Vm| MigrationTarget { uri: target_uri(vm, &to), tunnelled: vm.tunnelled };
+        let target = |vm: &&Vm| MigrationTarget {
+            uri: target_uri(vm, &to),
+            tunnelled: vm.tunnelled,
+            address: node.migration_address_for(vm),
+        };
         // Most VMs have the same.
         let migration: BTreeSet<MigrationTarget> = vms.iter().map(target).collect();
         OtherHost { node: node.id, name, address, migration: migration.into_iter().collect() }

@@ -7,6 +7,7 @@ use crate::vm::guests::{GuestWatch, Purpose};
 use crate::vm::monitor::DomainMonitor;
 use crate::vm::{Call, CallId, Question, Reply, Settings, VmAction};
 use belay_engine::mutant::{self, Mutant};
+use belay_engine::work::{Assignments, Outgoing};
 use belay_proto::ServiceName;
 use belay_proto::agent::{CallKind, Domain, DomainState};
 use belay_proto::entry::{GoneReason, Seen, What};
@@ -43,6 +44,9 @@ pub(in crate::vm) struct JobContext<'a> {
     pub(in crate::vm) out: &'a mut Vec<VmAction>,
     pub(in crate::vm) monitor: &'a mut DomainMonitor,
     pub(in crate::vm) guests: &'a GuestWatch,
+    pub(in crate::vm) assignments: &'a Assignments,
+    /// Since when the driver knows that this host shuts down.
+    pub(in crate::vm) shuts_down_since: Option<Moment>,
 }
 
 /// The calls without an answer.
@@ -82,6 +86,11 @@ impl JobState {
 
     pub(super) fn domain(&self) -> String {
         self.task.id.service.name().to_owned()
+    }
+
+    /// The present limits of the domain's migration.
+    pub(super) fn outgoing<'a>(&self, context: &JobContext<'a>) -> Option<&'a Outgoing> {
+        context.assignments.migrations.outgoing.get(&self.task.id.service)
     }
 
     /// Calls the agent, and waits for the answer.
@@ -149,8 +158,11 @@ impl JobState {
 
     /// Reports, before the job's outcome, that the guest stands still since a migration.
     pub(super) fn report_halted(&self, context: &mut JobContext<'_>) {
+        self.report(context, Seen::Gone { why: GoneReason::Halted });
+    }
+
+    pub(super) fn report(&self, context: &mut JobContext<'_>, seen: Seen) {
         let WorkId { service, epoch, .. } = self.task.id.clone();
-        let seen = Seen::Gone { why: GoneReason::Halted };
         context.out.push(VmAction::Report(What::Observation { service, epoch, seen }));
     }
 }

@@ -4,25 +4,33 @@
 use super::Target;
 use super::cancel_migration::MigrationCancel;
 use super::context::{JobContext, JobState, WAITING};
+use super::convergence::{Convergence, Hurry};
 use super::{DROPPED, Input, JobEnd, Wait, WorkStatus};
 use crate::Moment;
 use crate::vm::{CallId, Question, Reply, VmAction, unexpected_answer};
-use belay_config::model::{Migration, Vm};
+use belay_config::model::{Migration, Vm, libvirt_uri};
 use belay_engine::mutant::{self, Mutant};
+use belay_proto::Span;
 use belay_proto::agent::{Answer, CallKind, Fault};
-use belay_proto::entry::WorkOutcome;
+use belay_proto::entry::{Seen, WorkOutcome};
 use belay_proto::local_state::Part;
+use belay_proto::migration::Transfer;
 use std::time::Duration;
 
-/// The target of VMs whose configuration has no `migration_uri`.
-const DEFAULT_URI: &str = "qemu+ssh://%s/system";
+/// The deadline of the call. The job ends a migration earlier that makes no progress.
+const LONGEST: Duration = Duration::from_secs(24 * 3600);
+/// The guest stands still for all of that time.
+const LONGEST_WITHOUT_LIVE: Span = Span::seconds(600);
+const STEER_EVERY: Duration = Duration::from_secs(1);
+/// Each report is an entry, which all hosts write to their disks.
+const REPORT_EVERY: Duration = Duration::from_millis(4500);
 /// The pause between two attempts to cancel a migration.
 const CANCEL_EVERY: Duration = Duration::from_secs(5);
 
 /// The URI to migrate to.
 pub(in crate::vm) fn target_uri(vm: &Vm, to: &Target) -> String {
     let host = vm.migration_mapping.get(&to.name).unwrap_or(&to.address);
-    belay_config::without_password(vm.migration_uri.as_deref().unwrap_or(DEFAULT_URI)).replace("%s", host)
+    libvirt_uri(vm.migration_uri.as_deref(), host)
 }
 
 #[derive(Debug)]
@@ -30,28 +38,34 @@ pub(super) enum Migrate {
     WaitsForSlot,
     /// The job waits for an agent before it asks for quorum, so that the call follows the check at once.
     WaitsForAgent,
-    Migrates(MigrationCall),
+    Migrates(Box<MigrationCall>),
     /// The call failed, but a migration may go on: its agent may have died, or it began before this daemon started. The
     /// job cancels it, because a migration that is reported as ended must not continue.
     Cancels(MigrationCancel, String),
 }
 
-/// The migration call. The job cancels it after `migrate_timeout`, or when other work needs the domain. The call's own
-/// deadline is later, so that normally libvirt confirms the cancellation.
+/// The migration call. The job steers it, and cancels it for lack of progress, after `migrate_timeout`, or when other work needs the
+/// domain.
 #[derive(Debug)]
 pub(super) struct MigrationCall {
-    cancel_at: Moment,
-    /// The call that cancels, until it is answered.
+    convergence: Convergence,
+    /// The end of `migrate_timeout`, and its length.
+    limit: Option<(Moment, Span)>,
+    /// When the job steers or cancels it next.
+    due: Moment,
+    report_at: Moment,
+    /// The calls that steer and cancel it, until they are answered.
+    steering: Option<CallId>,
     cancelling: Option<CallId>,
-    /// Other work waits until this job ends.
-    superseded: bool,
+    /// Since when the job cancels it, and why.
+    cancelled: Option<(Moment, String)>,
 }
 
 impl Migrate {
-    /// When to cancel the migration next.
-    pub(super) fn cancel_at(&self) -> Option<Moment> {
+    /// When to steer or cancel the migration next.
+    pub(super) fn due(&self) -> Option<Moment> {
         match self {
-            Self::Migrates(call_state) => Some(call_state.cancel_at),
+            Self::Migrates(call_state) => Some(call_state.due),
             _ => None,
         }
     }
@@ -65,11 +79,18 @@ impl Migrate {
             }
             (Self::WaitsForSlot | Self::WaitsForAgent, _) => self.call_migrate(state, context),
             (Self::Migrates(_), Input::Reply(Reply::NotQuorate)) => Some(DROPPED),
-            (Self::Migrates(_), Input::Reply(reply)) => match migration_result(reply) {
-                Ok(()) => Some(migration_ended(true, String::new())),
+            (Self::Migrates(call_state), Input::Reply(reply)) => match migration_result(reply) {
+                Ok(pause) => {
+                    if let Some(pause) = pause {
+                        state.report(context, Seen::Switched { pause });
+                    }
+                    Some(migration_ended(true, String::new()))
+                }
                 Err(fault) if mutant::is(Mutant::FailedMigrationGoesOn) => Some(migration_ended(false, fault.message)),
                 Err(fault) => {
-                    *self = Self::Cancels(MigrationCancel::begin(state, context), fault.message);
+                    // libvirt says only that a client has cancelled it.
+                    let why = call_state.cancelled.take().map_or(fault.message, |(_, why)| why);
+                    *self = Self::Cancels(MigrationCancel::begin(state, context), why);
                     WAITING
                 }
             },
@@ -80,7 +101,9 @@ impl Migrate {
                 Some(DROPPED)
             }
             (Self::Migrates(call_state), Input::Wake) => {
-                call_state.wakes_on(state, context);
+                if let Some(why) = call_state.wakes(state, context) {
+                    *self = Self::Cancels(MigrationCancel::begin(state, context), why);
+                }
                 WAITING
             }
             (Self::Cancels(cancelling, reason), input) => {
@@ -96,7 +119,6 @@ impl Migrate {
         let Some(vm) = state.task.service.kind.vm() else {
             return Some(migration_ended(false, "only VMs can be migrated".to_owned()));
         };
-        let limit = Duration::from(state.task.service.policy.migrate_timeout);
         let what = CallKind::Migrate {
             name: state.domain(),
             to: target_uri(vm, &state.task.to),
@@ -105,26 +127,39 @@ impl Migrate {
             // A tunnel goes through libvirt's own connection.
             tls_name: (state.task.encrypted && !vm.tunnelled).then(|| state.task.to.name.clone()),
             snapshots: state.task.local_state.carried.get(&Part::Snapshots).cloned(),
+            route: Some(state.outgoing(context).map(|outgoing| outgoing.route.clone()).unwrap_or_default()),
         };
-        state.call_agent_with_quorum(context, what, limit + context.settings.slack);
-        *self = Self::Migrates(MigrationCall { cancel_at: context.now + limit, cancelling: None, superseded: false });
+        let now = context.now;
+        let limit = state
+            .task
+            .service
+            .policy
+            .migrate_timeout
+            .or((vm.migrate != Migration::Live).then_some(LONGEST_WITHOUT_LIVE));
+        *self = Self::Migrates(Box::new(MigrationCall {
+            convergence: Convergence::new(now, vm.max_pause),
+            limit: limit.map(|limit| (now + limit.into(), limit)),
+            due: now + STEER_EVERY,
+            report_at: now,
+            steering: None,
+            cancelling: None,
+            cancelled: None,
+        }));
+        state.call_agent_with_quorum(context, what, LONGEST);
         WAITING
     }
 
-    /// Handles the answer to a cancellation that was made during the migration call.
-    pub(super) fn cancel_answered(
-        &mut self,
-        state: &JobState,
-        context: &mut JobContext<'_>,
-        call: CallId,
-        reply: Reply,
-    ) {
+    /// Handles the answer to a call that was made during the migration call.
+    pub(super) fn answered(&mut self, state: &JobState, context: &mut JobContext<'_>, call: CallId, reply: Reply) {
         let Self::Migrates(call_state) = self else { return };
-        if call_state.cancelling != Some(call) {
-            return;
-        }
-        call_state.cancelling = None;
-        if let Err(fault) = reply.answer() {
+        if call_state.steering.take_if(|open| *open == call).is_some() {
+            // A failure shows as a lack of progress.
+            if let Ok(Answer::Transfers(Some(transfer))) = reply.answer() {
+                call_state.note(state, context, transfer);
+            }
+        } else if call_state.cancelling.take_if(|open| *open == call).is_some()
+            && let Err(fault) = reply.answer()
+        {
             let service = state.task.id.service.clone();
             let text = format!("the migration cannot be cancelled: {fault}");
             context.out.push(VmAction::Warn { service, text });
@@ -133,20 +168,49 @@ impl Migrate {
 }
 
 impl MigrationCall {
-    /// Handles a timer or a change of the work's status.
-    fn wakes_on(&mut self, state: &JobState, context: &mut JobContext<'_>) {
-        if state.status == WorkStatus::Superseded && !self.superseded {
-            self.superseded = true;
-            self.cancel_at = context.now;
+    fn note(&mut self, state: &JobState, context: &mut JobContext<'_>, transfer: Transfer) {
+        let hurry = context.shuts_down_since.zip(state.outgoing(context)).map(|(since, outgoing)| {
+            let time = Duration::from(outgoing.time_in_shutdown);
+            Hurry { until: since + time, reserve: time / 4 }
+        });
+        self.convergence.note(context.now, transfer, hurry);
+        if self.report_at <= context.now {
+            self.report_at = context.now + REPORT_EVERY;
+            state.report(context, Seen::Transfers(transfer));
         }
-        if self.cancel_at > context.now {
-            return;
+    }
+
+    fn reason_to_cancel(&self, state: &JobState, context: &JobContext<'_>) -> Option<String> {
+        let now = context.now;
+        match self.limit {
+            _ if state.status == WorkStatus::Superseded => Some("other work needs the VM".to_owned()),
+            Some((end, limit)) if end <= now => Some(format!("it has used up its time limit of {limit}")),
+            _ => self.convergence.failure(now, context.shuts_down_since.is_some()),
         }
-        self.cancel_at = context.now + CANCEL_EVERY;
-        if self.cancelling.is_none() {
-            let what = CallKind::CancelMigration { name: state.domain() };
-            self.cancelling = Some(state.call(context, Question::Agent(what), context.settings.list_within, false));
+    }
+
+    /// Handles a timer or a change of the work's status. Returns the reason for the cancellation if libvirt has not confirmed that
+    /// in time.
+    fn wakes(&mut self, state: &JobState, context: &mut JobContext<'_>) -> Option<String> {
+        let (now, name, within) = (context.now, state.domain(), context.settings.list_within);
+        if self.cancelled.is_none()
+            && let Some(why) = self.reason_to_cancel(state, context)
+        {
+            (self.cancelled, self.due) = (Some((now, why)), now);
         }
+        let (call, what, again) = match &self.cancelled {
+            _ if self.due > now => return None,
+            Some((since, why)) if *since + context.settings.slack <= now => return Some(why.clone()),
+            Some(_) => (&mut self.cancelling, CallKind::CancelMigration { name }, CANCEL_EVERY),
+            None => {
+                let pause_ms = self.convergence.pause().map(|pause| pause.0);
+                let shared_by = state.outgoing(context).map_or(1, |outgoing| outgoing.route.shared_by);
+                (&mut self.steering, CallKind::SteerMigration { name, pause_ms, shared_by }, STEER_EVERY)
+            }
+        };
+        call.get_or_insert_with(|| state.call(context, Question::Agent(what), within, false));
+        self.due = now + again;
+        None
     }
 }
 
@@ -154,9 +218,11 @@ fn migration_ended(ok: bool, reason: String) -> JobEnd {
     (Some(WorkOutcome::MigrateEnded { ok, reason }), None)
 }
 
-fn migration_result(reply: Reply) -> Result<(), Fault> {
+/// The guest's pause, if it is known.
+fn migration_result(reply: Reply) -> Result<Option<Span>, Fault> {
     match reply.answer()? {
-        Answer::Migrated => Ok(()),
+        Answer::Migrated => Ok(None),
+        Answer::Switched { pause_ms } => Ok(Some(Span(pause_ms))),
         other => Err(unexpected_answer(&other)),
     }
 }

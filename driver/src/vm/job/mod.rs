@@ -5,6 +5,7 @@
 
 mod cancel_migration;
 mod context;
+mod convergence;
 mod look;
 mod migrate;
 mod start;
@@ -221,11 +222,11 @@ impl Job {
             Wait::Pause(until) | Wait::Agent(until) => Some(until),
             Wait::Slot | Wait::Call(_) => None,
         };
-        let cancel = match &self.kind {
-            JobKind::Migrate(migrate) => migrate.cancel_at(),
+        let steering = match &self.kind {
+            JobKind::Migrate(migrate) => migrate.due(),
             _ => None,
         };
-        until.into_iter().chain(cancel).min()
+        until.into_iter().chain(steering).min()
     }
 
     /// Whether this cause ends the job's wait.
@@ -239,7 +240,7 @@ impl Job {
             Wait::Call(_) => match &self.kind {
                 JobKind::Migrate(migrate) => {
                     let superseded = cause == WakeCause::StatusChanged && self.state.status == WorkStatus::Superseded;
-                    superseded || migrate.cancel_at().is_some_and(over)
+                    superseded || migrate.due().is_some_and(over)
                 }
                 _ => false,
             },
@@ -252,7 +253,7 @@ impl Job {
             return self.step(context, Input::Reply(reply));
         }
         if let JobKind::Migrate(migrate) = &mut self.kind {
-            migrate.cancel_answered(&self.state, context, call, reply);
+            migrate.answered(&self.state, context, call, reply);
         }
         None
     }

@@ -8,14 +8,15 @@ use super::{DomainMonitor, Listing, managed, service_of};
 use crate::Moment;
 use belay_config::definition::VmDefinition;
 use belay_proto::ServiceName;
+use belay_proto::UnmanagedVm;
 use belay_proto::agent::AgentEvent;
 use belay_proto::entry::{DomainName, DomainsByUuid, What};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub(super) struct UuidReports {
-    /// By hypervisor and UUID: the name, and the logical clock when a list with the domain arrived last.
-    unprotected: BTreeMap<(String, String), (DomainName, u64)>,
+    /// By hypervisor and UUID: the domain, and the logical clock when a list with the domain arrived last.
+    unprotected: BTreeMap<(String, String), (UnmanagedVm, u64)>,
     /// What the cluster has of these, or gets with the last report.
     pub(super) told: DomainsByUuid,
     /// The UUIDs of VMs that are not reported yet. They wait for each other, because each report makes all hosts write files.
@@ -33,7 +34,10 @@ impl DomainMonitor {
         }
         for domain in list.domains.iter().filter(|domain| !domain.uuid.is_empty()) {
             let Some(vm) = service_of(&self.assignments, &self.settings.kind, &domain.name) else {
-                self.uuids.unprotected.insert((uri.to_owned(), domain.uuid.clone()), (domain.name.clone(), self.clock));
+                // A list without libvirt has no sizes.
+                let size = domain.size.or_else(|| self.uuids.told.get(&domain.uuid)?.size);
+                let vm = UnmanagedVm { name: domain.name.clone(), size };
+                self.uuids.unprotected.insert((uri.to_owned(), domain.uuid.clone()), (vm, self.clock));
                 continue;
             };
             let may_change = vm.mine && vm.definition.as_ref().is_none_or(|definition| definition.text.is_none());
@@ -51,7 +55,8 @@ impl DomainMonitor {
             return None;
         }
         let uuid = VmDefinition::read_of(vm.name(), text).ok()?.uuid?;
-        let mut domains = self.assignments.unprotected_elsewhere.iter().filter_map(|domains| domains.get(&uuid));
+        let mut domains =
+            self.assignments.unprotected_elsewhere.iter().filter_map(|domains| Some(&domains.get(&uuid)?.name));
         let renamed = domains.find(|name| service_of(&self.assignments, &self.settings.kind, name).is_none()).cloned();
         if is_new {
             self.uuids.found.insert(vm.clone(), uuid);
@@ -90,9 +95,9 @@ impl DomainMonitor {
         };
         let is_blind = self.hypervisors.iter().any(|(uri, hypervisor)| hypervisor.listed.is_none() && is_used(uri));
         let mut domains = if is_blind { BTreeMap::clone(&self.uuids.told) } else { BTreeMap::new() };
-        let seen = self.uuids.unprotected.iter().map(|((_, uuid), (name, _))| (uuid.clone(), name.clone()));
+        let seen = self.uuids.unprotected.iter().map(|((_, uuid), (vm, _))| (uuid.clone(), vm.clone()));
         // The list may be older than the configuration.
-        domains.extend(seen.filter(|(_, name)| service_of(assignments, &settings.kind, name).is_none()));
+        domains.extend(seen.filter(|(_, vm)| service_of(assignments, &settings.kind, &vm.name).is_none()));
         if domains != *self.uuids.told {
             self.uuids.told = domains.into();
             self.reports.push_back(What::Unprotected { domains: self.uuids.told.clone() });

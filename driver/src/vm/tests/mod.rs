@@ -59,7 +59,11 @@ impl Host {
                 VmAction::Report(What::Observation { service, seen, .. }) => {
                     self.reports.push(format!("{} {seen:?}", service.name()));
                 }
-                VmAction::Report(What::Unprotected { domains }) => self.reports.push(format!("{domains:?}")),
+                VmAction::Report(What::Unprotected { domains }) => {
+                    let names: std::collections::BTreeMap<_, _> =
+                        domains.iter().map(|(uuid, vm)| (uuid, &vm.name)).collect();
+                    self.reports.push(format!("{names:?}"));
+                }
                 VmAction::Report(_) | VmAction::EnsureAgent(_) | VmAction::Warn { .. } => {}
             }
         }
@@ -144,6 +148,7 @@ fn words(call: &Call) -> String {
             format!("migrate {name} without its snapshots")
         }
         Question::Agent(CallKind::Migrate { name, .. }) => format!("migrate {name}"),
+        Question::Agent(CallKind::SteerMigration { name, .. }) => format!("steer {name}"),
         Question::Agent(CallKind::CancelMigration { name }) => format!("cancel {name}"),
         Question::Agent(CallKind::Definition { name }) => format!("look at {name}"),
         Question::Agent(CallKind::Define { name, .. }) => format!("keep {name} defined"),

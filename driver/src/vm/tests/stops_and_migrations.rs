@@ -84,7 +84,17 @@ fn a_migration_that_cannot_be_cancelled_is_reported_after_a_time_limit() {
 }
 
 #[test]
-fn a_migration_is_cancelled_repeatedly_after_its_time_limit_or_when_other_work_waits() {
+fn a_migration_whose_call_hangs_ends_with_the_reason_for_its_cancellation() {
+    let mut host = Host::new();
+    host.list(vec![migration("web1", 1)]);
+    host.wait(seconds(150));
+    host.calls.drain(..3);
+    host.expect("cancel web1", ok(Answer::Cancelled));
+    assert!(host.reported()[0].contains("ok: false, reason: \"no memory was sent for 2m"));
+}
+
+#[test]
+fn a_migration_is_cancelled_repeatedly_without_progress_or_when_other_work_waits() {
     for superseded in [true, false] {
         let mut host = Host::new();
         host.list(vec![migration("web1", 1)]);
@@ -92,7 +102,8 @@ fn a_migration_is_cancelled_repeatedly_after_its_time_limit_or_when_other_work_w
         if superseded {
             host.list(vec![stop("web1", 2)]);
         } else {
-            host.wait(Duration::from(Policy::default().migrate_timeout));
+            host.wait(seconds(120));
+            host.expect("steer web1", fails(FaultKind::Deadline));
         }
         host.expect("cancel web1", fails(FaultKind::Failed));
         host.wait(seconds(4));

@@ -14,6 +14,7 @@ pub(super) mod heartbeat;
 mod hypervisor;
 mod lease;
 mod leaving;
+pub(super) mod patch;
 mod power_off;
 mod requests;
 mod ring_stop;
@@ -37,6 +38,7 @@ pub(super) struct Chores {
     pub(super) definitions: definitions::Definitions,
     pub(super) requests: requests::Requests,
     pub(super) lease: lease::Lease,
+    pub(super) patch: patch::Patch,
     pub(super) power_off: power_off::PowerOff,
     pub(super) cut_off: storage::CutOff,
     pub(super) health: health::Health,
@@ -58,6 +60,7 @@ impl Chores {
             definitions: Default::default(),
             requests: Default::default(),
             lease: Default::default(),
+            patch: Default::default(),
             power_off: Default::default(),
             cut_off: Default::default(),
             health: Default::default(),

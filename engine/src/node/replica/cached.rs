@@ -1,8 +1,10 @@
 //! The state, with what is derived from it and kept until it changes.
 
+use crate::placement::Threshold;
 use crate::state::State;
 use belay_proto::entry::Entry;
 use belay_proto::history::HistoryEvent;
+use belay_proto::migration::BalanceMove;
 use belay_proto::ring::Progress;
 use belay_proto::{Timestamp, hash};
 use std::cell::OnceCell;
@@ -25,6 +27,8 @@ struct Cache {
     uses_watchdogs: OnceCell<bool>,
     /// Acknowledgements are far more frequent than entries.
     next_tick: OnceCell<Option<Timestamp>>,
+    /// Any user may ask for the status again and again.
+    balance: OnceCell<Option<BalanceMove>>,
 }
 
 impl Deref for CachedState {
@@ -66,6 +70,10 @@ impl CachedState {
 
     pub(super) fn uses_watchdogs(&self) -> bool {
         *self.cache.uses_watchdogs.get_or_init(|| self.state.uses_watchdogs())
+    }
+
+    pub(super) fn balance_hint(&self) -> Option<BalanceMove> {
+        self.cache.balance.get_or_init(|| self.state.next_balance_move(Threshold::UNASKED, &|_| false)).clone()
     }
 
     pub(super) fn next_tick(&self) -> Option<Timestamp> {

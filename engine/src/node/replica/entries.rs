@@ -4,7 +4,7 @@ use super::sync::Stage;
 use super::{Observer, Replica, large};
 use crate::mutant::{self, Mutant};
 use crate::node::{Action, PersistRecord, Step};
-use belay_proto::entry::{Entry, What};
+use belay_proto::entry::{Entry, Seen, What};
 use belay_proto::ring::RingMessage;
 use belay_proto::{NodeId, Protocol, Rule};
 
@@ -35,9 +35,18 @@ impl Replica {
     /// Proposes what a driver reports, in a form that all members can read.
     pub(crate) fn report(&mut self, step: &mut Step, what: What) {
         let what = what.for_members_with(self.state.protocol().max(Protocol::FIRST));
-        if matches!(what, What::SignOfLife { .. } | What::TapPutBack(_) | What::Unprotected { .. } | What::Uuids { .. })
-            && !self.state.protocol().carries(&what)
-        {
+        if let What::Observation { seen: Seen::Transfers(_), .. } = what {
+            // The next report replaces one that is lost.
+            if self.quorate {
+                self.send(step, what);
+            }
+            return;
+        }
+        let is_optional = matches!(
+            what,
+            What::SignOfLife { .. } | What::TapPutBack(_) | What::Unprotected { .. } | What::Uuids { .. }
+        ) || matches!(what, What::Observation { seen: Seen::Switched { .. }, .. });
+        if is_optional && !self.state.protocol().carries(&what) {
             return;
         }
         if self.quorate || self.proposals.waits_for_quorum(&what) {

@@ -145,6 +145,11 @@ impl Replica {
         self.state.next_tick()
     }
 
+    /// The migration for which `belay balance` is worth it.
+    pub(super) fn balance_hint(&self) -> Option<belay_proto::migration::BalanceMove> {
+        self.state.balance_hint()
+    }
+
     /// The cluster's time.
     pub(super) fn time(&self, now: Now) -> Timestamp {
         self.clock.read(now)

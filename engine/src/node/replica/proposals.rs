@@ -146,6 +146,8 @@ fn is_about_power(request: &Request) -> bool {
     matches!(
         request,
         ClusterRequest::ShutDown {}
+            | ClusterRequest::Patch(_)
+            | ClusterRequest::SteerPatch { .. }
             | ClusterRequest::Fence { .. }
             | ClusterRequest::SwitchOn { .. }
             | ClusterRequest::AcknowledgeFence { .. }

@@ -2,8 +2,9 @@
 
 use crate::state::State;
 use crate::state::journal::event;
+use crate::state::patch::PatchChange;
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{Code, NodeId, RequestId};
+use belay_proto::{Code, NodeId, RequestId, Timestamp};
 use std::collections::BTreeSet;
 
 #[derive(Debug)]
@@ -12,6 +13,10 @@ pub(crate) enum ClusterOrder {
     Arm,
     /// All members check themselves and their VMs.
     BeginChecks,
+    /// Belay looks at the load again then.
+    BalanceAt(Timestamp),
+    /// The run of `belay patch` goes on, or pauses.
+    Patch(PatchChange),
     /// These hosts shut down, or have done so. If they go `in_a_row`, no service starts or moves.
     HostsGoDown { hosts: BTreeSet<NodeId>, in_a_row: bool },
     /// Members that joined during a shutdown go with the others.
@@ -28,6 +33,8 @@ pub(super) fn apply(state: &mut State, order: ClusterOrder, cause: Option<EventI
     let State { context, membership, requests, .. } = state;
     match order {
         ClusterOrder::Arm => state.arm_again("the disarmed time is over: the cluster is armed again"),
+        ClusterOrder::BalanceAt(time) => context.balances_at = Some(time),
+        ClusterOrder::Patch(change) => state.change_patch(change),
         ClusterOrder::BeginChecks => state.checks.begin(context),
         ClusterOrder::HostsGoDown { hosts, in_a_row } => {
             (context.hosts_shut_down, context.hosts_go_in_a_row) = (hosts, in_a_row);

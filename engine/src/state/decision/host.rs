@@ -156,7 +156,10 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
             let has_services = services.on(node).next().is_some();
             membership.begin_unfencing(context, node, (fencing.next_attempt(node), has_services), cause);
         }
-        HostOrder::Available(available) => membership.note_available(node, available),
+        HostOrder::Available(available) => {
+            context.postpone_balance();
+            membership.note_available(node, available);
+        }
         HostOrder::Health(change) => membership.change_health(context, node, change),
         HostOrder::Drain(drain) => {
             if let Some((id, code, reason)) = membership.note_drain(context, node, &drain, cause) {

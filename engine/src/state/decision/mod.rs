@@ -80,6 +80,11 @@ impl<'a> Draft<'a> {
                 self.has_waits = true;
                 false
             }
+            // The plan of `belay patch` reads why a VM stays.
+            Decision::Service(name, ServiceOrder::MoveLater { .. }) if self.state.context.patch_run().is_some() => {
+                self.service(name).is_some_and(|record| record.moves.retry_at.is_none())
+            }
+            Decision::Service(_, ServiceOrder::MoveWaits(_)) if self.state.context.patch_run().is_some() => true,
             // It changes what others wait for. A second pass for each of a thousand plain starts would be too slow.
             Decision::Service(_, ServiceOrder::Start { .. }) => self.has_waits,
             Decision::Service(

@@ -4,6 +4,7 @@ use crate::life::AfterStop;
 use crate::state::requests::Refusal;
 use crate::state::services::stored_waits::MoveWait;
 use crate::state::services::wait::CannotStart;
+use belay_proto::migration::BalanceMove;
 use belay_proto::{NodeId, ServiceName};
 use std::collections::BTreeSet;
 
@@ -34,6 +35,8 @@ pub(crate) enum ServiceOrder {
 
     /// Its host migrates it. If it `returns`, that host becomes its home.
     Move { from: NodeId, to: NodeId, returns: bool },
+    /// Its host migrates it to even out the load.
+    Balance(BalanceMove),
     /// Its host cancels its migration.
     CancelMove(CancelReason),
     /// Its source has kept it, and the target of its migration cannot answer.
@@ -84,6 +87,8 @@ pub(crate) enum StopReason {
     HostLeaves { host: NodeId, comes_back: bool },
     /// The whole cluster goes down.
     GoesDown,
+    /// It cannot migrate, and its host is patched.
+    Patch { host: NodeId },
     /// Its hard dependency is gone.
     Without(ServiceName),
     /// An administrator stops this service, which it depends on.

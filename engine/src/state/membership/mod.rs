@@ -10,6 +10,7 @@ pub mod health;
 pub mod mode;
 pub mod record;
 pub mod storage;
+mod unmanaged;
 
 use super::checks::HostCheck;
 use super::context::Context;
@@ -22,7 +23,7 @@ use super::hanging_storage::HangingStorage;
 use super::journal::node_event;
 use crate::mutant::{self, Mutant};
 
-use belay_proto::entry::{Departure, DomainsByUuid, Member, View};
+use belay_proto::entry::{Departure, Member, View};
 use belay_proto::history::{EventId, EventName};
 use belay_proto::ring::Outlived;
 use belay_proto::{
@@ -279,20 +280,6 @@ impl Membership {
     pub(super) fn note_hanging_storage(&mut self, node: NodeId, hanging: HangingStorage) {
         if let Some(record) = self.nodes.get_mut(&node) {
             record.hanging_storage = hanging;
-        }
-    }
-
-    /// A member says which domains it runs that Belay does not protect.
-    pub(super) fn note_unprotected(&mut self, node: NodeId, domains: &DomainsByUuid) {
-        if let Some(record) = self.nodes.get_mut(&node).filter(|record| record.in_view()) {
-            record.unprotected = domains.clone();
-        }
-    }
-
-    /// The domains of a host have ended with its boot.
-    pub(super) fn forget_unprotected(&mut self, node: NodeId) {
-        if let Some(record) = self.nodes.get_mut(&node) {
-            record.unprotected = DomainsByUuid::default();
         }
     }
 

@@ -8,8 +8,7 @@ use crate::state::journal::node_event;
 use belay_proto::history::{EventId, EventName};
 use belay_proto::{Code, NodeId, NodeMode, RequestId, Span};
 
-/// After this time without progress, a drain is reported as blocked. It is longer than the time limit of a migration
-/// (600 s), so that a slow migration does not count as blocked.
+/// After this time without progress, a drain is reported as blocked. Each report about a migration is progress.
 const DRAIN_TIMEOUT: Span = Span::seconds(900);
 
 impl Membership {
@@ -21,7 +20,7 @@ impl Membership {
         node: NodeId,
         mode: NodeMode,
         reason: &str,
-        request: &RequestId,
+        request: Option<&RequestId>,
         cause: EventId,
     ) {
         let Some(record) = self.nodes.get_mut(&node) else { return };
@@ -29,7 +28,7 @@ impl Membership {
         reason.clone_into(&mut record.mode_reason);
         record.mode_event = Some(cause);
         record.drain = (mode != NodeMode::Active).then(|| Drain {
-            request: Some(request.clone()),
+            request: request.cloned(),
             cause,
             deadline: context.time + DRAIN_TIMEOUT,
             empty: false,
@@ -52,6 +51,7 @@ impl Membership {
         state: &DrainState,
         cause: Option<EventId>,
     ) -> Option<(RequestId, Code, String)> {
+        let unmanaged = self.get(node)?.unmanaged_words(context);
         let (drain, name) = (self.drain_mut(node)?, context.node_name(node));
         drain.empty = matches!(state, DrainState::Empty);
         let (code, reason) = match state {
@@ -59,9 +59,17 @@ impl Membership {
             DrainState::UnderWay => return None,
             DrainState::Empty => {
                 drain.blocked = None;
-                let text = format!("{name} is empty: no VM is left there");
-                context.note(node_event(EventName::HostEmpty, node, text), cause);
-                (Code::Success, "no VM is left there".into())
+                if let Some(words) = unmanaged {
+                    context.note(
+                        node_event(EventName::DrainBlocked, node, format!("{name} cannot be emptied: {words}")),
+                        cause,
+                    );
+                    (Code::Warning, words)
+                } else {
+                    let text = format!("{name} is empty: no VM is left there");
+                    context.note(node_event(EventName::HostEmpty, node, text), cause);
+                    (Code::Success, "no VM is left there".into())
+                }
             }
             DrainState::Blocked(left) => {
                 let (words, count) = (left.words(), left.count());
@@ -70,7 +78,8 @@ impl Membership {
                     context.note(node_event(EventName::DrainBlocked, node, text), cause);
                 }
                 let stay = if count == 1 { "stays" } else { "stay" };
-                (Code::Warning, format!("{} {stay} there: {words}", left.kinds.counted()))
+                let unmanaged = unmanaged.map(|words| format!("; {words}")).unwrap_or_default();
+                (Code::Warning, format!("{} {stay} there: {words}{unmanaged}", left.kinds.counted()))
             }
         };
         Some((drain.request.take()?, code, reason))

@@ -15,7 +15,7 @@ use crate::state::hanging_storage::HangingStorage;
 use belay_proto::control::MemberState;
 use belay_proto::entry::{Departure, DomainsByUuid};
 use belay_proto::history::EventId;
-use belay_proto::{BootId, HostFacts, Incarnation, NodeMode, RequestId, ServiceName, Software, Timestamp};
+use belay_proto::{BootId, HostFacts, Incarnation, NodeMode, RequestId, ServiceName, Size, Software, Timestamp};
 pub use readiness::{Readiness, ReadyFor};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,6 +103,9 @@ pub struct NodeRecord {
     /// Its running domains that have the name of no VM. They count until it reports others, or is proven down.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unprotected: DomainsByUuid,
+    /// What they take together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmanaged_size: Option<Size>,
     /// Active, maintenance or standby.
     #[serde(default)]
     pub mode: NodeMode,
@@ -300,7 +303,7 @@ belay_proto::since! {
             running, left_behind, mode, mode_reason, mode_event, drain, facts, delays, check, devices, fenced, refused,
             last_event, available;
         SERVICES: evacuation, keeps_addresses;
-        V0_3: health, shutdown_began, unprotected, silent_since, hypervisor_restarted, spared_until;
+        V0_3: health, shutdown_began, unprotected, unmanaged_size, silent_since, hypervisor_restarted, spared_until;
     }
     struct Evacuation { SERVICES: service, until; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }

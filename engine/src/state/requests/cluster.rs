@@ -48,6 +48,14 @@ impl State {
             ClusterRequest::ShutDown {} => self.shut_down(id, by),
             ClusterRequest::CancelShutdown {} => self.cancel_shutdown(id, by),
             ClusterRequest::WriteCorosync {} => self.write_corosync(id, by),
+            ClusterRequest::CancelMigration { vm } => {
+                let answer = self.change(vm, |service| service.cancel_on_request(by));
+                let (code, reason) = answer.unwrap_or_else(|| (Code::NoService, format!("there is no service {vm}")));
+                self.answer(id, code, reason);
+            }
+            ClusterRequest::Patch(options) => self.begin_patch(id, by, options),
+            ClusterRequest::SteerPatch { choice, node } => self.steer_patch(id, by, *choice, *node),
+            ClusterRequest::ReportPatch { order, failure } => self.note_patch(id, via, *order, failure.as_deref()),
             ClusterRequest::Renew {} => self.renew(id, by),
             ClusterRequest::ReportRenewal { round, progress } => self.note_renewal(id, via, *round, progress),
         }

@@ -30,7 +30,7 @@ impl State {
             format!("{name} is {} by {by}{because}", mode.verb())
         };
         let cause = self.context.note(node_event(EventName::ModeChanged, node, text), None);
-        self.membership.set_mode(&self.context, node, mode, reason, id, cause);
+        self.membership.set_mode(&self.context, node, mode, reason, Some(id), cause);
         self.services.mode_changed(node, mode);
         if mode == NodeMode::Active {
             let back = self.services.iter().filter(|(_, record)| record.home == Some(node)).count();

@@ -77,6 +77,16 @@ impl Services {
         }
     }
 
+    /// A host begins to shut down, and would stop each VM whose migrations have failed or were cancelled.
+    pub(in crate::state) fn forget_failed_moves(&mut self, owner: NodeId) {
+        self.change_where(
+            |record| record.phase == Phase::Started { owner } && !record.moves.failed.is_empty(),
+            |record| {
+                record.moves = Moves { asked: record.moves.asked, follows: record.moves.follows, ..Moves::default() }
+            },
+        );
+    }
+
     /// The deliberate fault after a loss of power.
     pub(in crate::state) fn enable_all_if_mutant(&mut self) {
         if mutant::is(Mutant::DisabledForgottenInPowerLoss) {

@@ -8,7 +8,8 @@ use crate::state::journal::{Cause, event};
 use crate::state::membership::Membership;
 use belay_proto::history::EventName;
 use belay_proto::text::command;
-use belay_proto::{RequestId, ServiceName};
+use belay_proto::{NodeId, RequestId, ServiceName};
+use std::collections::BTreeSet;
 
 impl Services {
     /// Adds a service of the configuration, unless it has a record.
@@ -71,6 +72,11 @@ impl Services {
     /// The rules of placement may be others, so each service that has a host may break one.
     pub(in crate::state) fn rules_changed(&mut self) {
         self.change_each(|record| record.misplaced = record.phase.owner().is_some());
+    }
+
+    /// Its new failover domain prefers these hosts to the one that it has.
+    pub(in crate::state) fn note_better_hosts(&mut self, name: &ServiceName, hosts: BTreeSet<NodeId>) {
+        self.change(name, |record| record.failback_targets = hosts);
     }
 
     /// The cause of its failed starts may be gone.

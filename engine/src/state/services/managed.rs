@@ -92,6 +92,7 @@ impl ManagedService<'_> {
         record.trouble = None;
         record.guest.changes_phase(&record.phase, &phase);
         record.lost_end = None;
+        record.transfer = None;
         record.stop_again = StopAgain::default();
         record.resumes = false;
         if phase.owner().is_none() || matches!(phase, Phase::Migrating { .. }) {

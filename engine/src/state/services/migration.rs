@@ -10,10 +10,14 @@ use super::stored_waits::MoveWait;
 use crate::life::{Event, MigrationStage, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
-use crate::state::membership::record::Standing;
+use crate::state::membership::record::{NodeRecord, Standing};
 use belay_proto::entry::GoneReason;
 use belay_proto::history::EventName;
-use belay_proto::{Code, NodeId, Rule};
+use belay_proto::migration::Transfer;
+use belay_proto::{Code, NodeId, Rule, Span};
+
+/// A migration that an administrator has cancelled begins again after this time, if its reason still holds.
+const REST_AFTER_CANCEL: Span = Span::seconds(300);
 
 impl ManagedService<'_> {
     /// Tells the owner to migrate the service.
@@ -21,8 +25,54 @@ impl ManagedService<'_> {
         self.record.moves.asked = None;
         self.record.moves.waits = None;
         self.record.moves.given_up = false;
+        self.record.moves.cancelled = false;
+        self.note_move();
         self.membership.note_drain_progress(self.context, from);
         self.happens(&Event::ToMigrate { to }, cause);
+    }
+
+    /// Belay does not move it again soon only to even out the load.
+    pub(super) fn note_move(&mut self) {
+        self.record.moved = self.context.has(Rule::LoadIsBalanced).then_some(self.context.time);
+    }
+
+    pub(super) fn note_transfer(&mut self, transfer: Transfer) {
+        if let Phase::Migrating { from, stage: MigrationStage::Moving, .. } = self.record.phase {
+            self.record.transfer = Some((transfer, self.context.time));
+            self.membership.note_drain_progress(self.context, from);
+        }
+    }
+
+    pub(super) fn note_pause(&mut self, pause: Span) {
+        let Phase::Migrating { to, stage: MigrationStage::Moving, .. } = self.record.phase else { return };
+        let throttle = self.record.transfer.map_or(0, |(transfer, _)| transfer.throttle_percent);
+        let slowed = if throttle > 0 { format!("was slowed by {throttle} %, and ") } else { String::new() };
+        let text = format!("its memory has reached {}; the guest {slowed}stood still for {pause}", self.place(to));
+        self.note(EventName::MigrationSwitched, text, Cause::Before);
+    }
+
+    /// An administrator cancels its migration. Returns the answer.
+    pub(in crate::state) fn cancel_on_request(&mut self, by: &str) -> (Code, String) {
+        match self.record.phase {
+            Phase::Migrating { from, .. } if self.membership.get(from).is_some_and(NodeRecord::shuts_down) => {
+                (Code::Invalid, format!("{} shuts down, so the VM would be stopped", self.place(from)))
+            }
+            Phase::Migrating { stage: MigrationStage::Moving, .. } => {
+                let again =
+                    format!("Belay began it, and tries again in {REST_AFTER_CANCEL} if the VM still has to leave");
+                let reason = if self.record.request.is_some() { String::new() } else { again };
+                self.record.moves.cancelled = true;
+                self.cancel_move(&format!("{by} asked for that"), Cause::Before);
+                (Code::Success, reason)
+            }
+            Phase::Migrating { .. } => (Code::Success, "it was ending already".to_owned()),
+            _ if self.record.moves.asked.is_some() => {
+                self.record.moves.asked = None;
+                self.answer(Code::RunningOnOriginal, format!("{by} cancelled the migration before its turn"));
+                (Code::Success, "it had not begun".to_owned())
+            }
+            _ => (Code::Invalid, "it does not migrate".to_owned()),
+        }
     }
 
     /// The source cancels a migration before it looks at the service. The migration may complete all the same, so only the
@@ -134,6 +184,10 @@ impl ManagedService<'_> {
             self.record.moves = Moves::default();
         } else {
             self.record.moves.failed.insert(to);
+            if std::mem::take(&mut self.record.moves.cancelled) {
+                self.record.moves.failed.extend(self.membership.iter().map(|(id, _)| id));
+                self.record.moves.retry_at = Some(self.context.time + REST_AFTER_CANCEL);
+            }
             self.record.moves.failure = Some(format!("{}: {why}", self.place(to)));
             self.membership.note_drain_progress(self.context, from);
         }

@@ -5,6 +5,7 @@ use crate::life::{AfterStop, Event, Phase};
 use crate::mutant::{self, Mutant};
 use crate::overview::Turns;
 use crate::state::journal::Cause;
+use belay_proto::migration::BalanceMove;
 
 use crate::state::decision::{CancelReason, ServiceOrder, StopReason};
 use crate::state::services::extra_copies::{BESIDES_OWNER, CUT_OFF};
@@ -60,6 +61,7 @@ pub(in crate::state) fn apply(service: &mut ManagedService<'_>, order: ServiceOr
             record.home = record.home.or(returns.then_some(from));
             service.begin_move(from, to, cause);
         }
+        ServiceOrder::Balance(next) => balance(service, &next, cause),
         ServiceOrder::CancelMove(why) => cancel_move(service, why, cause),
         ServiceOrder::EndMoveAtSource => service.end_move_at_source(),
         ServiceOrder::MoveWaits(waits) => record.moves.waits = waits,
@@ -184,6 +186,14 @@ fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, caus
             }
             (EventName::StopsForShutdown, format!("is stopped: {GOES_DOWN}"))
         }
+        StopReason::Patch { host } => {
+            // It could not migrate back either.
+            record.home = None;
+            (
+                EventName::StopsForPatch,
+                format!("cannot migrate, and is stopped so that {} can be patched", service.place(host)),
+            )
+        }
         StopReason::Without(other) => {
             (EventName::DependencyGone, format!("is stopped, because {other}, which it depends on, is gone"))
         }
@@ -203,6 +213,17 @@ fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, caus
     };
     service.note(happened, text, cause);
     service.begin_stop(then);
+}
+
+fn balance(service: &mut ManagedService<'_>, next: &BalanceMove, cause: Cause) {
+    let (from, to) = (service.place(next.from), service.place(next.to));
+    let text = format!(
+        "moves to even out the load: {from} has {} %, and {to} has {} %",
+        next.from_load / 10,
+        next.to_load / 10
+    );
+    service.note(EventName::Balances, text, cause);
+    service.begin_move(next.from, next.to, Cause::Before);
 }
 
 fn cancel_move(service: &mut ManagedService<'_>, why: CancelReason, cause: Cause) {

@@ -12,9 +12,13 @@ use crate::state::fencing::proof::FencedProof;
 use crate::state::guard::tripped::Tripped;
 use belay_config::model::Policy;
 use belay_proto::history::{EventId, HistoryEvent};
+use belay_proto::migration::Transfer;
 use belay_proto::{DefinitionText, Index, NodeId, OwnershipEpoch, RequestId, Rule, Size, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// A migration without a time limit counts as stuck so long after its last report.
+const MIGRATION_IS_STUCK_AFTER: Span = Span::seconds(600);
 
 /// What Belay does about a copy on a host other than the owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +82,9 @@ pub struct Moves {
     /// Belay cancels the present migration, and its host has no time for another one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub given_up: bool,
+    /// An administrator has cancelled the present migration.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cancelled: bool,
 }
 
 /// One end of a migration that is proven to run nothing.
@@ -181,6 +188,15 @@ pub struct ServiceRecord {
     /// Its migrations.
     #[serde(default)]
     pub moves: Moves,
+    /// The last report about its present migration, and when that came.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<(Transfer, Timestamp)>,
+    /// When its last migration or relocation began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved: Option<Timestamp>,
+    /// Its definition has a device with which it probably cannot migrate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub bound: bool,
     /// Its owner resumes its guest instead of booting it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resumes: bool,
@@ -301,7 +317,10 @@ impl ServiceRecord {
         let within = match self.phase {
             Phase::Starting { .. } => policy.start_timeout,
             Phase::Stopping { .. } => policy.stop_timeout,
-            Phase::Migrating { stage: MigrationStage::Moving, .. } => policy.migrate_timeout,
+            Phase::Migrating { stage: MigrationStage::Moving, .. } => match (policy.migrate_timeout, self.transfer) {
+                (None, Some((_, reported))) => return Some(reported + MIGRATION_IS_STUCK_AFTER),
+                (limit, _) => limit.unwrap_or(MIGRATION_IS_STUCK_AFTER),
+            },
             Phase::Migrating { .. } => Span::ZERO,
             _ => return Some(self.tree.convalesces? + policy.start_timeout),
         };
@@ -317,7 +336,7 @@ impl ServiceRecord {
 belay_proto::since! {
     enum ExtraCopy { FIRST: AskingOwner, BeingStopped, Tolerated; }
     struct Search { FIRST: tried, prefer, avoid, rounds, retry_at, last_failure; ELECTORATE: failed_on, meets_at; }
-    struct Moves { FIRST: asked, follows, failed, failure, rounds, retry_at, waits; V0_3: given_up; }
+    struct Moves { FIRST: asked, follows, failed, failure, rounds, retry_at, waits; V0_3: given_up, cancelled; }
 
     struct LostEnd { FIRST: node, proof; }
     struct ServiceRecord {
@@ -327,6 +346,6 @@ belay_proto::since! {
         LOCAL_STATE: ran_on, by_hand_on, snapshots_on, saved_on, resumes;
         ELECTORATE: state_lost;
         SERVICES: tree;
-        V0_3: uuid, may_have_run_on, stop_again, guest;
+        V0_3: uuid, may_have_run_on, stop_again, guest, transfer, moved, bound;
     }
 }

@@ -231,6 +231,8 @@ impl ManagedService<'_> {
             Seen::IoError { detail } => self.show_trouble(from, Some(Trouble::IoError(detail.clone()))),
             Seen::Unknown { reason } => self.show_trouble(from, Some(Trouble::Unknown(reason.clone()))),
             Seen::Resumed => self.show_trouble(from, None),
+            Seen::Transfers(transfer) => self.note_transfer(*transfer),
+            Seen::Switched { pause } => self.note_pause(*pause),
             Seen::Rebooted => self.rebooted(from),
             Seen::Health { hang, screenshot } => self.note_health(from, *hang, screenshot.as_ref()),
         }

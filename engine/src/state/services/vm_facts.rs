@@ -17,6 +17,11 @@ impl Services {
         self.tell(vm);
     }
 
+    /// Its definition says whether it can migrate.
+    pub(in crate::state) fn note_bound(&mut self, vm: &ServiceName, bound: bool) {
+        self.change(vm, |record| record.bound = bound);
+    }
+
     /// A new definition replaces `former`. `is_in_use` says that no domain runs with an older one.
     pub(in crate::state) fn definition_changed(
         &mut self,

@@ -58,7 +58,9 @@ impl EntryGenerator<'_, '_> {
         if self.dice.once_in(2) {
             return What::Uuids { vms: ServiceName::vm(&self.domain()).map(|vm| (vm, uuid)).into_iter().collect() };
         }
-        let domains: BTreeMap<_, _> = (0..self.dice.below(2)).map(|_| (uuid.clone(), self.domain())).collect();
+        let size = self.dice.once_in(4).then_some(belay_proto::Size { memory_mib: u64::MAX, vcpus: u32::MAX });
+        let vm = belay_proto::UnmanagedVm { name: self.domain(), size };
+        let domains: BTreeMap<_, _> = (0..self.dice.below(2)).map(|_| (uuid.clone(), vm.clone())).collect();
         What::Unprotected { domains: domains.into() }
     }
 

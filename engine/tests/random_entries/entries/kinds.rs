@@ -3,7 +3,7 @@
 use belay_proto::entry::{FenceOutcome, Seen, What, WorkOutcome};
 
 /// All values that [`kind`] returns.
-pub(crate) const KINDS: [&str; 86] = [
+pub(crate) const KINDS: [&str; 91] = [
     "acknowledge fencing",
     "arm",
     "carried",
@@ -90,6 +90,11 @@ pub(crate) const KINDS: [&str; 86] = [
     "watchdog",
     "watchdog fired",
     "write corosync.conf",
+    "transfers",
+    "switched",
+    "cancel the migration of",
+    "patch",
+    "report on the patch run",
 ];
 
 /// The kind of an entry. A new kind does not compile until it is added here, and then to the generator.
@@ -112,6 +117,8 @@ pub(crate) fn kind(what: &What) -> &'static str {
         },
         What::Observation { seen, .. } => match seen {
             Seen::Gone { .. } => "gone",
+            Seen::Transfers(_) => "transfers",
+            Seen::Switched { .. } => "switched",
             Seen::Running => "running",
             Seen::Paused { .. } => "paused",
             Seen::Resumed => "resumed",

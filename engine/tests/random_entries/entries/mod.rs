@@ -15,6 +15,8 @@ use belay_proto::disks::{DiskFacts, KnownDisk};
 use belay_proto::entry::{Entry, FenceOutcome, GoneReason, Member, Seen, SignOfLife, View, What, WorkOutcome};
 use belay_proto::guest::{Doubt, Hang, Hung};
 use belay_proto::local_state::{Carried, Part};
+use belay_proto::migration::Transfer;
+use belay_proto::patch::{PatchChoice, PatchOptions, PatchOrder, PatchTask};
 use belay_proto::renewal::{Progress, RenewalStep};
 use belay_proto::ring::{RingId, RoundId};
 use belay_proto::{
@@ -108,7 +110,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             13 | 14 => (self.node(), self.view(state)),
             15 => (self.node(), self.config()),
             16 if self.dice.once_in(3) => (self.node(), self.local_state(state)),
-            16..=18 => (self.node(), self.request()),
+            16..=18 => (self.node(), self.request(state)),
             19 => (self.node(), self.outcome(state)),
             20 if self.dice.once_in(3) => (self.node(), self.found_definition(state)),
             20 if self.dice.once_in(3) => (self.node(), self.disks()),
@@ -305,12 +307,12 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         What::Config { text }
     }
 
-    fn request(&mut self) -> What {
+    fn request(&mut self, state: &State) -> What {
         let service = self.service();
         let node = self.node();
         let target = if self.dice.once_in(2) { Some(node) } else { None };
         let span = Span([60_000, 0, u64::MAX][self.dice.below(3)]);
-        let request: Request = match self.dice.below(25) {
+        let request: Request = match self.dice.below(27) {
             0 | 1 => ServiceRequest::Enable { service, target, by_domain: self.dice.once_in(3) }.into(),
             2 => ServiceRequest::Disable { service }.into(),
             3 => ServiceRequest::Stop { service }.into(),
@@ -352,6 +354,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             21 => ClusterRequest::Fence { node }.into(),
             22 => ClusterRequest::Unfence { node }.into(),
             23 => ClusterRequest::AwaitDown { node, failed_ago: span }.into(),
+            24 | 25 => self.planned_work(state, service, span).into(),
             _ => ClusterRequest::AcknowledgeFence { node }.into(),
         };
         // Sometimes an id that was used before.
@@ -361,6 +364,25 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             format!("r-{}-{}", self.clock, self.dice.below(1000))
         };
         What::Request { id: id.parse::<RequestId>().unwrap(), by: self.text(), request }
+    }
+
+    fn planned_work(&mut self, state: &State, vm: ServiceName, watch: Span) -> ClusterRequest {
+        let unknown = PatchOrder { number: state.index(), time: state.time(), task: PatchTask::Ready };
+        match self.dice.below(5) {
+            0 => ClusterRequest::CancelMigration { vm },
+            1 => {
+                let hosts = (0..self.dice.below(3)).map(|_| self.node()).collect();
+                ClusterRequest::Patch(PatchOptions { hosts, reboot: true, restart_vms: true, watch })
+            }
+            2 => ClusterRequest::SteerPatch {
+                node: self.dice.once_in(3).then(|| self.node()),
+                choice: [PatchChoice::Resume, PatchChoice::Skip, PatchChoice::Abort][self.dice.below(3)],
+            },
+            _ => {
+                let order = state.online().find_map(|host| state.patch_order(host)).unwrap_or(unknown);
+                ClusterRequest::ReportPatch { order, failure: self.dice.once_in(4).then(|| self.text()) }
+            }
+        }
     }
 
     fn outcome(&mut self, state: &State) -> What {
@@ -393,6 +415,8 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             4 => Seen::Running,
             5 => Seen::Paused { why: self.text().into() },
             6 => Seen::Resumed,
+            7 if self.dice.once_in(3) => Seen::Transfers(Transfer { left_bytes: u64::MAX, ..Transfer::default() }),
+            7 if self.dice.once_in(2) => Seen::Switched { pause: Span(u64::MAX) },
             7 => Seen::Rebooted,
             8 => Seen::IoError { detail: self.text().into() },
             9 => Seen::Gone { why: GoneReason::Interrupted },

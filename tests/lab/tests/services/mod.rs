@@ -8,11 +8,13 @@ mod commands;
 mod daemons;
 mod hosts;
 mod parts;
+mod patch;
 mod stage;
 mod starts;
 mod stops;
 mod units;
 
+use belay_lab::Guest;
 use belay_lab::shop::Program;
 use belay_lab::suite::Suite;
 use libtest_mimic::Trial;
@@ -42,7 +44,11 @@ pub(crate) fn tests() -> Vec<Trial> {
         .ignored()
         .step("a stop hangs, and a VM cannot leave", stops::hangs_beside_a_vm)
         .scene("after that the file system is whole", Stage::ends_well);
-    [all, slow].into_iter().flat_map(Suite::tests).collect()
+    let patch = Suite::new("patch", || Stage::beside(Guest::linux(patch::LINUX)))
+        .ready(|stage| stage.rests().map(drop))
+        .after_each(Stage::check)
+        .scene("belay patch upgrades and reboots all hosts, while daemons are killed", patch::all_hosts);
+    [all, patch, slow].into_iter().flat_map(Suite::tests).collect()
 }
 
 /// Each scene begins with three hosts, on which the service and the VMs run.

@@ -33,8 +33,13 @@ pub(crate) struct Stage {
 
 impl Stage {
     pub(crate) fn boot() -> Result<Self> {
+        Self::beside(Guest::new(BYSTANDER))
+    }
+
+    /// With another VM in place of [`BYSTANDER`].
+    pub(crate) fn beside(bystander: Guest) -> Result<Self> {
         let attributes = r#"depend="service:shop" depend_mode="soft""#;
-        let guests = [Guest::new(BYSTANDER), Guest { attributes, ..Guest::new(DEPENDANT) }];
+        let guests = [bystander, Guest { attributes, ..Guest::new(DEPENDANT) }];
         let cluster = Cluster::boot_after("debug", &[("h1", "off"), ("h2", "off"), ("h3", "off")], &guests, prepare)?;
         guests.iter().for_each(|guest| cluster.watch.migrating(guest.name));
         let things = vec![Thing::Address(shop::ADDRESS), Thing::Address(FRONT), Thing::FileSystem];

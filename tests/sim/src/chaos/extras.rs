@@ -26,10 +26,12 @@ pub(crate) enum Extra {
     HostHealth,
     /// Guests and their QEMU hang, and Belay restarts most of them soon.
     Hangs,
+    /// At last, an administrator patches all hosts.
+    Patch,
 }
 
 /// Each with its name and its share of the seeds, in percent.
-const EXTRAS: [(Extra, &str, u64); 10] = [
+const EXTRAS: [(Extra, &str, u64); 11] = [
     (Extra::Definitions, "definitions", 15),
     (Extra::Switch, "switch", 6),
     (Extra::LateHosts, "late_hosts", 15),
@@ -40,6 +42,7 @@ const EXTRAS: [(Extra, &str, u64); 10] = [
     (Extra::Maintenance, "maintenance", 20),
     (Extra::HostHealth, "host_health", 20),
     (Extra::Hangs, "hangs", 12),
+    (Extra::Patch, "patch", 8),
 ];
 
 impl Extra {

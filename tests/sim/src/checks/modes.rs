@@ -43,6 +43,10 @@ impl Sim {
         if let Some(locked) = self.lock_holds(state).filter(|locked| *locked != state.locked()) {
             return Some(format!("node{host} is quorate and has forgotten a request: locked should be {locked}"));
         }
+        if self.patching.was_asked {
+            // The run sets modes too.
+            return None;
+        }
         self.ids().into_iter().find_map(|node| {
             let asked = self.holds(
                 |request| matches!(request, Request::Cluster(ClusterRequest::SetMode { node: n, .. }) if *n == node),

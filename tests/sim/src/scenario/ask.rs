@@ -6,6 +6,7 @@
 use super::words::{LineError, Word, Words, line_error};
 use belay_config::Cluster;
 use belay_proto::entry::{ClusterRequest, NodeMode, Request, ServiceRequest};
+use belay_proto::patch::{PatchChoice, PatchOptions};
 use belay_proto::{Code, NodeId, ServiceName, Span};
 
 /// A command of an administrator.
@@ -167,8 +168,27 @@ fn clusvcadm<'a>(words: impl Iterator<Item = &'a str>, cluster: &Cluster) -> Res
     })
 }
 
+fn patch<'a>(words: impl Iterator<Item = &'a str>, cluster: &Cluster) -> Result<Request, LineError> {
+    let mut options = PatchOptions { reboot: true, watch: Span::seconds(300), ..PatchOptions::default() };
+    let steer = |choice| Ok(ClusterRequest::SteerPatch { choice, node: None }.into());
+    for word in words {
+        match word {
+            "--resume" => return steer(PatchChoice::Resume),
+            "--skip" => return steer(PatchChoice::Skip),
+            "--abort" => return steer(PatchChoice::Abort),
+            "--no-reboot" => options.reboot = false,
+            "--restart-vms" => options.restart_vms = true,
+            name => options.hosts.push(node(cluster, name)?),
+        }
+    }
+    Ok(ClusterRequest::Patch(options).into())
+}
+
 fn belay<'a>(mut words: impl Iterator<Item = &'a str>, cluster: &Cluster) -> Result<Request, LineError> {
     let verb = words.next().unwrap_or_default();
+    if verb == "patch" {
+        return patch(words, cluster);
+    }
     let (mut names, mut reason, mut span, mut off) = (Vec::new(), String::new(), None, false);
     while let Some(word) = words.next() {
         let value = |found: Option<&'a str>| match found {
@@ -197,6 +217,7 @@ fn belay<'a>(mut words: impl Iterator<Item = &'a str>, cluster: &Cluster) -> Res
         ("fence", [name], _) => Ok(ClusterRequest::Fence { node: node(cluster, name)? }.into()),
         ("node", ["trust", name], _) => Ok(ClusterRequest::Trust { node: node(cluster, name)? }.into()),
         ("switch-on", [name], _) => Ok(ClusterRequest::SwitchOn { node: node(cluster, name)?, method: None }.into()),
+        ("migrate", [vm], _) if off => Ok(ClusterRequest::CancelMigration { vm: service(vm)? }.into()),
         ("maintenance", ..) => mode(NodeMode::Maintenance),
         ("standby", ..) => mode(NodeMode::Standby),
         ("disarm", [], Some(span)) => Ok(ClusterRequest::Disarm { span, reason }.into()),

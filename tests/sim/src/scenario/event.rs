@@ -11,6 +11,7 @@ use belay_config::Cluster;
 use belay_proto::NodeId;
 use belay_proto::entry::Departure;
 use belay_proto::guest::Hung;
+use belay_proto::patch::PatchTask;
 
 /// An event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -470,6 +471,9 @@ fn rule(words: &mut Words<'_>, names: Names<'_>) -> Result<Rule, LineError> {
         "switching" => Operation::SwitchingOn,
         "guests" => Operation::Shutdown,
         "checks" => Operation::Check,
+        "readiness" => Operation::Patch(PatchTask::Ready),
+        "updates" => Operation::Patch(PatchTask::Update),
+        "clean-ups" => Operation::Patch(PatchTask::After),
         other => return line_error(format!("'{other}' cannot be ruled"), LET_HELP),
     };
     let mut rule = Rule { operation, vm: None, host: None, by: None, outcome: Outcome::Works };
@@ -504,6 +508,9 @@ fn outcome(words: &mut Words<'_>, operation: Operation) -> Result<Outcome, LineE
         Operation::Shutdown => return line_error("guests ignore or obey", LET_HELP),
         _ if migration && words.take("work unnoticed") => Outcome::ReportsFailure,
         _ if migration && words.take("never converge") => Outcome::NeverConverges,
+        _ if migration && words.take("need a pause of") => {
+            Outcome::NeedsPause(milliseconds(words.need("how long", LET_HELP)?)?)
+        }
         Operation::Cancellation if words.take("come too late") => Outcome::ReportsSuccess,
         _ if migration && words.take("leave two") => Outcome::LeavesTwo,
         _ if migration && words.take("leave none") => Outcome::LeavesNone,

@@ -23,6 +23,8 @@ pub enum Operation {
     Shutdown,
     /// A check whether a VM can run on a host.
     Check,
+    /// What a host does for `belay patch`.
+    Patch(belay_proto::patch::PatchTask),
 }
 
 /// How an operation ends.
@@ -44,6 +46,8 @@ pub enum Outcome {
     LeavesNone,
     /// A migration of a guest that changes its memory faster than the network transfers it.
     NeverConverges,
+    /// A migration that ends when its guest may stand still for so many milliseconds.
+    NeedsPause(u64),
     /// It succeeds after this many milliseconds.
     Takes(u64),
 }

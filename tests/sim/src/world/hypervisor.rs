@@ -61,6 +61,8 @@ pub(crate) struct Hypervisor {
     pub(crate) wedged: BTreeMap<String, u64>,
     /// Guests that change their memory faster than the network transfers it.
     pub(crate) busy: BTreeSet<String>,
+    /// The pauses that Belay has allowed, by the number of each migration.
+    pub(crate) allowed_pauses: BTreeMap<u64, u64>,
     /// Guests that stand still.
     pub(crate) still: BTreeMap<String, Still>,
     /// VMs that hang, or seem to.

@@ -10,6 +10,7 @@ use belay_proto::agent::{Answer, FaultKind};
 use belay_proto::entry::GoneReason;
 use belay_proto::guest::Hung;
 use belay_proto::local_state::Carried;
+use belay_proto::migration::Transfer;
 
 /// How long a migration that does not converge takes for one more round through the guest's memory.
 pub(crate) const ROUND_MS: u64 = 500;
@@ -59,6 +60,39 @@ impl Sim {
         );
     }
 
+    /// Only migrations that take long have progress. Each round of a busy guest takes a second here, whatever its size is.
+    pub(crate) fn call_steer(&mut self, host: NodeId, name: &str, pause_ms: Option<u64>, caller: &Caller) {
+        const SPEED: u64 = 100 << 20;
+        if self.libvirt_is_silent(host) || self.hung(host, name) == Some(Hung::Qemu) {
+            return;
+        }
+        let (rule, seconds) = (self.rules.of_vm(Operation::Migration, host, name), self.now / 1000);
+        let (Some(OngoingCall::Migrating(op)), Some(h)) = (self.ongoing(host, name), self.hosts.get_mut(&host)) else {
+            return self.reply(host, 1, caller, done(Answer::Transfers(None)));
+        };
+        h.hypervisor.allowed_pauses.extend(pause_ms.map(|pause| (op, pause)));
+        let round_and_ms = match rule {
+            Some(Outcome::NeedsPause(ms)) => Some((seconds, ms)),
+            _ if rule == Some(Outcome::NeverConverges) || h.hypervisor.busy.contains(name) => {
+                Some((seconds, 3_600_000))
+            }
+            Some(Outcome::Takes(ms)) => Some((1, ms)),
+            _ => None,
+        };
+        let transfer = round_and_ms.map(|(round, ms)| {
+            let (left_bytes, sent_bytes) = (ms * SPEED / 1000, seconds * SPEED);
+            Transfer {
+                round,
+                total_bytes: left_bytes,
+                left_bytes,
+                sent_bytes,
+                bytes_per_second: SPEED,
+                throttle_percent: 0,
+            }
+        });
+        self.reply(host, 1, caller, done(Answer::Transfers(transfer)));
+    }
+
     pub(crate) fn call_cancel(&mut self, host: NodeId, name: &str, caller: Caller) {
         if self.silent(host, &caller) {
             return;
@@ -99,7 +133,10 @@ impl Sim {
         let (Some(source), Some(target)) = (self.hosts.get(&host), self.hosts.get(&to)) else { return false };
         let is_busy = source.hypervisor.busy.contains(name)
             || self.hung(host, name) == Some(Hung::Qemu)
-            || self.rules.of_vm(Operation::Migration, host, name) == Some(Outcome::NeverConverges);
+            || match self.rules.of_vm(Operation::Migration, host, name) {
+                Some(Outcome::NeedsPause(ms)) => source.hypervisor.allowed_pauses.get(&op) < Some(&ms),
+                rule => rule == Some(Outcome::NeverConverges),
+            };
         let connected = target.powered && target.partition == source.partition;
         is_busy && connected && self.ongoing(host, name) == Some(OngoingCall::Migrating(op))
     }
@@ -140,7 +177,7 @@ impl Sim {
             Some(Outcome::LeavesTwo) => 2,
             Some(Outcome::LeavesNone) => 3,
             None if self.rng.chance(self.odds.migration_misreported) => self.rng.range(0, 3),
-            Some(Outcome::Works | Outcome::Takes(_)) | None => {
+            Some(Outcome::Works | Outcome::Takes(_) | Outcome::NeedsPause(_)) | None => {
                 self.moves(host, name, to);
                 return Ok(());
             }

@@ -170,7 +170,7 @@ impl Sim {
             }
             _ => return false,
         };
-        if (self.rules.has_checks() || self.facts.storage_has_hung)
+        if (self.rules.has_checks() || self.facts.storage_has_hung || self.patching.was_asked)
             && let Some(daemon) = self.daemon_mut(host)
         {
             let (run_id, agent) = (daemon.run_id, daemon.vm_executor.agent.run_id);
@@ -230,6 +230,7 @@ impl Sim {
                 Some(to) => self.call_migrate(host, domain, to, snapshots.as_ref(), caller),
                 None => self.report_violation("the simulator", format!("a migration to {to}")),
             },
+            CallKind::SteerMigration { pause_ms, .. } => self.call_steer(host, domain, pause_ms, &caller),
             CallKind::CancelMigration { .. } => self.call_cancel(host, domain, caller),
             CallKind::Resume { ref name } => self.call_resume(host, name, &caller),
             CallKind::Vitals { .. }

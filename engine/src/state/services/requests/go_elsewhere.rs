@@ -17,6 +17,7 @@ impl ManagedService<'_> {
             Phase::Started { owner } => {
                 let search = self.search_elsewhere(target, Some(owner))?;
                 self.refuse_without_place(&search, owner)?;
+                self.note_move();
                 self.begin_stop(AfterStop::Start { prefer: search.prefer, avoid: search.avoid });
                 Ok(Progress::UnderWay)
             }

@@ -110,7 +110,7 @@ mod tests {
             node: NodeId(2),
             name: "node2".to_owned(),
             address: "node2".to_owned(),
-            migration: vec![MigrationTarget { uri: uri.to_owned(), tunnelled: false }],
+            migration: vec![MigrationTarget { uri: uri.to_owned(), tunnelled: false, address: None }],
         };
         assert_eq!(findings(&guests("sse2", "web1"), &[other(&uri)]), []);
         // The emulation has no AVX-512.

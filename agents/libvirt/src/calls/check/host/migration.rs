@@ -62,6 +62,7 @@ fn problem(own: Option<&str>, host: &str, target: &MigrationTarget) -> Option<Fi
         return None;
     }
     let name = address_in(uri).map_or(name, |address| address.trim_matches(['[', ']']));
+    let name = target.address.as_deref().unwrap_or(name);
     if let Err(why) = belay_system::reachable_in_time(name) {
         return finding(format!("VMs cannot migrate to {host}, which calls itself {name}: {why}"));
     }
@@ -99,10 +100,11 @@ mod tests {
     #[test]
     fn a_host_to_which_libvirt_cannot_connect_is_found() {
         let (_socket, port) = own_port();
-        let target = MigrationTarget { uri: format!("qemu+tcp://127.0.0.1:{port}/system"), tunnelled: false };
+        let target =
+            MigrationTarget { uri: format!("qemu+tcp://127.0.0.1:{port}/system"), tunnelled: false, address: None };
         let text = problem(None, "node2", &target).map(|finding| finding.text).unwrap_or_default();
         assert!(text.starts_with("VMs cannot migrate to node2: ") && text.contains("refused"), "{text}");
-        let itself = MigrationTarget { uri: "test:///default".to_owned(), tunnelled: true };
+        let itself = MigrationTarget { uri: "test:///default".to_owned(), tunnelled: true, address: None };
         assert_eq!(problem(None, "node2", &itself), None);
     }
 

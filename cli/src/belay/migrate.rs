@@ -1,0 +1,144 @@
+//! `belay migrate`: moves running VMs one after the other, or cancels their migrations.
+
+use crate::shared::console::{Console, Failure};
+use crate::shared::daemon::{ask, connect, named_member, named_service};
+use crate::shared::names::{member_name, service};
+use crate::shared::request::{carry_out, granted, report, wait_until};
+use crate::shared::simulation;
+use crate::shared::submit::{Patience, Timeouts};
+use belay_engine::state::State;
+use belay_proto::control::{Status, Verdict};
+use belay_proto::{ClusterRequest, Code, NodeId, Request, ServiceName, ServiceRequest};
+use clap::Args;
+use std::path::Path;
+use std::time::Duration;
+
+/// libvirt cancels within seconds, and a host gives up on it after a minute.
+const CANCELLED_WITHIN: Duration = Duration::from_secs(120);
+
+/// Move running VMs to another member
+#[derive(Debug, Args)]
+#[command(after_help = "\
+If a migration fails, the VM runs on where it is, and the next one follows.
+A busy guest is slowed down, and stands still for max_pause (5s) at most.
+
+Examples:
+  belay migrate web1                 to the best host
+  belay migrate web1 db --to node2
+  belay migrate web1 --cancel")]
+pub(super) struct Migrate {
+    /// The VMs (web1 or vm:web1)
+    #[arg(required = true, value_name = "VM")]
+    service: Vec<String>,
+    /// The target member (its name, short name or number) [default: the best one]
+    #[arg(long, value_name = "NODE")]
+    to: Option<String>,
+    /// End their migrations
+    #[arg(long, conflicts_with = "to")]
+    cancel: bool,
+    #[command(flatten)]
+    patience: Patience,
+}
+
+impl Migrate {
+    fn vms(&self, status: &Status) -> Result<Vec<ServiceName>, Failure> {
+        // Only a VM migrates, so a service of the same name is not meant.
+        let vm = |name: &String| named_service(status, &format!("vm:{name}")).or_else(|_| named_service(status, name));
+        self.service.iter().map(vm).collect()
+    }
+
+    fn target(&self, status: &Status) -> Result<Option<NodeId>, Failure> {
+        self.to.as_deref().map(|name| Ok(named_member(status, name)?.id)).transpose()
+    }
+
+    /// For `belay simulate`.
+    pub(super) fn request(&self, status: &Status, state: &State) -> Result<Request, Failure> {
+        let one = |_| Failure::new(2, "belay: write one --request for each VM");
+        let [service] = <[ServiceName; 1]>::try_from(self.vms(status)?).map_err(one)?;
+        let target = match self.target(status)? {
+            _ if self.cancel => return Ok(ClusterRequest::CancelMigration { vm: service }.into()),
+            Some(target) => target,
+            None => state.best_target(&service).map_err(|(_, why)| Failure::of(format!("migrate {service}: {why}")))?,
+        };
+        Ok(ServiceRequest::Migrate { service, target }.into())
+    }
+}
+
+pub(super) fn run(socket: &Path, options: &Migrate, console: &mut Console) -> Result<u8, Failure> {
+    let (_, first) = ask(socket, console)?;
+    let (vms, target, timeouts) = (options.vms(&first)?, options.target(&first)?, options.patience.timeouts());
+    let mut exit_status = 0;
+    for vm in &vms {
+        let source = service(&first, vm).and_then(|it| it.owner);
+        let result = if options.cancel {
+            cancel(socket, vm, source, timeouts, console)
+        } else {
+            migrate(socket, vm, (source, target), timeouts, console)
+        };
+        match result {
+            Err(Failure::Message { text, status }) => {
+                console.print_error(&text);
+                exit_status = status;
+            }
+            other => drop(other?),
+        }
+        console.out.flush()?;
+    }
+    if exit_status == 0 { Ok(0) } else { Err(Failure::new(exit_status, "")) }
+}
+
+fn migrate(
+    socket: &Path,
+    vm: &ServiceName,
+    (source, target): (Option<NodeId>, Option<NodeId>),
+    timeouts: Timeouts,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let (mut client, mut status) = connect(socket)?;
+    // It may follow a VM before it, with which it must run. It must not move twice.
+    let goes_to = service(&status, vm).and_then(|it| it.migration).map(|it| it.to);
+    let followed = goes_to.filter(|to| target.is_none_or(|target| target == *to));
+    if followed.is_some() {
+        wait_until(socket, timeouts.wait.unwrap_or(Duration::MAX), |status| migrates(status, vm), console)?;
+        (client, status) = connect(socket)?;
+    }
+    let has_gone = service(&status, vm).and_then(|it| it.owner).filter(|now| Some(*now) != source);
+    let best = match target.or(has_gone) {
+        Some(_) | None if followed.is_some() && has_gone.is_none() => {
+            Err((Code::RunningOnOriginal, "the migration that was under way has not moved it".to_owned()))
+        }
+        Some(target) => Ok(target),
+        None => simulation::copy(socket)?.best_target(vm),
+    };
+    match best {
+        Ok(target) => {
+            let request = ServiceRequest::Migrate { service: vm.clone(), target };
+            carry_out(client, socket, request.into(), timeouts, &status, console)
+        }
+        Err((code, reason)) => {
+            report(&format!("migrate {vm}"), &Verdict { code, reason, owner: source }, Some(vm), &status, console)
+        }
+    }
+}
+
+fn migrates(status: &Status, vm: &ServiceName) -> Option<String> {
+    Some(format!("{vm} still migrates to {}", member_name(status, service(status, vm)?.migration?.to)))
+}
+
+fn cancel(
+    socket: &Path,
+    vm: &ServiceName,
+    source: Option<NodeId>,
+    timeouts: Timeouts,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let (what, limit) = (format!("cancel the migration of {vm}"), timeouts.wait.unwrap_or(CANCELLED_WITHIN));
+    let late = Some((limit, "belay: the cluster does not answer; see: belay status"));
+    let mut verdict = granted(socket, ClusterRequest::CancelMigration { vm: vm.clone() }.into(), &what, late, console)?;
+    let status = wait_until(socket, limit, |status| migrates(status, vm), console)?;
+    verdict.owner = service(&status, vm).and_then(|it| it.owner);
+    if verdict.owner != source {
+        (verdict.code, verdict.reason) = (Code::Failure, "too late, it has left its host".to_owned());
+    }
+    report(&what, &verdict, Some(vm), &status, console)
+}

@@ -1,0 +1,191 @@
+//! `belay patch`: shows the plan, asks, and watches. The cluster does the work, so this host may reboot too.
+
+mod plan;
+mod this_host;
+
+use crate::shared::client::status_at;
+use crate::shared::config::change::Approval;
+use crate::shared::console::{Console, Failure, declines};
+use crate::shared::daemon::{ask, named_member};
+use crate::shared::names::member_name;
+use crate::shared::request::{ASK_EVERY, TIMEOUT_STATUS, granted};
+use crate::shared::times::clock;
+use crate::shared::{checks, planned, simulation};
+use belay_proto::control::Status;
+use belay_proto::patch::{PatchChoice, PatchOptions, PatchState, PatchStatus, PatchStep};
+use belay_proto::{ClusterRequest, Code, NodeMode, Span};
+use clap::{ArgGroup, Args};
+use plan::Plan;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// An update restarts `belayd` and corosync.
+const DAEMON_RETURNS_WITHIN: Duration = Duration::from_secs(600);
+
+/// Empty, update, reboot, check and refill one host after the other
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("run").conflicts_with_all(["nodes", "no_reboot", "restart_vms", "watch", "dry_run"]))]
+#[command(after_help = "\
+The VMs migrate, and keep running. Before each host, the run waits for quorum,
+room, Ceph, DRBD and multipath. It pauses with an alarm at the first error. It
+goes on after Ctrl-C, and while this host reboots. Programs in
+/etc/cluster/patch.d can change each step.
+
+Examples:
+  belay patch
+  belay patch node2 node3 --no-reboot
+  belay patch --follow               on any host
+  belay patch --resume
+
+Exit status: 0 all hosts are patched; 237 the run has paused, or hosts are left
+out; 249 VMs are in the way; 124 this host has lost sight of the run.")]
+pub(super) struct Patch {
+    /// The hosts, in this order [default: all, and this one last]
+    nodes: Vec<String>,
+    /// Only update the packages
+    #[arg(long)]
+    no_reboot: bool,
+    /// Shut down VMs that cannot migrate, and start them again as soon as a host can
+    #[arg(long)]
+    restart_vms: bool,
+    /// How long the VMs of the first host must run well before the second host begins
+    #[arg(long, value_name = "SPAN", default_value = "5m")]
+    watch: Span,
+    /// Only show the present run until its end, or the result of the last one
+    #[arg(long, group = "run")]
+    follow: bool,
+    /// Repeat the step at which the run has paused
+    #[arg(long, group = "run")]
+    resume: bool,
+    /// Go on with the next host. One whose update has begun stays in maintenance
+    #[arg(long, group = "run")]
+    skip: bool,
+    /// End the run. An update that has begun is finished first
+    #[arg(long, group = "run")]
+    abort: bool,
+    /// Do not wait for the end
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    approval: Approval,
+    /// For belay-patch.service: do the part of this host, with the programs in these folders
+    #[arg(long, hide = true, num_args = 1.., group = "run")]
+    this_host: Vec<PathBuf>,
+}
+
+pub(super) fn run(socket: &Path, options: &Patch, console: &mut Console) -> Result<u8, Failure> {
+    if !options.this_host.is_empty() {
+        return this_host::run(socket, &options.this_host, console);
+    }
+    let (_, status) = ask(socket, console)?;
+    let choices =
+        [(options.resume, PatchChoice::Resume), (options.skip, PatchChoice::Skip), (options.abort, PatchChoice::Abort)];
+    let step = planned::patch_step(&status);
+    if let Some((_, choice)) = choices.into_iter().find(|(is_chosen, _)| *is_chosen) {
+        if let Some(step) = step
+            && options.skip
+            && declines(
+                options.approval.yes,
+                &format!("{step}\nLeave this host as it is, and go on with the next?"),
+                console,
+            )?
+        {
+            return Ok(1);
+        }
+        let node = if options.skip { status.patch.as_ref().and_then(PatchStatus::host) } else { None };
+        request(socket, ClusterRequest::SteerPatch { choice, node }, console)?;
+    } else if !options.follow {
+        if let Some(step) = step {
+            let text = format!("belay: a run is under way: {step}\nSee it with: belay patch --follow");
+            return Err(Failure::new(Code::Invalid.exit_status(), text));
+        } else if let Some(exit_status) = begin(socket, options, &status, console)? {
+            return Ok(exit_status);
+        }
+    }
+    follow(socket, options, console)
+}
+
+/// Returns the exit status if no run begins.
+fn begin(socket: &Path, options: &Patch, status: &Status, console: &mut Console) -> Result<Option<u8>, Failure> {
+    let hosts = options.nodes.iter().map(|name| Ok(named_member(status, name)?.id)).collect::<Result<_, Failure>>()?;
+    let mut wanted =
+        PatchOptions { hosts, reboot: !options.no_reboot, restart_vms: options.restart_vms, watch: options.watch };
+    let state = simulation::copy(socket)?;
+    wanted.hosts = state.hosts_to_patch(&wanted);
+    if options.nodes.is_empty() {
+        // Its reboot ends this command.
+        wanted
+            .hosts
+            .sort_by_key(|id| *id == status.node && state.node(*id).is_some_and(|it| it.mode == NodeMode::Active));
+    }
+    let plan = Plan::of(&state, &wanted);
+    if options.approval.dry_run {
+        console.print_result(&plan, |plan, _| plan.screen())?;
+        return plan.check().map(|()| Some(0));
+    }
+    console.print_now(&plan.screen())?;
+    plan.check()?;
+    if declines(options.approval.yes, "Begin?", console)? {
+        return Ok(Some(1));
+    }
+    request(socket, ClusterRequest::Patch(wanted), console)?;
+    console.print_now("The run goes on without this command. See it on any host with: belay patch --follow\n")?;
+    Ok(None)
+}
+
+fn request(socket: &Path, request: ClusterRequest, console: &mut Console) -> Result<(), Failure> {
+    let late = (Duration::from_secs(120), "belay: the cluster does not answer; see: belay status");
+    granted(socket, request.into(), "patch", Some(late), console).map(drop)
+}
+
+/// Prints each step until the run ends or pauses.
+fn follow(socket: &Path, options: &Patch, console: &mut Console) -> Result<u8, Failure> {
+    let (mut told, mut seen, mut has_hinted) = (None, Instant::now(), !options.abort && !options.skip);
+    while seen.elapsed() < DAEMON_RETURNS_WITHIN {
+        if let Some(status) = status_at(socket).ok().filter(|status| status.quorate) {
+            let run = status
+                .patch
+                .as_ref()
+                .ok_or_else(|| Failure::of("there was no run yet; begin one with: belay patch"))?;
+            let step = planned::patch_step(&status).unwrap_or_default();
+            if run.state != PatchState::Running {
+                return result(run, &status, options.abort, console);
+            } else if options.no_wait {
+                return console.print_result(run, |_, _| format!("{step}\n")).map(|()| 0);
+            } else if told.as_ref() != Some(&step) {
+                console.print_now(&format!("{} {}\n", clock(status.time, &console.zone), told.insert(step)))?;
+            }
+            if !std::mem::replace(&mut has_hinted, true) && run.step == PatchStep::After {
+                console.print_error("If the host cannot clean up, repeat the command to go on without that.");
+            }
+            seen = Instant::now();
+        }
+        std::thread::sleep(ASK_EVERY);
+    }
+    Err(Failure::new(
+        TIMEOUT_STATUS,
+        "belay: this host has no daemon or no quorum; type on another one: belay patch --follow",
+    ))
+}
+
+fn result(run: &PatchStatus, status: &Status, aborts: bool, console: &mut Console) -> Result<u8, Failure> {
+    let lists = [("Patched", &run.done), ("Skipped", &run.skipped), ("Not patched", &run.left)];
+    let lists = lists.iter().filter(|(_, hosts)| !hosts.is_empty());
+    let mut lines: Vec<String> =
+        lists.map(|(what, hosts)| format!("{what}: {}\n", checks::names(hosts, status))).collect();
+    let kept = status.members.iter().filter(|host| host.mode == NodeMode::Maintenance && run.host() != Some(host.id));
+    lines.extend(kept.map(|host| {
+        format!("{0} is still in maintenance. After a look at it: belay maintenance {0} --off\n", host.name)
+    }));
+    console.print_result(run, |_, _| lines.concat())?;
+    if let Some(host) = run.host() {
+        let text = format!(
+            "belay: the run has paused at {} while {}: {}\nCorrect that, then: belay patch --resume. Or: --skip, --abort",
+            member_name(status, host),
+            run.step.words(),
+            run.detail
+        );
+        return Err(Failure::new(Code::Warning.exit_status(), text));
+    }
+    Ok(if aborts || run.skipped.is_empty() && run.left.is_empty() { 0 } else { Code::Warning.exit_status() })
+}

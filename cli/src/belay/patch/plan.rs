@@ -1,0 +1,93 @@
+//! What a run would do, and what is in its way.
+
+use crate::shared::console::{Failure, plain};
+use belay_engine::state::State;
+use belay_proto::patch::PatchOptions;
+use belay_proto::text::several;
+use belay_proto::{Code, NodeId, Span};
+use serde::Serialize;
+use std::fmt::Write;
+
+#[derive(Serialize)]
+pub(super) struct Plan {
+    hosts: Vec<Host>,
+    reboot: bool,
+    watch_ms: Span,
+    /// With any of these, no run begins.
+    blockers: Vec<String>,
+    /// What `--restart-vms` shuts down.
+    restarts: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Host {
+    name: String,
+    vms: Vec<String>,
+    services: Vec<String>,
+    /// Why the run would wait there, as the cluster is now.
+    waits: Option<String>,
+}
+
+impl Plan {
+    pub(super) fn of(state: &State, options: &PatchOptions) -> Self {
+        let host = |id: &NodeId| {
+            let here =
+                || state.services().filter(|(_, record)| record.phase.owner() == Some(*id)).map(|(name, _)| name);
+            let names =
+                |trees| here().filter(|name| name.is_tree() == trees).map(|name| name.name().to_owned()).collect();
+            let waits = if state.online().any(|it| it == *id) {
+                state.lack_without(*id)
+            } else {
+                Some("it is not online".to_owned())
+            };
+            Host { name: state.node_name(*id), vms: names(false), services: names(true), waits }
+        };
+        let all = |restart_vms| options.hosts.iter().flat_map(move |id| state.patch_blockers(*id, restart_vms));
+        let blockers: Vec<String> = all(options.restart_vms).collect();
+        let restarts = all(false).filter(|it| !blockers.contains(it)).collect();
+        Self {
+            hosts: options.hosts.iter().map(host).collect(),
+            reboot: options.reboot,
+            watch_ms: options.watch,
+            blockers,
+            restarts,
+        }
+    }
+
+    pub(super) fn screen(&self) -> String {
+        let reboots = if self.reboot { " reboots," } else { "" };
+        let mut out = format!("Belay empties, updates,{reboots} checks and refills one host after the other:\n");
+        let width = self.hosts.iter().map(|host| host.name.len()).max().unwrap_or(0);
+        for Host { name, vms, services, waits } in &self.hosts {
+            let mut parts = vec![if vms.is_empty() { "no VM".to_owned() } else { several(vms) }];
+            parts.extend(
+                (!services.is_empty()).then(|| format!("services that restart elsewhere: {}", several(services))),
+            );
+            parts.extend(waits.as_ref().map(|why| format!("WAITS: {why}")));
+            let _ = writeln!(out, "  {name:width$}  {}", parts.join("; "));
+        }
+        if self.hosts.len() > 1 && !self.watch_ms.is_zero() {
+            let _ = writeln!(out, "After the first host, it watches the VMs there for {}.", self.watch_ms);
+        }
+        if !self.restarts.is_empty() {
+            let _ = writeln!(
+                out,
+                "These are SHUT DOWN, and start again as soon as a host can run them:\n  {}",
+                self.restarts.join("\n  ")
+            );
+        }
+        plain(&out)
+    }
+
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        if self.blockers.is_empty() {
+            return Ok(());
+        }
+        let text = format!(
+            "belay: no run can begin:\n  {}\nProtect an unmanaged VM with belay vm add, or shut it down. Unfreeze a frozen one. With \
+             --restart-vms, Belay shuts down those that cannot move.",
+            self.blockers.join("\n  ")
+        );
+        Err(Failure::new(Code::Depend.exit_status(), text))
+    }
+}

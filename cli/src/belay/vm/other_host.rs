@@ -1,0 +1,146 @@
+//! Reaches a VM on any host with `virsh`, in the way that migrations do.
+
+use crate::shared::config::findings::valid;
+use crate::shared::config::versions::text_in_force;
+use crate::shared::console::{Console, Failure, plain};
+use crate::shared::daemon::{ask, named_service};
+use crate::shared::names::{member_name, service};
+use belay_config::corosync;
+use belay_config::model::libvirt_uri;
+use belay_proto::agent::DomainDefinition;
+use belay_proto::control::Status;
+use belay_proto::{NodeId, ServiceName};
+use belay_system::program::Program;
+use serde::Serialize;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+
+/// A domain, and the libvirt that runs it.
+pub(super) struct Domain {
+    name: String,
+    host: String,
+    address: String,
+    uri: String,
+}
+
+/// The host on which a VM runs that Belay does not protect.
+pub(super) fn host_of_unmanaged(status: &Status, name: &str) -> Result<Option<NodeId>, Failure> {
+    let hosts = status.members.iter().filter(|host| host.unmanaged_vms.iter().any(|vm| vm.name == name));
+    match hosts.collect::<Vec<_>>()[..] {
+        [one, other, ..] => {
+            Err(Failure::of(format!("{} and {} both run a VM called {name}; shut one down", one.name, other.name)))
+        }
+        ref hosts => Ok(hosts.first().map(|host| host.id)),
+    }
+}
+
+impl Domain {
+    pub(super) fn on(host: NodeId, vm: &ServiceName, socket: &Path, status: &Status) -> Result<Self, Failure> {
+        let (config, name) = (valid("cluster.conf", &text_in_force(socket)?)?, member_name(status, host));
+        let address = config.nodes.get(&host).map_or(name.as_str(), corosync::address).to_owned();
+        let uri = match config.services.get(vm).and_then(|service| service.kind.vm()) {
+            own if host == status.node => {
+                own.and_then(|it| it.hypervisor_uri.clone()).unwrap_or("qemu:///system".to_owned())
+            }
+            Some(own) => {
+                libvirt_uri(own.migration_uri.as_deref(), own.migration_mapping.get(&name).unwrap_or(&address))
+            }
+            None => libvirt_uri(config.migration_uri.as_deref(), &address),
+        };
+        Ok(Self {
+            name: vm.name().to_owned(),
+            host: name,
+            address,
+            uri: belay_config::without_password(&uri).to_string(),
+        })
+    }
+
+    fn virsh(&self, words: &[&str]) -> Result<String, Failure> {
+        let program = Program::new("virsh", ANSWERS_WITHIN).args(["--quiet", "--connect", &self.uri]).args(words);
+        let ended = program.in_foreground().run().map_err(Failure::of)?;
+        let said =
+            ended.stderr.lines().rfind(|line| !line.is_empty()).unwrap_or_default().trim_start_matches("error: ");
+        if ended.status.success() {
+            Ok(ended.stdout)
+        } else {
+            Err(Failure::of(format!("libvirt on {} ({}): {said}", self.host, self.uri)))
+        }
+    }
+
+    /// virsh takes a name such as `101` for the number of another domain.
+    fn uuid(&self) -> Result<String, Failure> {
+        let list = self.virsh(&["list", "--uuid", "--name"])?;
+        let found =
+            list.lines().filter_map(|line| line.split_once(' ')).find(|(_, name)| name.trim() == self.name.trim());
+        found
+            .map(|(uuid, _)| uuid.to_owned())
+            .ok_or_else(|| Failure::of(format!("{} does not run on {} any more", self.name, self.host)))
+    }
+
+    pub(super) fn definition(&self) -> Result<DomainDefinition, Failure> {
+        let uuid = self.uuid()?;
+        let text = |how| {
+            self.virsh(&["dumpxml", "--security-info", how, &uuid]).map(|text| format!("{}\n", text.trim_end()).into())
+        };
+        let is_persistent = self.virsh(&["list", "--uuid", "--persistent"])?.contains(&uuid);
+        let persistent = is_persistent.then(|| text("--inactive")).transpose()?;
+        Ok(DomainDefinition { persistent, running: Some(text("--migratable")?), ..DomainDefinition::default() })
+    }
+}
+
+#[derive(Serialize)]
+struct Screen {
+    host: String,
+    display: String,
+}
+
+/// `belay vm console`.
+pub(super) fn console(socket: &Path, vm: &ServiceName, screen: bool, console: &mut Console) -> Result<u8, Failure> {
+    let (_, status) = ask(socket, console)?;
+    let host = match host_of_unmanaged(&status, vm.name())? {
+        Some(host) => host,
+        None => service(&status, &named_service(&status, vm.as_str())?)
+            .and_then(|it| it.owner)
+            .ok_or_else(|| Failure::of(format!("{vm} does not run; see: belay status")))?,
+    };
+    let domain = Domain::on(host, vm, socket, &status)?;
+    let uuid = domain.uuid()?;
+    let has_serial = || domain.virsh(&["ttyconsole", &uuid]).is_ok_and(|device| !device.trim().is_empty());
+    if !screen && console.terminal && console.json.is_none() && has_serial() {
+        console.print_now(&plain(&format!(
+            "{} runs on {}. A migration ends this connection.\n",
+            domain.name, domain.host
+        )))?;
+        #[expect(clippy::disallowed_methods, reason = "a console has no time limit")]
+        let error = Command::new("virsh").args(["--connect", &domain.uri, "console", "--safe", &uuid]).exec();
+        return Err(Failure::cannot("start virsh", &error));
+    }
+    let display = domain.virsh(&["domdisplay", &uuid]).map_err(|failure| {
+        Failure::new(
+            1,
+            format!("{failure}\nThe serial console needs a terminal, and <console type='pty'/> in the definition."),
+        )
+    })?;
+    let address = if domain.address.contains(':') { format!("[{}]", domain.address) } else { domain.address };
+    let viewer =
+        belay_proto::text::command(&["virt-viewer", "--connect", &format!("qemu+ssh://root@{address}/system"), &uuid]);
+    console.print_result(&Screen { host: domain.host, display: with_port(display.trim()) }, |it, _| {
+        plain(&format!(
+            "The screen of {} is {} on {}. Open it from your desk with:\n  {viewer}\n",
+            domain.name, it.display, it.host
+        ))
+    })?;
+    Ok(0)
+}
+
+/// For VNC, virsh prints the number of the display in place of the port.
+fn with_port(uri: &str) -> String {
+    match uri.rsplit_once(':').map(|(host, number)| (host, number.parse::<i16>())) {
+        Some((host, Ok(number))) if host.starts_with("vnc://") => format!("{host}:{}", 5900 + i32::from(number)),
+        _ => uri.to_owned(),
+    }
+}

@@ -1,0 +1,195 @@
+//! The next migration that evens out the load, for `belay balance`, `balance="auto"` and the hint in the status.
+
+use super::{Overview, size_of};
+use crate::life::Phase;
+use crate::placement::{Input, Threshold, Wanted};
+use crate::state::State;
+use crate::state::membership::record::Standing;
+use crate::state::services::IndexKey;
+use belay_config::model::{DependMode, Migration};
+use belay_proto::check::FindingKind;
+use belay_proto::migration::BalanceMove;
+use belay_proto::{NodeId, NodeMode, ServiceName, Size};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The search ends when so many migrations would have cost a VM its place after a failure. It runs in the daemon's main loop.
+const REFUSALS_MAX: usize = 32;
+
+impl State {
+    /// Why no VM moves for the balance now. All other reasons to move come first.
+    #[must_use]
+    pub fn keeps_from_balance(&self) -> Option<String> {
+        let Overview { context, membership, services } = self.overview();
+        let reasons = [
+            (context.locked, "the services are locked"),
+            (context.disarmed.is_some(), "the cluster is disarmed"),
+            (context.goes_down(), "the cluster shuts down"),
+            (context.patch_run().is_some(), "belay patch is at work"),
+            (self.victims().next().is_some(), "a host has to be fenced"),
+        ];
+        let unsettled = membership.iter().find(|(_, node)| match node.standing {
+            _ if node.mode == NodeMode::Maintenance => true,
+            Standing::Online => node.mode == NodeMode::Active && !node.takes_services(),
+            Standing::Down(_) | Standing::Left { stopped: true } => false,
+            _ => true,
+        });
+        let of_host = unsettled.map(|(id, node)| {
+            let what = if node.mode == NodeMode::Maintenance { "is in maintenance" } else { "is not ready" };
+            format!("{} {what}", context.node_name(id))
+        });
+        let open = membership.iter().filter(|(_, node)| node.takes_services());
+        let mut busy = open.flat_map(|(id, _)| {
+            // Those that are blocked may stay so for ever.
+            let returning =
+                services.with(IndexKey::AwayFrom(id)).filter(|(_, it)| !it.frozen && it.moves.waits.is_none());
+            services.with(IndexKey::Work(id)).chain(returning)
+        });
+        let of_service = || busy.next().map(|(name, _)| format!("{name} has yet to start, stop or move"));
+        // It would take the room that a migration frees.
+        let waiting = || services.with(IndexKey::NeedsRoom).next().map(|(name, _)| format!("{name} waits for room"));
+        reasons
+            .iter()
+            .find(|(holds, _)| *holds)
+            .map(|(_, why)| (*why).to_owned())
+            .or(of_host)
+            .or_else(of_service)
+            .or_else(waiting)
+    }
+
+    /// The loads of the hosts that take VMs, in thousandths.
+    #[must_use]
+    pub fn loads(&self) -> BTreeMap<NodeId, u64> {
+        self.overview().placement_input().map(|input| input.loads().collect()).unwrap_or_default()
+    }
+
+    /// The best migration from the fullest host that has one. A VM that `stays` is left out, with its group.
+    #[must_use]
+    pub fn next_balance_move(&self, threshold: Threshold, stays: &dyn Fn(&ServiceName) -> bool) -> Option<BalanceMove> {
+        let overview = self.overview();
+        let mut input = if self.keeps_from_balance().is_some() { None } else { overview.placement_input() }?;
+        let mut hosts: Vec<_> = input.loads().collect();
+        hosts.sort_by_key(|(_, load)| Reverse(*load));
+        let emptiest = hosts.last()?.1;
+        let mut losses = Losses { hosts: hosts.iter().map(|(id, _)| *id).collect(), stranded: BTreeMap::new() };
+        let mut refused = Vec::new();
+        for (from, _) in hosts.iter().take_while(|(_, load)| threshold.is_between(*load, emptiest)) {
+            let groups = overview.services.on(*from).filter_map(|(name, _)| overview.movable_group(name, *from, stays));
+            let mut moves: Vec<_> =
+                groups.flat_map(|group| overview.moves_of(&group, *from, &mut input, threshold)).collect();
+            // The sort is stable, so the name decides at last.
+            moves.sort_by_key(|(it, size)| (Reverse(it.gain), size.memory_mib, it.to_load));
+            for (candidate, size) in moves {
+                // Another VM of this size would hardly do better.
+                if refused.contains(&(*from, candidate.to, size)) {
+                    continue;
+                } else if !losses.get_worse(overview, &input, &candidate) {
+                    return Some(candidate);
+                } else if refused.len() == REFUSALS_MAX {
+                    return None;
+                }
+                refused.push((*from, candidate.to, size));
+            }
+        }
+        None
+    }
+}
+
+impl<'a> Overview<'a> {
+    /// A VM and those that must run with it, if it is the first of them and all may migrate.
+    fn movable_group(
+        self,
+        name: &'a ServiceName,
+        from: NodeId,
+        stays: &dyn Fn(&ServiceName) -> bool,
+    ) -> Option<Vec<Wanted<'a>>> {
+        let found = &self.membership.get(from)?.check.found;
+        let movable = |member: &'a ServiceName| {
+            let (record, service) = (self.services.get(member)?, self.context.cluster()?.services.get(member)?);
+            let (vm, wanted) = (service.kind.vm()?, record.wanted(member, &service.policy));
+            let can = vm.migrate == Migration::Live
+                && !record.bound
+                && !found.iter().any(|it| it.finding.kind == FindingKind::Migration && it.names(member));
+            let is_well = record.phase == Phase::Started { owner: from }
+                && record.trouble.is_none()
+                && record.hang().is_none()
+                && record.only_place().is_some();
+            let is_free = !record.frozen && !record.has_requests() && record.home.is_none() && !record.misplaced;
+            let may = vm.balance && wanted.size.memory_mib > 0 && !stays(member);
+            (member >= name && can && is_well && is_free && may).then_some(Wanted { group_comes: true, ..wanted })
+        };
+        let others = self.group(name).filter(|(_, other)| other.phase != Phase::Disabled).map(|(other, _)| other);
+        [name].into_iter().chain(others).map(movable).collect()
+    }
+
+    /// How many services would stay down after the loss of the host that runs these. Their dependants stop on any host.
+    fn count_down(self, input: &Input, lost: NodeId, names: &BTreeSet<&'a ServiceName>) -> usize {
+        let is_hard =
+            |name: &&ServiceName| self.context.policy(name).is_some_and(|it| it.depend_mode == DependMode::Hard);
+        let with_dependants = |name| self.running_dependants(name).into_iter().filter(is_hard).chain([name]);
+        self.stranded(input, lost, names).into_iter().flat_map(with_dependants).collect::<BTreeSet<_>>().len()
+    }
+
+    /// The migrations of a group that are allowed and worth it, each with its size.
+    fn moves_of(
+        self,
+        group: &[Wanted<'_>],
+        from: NodeId,
+        input: &mut Input,
+        threshold: Threshold,
+    ) -> Vec<(BalanceMove, Size)> {
+        let Some((first, others)) = group.split_first() else { return Vec::new() };
+        let (size, from_load) =
+            (others.iter().map(|it| it.size).fold(first.size, Size::plus), input.load_with(from, None));
+        group.iter().for_each(|it| input.remove(it.name, Some(it.policy), it.size, from));
+        let gains = input.loads().filter_map(|(to, load)| Some((to, load, input.gain(size, (from, to), threshold)?)));
+        let mut targets: Vec<_> = gains.filter(|(to, ..)| !input.splits(first, others, *to)).collect();
+        for member in group {
+            if !targets.is_empty() {
+                let hosts = input.weigh(member, &[], &self.doubts(member.name));
+                let of = |node| hosts.iter().find(|host| host.node == node);
+                targets.retain(|(to, ..)| of(*to).zip(of(from)).is_some_and(|(to, from)| to.is_as_good_as(from)));
+            }
+        }
+        group.iter().for_each(|it| input.add(it.name, Some(it.policy), it.size, from));
+        let with = || others.iter().map(|it| it.name.clone()).collect();
+        let describe = |(to, to_load, gain)| BalanceMove {
+            vm: first.name.clone(),
+            with: with(),
+            from,
+            to,
+            from_load,
+            to_load,
+            gain,
+        };
+        targets.into_iter().map(|target| (describe(target), size)).collect()
+    }
+}
+
+/// What the loss of each host would do.
+struct Losses {
+    /// The one that has refused the last migration is first, since it will probably refuse the next.
+    hosts: Vec<NodeId>,
+    /// How many services would have no place today, as far as that was needed.
+    stranded: BTreeMap<NodeId, usize>,
+}
+
+impl Losses {
+    /// Whether the loss of any host would leave more services without a place after a migration.
+    fn get_worse(&mut self, overview: Overview<'_>, before: &Input, migration: &BalanceMove) -> bool {
+        let (mut after, moved) = (before.clone(), BTreeSet::from_iter(migration.with.iter().chain([&migration.vm])));
+        for (name, record) in moved.iter().filter_map(|name| Some((*name, overview.services.get(name)?))) {
+            let policy = overview.context.policy(name);
+            overview.take_out(&mut after, name);
+            after.add(name, policy, size_of(policy, record), migration.to);
+        }
+        let worse = self.hosts.iter().position(|lost| {
+            let now: BTreeSet<_> =
+                overview.services.on(*lost).filter(|(_, it)| !it.frozen).map(|(name, _)| name).collect();
+            let then = if *lost == migration.to { &now | &moved } else { &now - &moved };
+            let count = overview.count_down(&after, *lost, &then);
+            count > 0 && count > *self.stranded.entry(*lost).or_insert_with(|| overview.count_down(before, *lost, &now))
+        });
+        worse.inspect(|at| self.hosts.swap(0, *at)).is_some()
+    }
+}

@@ -1,0 +1,109 @@
+//! Where the services of a host could go, if they had to.
+
+use super::Overview;
+use crate::placement::{Input, Obstacle, Wanted, Weighed, best};
+use crate::state::State;
+use crate::state::services::Rank;
+use belay_proto::{Code, NodeId, NodeMode, ServiceName};
+use std::collections::BTreeSet;
+
+impl<'a> Overview<'a> {
+    /// Those of these services that would have no place without their host. This follows `plan/starts.rs`, and is much cheaper than
+    /// a rehearsal.
+    pub(crate) fn stranded(
+        self,
+        input: &Input,
+        lost: NodeId,
+        names: &BTreeSet<&'a ServiceName>,
+    ) -> Vec<&'a ServiceName> {
+        let wanted = |name: &'a ServiceName| {
+            Some(Wanted { owner: None, ..self.services.get(name)?.wanted(name, self.context.policy(name)?) })
+        };
+        let (mut input, mut all) = (input.clone(), Vec::from_iter(names.iter().copied().filter_map(wanted)));
+        input.close(lost);
+        all.iter().for_each(|it| input.remove(it.name, Some(it.policy), it.size, lost));
+        all.sort_by_cached_key(|it| {
+            let waits_for =
+                self.context.chain_from(it.name, |_| true).take_while(|other| names.contains(other)).count();
+            (waits_for, Rank::of(self.context, it.name, Some(it.policy)))
+        });
+        let mut stranded = Vec::new();
+        for it in &all {
+            let is_first =
+                self.context.rules().of_service(it.name).group.is_some_and(|group| !input.group_has_host(group));
+            let group = self.group(it.name).map(|(other, _)| other).filter(|other| is_first && names.contains(other));
+            let companions: Vec<Wanted<'_>> = group.filter_map(wanted).collect();
+            let may_start = it.policy.depend.as_ref().is_none_or(|other| !stranded.contains(&other));
+            match best(&input.weigh(it, &companions, &self.doubts(it.name))) {
+                Some(host) if may_start => input.add(it.name, Some(it.policy), it.size, host),
+                _ => stranded.push(it.name),
+            }
+        }
+        stranded
+    }
+
+    /// The other hosts for a running service and its group. A host without room for all of them is left out.
+    fn other_hosts(self, name: &ServiceName) -> Option<Vec<Weighed>> {
+        let (record, policy) = (self.services.get(name)?, self.context.policy(name)?);
+        let (from, mut input) = (record.phase.owner()?, self.placement_input()?);
+        let (wanted, companions) = self.wanted_with_group(name, record, policy, from);
+        self.take_out(&mut input, name);
+        let mut hosts = input.weigh(&wanted, &companions, &self.doubts(name));
+        hosts.retain(|host| {
+            host.node != from && (host.obstacle.is_some() || !input.splits(&wanted, &companions, host.node))
+        });
+        Some(hosts)
+    }
+
+    /// Why a running service cannot leave its host, however much room the others have.
+    pub(crate) fn pinned(self, name: &'a ServiceName, input: &Input) -> Option<String> {
+        let mut group = self.group(name).filter(|(_, other)| other.phase.owner().is_some());
+        self.pinned_itself(name, input).or_else(|| {
+            group
+                .find(|(other, _)| self.pinned_itself(other, input).is_some())
+                .map(|(other, _)| format!("it must run with {other}"))
+        })
+    }
+
+    fn pinned_itself(self, name: &ServiceName, input: &Input) -> Option<String> {
+        let (record, policy) = (self.services.get(name)?, self.context.policy(name)?);
+        if record.bound {
+            return Some("it has a device of its host".to_owned());
+        }
+        let wanted = Wanted { group_comes: true, ..record.wanted(name, policy) };
+        let lasting = |host: NodeId| match input.obstacle(&wanted, host) {
+            _ if !self.context.allows(policy, host) => Some(self.in_words(name, host, Obstacle::Domain)),
+            Some(it @ (Obstacle::Apart(_) | Obstacle::NotEmpty | Obstacle::Exclusive)) => {
+                Some(self.in_words(name, host, it))
+            }
+            _ => self.lacks(name, host).map(|it| format!("{}: {}", self.context.node_name(host), it.text)),
+        };
+        // Without any other active host, nothing is pinned: that is no reason to stop a VM.
+        let others =
+            self.membership.iter().filter(|(id, node)| node.mode == NodeMode::Active && wanted.owner != Some(*id));
+        others.map(|(id, _)| lasting(id)).collect::<Option<Vec<_>>>()?.into_iter().next()
+    }
+}
+
+impl State {
+    /// The best host to which a VM can migrate.
+    ///
+    /// # Errors
+    /// If it does not run, or no other host can take it.
+    pub fn best_target(&self, name: &ServiceName) -> Result<NodeId, (Code, String)> {
+        let overview = self.overview();
+        let hosts = overview.other_hosts(name).ok_or((Code::Failure, "it does not run".to_owned()))?;
+        best(&hosts).ok_or_else(|| {
+            let reasons: Vec<String> =
+                hosts.iter().filter_map(|it| Some(overview.in_words(name, it.node, it.obstacle?))).collect();
+            let colon = if reasons.is_empty() { "" } else { ": " };
+            (Code::Domain, format!("no other host can take it{colon}{}", belay_proto::text::several(&reasons)))
+        })
+    }
+
+    /// Whether the other members would have no quorum without this one.
+    pub(crate) fn is_needed_for_quorum(&self, host: NodeId) -> bool {
+        let others = self.online().filter(|id| *id != host && self.overview().membership.is_online(*id));
+        !self.are_majority(&others.collect::<Vec<_>>())
+    }
+}

@@ -1,0 +1,178 @@
+//! What keeps `belay patch` from its next step, each as a sentence.
+
+use super::Turn;
+use crate::life::Phase;
+use crate::overview::Overview;
+use crate::state::State;
+use crate::state::membership::record::Standing;
+use crate::state::services::IndexKey;
+use belay_proto::check::Found;
+use belay_proto::patch::PatchStep;
+use belay_proto::text::several;
+use belay_proto::{NodeId, NodeMode};
+
+impl State {
+    /// The VMs and services that keep a host from being patched until an administrator acts.
+    #[must_use]
+    pub fn patch_blockers(&self, host: NodeId, restart_vms: bool) -> Vec<String> {
+        let overview @ Overview { context, services, .. } = self.overview();
+        let Some(input) = overview.placement_input() else { return Vec::new() };
+        let of_services = services.on(host).filter_map(|(name, record)| match record.phase {
+            _ if record.frozen => Some(format!("{name} is frozen")),
+            Phase::Failed { .. } => Some(format!("{name} could not be stopped")),
+            Phase::Started { .. } if !restart_vms => {
+                Some(format!("{name} cannot move ({})", overview.pinned(name, &input)?))
+            }
+            _ => None,
+        });
+
+        self.left_alone_on(host)
+            .chain(of_services)
+            .map(|words| format!("{}: {words}", context.node_name(host)))
+            .collect()
+    }
+
+    /// What runs on a host, and no maintenance would move.
+    fn left_alone_on(&self, host: NodeId) -> impl Iterator<Item = String> {
+        let Overview { context, services, .. } = self.overview();
+        let copies = services.with(IndexKey::Copies).filter(move |(_, record)| record.extra_copies.contains_key(&host));
+        let unmanaged = self.node(host).and_then(|node| node.unmanaged_words(context));
+        unmanaged.into_iter().chain(copies.map(|(name, _)| format!("{name} runs there although it should not")))
+    }
+
+    /// Why the other hosts could not do without this one now, although nothing pins its VMs.
+    #[must_use]
+    pub fn lack_without(&self, host: NodeId) -> Option<String> {
+        let overview = self.overview();
+        let input = overview.placement_input()?;
+        let movable =
+            overview.services.on(host).map(|(name, _)| name).filter(|name| overview.pinned(name, &input).is_none());
+        let movable = movable.collect();
+        let names: Vec<String> = overview.stranded(&input, host, &movable).iter().map(ToString::to_string).collect();
+        let room = || (!names.is_empty()).then(|| format!("the other hosts have no room for {}", several(&names)));
+        self.lack_of_quorum(host).or_else(room)
+    }
+
+    fn lack_of_quorum(&self, host: NodeId) -> Option<String> {
+        let has_no_device = self.quorum_device().is_some_and(|device| !device.votes);
+        (has_no_device || self.is_needed_for_quorum(host))
+            .then(|| "the other hosts have no quorum without it".to_owned())
+    }
+}
+
+impl Turn<'_> {
+    /// The hosts that must be there. An administrator excuses one by skipping it, or by maintenance if it is not to be patched.
+    pub(super) fn required_hosts(self) -> impl Iterator<Item = NodeId> {
+        let Overview { context, membership, .. } = self.state.overview();
+        let hosts = membership.iter().filter(move |(id, node)| {
+            let is_wanted = node.mode == NodeMode::Active || self.run.options.hosts.contains(id);
+            context.host(*id).is_some() && (node.takes_services() || is_wanted && !self.run.skipped.contains(id))
+        });
+        hosts.map(|(id, _)| id)
+    }
+
+    /// Whether a host has another boot than at the beginning of the step.
+    pub(super) fn has_rebooted(self, host: NodeId) -> bool {
+        let boot = self.state.node(host).and_then(|node| node.boot.as_ref());
+        self.run.boots.get(&host).is_some_and(|before| Some(before) != boot)
+    }
+
+    /// What has happened that the run did not plan. A daemon that restarts is no accident.
+    pub(super) fn accident(self) -> Option<String> {
+        let (Overview { context, membership, .. }, step) = (self.state.overview(), self.run.step);
+        let is_lost = |id: &NodeId| {
+            let is_gone =
+                matches!(membership.standing(*id), Some(Standing::Lost { host_alive: false } | Standing::Down(_)));
+            let is_expected = *id == self.host && step == PatchStep::Reboot;
+            self.run.boots.contains_key(id) && !is_expected && (is_gone || self.has_rebooted(*id))
+        };
+        if context.host(self.host).is_none() {
+            Some("the host was removed from the configuration".to_owned())
+        } else if self.run.choice.is_some() {
+            None
+        } else if context.goes_down() {
+            Some("the cluster shuts down".to_owned())
+        } else if (PatchStep::Empty..=PatchStep::Check).contains(&step) && self.node()?.mode == NodeMode::Active {
+            Some("an administrator has ended its maintenance".to_owned())
+        } else {
+            self.required_hosts().find(is_lost).map(|id| format!("{} was lost, or has rebooted", context.node_name(id)))
+        }
+    }
+
+    pub(super) fn away(self, host: NodeId) -> Option<String> {
+        let is_online = self.state.overview().membership.is_online(host);
+        (!is_online).then(|| format!("{} is not online", self.state.node_name(host)))
+    }
+
+    pub(super) fn any_unready(self) -> Option<String> {
+        self.required_hosts().find_map(|id| {
+            let node = self.state.node(id)?;
+            let what = if !node.has_reported() || node.hypervisor_error().is_some() {
+                Some("has a hypervisor that has not answered")
+            } else if !node.storage.is_open() || !node.hanging_storage.services.is_empty() {
+                Some("cannot use its storage")
+            } else {
+                node.store_trouble.as_ref().map(|_| "cannot write its store")
+            };
+            self.away(id).or_else(|| Some(format!("{} {}", self.state.node_name(id), what?)))
+        })
+    }
+
+    /// Why the cluster cannot spare the host.
+    pub(super) fn needed(self) -> Option<String> {
+        let context = self.state.overview().context;
+        let is_off = context.locked || context.disarmed.is_some();
+        let switch = is_off.then(|| "the cluster is locked or disarmed".to_owned());
+        switch.or_else(|| self.any_unready()).or_else(|| self.state.lack_of_quorum(self.host))
+    }
+
+    pub(super) fn lack_of_room(self) -> Option<String> {
+        if let Some((name, _)) = self.migrating().next() {
+            return Some(format!("{name} migrates"));
+        }
+        let blocker = self.state.patch_blockers(self.host, self.run.options.restart_vms).into_iter().next();
+        blocker.or_else(|| self.state.lack_without(self.host))
+    }
+
+    /// Why the host must not be updated or rebooted now.
+    pub(super) fn in_use(self) -> Option<String> {
+        let overview = self.state.overview();
+        let left = || Some(overview.left_on(self.host)).filter(|left| left.count() > 0).map(|left| left.words());
+
+        self.needed().or_else(left).or_else(|| self.state.left_alone_on(self.host).next())
+    }
+
+    pub(super) fn unchecked(self) -> Option<String> {
+        self.state.checks().order(self.state.overview().membership, self.host).map(|_| "its checks run".to_owned())
+    }
+
+    /// What `belay doctor` says of the host, and did not say before.
+    pub(super) fn new_finding(self) -> Option<String> {
+        let within = |new: &[String], old: &[String]| new.iter().all(|name| old.contains(name));
+        let is_known = |new: &Found| {
+            self.run.known.get(&self.host).into_iter().flatten().any(|old| {
+                old.finding == new.finding && within(&new.vms, &old.vms) && within(&new.services, &old.services)
+            })
+        };
+        let new = self.node()?.check.found.iter().find(|found| !is_known(found))?;
+        let names = [new.vms.as_slice(), &new.services].concat();
+        let about = if names.is_empty() { String::new() } else { format!(" for {}", several(&names)) };
+        Some(format!("belay doctor finds something new there{about}: {}", new.finding.text))
+    }
+
+    /// What has gone wrong with the VMs of the host since they are back.
+    pub(super) fn ailment(self) -> Option<String> {
+        let of_vm = self.state.services().find_map(|(name, record)| {
+            let is_here = record.phase.owner() == Some(self.host);
+            let has_crashed = record.guest.crashes.is_some_and(|crashes| crashes.last >= self.run.refilled);
+            if has_crashed && (is_here || record.last_owner == Some(self.host)) {
+                return Some(format!("{name} has crashed since the update"));
+            }
+            (is_here && record.hang().is_some()).then(|| format!("{name} hangs there"))
+        });
+        of_vm.or_else(|| {
+            let problem = self.node()?.health.problems().find(|it| it.drives_away())?;
+            Some(format!("it is no good for guests: {}", problem.text))
+        })
+    }
+}

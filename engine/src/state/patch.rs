@@ -1,0 +1,284 @@
+//! The run of `belay patch`, and how requests and decisions change it. `plan/patch` decides what comes next.
+//!
+//! The run is cluster state, so any host may reboot. Only an administrator ends a pause.
+
+use super::State;
+use super::journal::{event, node_event};
+use belay_proto::check::Found;
+use belay_proto::history::{EventId, EventName};
+use belay_proto::patch::{PatchChoice, PatchOptions, PatchOrder, PatchStep, PatchTask};
+use belay_proto::text::{clean, several};
+use belay_proto::{BootId, Code, NodeId, NodeMode, RequestId, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The longest text of a failure, in characters.
+const FAILURE_MAX: usize = 400;
+/// The reason of the maintenance. The run ends only one that has this reason, also if an aborted run has left it.
+const MODE_REASON: &str = "belay patch";
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct PatchRun {
+    pub(crate) by: String,
+    pub(crate) began: Timestamp,
+    pub(crate) options: PatchOptions,
+    /// It is the turn of the first one.
+    pub(crate) left: Vec<NodeId>,
+    pub(crate) done: Vec<NodeId>,
+    pub(crate) skipped: Vec<NodeId>,
+    pub(crate) has_ended: bool,
+    pub(crate) step: PatchStep,
+    pub(crate) since: Timestamp,
+    /// The members when the step began.
+    pub(crate) boots: BTreeMap<NodeId, BootId>,
+    pub(crate) order: Option<PatchOrder>,
+    /// The hosts that have yet to carry that out.
+    pub(crate) awaited: BTreeSet<NodeId>,
+    /// The last failure in this step, and its order.
+    pub(crate) failure: Option<(PatchOrder, String)>,
+    /// What the checks of a host found before it was emptied. A later run needs that too, if this one leaves the host in maintenance.
+    pub(crate) known: BTreeMap<NodeId, Vec<Found>>,
+    /// Whether the update of the host has begun, in this run or in an aborted one.
+    is_touched: bool,
+    /// Since when the VMs of the host must run well.
+    pub(crate) refilled: Timestamp,
+    pub(crate) paused: Option<String>,
+    /// Set while the host cleans up, before it is skipped or the run is aborted.
+    pub(crate) choice: Option<PatchChoice>,
+}
+
+/// What the plan has decided.
+#[derive(Debug)]
+pub(crate) enum PatchChange {
+    Begin(PatchStep),
+    Order(PatchTask, BTreeSet<NodeId>),
+    /// The answers to the present order would be out of date.
+    Withdraw,
+    Pause(String),
+    /// The turn of the host is over.
+    EndTurn,
+}
+
+impl State {
+    /// The hosts of a run, in their order.
+    #[must_use]
+    pub fn hosts_to_patch(&self, options: &PatchOptions) -> Vec<NodeId> {
+        let mut hosts = options.hosts.clone();
+        if hosts.is_empty() {
+            hosts.extend(self.context.cluster().iter().flat_map(|config| config.nodes.keys()));
+            // A host that an aborted run has left in maintenance is back first.
+            hosts.sort_by_key(|id| self.node(*id).is_none_or(|node| node.mode_reason != MODE_REASON));
+        }
+        let mut seen = BTreeSet::new();
+        hosts.retain(|id| seen.insert(*id));
+        hosts
+    }
+
+    pub(super) fn begin_patch(&mut self, id: &RequestId, by: &str, options: &PatchOptions) {
+        let left = self.hosts_to_patch(options);
+        if let Some(run) = self.context.patch_run() {
+            return self.answer(
+                id,
+                Code::Invalid,
+                format!("the run of {} has not ended; see it with: belay patch --follow", run.by),
+            );
+        } else if left.is_empty() || left.iter().any(|host| self.context.host(*host).is_none()) {
+            return self.answer(id, Code::NoNode, "not all of these hosts are in the configuration");
+        }
+        let blockers: Vec<String> =
+            left.iter().flat_map(|host| self.patch_blockers(*host, options.restart_vms)).collect();
+        if !blockers.is_empty() {
+            return self.answer(id, Code::Depend, several(&blockers));
+        }
+        let text = format!("{by} patches {}", self.context.node_names(&left));
+        self.context.note(event(EventName::PatchRequested, text), None);
+        self.checks.begin(&self.context);
+        let known = self.context.patch.take().map(|last| last.known).unwrap_or_default();
+        self.context.patch = Some(PatchRun {
+            by: by.to_owned(),
+            began: self.context.time,
+            options: PatchOptions { hosts: left.clone(), ..*options },
+            left,
+            done: Vec::new(),
+            skipped: Vec::new(),
+            has_ended: false,
+            step: PatchStep::Wait,
+            since: self.context.time,
+            boots: BTreeMap::new(),
+            order: None,
+            awaited: BTreeSet::new(),
+            failure: None,
+            known,
+            is_touched: false,
+            refilled: self.context.time,
+            paused: None,
+            choice: None,
+        });
+        self.change_patch(PatchChange::Begin(PatchStep::Wait));
+        self.answer(id, Code::Success, "");
+    }
+
+    pub(super) fn steer_patch(&mut self, id: &RequestId, by: &str, choice: PatchChoice, meant: Option<NodeId>) {
+        if let Some(host) =
+            meant.filter(|host| self.context.patch_run().is_some_and(|run| run.left.first() != Some(host)))
+        {
+            return self.answer(id, Code::Invalid, format!("the turn of {} is over", self.node_name(host)));
+        }
+        let Some((mut run, host)) = self.take_patch() else {
+            return self.answer(id, Code::Invalid, "no run is under way; begin one with: belay patch");
+        };
+        if choice != PatchChoice::Resume || run.paused.is_some() {
+            let text = match choice {
+                PatchChoice::Resume => format!("{by} resumed belay patch"),
+                PatchChoice::Skip => format!("{by} told belay patch to skip {}", self.node_name(host)),
+                PatchChoice::Abort => format!("{by} aborted belay patch"),
+            };
+            self.context.note(event(EventName::PatchRequested, text), None);
+            run.paused = None;
+            if choice == PatchChoice::Resume {
+                // No update begins on the word of old answers.
+                let step =
+                    if matches!(run.step, PatchStep::Before | PatchStep::Update) { PatchStep::Empty } else { run.step };
+                run.refilled = self.context.time;
+                self.begin_step(&mut run, host, step);
+            } else if run.choice.replace(choice).is_none()
+                && run.is_touched
+                && (PatchStep::Empty..=PatchStep::After).contains(&run.step)
+            {
+                self.begin_step(&mut run, host, PatchStep::After);
+            } else {
+                self.end_turn(&mut run, host);
+            }
+        }
+        self.context.patch = Some(run);
+        self.answer(id, Code::Success, "");
+    }
+
+    /// A host has carried out an order. A late or repeated report has no effect.
+    pub(super) fn note_patch(&mut self, id: &RequestId, from: NodeId, order: PatchOrder, failure: Option<&str>) {
+        let name = self.node_name(from);
+        if let Some(run) = self.context.patch.as_mut().filter(|run| run.order == Some(order))
+            && run.awaited.remove(&from)
+            && let Some(failure) = failure
+        {
+            let failure: String = clean(failure).chars().take(FAILURE_MAX).collect();
+            run.failure = Some((order, format!("{name}: {failure}")));
+        }
+        self.answer(id, Code::Success, "");
+    }
+
+    fn take_patch(&mut self) -> Option<(PatchRun, NodeId)> {
+        let host = *self.context.patch_run()?.left.first()?;
+        Some((self.context.patch.take()?, host))
+    }
+
+    pub(super) fn change_patch(&mut self, change: PatchChange) {
+        let Some((mut run, host)) = self.take_patch() else { return };
+        match change {
+            PatchChange::Begin(step) => self.begin_step(&mut run, host, step),
+            PatchChange::Order(task, hosts) => (run.order, run.awaited) = (Some(self.order(task)), hosts),
+            PatchChange::Withdraw => run.order = None,
+            PatchChange::Pause(why) => {
+                let text = format!("belay patch has paused at {}: {why}", self.node_name(host));
+                self.context.note(node_event(EventName::PatchPaused, host, text), None);
+                run.paused = Some(why);
+            }
+            PatchChange::EndTurn => self.end_turn(&mut run, host),
+        }
+        self.context.patch = Some(run);
+    }
+
+    fn order(&self, task: PatchTask) -> PatchOrder {
+        PatchOrder { number: self.context.index, time: self.context.time, task }
+    }
+
+    fn begin_step(&mut self, run: &mut PatchRun, host: NodeId, step: PatchStep) {
+        let mut boots = self.membership.boots();
+        if step == PatchStep::Reboot {
+            // After a pause, the host may be away or back.
+            boots.extend(run.boots.remove_entry(&host));
+        }
+        let mut order = None;
+        match (run.step, step, self.node(host)) {
+            (PatchStep::Wait, PatchStep::Empty, Some(node)) => {
+                run.is_touched = node.mode_reason == MODE_REASON;
+                if !run.is_touched {
+                    run.known.insert(host, node.check.found.clone());
+                }
+            }
+            (_, PatchStep::Before, _) => run.is_touched = true,
+            (PatchStep::Confirm, PatchStep::Reboot, _) => {
+                (order, run.awaited) = (Some(self.order(PatchTask::Reboot)), [host].into())
+            }
+            (_, PatchStep::Return, _) => {
+                run.known.remove(&host);
+                run.refilled = self.context.time;
+            }
+            _ => {}
+        }
+        (run.step, run.since, run.boots, run.order, run.failure) = (step, self.context.time, boots, order, None);
+        let text = format!("patching {}: {}", self.node_name(host), step.words());
+        let cause = self.context.note(node_event(EventName::PatchStep, host, text), None);
+        match step {
+            PatchStep::Wait | PatchStep::Watch => {}
+            PatchStep::Return => self.set_mode_for_patch(host, NodeMode::Active, cause),
+            _ if run.choice.is_some() => {}
+            _ => self.set_mode_for_patch(host, NodeMode::Maintenance, cause),
+        }
+        if step == PatchStep::Check {
+            self.checks.begin(&self.context);
+        }
+    }
+
+    /// A host keeps a mode that an administrator has set. Failed migrations are tried again in any case.
+    fn set_mode_for_patch(&mut self, host: NodeId, mode: NodeMode, cause: EventId) {
+        let Some(node) = self.node(host) else { return };
+        let mode = if node.mode == NodeMode::Active || node.mode_reason == MODE_REASON { mode } else { node.mode };
+        if mode != node.mode {
+            if let Some(former) = self.membership.take_drain_request(host) {
+                self.answer(&former, Code::Again, "superseded by belay patch");
+            }
+            let text = format!("{} is {} by belay patch", self.node_name(host), mode.verb());
+            let cause = self.context.note(node_event(EventName::ModeChanged, host, text), Some(cause));
+            let reason = if mode == NodeMode::Active { "" } else { MODE_REASON };
+            self.membership.set_mode(&self.context, host, mode, reason, None, cause);
+        }
+        self.services.mode_changed(host, mode);
+    }
+
+    fn end_turn(&mut self, run: &mut PatchRun, host: NodeId) {
+        let (name, aborts) = (self.node_name(host), run.choice.take() == Some(PatchChoice::Abort));
+        let text = match run.step {
+            step if step == PatchStep::Wait || !run.is_touched => format!("{name} is not patched"),
+            PatchStep::Return | PatchStep::Watch => format!("{name} is patched"),
+            _ => format!(
+                "{name} may be patched in part, and keeps its mode; after a look at it: belay maintenance {name} --off"
+            ),
+        };
+        let cause = self.context.note(node_event(EventName::PatchStep, host, text), None);
+        if run.step == PatchStep::Empty && !run.is_touched {
+            self.set_mode_for_patch(host, NodeMode::Active, cause);
+        }
+        if run.step >= PatchStep::Return {
+            run.done.push(run.left.remove(0));
+        } else if !aborts {
+            run.skipped.push(run.left.remove(0));
+        }
+        match run.left.first() {
+            Some(&next) if !aborts => self.begin_step(run, next, PatchStep::Wait),
+            _ => {
+                (run.has_ended, run.since, run.order) = (true, self.context.time, None);
+                let text =
+                    format!("belay patch has ended; patched hosts: {} of {}", run.done.len(), run.options.hosts.len());
+                self.context.note(event(EventName::PatchEnded, text), None);
+            }
+        }
+    }
+}
+
+belay_proto::since! {
+    struct PatchRun {
+        V0_3: by, began, options, left, done, skipped, has_ended, step, since, boots, order, awaited, failure, known, paused,
+            choice, is_touched, refilled;
+    }
+}

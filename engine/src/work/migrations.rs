@@ -1,0 +1,51 @@
+//! The limits of the migrations from one host. They change while the migrations run, so they are no part of the work.
+
+use crate::life::{MigrationStage, Phase};
+use crate::overview::Overview;
+use crate::state::membership::record::NodeRecord;
+use crate::state::services::IndexKey;
+use belay_proto::migration::Route;
+use belay_proto::{NodeId, ServiceName, Span};
+use std::collections::BTreeMap;
+
+/// What a host must know to steer its migrations.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Migrations {
+    /// Whether it shuts down.
+    pub shuts_down: bool,
+    /// The VMs that leave it.
+    pub outgoing: BTreeMap<ServiceName, Outgoing>,
+}
+
+/// One migration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outgoing {
+    /// The way for the memory.
+    pub route: Route,
+    /// So long after its host has begun to shut down, the cluster cancels it.
+    pub time_in_shutdown: Span,
+}
+
+impl Migrations {
+    pub(super) fn of(Overview { context, membership, services }: Overview<'_>, me: NodeId) -> Self {
+        let moving = || {
+            services.with(IndexKey::Migrates).filter_map(|(name, record)| match record.phase {
+                Phase::Migrating { from, to, stage: MigrationStage::Moving } => Some((name, from, to)),
+                _ => None,
+            })
+        };
+        let own = || moving().filter(|(_, from, _)| *from == me);
+        let outgoing = own().filter_map(|(name, _, to)| {
+            let (config, target) = (context.cluster()?, context.host(to)?);
+            let arriving = moving().filter(|(_, _, other)| *other == to).count();
+            let route = Route {
+                address: target.migration_address_for(config.services.get(name)?.kind.vm()?),
+                only_ring: target.altname.is_none().then(|| context.node_address(to)),
+                bandwidth_mib: config.placement.migration_bandwidth,
+                shared_by: own().count().max(arriving).try_into().ok()?,
+            };
+            Some((name.clone(), Outgoing { route, time_in_shutdown: context.time_before_stop(name) }))
+        });
+        Self { shuts_down: membership.get(me).is_some_and(NodeRecord::shuts_down), outgoing: outgoing.collect() }
+    }
+}

@@ -1,0 +1,113 @@
+//! How far a migration is, and how fast it may go.
+
+use crate::{NodeId, Span};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// What QEMU says about a migration that is under way.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transfer {
+    /// The first round sends all memory, and each further one what the guest has changed meanwhile.
+    pub round: u64,
+    /// The guest's memory.
+    pub total_bytes: u64,
+    /// What is left of this round.
+    pub left_bytes: u64,
+    /// What all rounds have sent.
+    pub sent_bytes: u64,
+    /// The present speed.
+    pub bytes_per_second: u64,
+    /// The share of their time that QEMU takes from the guest's CPUs.
+    pub throttle_percent: u32,
+}
+
+impl Transfer {
+    /// How long the rest of this round takes. None while nothing moves.
+    #[must_use]
+    pub fn time_left(&self) -> Option<Span> {
+        self.left_bytes.saturating_mul(1000).checked_div(self.bytes_per_second).map(Span)
+    }
+}
+
+/// `round 4, 2.1 GiB of 16.0 GiB left, 110 MiB/s, guest slowed by 30 %, at least 20s more`
+impl fmt::Display for Transfer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [left, total, speed] = [self.left_bytes, self.total_bytes, self.bytes_per_second].map(amount);
+        write!(f, "round {}, {left} of {total} left, {speed}/s", self.round)?;
+        if self.throttle_percent > 0 {
+            write!(f, ", guest slowed by {} %", self.throttle_percent)?;
+        }
+        match self.time_left().map(|time| Span::seconds(time.0 / 1000)) {
+            Some(time) if !time.is_zero() => write!(f, ", at least {time} more"),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// `512 KiB`, `110 MiB`, `2.1 GiB`.
+#[must_use]
+pub fn amount(bytes: u64) -> String {
+    match bytes >> 20 {
+        0 => format!("{} KiB", bytes >> 10),
+        mib @ 1..1024 => format!("{mib} MiB"),
+        mib => format!("{}.{} GiB", mib / 1024, mib % 1024 * 10 / 1024),
+    }
+}
+
+/// A migration in the status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrationStatus {
+    /// The target.
+    pub to: NodeId,
+    /// The last report of the source. The first one comes after a second.
+    pub transfer: Option<Transfer>,
+}
+
+/// Which way the memory takes, and how much of it a migration may use.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Route {
+    /// The target's `migration_address`. Without it, the memory goes to the host of the URI.
+    pub address: Option<String>,
+    /// The target's address in corosync, if corosync has no second link.
+    pub only_ring: Option<String>,
+    /// The configured limit for all migrations together, in MiB/s. Without it, the limit follows the link.
+    pub bandwidth_mib: Option<u64>,
+    /// How many migrations share that limit, this one included.
+    pub shared_by: u32,
+}
+
+/// The next migration that evens out the load. Each load is a share of a host, in thousandths.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BalanceMove {
+    /// The VM.
+    pub vm: crate::ServiceName,
+    /// The VMs that must run with it, and follow it.
+    pub with: Vec<crate::ServiceName>,
+    /// Its host.
+    pub from: NodeId,
+    /// The target.
+    pub to: NodeId,
+    /// The load of its host before the migration.
+    pub from_load: u64,
+    /// The load of the target before it.
+    pub to_load: u64,
+    /// By how much the fuller of both hosts is emptier afterwards.
+    pub gain: u64,
+}
+
+crate::since! {
+    struct Transfer { V0_3: round, total_bytes, left_bytes, sent_bytes, bytes_per_second, throttle_percent; }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_names_the_throttle_and_the_time_only_if_it_has_them() {
+        let still = Transfer { round: 4, total_bytes: 16 << 30, left_bytes: 2200 << 20, ..Transfer::default() };
+        assert_eq!(still.to_string(), "round 4, 2.1 GiB of 16.0 GiB left, 0 KiB/s");
+        let busy = Transfer { bytes_per_second: 110 << 20, throttle_percent: 30, ..still };
+        assert!(busy.to_string().ends_with("left, 110 MiB/s, guest slowed by 30 %, at least 20s more"));
+    }
+}

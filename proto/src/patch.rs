@@ -1,0 +1,146 @@
+//! A run of `belay patch`: its options, its steps, and what a host does for it. No request or entry names a command.
+
+use crate::table::table;
+use crate::{Index, NodeId, Span, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// What an administrator has asked for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PatchOptions {
+    /// The hosts in their order. Empty means all.
+    pub hosts: Vec<NodeId>,
+    /// Whether each host reboots after its update.
+    pub reboot: bool,
+    /// Whether Belay may shut down VMs that cannot migrate.
+    pub restart_vms: bool,
+    /// How long the VMs of the first host must run well before the second host begins.
+    pub watch: Span,
+}
+
+/// What an administrator can say to a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PatchChoice {
+    /// Repeat the step at which it has paused.
+    Resume,
+    /// Go on with the next host.
+    Skip,
+    /// Begin no further step.
+    Abort,
+}
+
+table! {
+    /// The steps for one host, in their order.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum PatchStep {
+        /// The cluster and its storage must be able to do without the host.
+        Wait => "waiting until the cluster can do without it",
+        /// It is in maintenance, and its VMs leave.
+        Empty => "emptying it",
+        /// It runs the programs `before`.
+        Before => "preparing the update",
+        /// It runs the programs `update`.
+        Update => "updating its packages",
+        /// The first step again, because much time may have passed.
+        Confirm => "waiting until it may reboot",
+        /// It reboots.
+        Reboot => "rebooting",
+        /// It runs the programs `after`.
+        After => "cleaning up after the update",
+        /// Its storage must be ready again, and its checks must find nothing new.
+        Check => "checking it",
+        /// It is active again, and its VMs return.
+        Return => "bringing its VMs back",
+        /// The VMs of the first host must run well for a while.
+        Watch => "watching its VMs",
+    }
+    /// What Belay does in the step, after the name of the host and a colon.
+    pub fn words(self) -> &'static str;
+}
+
+table! {
+    /// What `belay-patch.service` does on a host.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum PatchTask {
+        /// Find out whether the storage could do without the host that is patched.
+        Ready => "ready",
+        /// Prepare the update.
+        Before => "before",
+        /// Install the updates.
+        Update => "update",
+        /// Reboot.
+        Reboot => "reboot",
+        /// Undo the preparations.
+        After => "after",
+    }
+    /// The first argument of the programs in `patch.d`.
+    pub fn word(self) -> &'static str;
+}
+
+/// One task for one host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PatchOrder {
+    /// The entry that decided it. A host carries each order out once.
+    pub number: Index,
+    /// When that was. After a split or the loss of the state, a number can come again.
+    pub time: Timestamp,
+    /// The task.
+    pub task: PatchTask,
+}
+
+/// Whether a run goes on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PatchState {
+    /// It goes on by itself.
+    Running,
+    /// It waits for an administrator.
+    Paused,
+    /// No host is left.
+    Done,
+    /// An administrator has ended it.
+    Aborted,
+}
+
+/// The present run, or the last one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PatchStatus {
+    /// Whether it goes on.
+    pub state: PatchState,
+    /// The user who began it.
+    pub by: String,
+    /// When it began.
+    pub began: Timestamp,
+    /// The hosts that are patched.
+    pub done: Vec<NodeId>,
+    /// The hosts that an administrator has skipped.
+    pub skipped: Vec<NodeId>,
+    /// The other hosts in their order. `step` is about the first one.
+    pub left: Vec<NodeId>,
+    /// The present step.
+    pub step: PatchStep,
+    /// When that began, or when the run ended.
+    pub since: Timestamp,
+    /// What the step waits for, or why the run has paused; may be empty.
+    pub detail: String,
+    /// What this host has to do now.
+    pub order: Option<PatchOrder>,
+}
+
+impl PatchStatus {
+    /// The host whose turn it is; none if the run has ended.
+    #[must_use]
+    pub fn host(&self) -> Option<NodeId> {
+        if matches!(self.state, PatchState::Running | PatchState::Paused) { self.left.first().copied() } else { None }
+    }
+}
+
+crate::since! {
+    struct PatchOptions { V0_3: hosts, reboot, restart_vms, watch; }
+    enum PatchChoice { V0_3: Resume, Skip, Abort; }
+    enum PatchStep { V0_3: Wait, Empty, Before, Update, Confirm, Reboot, After, Check, Return, Watch; }
+    enum PatchTask { V0_3: Ready, Before, Update, Reboot, After; }
+    struct PatchOrder { V0_3: number, time, task; }
+}

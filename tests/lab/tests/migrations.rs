@@ -1,0 +1,118 @@
+//! Migrations of a busy guest, VMs that Belay does not manage, and the balance, on three real hosts.
+
+use anyhow::{Context, Result, ensure};
+use belay_lab::cluster::Cluster;
+use belay_lab::guest::SHARED;
+use belay_lab::suite::Suite;
+use belay_lab::{Guest, Host, until};
+use libtest_mimic::Trial;
+use serde_json::Value;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(600);
+const GUESTS: [Guest; 3] = [Guest::new("a"), Guest::new("b"), Guest::new("busy")];
+
+pub(crate) fn tests() -> Vec<Trial> {
+    Suite::new("migrations", || Cluster::boot(&[("h1", "off"), ("h2", "off"), ("h3", "off")], &GUESTS))
+        .ready(ready)
+        .after_each(|cluster, _| {
+            ensure!(
+                cluster.fenced() == 0 && cluster.boots()?.iter().all(|boots| *boots <= 1),
+                "a host or a guest has restarted"
+            );
+            cluster.check_guests()
+        })
+        .scene("belay balance refills an empty host", balance)
+        .scene("an unmanaged VM counts, and is reached and protected from another host", unmanaged)
+        .scene("a busy guest is watched, cancelled, and migrates over a slow link", busy_guest)
+        .tests()
+}
+
+fn ready(cluster: &Cluster) -> Result<()> {
+    cluster.settled(&cluster.lab.hosts().iter().collect::<Vec<_>>(), PATIENCE)?;
+    ["a", "b", "busy", "101"].iter().for_each(|vm| cluster.watch.migrating(vm));
+    let settings = r#"s|<rm>|<rm migration_uri="qemu+tcp://%s/system"><placement migration_bandwidth="13"/>|"#;
+    cluster.configure(cluster.host("h1")?, &format!(r#"{settings}; s|<clusternode |&cpus="2" |"#))
+}
+
+/// Runs a command, which must end with this status and say these texts.
+fn says(host: &Host, command: &str, status: i32, texts: &[&str]) -> Result<()> {
+    let output = host.run_within(command, PATIENCE)?;
+    let said = output.stdout + &output.stderr;
+    eprintln!("{}# {command}\n{said}", host.name);
+    ensure!(
+        output.code == Some(status) && texts.iter().all(|text| said.contains(text)),
+        "{:?}, or not {texts:?}",
+        output.code
+    );
+    Ok(())
+}
+
+fn comes_to_say(host: &Host, command: &str, text: &str) -> Result<()> {
+    until(text, PATIENCE, || host.run(command).ok().filter(|said| said.stdout.contains(text))).map(drop)
+}
+
+fn balance(cluster: &Cluster) -> Result<()> {
+    let host = cluster.host("h3")?;
+    says(host, "belay migrate a b busy --to h1", 0, &["migrate vm:busy: done; it runs on h1"])?;
+    comes_to_say(host, "belay status", "Uneven load: h1 has 37 %")?;
+    says(host, "belay balance </dev/null", 1, &["vm:a  h1 -> h2  gains 12.5 points", "Nothing was changed"])?;
+    says(host, "belay balance --yes", 0, &["vm:b runs on h3", "37 % ->  12 %"])?;
+    says(host, "belay balance --yes", 0, &["Nothing to do"])
+}
+
+/// virsh would take its name for a number.
+fn unmanaged(cluster: &Cluster) -> Result<()> {
+    let (here, there) = (cluster.host("h1")?, cluster.host("h2")?);
+    cluster.lab.add_guest(Guest::new("101"), 9)?;
+    let devices = r#"s|<serial type.*</serial>|<serial type="pty"/><graphics type="vnc" listen="127.0.0.1"/>|"#;
+    there.must(&format!(
+        "sed '{devices}' {SHARED}/101.xml >/root/101.xml && virsh define /root/101.xml && virsh start 101"
+    ))?;
+    comes_to_say(here, "belay vm list", "101  h2  32 MiB, 1 vCPU")?;
+    says(here, "belay patch --yes", 249, &["h2: 101 still runs there"])?;
+    says(here, "belay maintenance h2", 237, &["101 still runs there, and Belay does not manage it"])?;
+    says(here, "belay maintenance h2 --force", 0, &["101 still runs there"])?;
+    says(here, "belay maintenance h2 --off --wait 10m && ! belay status --json | grep -c '\"home\"'", 0, &[])?;
+    says(here, "belay vm console 101 --screen", 0, &["vnc://127.0.0.1:5900", "on h2"])?;
+    // The guest prints a dot for each write, and Ctrl-] ends the console.
+    let keys = r"until grep -qs '\.\.' /root/seen; do sleep 1; done; printf '\035'";
+    says(
+        here,
+        &format!("({keys}) | script -qefc 'belay vm console 101' /root/seen"),
+        0,
+        &["Connected to domain '101'"],
+    )?;
+    let process = cluster.watch.running("101").context("it does not run")?.pid;
+    says(here, "belay vm add 101 --yes", 0, &["101 keeps running on h2"])?;
+    comes_to_say(here, "clustat -s vm:101", "started")?;
+    ensure!(cluster.watch.running("101").is_some_and(|now| now.pid == process), "it was started again");
+    says(here, "belay migrate 101 && ! belay status | grep 'Not protected'", 0, &["done; it runs on"])
+}
+
+/// corosync shares the link. The kernel does not show its speed here, so `migration_bandwidth` is 70 % of it.
+fn busy_guest(cluster: &Cluster) -> Result<()> {
+    let source = cluster.host_of("busy")?;
+    let target = &cluster.lab.hosts()[(source.number + 1) % 3];
+    let term =
+        || Ok::<_, anyhow::Error>(serde_json::from_str::<Value>(&target.must("belay status --json")?)?["term"].take());
+    source.must(
+        "ip address add 10.79.0.1/24 dev host0 && tc qdisc add dev host0 root tbf rate 160mbit burst 128k latency 50ms",
+    )?;
+    target.must("ip address add 10.79.0.2/24 dev host0")?;
+    target.must(&format!("belay node set {} migration_address=10.79.0.2 --yes", target.name))?;
+    until("the guest runs", PATIENCE, || cluster.lab.history("busy").ok()?.pop().filter(|boot| boot.writes > 0))?;
+    let (before, migrate) = (term()?, format!("belay migrate busy --to {}", target.name));
+
+    source.must("virsh send-key busy KEY_B && virsh migrate-setspeed busy 1")?;
+    says(target, &format!("{migrate} --wait 1s"), 124, &[])?;
+    comes_to_say(target, "belay status", &format!("to {}: round ", target.name))?;
+    says(source, "ss -Htn dst 10.79.0.2", 0, &["ESTAB"])?;
+    says(target, "belay migrate busy --cancel", 0, &[&format!("done; it runs on {}", source.name)])?;
+
+    source.must("test $(virsh migrate-getspeed busy) = 1 && virsh migrate-setspeed busy 1000")?;
+    says(target, &format!("script -qec '{migrate}' /dev/null"), 0, &["-] ", "MiB left", "done; it runs on"])?;
+    says(target, "belay why busy", 0, &["stood still for"])?;
+    ensure!(term()? == before, "corosync has lost a member");
+    target.must("virsh suspend busy").map(drop)
+}

@@ -1,0 +1,132 @@
+//! Stands in for `belay-patch.service`, checks when it updates and reboots, and patches the clusters of some seeds.
+
+use crate::scenario::rules::{Operation, Outcome};
+use crate::seed::CONVERGES_WITHIN_MS;
+use crate::sim::{HostEvent, Sim};
+use belay_engine::node::Event;
+use belay_proto::patch::{PatchOptions, PatchOrder, PatchState, PatchStatus, PatchStep, PatchTask};
+use belay_proto::{ClusterRequest, NodeId, Span};
+use std::collections::BTreeMap;
+
+/// VMs may have to wait long for a host that had trouble again and again. The run pauses after an hour.
+const STEP_ENDS_WITHIN_MS: u64 = 3_700_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Patching {
+    /// From then on, checks end, and hosts get modes without a request.
+    pub(crate) was_asked: bool,
+    /// The last order of each host and boot.
+    units: BTreeMap<(NodeId, u32), Unit>,
+    reboots: BTreeMap<NodeId, u32>,
+}
+
+#[derive(Debug)]
+struct Unit {
+    order: PatchOrder,
+    ends: u64,
+    fails: bool,
+}
+
+impl Sim {
+    /// The daemon has started the unit, or its program has ended.
+    pub(crate) fn patch_unit_runs(&mut self, host: NodeId) {
+        let order = self.daemon(host).and_then(|daemon| daemon.node.status(self.now_of(host)).patch?.order);
+        let Some((order, key)) = order.zip(self.hosts.get(&host).map(|h| (host, h.boots))) else { return };
+        match self.patching.units.get(&key) {
+            Some(unit) if unit.ends > self.now => {}
+            Some(unit) if unit.order == order => {
+                let request =
+                    ClusterRequest::ReportPatch { order, failure: unit.fails.then(|| "it failed".to_owned()) }.into();
+                if let Ok(id) = format!("patch-{host}-{}", self.now).parse() {
+                    self.node_event(host, Event::Submit { id, by: "root".to_owned(), request });
+                }
+            }
+            _ => {
+                let outcome = self.rules.of_vm(Operation::Patch(order.task), host, "");
+                let takes = if let Some(Outcome::Takes(ms)) = outcome { ms } else { self.rng.range(10, 2000) };
+                self.patching
+                    .units
+                    .insert(key, Unit { order, ends: self.now + takes, fails: outcome == Some(Outcome::Fails) });
+                self.host_after(host, takes, HostEvent::PatchUnit);
+                self.trace.note(self.now, host, || format!("belay-patch.service: {}", order.task.word()));
+                if matches!(order.task, PatchTask::Update | PatchTask::Reboot) {
+                    self.check_that_it_can_go(host);
+                }
+                if order.task == PatchTask::Reboot {
+                    *self.patching.reboots.entry(host).or_default() += 1;
+                    self.shut_down(host, Some(20_000));
+                }
+            }
+        }
+    }
+
+    /// S14: the host is empty, and no other one is out for the run.
+    fn check_that_it_can_go(&mut self, host: NodeId) {
+        let skipped = self.patch_run().map(|run| run.skipped).unwrap_or_default();
+        let is_out = |((other, boot), unit): &(&(NodeId, u32), &Unit)| {
+            let is_at_work =
+                unit.order.task == PatchTask::Reboot || unit.order.task == PatchTask::Update && unit.ends > self.now;
+            *other != host
+                && !skipped.contains(other)
+                && is_at_work
+                && self.hosts.get(other).is_some_and(|h| h.boots == *boot)
+        };
+        let other = self.patching.units.iter().find(is_out).map(|((other, _), _)| format!("node{other} is out"));
+        let left = self.shape.all().find(|vm| self.places(&vm.name).contains(&host.0));
+        if let Some(what) = other.or(left.map(|vm| format!("{} runs there", vm.name))) {
+            self.report_violation("S14", format!("node{host} is patched while {what}"));
+        }
+    }
+
+    fn patch_run(&self) -> Option<PatchStatus> {
+        self.member()?.1.patch_status(None)
+    }
+
+    /// An administrator patches all hosts, while daemons are killed. The run must end, or name what the cluster lacks (L3).
+    pub(crate) fn live_with_patch(&mut self) -> bool {
+        let Some((host, _)) = self.member() else { return true };
+        let options = PatchOptions { hosts: Vec::new(), reboot: true, restart_vms: true, watch: Span::seconds(5) };
+        self.ask_with_new_id(host, &ClusterRequest::Patch(options).into());
+        let (ids, mut last, mut since) = (self.ids(), None, self.now);
+        if !self.run_for(5000) {
+            return false;
+        }
+        while self.run_for(500) {
+            self.look_after_hosts();
+            let run = self.patch_run();
+            let step = run.as_ref().map(|run| (run.host(), run.step));
+            let lacks = |run: &PatchStatus| {
+                let has_no_place = ["room", "quorum", "cannot be started"].iter().any(|word| run.detail.contains(word));
+                run.step == PatchStep::Wait && has_no_place
+                    || run.state == PatchState::Paused
+                        && run.detail.contains(": ")
+                        && (!run.detail.contains("has taken") || run.detail.contains("cannot return"))
+            };
+            match run {
+                // A VM is in the way: it is frozen, or was started by hand.
+                None if last.is_none() => return true,
+                Some(run) if run.state == PatchState::Done => {
+                    if ids.iter().any(|id| self.patching.reboots.get(id) != Some(&1)) {
+                        self.report_violation(
+                            "S12",
+                            format!("the reboots of belay patch: {:?}", self.patching.reboots),
+                        );
+                    }
+                    return self.settle(CONVERGES_WITHIN_MS);
+                }
+                Some(run) if lacks(&run) => return true,
+                _ if step.is_some() && step != last => {
+                    (last, since) = (step, self.now);
+                    if let Some(victim) = self.rng.maybe_pick(&ids, 30) {
+                        self.kill_daemon(victim);
+                    }
+                }
+                _ if self.now > since + STEP_ENDS_WITHIN_MS => {
+                    self.report_violation("L3", format!("belay patch stands still: {run:?}"))
+                }
+                _ => {}
+            }
+        }
+        false
+    }
+}
