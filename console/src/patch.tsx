@@ -33,8 +33,9 @@ export const PATCH: Action = {
   options: { "--no-reboot": "Do not reboot the hosts", "--restart-vms": "Restart the VMs that cannot migrate" },
 };
 export const RESUME = command("Resume patching", "Belay repeats the step at which the run has paused.", "--resume");
-export const SKIP = command("Skip the host", "Belay does not finish the host whose turn it is, and goes on with the next one.", "--skip");
-export const ABORT: Action = { ...command("Abort patching", "Belay ends the run, and patches no further host.", "--abort"), danger: true };
+const CLEAN_UP = "The host first finishes its update and cleans up. If you ask a second time, Belay waits for neither.";
+export const SKIP = command("Skip the host", `Belay goes on with the next host. ${CLEAN_UP}`, "--skip");
+export const ABORT: Action = { ...command("Abort patching", `Belay patches no further host. ${CLEAN_UP}`, "--abort"), danger: true };
 
 /** The status also has the last run that has ended. */
 export const presentPatch = ({ patch }: Status) => (patch?.state === "running" || patch?.state === "paused" ? patch : undefined);

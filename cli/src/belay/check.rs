@@ -130,6 +130,14 @@ fn report_survival(rehearsal: &Rehearsal, hosts: usize, console: &mut Console) -
         }
     }
     report_unknown_sizes(&survival, state, &mut out);
+    let unmanaged = state.unmanaged_names();
+    if !unmanaged.is_empty() {
+        let _ = writeln!(
+            out,
+            "not recovered, because Belay does not manage them: {} (see belay vm add)",
+            unmanaged.join(", ")
+        );
+    }
     let given = survival.is_given() && !survival.losses.is_empty();
     let _ = writeln!(out, "{}", verdict(given, hosts));
     console.print_result(&survival, |_, _| plain(&out))?;

@@ -3,11 +3,12 @@
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{ask, connect, named_member, named_service};
 use crate::shared::names::{member_name, service};
-use crate::shared::request::{carry_out, granted, report, wait_until};
+use crate::shared::request::{TIMEOUT_STATUS, carry_out, granted, report, wait_until};
 use crate::shared::simulation;
 use crate::shared::submit::{Patience, Timeouts};
 use belay_engine::state::State;
 use belay_proto::control::{Status, Verdict};
+use belay_proto::text::several;
 use belay_proto::{ClusterRequest, Code, NodeId, Request, ServiceName, ServiceRequest};
 use clap::Args;
 use std::path::Path;
@@ -25,7 +26,10 @@ A busy guest is slowed down, and stands still for max_pause (5s) at most.
 Examples:
   belay migrate web1                 to the best host
   belay migrate web1 db --to node2
-  belay migrate web1 --cancel")]
+  belay migrate web1 --cancel
+
+Exit status: 0 all have moved; 239 one runs on where it was; 244 no host can
+take it; 124 one took longer than --wait, and no further one has begun.")]
 pub(super) struct Migrate {
     /// The VMs (web1 or vm:web1)
     #[arg(required = true, value_name = "VM")]
@@ -68,7 +72,7 @@ pub(super) fn run(socket: &Path, options: &Migrate, console: &mut Console) -> Re
     let (_, first) = ask(socket, console)?;
     let (vms, target, timeouts) = (options.vms(&first)?, options.target(&first)?, options.patience.timeouts());
     let mut exit_status = 0;
-    for vm in &vms {
+    for (done, vm) in vms.iter().enumerate() {
         let source = service(&first, vm).and_then(|it| it.owner);
         let result = if options.cancel {
             cancel(socket, vm, source, timeouts, console)
@@ -83,6 +87,10 @@ pub(super) fn run(socket: &Path, options: &Migrate, console: &mut Console) -> Re
             other => drop(other?),
         }
         console.out.flush()?;
+        let left: Vec<String> = vms.iter().skip(done + 1).map(ToString::to_string).collect();
+        if exit_status == TIMEOUT_STATUS && !options.cancel && !left.is_empty() {
+            return Err(Failure::new(TIMEOUT_STATUS, format!("belay: not begun: {}", several(&left))));
+        }
     }
     if exit_status == 0 { Ok(0) } else { Err(Failure::new(exit_status, "")) }
 }

@@ -119,6 +119,10 @@ pub(crate) fn find_service(status: &Status, text: &str) -> Result<ServiceName, S
     match same_name_of_other_kind(status, text) {
         Some(name) if !text.contains(':') => Ok(name.clone()),
         Some(name) => Err(format!("service {exact} does not exist; did you mean {name}?")),
+        None if status.members.iter().flat_map(|host| &host.unmanaged_vms).any(|vm| vm.name == exact.name()) => {
+            let (name, add) = (visible(text), belay_proto::text::command(&["belay", "vm", "add", exact.name()]));
+            Err(format!("Belay does not manage {name}; protect it with: {add}"))
+        }
         None => {
             let names = status.services.iter().flat_map(|service| [service.name.as_str(), service.name.name()]);
             let (near, text) = (meant(text, names).map(visible), visible(text));

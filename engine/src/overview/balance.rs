@@ -6,12 +6,13 @@ use crate::placement::{Input, Threshold, Wanted};
 use crate::state::State;
 use crate::state::membership::record::Standing;
 use crate::state::services::IndexKey;
-use belay_config::model::{DependMode, Migration};
+use belay_config::model::Migration;
 use belay_proto::check::FindingKind;
 use belay_proto::migration::BalanceMove;
 use belay_proto::{NodeId, NodeMode, ServiceName, Size};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 /// The search ends when so many migrations would have cost a VM its place after a failure. It runs in the daemon's main loop.
 const REFUSALS_MAX: usize = 32;
@@ -122,12 +123,13 @@ impl<'a> Overview<'a> {
         [name].into_iter().chain(others).map(movable).collect()
     }
 
-    /// How many services would stay down after the loss of the host that runs these. Their dependants stop on any host.
-    fn count_down(self, input: &Input, lost: NodeId, names: &BTreeSet<&'a ServiceName>) -> usize {
-        let is_hard =
-            |name: &&ServiceName| self.context.policy(name).is_some_and(|it| it.depend_mode == DependMode::Hard);
-        let with_dependants = |name| self.running_dependants(name).into_iter().filter(is_hard).chain([name]);
-        self.stranded(input, lost, names).into_iter().flat_map(with_dependants).collect::<BTreeSet<_>>().len()
+    /// How many services would stay down after the loss of the host that runs these. Their dependants on other hosts stop, which may
+    /// make room for all but one.
+    fn count_down(self, input: &Input, lost: NodeId, names: &BTreeSet<&'a ServiceName>) -> RangeInclusive<usize> {
+        let stranded = self.stranded(input, lost, names);
+        let with_dependants = |name: &&'a ServiceName| self.running_dependants(name).into_iter().chain([*name]);
+        let most = stranded.iter().flat_map(with_dependants).collect::<BTreeSet<_>>().len();
+        (if most > stranded.len() { 1 } else { most })..=most
     }
 
     /// The migrations of a group that are allowed and worth it, each with its size.
@@ -187,8 +189,10 @@ impl Losses {
             let now: BTreeSet<_> =
                 overview.services.on(*lost).filter(|(_, it)| !it.frozen).map(|(name, _)| name).collect();
             let then = if *lost == migration.to { &now | &moved } else { &now - &moved };
-            let count = overview.count_down(&after, *lost, &then);
-            count > 0 && count > *self.stranded.entry(*lost).or_insert_with(|| overview.count_down(before, *lost, &now))
+            let count = *overview.count_down(&after, *lost, &then).end();
+            count > 0
+                && count
+                    > *self.stranded.entry(*lost).or_insert_with(|| *overview.count_down(before, *lost, &now).start())
         });
         worse.inspect(|at| self.hosts.swap(0, *at)).is_some()
     }

@@ -101,6 +101,13 @@ impl State {
         })
     }
 
+    /// The names of the running VMs that Belay does not manage.
+    #[must_use]
+    pub fn unmanaged_names(&self) -> Vec<String> {
+        let Overview { context, membership, .. } = self.overview();
+        membership.iter().flat_map(|(_, node)| node.unmanaged_vms(context)).map(|vm| vm.name.clone()).collect()
+    }
+
     /// Whether the other members would have no quorum without this one.
     pub(crate) fn is_needed_for_quorum(&self, host: NodeId) -> bool {
         let others = self.online().filter(|id| *id != host && self.overview().membership.is_online(*id));

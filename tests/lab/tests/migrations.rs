@@ -70,6 +70,8 @@ fn unmanaged(cluster: &Cluster) -> Result<()> {
         "sed '{devices}' {SHARED}/101.xml >/root/101.xml && virsh define /root/101.xml && virsh start 101"
     ))?;
     comes_to_say(here, "belay vm list", "101  h2  32 MiB, 1 vCPU")?;
+    says(here, "belay check --survives 1", 0, &["does not manage them: 101"])?;
+    says(here, "belay migrate 101", 252, &["belay vm add 101"])?;
     says(here, "belay patch --yes", 249, &["h2: 101 still runs there"])?;
     says(here, "belay maintenance h2", 237, &["101 still runs there, and Belay does not manage it"])?;
     says(here, "belay maintenance h2 --force", 0, &["101 still runs there"])?;

@@ -38,7 +38,8 @@ Examples:
   belay patch --resume
 
 Exit status: 0 all hosts are patched; 237 the run has paused, or hosts are left
-out; 249 VMs are in the way; 124 this host has lost sight of the run.")]
+out; 249 VMs are in the way; 124 this host has lost sight of the run; 248 a run
+is under way, or none is there to steer.")]
 pub(super) struct Patch {
     /// The hosts, in this order [default: all, and this one last]
     nodes: Vec<String>,
@@ -82,13 +83,17 @@ pub(super) fn run(socket: &Path, options: &Patch, console: &mut Console) -> Resu
         [(options.resume, PatchChoice::Resume), (options.skip, PatchChoice::Skip), (options.abort, PatchChoice::Abort)];
     let step = planned::patch_step(&status);
     if let Some((_, choice)) = choices.into_iter().find(|(is_chosen, _)| *is_chosen) {
-        if let Some(step) = step
-            && options.skip
-            && declines(
-                options.approval.yes,
-                &format!("{step}\nLeave this host as it is, and go on with the next?"),
-                console,
-            )?
+        let cleans_up = status.patch.as_ref().is_some_and(|run| run.step == PatchStep::After);
+        let question = match choice {
+            PatchChoice::Skip | PatchChoice::Abort if cleans_up => Some(
+                "Its update may still run; look there with: systemctl status belay-patch\n\
+                 After a second --skip or --abort, you must run the programs patch.d/after* there yourself. Go on?",
+            ),
+            PatchChoice::Skip => Some("Leave this host as it is, and go on with the next?"),
+            PatchChoice::Abort | PatchChoice::Resume => None,
+        };
+        if let Some((step, question)) = step.zip(question)
+            && declines(options.approval.yes, &format!("{step}\n{question}"), console)?
         {
             return Ok(1);
         }
@@ -156,7 +161,7 @@ fn follow(socket: &Path, options: &Patch, console: &mut Console) -> Result<u8, F
                 console.print_now(&format!("{} {}\n", clock(status.time, &console.zone), told.insert(step)))?;
             }
             if !std::mem::replace(&mut has_hinted, true) && run.step == PatchStep::After {
-                console.print_error("If the host cannot clean up, repeat the command to go on without that.");
+                console.print_error("The host first finishes a running update, which may take long. Repeat the command only if the host is broken.");
             }
             seen = Instant::now();
         }

@@ -11,6 +11,7 @@ use belay_proto::patch::{PatchOrder, PatchTask};
 use belay_system::file::{Access, replace};
 use belay_system::program::{Program, in_folders};
 use belay_system::secrets::Secrets;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -45,6 +46,7 @@ pub(super) fn run(socket: &Path, folders: &[PathBuf], console: &mut Console) -> 
                 keep(&(order, Some(format!("{} was interrupted, and may still run; {JOURNAL}", order.task.word()))))?;
                 let note = (order, carry_out(order.task, folders, &environment, console).err());
                 keep(&note)?;
+                note.1.iter().for_each(|failure| console.print_error(failure));
                 note.1
             }
         };
@@ -76,7 +78,16 @@ fn carry_out(
         }
     }
     let mut programs = in_folders(folders);
-    programs.retain(|name, _| name.split('-').next() == Some(task.word()));
+    if task == PatchTask::Ready {
+        // Later, the host would be emptied in vain.
+        let is_for_a_step =
+            |name: &str| [PatchTask::Before, PatchTask::Update, PatchTask::After].iter().any(|it| is_for(name, *it));
+        let lacks_mode = |path: &Path| path.metadata().is_ok_and(|it| it.mode() & 0o111 == 0);
+        if let Some((_, path)) = programs.iter().find(|(name, path)| is_for_a_step(name) && lacks_mode(path)) {
+            return Err(format!("{} is not executable; correct that with chmod +x", path.display()));
+        }
+    }
+    programs.retain(|name, _| is_for(name, task));
     let mut results = programs.iter().map(|(name, path)| {
         belay_system::open_protected(path).map_err(|error| format!("{} is not run: {error}", path.display()))?;
         if task == PatchTask::Update {
@@ -91,6 +102,10 @@ fn carry_out(
         results.for_each(drop);
     }
     first_failure.unwrap_or(Ok(()))
+}
+
+fn is_for(program: &str, task: PatchTask) -> bool {
+    program.split('-').next() == Some(task.word())
 }
 
 /// The journal gets the output, and the cluster its last line.
@@ -141,9 +156,11 @@ mod tests {
         let environment = ["BELAY_PATCH_HOST", "BELAY_THIS_HOST"].map(|name| (name, "node2".to_owned()));
         let mut console = Console::silent(jiff::tz::TimeZone::UTC, Default::default);
         let mut step = |task| carry_out(task, &[folder.path().to_owned()], &environment, &mut console);
-        assert_eq!(step(PatchTask::Ready), Err("node2 syncs (ready-a)".to_owned()));
+        assert!(step(PatchTask::Ready).unwrap_err().contains("update is not executable"));
         assert_eq!(step(PatchTask::Before), Ok(()));
         assert!(step(PatchTask::Update).unwrap_err().contains("Permission denied"));
+        std::fs::remove_file(folder.path().join("update")).unwrap();
+        assert_eq!(step(PatchTask::Ready), Err("node2 syncs (ready-a)".to_owned()));
         assert!(step(PatchTask::After).is_err() && !folder.path().join("after-b").exists());
     }
 }

@@ -119,12 +119,10 @@ pub(super) fn console(socket: &Path, vm: &ServiceName, screen: bool, console: &m
         let error = Command::new("virsh").args(["--connect", &domain.uri, "console", "--safe", &uuid]).exec();
         return Err(Failure::cannot("start virsh", &error));
     }
-    let display = domain.virsh(&["domdisplay", &uuid]).map_err(|failure| {
-        Failure::new(
-            1,
-            format!("{failure}\nThe serial console needs a terminal, and <console type='pty'/> in the definition."),
-        )
-    })?;
+    if !screen && console.json.is_none() {
+        console.print_error("The serial console needs a terminal, and <console type='pty'/> in the definition.");
+    }
+    let display = domain.virsh(&["domdisplay", &uuid])?;
     let address = if domain.address.contains(':') { format!("[{}]", domain.address) } else { domain.address };
     let viewer =
         belay_proto::text::command(&["virt-viewer", "--connect", &format!("qemu+ssh://root@{address}/system"), &uuid]);

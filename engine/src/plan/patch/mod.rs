@@ -247,9 +247,10 @@ impl<'a> Turn<'a> {
     /// Trouble that has ended keeps a VM away for a while. Trouble that lasts may come from the update.
     fn wait_for_health(self, (name, record): (&ServiceName, &ServiceRecord)) -> Step {
         let overview = self.state.overview();
-        let is_held = record.phase.owner().is_some_and(|from| !overview.may_return(name, from, self.host));
-        let why = overview.weakness_words(name, self.host).filter(|_| is_held);
-        let reason = why.map(|why| format!("{name} cannot return: {why}"));
+        if record.phase.owner().is_none_or(|from| overview.may_return(name, from, self.host)) {
+            return Ok(());
+        }
+        let reason = overview.weakness_words(name, self.host).map(|why| format!("{name} cannot return: {why}"));
         let lasts = self.node().is_some_and(|node| overview.worst_problem(name, &node.health).is_some());
         if lasts && self.has_lasted(SETTLES_WITHIN) { pause_for(reason) } else { wait_for(reason) }
     }

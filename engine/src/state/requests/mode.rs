@@ -11,6 +11,7 @@ use crate::state::State;
 use crate::state::journal::node_event;
 
 use belay_proto::history::EventName;
+use belay_proto::patch::PatchStep;
 use belay_proto::{Code, NodeId, NodeMode, RequestId};
 
 impl State {
@@ -20,6 +21,12 @@ impl State {
         let Some(before) = self.membership.get(node).map(|record| record.mode) else {
             return self.answer(id, Code::NoNode, format!("there is no member {name}"));
         };
+        let is_updated = self.context.patch_run().is_some_and(|run| {
+            run.left.first() == Some(&node) && (PatchStep::Before..=PatchStep::After).contains(&run.step)
+        });
+        if is_updated && mode == NodeMode::Active {
+            return self.answer(id, Code::Invalid, "belay patch is at work there; to end the run: belay patch --abort");
+        }
         if let Some(former) = self.membership.take_drain_request(node) {
             self.answer(&former, Code::Again, "superseded by a later request");
         }

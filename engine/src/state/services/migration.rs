@@ -71,7 +71,7 @@ impl ManagedService<'_> {
                 self.answer(Code::RunningOnOriginal, format!("{by} cancelled the migration before its turn"));
                 (Code::Success, "it had not begun".to_owned())
             }
-            _ => (Code::Invalid, "it does not migrate".to_owned()),
+            _ => (Code::Invalid, "it is not migrating".to_owned()),
         }
     }
 

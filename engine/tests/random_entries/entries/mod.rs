@@ -99,7 +99,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
 
     /// The next entry.
     pub(crate) fn next(&mut self, state: &State) -> Entry {
-        let (from, what) = match self.dice.below(29) {
+        let (from, what) = match self.dice.below(30) {
             0 if self.dice.once_in(2) => (self.node(), self.votes_stored(state)),
             0 if self.dice.once_in(3) => {
                 (self.node(), What::WallClock { ahead: [i64::MIN, -9000, 0, i64::MAX][self.dice.below(4)] })
@@ -114,7 +114,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             19 => (self.node(), self.outcome(state)),
             20 if self.dice.once_in(3) => (self.node(), self.found_definition(state)),
             20 if self.dice.once_in(3) => (self.node(), self.disks()),
-            20 => (self.node(), self.observation(state)),
+            20 | 24 => (self.node(), self.observation(state)),
             21 if self.dice.once_in(3) => (self.node(), self.trouble()),
             21 if self.dice.once_in(3) => (self.node(), self.checked()),
             21 if self.dice.once_in(3) => (self.node(), self.devices_checked()),
@@ -406,7 +406,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
     fn observation(&mut self, state: &State) -> What {
         let service = self.service();
         let epoch = self.epoch(state, &service);
-        let seen = match self.dice.below(14) {
+        let seen = match self.dice.below(16) {
             0 if self.dice.once_in(4) => Seen::Gone { why: GoneReason::Saved },
             0 => Seen::Gone { why: GoneReason::Died },
             1 => Seen::Gone { why: GoneReason::GuestShutdown },
@@ -415,8 +415,6 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             4 => Seen::Running,
             5 => Seen::Paused { why: self.text().into() },
             6 => Seen::Resumed,
-            7 if self.dice.once_in(3) => Seen::Transfers(Transfer { left_bytes: u64::MAX, ..Transfer::default() }),
-            7 if self.dice.once_in(2) => Seen::Switched { pause: Span(u64::MAX) },
             7 => Seen::Rebooted,
             8 => Seen::IoError { detail: self.text().into() },
             9 => Seen::Gone { why: GoneReason::Interrupted },
@@ -427,6 +425,8 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
                 let hang = Hang { what, doubt: self.dice.once_in(3).then_some(Doubt::Early) };
                 Seen::Health { hang: (!self.dice.once_in(4)).then_some(hang), screenshot: Some(self.text()) }
             }
+            13 => Seen::Transfers(Transfer { left_bytes: u64::MAX, ..Transfer::default() }),
+            14 => Seen::Switched { pause: Span(u64::MAX) },
             _ => Seen::Unknown { reason: self.text() },
         };
         What::Observation { service, epoch, seen }
