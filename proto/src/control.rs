@@ -47,13 +47,13 @@ pub const KEPT_CONFIGURATIONS: &str = "configurations";
 /// each version.
 pub const KEPT_DEFINITIONS: &str = "definitions";
 
-/// The folder of a VM in [`KEPT_DEFINITIONS`]. libvirt accepts some names that mean another folder.
+/// The folder of a VM in [`KEPT_DEFINITIONS`]. libvirt accepts some names that mean another folder, and a client can ask for
+/// one with a slash.
 #[must_use]
-pub fn folder_of_vm(name: &str) -> &str {
+pub fn folder_of_vm(name: &str) -> String {
     match name {
-        "." => "%2E",
-        ".." => "%2E%2E",
-        name => name,
+        "." | ".." => name.replace('.', "%2E"),
+        name => name.replace('/', "%2F"),
     }
 }
 

@@ -6,23 +6,24 @@
 use super::{Shell, boot, corosync_conf};
 use crate::control::HostFiles;
 use belay_config::edit::{self, Edit};
-use belay_engine::node::{Event, FileRefusal};
+use belay_engine::node::Event;
 use belay_proto::control::{KEPT_CONFIGURATIONS, ReloadReply};
-use belay_system::replace_text;
+use belay_system::{move_away, replace_text};
 use std::borrow::Cow;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
-use std::sync::Mutex;
+use std::sync::{Mutex, PoisonError};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 /// How many of them are kept.
 const KEPT: usize = 100;
 
-/// Two versions may come into force shortly after each other. The newer one must be written last.
-static WRITING: Mutex<()> = Mutex::new(());
+/// The newest version that a thread has begun to write. Two may come into force shortly after each other, and the thread of the
+/// older one may get the lock last.
+static WRITING: Mutex<u64> = Mutex::new(0);
 
 /// What identifies a file's content without reading it: inode, length, and the time of its last change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,22 +59,24 @@ impl Shell {
             let _ = answer.send(Ok(reply));
             return self.reload();
         }
-        // Only a committed text is kept there. Another one must not reach the file, from where it would be offered again.
+        // A text that is not committed must not reach the file, from where it would be offered again. After a start without
+        // quorum, only the kept file shows that it was.
+        let committed = self.files().in_force.map(|(_, text)| text);
         let kept = self.settings.state_dir.join(KEPT_CONFIGURATIONS).join(version.to_string());
         let written = self.persisted.clone();
         spawn_blocking(move || {
             let _one_at_a_time = WRITING.lock();
             let reverted = || -> Result<ReloadReply, String> {
-                let text = fs::read_to_string(&kept).map_err(|error| {
+                let text = committed.map_or_else(|| fs::read_to_string(&kept), Ok).map_err(|error| {
                     format!("cannot read {}: {error}; try again when the cluster is quorate", kept.display())
                 })?;
                 // An administrator may have linked it to another place.
                 let place = path.canonicalize().unwrap_or_else(|_| path.clone());
                 let edited = read(&place);
-                let keep_edited = || replace_text(&kept.with_file_name("reverted"), &edited, None);
-                (if edited == text { Ok(()) } else { keep_edited() })
-                    .and_then(|()| replace_text(&place, &text, fs::metadata(&place).ok().as_ref()))
-                    .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+                if edited != text {
+                    set_aside(&kept.with_file_name("reverted"), &edited)?;
+                }
+                replace_text(&place, &text, fs::metadata(&place).ok().as_ref()).map_err(cannot_write(&place))?;
                 // Fails only when the main loop has ended.
                 let _ = written.send(Event::ConfigFile { version, text });
                 Ok(reply)
@@ -114,24 +117,34 @@ impl Shell {
         let (path, folder) = (self.settings.config.clone(), self.settings.state_dir.join(KEPT_CONFIGURATIONS));
         let (written, known) = (self.persisted.clone(), self.node.config_file().to_owned());
         spawn_blocking(move || {
-            let _one_at_a_time = WRITING.lock();
-            if let Err(error) = keep(&folder, version, &text) {
-                tracing::warn!("configuration version {version} is not kept in {}: {error}", folder.display());
-            }
-            if !replace_file {
+            let mut newest = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut outcome = keep(&folder, version, &text).map_err(cannot_write(&folder.join(version.to_string())));
+            if version < *newest {
                 return;
             }
-            let event = match replace(&path, version, &text, &known, &folder) {
-                Ok(()) => Event::ConfigFile { version, text },
-                Err(error) => Event::ConfigFileRefused(FileRefusal {
-                    problem: format!("{} cannot be written: {error}", path.display()),
-                    detail: "its text is older".to_owned(),
-                }),
-            };
-            // Fails only when the main loop has ended.
-            let _ = written.send(event);
+            *newest = version;
+            // Sending fails only when the main loop has ended.
+            if replace_file {
+                match replace(&path, version, &text, &known, &folder) {
+                    Ok(()) => drop(written.send(Event::ConfigFile { version, text })),
+                    Err(why) => outcome = Err(format!("cluster.conf is older than version {version}: {why}")),
+                }
+            }
+            let _ = written.send(Event::ConfigKept(outcome));
         });
     }
+}
+
+fn cannot_write(file: &Path) -> impl Fn(io::Error) -> String {
+    move |error| format!("cannot write {}: {error}", file.display())
+}
+
+/// Saves an administrator's text. Another one in that file moves to `NAME.old1`, or the next free name.
+fn set_aside(file: &Path, text: &str) -> Result<(), String> {
+    if file.exists() && read(file) != text {
+        move_away(file).map_err(cannot_write(file))?;
+    }
+    replace_text(file, text, None).map_err(cannot_write(file))
 }
 
 fn read(path: &Path) -> String {
@@ -153,7 +166,7 @@ pub(super) fn keep(folder: &Path, version: u64, text: &str) -> io::Result<()> {
     if file.exists()
         && let Some(former) = former.find(|name| !name.exists())
     {
-        fs::hard_link(&file, former)?;
+        belay_system::file::rename(&file, &former)?;
     }
     replace_text(&file, text, None)?;
     let mut versions: Vec<u64> =
@@ -165,23 +178,27 @@ pub(super) fn keep(folder: &Path, version: u64, text: &str) -> io::Result<()> {
 }
 
 /// Replaces the file. If an administrator has edited it since the daemon read it, that text is kept.
-fn replace(path: &Path, version: u64, text: &str, known: &str, folder: &Path) -> io::Result<()> {
+fn replace(path: &Path, version: u64, text: &str, known: &str, folder: &Path) -> Result<(), String> {
     // An administrator may have linked it to another place.
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let old = fs::metadata(&path).ok();
     let edited = read(&path);
     // `belay config apply` raises only the version of an edited text.
     let applied = || edit::apply(&edited, &[Edit::Version(version)]).is_ok_and(|raised| raised == text);
-    if old.is_some() && edited != known && edited != text && !applied() {
-        let kept = folder.join("edited");
-        replace_text(&kept, &edited, None)?;
+    let is_edited = old.is_some() && edited != known && edited != text && !applied();
+    let kept = folder.join("edited");
+    if is_edited {
+        set_aside(&kept, &edited)?;
+    }
+    replace_text(&path, text, old.as_ref()).map_err(cannot_write(&path))?;
+    if is_edited {
         tracing::warn!(
             "{} was edited on this host and is replaced; the edited text is in {}",
             path.display(),
             kept.display()
         );
     }
-    replace_text(&path, text, old.as_ref())
+    Ok(())
 }
 
 #[cfg(test)]
@@ -236,5 +253,15 @@ mod tests {
         assert_eq!(fs::read_dir(&kept).unwrap().count(), KEPT);
         assert!(!kept.join("2").exists() && kept.join("3").exists());
         assert_eq!(fs::metadata(&kept).unwrap().mode() & 0o777, 0o700);
+    }
+
+    #[test]
+    fn each_edited_text_is_saved_once() {
+        let folder = tempfile::tempdir().unwrap();
+        for text in ["first", "second", "second"] {
+            set_aside(&folder.path().join("reverted"), text).unwrap();
+        }
+        let saved = ["reverted", "reverted.old1", "reverted.old2"].map(|name| read(&folder.path().join(name)));
+        assert_eq!(saved, ["second", "first", ""]);
     }
 }

@@ -4,23 +4,56 @@
 use super::Shell;
 use super::config_file::keep;
 use belay_proto::control::{KEPT_DEFINITIONS, folder_of_vm};
+use belay_proto::text::clean;
 use belay_proto::{DefinitionText, ServiceName};
+use std::collections::VecDeque;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::task::spawn_blocking;
+
+type Definition = (ServiceName, u64, DefinitionText);
+
+/// The definitions that could not be written.
+pub(super) type Unkept = Arc<Mutex<VecDeque<Definition>>>;
 
 impl Shell {
     /// One thread writes all of them. After a start they are the definitions of all VMs.
-    pub(super) fn keep_definitions(&self, definitions: Vec<(ServiceName, u64, DefinitionText)>) {
+    pub(super) fn keep_definitions(&self, definitions: Vec<Definition>) {
         if definitions.is_empty() {
             return;
         }
-        let folder = self.settings.state_dir.join(KEPT_DEFINITIONS);
+        let (folder, unkept) = (self.settings.state_dir.join(KEPT_DEFINITIONS), Arc::clone(&self.unkept));
         spawn_blocking(move || {
-            for (vm, version, text) in definitions {
-                if let Err(error) = keep(&folder.join(folder_of_vm(vm.name())), version, &text) {
-                    tracing::warn!("version {version} of {vm} is not kept in {}: {error}", folder.display());
+            for definition in definitions {
+                if let Err(error) = write(&folder, &definition) {
+                    let (vm, version) = (clean(definition.0.as_str()), definition.1);
+                    tracing::warn!("version {version} of {vm} is not kept in {} yet: {error}", folder.display());
+                    unkept.lock().unwrap_or_else(PoisonError::into_inner).push_back(definition);
                 }
             }
         });
+    }
+
+    /// Repeats the writes that have failed, unless the last attempt still waits for the disk.
+    pub(super) fn retry_definitions(&self) {
+        if self.unkept.try_lock().is_ok_and(|unkept| !unkept.is_empty()) {
+            let (folder, unkept) = (self.settings.state_dir.join(KEPT_DEFINITIONS), Arc::clone(&self.unkept));
+            spawn_blocking(move || retry(&folder, &mut unkept.lock().unwrap_or_else(PoisonError::into_inner)));
+        }
+    }
+}
+
+fn write(folder: &Path, (vm, version, text): &Definition) -> io::Result<()> {
+    keep(&folder.join(folder_of_vm(vm.name())), *version, text)
+}
+
+/// Ends at the first failure, because a full disk refuses the others too. The next attempt begins with another one.
+fn retry(folder: &Path, unkept: &mut VecDeque<Definition>) {
+    while let Some(definition) = unkept.pop_front() {
+        if write(folder, &definition).is_err() {
+            return unkept.push_back(definition);
+        }
     }
 }
 
@@ -39,5 +72,24 @@ mod tests {
         for private in [&folder, &folder.join("web1")] {
             assert_eq!(fs::metadata(private).unwrap().permissions().mode() & 0o777, 0o700);
         }
+    }
+
+    #[test]
+    fn a_definition_that_cannot_be_written_waits_and_holds_up_no_other() {
+        let state = tempfile::tempdir().unwrap();
+        let folder = state.path();
+        let mut unkept =
+            VecDeque::from(["a", "b"].map(|vm| (ServiceName::vm(vm).unwrap(), 1, "<domain/>".to_owned().into())));
+        fs::write(folder.join("a"), "no folder").unwrap();
+        (0..2).for_each(|_| retry(folder, &mut unkept));
+        assert!(folder.join("b/1").exists());
+        fs::remove_file(folder.join("a")).unwrap();
+        retry(folder, &mut unkept);
+        assert!(folder.join("a/1").exists() && unkept.is_empty());
+    }
+
+    #[test]
+    fn no_name_leads_out_of_the_folder() {
+        assert_eq!(["..", "../configurations", "/etc"].map(folder_of_vm), ["%2E%2E", "..%2Fconfigurations", "%2Fetc"]);
     }
 }

@@ -77,6 +77,7 @@ struct Shell {
     recorder: Recorder,
     /// What `cluster.conf` was when it was last looked at.
     seen_file: Option<Stamp>,
+    unkept: definitions::Unkept,
     corosync: CorosyncConf,
     vms: VmExecutor,
     trees: ResourceExecutor,
@@ -209,6 +210,7 @@ pub async fn run(settings: Settings) -> Result<()> {
         snapshot_protocol: host.snapshot_protocol,
         recorder,
         seen_file,
+        unkept: Arc::default(),
         corosync: CorosyncConf::default(),
         vms,
         trees,
@@ -322,6 +324,7 @@ impl Shell {
         }
         self.look_at_config();
         self.look_at_corosync();
+        self.retry_definitions();
         let now = std::time::Instant::now();
         if let Some(delays) = self.delays.news(now) {
             self.step(Event::Report(What::Delays(delays)));

@@ -128,6 +128,7 @@ impl Node {
             },
             Event::ConfigFileRefused(refusal) => chores.file.refuse(replica, step, refusal),
             Event::ConfigFileEdited(edited) => chores.file.set_edited(edited),
+            Event::ConfigKept(outcome) => chores.file.was_kept(step, outcome),
             Event::Timer => {}
             Event::RingStops => chores.ring_stop.begin(step.now),
             Event::Leave { how } => chores.leaving.begin(step.now, how),

@@ -150,6 +150,8 @@ pub enum Event {
     ConfigFileRefused(FileRefusal),
     /// Whether the local `cluster.conf` differs from what was last read there.
     ConfigFileEdited(bool),
+    /// The outcome of [`Action::KeepConfig`]. An error names the file and the cause.
+    ConfigKept(Result<(), String>),
     /// The time of the last [`Action::WakeAt`] has come, or any other moment.
     Timer,
     /// Corosync on this host is about to stop, and waits for [`Action::ReleaseRing`].

@@ -238,6 +238,9 @@ Configuration {
         "Only this host has the edit. Look at it, then put it into force or drop it."
     ConfigRefused "config-refused" "The cluster.conf of this host cannot be used" ["HOST: belay config apply"]
         "The edited file has an error, and the old configuration stays in force. Correct the file, then put it into force."
+    ConfigNotWritten "config-not-written" "A host cannot write the configuration in force to a file" []
+        "The host uses it all the same. Free space for the file that the alarm names, or make it writable. Belay tries again \
+         by itself."
     CorosyncConfDiffers "corosync-conf-differs" "corosync.conf differs from cluster.conf" ["belay config corosync"]
         "It was written by hand. Correct it, or let Belay write it."
     CorosyncConfOutdated "corosync-conf-outdated" "corosync.conf on a host is not up to date" []
@@ -246,7 +249,8 @@ Configuration {
         "The alarm has corosync's reason. If only a restart helps, run `systemctl restart corosync` on all hosts at the same \
          time. That touches no VM."
     AuthkeyMissing "authkey-missing" "The hosts have no key to encrypt with" ["corosync-keygen"]
-        "Make a key on one host, and copy `/etc/corosync/authkey` to the others with `scp -p`."
+        "Make a key on one host, and copy `/etc/corosync/authkey` to the others with `scp -p`. Do that before you \
+         upgrade corosync beyond 3.1.10, which then [needs a key](security.md#corosync-without-encryption)."
     AuthkeyDiffers "authkey-differs" "Hosts have different keys" []
         "Copy `/etc/corosync/authkey` as the alarm says, with `scp -p`."
     PatchPaused "patch-paused" "belay patch has paused" ["belay patch --resume", "belay patch --skip", "belay patch --abort"]

@@ -14,6 +14,9 @@ use belay_proto::history::Severity;
 const EDITED_HINT: &str =
     "see belay config diff, then put it into force with belay config apply, or take it back with belay config revert";
 
+/// The pause after a failed write. The heartbeats wake the node often enough for it.
+const RETRY_AFTER_MS: u64 = 5000;
+
 /// What the node knows about the file. The replica has the last valid one as a model, because it counts votes with it.
 #[derive(Debug, Default)]
 pub(crate) struct ConfigFile {
@@ -28,6 +31,10 @@ pub(crate) struct ConfigFile {
     edited: bool,
     /// The version in force that this host was last told to keep.
     kept: u64,
+    /// The alarm, if the last attempt to keep it has failed.
+    unwritten: Option<String>,
+    /// When to try again. None while an attempt is under way, so a disk that hangs gets only one.
+    retry_at_ms: Option<u64>,
     /// The version in the store when the daemon started.
     found: u64,
 }
@@ -76,7 +83,7 @@ impl ConfigFile {
         if let Some(refusal) = in_force.zip(config.as_ref()).and_then(|(old, new)| contradiction(old, new)) {
             return Err(refusal);
         }
-        *self = Self { version, text, kept: self.kept, found: self.found, ..Self::default() };
+        *self = Self { version, text, offered_in: None, refusal: None, edited: false, ..std::mem::take(self) };
         Ok(config)
     }
 
@@ -108,25 +115,40 @@ impl ConfigFile {
         } else if newer {
             let text = self.text.clone();
             replica.send(step, What::Config { text });
-        } else if first && let Some(text) = self.ignored_edit(replica).or_else(|| Self::outdated_file(replica)) {
+        } else if first && let Some(text) = self.ignored_edit(replica).or_else(|| self.outdated_file(replica)) {
             step.log(Severity::Warning, text);
         }
     }
 
     /// Keeps the configuration in force on this host once it is committed, also in `cluster.conf` if that is older.
     pub(crate) fn keep_config(&mut self, replica: &Replica, step: &mut Step) {
-        let Some(version) = replica.state().config().map(|config| config.version).filter(|v| *v > self.kept) else {
+        let retries = self.retry_at_ms.is_some_and(|at| at <= step.now.mono_ms);
+        let is_due = |version: &u64| *version > self.kept || retries && *version == self.kept;
+        let Some(version) = replica.state().config().map(|config| config.version).filter(is_due) else {
             return;
         };
         let (text, configured) = replica.state().config_in_force();
         if replica.quorate() && replica.is_committed(configured) {
             let text = text.to_owned();
-            self.kept = version;
+            (self.kept, self.retry_at_ms) = (version, None);
             // An administrator may be about to correct a file with errors. It is replaced when the cluster has a newer version.
             let in_work = self.refusal.is_some() && version == self.found;
             let replace_file = self.version < version && !in_work;
             step.push(Action::KeepConfig { version, text, replace_file });
         }
+    }
+
+    /// Takes the outcome of [`Self::keep_config`].
+    pub(crate) fn was_kept(&mut self, step: &mut Step, outcome: Result<(), String>) {
+        let unwritten =
+            outcome.err().map(|why| format!("{why}; free space there or make it writable, and Belay tries again"));
+        if let Some(text) = &unwritten
+            && unwritten != self.unwritten
+        {
+            step.log(Severity::Error, text.clone());
+        }
+        self.retry_at_ms = unwritten.is_some().then_some(step.now.mono_ms + RETRY_AFTER_MS);
+        self.unwritten = unwritten;
     }
 
     /// What the status of this host says about its file.
@@ -135,8 +157,12 @@ impl ConfigFile {
             self.refusal.as_ref().map(|refusal| (AlarmKind::ConfigRefused, refusal.words(replica.state().config())));
         let edited = || format!("cluster.conf was edited on this host and is not in force: {EDITED_HINT}");
         let edit = |text| (AlarmKind::ConfigEdited, text);
-        let (kind, text) =
-            self.edited.then(edited).map(edit).or(refusal).or_else(|| self.ignored_edit(replica).map(edit))?;
+        // This one comes first, because the commands of the others need the disk too.
+        let unwritten = self.unwritten.clone().map(|text| (AlarmKind::ConfigNotWritten, text));
+        let (kind, text) = unwritten
+            .or_else(|| self.edited.then(edited).map(edit))
+            .or(refusal)
+            .or_else(|| self.ignored_edit(replica).map(edit))?;
         Some(replica.own_alarm(kind, text))
     }
 
@@ -153,12 +179,13 @@ impl ConfigFile {
     }
 
     /// This is no alarm: the administrator may change the file on one host only.
-    fn outdated_file(replica: &Replica) -> Option<String> {
+    fn outdated_file(&self, replica: &Replica) -> Option<String> {
         let (file, in_force) = (replica.own_file()?.version, replica.state().config()?.version);
+        let will_be_written = self.kept < in_force || self.unwritten.is_some();
+        let next =
+            if will_be_written { " and replaces it" } else { "; write it to the file with: belay config revert" };
         (file < in_force).then(|| {
-            format!(
-                "cluster.conf has config_version {file}, so it has no effect: version {in_force} is in force and replaces it"
-            )
+            format!("cluster.conf has config_version {file}, so it has no effect: version {in_force} is in force{next}")
         })
     }
 }

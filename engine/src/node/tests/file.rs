@@ -40,7 +40,7 @@ fn a_changed_file_with_the_version_in_force_is_an_alarm() {
     // The files of the other hosts are old now. This is allowed, but a reload says it.
     let actions = host.step(Event::ConfigFile { version: 1, text: CONF.into() });
     assert_eq!(file_alarms(&host), [""; 0]);
-    assert!(logged(&actions).contains("it has no effect: version 2 is in force"));
+    assert!(logged(&actions).contains("version 2 is in force; write it to the file with: belay config revert"));
 }
 
 #[test]
@@ -81,4 +81,21 @@ fn a_host_keeps_the_configuration_once_it_is_committed_and_replaces_an_older_fil
     let (history, index) = (host.node.history(), host.node.state().index());
     host.step(Event::Persisted { history, index });
     assert_eq!(keeps(&host.deliver()), Some((2, true)));
+}
+
+#[test]
+fn the_alarm_about_a_failed_write_outlasts_a_reload_and_is_logged_once() {
+    let mut host = TestHost::quorate();
+    let has_alarm = |host: &TestHost| {
+        let alarms = host.node.status(Now { mono_ms: 0, wall: Timestamp(1000) }).alarm_details;
+        alarms.iter().any(|alarm| alarm.is(AlarmKind::ConfigNotWritten))
+    };
+    for is_new in [true, false] {
+        let actions = host.step(Event::ConfigKept(Err("cannot write".into())));
+        assert_eq!(logged(&actions).contains("cannot write"), is_new);
+    }
+    host.step(Event::ConfigFile { version: 1, text: CONF.into() });
+    assert!(has_alarm(&host));
+    host.step(Event::ConfigKept(Ok(())));
+    assert!(!has_alarm(&host));
 }
