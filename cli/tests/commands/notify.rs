@@ -83,6 +83,21 @@ fn a_test_message_takes_all_ways_and_says_which_one_failed() {
     assert_eq!(body, message["text"]);
 }
 
+#[test]
+fn a_webhook_gets_a_large_message_at_an_address_with_brackets() {
+    let mut status = alpha();
+    let text = "its script is missing ".repeat(10_000);
+    crate::support::set_alarms(&mut status, [AlarmKind::ServiceDown.alarm(text)]);
+    let world = TestCluster::new(Script::new(status));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let path = format!("large-{}?t={{x,y}};f[room]=ops", std::process::id());
+    let address = format!("http://{}/{path}", listener.local_addr().unwrap());
+    let server = thread::spawn(move || receive(&listener, &path));
+    let output = said(&notify(&world, &address).arg("--test").output().unwrap());
+    assert!(output.out.contains("webhook: sent\n"), "{output}");
+    assert!(server.join().unwrap().to_string().len() > 200_000);
+}
+
 fn death() -> HistoryEvent {
     HistoryEvent {
         kind: EventKind::Observation,

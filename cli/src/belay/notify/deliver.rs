@@ -6,8 +6,11 @@ use crate::shared::paths::path_from;
 use belay_config::model::Notifications;
 use belay_proto::ServiceName;
 use belay_system::program::Program;
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -85,12 +88,18 @@ impl Way {
                 run(Program::new(program, LIMIT).args(["-i", "-t"]), &mail(addresses, message))
             }
             Self::Webhook(url) => {
-                // All users can read the arguments of a process, so curl reads the URL from standard input.
-                let data = json.replace('\\', r"\\").replace('"', "\\\"");
-                let input =
-                    format!("url = \"{url}\"\nheader = \"Content-Type: application/json\"\ndata-binary = \"{data}\"\n");
-                let options = "--disable --silent --show-error --fail --output /dev/null --max-time 10 --retry 3 \
-                               --retry-connrefused --config -";
+                let (_open, body) =
+                    in_memory(&json).map_err(|error| format!("cannot hand the message to curl: {error}"))?;
+                // All users can read the arguments of a process, so curl reads the URL from standard input. A line there has
+                // room for 100 KB only, so the message is a file.
+                let input = format!(
+                    "url = \"{url}\"\nheader = \"Content-Type: application/json\"\ndata-binary = \"@{}\"\n",
+                    body.display()
+                );
+                // Without --globoff, brackets in the URL are a pattern, and an error in it prints the URL. Some servers
+                // refuse the header `Expect`, which curl adds to a large message.
+                let options = "--disable --globoff --header Expect: --silent --show-error --fail --output /dev/null \
+                               --max-time 10 --retry 3 --retry-connrefused --config -";
                 let program = find("curl").ok_or("this host has no curl: install it")?;
                 run(Program::new(program, LIMIT).args(options.split_whitespace()), &input)
             }
@@ -109,6 +118,15 @@ impl Way {
             }
         }
     }
+}
+
+/// A file with this text, and the path by which this user's programs can read it while it is open. It needs no disk, because
+/// the message may be about a full one.
+fn in_memory(text: &str) -> io::Result<(fs::File, PathBuf)> {
+    let mut file = fs::File::from(memfd_create("message", MFdFlags::MFD_CLOEXEC)?);
+    file.write_all(text.as_bytes())?;
+    let path = fs::canonicalize("/proc/self/fd")?.join(file.as_raw_fd().to_string());
+    Ok((file, path))
 }
 
 /// The first names that fit into a variable. Linux starts no program with one of more than 128 KiB.
