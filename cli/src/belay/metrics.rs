@@ -12,13 +12,19 @@ use belay_proto::history::failover::{Failover, failovers};
 use belay_proto::serving::Serving;
 use belay_proto::{ServiceState, Span, Timestamp};
 use clap::Args;
+use nix::libc::STDIN_FILENO;
+use nix::sys::socket::{Shutdown, shutdown};
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 use std::io::{BufRead, Read};
 use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 /// The longest request that is read, in bytes.
 const REQUEST_MAX: u64 = 16 * 1024;
+/// The socket takes few connections, so an idle one must end soon.
+const REQUEST_WITHIN: Duration = Duration::from_secs(2);
 
 /// VMs or services, and the names of their metrics.
 struct Kind {
@@ -58,14 +64,7 @@ pub(super) fn run(socket: &Path, options: &MetricsOptions, console: &mut Console
         console.print(&text)?;
         return Ok(0);
     }
-    let mut request = String::new();
-    let mut input = console.input.by_ref().take(REQUEST_MAX);
-    input.read_line(&mut request)?;
-    // A client may get an error if the connection ends before its request was read.
-    let mut line = String::new();
-    while input.read_line(&mut line)? > 0 && !line.trim().is_empty() {
-        line.clear();
-    }
+    let request = read_request(console)?;
     let (status, body) = match request.split_whitespace().nth(1) {
         Some("/metrics") => ("200 OK", metrics(ask(socket).ok().as_ref())?),
         _ => ("404 Not Found", "The metrics are at /metrics\n".to_owned()),
@@ -76,6 +75,26 @@ pub(super) fn run(socket: &Path, options: &MetricsOptions, console: &mut Console
          Connection: close\r\n\r\n{body}"
     ))?;
     Ok(0)
+}
+
+/// Reads an HTTP request, or as much of it as arrives in time. Returns its first line.
+fn read_request(console: &mut Console) -> Result<String, Failure> {
+    let (_reading, has_read) = mpsc::channel::<()>();
+    std::thread::spawn(move || {
+        if has_read.recv_timeout(REQUEST_WITHIN) == Err(RecvTimeoutError::Timeout) {
+            // Fails if the input is no socket. Then it takes no place of another client.
+            let _ = shutdown(STDIN_FILENO, Shutdown::Read);
+        }
+    });
+    let mut request = String::new();
+    let mut input = console.input.by_ref().take(REQUEST_MAX);
+    input.read_line(&mut request)?;
+    // A client may get an error if the connection ends before its request was read.
+    let mut line = String::new();
+    while input.read_line(&mut line)? > 0 && !line.trim().is_empty() {
+        line.clear();
+    }
+    Ok(request)
 }
 
 /// The status, and the failovers in the newest events.

@@ -1,11 +1,13 @@
 //! `belay metrics`, and the documents, alerts and dashboard that name metrics.
 
-use crate::support::{Script, TestCluster, alpha, event, run, run_answering};
+use crate::support::{PATIENCE, Script, TestCluster, alpha, binary, event, run, run_answering};
 use belay_proto::control::MemberState;
 use belay_proto::history::{EventName, HistoryEvent, SubjectState};
 use belay_proto::{NodeId, ServiceState, Timestamp};
 use std::collections::BTreeSet;
 use std::fs;
+use std::net::{TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 
 fn names(text: &str) -> BTreeSet<String> {
@@ -104,4 +106,21 @@ fn prometheus_alerts_when_the_daemon_or_the_endpoint_is_gone() {
     let output = std::process::Command::new("promtool").args(["test", "rules"]).arg(cases).output();
     let output = output.expect("promtool; install it with: packaging/install-prerequisites test");
     assert!(output.status.success(), "{}", crate::support::said(&output));
+}
+
+#[test]
+fn a_client_that_sends_nothing_loses_its_connection() {
+    let (folder, listener) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    client.set_read_timeout(Some(PATIENCE)).unwrap();
+    let socket = OwnedFd::from(listener.accept().unwrap().0);
+    let mut server = binary(folder.path(), "belay")
+        .args(["metrics", "--http"])
+        .stdin(socket.try_clone().unwrap())
+        .stdout(socket)
+        .spawn()
+        .unwrap();
+    let answer = std::io::read_to_string(client);
+    server.wait().unwrap();
+    assert!(answer.unwrap().starts_with("HTTP/1.1 404"));
 }

@@ -8,8 +8,10 @@ use std::time::Duration;
 pub struct Settings {
     /// Members of this group may change the cluster, as root may.
     pub group: String,
-    /// The most connections of root and the group's members.
+    /// The most connections of root, and of each member of the group.
     pub connections_of_operators: usize,
+    /// The most connections of all members of the group together.
+    pub connections_of_group: usize,
     /// The most connections of all other users together.
     pub connections_of_others: usize,
     /// The most connections of one other user.
@@ -37,6 +39,7 @@ impl Default for Settings {
         Self {
             group: "belay".to_owned(),
             connections_of_operators: 64,
+            connections_of_group: 128,
             connections_of_others: 48,
             connections_of_one_other: 16,
             message_bytes: MAX_MESSAGE_BYTES,

@@ -1,11 +1,13 @@
 //! Limits connections, and the memory of their replies.
 //!
-//! Operators have slots of their own. All other users share the rest. When their slots or their memory run out, the user who has
+//! Root has slots of its own, and so has the group of operators, of which one member gets only a part.
+//! All other users share the rest. When their slots or their memory run out, the user who has
 //! the most loses the oldest connection. Each of them makes one call at a time. So no user can keep out another one, such
 //! as that of `belay-metrics`.
 
 use super::peer::Peer;
 use super::settings::Settings;
+use belay_proto::control::Rights;
 use std::cmp::Reverse;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Mutex as Turn, MutexGuard as InTurn, Notify};
@@ -44,10 +46,12 @@ impl Slots {
     /// A slot for a new client, or `None` when there are too many connections.
     pub(super) fn take(self: &Arc<Self>, peer: Peer) -> Option<Slot> {
         let (mut clients, evict) = (self.lock(), Arc::new(Notify::new()));
-        let alike = clients.iter().filter(|client| client.peer.operator == peer.operator).count();
+        let rights = peer.rights();
+        let alike = clients.iter().filter(|client| client.peer.rights() == rights).count();
         let own = clients.iter().filter(|client| client.peer == peer).count();
         let has_room = if peer.operator {
-            alike < self.settings.connections_of_operators
+            own < self.settings.connections_of_operators
+                && (rights == Rights::Configure || alike < self.settings.connections_of_group)
         } else {
             own < self.settings.connections_of_one_other
                 && (alike < self.settings.connections_of_others || evict_one(&mut clients, &evict, |_| 1))
@@ -183,5 +187,13 @@ mod tests {
         // A reply above the limit is sent nevertheless.
         reader.holds(1000);
         assert!(!is_evicted(&reader) && slow.iter().skip(2).all(is_evicted));
+    }
+
+    #[test]
+    fn one_member_of_the_group_keeps_no_other_out_and_all_do_not_keep_root_out() {
+        let slots = slots();
+        let take_all = |uid| Vec::from_iter((0..100).filter_map(|_| slots.take(Peer { uid, operator: true })));
+        let taken = [70_001, 70_002, 70_003, 0].map(take_all);
+        assert_eq!(taken.each_ref().map(Vec::len), [64, 64, 0, 64]);
     }
 }
