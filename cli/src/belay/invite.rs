@@ -72,6 +72,9 @@ impl Default for Invite {
 }
 
 pub(super) fn run(socket: &Path, options: &Invite, console: &mut Console) -> Result<u8, Failure> {
+    if options.span < Span::seconds(1) {
+        return Err(Failure::new(2, "belay: the code would expire at once: give a longer time, such as --for 10m"));
+    }
     let (_, status) = connect(socket)?;
     if !corosync::is_ours(&present()) {
         let text =

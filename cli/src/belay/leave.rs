@@ -14,9 +14,14 @@ use belay_proto::control::Status;
 use belay_proto::hook::{ARRIVALS, PERMITS, VMS};
 use belay_proto::text::word;
 use belay_proto::{NodeMode, Span};
+use belay_system::file::rename;
 use clap::Args;
-use std::path::Path;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
+
+/// The end of the name of the folder with the old files.
+const LEFT: &str = "left";
 
 /// Take this host out of its cluster
 #[derive(Debug, Args)]
@@ -66,20 +71,38 @@ pub(super) fn run(socket: &Path, options: &Leave, console: &mut Console) -> Resu
     }
     release_vms(socket.parent().unwrap_or(Path::new("/")))
         .map_err(|error| Failure::cannot("let libvirt start the VMs again", &error))?;
-    let aside = state_dir().with_extension("left");
-    if state_dir().exists() {
-        // The folder of an earlier cluster can have the last copy of a definition, or of a TPM.
-        if aside.exists() {
-            belay_system::move_away(&aside).map_err(|error| Failure::of_file("move", &aside, &error))?;
-        }
-        belay_system::file::rename(&state_dir(), &aside)
-            .map_err(|error| Failure::of_file("move", &state_dir(), &error))?;
-    }
+    let aside = move_state(&state_dir()).map_err(|error| Failure::of_file("move", &state_dir(), &error))?;
     put_aside(&aside)?;
     console.print(&format!("This host is in no cluster now. Its old files are in {}.\n", aside.display()))?;
     console.print("To let libvirt end its VMs at a shutdown again: systemctl enable --now libvirt-guests\n")?;
     console.print("If you do not trust this host any more, run on a member: belay renew\n")?;
     Ok(0)
+}
+
+/// Moves the state to where no daemon reads it, and returns that folder.
+fn move_state(state: &Path) -> io::Result<PathBuf> {
+    // The folder of an earlier cluster can have the last copy of a definition, or of a TPM.
+    let vacate = |folder: &Path| if folder.exists() { belay_system::move_away(folder).map(drop) } else { Ok(()) };
+    let beside = state.with_extension(LEFT);
+    if !state.exists() {
+        return Ok(beside);
+    }
+    vacate(&beside)?;
+    match rename(state, &beside) {
+        // A mount point cannot be renamed, and the file system around it may be too small for its files.
+        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
+        moved => return moved.map(|()| beside),
+    }
+    let inside = state.join(LEFT);
+    vacate(&inside)?;
+    fs::DirBuilder::new().mode(0o700).create(&inside)?;
+    for entry in fs::read_dir(state)? {
+        let name = entry?.file_name();
+        if name != "lost+found" && !name.to_string_lossy().starts_with(LEFT) {
+            rename(&state.join(&name), &inside.join(&name))?;
+        }
+    }
+    Ok(inside)
 }
 
 /// Removes what makes libvirt's hook refuse to start the VMs of a cluster.

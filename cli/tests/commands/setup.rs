@@ -218,3 +218,40 @@ fn join_shows_no_key_to_other_users_and_can_be_repeated_after_an_interruption() 
     assert_eq!(authority(&host), authority(&member));
     assert_eq!(daemons.read(1).matches(r#"<clusternode name="node3""#).count(), 1);
 }
+
+#[test]
+fn a_host_whose_state_is_a_mount_leaves_and_keeps_no_key_in_use() {
+    let host = Host::new("node1");
+    fs::write(host.path("bin/systemctl"), "#!/bin/sh\n").unwrap();
+    for store in ["first", "second"] {
+        host.put("cluster/cluster.conf", CONF);
+        host.put("corosync/authkey", "key");
+        let left = host.run(&format!(
+            "cd $HOST; mkdir -p state; mount --bind state state; printf {store} >state/store; belay leave --yes"
+        ));
+        assert!(left.status == 0 && left.out.contains("/state/left.\n"), "{left}");
+    }
+    let kept = ["left.old1/store", "left/store", "left/authkey"];
+    assert_eq!(kept.map(|name| fs::read_to_string(host.path("state").join(name)).unwrap()), ["first", "second", "key"]);
+    assert!(!host.path("state/store").exists() && !host.path("etc/corosync/authkey").exists());
+}
+
+#[test]
+fn no_code_is_shown_that_has_expired() {
+    let refused = Host::new("node1").run("belay invite --for 0");
+    assert!(refused.status == 2 && refused.err.contains("would expire at once"), "{refused}");
+}
+
+#[test]
+fn no_encryption_is_a_warning_and_is_refused_for_a_corosync_that_needs_it() {
+    let host = Host::new("other");
+    host.put(
+        "cluster/cluster.conf",
+        "<cluster name='c' config_version='1'><totem secauth='off'/>
+        <clusternodes><clusternode name='192.0.2.11' nodeid='1'/></clusternodes></cluster>",
+    );
+    fs::write(host.path("bin/corosync"), "#!/bin/sh\necho Built-in features: enforce_encryption\n").unwrap();
+    let refused = host.run("chmod +x $HOST/bin/corosync; belay check; belay config corosync --yes");
+    assert!(refused.out.contains("corosync after 3.1.10"), "{refused}");
+    assert!(refused.status == 1 && refused.err.contains("starts only with encryption"), "{refused}");
+}

@@ -28,6 +28,13 @@ pub(super) fn totem(element: Option<Xml<'_>>, hosts: usize, findings: &mut Findi
             name => totem.read(name, &mut values),
         }
     }
+    if let Some(at) = values.at("secauth")
+        && !totem.secauth
+    {
+        values
+            .warning(at, "corosync after 3.1.10 does not start without encryption, unless it was built for that")
+            .help("remove secauth before you upgrade corosync, and give all hosts the same /etc/corosync/authkey");
+    }
     let (Some(at), token_ms) = (values.at("token"), totem.token_ms) else { return totem };
     if token_ms < SAFE_TOKEN_MS {
         values

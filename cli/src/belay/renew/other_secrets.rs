@@ -2,7 +2,9 @@
 
 use crate::setup::certificates::given::needed;
 use belay_config::{Cluster, is_secret};
+use belay_proto::secret::inside;
 use belay_proto::text::word;
+use belay_proto::tree::ResourceKind;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -44,6 +46,9 @@ pub(super) fn list(cluster: &Cluster, made: Made) -> Vec<Left> {
             add(format!("the secret behind {files} of {name}"), None);
         }
     }
+    for what in of_resources(cluster) {
+        add(what, Some("belay config edit".to_owned()));
+    }
     if cluster.notifications.webhook.is_some() {
         add("the address of the webhook".to_owned(), Some("belay config edit".to_owned()));
     }
@@ -70,6 +75,25 @@ pub(super) fn list(cluster: &Cluster, made: Made) -> Vec<Left> {
     left
 }
 
+fn of_resources(cluster: &Cluster) -> Vec<String> {
+    let mut found = Vec::new();
+    for (service, tree) in cluster.trees() {
+        for resource in &tree.resources {
+            let settings: Vec<(&str, &String)> = match &resource.kind {
+                ResourceKind::Ocf(ocf) => ocf.parameters.iter().map(|(name, value)| (name.as_str(), value)).collect(),
+                ResourceKind::Mount(mount) => mount.options.iter().map(|options| ("options", options)).collect(),
+                _ => continue,
+            };
+            let secret = settings.into_iter().filter(|(name, value)| is_secret(name) || inside(value).next().is_some());
+            found.extend(secret.map(|(name, _)| format!("the secret in {name} of {} in {service}", resource.id)));
+        }
+    }
+    if found.is_empty() && cluster.resources_have_passwords {
+        found.push("the passwords of resources that no service runs".to_owned());
+    }
+    found
+}
+
 fn names<'a>(arguments: impl Iterator<Item = &'a (String, String)>, selected: impl Fn(&str) -> bool) -> String {
     let names: BTreeSet<&str> = arguments.map(|(name, _)| name.as_str()).filter(|name| selected(name)).collect();
     Vec::from_iter(names).join(" ")
@@ -85,7 +109,10 @@ mod tests {
             <method name="1"><device name="pdu" community="s3cret"/></method></fence></clusternode></clusternodes>
             <fencedevices><fencedevice name="bmc 1" agent="fence_ipmilan" passwd="s3cret"/>
             <fencedevice name="pdu" agent="fence_apc" identity_file="/root/key"/></fencedevices>
-            <notifications webhook="https://example.org/s3cret"/><rm migration_uri="qemu+tls://%s/system"/></cluster>"#;
+            <notifications webhook="https://example.org/s3cret"/><rm migration_uri="qemu+tls://%s/system">
+            <service name="shop"><netfs name="n" host="h" export="e" mountpoint="/m" fstype="cifs" options="password=s3cret"/>
+            <ocf name="db" agent="a"><parameter name="password" value="s3cret"/><parameter name="port" value="1"/>
+            <parameter name="url" value="postgres://a:s3cret@db"/></ocf></service></rm></cluster>"#;
         let cluster = belay_config::read("cluster.conf", text).cluster.expect("a cluster");
         let listed = |made| serde_json::to_string(&list(&cluster, made)).expect("JSON");
         let all = listed(Made { corosync_key: true, libvirt: true });
@@ -94,10 +121,13 @@ mod tests {
             "community where a host uses pdu",
             "identity_file of pdu",
             "webhook",
+            "options of netfs:n in service:shop",
+            "password of ocf:db in service:shop",
+            "url of ocf:db in service:shop",
         ] {
             assert!(all.contains(part), "{all}");
         }
-        assert!(!all.contains("s3cret") && !all.contains("corosync") && !all.contains("libvirt"), "{all}");
+        assert!(["s3cret", "corosync", "libvirt", "port"].iter().all(|part| !all.contains(part)), "{all}");
         let none = listed(Made { corosync_key: false, libvirt: false });
         assert!(none.contains("corosync's key") && none.contains("tls_allowed_dn_list"), "{none}");
     }

@@ -63,9 +63,10 @@ fn unfinished(trouble: &str, renewal: &Renewal) -> String {
     if renewal.with_key && renewal.reached >= RenewalStep::Uses {
         let other = renewal::other_key(renewal.round);
         let key = other.with_extension("");
+        // With this suffix, the next renewal removes the copy of the replaced key.
         let _ = write!(
             text,
-            "\nIf a host cannot join, run there: cp -pb {} {} && systemctl restart corosync",
+            "\nIf a host cannot join, run there: cp -pb -S .renewal-old {} {} && systemctl restart corosync",
             other.display(),
             key.display()
         );
