@@ -4,7 +4,7 @@
 use super::definition::Vm;
 use crate::shared::config::change::{self, Approval, Change, Definitions, InForce};
 use crate::shared::config::difference::{Named, print_difference};
-use crate::shared::config::versions::Versions;
+use crate::shared::config::versions::protocol_in_force;
 use crate::shared::console::{Console, Failure, declines};
 use crate::shared::daemon::ask;
 use crate::shared::service_check;
@@ -40,7 +40,7 @@ pub(super) fn run(old: &Vm<'_>, new: &ServiceName, approval: Approval, console: 
 
 fn refuse(old: &Vm<'_>, console: &mut Console) -> Result<(), Failure> {
     let (name, present, (_, status)) = (word(old.vm.name()), old.present()?, ask(old.socket, console)?);
-    let why = if !Versions::new(old.socket).kept()?.protocol.has(Rule::RenamedVmsKeepTheirPast) {
+    let why = if !protocol_in_force(old.socket)?.has(Rule::RenamedVmsKeepTheirPast) {
         "Belay is older on some hosts, and cannot rename a VM: upgrade it there first".to_owned()
     } else if old.place()? != Definition::InCluster {
         format!("Belay does not write the file of {name}. First give it to the cluster: belay vm define {name} FILE")

@@ -2,7 +2,7 @@
 
 use super::difference::{Named, difference};
 use super::findings::{self, cluster_of};
-use super::versions::Versions;
+use super::versions::{Versions, protocol_in_force};
 use super::{corosync, exposure, fence_agents, host_file, ocf_agents, restarts};
 use crate::shared::client::status_at;
 use crate::shared::console::{Console, Failure, declines};
@@ -193,7 +193,7 @@ pub(crate) fn make_checked(
     let (version, text) = raised(text, present)?;
     let texts = definitions.iter().map(|(vm, definition)| (vm.clone(), definition.text.clone())).collect();
     let request = ClusterRequest::Configure { text: text.clone(), replaces, definitions: texts }.into();
-    let protocol = versions.kept()?.protocol;
+    let protocol = protocol_in_force(socket)?;
     if let Some(reason) = too_large(&request, protocol) {
         return Err(Failure::of(format!("{reason}. Nothing was changed")));
     }

@@ -39,6 +39,15 @@ pub(crate) fn ask_daemon<M: Method>(socket: &Path, parameters: &M) -> Result<Opt
     }
 }
 
+/// The protocol in force. The files do not have it, so a daemon that has ended is an error.
+pub(crate) fn protocol_in_force(socket: &Path) -> Result<Protocol, Failure> {
+    match Client::connect(socket)?.call(&VersionsParameters { vm: None }) {
+        Ok(kept) => Ok(kept.protocol),
+        Err(ClientError::UnknownMethod) => Ok(Protocol::FIRST),
+        Err(error) => Err(refused(error)),
+    }
+}
+
 /// The text of the configuration in force.
 pub(crate) fn text_in_force(socket: &Path) -> Result<String, Failure> {
     Ok(Versions::new(socket).text_or_in_force(None)?.1)
@@ -181,7 +190,7 @@ fn undoes(before: &str, after: &str, text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::undoes;
+    use super::{protocol_in_force, undoes};
 
     #[test]
     fn a_text_made_for_the_version_before_is_recognised() {
@@ -189,5 +198,11 @@ mod tests {
         assert!(undoes(before, after, "<a>\n<vm one/>\n<vm three/>\n</a>"));
         assert!(!undoes(before, after, "<a>\n<vm one/>\n<vm two/>\n<vm three/>\n</a>"));
         assert!(!undoes(before, before, before));
+    }
+
+    #[test]
+    fn a_daemon_that_has_ended_does_not_count_as_an_old_one() {
+        let error = protocol_in_force(&tempfile::tempdir().unwrap().path().join("control.sock")).unwrap_err();
+        assert!(error.to_string().starts_with("cannot reach the daemon"), "{error}");
     }
 }
