@@ -22,7 +22,7 @@ mod without_secrets;
 
 pub use diagnostic::{Diagnostic, Severity};
 pub use encoding::{NoPassword, NotText, decode, password};
-pub use limits::{XmlError, parse_xml};
+pub use limits::{LEVELS_MAX, XmlError, parse_xml, with_levels};
 pub use model::{Cluster, Validated};
 pub use pasted::Pasted;
 pub use reader::{
@@ -30,6 +30,6 @@ pub use reader::{
     read_for, relax_ng,
 };
 pub use reading::Reading;
-pub use secret::{is_secret, mask, without_password};
+pub use secret::{is_secret, mask, mask_evenly, without_password};
 pub use suggest::nearest;
 pub use without_secrets::{definition_without_secrets, for_report, secrets, without_secrets};

@@ -4,7 +4,7 @@
 
 use crate::pasted::{self, Pasted};
 use crate::scan;
-use roxmltree::{Document, ParsingOptions};
+use roxmltree::{Document, Node, ParsingOptions};
 use std::ops::Range;
 
 /// The parser compares each attribute of an element with all others of it.
@@ -15,6 +15,9 @@ const COMPARISONS_MAX: usize = 30_000_000;
 const NAMESPACES_MAX: usize = 32;
 /// Elements, comments and text nodes.
 const NODES_MAX: u32 = 1_000_000;
+
+/// How many elements may lie around an element of a new configuration. One that is in force may have any depth.
+pub const LEVELS_MAX: usize = 64;
 
 /// Why a text was not parsed.
 #[derive(Debug, thiserror::Error)]
@@ -51,4 +54,16 @@ pub fn parse_xml(text: &str) -> Result<Document<'_>, XmlError> {
     let options = ParsingOptions { nodes_limit: NODES_MAX, ..ParsingOptions::default() };
     Document::parse_with_options(text, options)
         .map_err(|error| pasted::find(text, &error).map_or(XmlError::Syntax(error), XmlError::Pasted))
+}
+
+/// An element and all within it, in the order of the text, each with the number of those around it. Use it in place of
+/// recursion, for which a text can be too deep.
+pub fn with_levels<'a, 't>(root: Node<'a, 't>) -> impl Iterator<Item = (usize, Node<'a, 't>)> {
+    let mut around = Vec::new();
+    root.descendants().filter(Node::is_element).map(move |element| {
+        let parent = element.parent().map(|parent| parent.id());
+        while around.pop_if(|last| Some(*last) != parent).is_some() {}
+        around.push(element.id());
+        (around.len() - 1, element)
+    })
 }

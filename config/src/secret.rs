@@ -4,6 +4,7 @@
 //! bug report, but a finding shows the line that it is about. So the text for findings has asterisks in place of each
 //! secret value, byte for byte, which keeps all positions.
 
+use crate::suggest::nearest;
 pub use belay_proto::secret::is_secret;
 use belay_proto::secret::{in_options, in_uris, is_name, replace, uri_passwords};
 use roxmltree::{Attribute, Node};
@@ -13,6 +14,11 @@ use std::ops::Range;
 /// Whether the attribute of this element must never be shown. Fence agents have secret tokens. That of `totem` is a time.
 pub(crate) fn is_secret_of(element: &str, attribute: &str) -> bool {
     is_secret(attribute) && (element, attribute) != ("totem", "token")
+}
+
+/// `pasword`, `psaswd`. The first conditions spare nearly all names the comparison.
+fn is_mistyped_password(name: &str) -> bool {
+    name.starts_with('p') && name.contains('w') && name.len() < 10 && nearest(name, ["passwd", "password"]).is_some()
 }
 
 /// The positions of the secrets in the value of an attribute, in their order: all of it, or the values of options in it, as in
@@ -42,7 +48,7 @@ fn has_secret_value(element: &str, after: &str) -> bool {
     if element != "parameter" {
         return names.any(is_secret);
     }
-    names.next().is_none_or(is_secret) || names.next().is_some()
+    names.next().is_none_or(|name| is_secret(name) || is_mistyped_password(name)) || names.next().is_some()
 }
 
 /// The debug output of a fence agent's arguments, with asterisks in place of secrets.
@@ -63,7 +69,18 @@ impl fmt::Debug for Masked<'_> {
 /// hides the rest of the line.
 #[must_use]
 pub fn mask(text: &str) -> String {
-    let text = replace(text, in_uris(text), |length| "*".repeat(length));
+    masked(text, |length| length)
+}
+
+/// The same without the length of a secret. Only the lines keep their positions.
+#[must_use]
+pub fn mask_evenly(text: &str) -> String {
+    masked(text, |length| if length == 0 { 0 } else { 8 })
+}
+
+/// `width` gives the number of asterisks for a number of bytes.
+fn masked(text: &str, width: fn(usize) -> usize) -> String {
+    let text = replace(text, in_uris(text), |length| "*".repeat(width(length)));
     let mut shown = String::with_capacity(text.len());
     let mut rest = text.as_str();
     let (mut element, mut hides_value) = ("", false);
@@ -83,12 +100,12 @@ pub fn mask(text: &str) -> String {
         // In `name="password"`, the word is a value.
         let ends_value = quote.and_then(|quote| after.strip_prefix(quote)).is_some_and(continues_as_markup);
         let opened = !ends_value && after.trim_start().starts_with(['=', '"', '\'']);
-        if opened && (is_secret_of(element, name) || hides_value && name == "value") {
+        if opened && (is_secret_of(element, name) || is_mistyped_password(name) || hides_value && name == "value") {
             let (head, value) = after.split_at(value_start(after));
             let length = quote.take().and_then(|quote| option_length(value, quote));
             let (value, tail) = value.split_at(length.unwrap_or_else(|| value_length(value)));
             shown.push_str(head);
-            value.chars().for_each(|c| push_asterisks(&mut shown, c));
+            shown.push_str(&asterisks(value, width));
             rest = tail;
         }
     }
@@ -137,11 +154,13 @@ fn push_visible(shown: &mut String, c: char) {
     }
 }
 
-fn push_asterisks(shown: &mut String, c: char) {
-    match c {
-        '\n' | '\r' => shown.push(c),
-        _ => shown.push_str(&"*".repeat(c.len_utf8())),
-    }
+/// What stands for a secret. It keeps the line breaks.
+pub(crate) fn asterisks(secret: &str, width: fn(usize) -> usize) -> String {
+    let hidden = |line: &str| {
+        let length = line.trim_end_matches(['\n', '\r']).len();
+        "*".repeat(width(length)) + &line[length..]
+    };
+    secret.split_inclusive(['\n', '\r']).map(hidden).collect()
 }
 
 /// The start of the value after an attribute's name: after `=`, blanks and the opening quote, if present.
@@ -192,6 +211,8 @@ mod tests {
                 r#"<rm uri="qemu+ssh://root:******@%s:22/system"/>"#,
             ),
             ("to http://:pä@a and ssh://root@b:22/c", "to http://:***@a and ssh://root@b:22/c"),
+            ("<d pasword='s3' power='1'/>", "<d pasword=**** power='1'/>"),
+            ("<parameter name='paswd' value='s3'/>", "<parameter name='paswd' value=****/>"),
             ("a passwd is a word", "a passwd is a word"),
             (r#"<totem token="1000"/><d token="s3"/>"#, r#"<totem token="1000"/><d token=****/>"#),
         ] {
@@ -247,6 +268,7 @@ mod tests {
             prop_assert_eq!(shown.len(), text.len());
             let lines = |t: &str| t.match_indices('\n').map(|(at, _)| at).collect::<Vec<_>>();
             prop_assert_eq!(lines(&shown), lines(&text));
+            prop_assert_eq!(lines(&mask_evenly(&text)).len(), lines(&text).len());
         }
     }
 }

@@ -24,6 +24,15 @@ impl Source {
         Self { file: file.into(), shown, line_starts: starts }
     }
 
+    /// Overwrites further values that may be secret.
+    pub(crate) fn hide(&mut self, values: impl IntoIterator<Item = Range<usize>>) {
+        for value in values {
+            if let Some(hidden) = self.shown.get(value.clone()).map(|text| secret::asterisks(text, |length| length)) {
+                self.shown.replace_range(value, &hidden);
+            }
+        }
+    }
+
     /// The text's length in bytes.
     pub(crate) fn len(&self) -> usize {
         self.shown.len()

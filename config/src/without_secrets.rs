@@ -7,7 +7,7 @@
 //! crate does not know.
 
 use crate::edit::{EditError, escaped};
-use crate::limits::parse_xml;
+use crate::limits::{parse_xml, with_levels};
 use crate::model::Cluster;
 use crate::secret;
 use belay_proto::secret::{in_uris, inside, may_be_secret, replace, web_queries};
@@ -92,7 +92,21 @@ pub fn secrets(text: &str) -> BTreeSet<String> {
 fn cleared(text: &str, texts: &[&str], reader: Reader) -> Result<String, EditError> {
     let document = parse_xml(text).map_err(|error| EditError::Syntax(error.to_string()))?;
     let mut out = String::with_capacity(text.len());
-    write(document.root_element(), texts, reader, &mut out);
+    let mut open = Vec::new();
+    let end_tag = |name| ["</", name, ">"];
+    for (level, element) in with_levels(document.root_element()) {
+        out.extend(open.drain(level.min(open.len())..).rev().flat_map(end_tag));
+        if level > 0 {
+            // Elements of other namespaces are left out, with all in them. libvirt passes them on to QEMU.
+            if level > open.len() || element.tag_name().namespace().is_some() {
+                continue;
+            }
+            out.push('\n');
+        }
+        write_start(element, texts, reader, &mut out);
+        open.push(element.tag_name().name());
+    }
+    out.extend(open.into_iter().rev().flat_map(end_tag));
     Ok(out)
 }
 
@@ -113,8 +127,8 @@ fn cleared_value(element: Node<'_, '_>, attribute: Attribute<'_, '_>, reader: Re
     replace(text, secrets, |_| HIDDEN.to_owned())
 }
 
-/// Elements of other namespaces are left out. libvirt passes them on to QEMU.
-fn write(element: Node<'_, '_>, texts: &[&str], reader: Reader, out: &mut String) {
+/// Writes an element up to its first child.
+fn write_start(element: Node<'_, '_>, texts: &[&str], reader: Reader, out: &mut String) {
     let name = element.tag_name().name();
     out.push_str(&format!("<{name}"));
     for attribute in element.attributes().filter(|attribute| attribute.namespace().is_none()) {
@@ -125,12 +139,6 @@ fn write(element: Node<'_, '_>, texts: &[&str], reader: Reader, out: &mut String
     if texts.contains(&name) {
         out.push_str(&element.text().map(escaped).unwrap_or_default());
     }
-    let children = element.children().filter(|child| child.is_element() && child.tag_name().namespace().is_none());
-    for child in children {
-        out.push('\n');
-        write(child, texts, reader, out);
-    }
-    out.push_str(&format!("</{name}>"));
 }
 
 #[cfg(test)]
@@ -185,5 +193,11 @@ mod tests {
             assert!(cleared.contains(kept), "{cleared}");
         }
         assert_eq!(secrets(text), BTreeSet::from(["s3cret".to_owned()]));
+    }
+
+    #[test]
+    fn all_within_an_element_of_another_namespace_is_left_out() {
+        let text = "<a xmlns:q='q'><b><c/></b><q:d><e><f/></e></q:d><g/></a>";
+        assert_eq!(without_secrets(text).unwrap(), "<a>\n<b>\n<c></c></b>\n<g></g></a>");
     }
 }

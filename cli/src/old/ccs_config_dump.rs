@@ -6,7 +6,7 @@ use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{Console, Failure};
 use crate::shared::paths::cluster_conf;
 use belay_config::edit::escaped;
-use belay_config::parse_xml;
+use belay_config::{LEVELS_MAX, parse_xml, with_levels};
 use std::path::Path;
 
 const COMMAND: OldCommand = OldCommand {
@@ -39,15 +39,14 @@ fn dump(text: &str) -> Result<String, belay_config::XmlError> {
     let document = parse_xml(text)?;
     let mut out = String::from("<?xml version=\"1.0\"?>\n");
     let mut open: Vec<&str> = Vec::new();
-    for element in document.descendants().filter(|node| node.is_element()) {
-        let level = element.ancestors().skip(1).filter(|node| node.is_element()).count();
+    for (level, element) in with_levels(document.root_element()) {
         close(&mut open, level, &mut out);
         let name = element.tag_name().name();
         let attributes = element.attributes();
         let attributes: String =
             attributes.map(|attribute| format!(" {}=\"{}\"", attribute.name(), escaped(attribute.value()))).collect();
         let empty = !element.children().any(|child| child.is_element());
-        out.push_str(&format!("{}<{name}{attributes}{}>\n", "\t".repeat(level), if empty { "/" } else { "" }));
+        out.push_str(&format!("{}<{name}{attributes}{}>\n", indent(level), if empty { "/" } else { "" }));
         if !empty {
             open.push(name);
         }
@@ -60,6 +59,11 @@ fn dump(text: &str) -> Result<String, belay_config::XmlError> {
 fn close(open: &mut Vec<&str>, level: usize, out: &mut String) {
     while open.len() > level {
         let name = open.pop().unwrap_or_default();
-        out.push_str(&format!("{}</{name}>\n", "\t".repeat(open.len())));
+        out.push_str(&format!("{}</{name}>\n", indent(open.len())));
     }
+}
+
+/// Without the limit, the output would grow with the square of the depth.
+fn indent(level: usize) -> String {
+    "\t".repeat(level.min(LEVELS_MAX))
 }

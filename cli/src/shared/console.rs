@@ -2,6 +2,7 @@
 
 use super::client::{ClientError, describe};
 use belay_proto::Timestamp;
+use belay_proto::text::is_printable;
 use jiff::tz::TimeZone;
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use serde::Serialize;
@@ -119,6 +120,12 @@ impl Console {
     pub(crate) fn print(&mut self, text: &str) -> Result<(), Failure> {
         match &mut self.json {
             Some(json) => json.text.push_str(text),
+            // Names from `cluster.conf` and libvirt can be in any text. XML allows no escape character, so those are colours.
+            // A pipe gets the exact text, because a script may use it again.
+            None if self.terminal => {
+                let is_harmful = |c| !is_printable(c) && !matches!(c, '\n' | '\r' | '\t' | '\x1b');
+                self.out.write_all(text.replace(is_harmful, "?").as_bytes())?;
+            }
             None => self.out.write_all(text.as_bytes())?,
         }
         Ok(())

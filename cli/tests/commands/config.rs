@@ -1,7 +1,7 @@
 //! `belay config` with two real daemons.
 
 use crate::hosts::{CONF, Hosts};
-use crate::support::said;
+use crate::support::{run_on_terminal, said};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
@@ -205,4 +205,50 @@ fn a_new_cluster_gets_a_corosync_conf_and_a_key() {
     assert!(checked.contains("written by hand: it does not have two_node, and cluster.conf has it"), "{checked}");
     assert_eq!(run("config corosync --yes").status, 0);
     assert_eq!(fs::read_to_string(path("corosync.conf.old1")).unwrap(), by_hand);
+}
+
+#[test]
+fn a_failed_write_is_an_alarm_and_is_repeated() {
+    let hosts = Hosts::start();
+    // Root can write into a folder of any mode, but not into a file in its place.
+    let folder = hosts.path(2, "state/configurations");
+    fs::remove_dir_all(&folder).unwrap();
+    fs::write(&folder, "").unwrap();
+    hosts.write(2, "a draft");
+    assert_eq!(hosts.run(1, "belay vm add web2 path=/nowhere --yes").status, 0);
+    let alarm = "cluster.conf is older than version 2: cannot write node2/state/configurations/edited";
+    let status = || hosts.run(2, "belay status --json").out;
+    hosts.until("the alarm", || status().contains(alarm));
+    let revert = said(&hosts.command(2, "belay config revert").env_remove("BELAY_CONFIG").output().unwrap());
+    assert!(revert.err.contains("configurations/reverted") && !revert.err.contains("quorate"), "{revert}");
+    fs::remove_file(&folder).unwrap();
+    hosts.until("the alarm to end", || !status().contains("config-not-written"));
+    assert!(hosts.read(2).contains("web2") && hosts.kept(2, "2").exists());
+    assert_eq!(fs::read_to_string(hosts.kept(2, "edited")).unwrap(), "a draft");
+}
+
+#[test]
+fn a_deeply_nested_file_in_force_can_be_repaired_and_does_not_return() {
+    let nested = format!("{}{}<rm>", "<x>".repeat(20_000), "</x>".repeat(20_000));
+    let hosts = Hosts::with(&CONF.replace("<rm>", &nested));
+    let dumped = hosts.run(1, "ccs_config_dump -r");
+    assert!(dumped.status == 0 && dumped.out.len() < 3_000_000, "{}", dumped.err);
+    hosts.write(1, CONF);
+    let repaired = hosts.run(1, "belay config apply --yes");
+    assert_eq!(repaired.status, 0, "{}", repaired.err);
+    let again = hosts.run(1, "belay config rollback 1 --yes");
+    assert!(again.status == 1 && again.out.contains("error: elements are nested more than 64"), "{}", again.err);
+}
+
+#[test]
+fn a_terminal_and_the_log_get_no_control_characters_of_a_name() {
+    let harmful = ['\u{9b}', '\u{202e}'];
+    let hosts = Hosts::with(&CONF.replace("web1", "a\u{9b}\u{202e}b"));
+    assert!(hosts.run(1, "ccs_config_dump -r").out.contains(harmful), "a pipe gets the name as it is");
+    for line in ["ccs_config_dump -r", "belay vm remove a\u{9b}\u{202e}b --yes"] {
+        let shown = run_on_terminal(&hosts.path(1, "control.sock"), 80, line).to_string();
+        assert!(shown.contains("a??b") && !shown.contains(harmful), "{shown:?}");
+    }
+    let log = fs::read_to_string(hosts.path(1, "log")).unwrap();
+    assert!(log.contains("a??b") && !log.contains(harmful), "{log:?}");
 }

@@ -9,6 +9,7 @@ use crate::limits::parse_xml;
 use crate::model::{Cluster, FenceDevice, FenceEffect, KnownAgent, Node, ReservationKey};
 use crate::reading::Reading;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// What a host knows of a fence agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,6 +118,7 @@ impl Reading {
         let Ok(document) = parse_xml(text) else { return };
         let mut findings = Findings::new(&self.source);
         let elements = |name: &'static str| document.descendants().filter(move |node| xml::is(*node, name));
+        let mut unknown = Vec::new();
         let mut of_device: BTreeMap<&str, &str> = BTreeMap::new();
         for device in elements("fencedevice") {
             let Some(name) = device.attribute("agent") else { continue };
@@ -128,26 +130,35 @@ impl Reading {
                     .once(at, format!("fence agent {name} is not installed on this host"))
                     .help("install it on all hosts (package fence-agents), or correct its name");
             }
-            compare(device, name, agents, &mut findings);
+            unknown.extend(compare(device, name, agents, &mut findings));
         }
         for device in elements("device") {
             if let Some(name) = device.attribute("name").and_then(|device| of_device.get(device)) {
-                compare(device, name, agents, &mut findings);
+                unknown.extend(compare(device, name, agents, &mut findings));
             }
         }
         self.diagnostics.extend(findings.finish(text));
+        self.source.hide(unknown);
         self.diagnostics.sort_by_key(|finding| finding.span.start);
     }
 }
 
-fn compare(device: Xml<'_>, name: &str, agents: &BTreeMap<String, FenceAgent>, findings: &mut Findings<'_>) {
-    let Some(FenceAgent::Knows(known)) = agents.get(name) else { return };
+/// Returns the positions of the values of unknown parameters. Each may be a password under a mistyped name.
+fn compare(
+    device: Xml<'_>,
+    name: &str,
+    agents: &BTreeMap<String, FenceAgent>,
+    findings: &mut Findings<'_>,
+) -> Vec<Range<usize>> {
+    let mut unknown = Vec::new();
+    let Some(FenceAgent::Knows(known)) = agents.get(name) else { return unknown };
     for attribute in device.attributes().filter(|attribute| attribute.namespace().is_none()) {
         let parameter = attribute.name();
         // Agents accept a dash for an underscore.
         if OTHERS.contains(&parameter) || known.contains(parameter) || known.contains(&parameter.replace('-', "_")) {
             continue;
         }
+        unknown.push(attribute.range_value());
         let near = findings.near(parameter, known.iter().map(String::as_str)).map(str::to_owned);
         findings.once(attribute.range(), format!("{name} ignores {}, which it does not know", quoted(parameter))).help(
             near.map_or_else(
@@ -156,4 +167,5 @@ fn compare(device: Xml<'_>, name: &str, agents: &BTreeMap<String, FenceAgent>, f
             ),
         );
     }
+    unknown
 }

@@ -18,9 +18,10 @@ impl Reading {
     pub fn compare_with_ocf_agents(&mut self, text: &str, agents: &BTreeMap<String, BTreeSet<String>>) {
         let (Ok(document), Some(cluster)) = (parse_xml(text), &self.cluster) else { return };
         let mut findings = Findings::new(&self.source);
-        let elements = document.descendants().filter(|node| xml::is(*node, "parameter"));
+        let mut unknown = BTreeSet::new();
+        let all = || document.descendants().filter(|node| xml::is(*node, "parameter"));
         let elements: BTreeMap<_, Xml<'_>> =
-            elements.filter_map(|node| Some(((node.attribute("name")?, node.attribute("value")?), node))).collect();
+            all().filter_map(|node| Some(((node.attribute("name")?, node.attribute("value")?), node))).collect();
         for ocf @ Ocf { provider, agent, parameters } in cluster.trees().flat_map(|(_, tree)| tree.ocf_agents()) {
             let Some(known) = agents.get(&ocf.path()) else { continue };
             for (name, value) in parameters {
@@ -28,6 +29,7 @@ impl Reading {
                     continue;
                 }
                 let Some(element) = elements.get(&(name, value)) else { continue };
+                unknown.insert(element.attribute("name"));
                 let help = match findings.near(name, known.iter().map(String::as_str)) {
                     Some(near) => format!("did you mean {}?", quoted(near)),
                     None => format!("see its parameters with: man ocf_{provider}_{agent}"),
@@ -37,6 +39,9 @@ impl Reading {
             }
         }
         self.diagnostics.extend(findings.finish(text));
+        // Each may be a password under a mistyped name.
+        let unknown = all().filter(|node| unknown.contains(&node.attribute("name")));
+        self.source.hide(unknown.filter_map(|node| Some(node.attribute_node("value")?.range_value())));
         self.diagnostics.sort_by_key(|finding| finding.span.start);
     }
 }

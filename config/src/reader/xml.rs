@@ -2,7 +2,7 @@
 
 use super::findings::{Findings, quoted};
 use super::syntax_error;
-use crate::limits::{XmlError, parse_xml};
+use crate::limits::{LEVELS_MAX, XmlError, parse_xml, with_levels};
 use roxmltree::Document;
 use std::ops::Range;
 
@@ -12,7 +12,14 @@ pub(crate) type Xml<'a> = roxmltree::Node<'a, 'a>;
 /// The document; none after an error, which is in the findings.
 pub(super) fn parse<'t>(text: &'t str, findings: &mut Findings<'_>) -> Option<Document<'t>> {
     match parse_xml(text) {
-        Ok(document) => return Some(document),
+        Ok(document) => {
+            if let Some((_, deep)) = with_levels(document.root_element()).find(|(level, _)| *level > LEVELS_MAX) {
+                findings
+                    .mistake(tag(deep), format!("elements are nested more than {LEVELS_MAX} levels deep"))
+                    .help("remove them: Belay reads nothing there");
+            }
+            return Some(document);
+        }
         Err(XmlError::TooMany { element, span }) => {
             findings.error(span, format!("{} has too many attributes or namespaces to be read", quoted(&element)));
         }

@@ -100,3 +100,18 @@ fn a_condition_alone_and_a_key_that_is_not_registered_prove_nothing() {
     let by_position = fencing_of(["scsi", "scsi"]);
     assert!(by_position.starts_with("warning: fence_scsi takes the keys") && !by_position.contains("error"));
 }
+
+#[test]
+fn the_excerpt_of_a_warning_hides_the_value_of_an_unknown_parameter() {
+    let text = "<cluster name='c' config_version='1'><clusternodes><clusternode name='n' nodeid='1'/></clusternodes>
+        <fencedevices><fencedevice name='b' agent='fence_ipmilan' ip='192.0.2.1' comunity='s3cretä'/></fencedevices>
+        <rm><service name='s'><ocf name='a' agent='a'><parameter name='tokn' value='s3cret'/></ocf></service></rm></cluster>";
+    let mut reading = read("f", text);
+    let ocf = reading.cluster.as_ref().unwrap().trees().flat_map(|(_, tree)| tree.ocf_agents()).next().unwrap().path();
+    reading
+        .compare_with_agents(text, &[("fence_ipmilan".to_owned(), FenceAgent::of_metadata(METADATA).unwrap())].into());
+    reading.compare_with_ocf_agents(text, &[(ocf, ["token".to_owned()].into())].into());
+    let shown = reading.render(false);
+    assert!(shown.contains("'192.0.2.1' comunity='*") && shown.contains("'tokn' value='*"), "{shown}");
+    assert!(!shown.contains("s3cret"), "{shown}");
+}

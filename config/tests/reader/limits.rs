@@ -15,7 +15,11 @@ fn a_file_that_is_too_large_is_not_parsed() {
 fn deep_nesting_does_not_exhaust_the_stack() {
     let depth = 100_000;
     let text = with(&format!("{}{}", "<a>".repeat(depth), "</a>".repeat(depth)));
-    assert_eq!(said(&text), ["warning: unknown element <a> in <cluster>"]);
+    assert_eq!(
+        said(&text),
+        ["warning: unknown element <a> in <cluster>", "warning: elements are nested more than 64 levels deep"]
+    );
+    assert_eq!(belay_config::without_secrets(&text).unwrap().matches("</a>").count(), depth);
     assert_eq!(said(&"<a>".repeat(depth)).len(), 1);
 }
 

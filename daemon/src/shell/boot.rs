@@ -160,10 +160,11 @@ pub(super) fn read_config(path: &Path) -> Result<ConfigText, FileRefusal> {
     read.map_err(|error| unreadable(error.to_string()))?;
     let reading = belay_config::read_bytes(&file, &bytes);
     for finding in &reading.diagnostics {
+        let text = belay_proto::text::clean(&finding.to_string());
         match finding.severity {
-            Severity::Error => tracing::error!("{finding}"),
-            Severity::Warning => tracing::warn!("{finding}"),
-            Severity::Info => tracing::info!("{finding}"),
+            Severity::Error => tracing::error!("{text}"),
+            Severity::Warning => tracing::warn!("{text}"),
+            Severity::Info => tracing::info!("{text}"),
         }
     }
     let errors = reading.of(Severity::Error).count();

@@ -7,6 +7,7 @@
 use crate::settings::LogTo;
 use belay_engine::node::Node;
 use belay_proto::history::{EventKind, HistoryEvent, Severity};
+use belay_proto::text::clean;
 use std::io::IsTerminal;
 use std::sync::OnceLock;
 use tracing_subscriber::EnvFilter;
@@ -45,7 +46,7 @@ pub(crate) fn write(node: &Node, event: &HistoryEvent) {
         return log(event.severity, &plain(event));
     }
     let mut fields = vec![
-        ("MESSAGE", plain(event)),
+        ("MESSAGE", clean(&plain(event))),
         ("PRIORITY", priority(event.severity).to_string()),
         ("MESSAGE_ID", message_id(event.kind).to_owned()),
         ("SYSLOG_IDENTIFIER", "belayd".to_owned()),
@@ -80,6 +81,7 @@ fn plain(event: &HistoryEvent) -> String {
 
 /// Writes a message that is not part of the cluster's history.
 pub(crate) fn log(severity: Severity, text: &str) {
+    let text = clean(text);
     match severity {
         Severity::Critical | Severity::Error => tracing::error!("{text}"),
         Severity::Warning => tracing::warn!("{text}"),

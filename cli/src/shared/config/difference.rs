@@ -2,7 +2,7 @@
 
 use crate::shared::console::{Console, Failure};
 use crate::shared::tables::{Paint, paint};
-use belay_config::mask;
+use belay_config::{mask, mask_evenly};
 use belay_proto::text::clean;
 use similar::udiff::UnifiedHunkHeader;
 use similar::{ChangeTag, TextDiff};
@@ -23,7 +23,7 @@ pub(crate) struct Named<'a>(pub(crate) &'a str, pub(crate) &'a str);
 ///
 /// A line whose password changes is part of it, so the original texts are compared, and the masked ones are printed.
 pub(crate) fn difference(old: Named<'_>, new: Named<'_>, colour: bool) -> String {
-    masked_difference(old, new, mask, colour)
+    masked_difference(old, new, mask_evenly, colour)
 }
 
 /// The same for texts that are not XML. `mask` hides their secrets, and keeps all lines.
@@ -94,11 +94,11 @@ mod tests {
     #[test]
     fn a_changed_password_is_a_difference_and_is_not_shown() {
         let text = |password: &str| format!("<a>\n<b passwd=\"{password}\"/>\n</a>");
-        let (old, new) = (text("first"), text("other"));
+        let (old, new) = (text("first"), text("a longer one"));
         let shown = difference(Named("old", &old), Named("new", &new), false);
         assert_eq!(
             shown,
-            "--- old\n+++ new\n@@ -1,3 +1,3 @@\n <a>\n-<b passwd=*******/>\n+<b passwd=*******/>  (another password)\n </a>\n\
+            "--- old\n+++ new\n@@ -1,3 +1,3 @@\n <a>\n-<b passwd=********/>\n+<b passwd=********/>  (another password)\n </a>\n\
              \\ No newline at end of file\n"
         );
         assert_eq!(difference(Named("old", &old), Named("new", &old), true), "");

@@ -16,6 +16,7 @@ use belay_proto::agent::{Answer, CallKind, Fault, FaultKind};
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::entry::What;
 use belay_proto::repair::Repair;
+use belay_proto::text::clean;
 use belay_proto::tree::Tree;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -142,7 +143,7 @@ impl Actor {
                 // Fails only when the main loop has ended.
                 let _ = self.reports.send(report);
             }
-            VmAction::Warn { service, text } => tracing::warn!(%service, "{text}"),
+            VmAction::Warn { service, text } => tracing::warn!(%service, "{}", clean(&text)),
         }
     }
 

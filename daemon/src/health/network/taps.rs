@@ -64,7 +64,7 @@ fn put_back(program: &Path, (tap, settings): &Repair) -> anyhow::Result<()> {
 }
 
 fn warn(Tap { domain, device, bridge }: &Tap, reason: &str) {
-    tracing::warn!("cannot put {device} of {domain} back into {bridge}: {reason}");
+    tracing::warn!("cannot put {device} of {} back into {bridge}: {reason}", belay_proto::text::clean(domain));
 }
 
 /// What was seen of a device in its bridge. A hook may have set more than the definition says.
