@@ -1,5 +1,8 @@
 //! `belay import`.
 
+mod constraints;
+mod simulated;
+
 use crate::support::{CommandOutput, binary, run, said};
 use belay_proto::tree::ResourceKind;
 use std::path::Path;
@@ -27,23 +30,30 @@ fn the_addresses_of_corosync_are_taken_over() {
         .unwrap();
     let mut command = binary(folder.path(), "belay");
     let found =
-        said(&command.args(["import", "pacemaker"]).arg(cib).env("BELAY_COROSYNC_CONF", corosync).output().unwrap());
+        said(&command.args(["import", "pacemaker"]).arg(&cib).env("BELAY_COROSYNC_CONF", corosync).output().unwrap());
     assert!(
         found.out.contains("address=\"192.0.2.1\"") && found.out.contains("<altname name=\"198.51.100.1\"/>"),
         "{found}"
     );
     assert!(!found.err.contains("not taken over"), "{found}");
+    let with_vm = format!("</nodes><resources>{}</resources>", vm("web", ""));
+    std::fs::write(&cib, std::fs::read_to_string(&cib).unwrap().replace("</nodes>", &with_vm)).unwrap();
+    has(&said(&command.output().unwrap()).out, &["migration_mapping=\"localhost:localhost\""]);
 }
 
 /// Imports a cluster of the hosts `a` and `B` with these parts, saved as PowerShell saves it.
 fn imported(resources: &str, rest: &str) -> CommandOutput {
-    let folder = tempfile::tempdir().unwrap();
     let cib = format!(
         "\u{feff}<cib><configuration><nodes><node id='1' uname='a'/><node id='2' uname='B'/></nodes>\r\n\
          <resources>{resources}</resources>{rest}</configuration></cib>"
     );
+    imported_text(cib.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>())
+}
+
+fn imported_text(cib: impl AsRef<[u8]>) -> CommandOutput {
+    let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("cib.xml");
-    std::fs::write(&file, cib.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+    std::fs::write(&file, cib).unwrap();
     run(Path::new("/nowhere"), 80, &format!("belay import pacemaker {}", file.display()))
 }
 
@@ -114,7 +124,7 @@ fn no_setting_is_dropped_without_a_word() {
     );
     let said = imported(&(vm("web", &web) + &vm("db", "")), &rest);
     has(&said.err, &["web: allow-migrate is off", "db: allow-migrate is off", "'soon'", "on-fail", "stonith-enabled"]);
-    has(&said.err, &["no-quorum-policy", ": mail:", ": gone:", ": rack:", ": optional:"]);
+    has(&said.err, &["no-quorum-policy", ": mail:", ": gone:", "constraint rack", "constraint optional"]);
     has(&said.out, &["on_shutdown=\"stop\""]);
     assert!(!said.err.contains("maintenance-mode") && !said.out.contains("affinity") && !said.out.contains("depend"));
 }

@@ -1,9 +1,9 @@
 //! Reads the configuration of Pacemaker, its "cluster information base".
 
-use belay_proto::{ServiceName, Span, value};
+use belay_proto::{Span, value};
 use roxmltree::Node;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 pub(super) type Element<'a> = Node<'a, 'a>;
@@ -12,12 +12,92 @@ pub(super) type Settings<'a> = BTreeMap<&'a str, &'a str>;
 /// The largest score. Pacemaker treats it as "always", and its negative as "never".
 pub(super) const INFINITY: i64 = 1_000_000;
 
+/// The elements that are resources.
+const RESOURCES: [&str; 5] = ["primitive", "group", "clone", "master", "bundle"];
+
+/// Finds elements without a walk through the document.
+#[derive(Default)]
+pub(super) struct Index<'a> {
+    by_kind: HashMap<&'a str, Vec<Element<'a>>>,
+    by_kind_and_id: HashMap<(&'a str, &'a str), Element<'a>>,
+    by_parent_and_kind: HashMap<(Element<'a>, &'a str), Vec<Element<'a>>>,
+    by_template: HashMap<&'a str, Vec<Element<'a>>>,
+    members: HashMap<Element<'a>, Vec<Element<'a>>>,
+}
+
+impl<'a> Index<'a> {
+    pub(super) fn of(configuration: Element<'a>) -> Self {
+        let mut index = Self::default();
+        for element in configuration.descendants().filter(Element::is_element) {
+            let kind = element.tag_name().name();
+            index.by_kind.entry(kind).or_default().push(element);
+            index.by_kind_and_id.entry((kind, id(element))).or_insert(element);
+            index.by_parent_and_kind.entry((element.parent().unwrap_or(element), kind)).or_default().push(element);
+            if let Some(template) = element.attribute("template") {
+                index.by_template.entry(template).or_default().push(element);
+            }
+        }
+        for resource in ["primitive", "bundle"].iter().filter_map(|kind| index.by_kind.get(kind)).flatten() {
+            if !Cib(&index).fences(*resource) {
+                lineage(*resource).for_each(|above| index.members.entry(above).or_default().push(*resource));
+            }
+        }
+        index
+    }
+}
+
 #[derive(Clone, Copy)]
-pub(super) struct Cib<'a>(pub(super) Element<'a>);
+pub(super) struct Cib<'a>(pub(super) &'a Index<'a>);
 
 impl<'a> Cib<'a> {
-    pub(super) fn all(self, name: &str) -> impl Iterator<Item = Element<'a>> {
-        self.0.descendants().filter(move |element| element.has_tag_name(name))
+    pub(super) fn all(self, kind: &'a str) -> impl Iterator<Item = Element<'a>> {
+        self.0.by_kind.get(kind).into_iter().flatten().copied()
+    }
+
+    fn find(self, kind: &'a str, id: &'a str) -> Option<Element<'a>> {
+        self.0.by_kind_and_id.get(&(kind, id)).copied()
+    }
+
+    /// The children of this kind, or the elements that they refer to.
+    pub(super) fn children(self, parent: Element<'a>, kind: &'a str) -> impl Iterator<Item = Element<'a>> {
+        self.0.by_parent_and_kind.get(&(parent, kind)).into_iter().flatten().map(move |child| self.resolved(*child))
+    }
+
+    /// All primitives but the fence devices. A bundle counts as one, because it runs containers.
+    pub(super) fn primitives(self) -> impl Iterator<Item = Element<'a>> {
+        self.all("primitive").chain(self.all("bundle")).filter(move |resource| !self.fences(*resource))
+    }
+
+    /// The primitives in a resource, without fence devices. A primitive has itself.
+    pub(super) fn members(self, resource: Element<'a>) -> &'a [Element<'a>] {
+        self.0.members.get(&resource).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether each of its members depends on the one before. A group can switch `ordered` and `collocated` off.
+    pub(super) fn is_chain(self, resource: Element<'a>, setting: &str) -> bool {
+        let group = self.children(resource, "group").next().unwrap_or(resource);
+        !group.has_tag_name("group") || switch(&self.policy(group), setting) != Some(false)
+    }
+
+    /// The resources that a name in a constraint means. A tag or a template means several.
+    pub(super) fn named(self, name: Option<&'a str>) -> Vec<Element<'a>> {
+        let resource = |name| RESOURCES.iter().find_map(|kind| self.find(kind, name));
+        let Some(name) = name else { return Vec::new() };
+        let tagged = self.find("tag", name).into_iter().flat_map(|tag| self.children(tag, "obj_ref")).map(id);
+        let derived = self.0.by_template.get(name).into_iter().flatten().copied();
+        tagged.chain([name]).filter_map(resource).chain(derived).filter(|it| !self.members(*it).is_empty()).collect()
+    }
+
+    /// The resources of a `resource_set`.
+    pub(super) fn listed(self, set: Element<'a>) -> Vec<Element<'a>> {
+        self.children(set, "resource_ref").flat_map(|reference| self.named(reference.attribute("id"))).collect()
+    }
+
+    /// The resources of a location or a ticket, with their roles.
+    pub(super) fn subjects(self, constraint: Element<'a>) -> Vec<(Element<'a>, Option<&'a str>)> {
+        let sets = self.children(constraint, "resource_set").map(|set| (self.listed(set), set.attribute("role")));
+        let all = sets.chain([(self.named(constraint.attribute("rsc")), constraint.attribute("role"))]);
+        all.flat_map(|(resources, role)| resources.into_iter().map(move |resource| (resource, role))).collect()
     }
 
     /// The settings of the whole cluster.
@@ -27,9 +107,13 @@ impl<'a> Cib<'a> {
 
     /// The resource, after the template that has the rest of it.
     pub(super) fn with_template(self, resource: Element<'a>) -> impl Iterator<Item = Element<'a>> {
-        let template = resource.attribute("template");
-        let of_resource = move |other: &Element<'a>| template.is_some() && other.attribute("id") == template;
-        self.all("template").filter(of_resource).chain([resource])
+        resource.attribute("template").and_then(|name| self.find("template", name)).into_iter().chain([resource])
+    }
+
+    /// The elements from which a resource gets settings. A later one overrides an earlier one.
+    pub(super) fn sources(self, resource: Element<'a>) -> impl Iterator<Item = Element<'a>> {
+        let above: Vec<_> = lineage(resource).skip(1).collect();
+        self.all("rsc_defaults").chain(above.into_iter().rev()).chain(self.with_template(resource))
     }
 
     /// Whether it is a fence device.
@@ -53,31 +137,45 @@ impl<'a> Cib<'a> {
 
     /// Its parameters for the agent.
     pub(super) fn parameters(self, resource: Element<'a>) -> Settings<'a> {
-        self.with_template(resource).flat_map(|element| self.settings(element, "instance_attributes")).collect()
+        self.sources(resource).flat_map(|element| self.settings(element, "instance_attributes")).collect()
     }
 
-    /// What Pacemaker does with it. A group passes its settings on.
+    /// What Pacemaker does with it.
     pub(super) fn policy(self, resource: Element<'a>) -> Settings<'a> {
-        let above = self.all("rsc_defaults").chain(resource.parent_element());
-        above
-            .chain(self.with_template(resource))
-            .flat_map(|element| self.settings(element, "meta_attributes"))
-            .collect()
+        self.sources(resource).flat_map(|element| self.settings(element, "meta_attributes")).collect()
+    }
+
+    pub(super) fn is_stopped(self, resource: Element<'a>) -> bool {
+        let policy = self.policy(resource);
+        policy.get("target-role").is_some_and(|role| role.eq_ignore_ascii_case("stopped"))
+            || is_cloned(resource) && policy.get("clone-max") == Some(&"0")
+    }
+
+    pub(super) fn is_promotable(self, resource: Element<'a>) -> bool {
+        lineage(resource).any(|above| above.has_tag_name("master"))
+            || is_cloned(resource) && switch(&self.policy(resource), "promotable") == Some(true)
     }
 
     /// The settings in an element's sets of this kind, without sets that have a rule. Of several values, Pacemaker takes the
     /// first one in the set with the highest score.
-    pub(super) fn settings(self, element: Element<'a>, kind: &str) -> Settings<'a> {
-        let sets = element.children().filter(|child| child.has_tag_name(kind)).map(|set| self.resolved(set));
-        let mut sets: Vec<_> = sets.filter(|set| !has_rule(*set)).collect();
+    pub(super) fn settings(self, element: Element<'a>, kind: &'a str) -> Settings<'a> {
+        let mut sets: Vec<_> = self.children(element, kind).filter(|set| !has_rule(*set)).collect();
         sets.sort_by_key(|set| (id(*set) != "cib-bootstrap-options", Reverse(set.attribute("score").map_or(0, score))));
-        let pairs = sets.iter().flat_map(Element::children).map(|pair| self.resolved(pair));
-        pairs.rev().filter_map(|pair| Some((pair.attribute("name")?, pair.attribute("value")?))).collect()
+        let mut settings = Settings::new();
+        let pairs = sets.into_iter().flat_map(|set| self.children(set, "nvpair"));
+        for (name, value) in pairs.filter_map(|pair| pair.attribute("name").zip(pair.attribute("value"))) {
+            if value.eq_ignore_ascii_case("#default") {
+                settings.remove(name);
+            } else {
+                settings.entry(name).or_insert(value);
+            }
+        }
+        settings
     }
 
     /// The element that this one refers to, or else this one.
     pub(super) fn resolved(self, element: Element<'a>) -> Element<'a> {
-        let find = |other| self.all(element.tag_name().name()).find(|found| id(*found) == other);
+        let find = |other| self.find(element.tag_name().name(), other);
         element.attribute("id-ref").and_then(find).unwrap_or(element)
     }
 }
@@ -92,12 +190,18 @@ pub(super) fn switch(settings: &Settings<'_>, name: &str) -> Option<bool> {
 }
 
 /// A time, rounded up to the whole seconds of `cluster.conf`. Pacemaker ignores case, and knows `PT1H30M` of ISO 8601.
+/// Otherwise it reads only a whole number and the beginning of a unit, so `1m30s` is a minute.
 pub(super) fn span(text: &str) -> Option<Span> {
     let span: Span = if text.starts_with('P') {
         let days = jiff::SpanRelativeTo::days_are_24_hours();
         Duration::try_from(text.parse::<jiff::Span>().ok()?.to_duration(days).ok()?).ok()?.into()
     } else {
-        text.to_ascii_lowercase().parse().ok()?
+        let text = text.trim().to_ascii_lowercase();
+        let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+        let unit = if unit.is_empty() { "s" } else { unit.trim_start() };
+        let units = [("us", 1), ("ms", 1000), ("s", 1_000_000), ("m", 60_000_000), ("h", 3_600_000_000)];
+        let (_, micros) = units.into_iter().find(|(name, _)| unit.starts_with(name))?;
+        Duration::from_micros(number.split('.').next()?.parse::<u64>().ok()?.checked_mul(micros)?).into()
     };
     Some(Span::seconds(span.0.div_ceil(1000)))
 }
@@ -114,29 +218,17 @@ pub(super) fn score(text: &str) -> i64 {
     }
 }
 
-/// Whether this is the id of a resource, or of a group or clone around it.
-pub(super) fn has(resource: Element<'_>, id: Option<&str>) -> bool {
-    id.is_some() && resource.ancestors().any(|element| element.attribute("id") == id)
+/// Whether an attribute that is on by default is switched off.
+pub(super) fn is_off(element: Element<'_>, name: &str) -> bool {
+    element.attribute(name).is_some_and(|text| value::switch(text).is_ok_and(|on| !on.value))
 }
 
-/// A VM or a service of the new file.
-pub(super) struct Managed<'a> {
-    /// For a VM, the domain's name in libvirt. The resource can have another one.
-    pub(super) name: String,
-    pub(super) is_vm: bool,
-    /// Whether all of its resources come along.
-    pub(super) is_whole: bool,
-    /// Its primitives, in the order in which they start. A VM has one.
-    pub(super) resources: Vec<Element<'a>>,
+/// A resource, and the group and the clone around it.
+pub(super) fn lineage(resource: Element<'_>) -> impl Iterator<Item = Element<'_>> {
+    resource.ancestors().take(3).take_while(|above| RESOURCES.contains(&above.tag_name().name()))
 }
 
-impl Managed<'_> {
-    pub(super) fn has(&self, id: Option<&str>) -> bool {
-        self.resources.iter().any(|resource| has(*resource, id))
-    }
-
-    /// The name of its element, which is also the kind in its full name.
-    pub(super) fn kind(&self) -> &'static str {
-        if self.is_vm { ServiceName::VM } else { ServiceName::TREE }
-    }
+/// Whether it is a clone or a bundle, or is in one.
+pub(super) fn is_cloned(resource: Element<'_>) -> bool {
+    lineage(resource).any(|above| matches!(above.tag_name().name(), "clone" | "master" | "bundle"))
 }

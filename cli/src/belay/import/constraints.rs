@@ -1,121 +1,267 @@
-//! Pacemaker's constraints: locations become failover domains, colocations affinity rules, and orders `depend`.
+//! Reads colocations and orders as pairs of primitives. Groups, resource sets, tags and templates are short forms of pairs.
 
-use super::cib::{Cib, Element, INFINITY, Managed, id, score, switch};
-use super::element::element;
-use belay_config::edit::listed;
-use belay_proto::value;
-use std::ptr;
+use super::cib::{Cib, Element, INFINITY, id, is_cloned, is_off, score};
+use super::losses::Losses;
 
-/// A failover domain without its name: its settings and hosts. None if all hosts are equal.
-pub(super) fn domain<'a>(cib: Cib<'a>, of: &Managed<'a>, hosts: &[&str]) -> Option<(Vec<&'static str>, Vec<String>)> {
-    let opt_in = switch(&cib.properties(), "symmetric-cluster") == Some(false);
-    let score_on = |host: &str| {
-        let locations =
-            cib.all("rsc_location").filter(|l| l.attribute("node") == Some(host) && of.has(l.attribute("rsc")));
-        let scores: Vec<i64> = locations.filter_map(|location| location.attribute("score")).map(score).collect();
-        let never = scores.contains(&-INFINITY) || scores.is_empty() && opt_in;
-        if never { -INFINITY } else { scores.iter().sum() }
-    };
-    let mut scores: Vec<(i64, &str)> = hosts.iter().map(|host| (score_on(host), *host)).collect();
-    // Pacemaker runs nothing on a host whose sum is negative.
-    scores.retain(|(score, _)| *score >= 0);
-    scores.sort_by_key(|(score, _)| -score);
-    let [best, worst] = [scores.first(), scores.last()].map(|host| host.map_or(0, |(score, _)| *score));
-    let difference = best - worst;
-    let stickiness = of.resources.iter().filter_map(|resource| cib.policy(*resource).remove("resource-stickiness"));
-    let stays = stickiness.map(score).sum::<i64>() >= difference;
-    let switches = [
-        ("ordered", difference > 0),
-        ("restricted", scores.len() < hosts.len()),
-        ("nofailback", difference > 0 && stays),
-    ];
-    let switches: Vec<&str> = switches.iter().filter(|(_, on)| *on).map(|(name, _)| *name).collect();
-    let member = |(score, host): &(i64, &str)| {
-        let priority = (1 + scores.iter().filter(|(other, _)| other > score).count()).to_string();
-        let priority = (difference > 0).then_some(("priority", priority.as_str()));
-        element("failoverdomainnode", &[("name", *host)].into_iter().chain(priority).collect::<Vec<_>>(), &[])
-    };
-    let members = scores.iter().map(member).collect();
-    (!switches.is_empty()).then_some((switches, members))
+/// Two sets make the product of their sizes, so a small file could fill the memory.
+const PAIRS_MAX: usize = 200_000;
+
+/// The instances of a resource that a constraint means.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Role {
+    Any,
+    Promoted,
+    /// Unpromoted or stopped.
+    Other,
 }
 
-/// The affinity rules. A group keeps its VMs together.
-pub(super) fn rules<'a>(cib: Cib<'_>, all: &'a [Managed<'a>], left_out: &mut Vec<String>) -> Vec<String> {
-    let vms = |id| Vec::from_iter(members(all, id).into_iter().filter(|one| one.is_vm).map(|vm| vm.name.as_str()));
-    let groups = cib.all("group").map(|group| (group.attribute("id"), vms(group.attribute("id")), INFINITY));
-    let mut rules: Vec<_> = groups.filter(|(_, members, _)| members.len() > 1).collect();
-    let or =
-        if all.iter().all(|one| one.is_vm) { "" } else { ", or a mandatory one of two resources that come along," };
-    for colocation in cib.all("rsc_colocation").filter(|it| !is_within_a_service(all, *it, ["rsc", "with-rsc"])) {
-        let [one, other] = ["rsc", "with-rsc"].map(|name| vms(colocation.attribute(name)));
-        let score = colocation.attribute("score").map_or(0, score);
-        // An anti-affinity rule would also keep the VMs of one group apart.
-        if one.is_empty() || other.is_empty() || score < 0 && one.len() + other.len() > 2 {
-            left_out.push(format!("{}: only a colocation of two VMs{or} has an equivalent", id(colocation)));
-        } else if colocation.attribute("node-attribute").is_some_and(|name| name != "#uname") {
-            left_out.push(format!("{}: Belay compares hosts, and not their attributes", id(colocation)));
-        } else if score != 0 {
-            rules.push((colocation.attribute("id"), [one, other].concat(), score));
+impl Role {
+    /// From a role, or from an action that leads into or out of it.
+    pub(super) fn of(word: Option<&str>) -> Self {
+        match word {
+            None | Some("Started" | "start" | "stop") => Self::Any,
+            Some("Promoted" | "Master" | "promote" | "demote") => Self::Promoted,
+            Some(_) => Self::Other,
         }
     }
-    let rule = |(id, vms, score): (Option<&str>, Vec<&str>, i64)| {
-        let vms = vms.into_iter().map(listed).collect::<Vec<_>>().join(" ");
-        let mut attributes = vec![("name", id.unwrap_or_default()), ("vms", &vms)];
-        attributes.extend((score.abs() >= INFINITY).then_some(("required", "1")));
-        element(if score > 0 { "affinity" } else { "anti-affinity" }, &attributes, &[])
-    };
-    rules.into_iter().map(rule).collect()
 }
 
-/// That a VM or service starts after another one.
-pub(super) struct Depend<'a> {
-    pub(super) then: &'a Managed<'a>,
-    pub(super) first: &'a Managed<'a>,
-    pub(super) is_soft: bool,
+#[derive(Clone, Copy)]
+pub(super) struct Side<'a> {
+    pub(super) resource: Element<'a>,
+    pub(super) role: Role,
 }
 
-/// All that start after another one. A group starts its VMs in order.
-pub(super) fn depends<'a>(cib: Cib<'_>, all: &'a [Managed<'a>], left_out: &mut Vec<String>) -> Vec<Depend<'a>> {
-    let mut depends = Vec::new();
-    for vms in cib.all("group").map(|group| members(all, group.attribute("id"))) {
-        depends.extend(vms.windows(2).map(|pair| Depend { then: pair[1], first: pair[0], is_soft: false }));
+impl Side<'_> {
+    /// Its name in messages.
+    pub(super) fn called(self) -> String {
+        let role = match self.role {
+            Role::Any => "",
+            Role::Promoted => "the promoted ",
+            Role::Other => "an unpromoted or stopped ",
+        };
+        format!("{role}{}", id(self.resource))
     }
-    for order in cib.all("rsc_order").filter(|order| !is_within_a_service(all, *order, ["first", "then"])) {
-        let is = |name, usual| order.attribute(name).is_none_or(|value| value == usual);
-        // Before there was `kind`, a score of 0 made an order optional.
-        let optional = !order.has_attribute("kind") && order.attribute("score").map(score) == Some(0);
-        let usual = !optional && is("kind", "Mandatory") && is("first-action", "start") && is("then-action", "start");
-        let [first, then] = ["first", "then"].map(|name| members(all, order.attribute(name)));
-        let one_way = order.attribute("symmetrical").is_some_and(|text| value::switch(text).is_ok_and(|on| !on.value));
-        let known = then.first().and_then(|then| depends.iter().find(|known| ptr::eq(known.then, *then)));
-        match (first.last(), then.first(), known) {
-            (Some(first), Some(then), None) if usual => {
-                // A VM that waits for lost storage goes on later. A stop would only lose its state.
-                let is_soft = if then.is_vm { !first.is_vm } else { one_way };
-                depends.push(Depend { then, first, is_soft });
-                if one_way && !is_soft {
-                    let (then, first, advice) = (&then.name, &first.name, "write depend_mode=\"soft\"");
-                    let text = format!("symmetrical: {then} stops when {first} stops; to keep it running, {advice}");
-                    left_out.push(format!("{}: {text}", id(order)));
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Bond {
+    /// A mandatory colocation.
+    Together,
+    Apart,
+    /// A colocation with a finite score.
+    Preference {
+        together: bool,
+    },
+    /// A colocation that compares an attribute of the hosts.
+    ByAttribute {
+        mandatory: bool,
+    },
+    /// A mandatory order: `then` starts after `first`, or stops before it, or both.
+    After {
+        starts: bool,
+        stops: bool,
+    },
+    /// A mandatory order between a stop and a start.
+    Alternate,
+    OptionalOrder,
+    Serialized,
+}
+
+/// That `then` depends on `first`.
+#[derive(Clone, Copy)]
+pub(super) struct Pair<'a> {
+    /// The constraint or the group.
+    pub(super) source: Element<'a>,
+    pub(super) first: Side<'a>,
+    pub(super) then: Side<'a>,
+    pub(super) bond: Bond,
+}
+
+impl<'a> Pair<'a> {
+    /// Reports that the new file does not have this pair.
+    pub(super) fn lose(&self, why: &str, losses: &mut Losses<'a>) {
+        let (mandatory, consequence) = match self.bond {
+            Bond::Together => (true, "could run on a host without"),
+            Bond::Apart => (true, "could run on the host of"),
+            Bond::Preference { .. } => (false, "is placed without regard to"),
+            Bond::ByAttribute { mandatory } => (mandatory, "is placed without regard to"),
+            Bond::After { starts: true, .. } => (true, "could start before"),
+            Bond::After { .. } => (true, "could stop after"),
+            Bond::Alternate => (true, "could start or stop without waiting for"),
+            Bond::OptionalOrder => (false, "does not wait for"),
+            Bond::Serialized => (false, "may start at the same time as"),
+        };
+        let kind = if self.source.has_tag_name("group") { "group" } else { "constraint" };
+        let text =
+            format!("{} {consequence} {} ({kind} {}): {why}", self.then.called(), self.first.called(), id(self.source));
+        if mandatory { losses.hold(self.then.resource, text) } else { losses.note(text) }
+    }
+}
+
+/// A resource, with the role or action that the constraint names for it.
+type Named<'a> = (Element<'a>, Option<&'a str>);
+
+pub(super) fn pairs<'a>(cib: Cib<'a>, losses: &mut Losses<'a>) -> Result<Vec<Pair<'a>>, String> {
+    let mut reader = Reader { cib, pairs: Vec::new() };
+    for group in cib.all("group") {
+        let bonds = [("collocated", Bond::Together), ("ordered", Bond::After { starts: true, stops: true })];
+        for (_, bond) in bonds.into_iter().filter(|(name, _)| cib.is_chain(group, name)) {
+            for two in cib.members(group).windows(2) {
+                reader.add(group, (two[0], None), (two[1], None), bond)?;
+            }
+        }
+    }
+    for constraint in cib.all("rsc_colocation").chain(cib.all("rsc_order")) {
+        let before = reader.pairs.len();
+        if constraint.has_tag_name("rsc_order") {
+            reader.order(constraint, losses)?;
+        } else {
+            reader.colocation(constraint)?;
+        }
+        if reader.pairs.len() == before {
+            losses.note(format!("{}: it binds no two VMs or resources of services", id(constraint)));
+        } else if cib.children(constraint, "lifetime").next().is_some() {
+            losses.note(format!("{}: lifetime: it counts at all times", id(constraint)));
+        }
+        if is_off(constraint, "influence") {
+            losses.note(format!("{}: influence: a failure of either resource can move both", id(constraint)));
+        }
+    }
+    Ok(reader.pairs)
+}
+
+struct Reader<'a> {
+    cib: Cib<'a>,
+    pairs: Vec<Pair<'a>>,
+}
+
+impl<'a> Reader<'a> {
+    fn side(&self, name: Option<&'a str>, word: Option<&'a str>) -> Vec<Named<'a>> {
+        self.cib.named(name).into_iter().map(|resource| (resource, word)).collect()
+    }
+
+    fn sets(&self, constraint: Element<'a>, word: &str) -> Vec<(Element<'a>, Vec<Named<'a>>)> {
+        let named = |set: Element<'a>| self.cib.listed(set).into_iter().map(|it| (it, set.attribute(word))).collect();
+        self.cib.children(constraint, "resource_set").map(|set| (set, named(set))).collect()
+    }
+
+    fn colocation(&mut self, source: Element<'a>) -> Result<(), String> {
+        let usual = source.attribute("score").map_or(0, score);
+        let [first, then] = [("with-rsc", "with-rsc-role"), ("rsc", "rsc-role")]
+            .map(|(name, role)| self.side(source.attribute(name), source.attribute(role)));
+        let sets = self.sets(source, "role");
+        let mut add = |first: &[Named<'a>], then: &[Named<'a>], score: i64| {
+            let bond = match score {
+                0 => return Ok(()),
+                _ if source.attribute("node-attribute").is_some_and(|name| !matches!(name, "#uname" | "#id")) => {
+                    Bond::ByAttribute { mandatory: score.abs() == INFINITY }
+                }
+                INFINITY => Bond::Together,
+                _ if score == -INFINITY => Bond::Apart,
+                _ => Bond::Preference { together: score > 0 },
+            };
+            product(first, then).try_for_each(|(first, then)| self.add(source, first, then, bond))
+        };
+        add(&first, &then, usual)?;
+        for (set, members) in sets.iter().filter(|(set, _)| is_sequential(*set)) {
+            let score = set.attribute("score").map_or(usual, score);
+            for (before, rest) in (1..members.len()).map(|at| members.split_at(at)) {
+                match set.attribute("ordering") {
+                    _ if score < 0 => add(before, head(rest, true), score)?,
+                    Some("listed") => add(head(rest, true), tail(before, true), score)?,
+                    _ => add(tail(before, true), head(rest, true), score)?,
                 }
             }
-            // Two orders can name two resources of one service.
-            (Some(first), _, Some(known)) if usual && ptr::eq(known.first, *first) => {}
-            _ if all.iter().all(|one| one.is_vm) => {
-                left_out.push(format!("{}: a VM can only wait for the start of one other VM", id(order)));
-            }
-            _ => left_out.push(format!("{}: a VM or service can only wait for the start of one other", id(order))),
         }
+        // A member depends on the one before it, but a set on the one after it.
+        for ((set, then), (next, first)) in sets.iter().zip(sets.iter().skip(1)) {
+            add(tail(first, is_sequential(*next)), head(then, is_sequential(*set)), usual)?;
+        }
+        Ok(())
     }
-    depends
+
+    fn order(&mut self, source: Element<'a>, losses: &mut Losses<'a>) -> Result<(), String> {
+        // Before there was `kind`, a score of 0 made an order optional.
+        let by_score = if source.attribute("score").map(score) == Some(0) { "Optional" } else { "Mandatory" };
+        let usual = source.attribute("kind").unwrap_or(by_score);
+        let (action, both_ways) = (source.attribute("first-action"), !is_off(source, "symmetrical"));
+        let first = self.side(source.attribute("first"), action);
+        let then = self.side(source.attribute("then"), source.attribute("then-action").or(action));
+        let sets = self.sets(source, "action");
+        let mut add = |first: &[Named<'a>], then: &[Named<'a>], kind: &str| {
+            product(first, then).try_for_each(|(first, then)| {
+                let [down, then_down] = [first, then].map(|(_, action)| matches!(action, Some("stop" | "demote")));
+                let bond = match kind {
+                    "Optional" => Bond::OptionalOrder,
+                    "Serialize" => Bond::Serialized,
+                    _ if down != then_down => Bond::Alternate,
+                    _ => Bond::After { starts: both_ways || !down, stops: both_ways || down },
+                };
+                // Only a clone is promoted. Other resources get that action by default.
+                let [first, then] = [first, then].map(|(it, action)| (it, if is_cloned(it) { action } else { None }));
+                if bond == Bond::Alternate && both_ways {
+                    self.add(source, then, first, bond)?;
+                }
+                // The resource that stops first starts last.
+                if down && then_down {
+                    self.add(source, then, first, bond)
+                } else {
+                    self.add(source, first, then, bond)
+                }
+            })
+        };
+        add(&first, &then, usual)?;
+        for (set, members) in &sets {
+            let kind = set.attribute("kind").unwrap_or(usual);
+            if is_sequential(*set) || kind == "Serialize" {
+                members.windows(2).try_for_each(|two| add(&two[..1], &two[1..], kind))?;
+            }
+        }
+        let is_chain = |set: Element<'_>| is_sequential(set) && set.attribute("kind").is_none_or(|kind| kind == usual);
+        for ((set, first), (next, then)) in sets.iter().zip(sets.iter().skip(1)) {
+            add(tail(first, is_chain(*set)), head(then, is_chain(*next)), usual)?;
+            if is_off(*set, "require-all") {
+                losses.note(format!("{}: require-all: Belay waits for all of {}, not for one", id(source), id(*set)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Of a group, the first member depends on other resources, and those depend on its last member.
+    fn add(&mut self, source: Element<'a>, first: Named<'a>, then: Named<'a>, bond: Bond) -> Result<(), String> {
+        let cib = self.cib;
+        let is_order = matches!(bond, Bond::After { .. } | Bond::Alternate | Bond::OptionalOrder | Bond::Serialized);
+        let is_chain = |resource| cib.is_chain(resource, if is_order { "ordered" } else { "collocated" });
+        // A group occupies a host as soon as its first member runs.
+        let end = if is_order || bond == Bond::Together { tail } else { head };
+        let ends = product(end(cib.members(first.0), is_chain(first.0)), head(cib.members(then.0), is_chain(then.0)));
+        for (one, other) in ends.filter(|(one, other)| one != other) {
+            if self.pairs.len() == PAIRS_MAX {
+                let name = id(source);
+                return Err(format!("its constraints bind more than {PAIRS_MAX} pairs of resources: take {name} out"));
+            }
+            let first = Side { resource: one, role: Role::of(first.1) };
+            self.pairs.push(Pair { source, first, then: Side { resource: other, role: Role::of(then.1) }, bond });
+        }
+        Ok(())
+    }
 }
 
-/// Whether both sides of a constraint are in one service, whose tree then expresses it.
-fn is_within_a_service(all: &[Managed<'_>], constraint: Element<'_>, sides: [&str; 2]) -> bool {
-    all.iter().any(|one| !one.is_vm && sides.iter().all(|side| one.has(constraint.attribute(*side))))
+fn is_sequential(set: Element<'_>) -> bool {
+    !is_off(set, "sequential")
 }
 
-/// The VMs or the service of a resource or group.
-fn members<'a>(all: &'a [Managed<'a>], id: Option<&str>) -> Vec<&'a Managed<'a>> {
-    all.iter().filter(|one| one.has(id)).collect()
+/// The first of a chain, or else all.
+fn head<T>(all: &[T], is_chain: bool) -> &[T] {
+    if is_chain { all.get(..1).unwrap_or_default() } else { all }
+}
+
+/// The last of a chain, or else all.
+fn tail<T>(all: &[T], is_chain: bool) -> &[T] {
+    if is_chain { &all[all.len().saturating_sub(1)..] } else { all }
+}
+
+fn product<T: Copy>(ones: &[T], others: &[T]) -> impl Iterator<Item = (T, T)> {
+    ones.iter().flat_map(move |one| others.iter().map(move |other| (*one, *other)))
 }

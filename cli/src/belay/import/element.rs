@@ -2,6 +2,9 @@
 
 use belay_config::edit::escaped;
 
+/// Those without a value are not written.
+pub(super) type Attributes = Vec<(&'static str, Option<String>)>;
+
 /// An element of `cluster.conf` with its children, in lines of its own.
 pub(super) fn element(name: &str, attributes: &[(&str, &str)], children: &[String]) -> String {
     let attributes: String = attributes.iter().map(|(name, value)| format!(" {name}=\"{}\"", escaped(value))).collect();

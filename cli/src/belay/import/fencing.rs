@@ -2,6 +2,7 @@
 
 use super::cib::{Cib, Element, Settings, id};
 use super::element::element;
+use super::losses::Losses;
 use belay_config::model::KnownAgent;
 use belay_proto::value::visible;
 use std::collections::BTreeMap;
@@ -13,34 +14,38 @@ type Hosts = BTreeMap<String, Option<String>>;
 pub(super) fn devices<'a>(
     cib: Cib<'a>,
     nodes: &[&str],
-    left_out: &mut Vec<String>,
+    losses: &mut Losses<'a>,
 ) -> (Vec<String>, BTreeMap<&'a str, Hosts>) {
     let (mut elements, mut devices) = (Vec::new(), BTreeMap::new());
     for resource in cib.all("primitive").filter(|resource| cib.fences(*resource)) {
         let (name, agent) = (id(resource), cib.agent(resource));
         if !agent.starts_with("fence_") || KnownAgent::named(agent).replaced_by_watchdog {
-            left_out.push(format!("{name}: Belay needs a fence agent or the host's watchdog, and not {agent}"));
+            losses.resources.push(format!("{name}: Belay needs a fence agent or the host's watchdog, and not {agent}"));
             continue;
         }
-        if cib.policy(resource).get("target-role").is_some_and(|role| role.eq_ignore_ascii_case("stopped")) {
-            left_out.push(format!("{name}: target-role: it is disabled in Pacemaker, and Belay would use it"));
+        if cib.policy(resource).get("provides") == Some(&"unfencing") {
+            losses
+                .steps
+                .push(format!("{name}: write <unfence> for its hosts, or a fenced host stays without its storage"));
+        }
+        if cib.is_stopped(resource) {
+            losses.note(format!("{name}: target-role: it is disabled in Pacemaker, and Belay would use it"));
         }
         let mut parameters = cib.parameters(resource);
         // With this word, Pacemaker sends the host's port.
         parameters.retain(|key, value| !(matches!(*key, "port" | "plug") && *value == "dynamic"));
-        let hosts = hosts(&mut parameters, |entry| {
-            left_out.push(format!("{name}: '{entry}' in pcmk_host_map is not host:port"))
-        });
+        let hosts =
+            hosts(&mut parameters, |entry| losses.note(format!("{name}: '{entry}' in pcmk_host_map is not host:port")));
         let unknown = hosts.keys().filter(|host| !nodes.iter().any(|node| node.eq_ignore_ascii_case(host)));
-        left_out.extend(unknown.map(|host| format!("{name}: '{}' is not a host of the cluster", visible(host))));
+        losses.notes.extend(unknown.map(|host| format!("{name}: '{}' is not a host of the cluster", visible(host))));
         let hidden = parameters.iter().filter(|(_, value)| **value == "lrm://");
-        left_out.extend(
+        losses.steps.extend(
             hidden.map(|(key, _)| {
                 format!("{name}: {key}: replace lrm:// with the output of: cibsecret get {name} {key}")
             }),
         );
         if hosts.is_empty() {
-            left_out.push(format!("{name} does not say which hosts it can fence: write it into their <fence>"));
+            losses.steps.push(format!("{name} does not say which hosts it can fence: write it into their <fence>"));
         }
         devices.insert(name, hosts);
         let properties = cib.properties();
@@ -52,17 +57,17 @@ pub(super) fn devices<'a>(
             parameters.insert("action", "off");
         }
         let (own, passed): (Vec<_>, Vec<_>) = parameters.into_iter().partition(|(key, _)| key.starts_with("pcmk_"));
-        left_out.extend(own.iter().map(|(key, _)| {
+        losses.notes.extend(own.iter().map(|(key, _)| {
             if key.contains("delay") || key.ends_with("timeout") {
                 format!("{name}: {key}: Belay has delays and time limits of its own")
             } else {
-                format!("{name}: {key} has no equivalent")
+                format!("{name}: {key}: Belay calls the agent without it")
             }
         }));
         elements.push(element("fencedevice", &[vec![("name", name), ("agent", agent)], passed].concat(), &[]));
     }
     let unclear = cib.all("fencing-level").filter(|level| level.attribute("target").is_none());
-    left_out.extend(unclear.map(|level| format!("{}: write the fence methods of its hosts by hand", id(level))));
+    losses.steps.extend(unclear.map(|level| format!("{}: write the fence methods of its hosts by hand", id(level))));
     (elements, devices)
 }
 

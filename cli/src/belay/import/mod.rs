@@ -1,21 +1,37 @@
 //! `belay import`: writes a `cluster.conf` from the configuration of another cluster manager.
 
 mod cib;
+mod clones;
 mod constraints;
+mod depend;
 mod element;
 mod fencing;
+mod hosts;
+mod locations;
+mod losses;
 mod not_imported;
 mod operations;
 mod pacemaker;
+mod policy;
+mod relations;
 mod resources;
+mod rules;
+mod sequence;
 mod services;
+mod vms;
 
 use crate::shared::client::describe;
 use crate::shared::config::corosync::{present, with_present_addresses};
 use crate::shared::console::{Console, Failure};
 use belay_config::corosync;
 use clap::Subcommand;
+use std::collections::HashSet;
+use std::fs::File;
+use std::io::Read;
 use std::path::PathBuf;
+
+/// More than for `cluster.conf`, because the file also has the state of each resource on each host.
+const MIB_MAX: u64 = 64;
 
 /// Write a cluster.conf from the configuration of another cluster manager
 #[derive(Debug, Subcommand)]
@@ -26,6 +42,8 @@ Nothing is changed. The new file goes to standard output, with the passwords of 
 fence devices and resources. What has no equivalent goes to standard error, with the
 reason. Run this on a host of the cluster, where corosync.conf and the definitions of
 the VMs are.
+
+A VM or service that has lost something mandatory does not start by itself.
 
 Groups and other resources become services. Belay adopts running VMs, but no running
 services: after the import, stop those in Pacemaker.
@@ -43,26 +61,40 @@ Exit status: 0 Belay accepts the new file, 1 it has an error.")]
 pub(super) fn run(command: &ImportCommand, console: &mut Console) -> Result<u8, Failure> {
     let ImportCommand::Pacemaker { file } = command;
     let failed = |error: &str| Failure::of(format!("cannot import {}: {error}", file.display()));
-    let bytes = std::fs::read(file).map_err(|error| failed(&describe(&error)))?;
+    let mut bytes = Vec::new();
+    let read = File::open(file).and_then(|file| file.take((MIB_MAX << 20) + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| failed(&describe(&error)))? as u64 > MIB_MAX << 20 {
+        return Err(failed(&format!("it is larger than {MIB_MAX} MiB. Use cibadmin --query --scope configuration")));
+    }
     let text = belay_config::decode(&bytes).map_err(|error| failed(&error.to_string()))?;
-    let pacemaker::Imported { conf, mut left_out, advice } =
+    let pacemaker::Imported { conf, mut notes, resources, steps, held } =
         pacemaker::import(&text).map_err(|error| failed(&error))?;
     let (conf, present) = (with_present_addresses(&conf)?, present());
     let mut reading = belay_config::read("cluster.conf", &conf);
     reading.check_fencing(&conf, None);
     reading.refuse_new_mistakes(|| None);
     if corosync::links(&present).is_empty() {
-        left_out.push("the addresses of the hosts: this machine does not have the cluster's corosync.conf".to_owned());
+        notes.push("the addresses of the hosts: this machine does not have the cluster's corosync.conf".to_owned());
     } else if let Some(cluster) = &reading.cluster {
-        left_out.extend(corosync::losses(cluster, &present, &belay_system::addresses));
+        notes.extend(corosync::losses(cluster, &present, &belay_system::addresses));
     }
     console.print(&conf)?;
-    for what in left_out {
-        console.print_error(&format!("not taken over: {what}"));
-    }
+    print_list("not taken over", &notes, console);
     console.print_error(reading.render(false).trim_end());
-    if let Some(advice) = advice {
-        console.print_error(&advice);
+    // The most important lines come last, where they stay on the screen.
+    for (label, lines) in [("to do", steps), ("left behind", resources), ("does not start by itself", held)] {
+        if !lines.is_empty() {
+            console.print_error("");
+            print_list(label, &lines, console);
+        }
     }
     Ok(u8::from(reading.has_errors()))
+}
+
+/// Prints each line once. The members of a group often lose the same thing.
+fn print_list(label: &str, lines: &[String], console: &mut Console) {
+    let mut seen = HashSet::new();
+    for line in lines.iter().filter(|line| seen.insert(*line)) {
+        console.print_error(&format!("{label}: {line}"));
+    }
 }

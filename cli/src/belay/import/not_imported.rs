@@ -1,10 +1,11 @@
 //! Names the settings of the whole cluster and of its hosts that the new file does not have.
 
-use super::cib::{Cib, has_rule, id, switch};
+use super::cib::{Cib, Element, has_rule, id, switch};
+use super::losses::Losses;
 
 /// The properties that are taken over, or that Pacemaker and its tools write for themselves.
 const KNOWN: &str = "cluster-infrastructure cluster-name dc-version fencing-action have-watchdog last-lrm-refresh stonith-action \
-                     symmetric-cluster";
+                     symmetric-cluster stop-all-resources is-managed-default";
 
 /// Switches, each with the value that Belay behaves like.
 const SAME: [(&str, bool); 5] = [
@@ -15,34 +16,45 @@ const SAME: [(&str, bool); 5] = [
     ("stonith-enabled", true),
 ];
 
-pub(super) fn of(cib: Cib<'_>) -> Vec<String> {
+pub(super) fn report<'a>(cib: Cib<'a>, losses: &mut Losses<'a>) {
     let hosts = cib
         .all("node")
         .map(|node| (node.attribute("uname").unwrap_or_default(), cib.settings(node, "instance_attributes")));
-    let defaults = cib.all("op_defaults").map(|defaults| {
-        let mut settings = cib.settings(defaults, "meta_attributes");
-        settings.remove("timeout");
-        ("op_defaults", settings)
-    });
-    let mut found = Vec::new();
-    for (owner, settings) in [("the cluster", cib.properties())].into_iter().chain(hosts).chain(defaults) {
+    for (owner, settings) in [("the cluster", cib.properties())].into_iter().chain(hosts) {
         let is_same = |name: &str| SAME.iter().any(|(same, on)| *same == name && switch(&settings, name) == Some(*on));
         let others = settings.keys().filter(|name| !is_same(name) && KNOWN.split(' ').all(|known| known != **name));
-        found.extend(others.map(|name| format!("{owner}: {name} has no equivalent")));
+        losses.notes.extend(others.map(|name| format!("{owner}: {name}: {}", consequence(name))));
     }
-    for element in cib.0.descendants() {
-        let why = match element.tag_name().name() {
-            "instance_attributes" | "meta_attributes" | "cluster_property_set" if has_rule(element) => {
-                "Belay has no settings that depend on a rule"
-            }
-            "utilization" if element.first_element_child().is_some() => {
-                "Belay counts only memory and CPUs, and finds them itself"
-            }
-            "alert" => "write <notifications> instead of an alert",
-            "rsc_ticket" | "acl_role" => "Belay has no tickets, and no roles",
-            _ => continue,
-        };
-        found.push(format!("{}: {why}", id(element)));
+    let mut name = |kind, counts: fn(Element<'_>) -> bool, why| {
+        losses.notes.extend(cib.all(kind).filter(|it| counts(*it)).map(|it| format!("{}: {why}", id(it))));
+    };
+    for kind in ["instance_attributes", "meta_attributes", "cluster_property_set"] {
+        name(kind, has_rule, "Belay has no settings that depend on a rule");
     }
-    found
+    name(
+        "utilization",
+        |it| it.first_element_child().is_some(),
+        "Belay counts only memory and CPUs, and finds them itself",
+    );
+    name("alert", |_| true, "write <notifications> instead of an alert");
+    name("acl_role", |_| true, "Belay has no roles for users");
+    for ticket in cib.all("rsc_ticket") {
+        for (resource, _) in cib.subjects(ticket) {
+            let why = format!("{}: Belay has no tickets, so {} could run at two sites", id(ticket), id(resource));
+            cib.members(resource).iter().for_each(|member| losses.hold(*member, why.clone()));
+        }
+    }
+}
+
+fn consequence(setting: &str) -> &'static str {
+    match setting {
+        "fencing-enabled" | "stonith-enabled" => {
+            "Belay recovers the VMs and services of a lost host only after fencing"
+        }
+        "maintenance" | "maintenance-mode" => "Belay starts and recovers VMs and services all the same",
+        "standby" => "Belay uses this host until you run belay standby",
+        "no-quorum-policy" => "without quorum, Belay starts nothing and stops nothing",
+        "default-resource-stickiness" => "VMs and services return to a better host, unless you write nofailback",
+        _ => "Belay works without this setting",
+    }
 }

@@ -1,42 +1,54 @@
 //! Pacemaker's operations become `<action>` elements.
 
-use super::cib::{Cib, Element, id, span};
+use super::cib::{Cib, Element, Settings, id, span, switch};
 use super::element::element;
+use super::losses::Losses;
 use belay_proto::Span;
 
+/// The time that Pacemaker gives an operation without a timeout.
+const USUAL_TIMEOUT: Span = Span::seconds(20);
+
 /// The time limits of a VM.
-pub(super) fn of_vm<'a>(cib: Cib<'a>, vm: Element<'a>, left_out: &mut Vec<String>) -> Vec<String> {
-    let operations = Operations::of(cib, vm, left_out);
+pub(super) fn of_vm<'a>(cib: Cib<'a>, vm: Element<'a>, losses: &mut Losses<'a>) -> Vec<String> {
+    let operations = Operations::of(cib, vm, false, losses);
     let limits = [("start", "start"), ("stop", "stop"), ("migrate_to", "migrate")];
-    limits.into_iter().filter_map(|names| operations.limit(names, left_out)).collect()
+    limits.into_iter().filter_map(|names| operations.limit(names, losses)).collect()
 }
 
 /// The time limits and checks of a resource in a service.
-pub(super) fn of_resource<'a>(cib: Cib<'a>, resource: Element<'a>, left_out: &mut Vec<String>) -> Vec<String> {
-    let operations = Operations::of(cib, resource, left_out);
+pub(super) fn of_resource<'a>(
+    cib: Cib<'a>,
+    resource: Element<'a>,
+    is_script: bool,
+    losses: &mut Losses<'a>,
+) -> Vec<String> {
+    let operations = Operations::of(cib, resource, is_script, losses);
     let limits = match cib.agent(resource) {
         "drbd" => [("promote", "start"), ("demote", "stop")],
         _ => [("start", "start"), ("stop", "stop")],
     };
-    let mut actions: Vec<String> = limits.into_iter().filter_map(|names| operations.limit(names, left_out)).collect();
+    let mut actions: Vec<String> = limits.into_iter().filter_map(|names| operations.limit(names, losses)).collect();
     let mut depths = Vec::new();
     for monitor in operations.all.iter().rev().filter(|operation| operation.attribute("name") == Some("monitor")) {
         if matches!(monitor.attribute("role"), Some("Unpromoted" | "Slave" | "Stopped")) {
             continue;
         }
-        let interval = monitor.attribute("interval").and_then(|text| time(resource, "an interval", text, left_out));
+        let interval = monitor.attribute("interval").and_then(|text| time(resource, "an interval", text, losses));
         // Without an interval it is the probe before the start.
         let Some(interval) = interval.filter(|interval| interval.0 > 0).map(|it| it.to_string()) else { continue };
-        let depth = cib.settings(*monitor, "instance_attributes").remove("OCF_CHECK_LEVEL").unwrap_or("0");
+        let depth = settings(cib, Some(*monitor)).remove("OCF_CHECK_LEVEL").unwrap_or("0");
         if depths.contains(&depth) {
-            left_out.push(format!("{}: {}: Belay has one check of each depth", id(resource), id(*monitor)));
+            losses.note(format!("{}: {}: Belay has one check of each depth", id(resource), id(*monitor)));
             continue;
         }
         depths.push(depth);
-        let timeout = operations.timeout("monitor", Some(*monitor), left_out);
+        let timeout = operations.timeout("monitor", Some(*monitor), losses).map(|span| span.to_string());
         let attributes = [("name", "status"), ("depth", depth), ("interval", &interval)].into_iter();
         let attributes: Vec<_> = attributes.chain(timeout.as_deref().map(|timeout| ("timeout", timeout))).collect();
         actions.push(element("action", &attributes, &[]));
+    }
+    if is_script && depths.is_empty() {
+        losses.note(format!("{}: it has no monitor, but Belay asks the script for its status", id(resource)));
     }
     actions
 }
@@ -46,41 +58,78 @@ struct Operations<'a> {
     resource: Element<'a>,
     /// The resource's own operations follow those of its template.
     all: Vec<Element<'a>>,
+    /// The longest `start-delay` of a script's monitors. Its start gets that much more time to reach a good status.
+    delay: Option<Span>,
 }
 
 impl<'a> Operations<'a> {
-    fn of(cib: Cib<'a>, resource: Element<'a>, left_out: &mut Vec<String>) -> Self {
-        let lists = cib.with_template(resource).flat_map(|element| element.children());
-        let lists = lists.filter(|list| list.has_tag_name("operations")).map(|list| cib.resolved(list));
-        let all: Vec<_> = lists.flat_map(|list| list.children()).filter(|op| op.has_tag_name("op")).collect();
-        for operation in &all {
-            for name in ["on-fail", "enabled"].into_iter().filter(|name| operation.has_attribute(*name)) {
-                left_out.push(format!("{}: {name} of {} has no equivalent", id(resource), id(*operation)));
+    fn of(cib: Cib<'a>, resource: Element<'a>, is_script: bool, losses: &mut Losses<'a>) -> Self {
+        let lists = cib.with_template(resource).flat_map(|element| cib.children(element, "operations"));
+        let (mut all, mut delay) = (Vec::new(), None);
+        for operation in lists.flat_map(|list| cib.children(list, "op")) {
+            let (settings, name) = (settings(cib, Some(operation)), operation.attribute("name").unwrap_or_default());
+            if switch(&settings, "enabled") == Some(false) {
+                losses.note(format!("{}: {} is not enabled, and Belay uses its defaults", id(resource), id(operation)));
+                continue;
+            }
+            all.push(operation);
+            for (key, value) in settings {
+                let consequence = match (key, name) {
+                    ("id" | "name" | "description" | "interval" | "timeout" | "role" | "enabled", _) => continue,
+                    ("record-pending" | "OCF_CHECK_LEVEL", _) => continue,
+                    ("start-delay", _) if span(value).is_some_and(|span| span.is_zero()) => continue,
+                    ("start-delay", "monitor") if is_script => {
+                        delay = delay.max(time(resource, key, value, losses));
+                        continue;
+                    }
+                    ("start-delay", "monitor") => {
+                        "Belay checks at once, and restarts what is not ready after its start"
+                    }
+                    ("start-delay", _) => "Belay does not wait",
+                    ("on-fail", "stop") => "Belay repeats a stop that fails, and may fence the host",
+                    ("on-fail", _) if value == "restart" => continue,
+                    ("on-fail", _) => "after a failure, Belay restarts or moves it; recovery=\"disable\" prevents that",
+                    _ => "Belay runs the operation without it",
+                };
+                losses.note(format!("{}: {key} of {}: {consequence}", id(resource), id(operation)));
             }
         }
-        Self { cib, resource, all }
+        Self { cib, resource, all, delay }
     }
 
     /// The action with the time limit of an operation.
-    fn limit(&self, (name, action): (&str, &str), left_out: &mut Vec<String>) -> Option<String> {
+    fn limit(&self, (name, action): (&str, &str), losses: &mut Losses<'a>) -> Option<String> {
         let own = self.all.iter().rfind(|operation| operation.attribute("name") == Some(name));
-        let timeout = self.timeout(name, own.copied(), left_out)?;
-        Some(element("action", &[("name", action), ("timeout", &timeout)], &[]))
+        let timeout = self.timeout(name, own.copied(), losses);
+        let timeout = match self.delay {
+            Some(delay) if name == "start" => Span(timeout.unwrap_or(USUAL_TIMEOUT).0.saturating_add(delay.0)),
+            _ => timeout?,
+        };
+        Some(element("action", &[("name", action), ("timeout", &timeout.to_string())], &[]))
     }
 
-    fn timeout(&self, name: &str, own: Option<Element<'a>>, left_out: &mut Vec<String>) -> Option<String> {
-        let set_in = |element| self.cib.settings(element, "meta_attributes").remove("timeout");
-        let default = || self.cib.0.children().filter(|child| child.has_tag_name("op_defaults")).find_map(set_in);
-        let text = own.and_then(|own| own.attribute("timeout").or(set_in(own))).or_else(default)?;
-        time(self.resource, &format!("the timeout of {name}"), text, left_out).map(|span| span.to_string())
+    fn timeout(&self, name: &str, own: Option<Element<'a>>, losses: &mut Losses<'a>) -> Option<Span> {
+        let text = settings(self.cib, own).remove("timeout")?;
+        time(self.resource, &format!("the timeout of {name}"), text, losses).filter(|span| !span.is_zero())
     }
 }
 
-/// Reads a time, and names one that is invalid.
-pub(super) fn time(resource: Element<'_>, what: &str, text: &str, left_out: &mut Vec<String>) -> Option<Span> {
+/// The settings of an operation, from each place in which Pacemaker looks for them.
+fn settings<'a>(cib: Cib<'a>, operation: Option<Element<'a>>) -> Settings<'a> {
+    let sets = |it| ["instance_attributes", "meta_attributes"].into_iter().flat_map(move |kind| cib.settings(it, kind));
+    let attributes = operation.iter().flat_map(Element::attributes).map(|it| (it.name(), it.value()));
+    cib.all("op_defaults").chain(operation).flat_map(sets).chain(attributes).collect()
+}
+
+/// Reads a time. Names one that is invalid, or that does not mean what it seems to.
+pub(super) fn time(resource: Element<'_>, what: &str, text: &str, losses: &mut Losses<'_>) -> Option<Span> {
     let time = span(text);
-    if time.is_none() {
-        left_out.push(format!("{}: {what}: '{text}' is not a length of time", id(resource)));
+    match time {
+        None => losses.note(format!("{}: {what}: '{text}' is not a length of time", id(resource))),
+        Some(time) if text.parse().is_ok_and(|meant: Span| meant > time) => {
+            losses.note(format!("{}: {what}: '{text}' counts as {time}, as in Pacemaker", id(resource)));
+        }
+        Some(_) => {}
     }
     time
 }

@@ -1,9 +1,11 @@
 //! The element of `cluster.conf` for each primitive of a service.
 
 use super::cib::{Cib, Element, Settings, id, switch};
-use super::element::element;
+use super::element::{Attributes, element};
+use super::losses::Losses;
 use super::operations;
 use std::net::Ipv4Addr;
+use std::path::Path;
 
 /// The most levels of resources that `cluster.conf` allows.
 const LEVELS: usize = 16;
@@ -12,7 +14,7 @@ const LEVELS: usize = 16;
 const SHARED: [&str; 5] = ["gfs2", "ocfs2", "glusterfs", "ceph", "lustre"];
 
 /// The name of an element, and its attributes other than `name`.
-type Mapped = (&'static str, Vec<(&'static str, Option<String>)>);
+type Mapped = (&'static str, Attributes);
 
 /// Why a primitive cannot come along. The reader of `cluster.conf` knows, for example, which agents need Pacemaker.
 pub(super) fn obstacle<'a>(cib: Cib<'a>, resource: Element<'a>) -> Option<String> {
@@ -20,7 +22,7 @@ pub(super) fn obstacle<'a>(cib: Cib<'a>, resource: Element<'a>) -> Option<String
     if !matches!(class, "ocf" | "systemd" | "service" | "lsb") {
         return Some(format!("Belay runs no resources of the class '{class}'"));
     }
-    let service = element("service", &[("name", "alone")], &nested(cib, &[resource], &mut Vec::new()));
+    let service = element("service", &[("name", "alone")], &nested(cib, &[resource], &mut Losses::default()));
     let hosts = "<clusternodes><clusternode name='host' nodeid='1'/></clusternodes>";
     let conf = format!("<cluster name='alone' config_version='1'>{hosts}<rm>{service}</rm></cluster>");
     let flaw = belay_config::read("cluster.conf", &conf).cluster?.trees().find_map(|(_, tree)| tree.flaw.clone())?;
@@ -28,60 +30,91 @@ pub(super) fn obstacle<'a>(cib: Cib<'a>, resource: Element<'a>) -> Option<String
 }
 
 /// The element of the first resource. Each one contains the next, because siblings would start in the order of their types.
-pub(super) fn nested<'a>(cib: Cib<'a>, resources: &[Element<'a>], left_out: &mut Vec<String>) -> Vec<String> {
-    let parts: Vec<_> = resources.iter().map(|resource| (id(*resource), parts(cib, *resource, left_out))).collect();
+pub(super) fn nested<'a>(cib: Cib<'a>, resources: &[Element<'a>], losses: &mut Losses<'a>) -> Vec<String> {
+    let parts: Vec<_> = resources.iter().map(|resource| (id(*resource), parts(cib, *resource, losses))).collect();
     // The end of a long group is siblings. They keep their order in any parent but a file system.
     let mut parents = parts.len();
     if parts.len() > LEVELS {
         let found = parts.iter().take(LEVELS - 1).rposition(|(_, ((kind, _), _))| !matches!(*kind, "fs" | "clusterfs"));
         parents = found.map_or(LEVELS - 1, |at| at + 1);
         if found.is_none()
-            && let Some((id, _)) = parts.get(parents)
+            && let Some(&resource) = resources.get(parents)
         {
-            left_out.push(format!("the order from {id} on: file systems start before all other resources"));
+            losses.hold(
+                resource,
+                format!("from {} on, file systems would start before all other resources", id(resource)),
+            );
         }
     }
-    parts.into_iter().enumerate().rev().fold(Vec::new(), |next, (at, (id, ((kind, attributes), children)))| {
+    // The last one is first.
+    let mut siblings = Vec::new();
+    for (at, (id, ((kind, attributes), mut children))) in parts.into_iter().enumerate().rev() {
         let name = (kind != "ip").then_some(("name", id));
         let attributes = attributes.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?)));
-        let (inside, beside) = if at < parents { (next, Vec::new()) } else { (Vec::new(), next) };
-        let attributes: Vec<_> = name.into_iter().chain(attributes).collect();
-        [vec![element(kind, &attributes, &[children, inside].concat())], beside].concat()
-    })
+        if at < parents {
+            children.extend(siblings.drain(..).rev());
+        }
+        siblings.push(element(kind, &name.into_iter().chain(attributes).collect::<Vec<_>>(), &children));
+    }
+    siblings
 }
 
 /// Its element, and the parameters and actions in that.
-fn parts<'a>(cib: Cib<'a>, resource: Element<'a>, left_out: &mut Vec<String>) -> (Mapped, Vec<String>) {
+fn parts<'a>(cib: Cib<'a>, resource: Element<'a>, losses: &mut Losses<'a>) -> (Mapped, Vec<String>) {
     let (id, agent, all) = (id(resource), cib.agent(resource), cib.parameters(resource));
     for key in all.iter().filter(|(_, value)| **value == "lrm://").map(|(key, _)| key) {
-        left_out.push(format!("{id}: {key}: replace lrm:// with the output of: cibsecret get {id} {key}"));
+        losses.hold(
+            resource,
+            format!("{id} would get a wrong {key}: replace lrm:// with the output of: cibsecret get {id} {key}"),
+        );
     }
     let mut rest = all.clone();
     let provider = cib.attribute(resource, "provider");
+    let file = Path::new("/etc/init.d").join(agent);
+    let script = ("script", vec![("file", Some(file.display().to_string()))]);
     let own = match (cib.attribute(resource, "class"), provider, agent) {
-        ("systemd" | "service", ..) => Some(("systemd", vec![("unit", Some(agent.to_owned()))])),
-        ("lsb", ..) => Some(script(agent)),
+        ("lsb", ..) => Some(script),
+        // Pacemaker prefers the script too. A unit that systemd generates from it stays active when the program dies.
+        ("service", ..) if file.is_file() => Some(script),
+        (class @ ("systemd" | "service"), ..) => {
+            if class == "service" {
+                let file = file.display();
+                losses.note(format!(
+                    "{id}: this machine has no {file}. If the hosts have it, write <script> for <systemd>"
+                ));
+            }
+            Some(("systemd", vec![("unit", Some(agent.to_owned()))]))
+        }
         (_, "heartbeat", "IPaddr2" | "IPaddr" | "IPv6addr") => address(&mut rest),
         (_, "heartbeat", "Filesystem") => mount(&mut rest),
         (_, "heartbeat", "LVM-activate") => volume(&mut rest),
         (.., "drbd") => take(&mut rest, "drbd_resource").map(|name| ("drbd", vec![("resource", Some(name))])),
         _ => None,
     };
-    let actions = operations::of_resource(cib, resource, left_out);
+    let actions = operations::of_resource(cib, resource, matches!(own, Some(("script", _))), losses);
     let Some(own) = own else {
         let provider = Some(provider.to_owned()).filter(|provider| provider != "heartbeat");
         let parameter = |(name, value)| element("parameter", &[("name", name), ("value", value)], &[]);
         let children = all.into_iter().map(parameter).chain(actions).collect();
         return (("ocf", vec![("agent", Some(agent.to_owned())), ("provider", provider)]), children);
     };
-    left_out.extend(rest.keys().map(|name| format!("{id}: {name} has no equivalent")));
-    if own.0 == "clusterfs" && switch(&all, "force_unmount") == Some(false) {
-        left_out.push(format!("{id}: force_unmount is off, so it stays mounted when its service stops"));
+    for name in rest.into_keys() {
+        let consequence =
+            if name == "iflabel" { "the address gets no label" } else { "Belay runs it without this parameter" };
+        if own.0 == "drbd" && name == "drbdconf" && all.get(name) != Some(&"/etc/drbd.conf")
+            || name == "network_namespace"
+        {
+            losses.hold(resource, format!("{id}: {name}: Belay would use the default, and so another disk or network"));
+        } else {
+            losses.note(format!("{id}: {name}: {consequence}"));
+        }
     }
-    if own.0 == "drbd" {
-        left_out.push(format!(
-            "{id}: Belay only makes DRBD primary. Let each host bring it up at boot, and take crm-fence-peer out of its handlers"
-        ));
+    if own.0 == "clusterfs" && switch(&all, "force_unmount") == Some(false) {
+        losses.note(format!("{id}: force_unmount is off, so it stays mounted when its service stops"));
+    }
+    if own.0 == "ip" {
+        let difference = "unlike in Pacemaker, an address fails when its interface loses the link";
+        losses.note(format!("each <ip>: {difference}. To keep it running, write monitor_link=\"0\""));
     }
     (own, actions)
 }
@@ -90,14 +123,13 @@ fn take(parameters: &mut Settings<'_>, name: &str) -> Option<String> {
     parameters.remove(name).filter(|value| !value.is_empty()).map(str::to_owned)
 }
 
-fn script(name: &str) -> Mapped {
-    ("script", vec![("file", Some(format!("{}{name}", if name.starts_with('/') { "" } else { "/etc/init.d/" })))])
-}
-
 fn address(parameters: &mut Settings<'_>) -> Option<Mapped> {
     let address = take(parameters, "ip").or_else(|| take(parameters, "ipv6addr"))?;
     let length = |mask: String| mask.parse().map_or(mask, |mask: Ipv4Addr| mask.to_bits().leading_ones().to_string());
     let prefix = take(parameters, "cidr_netmask").map(|mask| format!("/{}", length(mask))).unwrap_or_default();
+    if let Some((interface, label)) = parameters.get("nic").and_then(|nic| nic.split_once(':')) {
+        parameters.extend([("nic", interface), ("iflabel", label)]);
+    }
     Some(("ip", vec![("address", Some(address + &prefix)), ("prefer_interface", take(parameters, "nic"))]))
 }
 

@@ -1,100 +1,150 @@
 //! Finds the resources that run together on one host, and so become one service.
 //!
-//! Belay has no affinity rules for services. So a service has a group or a primitive, and all that must run with it.
+//! Belay has no affinity rules for services. So a service has a primitive, and all that must run with it.
 
-use super::cib::{Cib, Element, INFINITY, Managed, has, id, score, switch};
+use super::cib::{Cib, Element, id, is_cloned};
+use super::constraints::{Bond, Pair, Role, Side};
+use super::hosts::health_attribute;
+use super::losses::Losses;
 use super::resources::obstacle;
+use super::sequence::{Reason, sorted};
+use super::{clones, vms};
+use belay_proto::ServiceName;
+use std::collections::HashMap;
 
-/// The services. `left_out` gets each resource that is no VM and comes into none.
-pub(super) fn services<'a>(cib: Cib<'a>, left_out: &mut Vec<String>) -> Vec<Managed<'a>> {
-    let units: Vec<Element<'a>> = cib.all("resources").flat_map(|all| all.children()).collect();
-    let units = units.into_iter().filter(|unit| !unit.has_tag_name("template") && !primitives(cib, *unit).is_empty());
-    let mut sets: Vec<Vec<Element<'a>>> = units.map(|unit| vec![unit]).collect();
-    for colocation in cib.all("rsc_colocation") {
-        let set_of = |side| sets.iter().position(|set| set.iter().any(|unit| binds(cib, colocation, side, *unit)));
-        if let (Some(one), Some(other)) = (set_of("rsc"), set_of("with-rsc"))
-            && one != other
-        {
-            let later = sets.remove(one.max(other));
-            sets.get_mut(one.min(other)).into_iter().for_each(|set| set.extend(&later));
+/// A VM or a service of the new file.
+pub(super) struct Managed<'a> {
+    /// For a VM, the domain's name in libvirt. The resource can have another one.
+    pub(super) name: String,
+    pub(super) is_vm: bool,
+    /// Its primitives, in the order in which they start. A VM has one.
+    pub(super) resources: Vec<Element<'a>>,
+    /// The same for all VMs that must share a host.
+    pub(super) set: usize,
+}
+
+impl Managed<'_> {
+    /// The name of its element, which is also the kind in its full name.
+    pub(super) fn kind(&self) -> &'static str {
+        if self.is_vm { ServiceName::VM } else { ServiceName::TREE }
+    }
+
+    pub(super) fn full_name(&self) -> String {
+        format!("{}:{}", self.kind(), self.name)
+    }
+}
+
+/// Where a primitive is in the new file.
+#[derive(Clone, Copy)]
+pub(super) struct Place {
+    /// The index of its VM or service.
+    pub(super) owner: usize,
+    /// Its index in the resources of that.
+    pub(super) position: usize,
+}
+
+pub(super) struct Services<'a> {
+    /// The services, and then the VMs.
+    pub(super) all: Vec<Managed<'a>>,
+    pub(super) places: HashMap<Element<'a>, Place>,
+}
+
+pub(super) fn services<'a>(cib: Cib<'a>, pairs: &[Pair<'a>], losses: &mut Losses<'a>) -> Services<'a> {
+    let (mut all, mut guests) = (Vec::new(), Vec::new());
+    for (set, resources) in sets(cib, pairs).into_iter().enumerate() {
+        let (vms, others): (Vec<_>, Vec<_>) = resources.into_iter().partition(|resource| cib.is_vm(*resource));
+        if let Some(vm) = vms.first() {
+            // Belay would move the service without the VM, and take a file system away from under it.
+            let why = format!("must run on the host of the VM {}, and Belay cannot ensure that", id(*vm));
+            losses.resources.extend(others.iter().map(|other| format!("{} {why}", id(*other))));
+        } else {
+            all.extend(service(cib, set, &others, losses));
+        }
+        guests.extend(vms.into_iter().map(|vm| (vm, set)));
+    }
+    guests.sort();
+    for (vm, set) in guests {
+        all.push(Managed { name: vms::name(cib, vm, losses), is_vm: true, resources: vec![vm], set });
+    }
+    let mut places = HashMap::new();
+    for (owner, one) in all.iter().enumerate() {
+        places.extend(one.resources.iter().enumerate().map(|(position, it)| (*it, Place { owner, position })));
+    }
+    Services { all, places }
+}
+
+/// Whether a side of a constraint means something that runs on one host.
+pub(super) fn runs_once<'a>(cib: Cib<'a>, Side { resource, role }: Side<'a>) -> bool {
+    if is_cloned(resource) { role == Role::Promoted && clones::is_drbd(cib, resource) } else { role == Role::Any }
+}
+
+/// The primitives that must share a host, in the order of their starts.
+fn sets<'a>(cib: Cib<'a>, pairs: &[Pair<'a>]) -> Vec<Vec<Element<'a>>> {
+    let mut all: Vec<_> = cib.primitives().collect();
+    // Unless an order says otherwise, DRBD comes first.
+    all.sort_by_key(|resource| !is_cloned(*resource));
+    let numbers: HashMap<_, usize> = all.iter().copied().zip(0..).collect();
+    // The members of a cloned group are promoted together.
+    let binds = |pair: &Pair<'a>, side: Side<'a>| {
+        runs_once(cib, side) || pair.source.has_tag_name("group") && clones::is_drbd(cib, side.resource)
+    };
+    let pairs = pairs.iter().filter(|pair| binds(pair, pair.first) && binds(pair, pair.then));
+    let numbered = |it: &Pair<'a>| Some((*numbers.get(&it.first.resource)?, *numbers.get(&it.then.resource)?, it.bond));
+    let pairs: Vec<_> = pairs.filter_map(numbered).collect();
+    let mut neighbours = vec![Vec::new(); all.len()];
+    for &(first, then, _) in pairs.iter().filter(|(.., bond)| *bond == Bond::Together) {
+        neighbours[first].push(then);
+        neighbours[then].push(first);
+    }
+    // A set has the number of its lowest member.
+    let mut set_of: Vec<usize> = (0..all.len()).collect();
+    for set in 0..all.len() {
+        let mut next = std::mem::take(&mut neighbours[set]);
+        while let Some(member) = next.pop() {
+            set_of[member] = set;
+            next.append(&mut neighbours[member]);
         }
     }
-    sets.into_iter().filter_map(|set| service(cib, in_order(cib, set), left_out)).collect()
-}
-
-/// The resources of a group, clone or bundle, without fence devices. A primitive has itself.
-fn primitives<'a>(cib: Cib<'a>, unit: Element<'a>) -> Vec<Element<'a>> {
-    unit.descendants().filter(|element| element.has_tag_name("primitive") && !cib.fences(*element)).collect()
-}
-
-fn runs_once(unit: Element<'_>) -> bool {
-    unit.has_tag_name("primitive") || unit.has_tag_name("group")
-}
-
-/// Whether it is a clone of DRBD with one primary.
-fn is_drbd<'a>(cib: Cib<'a>, unit: Element<'a>) -> bool {
-    let meta = cib.settings(unit, "meta_attributes");
-    let promotable = unit.has_tag_name("master") || switch(&meta, "promotable") == Some(true);
-    let primaries = meta.get("promoted-max").or(meta.get("master-max")).map_or(1, |count| score(count));
-    promotable && primaries == 1 && primitives(cib, unit).iter().all(|resource| cib.agent(*resource) == "drbd")
-}
-
-/// Whether this side of a colocation is the unit, and must be on the same host as the other side.
-fn binds<'a>(cib: Cib<'a>, colocation: Element<'a>, side: &str, unit: Element<'a>) -> bool {
-    let role = colocation.attribute(format!("{side}-role").as_str());
-    contains(unit, colocation.attribute(side))
-        && colocation.attribute("score").map(score) == Some(INFINITY)
-        && colocation.attribute("node-attribute").is_none_or(|name| name == "#uname")
-        && (runs_once(unit) || matches!(role, Some("Promoted" | "Master")) && is_drbd(cib, unit))
-}
-
-fn contains(unit: Element<'_>, id: Option<&str>) -> bool {
-    unit.descendants().any(|element| element.has_tag_name("primitive") && has(element, id))
-}
-
-/// DRBD comes first. Then orders decide, then colocations, and then the document.
-fn in_order<'a>(cib: Cib<'a>, mut units: Vec<Element<'a>>) -> Vec<Element<'a>> {
-    let waits = |unit: Element<'a>, rest: &[Element<'a>], (kind, first, then): (&str, &str, &str)| {
-        let mut own = cib.all(kind).filter(|constraint| contains(unit, constraint.attribute(then)));
-        own.any(|constraint| rest.iter().any(|other| *other != unit && contains(*other, constraint.attribute(first))))
-    };
-    let mut ordered = Vec::new();
-    while units.len() > 1 {
-        let rank = |(_, unit): &(usize, &Element<'a>)| {
-            let constraints = [("rsc_order", "first", "then"), ("rsc_colocation", "with-rsc", "rsc")];
-            (runs_once(**unit), constraints.map(|constraint| waits(**unit, &units, constraint)), unit.range().start)
-        };
-        let next = units.iter().enumerate().min_by_key(rank).map_or(0, |(at, _)| at);
-        ordered.push(units.remove(next));
-    }
-    [ordered, units].concat()
-}
-
-fn service<'a>(cib: Cib<'a>, units: Vec<Element<'a>>, left_out: &mut Vec<String>) -> Option<Managed<'a>> {
-    let all = units.iter().flat_map(|unit| primitives(cib, *unit));
-    let (vms, mut resources): (Vec<_>, Vec<_>) = all.partition(|resource| cib.is_vm(*resource));
-    let named_after = units.iter().find(|unit| unit.has_tag_name("group")).or(units.iter().rfind(|u| runs_once(**u)));
-    let for_all = match (vms.first(), named_after) {
-        // Belay would move the service without the VM, and take a file system away from under it.
-        (Some(vm), _) => Some(format!(" must run on the host of the VM {}, and Belay cannot ensure that", id(*vm))),
-        (None, None) => {
-            Some(" is in a clone or bundle, and Belay runs a resource only once; let systemd start it".to_owned())
-        }
-        (None, Some(_)) => None,
-    };
-    let count = resources.len();
-    resources.retain(|resource| {
-        let why = for_all.clone().or_else(|| obstacle(cib, *resource).map(|why| format!(": {why}")));
-        left_out.extend(why.as_ref().map(|why| format!("{}{why}", id(*resource))));
-        why.is_none()
+    let inner = pairs.into_iter().filter(|(first, then, _)| set_of[*first] == set_of[*then]);
+    let waits = inner.filter_map(|(first, then, bond)| match bond {
+        Bond::After { .. } => Some((first, then, Reason::MandatoryOrder)),
+        Bond::OptionalOrder | Bond::Serialized => Some((first, then, Reason::OptionalOrder)),
+        Bond::Together if !is_cloned(all[then]) => Some((first, then, Reason::Colocation)),
+        _ => None,
     });
-    if resources.is_empty() {
+    let mut sets = vec![Vec::new(); all.len()];
+    sorted(all.len(), waits).into_iter().for_each(|at| sets[set_of[at]].push(all[at]));
+    sets.sort_by_cached_key(|set| set.iter().min().copied());
+    sets
+}
+
+fn service<'a>(cib: Cib<'a>, set: usize, all: &[Element<'a>], losses: &mut Losses<'a>) -> Option<Managed<'a>> {
+    let all = all.iter().copied().filter(|resource| health_attribute(cib, *resource).is_none());
+    let mut single = all.clone().filter(|resource| !is_cloned(*resource));
+    let leads = |it: Element<'a>| it.parent().filter(|group| cib.members(*group).first() == Some(&it));
+    let Some(named_after) = single.clone().find_map(leads).or(single.next_back()) else {
+        for resource in all {
+            if clones::unit(cib, resource).is_none() {
+                let why = "is in a clone or bundle, and Belay runs a resource only once; let systemd start it";
+                losses.resources.push(format!("{} {why}", id(resource)));
+            } else if cib.is_promotable(resource) {
+                losses.resources.push(format!("{} is in a clone, and Belay promotes it on no host", id(resource)));
+            }
+        }
         return None;
+    };
+    let (mut resources, mut lacking) = (Vec::new(), Vec::new());
+    for resource in all {
+        if let Some(why) = obstacle(cib, resource) {
+            losses.resources.push(format!("{}: {why}", id(resource)));
+            lacking.push(id(resource));
+        } else {
+            resources.push(resource);
+        }
     }
-    let name = id(*named_after?).to_owned();
-    let is_whole = resources.len() == count;
-    if !is_whole {
-        left_out.push(format!("the start of service:{name}: it lacks a resource, and so has autostart=\"0\""));
+    let first = *resources.first()?;
+    if !lacking.is_empty() {
+        losses.hold(first, format!("it would run without {}", lacking.join(", ")));
     }
-    Some(Managed { name, is_vm: false, is_whole, resources })
+    Some(Managed { name: id(named_after).to_owned(), is_vm: false, resources, set })
 }
