@@ -90,7 +90,8 @@ impl Turn<'_> {
             Some("the host was removed from the configuration".to_owned())
         } else if self.run.choice.is_some() {
             None
-        } else if context.goes_down() {
+        } else if context.shutdown.is_some() || context.goes_down() && context.hosts_shut_down != [self.host].into() {
+            // The host of this turn may be the only member for a moment, while the daemon of the other one restarts.
             Some("the cluster shuts down".to_owned())
         } else if (PatchStep::Empty..=PatchStep::Check).contains(&step) && self.node()?.mode == NodeMode::Active {
             Some("an administrator has ended its maintenance".to_owned())
