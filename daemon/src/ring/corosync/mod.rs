@@ -11,6 +11,7 @@
 
 mod arrivals;
 mod connection;
+mod pongs;
 mod stats;
 mod view_tracker;
 

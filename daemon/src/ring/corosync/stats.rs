@@ -1,6 +1,7 @@
 //! What corosync counts: its tokens, which links to another host work, and the vote of the quorum device.
 
 use super::connection::{open_map, read_millis};
+use super::pongs;
 use belay_proto::NodeId;
 use rust_corosync::cmap;
 use rust_corosync::votequorum::{self, NodeInfoFlags};
@@ -50,6 +51,9 @@ impl TokenMeter {
         match cmap::get(&open.stats, "stats.srp.orf_token_rx") {
             Ok(cmap::Data::UInt64(tokens)) if tokens == open.tokens => {
                 open.quiet = now.duration_since(open.changed);
+                if open.quiet > open.times.hold + open.times.lost / 4 {
+                    pongs::note(&open.stats, &open.settings, nodes(&open.settings));
+                }
                 Duration::ZERO
             }
             Ok(cmap::Data::UInt64(tokens)) => {
@@ -96,7 +100,15 @@ pub type Links = Vec<(u8, bool)>;
 #[must_use]
 pub fn links(node: NodeId) -> Links {
     let Ok(stats) = open_map(|| cmap::Map::Stats) else { return Vec::new() };
-    links_among(&stats, node, &[0, 1])
+    let answers = |(number, connected)| (number, connected && !pongs::have_ended(&stats, node, number));
+    links_among(&stats, node, &[0, 1]).into_iter().map(answers).collect()
+}
+
+fn nodes(settings: &cmap::Handle) -> impl Iterator<Item = NodeId> {
+    (0u32..).map_while(|position| match cmap::get(settings, &format!("nodelist.node.{position}.nodeid")) {
+        Ok(cmap::Data::UInt32(id)) => Some(NodeId(id)),
+        _ => None,
+    })
 }
 
 fn links_among(stats: &cmap::Handle, node: NodeId, numbers: &[u8]) -> Links {
@@ -121,12 +133,9 @@ pub fn broken_redundancy() -> Option<Broken> {
     // same links, and a single one is no reserve.
     let has_link = |number: &u8| cmap::get(&settings, &format!("nodelist.node.0.ring{number}_addr")).is_ok();
     let numbers: Vec<u8> = (0..LINKS_MAX).filter(has_link).collect();
-    let node = |position: u32| match cmap::get(&settings, &format!("nodelist.node.{position}.nodeid")) {
-        Ok(cmap::Data::UInt32(id)) => Some(NodeId(id)),
-        _ => None,
-    };
+
     let mut broken = Broken::new();
-    for node in (0..).take_while(|_| numbers.len() > 1).map_while(node) {
+    for node in nodes(&settings).take_while(|_| numbers.len() > 1) {
         let links = links_among(&stats, node, &numbers);
         if links.iter().any(|(_, works)| *works) {
             broken.extend(links.iter().filter(|(_, works)| !works).map(|(number, _)| format!("{node} {number}")));

@@ -1,0 +1,87 @@
+//! Finds the links on which corosync's pings get no answer, sooner than corosync calls them down.
+//!
+//! After a link has come up, knet waits up to ten times its timeout. Fencing waits for the silence of its victim, so the daemon
+//! applies the plain timeout to knet's counters. It reads them when the token is late, which precedes the loss of each host.
+
+use super::connection::read_millis;
+use belay_proto::NodeId;
+use rust_corosync::cmap;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Each counter costs a call to corosync, which is busy with the new ring.
+const READ_EVERY: Duration = Duration::from_secs(5);
+/// An older sample may be from before a restart of corosync, which resets the counters.
+const VALID_FOR: Duration = Duration::from_secs(30);
+/// Fewer lost pings prove nothing: this host may have stood still.
+const LOST_PINGS_MIN: u64 = 3;
+
+/// The last sample of each link, and the link's timeout.
+static SAMPLES: Mutex<BTreeMap<(NodeId, u8), (Sample, Duration)>> = Mutex::new(BTreeMap::new());
+
+#[derive(Clone, Copy)]
+struct Sample {
+    at: Instant,
+    pings: u64,
+    pongs: u64,
+}
+
+impl Sample {
+    fn read(stats: &cmap::Handle, node: NodeId, link: u8) -> Option<Self> {
+        let count = |name| match cmap::get(stats, &format!("stats.knet.node{node}.link{link}.{name}_packets")) {
+            Ok(cmap::Data::UInt64(count)) => Some(count),
+            _ => None,
+        };
+        Some(Self { pings: count("tx_ping")?, pongs: count("rx_pong")?, at: Instant::now() })
+    }
+
+    fn is_silent_since(self, before: Self, timeout: Duration) -> bool {
+        self.pongs == before.pongs
+            && self.pings.saturating_sub(before.pings) >= LOST_PINGS_MIN
+            && (timeout..VALID_FOR).contains(&self.at.duration_since(before.at))
+    }
+}
+
+/// Reads the counters of all links, unless that has just happened.
+pub(super) fn note(stats: &cmap::Handle, settings: &cmap::Handle, nodes: impl Iterator<Item = NodeId>) {
+    let samples = || SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
+    if samples().values().any(|(sample, _)| sample.at.elapsed() < READ_EVERY) {
+        return;
+    }
+    let Ok(token) = read_millis(settings, "runtime.config.totem.token") else { return };
+    let timeout = |link| read_millis(settings, &format!("runtime.config.totem.interface.{link}.knet_ping_timeout"));
+    let links = [0, 1].map(|link| (link, timeout(link).unwrap_or_default().max(token)));
+    let read = |node| links.map(|(link, timeout)| Some(((node, link), (Sample::read(stats, node, link)?, timeout))));
+    let new = nodes.flat_map(read).flatten().collect();
+    *samples() = new;
+}
+
+/// Whether a link has had no answer for its timeout, and for at least `token`.
+pub(super) fn have_ended(stats: &cmap::Handle, node: NodeId, link: u8) -> bool {
+    let known = SAMPLES.lock().unwrap_or_else(PoisonError::into_inner).get(&(node, link)).copied();
+    known.is_some_and(|(before, timeout)| {
+        Sample::read(stats, node, link).is_some_and(|now| now.is_silent_since(before, timeout))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_pings_without_any_answer_for_the_whole_timeout_are_silence() {
+        let before = Sample { at: Instant::now(), pings: 50, pongs: 40 };
+        for (ms, pings, pongs, is_silent) in [
+            (1000, 55, 40, true),
+            (999, 55, 40, false),
+            (1000, 55, 41, false),
+            (1000, 52, 40, false),
+            (9000, 41, 40, false),
+            (30_000, 99, 40, false),
+        ] {
+            let now = Sample { at: before.at + Duration::from_millis(ms), pings, pongs };
+            assert_eq!(now.is_silent_since(before, Duration::from_secs(1)), is_silent, "{ms} {pings} {pongs}");
+        }
+    }
+}
