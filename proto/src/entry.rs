@@ -504,6 +504,13 @@ pub enum Seen {
         /// What it has.
         found: Option<String>,
     },
+    /// Whether a unit or script of the service runs on the host without it. The epoch does not matter.
+    UnmanagedProgram {
+        /// Which one.
+        found: Option<String>,
+    },
+    /// The host has a link for each address of the service again. The epoch does not matter.
+    LinkIsBack,
 }
 
 table! {

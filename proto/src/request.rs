@@ -79,6 +79,13 @@ pub enum ServiceRequest {
         /// The service.
         service: ServiceName,
     },
+    /// Start, check and stop a disabled service on one host. It stays disabled, and no host is fenced for it.
+    Test {
+        /// The service.
+        service: ServiceName,
+        /// The host.
+        target: NodeId,
+    },
 }
 
 /// A request about the cluster or a host.
@@ -291,6 +298,7 @@ impl ServiceRequest {
             | Self::Restart { service }
             | Self::Relocate { service, .. }
             | Self::Migrate { service, .. }
+            | Self::Test { service, .. }
             | Self::Freeze { service }
             | Self::Unfreeze { service }
             | Self::Convalesce { service } => service,
@@ -307,6 +315,7 @@ impl ServiceRequest {
             | Self::Restart { service }
             | Self::Relocate { service, .. }
             | Self::Migrate { service, .. }
+            | Self::Test { service, .. }
             | Self::Freeze { service }
             | Self::Unfreeze { service }
             | Self::Convalesce { service } => service,
@@ -318,6 +327,7 @@ impl ServiceRequest {
     pub fn verb(&self) -> &'static str {
         match self {
             Self::Enable { .. } => "enable",
+            Self::Test { .. } => "test",
             Self::Disable { .. } => "disable",
             Self::Stop { .. } => "stop",
             Self::Restart { .. } => "restart",
@@ -404,6 +414,7 @@ crate::since! {
         FIRST: Enable { service, target, by_domain }, Disable { service }, Stop { service }, Restart { service },
             Relocate { service, target }, Migrate { service, target }, Freeze { service }, Unfreeze { service },
             Convalesce { service };
+        V0_3: Test { service, target };
     }
     enum ClusterRequest {
         FIRST: Lock {}, Unlock {}, SetMode { node, mode, reason }, Disarm { span, reason }, Arm {},

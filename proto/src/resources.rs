@@ -48,6 +48,13 @@ pub enum Order {
         /// Its resources.
         tree: Tree,
     },
+    /// Like [`Order::Start`], but then wait a moment and run each check. After a failure, stop all resources.
+    Test {
+        /// The service.
+        name: String,
+        /// Its resources.
+        tree: Tree,
+    },
     /// Stop all resources that the record has. Without a record there is nothing to do.
     Stop {
         /// The service.
@@ -137,6 +144,12 @@ pub struct Condition {
     /// it: `/dev/sdb1 is mounted on /mnt`. The agent never removes that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmanaged: Option<String>,
+    /// Set if a unit or script of the watched service runs, and the agent did not start it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmanaged_program: Option<String>,
+    /// Whether an address of the watched service has no interface with a link.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_link: bool,
 }
 
 /// What the agent has started of a service.

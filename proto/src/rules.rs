@@ -208,6 +208,10 @@ rules! {
         DomainsActWhenSet,
         /// A host that shut down stopped a VM without an attempt, if an earlier migration of it had failed.
         ShutdownsMigrateAnew,
+        /// An enable that found the remains of a failed stop had their host fenced, also twice within an hour.
+        EnableFencesNoHost,
+        /// No host reported a program that ran without its service, or the return of a link.
+        IdleHostsWatchServices,
     }
 }
 

@@ -191,6 +191,13 @@ impl Tree {
             let before = changes.len();
             self.add_affected(&mut changes);
             new.add_affected(&mut changes);
+            // A client that reaches the address while its export is being replaced gets an error instead of waiting.
+            let is_changed_export = |it: &Resource| it.kind.is_agent("exportfs") && changes.contains(&it.id);
+            if [self, new].iter().all(|tree| tree.resources.iter().any(is_changed_export)) {
+                let later = self.resources.iter().skip_while(|it| !is_changed_export(it));
+                let addresses = later.filter(|it| matches!(it.kind.claim(), Some(Claim::Address(_))));
+                changes.extend(addresses.map(|it| it.id.clone()).collect::<Vec<_>>());
+            }
             if changes.len() == before {
                 return changes;
             }
@@ -225,6 +232,12 @@ impl Tree {
 }
 
 impl ResourceKind {
+    /// Whether this OCF agent runs it.
+    #[must_use]
+    pub fn is_agent(&self, agent: &str) -> bool {
+        matches!(self, Self::Ocf(ocf) if ocf.agent == agent)
+    }
+
     /// Whether it is a file system, or a volume below one.
     #[must_use]
     pub fn is_storage(&self) -> bool {
@@ -271,6 +284,17 @@ impl Ocf {
     #[must_use]
     pub fn has_plain_names(&self) -> bool {
         [&self.provider, &self.agent].iter().all(|name| !name.contains('/') && !name.starts_with('.'))
+    }
+
+    /// The parameters by which the agent tells its server from another one on the host, and their values. The defaults are the
+    /// same for all servers.
+    pub fn instance_parameters(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let names: &[&str] = match self.agent.as_str() {
+            "mysql" => &["pid", "socket"],
+            "named" => &["named_pidfile", "rndc_options"],
+            _ => &[],
+        };
+        names.iter().map(|name| (*name, self.parameters.get(*name).map_or("", String::as_str)))
     }
 
     fn claim(&self) -> Option<Claim> {
@@ -367,6 +391,21 @@ mod tests {
         assert_eq!(changes(tree("rw", 25, "/db")), "ip");
         assert_eq!(changes(tree("rw", 24, "/db2")), "db");
         assert_eq!(changes(tree("noatime", 24, "/db")), "below data db web");
+    }
+
+    #[test]
+    fn the_address_is_away_while_an_export_is_replaced_but_not_while_one_is_added_or_removed() {
+        let exports = |options: &str| {
+            let (mut tree, parameters) = (tree("rw", 24, "/db"), [("options".into(), options.into())].into());
+            tree.resources[2].kind =
+                ResourceKind::Ocf(Ocf { provider: "heartbeat".into(), agent: "exportfs".into(), parameters });
+            tree
+        };
+        let mut without = exports("");
+        without.resources.remove(2);
+        assert_eq!(Vec::from_iter(exports("rw").changes_to(&exports("ro"))), ["beside", "ip"]);
+        assert_eq!(Vec::from_iter(exports("rw").changes_to(&without)), ["beside"]);
+        assert_eq!(Vec::from_iter(without.changes_to(&exports("rw"))), ["beside"]);
     }
 
     #[test]

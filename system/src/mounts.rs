@@ -15,6 +15,8 @@ pub struct Mounts(pub Vec<Mount>);
 pub struct Mount {
     /// What `fdinfo` calls `mnt_id`.
     pub id: u64,
+    /// The id of the mount on which it lies.
+    pub parent: u64,
     /// The device number of its files. Mounts of btrfs and FUSE have numbers of their own.
     pub device: u64,
     /// The folder of the file system that is mounted.
@@ -72,7 +74,9 @@ impl Mounts {
 impl Mount {
     fn parse(line: &str) -> Option<Self> {
         let (mount, file_system) = line.split_once(" - ")?;
-        let [id, _, device, root, point, options, ..] = mount.split(' ').collect::<Vec<_>>()[..] else { return None };
+        let [id, parent, device, root, point, options, ..] = mount.split(' ').collect::<Vec<_>>()[..] else {
+            return None;
+        };
         let (major, minor) = device.split_once(':')?;
         let mut words = file_system.split(' ');
         let (kind, source) = (words.next()?.split('.').next()?, words.next()?);
@@ -81,6 +85,7 @@ impl Mount {
         let is_forgeable = kind == "fuse" && !options.iter().any(|option| option == "user_id=0");
         Some(Self {
             id: id.parse().ok()?,
+            parent: parent.parse().ok()?,
             device: nix::sys::stat::makedev(major.parse().ok()?, minor.parse().ok()?),
             root: unescape(root),
             point: unescape(point).into(),
@@ -124,6 +129,7 @@ mod tests {
         );
         let expected = Mount {
             id: 41,
+            parent: 40,
             device: nix::sys::stat::makedev(0, 38),
             root: "/a\\040".to_owned(),
             point: "/my vms".into(),

@@ -1,10 +1,12 @@
 //! Finds out what this host lacks for a tree, and what else would start its resources. It changes nothing.
 
-use crate::host::mounts;
 use crate::host::program::{PATH, Runner};
 use crate::host::systemd;
-use crate::parts::{address, mount, nfs_server, ocf, script, unit};
+use crate::host::{mounts, nfsd};
+use crate::parts::{address, is_on_mount_of, mount, nfs_server, ocf, script, unit};
+use crate::{Agent, unmanaged_programs};
 use belay_proto::check::{Finding, FindingKind};
+use belay_proto::text::word;
 use belay_proto::tree::{Claim, Mount, Ocf, Resource, ResourceKind, Tree};
 use belay_system::mounts::unescape;
 use std::path::Path;
@@ -13,7 +15,8 @@ use std::time::Duration;
 /// The time for one resource.
 const WITHIN: Duration = Duration::from_secs(10);
 
-pub(crate) fn findings(folder: &Path, tree: &Tree) -> Vec<Finding> {
+pub(crate) fn findings(agent: &Agent, tree: &Tree) -> Vec<Finding> {
+    let folder = &agent.folder;
     let fstab = std::fs::read_to_string("/etc/fstab").unwrap_or_default();
     let mut found = Vec::new();
     for (position, resource) in tree.resources.iter().enumerate() {
@@ -26,6 +29,7 @@ pub(crate) fn findings(folder: &Path, tree: &Tree) -> Vec<Finding> {
         }
     }
     found.extend(of_nfs_server(tree, &Runner::new(folder, "check", WITHIN)));
+    found.extend(unmanaged_programs::find(agent, tree).map(|text| Finding::new(FindingKind::OtherManager, text)));
     found.sort();
     found.dedup();
     found
@@ -45,13 +49,7 @@ fn missing(text: String) -> Finding {
 }
 
 fn lacks(resource: &Resource, earlier: &[Resource], runner: &Runner) -> Vec<Finding> {
-    let is_on_own_mount = |path: &str| {
-        earlier.iter().any(|it| match &it.kind {
-            ResourceKind::Mount(mount) => Path::new(path).starts_with(&mount.mountpoint),
-            ResourceKind::Ocf(ocf) => ocf.parameters.get("directory").is_some_and(|it| Path::new(path).starts_with(it)),
-            _ => false,
-        })
-    };
+    let is_on_own_mount = |path: &str| is_on_mount_of(earlier, path);
     match &resource.kind {
         ResourceKind::Address(wanted) => {
             let placed = address::Address::place(wanted).err().map(missing);
@@ -66,7 +64,9 @@ fn lacks(resource: &Resource, earlier: &[Resource], runner: &Runner) -> Vec<Find
                 script::Script::find(file, runner).err().map(missing).into_iter().chain(at_boot).collect()
             }
         },
-        ResourceKind::Units { names } => names.iter().flat_map(|name| of_unit(name, runner)).collect(),
+        ResourceKind::Units { names } => {
+            unit::names_here(names, runner).iter().flat_map(|name| of_unit(name, runner)).collect()
+        }
         ResourceKind::Ocf(wanted) => match ocf::Ocf::find("", &resource.id, wanted) {
             Err(text)
                 if wanted.provider == "heartbeat" && !Path::new(Ocf::ROOT).join("resource.d/heartbeat").exists() =>
@@ -77,7 +77,7 @@ fn lacks(resource: &Resource, earlier: &[Resource], runner: &Runner) -> Vec<Find
             Ok(_) if wanted.agent == nfs_server::AGENT => {
                 program_of_agent(&wanted.agent).into_iter().chain(autostarts(nfs_server::UNIT, runner)).collect()
             }
-            Ok(_) => program_of_agent(&wanted.agent).into_iter().collect(),
+            Ok(_) => program_of_agent(&wanted.agent).or_else(|| of_volume_group(wanted, runner)).into_iter().collect(),
         },
         ResourceKind::Drbd { resource } => {
             Vec::from_iter(program("drbdadm", "drbd-utils", "drbd-utils").or_else(|| {
@@ -141,8 +141,21 @@ fn autostarts(name: &str, runner: &Runner) -> Vec<Finding> {
             format!("{name} is enabled, so systemd starts it at boot"),
             format!("systemctl disable {}", systemd::argument(name)),
         ));
+    } else if let Some(user) = unit.related(&["WantedBy", "RequiredBy"]).iter().find(|user| {
+        *user == "multi-user.target" || systemd::Unit::read(user, runner).is_ok_and(|user| is_enabled(&user))
+    }) {
+        let text = format!("{user} starts {name} at boot");
+        // Debian's generator links each instance that has `auto` there, whatever `systemctl disable` has done.
+        let instance = name.strip_prefix("postgresql@").and_then(|it| it.strip_suffix(".service")?.split_once('-'));
+        found.push(match instance {
+            Some((version, cluster)) if user == "postgresql.service" => {
+                let file = format!("/etc/postgresql/{version}/{cluster}/start.conf");
+                other(text, format!("echo manual >{} && systemctl daemon-reload", word(&file)))
+            }
+            _ => Finding::new(FindingKind::OtherManager, format!("{text}; remove that dependency")),
+        });
     }
-    for trigger in unit.get("TriggeredBy").split_whitespace() {
+    for trigger in &unit.related(&["TriggeredBy"]) {
         if systemd::Unit::read(trigger, runner).is_ok_and(|trigger| is_enabled(&trigger)) {
             let text = format!("{trigger} is enabled, so systemd may start {name}");
             found.push(other(text, format!("systemctl disable --now {}", systemd::argument(trigger))));
@@ -188,10 +201,34 @@ fn of_nfs_server(tree: &Tree, runner: &Runner) -> Option<Finding> {
     };
     let is_enabled =
         || systemd::Unit::read(nfs_server::UNIT, runner).is_ok_and(|it| it.get("UnitFileState") == "enabled");
-    (!nfs_server::runs() && !tree.resources.iter().any(is_server) && !is_enabled()).then(|| {
+    (!nfsd::runs() && !tree.resources.iter().any(is_server) && !is_enabled()).then(|| {
         missing(format!("{} needs an NFS server, and none runs", export.id))
             .fixed_by("systemctl enable --now nfs-server")
     })
+}
+
+/// A finding if a volume group cannot move by its system ID, as one that tags have guarded.
+fn of_volume_group(wanted: &Ocf, runner: &Runner) -> Option<Finding> {
+    let group = wanted.parameters.get("vgname")?;
+    if wanted.agent != "LVM-activate" || wanted.parameters.get("vg_access_mode")? != "system_id" {
+        return None;
+    }
+    let says = |words: &[&str], line| runner.output(words).is_ok_and(|text| text.lines().any(|it| it.trim() == line));
+    let text = if says(&["lvm", "systemid"], "system ID:") {
+        "this host has no system ID for LVM; set system_id_source = \"uname\" in /etc/lvm/lvm.conf".to_owned()
+    } else if runner.output(&["lvm", "config", "activation/volume_list"]).is_ok() {
+        // Older agents work if it names the group, so the host stays a candidate.
+        let text = "LVM-activate refuses a volume_list; write auto_activation_volume_list in /etc/lvm/lvm.conf instead";
+        return Some(Finding::new(FindingKind::OtherManager, text));
+    } else if says(
+        &["lvm", "vgs", "--foreign", "--noheadings", "--nameprefixes", "-o", "systemid", "--", group],
+        "LVM2_VG_SYSTEMID=''",
+    ) {
+        format!("{group} has no system ID; run on one host: vgchange --systemid \"$(uname -n)\" {}", word(group))
+    } else {
+        return None;
+    };
+    Some(missing(text))
 }
 
 fn program_of_agent(agent: &str) -> Option<Finding> {

@@ -20,8 +20,10 @@ mod server;
 mod service;
 mod status;
 mod unmanaged;
+mod unmanaged_programs;
 
 use belay_proto::resources::{FOLDER, RECORDS, SOCKET};
+use belay_system::Waker;
 use clap::Parser;
 use host::events::Events;
 use nix::fcntl::{Flock, FlockArg};
@@ -53,6 +55,8 @@ struct Agent {
     events: Events,
     services: service::Queues,
     locks: service::PartLocks,
+    /// Brings the next search for unmanaged programs forward.
+    programs_changed: Waker,
     /// The number of calls without an answer.
     open_calls: Mutex<usize>,
 }
@@ -95,10 +99,12 @@ fn serve(folder: &Path) -> io::Result<std::convert::Infallible> {
         events: Events::start()?,
         services: service::Queues::default(),
         locks: service::PartLocks::default(),
+        programs_changed: Waker::new()?,
         open_calls: Mutex::new(0),
     });
     service::resume(&agent)?;
     unmanaged::follow(&agent)?;
+    unmanaged_programs::follow(&agent);
     server::accept(&agent, listener);
     let (ending, ends) = mpsc::channel();
     std::thread::spawn(move || ending.send(signals.wait()));

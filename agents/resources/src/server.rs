@@ -134,15 +134,17 @@ fn dispatch(agent: &Arc<Agent>, number: u64, client: &Client, call: Call) {
         Order::Watch { trees } => {
             agent.status.watch(trees);
             unmanaged::scan(agent, None);
+            agent.programs_changed.wake();
             agent.status.subscribe(number, client);
             return reply.send(Answer::Done);
         }
         Order::Check { tree } => {
             let agent = agent.clone();
-            thread::spawn(move || reply.send(Answer::Checked(check::findings(&agent.folder, &tree))));
+            thread::spawn(move || reply.send(Answer::Checked(check::findings(&agent, &tree))));
             return;
         }
         Order::Start { ref name, .. }
+        | Order::Test { ref name, .. }
         | Order::Stop { ref name }
         | Order::Look { ref name }
         | Order::Change { ref name }

@@ -30,6 +30,8 @@ struct Entry {
     /// Why the monitors cannot launch their checks, by resource.
     unchecked: BTreeMap<String, String>,
     unmanaged: Option<String>,
+    unmanaged_program: Option<String>,
+    lacks_link: bool,
     /// The scan that `unmanaged` comes from.
     scanned: u64,
     /// Scans up to this one began before the record or the watched tree changed.
@@ -76,6 +78,15 @@ impl StatusTable {
         lock(&self.0).services.get(name)?.watched.clone()
     }
 
+    /// The watched tree of a service that has no record.
+    pub(crate) fn watched_and_absent(&self, name: &str) -> Option<Tree> {
+        lock(&self.0).services.get(name).filter(|entry| entry.record.is_none())?.watched.clone()
+    }
+
+    pub(crate) fn set_unmanaged_program(&self, name: &str, found: Option<String>) {
+        lock(&self.0).change(name, |entry| entry.unmanaged_program = found);
+    }
+
     pub(crate) fn set_record(&self, name: &str, record: Option<&Record>) {
         let mut contents = lock(&self.0);
         let scans = contents.scans;
@@ -105,12 +116,16 @@ impl StatusTable {
 
     /// The parts with this identity in all records.
     pub(crate) fn parts_with_identity(&self, identity: &str) -> Vec<Part> {
+        self.parts(|part| part.identity() == identity)
+    }
+
+    pub(crate) fn parts(&self, is_wanted: impl Fn(&Part) -> bool) -> Vec<Part> {
         let contents = lock(&self.0);
         let records = contents.services.values().filter_map(|entry| entry.record.as_ref());
         records
             .flat_map(|record| record.held.values().flatten())
             .map(|held| &held.part)
-            .filter(|part| part.identity() == identity)
+            .filter(|part| is_wanted(part))
             .cloned()
             .collect()
     }
@@ -136,11 +151,11 @@ impl StatusTable {
     }
 
     /// Returns false if the service has changed meanwhile: the scan may have seen what the agent itself has started.
-    pub(crate) fn end_scan(&self, scan: u64, name: &str, found: Option<String>) -> bool {
+    pub(crate) fn end_scan(&self, scan: u64, name: &str, found: Option<String>, lacks_link: bool) -> bool {
         lock(&self.0).change(name, |entry| {
             let is_valid = scan > entry.changed;
             if is_valid && scan > entry.scanned {
-                (entry.unmanaged, entry.scanned) = (found, scan);
+                (entry.unmanaged, entry.lacks_link, entry.scanned) = (found, lacks_link, scan);
             }
             is_valid
         })
@@ -152,7 +167,11 @@ impl Contents {
         let entry = self.services.entry(name.to_owned()).or_default();
         let result = change(entry);
         let unmanaged = if entry.watched.is_some() { entry.unmanaged.clone() } else { None };
-        let condition = Condition { presence: entry.presence(), unmanaged };
+        if entry.record.is_some() || entry.watched.is_none() {
+            entry.unmanaged_program = None;
+        }
+        let (unmanaged_program, lacks_link) = (entry.unmanaged_program.clone(), entry.lacks_link);
+        let condition = Condition { presence: entry.presence(), unmanaged, unmanaged_program, lacks_link };
         if condition != entry.sent {
             let message = Message::Condition { name: name.to_owned(), condition: condition.clone() };
             self.clients.retain(|_, client| client.send(message.clone()));

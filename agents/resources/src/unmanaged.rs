@@ -1,12 +1,13 @@
-//! Finds the addresses and mounts that a service claims, and that the agent has not started for it.
+//! Finds the addresses and mounts that a service claims, and that the agent has not started for it. The same scan sees the links.
 
 use crate::host::events::Topic;
 use crate::host::mounts;
 use crate::host::network::Network;
 use crate::host::program::Runner;
 use crate::host::wait;
+use crate::parts::address;
 use crate::{Agent, Outcome};
-use belay_proto::tree::Claim;
+use belay_proto::tree::{Claim, ResourceKind, Tree};
 use belay_system::Waker;
 use belay_system::mounts::Mounts;
 use std::cell::OnceCell;
@@ -27,6 +28,12 @@ pub(crate) struct View {
 }
 
 impl View {
+    fn lacks_link(&self, tree: &Tree) -> bool {
+        let lacks =
+            |wanted| self.network.get_or_init(Network::read).as_ref().is_ok_and(|it| address::lacks_link(wanted, it));
+        tree.resources.iter().any(|it| matches!(&it.kind, ResourceKind::Address(wanted) if lacks(wanted)))
+    }
+
     /// Says where the host has what is claimed. Mounts on `own` do not count.
     pub(crate) fn find(&self, claim: &Claim, own: &[PathBuf], runner: &Runner) -> Outcome<Option<String>> {
         match claim {
@@ -78,7 +85,8 @@ pub(crate) fn scan(agent: &Agent, only: Option<&str>) -> Option<String> {
                 let runner = Runner::new(&agent.folder, "survey", FIND_WITHIN);
                 view.find(claim, &own, &runner).unwrap_or_else(Some)
             });
-            if agent.status.end_scan(scan, &name, found.clone()) {
+            let lacks_link = agent.status.watched(&name).is_some_and(|tree| view.lacks_link(&tree));
+            if agent.status.end_scan(scan, &name, found.clone(), lacks_link) {
                 result = result.or(found);
             } else {
                 names.push(name);

@@ -37,7 +37,7 @@ fn agent(folder: &Path, presence: Presence, answer: Answer) -> JoinHandle<Order>
         let send = |message: Message| writeln!(&client, "{}", serde_json::to_string(&message).unwrap()).unwrap();
         send(Message::Hello { version: resources::VERSION });
         let call: Call = serde_json::from_str(&BufReader::new(&client).lines().next().unwrap().unwrap()).unwrap();
-        send(Message::Condition { name: "web".to_owned(), condition: Condition { presence, unmanaged: None } });
+        send(Message::Condition { name: "web".to_owned(), condition: Condition { presence, ..Condition::default() } });
         send(Message::Condition { name: "other".to_owned(), condition: Condition::default() });
         send(Message::Answer { id: call.id, answer });
         call.what

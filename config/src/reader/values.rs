@@ -52,6 +52,10 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
         self.findings.error(at, message)
     }
 
+    pub(super) fn mistake(&mut self, at: Range<usize>, message: impl Into<String>) -> Finding<'_> {
+        self.findings.mistake(at, message)
+    }
+
     pub(super) fn warning(&mut self, at: Range<usize>, message: impl Into<String>) -> Finding<'_> {
         self.findings.warning(at, message)
     }

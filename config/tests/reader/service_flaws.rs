@@ -24,6 +24,27 @@ fn flaw(rm: &str) -> String {
 }
 
 #[test]
+fn what_the_last_release_runs_gets_a_finding_and_no_flaw() {
+    let own = "<parameter name='pid' value='/b.pid'/>";
+    for (resources, expected, is_mistake) in [
+        ("<mysql name='a'/><mysql name='b'/>", "mysql:b has the same pid as a server of service:s", false),
+        (&format!("<mysql name='a'/><mysql name='b'>{own}</mysql>"), "has the same socket", false),
+        ("<named name='a'/>", "answers for localhost", false),
+        ("<ocf name='a' agent='ibmmq'/>", "may need 180 s, and gets 120 s", false),
+        ("<ocf name='a' agent='podman-etcd'/>", "needs Pacemaker", true),
+        ("<bind-mount name='a' source='/a' mountpoint='/b' options='ro'/>", "mounts the folder writable", true),
+    ] {
+        let text = with_rm(&format!("<service name='s'>{resources}</service>"));
+        let found = read("f", &text).diagnostics.into_iter().find(|it| it.message.contains(expected));
+        assert_eq!(
+            (found.map(|it| it.mistake), tree_of(&model(&text), "s").flaw),
+            (Some(is_mistake), None),
+            "{expected}"
+        );
+    }
+}
+
+#[test]
 fn a_problem_in_a_resource_is_the_flaw_of_its_service() {
     for (resources, expected) in [
         ("<ip/>", "<ip> has no address"),

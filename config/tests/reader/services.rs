@@ -167,7 +167,10 @@ fn the_servers_of_rgmanager_become_ocf_agents() {
             "<postgres-8 name='a' postmaster_options='-i -D /e' postmaster_user='u'/>",
             "pgsql pgdata=/e pgdba=u start_opt=-i",
         ),
-        ("<named name='a' config_file='/c'/>", "named named_config=/c"),
+        (
+            "<named name='a' config_file='/c'><parameter name='monitor_ip' value='::1'/></named>",
+            "named monitor_ip=::1 named_config=/c",
+        ),
         ("<openldap name='a' url_list='ldap:/// ldaps:///'/>", "slapd services=ldap:/// ldaps:///"),
         ("<ocf name='a' agent='Filesystem'/>", "Filesystem force_unmount=safe"),
         ("<ocf name='a' agent='pgsql'><parameter name='pghost' value=''/></ocf>", "pgsql pghost="),

@@ -179,6 +179,7 @@ fn requests() -> Vec<Request> {
         ServiceRequest::Freeze { service: service() }.into(),
         ServiceRequest::Unfreeze { service: service() }.into(),
         ServiceRequest::Convalesce { service: service() }.into(),
+        ServiceRequest::Test { service: service(), target: NodeId(2) }.into(),
         ClusterRequest::Lock {}.into(),
         ClusterRequest::Unlock {}.into(),
         ClusterRequest::SetMode { node: NodeId(2), mode: NodeMode::Maintenance, reason: "a new fan".into() }.into(),

@@ -78,7 +78,7 @@ impl ResourceDriver {
     /// When to send the next [`ResourceEvent::Woken`].
     #[must_use]
     pub fn wake_at(&self) -> Option<Moment> {
-        self.services.values().filter_map(|service| service.not_before).min()
+        self.services.values().flat_map(|service| [service.not_before, service.change_pause]).flatten().min()
     }
 
     fn assign(&mut self, now: Moment, assignments: Assignments) {
@@ -176,6 +176,7 @@ impl ResourceDriver {
     fn review(&mut self, now: Moment) {
         for service in self.services.values_mut() {
             service.not_before.take_if(|at| *at <= now);
+            service.change_pause.take_if(|at| *at <= now);
         }
         let Some(trees) = &self.assignments.trees else { return };
         let (version, settled, out) = (trees.config.version, trees.settled, &mut self.out);
@@ -192,6 +193,9 @@ impl ResourceDriver {
             }
             let hides_copy = task.is_none() && service.call.is_some() && !assigned.mine;
             service.review_unmanaged(facts, hides_copy || !self.behind.is_empty(), out);
+            if trees.idle_hosts_report {
+                service.review_host(facts, out);
+            }
             match task {
                 _ if service.call.is_some() || service.not_before.is_some() => {}
                 Some(task) => service.work(facts, task, out),

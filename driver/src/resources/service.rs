@@ -32,6 +32,12 @@ pub(super) struct Service {
     pub(super) was_frozen: bool,
     /// The version of the configuration to which it was last changed since its start.
     pub(super) changed_to: Option<u64>,
+    /// What the history says of the last change that the agent has refused.
+    pub(super) refusal: Option<String>,
+    /// That change is not tried again before then.
+    pub(super) change_pause: Option<Moment>,
+    /// Whether an address has lacked its link, and the cluster has not heard of its return.
+    pub(super) lacked_link: bool,
     pub(super) recoveries: Recoveries,
 }
 
@@ -53,6 +59,7 @@ pub(super) enum Topic {
     Unchecked,
     Stopped,
     Unmanaged,
+    UnmanagedProgram,
 }
 
 /// A service of the configuration, in one step.

@@ -10,8 +10,11 @@ use belay_proto::ServiceState;
 use belay_proto::entry::{GoneReason, Seen};
 use belay_proto::resources::{Answer, Failure, Order, Presence, Running};
 use belay_proto::tree::Tree;
+use std::time::Duration;
 
 const GONE: Seen = Seen::Gone { why: GoneReason::Died };
+/// The pause after a change that the host lacks something for. An administrator may install that meanwhile.
+const CHANGE_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 impl Service {
     /// Reports resources that should not be here, and their end.
@@ -47,6 +50,20 @@ impl Service {
         };
         let is_shown = found == facts.state.unmanaged && !facts.state.unchecked;
         self.keep_current(Topic::Unmanaged, facts, Seen::Unmanaged { version: facts.version, found }, is_shown, out);
+    }
+
+    /// Reports a program that runs here without its service, and the return of a link.
+    pub(super) fn review_host(&mut self, facts: Facts<'_>, out: &mut Output) {
+        let Sight::Clear(condition) = facts.sight else { return };
+        let found = condition.unmanaged_program.clone().map(shorten);
+        let is_shown = found == facts.state.unmanaged_program;
+        self.keep_current(Topic::UnmanagedProgram, facts, Seen::UnmanagedProgram { found }, is_shown, out);
+        self.lacked_link |= condition.lacks_link;
+        // The cluster must first hear of a start that fails for the link.
+        let is_back = !condition.lacks_link && self.call.is_none() && std::mem::take(&mut self.lacked_link);
+        if is_back && facts.assigned.state != ServiceState::Started {
+            out.observe(facts.assigned, Seen::LinkIsBack);
+        }
     }
 
     /// Looks after a service that is started here.
@@ -101,8 +118,9 @@ impl Service {
         let stopped = Seen::ResourcesStopped { ids: running.stopped.clone() };
         self.keep_current(Topic::Stopped, facts, stopped, running.stopped == state.stopped, out);
         let may_change = facts.settled && state.is_clear && facts.tree.flaw.is_none();
+        let is_due = self.changed_to != Some(version) || self.refusal.is_some() && self.change_pause.is_none();
         // The change may be the repair of a failure, so it comes first.
-        if running.outdated && may_change && self.changed_to != Some(version) {
+        if running.outdated && may_change && is_due {
             self.call(Purpose::Change { version }, Order::Change { name: facts.name() }, out);
         } else if !running.failed.is_empty() {
             self.recover(facts, running, out);
@@ -161,9 +179,13 @@ impl Service {
             (Purpose::Change { version }, trouble) => {
                 self.changed_to = Some(version);
                 let new = format!("version {version} of the configuration");
-                match trouble {
+                let refusal = trouble.map(|why| format!("it was not changed to {new}: {why}"));
+                self.change_pause = refusal.is_some().then_some(now + CHANGE_AGAIN_AFTER);
+                let is_known = std::mem::replace(&mut self.refusal, refusal.clone()) == refusal;
+                match refusal {
                     None => (format!("its resources follow {new}"), false),
-                    Some(why) => (format!("it was not changed to {new}: {why}"), true),
+                    Some(_) if is_known => return None,
+                    Some(text) => (text, true),
                 }
             }
             (Purpose::Restart { resource, failure }, trouble) => {

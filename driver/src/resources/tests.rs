@@ -38,7 +38,7 @@ impl Host {
     /// A host whose agent has not answered. The service is stopped.
     fn without_agent() -> Self {
         let config = Arc::new(belay_config::read("cluster.conf", CONF).cluster.unwrap());
-        let trees = Some(Trees { config, settled: true });
+        let trees = Some(Trees { config, settled: true, idle_hosts_report: true });
         let assignments = Assignments { trees, inventory_wanted: Some(1), ..Assignments::default() };
         let mut host =
             Self { driver: ResourceDriver::new("b".parse().unwrap()), now: Moment(0), assignments, last_call: 0 };
@@ -100,7 +100,7 @@ impl Host {
     }
 
     fn sees(&mut self, presence: Presence) -> Vec<String> {
-        let condition = Condition { presence, unmanaged: None };
+        let condition = Condition { presence, ..Condition::default() };
         self.step(ResourceEvent::Said(Message::Condition { name: "web".to_owned(), condition }))
     }
 
@@ -237,4 +237,28 @@ fn checks_that_cannot_be_launched_are_an_alarm_that_outlasts_an_inventory() {
     host.assignments.inventory_wanted = Some(2);
     assert_eq!(host.change(|_| {}), [unknown, r#"inventory ["web"]"#, unknown]);
     assert_eq!(host.sees(running()), ["Resumed"]);
+}
+
+#[test]
+fn a_refused_change_is_tried_each_minute_and_reported_once() {
+    let (mut host, missing) = (Host::started(), || Answer::Failed("the unit does not exist".into()));
+    assert_eq!(host.sees(Presence::Running(Running { outdated: true, ..Running::default() })), ["change with quorum"]);
+    for reported in [&["ResourcesTouched"][..], &[]] {
+        begin_with(&host.answer(missing()), reported);
+        host.now = host.now + Duration::from_secs(59);
+        assert!(host.step(ResourceEvent::Woken).is_empty());
+        host.now = host.driver.wake_at().unwrap();
+        assert_eq!(host.step(ResourceEvent::Woken), ["change with quorum"]);
+    }
+    assert!(host.ends(running(), Answer::Done)[0].contains("its resources follow"));
+}
+
+#[test]
+fn the_return_of_a_link_is_reported_after_the_start_that_has_failed_for_it() {
+    let mut host = Host::new();
+    let condition = Condition { lacks_link: true, ..Condition::default() };
+    host.step(ResourceEvent::Said(Message::Condition { name: "web".to_owned(), condition }));
+    host.assign(2, ServiceState::Starting, Some(WorkKind::Start));
+    begin_with(&host.ends(Presence::Absent, Answer::Failed("no link".into())), &["2 StartFailed", "LinkIsBack"]);
+    assert!(host.step(ResourceEvent::Woken).is_empty());
 }

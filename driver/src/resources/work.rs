@@ -107,6 +107,7 @@ impl Service {
             }
             Sight::Clear(_) => {
                 let order = match job.kind {
+                    Kind::Start if facts.state.is_tested => Order::Test { name, tree: tree.clone() },
                     Kind::Start => Order::Start { name, tree: tree.clone() },
                     Kind::Convalesce => Order::Convalesce { name },
                     Kind::Stop | Kind::StopStray | Kind::Look => Order::Stop { name },
@@ -147,7 +148,7 @@ impl Service {
         self.interruptions = 0;
         let outcome = match (job.kind, result.map_err(shorten)) {
             (Kind::Start, Ok(())) => {
-                self.changed_to = None;
+                (self.changed_to, self.refusal) = (None, None);
                 self.recoveries.begin(now);
                 WorkOutcome::Started
             }

@@ -101,6 +101,12 @@ impl State {
         })
     }
 
+    /// The names of what runs, and would stop with a service.
+    #[must_use]
+    pub fn dependant_names(&self, name: &ServiceName) -> Vec<String> {
+        self.overview().running_dependants(name).iter().map(ToString::to_string).collect()
+    }
+
     /// The names of the running VMs that Belay does not manage.
     #[must_use]
     pub fn unmanaged_names(&self) -> Vec<String> {

@@ -114,10 +114,13 @@ fn begin(draft: &mut Draft<'_>) {
 fn stuck_on(state: &State, name: &ServiceName) -> Option<NodeId> {
     let overview @ Overview { context, services, .. } = state.overview();
     let (record, tree) = (services.get(name)?, context.tree(name)?);
-    // After `disable` and `stop`, an administrator is there.
+    // After `disable`, `stop`, a test, and an `enable` that finds remains, an administrator is there.
     let Phase::Failed { at, why: Failure::NotStopped { then: AfterStop::Start { .. } } } = record.phase else {
         return None;
     };
+    if record.tree.is_tested || record.tree.spared.contains(&at) {
+        return None;
+    }
     let is_spent =
         record.tree.stays_failed || record.tree.cost_a_host.is_some_and(|at| at + ONCE_WITHIN > context.time);
     let could_start = !record.frozen

@@ -72,6 +72,11 @@ fn crash_loop(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord
     let has_limit = overview.context.policy(name)?.max_restarts > 0;
     let limit = if has_limit { "" } else { " With max_restarts, Belay would try another host." };
     let why = command(&["belay", "why", name.as_str()]);
-    let text = format!("{name} has crashed {} times within {within}.{limit} See how: {why}", crashes.in_a_row);
-    Some(AlarmKind::VmKeepsCrashing.alarm(text).of([name]))
+    let (kind, ended) = if name.is_tree() {
+        (AlarmKind::ServiceKeepsFailing, "failed")
+    } else {
+        (AlarmKind::VmKeepsCrashing, "crashed")
+    };
+    let text = format!("{name} has {ended} {} times within {within}.{limit} See how: {why}", crashes.in_a_row);
+    Some(kind.alarm(text).of([name]))
 }

@@ -9,7 +9,7 @@ use belay_proto::ServiceName;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::text::command;
 
-pub(super) fn alarms(Overview { context, services, .. }: Overview<'_>) -> Vec<Alarm> {
+pub(super) fn alarms(Overview { context, services, membership }: Overview<'_>) -> Vec<Alarm> {
     let mut alarms = Vec::new();
     for (name, tree) in context.cluster().into_iter().flat_map(|config| config.trees()) {
         let Some(record) = services.get(name) else { continue };
@@ -20,6 +20,14 @@ pub(super) fn alarms(Overview { context, services, .. }: Overview<'_>) -> Vec<Al
                 let host = context.node_name(*host);
                 let text = format!("{name} cannot start anywhere, because {}", unmanaged_words(&host, found));
                 alarms.push(AlarmKind::ResourceUnmanaged.alarm(text).on([host]).of([name]));
+            }
+            // A host outside of its failover domain may use the same program for something else.
+            let counts =
+                |host| membership.is_present(host) && context.policy(name).is_some_and(|it| context.allows(it, host));
+            for (host, found) in record.tree.unmanaged_programs.iter().filter(|(host, _)| counts(**host)) {
+                let host = context.node_name(*host);
+                let text = format!("{host} runs a program of {name} without that service: {found}");
+                alarms.push(AlarmKind::ProgramUnmanaged.alarm(text).on([host]).of([name]));
             }
         }
         if let Some(flaw) = &tree.flaw

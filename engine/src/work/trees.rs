@@ -3,7 +3,7 @@
 use crate::state::State;
 use crate::state::services::record::ServiceRecord;
 use belay_config::Validated;
-use belay_proto::{Index, NodeId, ServiceName};
+use belay_proto::{Index, NodeId, Rule, ServiceName};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -14,12 +14,15 @@ pub struct Trees {
     pub config: Arc<Validated>,
     /// Whether a majority has it on disk. Before that, no host may change a running service.
     pub settled: bool,
+    /// Whether all members understand reports about unmanaged programs and links.
+    pub idle_hosts_report: bool,
 }
 
 /// Most comparisons are of one configuration with itself, and it may have thousands of VMs.
 impl PartialEq for Trees {
     fn eq(&self, other: &Self) -> bool {
-        self.settled == other.settled && (Arc::ptr_eq(&self.config, &other.config) || self.config == other.config)
+        (self.settled, self.idle_hosts_report) == (other.settled, other.idle_hosts_report)
+            && (Arc::ptr_eq(&self.config, &other.config) || self.config == other.config)
     }
 }
 
@@ -38,13 +41,21 @@ pub struct AssignedTree {
     pub is_clear: bool,
     /// Whether the service is failed because this host could not stop it.
     pub failed_here: bool,
+    /// Which of its programs runs on this host outside of the service.
+    pub unmanaged_program: Option<String>,
+    /// Whether its start is a test.
+    pub is_tested: bool,
 }
 
 impl Trees {
     pub(super) fn of(state: &State, committed: Index) -> Option<Self> {
         let context = state.overview().context;
         let config = context.config().filter(|config| config.trees().next().is_some())?;
-        Some(Self { config: Arc::clone(config), settled: context.configured <= committed })
+        Some(Self {
+            config: Arc::clone(config),
+            settled: context.configured <= committed,
+            idle_hosts_report: context.has(Rule::IdleHostsWatchServices),
+        })
     }
 }
 
@@ -57,6 +68,8 @@ impl AssignedTree {
             unchecked: tree.unchecked.contains(&me),
             is_clear: tree.is_clear(),
             failed_here: record.phase.is_stuck_on(me),
+            unmanaged_program: tree.unmanaged_programs.get(&me).cloned(),
+            is_tested: tree.is_tested,
         })
     }
 }

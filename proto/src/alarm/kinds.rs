@@ -90,6 +90,9 @@ Urgent {
     ResourceUnmanaged "resource-unmanaged" "A host has an address or a device of a service" ["belay doctor"]
         "Belay did not put it there, and [does not remove it](services.md#what-belay-did-not-start). Until you do, the service \
          starts nowhere. If the service runs, two hosts may write to one file system: unmount it now."
+    ProgramUnmanaged "program-unmanaged" "A program of a service runs on a host without that service" ["belay service check"]
+        "A boot, a package or logrotate has started it, so it may run twice. Stop it there; \
+         [Belay does not](services.md#what-belay-did-not-start). If nothing runs, correct the `status` of the script."
 }
 Vm {
     GuestPanicked "guest-panicked" "A guest panicked" ["belay restart SERVICE"]
@@ -106,6 +109,9 @@ Vm {
     VmKeepsCrashing "vm-keeps-crashing" "A VM crashes again and again" ["belay why SERVICE", "belay relocate SERVICE"]
         "Belay [restarts it with pauses](guest-health.md#a-vm-that-keeps-crashing). Look for the cause on its host, in \
          `/var/log/libvirt/qemu` and in the kernel's log: the host may lack memory."
+    ServiceKeepsFailing "service-keeps-failing" "A service fails again and again" ["belay why SERVICE"]
+        "Belay [keeps recovering it](services.md#when-a-resource-fails). `journalctl -u belay-resources` on its host has each \
+         failed check. The alarm ends ten minutes after the last one."
     GuestGotDiskError "guest-got-disk-error" "A guest got an error from a disk" ["belay restart SERVICE"]
         "The guest runs on, but may have made its file systems read-only. Repair the storage, and look at the guest. The alarm \
          ends when the guest reboots, or when the VM restarts or migrates."

@@ -49,9 +49,10 @@ const NAMES: &str = "
     guest-held guest-panicked guest-paused guest-sleeps host-cannot-read-state host-cut-off host-hardware
     host-has-first-release host-is-older host-left-out host-lost-state host-missing host-network host-not-fenced
     host-not-unfenced host-stays-off host-unprotected host-unstable hypervisor-silent lock-manager-failed
-    lock-manager-problem many-vms-unprotected migration-broken no-fence-method no-quorum patch-paused qemu-hangs
+    lock-manager-problem many-vms-unprotected migration-broken no-fence-method no-quorum patch-paused
+    program-unmanaged qemu-hangs
     removed-host-runs renewal-failed resource-agent-silent resource-unmanaged ring-silent second-host-awaited
-    service-down service-flawed service-has-copy service-not-stopped service-partial service-state-lost
+    service-down service-flawed service-has-copy service-keeps-failing service-not-stopped service-partial service-state-lost
     service-unprotected services-locked snapshots-refused state-lost status-program-fails stopped-vm-runs storage-hangs
     store-not-writable store-too-new tap-loose too-few-daemons unit-inactive vm-breaks-rule vm-down vm-files-on-one-host
     vm-frozen-by-belay vm-keeps-crashing vm-left-cluster vm-not-stopped vm-renamed vm-runs-twice vm-unprotected

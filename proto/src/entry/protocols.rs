@@ -39,7 +39,7 @@ crate::since! {
         LOCAL_STATE: Panicked { restarted };
         SERVICES: ResourceFailed { reason }, ResourcesTouched { what, failed }, ResourcesStopped { ids },
             Unmanaged { version, found };
-        V0_3: Health { hang, screenshot }, Transfers(transfer), Switched { pause };
+        V0_3: Health { hang, screenshot }, Transfers(transfer), Switched { pause }, UnmanagedProgram { found }, LinkIsBack;
     }
     enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; LOCAL_STATE: Saved, Interrupted, Halted; }
     struct DeviceProblem { FIRST: node, device, says_off, reason; V0_3: fault; }

@@ -2,6 +2,8 @@
 //! does a task that may hang in the kernel.
 
 mod paths;
+mod sessions;
+mod unmount;
 mod users;
 
 use crate::host::group::Group;
@@ -44,6 +46,12 @@ pub(crate) const READ: &str = "@the read test";
 pub(crate) const WRITE: &str = "@the write test";
 /// Prints the processes that use a mount, and sends them the signal if one is given.
 pub(crate) const USERS: &str = "@the search for processes";
+/// Unmounts a path. If the mount above it is given, that passes no unmount on any more.
+pub(crate) const UNMOUNT: &str = "@the unmount";
+/// Fails if another user than root can change a file.
+pub(crate) const ONLY_ROOT_WRITES: &str = "@the look at the owner";
+/// Runs a command, and adds the login sessions that it leaves to the group.
+pub(crate) const WITH_SESSIONS: &str = "@the start";
 
 /// The exit status after an error, as in the shell. Neither LSB nor OCF reads it as "stopped".
 pub(crate) const FAILED: u8 = 126;
@@ -86,6 +94,10 @@ fn run(arguments: &[OsString]) -> io::Result<()> {
             _ => Ok(()),
         },
         (READ, [folder, device @ ..]) => read(Path::new(folder), device.first().copied()),
+        (UNMOUNT, [point, ""]) => unmount::plain(Path::new(point)),
+        (UNMOUNT, [point, parent]) => unmount::unlinked(Path::new(point), Path::new(parent)),
+        (ONLY_ROOT_WRITES, [file]) => paths::only_root_writes(Path::new(file)),
+        (WITH_SESSIONS, [program, rest @ ..]) => sessions::run(&Group(note.into()), program, rest),
         (WRITE, [folder]) => write(Path::new(folder)),
         (USERS, [point, signal]) => print(&users::find(Path::new(point), signal.parse::<Signal>().ok())?),
         (name, _) => Err(io::Error::other(format!("cannot run {name}: {}", Command::new(program).args(rest).exec()))),

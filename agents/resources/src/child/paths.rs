@@ -92,3 +92,13 @@ pub(super) fn pin(path: &Path) -> io::Result<()> {
     }
     Err(io::Error::other(format!("a link has replaced {}", path.display())))
 }
+
+/// Fails if another user than root can change or replace a file.
+pub(super) fn only_root_writes(path: &Path) -> io::Result<()> {
+    let found = resolve(path, Missing::Refuse)?;
+    let file = fs::metadata(&found.path)?;
+    if found.is_exposed || file.uid() != 0 || file.mode() & 0o022 != 0 {
+        return Err(io::ErrorKind::PermissionDenied.into());
+    }
+    Ok(())
+}

@@ -3,8 +3,8 @@
 //! A path alone proves nothing, since it means something else in another mount namespace. So each path of a process is looked up
 //! in the mount table of that process.
 
-use crate::host::mounts;
 use crate::host::processes;
+use crate::host::{mounts, nfsd};
 use belay_system::mounts::{Mount, Mounts};
 use belay_system::process::Stat;
 use nix::sys::signal::Signal;
@@ -27,7 +27,7 @@ pub(super) fn find(point: &Path, signal: Option<Signal>) -> io::Result<String> {
         users.iter().filter(|process| !is_spared(process)).for_each(|process| processes::send(process, signal));
         // The NFS server keeps the files open that its clients have locked. This drops the locks of a whole file system.
         if mount.root == "/" && table.0.iter().filter(|entry| entry.device == mount.device).count() == 1 {
-            let _ = fs::write("/proc/fs/nfsd/unlock_filesystem", format!("{}\n", point.display()));
+            nfsd::unlock(point);
         }
     }
     Ok(processes::describe(&users))

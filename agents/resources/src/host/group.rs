@@ -1,4 +1,4 @@
-//! The processes that one action has started: those of its scope, or without a scope those of its session.
+//! The processes that one action has started: those of its scope and its logins, or without a scope those of its session.
 //!
 //! Each group has a note in the agent's folder, so that the next agent finds it too. The name of a note is `OWNER.ROLE`, where
 //! the owner is a hash of the part's identity. The role is `kept` for what a start has left running, begins with `stuck` for
@@ -7,8 +7,9 @@
 use super::processes;
 use crate::{Outcome, log};
 use belay_system::process::Stat;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -40,6 +41,14 @@ impl Group {
         })
     }
 
+    /// The first process calls this for the processes that it leaves.
+    pub(crate) fn add_sessions_of(&self, left: &[Stat]) -> io::Result<()> {
+        let mut sessions: BTreeSet<_> = left.iter().filter_map(|it| processes::login_session(it.pid)).collect();
+        sessions.remove(&processes::login_session(std::process::id() as i32).unwrap_or_default());
+        let words: String = sessions.iter().filter_map(|it| Some(format!(" {it}={}", invocation(it)?))).collect();
+        File::options().append(true).open(&self.0)?.write_all(words.as_bytes())
+    }
+
     /// Whether the first process has written the note. Without it, it runs no program.
     pub(crate) fn is_registered(&self) -> bool {
         self.0.metadata().is_ok_and(|note| note.len() > 0)
@@ -67,12 +76,22 @@ impl Group {
         match words.next().filter(|scope| !scope.is_empty()) {
             Some(scope) => {
                 let mut members = processes::in_cgroup(&format!("/system.slice/{scope}"));
-                // The first process is outside until systemd has made the scope.
-                members.extend(leader.filter(|leader| !is_reused && members.iter().all(|it| it.pid != leader.pid)));
+                for (session, id) in words.filter_map(|word| word.split_once('=')) {
+                    if invocation(session).is_some_and(|now| now == id) {
+                        members.extend(processes::in_cgroup(session));
+                    }
+                }
+                // The first process may be outside of the scope, and notes the sessions only at its end.
+                if leader.is_some() && !is_reused {
+                    members.extend(processes::with_children(|it| it.pid == first));
+                }
+                members.sort_by_key(|it| it.pid);
+                members.dedup_by_key(|it| it.pid);
                 members
             }
             None if is_reused => Vec::new(),
-            None => session_with_children(first),
+            // `su` and others give their children a new session.
+            None => processes::with_children(|it| it.session == first),
         }
     }
 
@@ -94,18 +113,10 @@ impl Group {
     }
 }
 
-/// `su` and others give their children a new session.
-fn session_with_children(session: i32) -> Vec<Stat> {
-    let (mut members, mut others): (Vec<_>, Vec<_>) =
-        processes::all().into_iter().partition(|it| it.session == session);
-    loop {
-        let children: Vec<_> =
-            others.extract_if(.., |it| members.iter().any(|member| member.pid == it.parent)).collect();
-        if children.is_empty() {
-            return members;
-        }
-        members.extend(children);
-    }
+/// What tells a session's scope from a later one of the same name.
+fn invocation(cgroup: &str) -> Option<String> {
+    let link = format!("/run/systemd/units/invocation:{}", cgroup.rsplit('/').next()?);
+    fs::read_link(link).ok()?.into_os_string().into_string().ok()
 }
 
 /// Ends the actions that were running when the last agent ended.

@@ -6,6 +6,7 @@ pub(crate) mod kernel;
 pub(crate) mod mounts;
 pub(crate) mod neighbours;
 pub(crate) mod network;
+pub(crate) mod nfsd;
 mod output;
 pub(crate) mod processes;
 pub(crate) mod program;

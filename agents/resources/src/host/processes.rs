@@ -30,6 +30,28 @@ pub(crate) fn all() -> Vec<Stat> {
     pids().filter_map(running).collect()
 }
 
+/// Some processes, and all that descend from them.
+pub(crate) fn with_children(is_wanted: impl Fn(&Stat) -> bool) -> Vec<Stat> {
+    let (mut members, mut others): (Vec<_>, Vec<_>) = all().into_iter().partition(is_wanted);
+    loop {
+        let children: Vec<_> =
+            others.extract_if(.., |it| members.iter().any(|member| member.pid == it.parent)).collect();
+        if children.is_empty() {
+            return members;
+        }
+        members.extend(children);
+    }
+}
+
+/// The control group of the login session that a process is in.
+pub(crate) fn login_session(pid: i32) -> Option<String> {
+    cgroups(pid).iter().find_map(|path| {
+        let (_, rest) = path.to_str()?.split_once("/user.slice/")?;
+        let scope = rest.split_once('/')?.1;
+        (scope.starts_with("session-") && !scope.contains('/')).then(|| format!("/user.slice/{rest}"))
+    })
+}
+
 fn cgroups(pid: i32) -> Vec<PathBuf> {
     let text = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
     text.lines().filter_map(|line| Some(line.splitn(3, ':').nth(2)?.into())).collect()

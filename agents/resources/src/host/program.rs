@@ -253,6 +253,7 @@ fn spawn(program: &Program, group: &Group, number: &str) -> io::Result<(Child, O
         .arg(&group.0)
         .arg(&scope);
     if has_scope {
+        command.args((program.role == Role::Start).then_some(child::WITH_SESSIONS));
         command.args(systemd::in_scope(&scope, &program.title, program.role == Role::Start));
     }
     command.args(&program.words).env_clear().env("PATH", PATH).envs(program.environment.iter().cloned());

@@ -10,7 +10,8 @@ use std::path::Path;
 use std::time::Duration;
 
 const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,Result,Job,NRestarts,ControlGroup,SourcePath,\
-    UnitFileState,WantedBy,TriggeredBy,ConsistsOf,After";
+    UnitFileState,WantedBy,TriggeredBy,ConsistsOf,After,Triggers,Wants,Requires,RequiredBy,BoundBy,Type,\
+    RefuseManualStop,DropInPaths";
 
 pub(crate) fn is_there() -> bool {
     sd_notify::booted().unwrap_or(false)
@@ -47,6 +48,21 @@ impl Unit {
     /// Empty if the unit has no such property.
     pub(crate) fn get(&self, property: &str) -> &str {
         self.0.get(property).map_or("", String::as_str)
+    }
+
+    /// The units that these properties name. `systemctl` puts a name with a backslash in quotes.
+    pub(crate) fn related(&self, properties: &[&str]) -> Vec<String> {
+        let names = properties.iter().flat_map(|property| self.get(property).split_whitespace());
+        names.map(|name| name.trim_matches('"').replace(r"\\", r"\")).collect()
+    }
+
+    /// The script from which systemd has generated the unit. Such a unit stays active when its program dies.
+    pub(crate) fn init_script(&self) -> Option<&str> {
+        Some(self.get("SourcePath")).filter(|path| path.contains("/init.d/"))
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        matches!(self.get("ActiveState"), "inactive" | "failed") && !self.has_job()
     }
 
     pub(crate) fn has_job(&self) -> bool {

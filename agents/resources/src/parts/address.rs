@@ -23,8 +23,11 @@ pub(crate) struct Address {
 impl Address {
     /// Chooses the interface: of those whose network contains the address, one with a link and the smallest network.
     pub(crate) fn place(wanted: &tree::Address) -> Outcome<Self> {
+        Self::place_in(wanted, &Network::read()?)
+    }
+
+    fn place_in(wanted: &tree::Address, network: &Network) -> Outcome<Self> {
         let tree::Address { address, monitor_link, .. } = *wanted;
-        let network = Network::read()?;
         let is_allowed = |name: &String| wanted.interface.as_ref().is_none_or(|wanted| wanted == name);
         let has_link = |name: &str| network.interface(name).is_some_and(|interface| interface.has_link);
         let fitting = network.addresses.iter().filter(|it| it.contains(address) && is_allowed(&it.interface));
@@ -107,6 +110,11 @@ impl Actions for Address {
     fn claim(&self) -> Option<Claim> {
         Some(Claim::Address(self.address))
     }
+}
+
+/// A network manager may remove the host's own address with the link.
+pub(crate) fn lacks_link(wanted: &tree::Address, network: &Network) -> bool {
+    Address::place_in(wanted, network).and_then(|address| address.has_link(network)).is_err()
 }
 
 pub(super) fn is_absent(address: IpAddr) -> Outcome {

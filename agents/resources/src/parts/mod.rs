@@ -7,13 +7,16 @@ mod drbd;
 pub(crate) mod mount;
 pub(crate) mod nfs_server;
 pub(crate) mod ocf;
+mod ocf_parameters;
+mod other_mounts;
 pub(crate) mod script;
 pub(crate) mod unit;
+mod unit_members;
 
 use crate::Outcome;
 use crate::host::events::Topic;
-use crate::host::processes;
 use crate::host::program::Runner;
+use crate::host::{processes, systemd};
 use belay_proto::tree::{Check, Claim, Resource, ResourceKind};
 use serde::{Deserialize, Serialize};
 use std::ops::Deref;
@@ -62,6 +65,16 @@ pub(crate) trait Actions {
         Ok(())
     }
 
+    /// Whether a part that fails its check looks as if an administrator or a package had stopped it.
+    fn was_stopped_cleanly(&self, _runner: &Runner) -> bool {
+        false
+    }
+
+    /// What to tell the administrator if a program runs that the agent has not started.
+    fn runs_unmanaged(&self, _runner: &Runner) -> Option<String> {
+        None
+    }
+
     fn topic(&self) -> Option<Topic> {
         None
     }
@@ -76,12 +89,38 @@ pub(crate) trait Actions {
 }
 
 /// What the record says about a part that is to stop.
-#[derive(Clone, Copy)]
-pub(crate) struct StopContext {
+#[derive(Clone, Copy, Default)]
+pub(crate) struct StopContext<'a> {
     /// Whether its start succeeded.
     pub(crate) started: bool,
     /// Whether another resource of the service still has the same claim, as two subvolumes of one device do.
     pub(crate) claim_stays: bool,
+    /// Whether it is an export whose file system stays mounted, for a service that runs on.
+    pub(crate) keeps_locks: bool,
+    /// Whether its stop has just reported success.
+    pub(crate) has_stopped: bool,
+    /// The mounts and units of the other services on this host, which the stop must leave alone.
+    pub(crate) others: &'a [Part],
+}
+
+impl StopContext<'_> {
+    /// For a part whose check cannot show that it is gone.
+    fn believe_stop(self) -> Outcome {
+        if self.has_stopped || !self.started {
+            Ok(())
+        } else {
+            Err("only a stop that succeeds shows that it is gone".to_owned())
+        }
+    }
+}
+
+/// Whether one of these resources mounts the file system of a path.
+pub(crate) fn is_on_mount_of(resources: &[Resource], path: &str) -> bool {
+    resources.iter().any(|it| match &it.kind {
+        ResourceKind::Mount(mount) => Path::new(path).starts_with(&mount.mountpoint),
+        ResourceKind::Ocf(ocf) => ocf.parameters.get("directory").is_some_and(|it| Path::new(path).starts_with(it)),
+        _ => false,
+    })
 }
 
 impl Deref for Part {
@@ -109,13 +148,39 @@ impl Part {
                 Some(name) => vec![Self::Unit(unit::Unit::find(&name, runner)?)],
                 None => vec![Self::Script(script::Script::find(file, runner)?)],
             },
-            ResourceKind::Units { names } => {
-                names.iter().map(|name| unit::Unit::find(name, runner).map(Self::Unit)).collect::<Outcome<_>>()?
-            }
+            ResourceKind::Units { names } => unit::names_here(names, runner)
+                .iter()
+                .map(|name| Self::of_unit(name, runner))
+                .collect::<Outcome<_>>()?,
             ResourceKind::Ocf(wanted) => vec![Self::Ocf(ocf::Ocf::find(service, &resource.id, wanted)?)],
             ResourceKind::Drbd { resource } => vec![Self::Drbd(drbd::Drbd { resource: resource.clone() })],
             ResourceKind::Group => Vec::new(),
         })
+    }
+
+    fn of_unit(name: &str, runner: &Runner) -> Outcome<Self> {
+        let properties = systemd::Unit::read(name, runner)?;
+        match properties.init_script() {
+            // The script alone would lack the user or the limits that a drop-in sets.
+            Some(file) if !properties.get("DropInPaths").contains(name) => {
+                script::Script::find(file, runner).map(Self::Script)
+            }
+            _ => unit::Unit::of(name, &properties).map(Self::Unit),
+        }
+    }
+
+    /// Completes a part with what only the moment before its start shows.
+    pub(crate) fn prepare(&mut self, check_limit: Duration, others: &[Self], runner: &Runner) -> Outcome {
+        match self {
+            Self::Script(script) => script.stop_unmanaged(check_limit, runner)?,
+            // systemd restarts no unit that a target only wants.
+            Self::Unit(unit) if unit.is_target() => {
+                unit.stop(runner, StopContext { others, ..StopContext::default() })?
+            }
+            Self::Ocf(ocf) => ocf.complete_parameters(&runner.renewed(check_limit)),
+            _ => {}
+        }
+        Ok(())
     }
 
     /// Whether the processes that its start leaves belong to it. The helper of a mount may start daemons for the whole host.

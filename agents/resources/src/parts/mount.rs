@@ -1,12 +1,12 @@
 //! A mounted file system.
 
-use super::{Actions, StopContext};
+use super::{Actions, StopContext, other_mounts};
 use crate::host::events::Topic;
 use crate::host::mounts;
 use crate::host::program::{Program, Role, Runner};
 use crate::host::systemd;
 use crate::{Outcome, child, log};
-use belay_proto::text::{command, word};
+use belay_proto::text::{clean, command, word};
 use belay_proto::tree::{self, Check, Claim};
 use belay_system::mounts::{Mount as Entry, Mounts};
 use serde::{Deserialize, Serialize};
@@ -172,18 +172,47 @@ impl Mount {
         program
     }
 
+    fn is_of_another_service(&self, mount: &Entry, context: StopContext) -> bool {
+        let mut points = context.others.iter().filter_map(|part| part.mountpoint());
+        points.any(|point| mount.point.starts_with(point) && !Path::new(&self.point).starts_with(point))
+    }
+
     /// Tries until the time is over. It is never lazy: that would hide a file system that is still written to.
-    fn unmount(&self, runner: &Runner) -> Outcome {
+    fn unmount(&self, runner: &Runner, context: StopContext) -> Outcome {
+        let is_alone = context.started && !self.wanted.shared && !context.claim_stays;
+        let device = self.device.as_ref().and_then(|(_, number)| is_alone.then_some(*number));
         let grace = USERS_END_WITHIN.min(runner.limit / 3);
         let (mut pause, mut before) = (FIRST_PAUSE, None);
         loop {
             let table = mounts::read()?;
-            let Some(own) = self.own(&table) else { return Ok(()) };
-            if let Some(top) = table.top(&own.point).filter(|top| top.device != own.device) {
+            let own = self.own(&table);
+            if let Some(top) = own.and_then(|own| table.top(&own.point).filter(|top| top.device != own.device)) {
                 return Err(format!("{} is mounted over it", top.source));
             }
-            let ended = runner.run(Program::new(&["umount", "--no-canonicalize", &self.point]));
+            let (point, program) = match other_mounts::next(&table, own, device) {
+                Some(next) if self.is_of_another_service(next.mount, context) => {
+                    return Err(format!(
+                        "{} belongs to another service; stop that first",
+                        clean(&next.mount.point.to_string_lossy())
+                    ));
+                }
+                Some(other_mounts::Next { mount, linked_parent }) => {
+                    let point = mount.point.to_string_lossy().into_owned();
+                    let parent = linked_parent.map(|it| it.point.to_string_lossy()).unwrap_or_default();
+                    let program = Program::new(&[child::UNMOUNT, &point, &parent]);
+                    let title = format!("the unmount of {}", clean(&point));
+                    (point, program.titled(title))
+                }
+                None if own.is_some() => {
+                    (self.point.clone(), Program::new(&["umount", "--no-canonicalize", &self.point]))
+                }
+                None => return Ok(()),
+            };
+            let ended = runner.run(program);
             let Err(error) = ended.map_err(|error| runner.with_cause(error, before.take()))?.success() else {
+                if point != self.point {
+                    log::warn(format_args!("unmounted {}, which was in the way of {}", clean(&point), self.point));
+                }
                 continue;
             };
             let signal = match self.wanted.force_unmount {
@@ -191,11 +220,12 @@ impl Mount {
                 true if runner.limit - runner.left() < grace => "SIGTERM",
                 true => "SIGKILL",
             };
-            let users = runner.output(&[child::USERS, &self.point, signal]).unwrap_or_default();
+            let users = runner.output(&[child::USERS, &point, signal]).unwrap_or_default();
+            let used = format!("{} is used by {}", clean(&point), users.trim());
             if pause == FIRST_PAUSE && !users.trim().is_empty() {
-                log::warn(format_args!("{} is used by {}; the stop waits for that", self.point, users.trim()));
+                log::warn(format_args!("{used}; the stop waits for that"));
             }
-            let error = if users.trim().is_empty() { error } else { format!("it is used by {}", users.trim()) };
+            let error = if users.trim().is_empty() { error } else { used };
             if !runner.pause(pause) {
                 return Err(runner.with_cause(error, before));
             }
@@ -266,7 +296,7 @@ impl Actions for Mount {
         if self.wanted.stays {
             return Ok(());
         }
-        self.unmount(runner)?;
+        self.unmount(runner, context)?;
         // The namespace of a process that is ending may hold it for a moment.
         let patience = runner.renewed(USERS_END_WITHIN.min(runner.left()));
         while self.is_released(runner, context).is_err() && patience.pause(Duration::from_millis(100)) {

@@ -2,28 +2,24 @@
 //!
 //! It mounts a folder of the service's disk on `/var/lib/nfs`. There `nfsdcld` keeps the list of the clients that may reclaim
 //! their locks. On Debian the agent uses the init script, which never stops `nfsdcld`. After a stop, that daemon would keep the
-//! disk busy. Before a start, it would keep the list on this host's own disk.
+//! disk busy. Before a start, it would keep the list on this host's own disk. `fsidd` of newer nfs-utils does the same.
 
 use crate::Outcome;
-use crate::host::mounts;
 use crate::host::program::Runner;
 use crate::host::systemd::{self, Unit};
+use crate::host::{mounts, nfsd};
 use std::path::Path;
 
 /// The name of the agent.
 pub(crate) const AGENT: &str = "nfsserver";
 pub(crate) const UNIT: &str = "nfs-server.service";
-const CLIENT_LIST: &str = "nfsdcld.service";
+/// The daemons that keep files open in the state folder.
+const HELPERS: [&str; 2] = ["nfsdcld.service", "fsidd.service"];
 const STATE: &str = "/var/lib/nfs";
-
-/// Whether the kernel's NFS server runs.
-pub(crate) fn runs() -> bool {
-    std::fs::read_to_string("/proc/fs/nfsd/threads").is_ok_and(|threads| threads.trim() != "0")
-}
 
 /// The agent would accept a running server, which has neither the service's list of clients nor its scope.
 pub(super) fn may_start() -> Outcome {
-    if runs() {
+    if nfsd::runs() {
         return Err(format!(
             "this host runs an NFS server already, from which clients could not reclaim their locks; unless another service \
              has started it, run: systemctl disable --now {UNIT}"
@@ -34,7 +30,7 @@ pub(super) fn may_start() -> Outcome {
 
 /// The agent's `monitor` does not look at the mount, which it makes only if the state moves with the service.
 pub(super) fn is_gone(state_moves: bool) -> Outcome {
-    if runs() {
+    if nfsd::runs() {
         return Err(format!("the NFS server still runs; run: systemctl stop {UNIT}"));
     }
     if state_moves && mounts::read()?.top(Path::new(STATE)).is_some() {
@@ -43,10 +39,17 @@ pub(super) fn is_gone(state_moves: bool) -> Outcome {
     Ok(())
 }
 
-/// Stops the server and its list of clients. systemd stops the server first.
+/// Stops the server and its helpers. systemd stops the server first.
 pub(super) fn stop_units(runner: &Runner) -> Outcome {
-    if !systemd::is_there() || matches!(Unit::read(CLIENT_LIST, runner)?.get("ActiveState"), "inactive" | "failed") {
-        return Ok(());
+    let mut active = Vec::new();
+    for helper in HELPERS {
+        if systemd::is_there() && !Unit::read(helper, runner)?.is_stopped() {
+            active.push(helper);
+        }
     }
-    runner.output(&["systemctl", "stop", UNIT, CLIENT_LIST]).map(drop)
+    if active.is_empty() {
+        Ok(())
+    } else {
+        runner.output(&[&["systemctl", "stop", UNIT], &active[..]].concat()).map(drop)
+    }
 }

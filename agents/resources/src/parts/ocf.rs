@@ -1,15 +1,16 @@
 //! What an OCF agent runs (OCF 1.1). For some agents, Belay also looks at the host itself.
 
-use super::{Actions, StopContext, address, nfs_server};
+use super::{Actions, StopContext, address, nfs_server, ocf_parameters};
 use crate::host::events::Topic;
-use crate::host::mounts;
 use crate::host::program::{Ended, Program, Role, Runner};
+use crate::host::{mounts, nfsd};
 use crate::unmanaged::View;
 use crate::{Outcome, child};
 use belay_proto::text::command;
 use belay_proto::tree::{self, Check, Claim, ResourceKind};
 use belay_system::mounts::unescape;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -20,6 +21,8 @@ const NOT_RUNNING: i32 = 7;
 const DEGRADED: i32 = 190;
 /// Without an interval, `monitor` is a probe, in which agents call a broken resource stopped.
 const INTERVAL_MS: u64 = 10_000;
+/// These leave their DNS record on purpose, for the next host to replace. A `monitor` of the second one would even take it back.
+const LEAVE_THEIR_RECORD: [&str; 2] = ["dnsupdate", "aws-vpc-route53"];
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ocf {
@@ -27,6 +30,9 @@ pub(crate) struct Ocf {
     /// The id of the resource, without the number of a second use.
     name: String,
     instance: String,
+    /// The parameters that were found out at its start. They override the wanted ones.
+    #[serde(default)]
+    completed: BTreeMap<String, String>,
 }
 
 impl Ocf {
@@ -35,7 +41,7 @@ impl Ocf {
         let instance =
             format!("{service}_{id}").replace(|it: char| !it.is_ascii_alphanumeric() && !"-._".contains(it), "_");
         let name = id.rsplit_once('#').map_or(id, |(name, _)| name).to_owned();
-        let found = Self { wanted: wanted.clone(), name, instance };
+        let found = Self { wanted: wanted.clone(), name, instance, completed: BTreeMap::new() };
         let is_program =
             fs::metadata(wanted.path()).is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
         if !(wanted.has_plain_names() && is_program) {
@@ -45,7 +51,34 @@ impl Ocf {
     }
 
     fn parameter(&self, name: &str) -> &str {
-        self.wanted.parameters.get(name).map_or("", String::as_str)
+        self.completed.get(name).or(self.wanted.parameters.get(name)).map_or("", String::as_str)
+    }
+
+    pub(super) fn complete_parameters(&mut self, runner: &Runner) {
+        self.completed.extend(ocf_parameters::find(&self.wanted, runner).map(|(name, value)| (name.to_owned(), value)));
+    }
+
+    /// The folders that it exports.
+    pub(crate) fn exports(&self) -> impl Iterator<Item = &str> {
+        let folders = if self.wanted.agent == "exportfs" { self.parameter("directory") } else { "" };
+        folders.split_whitespace()
+    }
+
+    /// Fails if the agent would take the server of another resource for this one.
+    pub(crate) fn differs_from(&self, other: &Self) -> Outcome {
+        let is_rival = self.wanted.agent == other.wanted.agent && self.identity() != other.identity();
+        match self
+            .wanted
+            .instance_parameters()
+            .zip(other.wanted.instance_parameters())
+            .find(|(own, its)| is_rival && own == its)
+        {
+            Some(((name, _), _)) => Err(format!(
+                "{} runs here with the same {name}; give each its own with <parameter name=\"{name}\" value=\"…\"/>",
+                other.name
+            )),
+            None => Ok(()),
+        }
     }
 
     fn run(&self, action: &str, role: Role, depth: u32, interval_ms: u64, runner: &Runner) -> Outcome<Ended> {
@@ -66,9 +99,9 @@ impl Ocf {
             ("HA_LOGFILE", "/dev/stderr"),
         ];
         let mut program = Program::new(&[&self.wanted.path(), action]).titled(format!("{agent} {action}"));
-        program
-            .environment
-            .extend(parameters.iter().map(|(name, value)| (format!("OCF_RESKEY_{name}"), value.clone())));
+        program.environment.extend(
+            parameters.iter().chain(&self.completed).map(|(name, value)| (format!("OCF_RESKEY_{name}"), value.clone())),
+        );
         program.environment.extend(fixed.map(|(name, value)| (name.to_owned(), value.to_owned())));
         parameters.iter().for_each(|(name, value)| program.secrets.add_parameter(name, value));
         runner.run(Program { role, ..program })
@@ -143,12 +176,20 @@ impl Actions for Ocf {
         self.run("start", Role::Start, 0, 0, runner)?.success().map(drop)
     }
 
-    fn stop(&self, runner: &Runner, _context: StopContext) -> Outcome {
+    fn stop(&self, runner: &Runner, context: StopContext) -> Outcome {
         let conflicts = self.stop_conflicting_units(runner);
-        self.run("stop", Role::Stop, 0, 0, runner)?.success().map(drop).or_else(|error| conflicts.and(Err(error)))
+        let mut stopping = self.clone();
+        // The agent would drop the locks of all clients on the whole file system. See also `nfsd::unlock`.
+        if self.wanted.agent == "exportfs" && (context.keeps_locks || !nfsd::runs()) {
+            stopping.completed.insert("unlock_on_stop".to_owned(), "0".to_owned());
+        }
+        stopping.run("stop", Role::Stop, 0, 0, runner)?.success().map(drop).or_else(|error| conflicts.and(Err(error)))
     }
 
     fn is_gone(&self, runner: &Runner, context: StopContext) -> Outcome {
+        if LEAVE_THEIR_RECORD.contains(&self.wanted.agent.as_str()) {
+            return context.believe_stop();
+        }
         // Outside of a probe, LVM-activate calls an inactive volume an error. Others do so if they could never have started.
         let is_probe = self.left_nothing(runner, context)? || !context.started;
         let monitor = self.run("monitor", Role::Brief, 0, if is_probe { 0 } else { INTERVAL_MS }, runner)?;
@@ -166,7 +207,9 @@ impl Actions for Ocf {
     fn check(&self, runner: &Runner, check: Check) -> Outcome {
         self.quick_check(runner)?;
         let interval_ms = if check.interval.is_zero() { INTERVAL_MS } else { check.interval.0 };
-        let monitor = self.run("monitor", Role::Brief, check.depth, interval_ms, runner)?;
+        // LVM-activate fails at each depth but 0 and 10.
+        let depth = if self.wanted.agent == "LVM-activate" { check.depth.min(10) / 10 * 10 } else { check.depth };
+        let monitor = self.run("monitor", Role::Brief, depth, interval_ms, runner)?;
         match monitor.code {
             Some(0 | DEGRADED) => Ok(()),
             Some(NOT_RUNNING) => Err(format!("{} monitor says that it does not run", self.wanted.agent)),

@@ -1,15 +1,26 @@
 //! An init script, with the exit statuses of the LSB.
 
 use super::{Actions, StopContext};
-use crate::Outcome;
 use crate::host::program::{Ended, Program, Role, Runner};
 use crate::host::systemd;
+use crate::{Outcome, child, log};
+use belay_proto::text::command;
 use belay_proto::tree::Check;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The exit status of `status` after a stop. After a crash it is 1 or 2, because a pid file or a lock is left.
+const NOT_RUNNING: i32 = 3;
+/// A program may still be ending when its `stop` returns.
+const ENDS_WITHIN: Duration = Duration::from_secs(2);
+const ASK_EVERY: Duration = Duration::from_millis(250);
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Script {
     file: String,
+    /// Whether `status` said "running" even after a stop before the start. Then it proves nothing after the next stop.
+    #[serde(default)]
+    always_runs: bool,
 }
 
 /// The name that systemd would give the unit of a script in `/etc/init.d`.
@@ -18,12 +29,11 @@ pub(crate) fn unit_name(file: &str) -> Option<String> {
     systemd::is_there().then(|| format!("{}.service", name.trim_end_matches(".sh")))
 }
 
-/// The unit that runs instead of a script. One that systemd has generated from the script does not count: it stays active when
-/// the program dies.
+/// The unit that runs instead of a script. One that systemd has generated from the script does not count.
 pub(crate) fn unit_of(file: &str, runner: &Runner) -> Outcome<Option<String>> {
     let Some(name) = unit_name(file) else { return Ok(None) };
     let unit = systemd::Unit::read(&name, runner)?;
-    Ok((unit.get("LoadState") != "not-found" && !unit.get("SourcePath").contains("/init.d/")).then_some(name))
+    Ok((unit.get("LoadState") != "not-found" && unit.init_script().is_none()).then_some(name))
 }
 
 impl Script {
@@ -31,7 +41,44 @@ impl Script {
         if !file.starts_with('/') || runner.run(Program::new(&["test", "-x", file]))?.code != Some(0) {
             return Err(format!("the script {file} is missing or not executable; install it on this host"));
         }
-        Ok(Self { file: file.to_owned() })
+        Ok(Self { file: file.to_owned(), always_runs: false })
+    }
+
+    fn status(&self, runner: &Runner) -> Option<i32> {
+        self.run("status", Role::Brief, runner).ok()?.code
+    }
+
+    /// A program that runs already began before the resources that it needs.
+    pub(super) fn stop_unmanaged(&mut self, check_limit: Duration, runner: &Runner) -> Outcome {
+        if self.status(&runner.renewed(check_limit)) != Some(0) {
+            return Ok(());
+        }
+        // Such a script often fails to remove what is not there.
+        self.run("stop", Role::Stop, runner)?;
+        let patience = runner.renewed(ENDS_WITHIN);
+        while self.status(&runner.renewed(check_limit)) == Some(0) {
+            if !patience.pause(ASK_EVERY) {
+                log::warn(format_args!("{} status ends with 0 after a stop, so Belay cannot check it", self.file));
+                self.always_runs = true;
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Many scripts return before their program answers. If it has ended instead, the first check says so.
+    pub(crate) fn wait_until_ready(&self, check_limit: Duration, runner: &Runner) -> Outcome {
+        while !runner.kept().members().is_empty() {
+            let status = self.run("status", Role::Brief, &runner.renewed(check_limit));
+            let Err(error) = status.and_then(Ended::success) else { break };
+            if !runner.pause(ASK_EVERY) {
+                return Err(format!(
+                    "after {:?}, {error}; if it needs longer, raise the timeout of its start",
+                    runner.limit
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn run(&self, action: &str, role: Role, runner: &Runner) -> Outcome<Ended> {
@@ -60,12 +107,28 @@ impl Actions for Script {
     fn is_gone(&self, runner: &Runner, context: StopContext) -> Outcome {
         let status = self.run("status", Role::Brief, runner)?;
         match status.code {
+            Some(0) if self.always_runs => context.believe_stop(),
             Some(0) => Err(format!("{} status says that it still runs; stop it by hand", self.file)),
             Some(1..=3) => Ok(()),
             // A script that cannot run at all has started nothing.
             Some(_) if !context.started => Ok(()),
             _ => Err(format!("{}; it must end with status 3 when it is stopped", status.describe())),
         }
+    }
+
+    fn was_stopped_cleanly(&self, runner: &Runner) -> bool {
+        // Its stop may still be waiting for the end of the program, and removes the pid file only then.
+        let is_stopped = || !runner.left().is_zero() && matches!(self.status(runner), Some(0 | NOT_RUNNING));
+        is_stopped() || runner.pause(ASK_EVERY) && is_stopped()
+    }
+
+    fn runs_unmanaged(&self, runner: &Runner) -> Option<String> {
+        // This runs on all hosts, also on those that are not meant for the service.
+        runner.output(&[child::ONLY_ROOT_WRITES, &self.file]).ok()?;
+        let (file, stop) = (&self.file, command(&[&self.file, "stop"]));
+        (self.status(runner) == Some(0)).then(|| {
+            format!("{file} status says that it runs; make it end with 3 if that is wrong, or run there: {stop}")
+        })
     }
 
     fn check(&self, runner: &Runner, _check: Check) -> Outcome {

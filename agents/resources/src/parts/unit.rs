@@ -1,6 +1,6 @@
 //! A unit of systemd.
 
-use super::{Actions, LEFTOVERS_END_WITHIN, StopContext};
+use super::{Actions, LEFTOVERS_END_WITHIN, Part, StopContext, unit_members};
 use crate::host::events::Topic;
 use crate::host::processes;
 use crate::host::program::{Program, Runner};
@@ -24,7 +24,10 @@ pub(crate) struct Unit {
 
 impl Unit {
     pub(crate) fn find(name: &str, runner: &Runner) -> Outcome<Self> {
-        let unit = systemd::Unit::read(name, runner)?;
+        Self::of(name, &systemd::Unit::read(name, runner)?)
+    }
+
+    pub(super) fn of(name: &str, unit: &systemd::Unit) -> Outcome<Self> {
         let is_late = |other| matches!(other, "belayd.service" | "multi-user.target" | "graphical.target");
         // Debian's `postgresql.service` runs nothing itself. It stays active when the server dies, and ends before the server does.
         let template = unit.get("Id").replace(".service", "@");
@@ -43,11 +46,65 @@ impl Unit {
         }
     }
 
+    pub(super) fn is_target(&self) -> bool {
+        self.name.ends_with(".target")
+    }
+
     fn systemctl(&self, words: &[&str], runner: &Runner) -> Outcome {
         let title = format!("systemctl {} {}", words.first().unwrap_or(&""), self.name);
         let program = Program::new(&[&["systemctl"], words, &["--", &self.name]].concat()).titled(title);
         runner.run(program)?.success().map(drop)
     }
+}
+
+/// The units of a resource on this host. The configuration has Debian's names for Samba.
+pub(crate) fn names_here(names: &[String], runner: &Runner) -> Vec<String> {
+    if names != ["smbd.service", "nmbd.service"] {
+        return names.to_vec();
+    }
+    let exists = |name| systemd::Unit::read(name, runner).is_ok_and(|unit| unit.get("LoadState") != "not-found");
+    let mut names = if !exists("smbd.service") && exists("smb.service") {
+        vec!["smb.service".to_owned(), "nmb.service".to_owned()]
+    } else {
+        names.to_vec()
+    };
+    let setting = runner.output(&["testparm", "-s", "--parameter-name=disable netbios"]).unwrap_or_default();
+    if setting.lines().any(|line| line == "Yes") {
+        names.pop();
+    }
+    names
+}
+
+fn own_members(unit: &systemd::Unit, context: StopContext, runner: &Runner) -> Outcome<Vec<systemd::Unit>> {
+    let mut members = unit_members::of(unit, runner)?;
+    members
+        .retain(|member| !context.others.iter().any(|it| matches!(it, Part::Unit(it) if it.name == member.get("Id"))));
+    Ok(members)
+}
+
+/// Ends the processes that the stop of a unit has left.
+fn end_leftovers(name: &str, grace: Duration, runner: &Runner) -> Outcome {
+    let runner = runner.renewed(SETTLES_WITHIN + LEFTOVERS_END_WITHIN);
+    loop {
+        let unit = systemd::Unit::read(name, &runner)?;
+        // systemd refused the stop, so the program has had no chance to end well.
+        if unit.get("ActiveState") == "active" && !unit.has_job() {
+            return Ok(());
+        }
+        processes::end(|| processes_of(&unit), grace)?;
+        if !unit.has_job() || !runner.pause(Duration::from_millis(100)) {
+            return Ok(());
+        }
+    }
+}
+
+fn is_gone(unit: &systemd::Unit) -> Outcome {
+    let (name, state) = (unit.get("Id"), unit.get("ActiveState"));
+    if !unit.is_stopped() {
+        return Err(format!("{name} is still {state}; see: systemctl status {}", systemd::argument(name)));
+    }
+    let left = processes_of(unit);
+    if left.is_empty() { Ok(()) } else { Err(format!("{} of {name} still runs", processes::describe(&left))) }
 }
 
 fn processes_of(unit: &systemd::Unit) -> Vec<Stat> {
@@ -77,47 +134,52 @@ impl Actions for Unit {
             .map_err(|error| format!("{error}; see: {}", command(&["journalctl", "-u", &self.name])))
     }
 
-    fn stop(&self, runner: &Runner, _context: StopContext) -> Outcome {
+    fn stop(&self, runner: &Runner, context: StopContext) -> Outcome {
         // During a shutdown the stop would wait for the end of belayd, which waits for the stop.
         let mode =
             if systemd::is_shutting_down(runner) { "--job-mode=ignore-dependencies" } else { "--job-mode=replace" };
         // Its socket would start it again for the next client.
         let unit = systemd::Unit::read(&self.name, runner)?;
+        let triggers = unit.related(&["TriggeredBy"]);
         let sockets: Vec<&str> =
-            unit.get("TriggeredBy").split(' ').filter(|other| other.ends_with(".socket")).collect();
+            triggers.iter().map(String::as_str).filter(|other| other.ends_with(".socket")).collect();
         if !sockets.is_empty() {
             let _ = runner.run(Program::new(&[&["systemctl", "stop", mode, "--"], &sockets[..]].concat()));
         }
-        let stopped = self.systemctl(&["stop", mode], runner);
-        let runner = runner.renewed(SETTLES_WITHIN + LEFTOVERS_END_WITHIN);
-        loop {
-            let unit = systemd::Unit::read(&self.name, &runner)?;
-            // systemd refused the stop, so the program has had no chance to end well.
-            if unit.get("ActiveState") == "active" && !unit.has_job() {
-                return stopped;
-            }
-            processes::end(
-                || processes_of(&unit),
-                if stopped.is_ok() { LEFTOVERS_END_WITHIN } else { Duration::ZERO },
-            )?;
-            if !unit.has_job() || !runner.pause(Duration::from_millis(100)) {
-                return stopped;
-            }
+        let mut stopped = self.systemctl(&["stop", mode], runner);
+        let members = own_members(&unit, context, &runner.renewed(runner.limit))?;
+        let members: Vec<&str> = members.iter().map(|member| member.get("Id")).collect();
+        if !members.is_empty() {
+            stopped =
+                stopped.and(runner.output(&[&["systemctl", "stop", mode, "--"], &members[..]].concat()).map(drop));
         }
+        let grace = if stopped.is_ok() { LEFTOVERS_END_WITHIN } else { Duration::ZERO };
+        [self.name.as_str()].iter().chain(&members).try_for_each(|name| end_leftovers(name, grace, runner))?;
+        stopped
     }
 
-    fn is_gone(&self, runner: &Runner, _context: StopContext) -> Outcome {
-        let (name, unit) = (&self.name, systemd::Unit::read(&self.name, runner)?);
-        let state = unit.get("ActiveState");
-        if !matches!(state, "inactive" | "failed") || unit.has_job() {
-            return Err(format!("{name} is still {state}; see: systemctl status {}", systemd::argument(name)));
-        }
-        let left = processes_of(&unit);
-        if left.is_empty() { Ok(()) } else { Err(format!("{} of {name} still runs", processes::describe(&left))) }
+    fn is_gone(&self, runner: &Runner, context: StopContext) -> Outcome {
+        let unit = systemd::Unit::read(&self.name, runner)?;
+        is_gone(&unit)?;
+        own_members(&unit, context, runner)?.iter().try_for_each(is_gone)
+    }
+
+    fn was_stopped_cleanly(&self, runner: &Runner) -> bool {
+        let Ok(unit) = systemd::Unit::read(&self.name, runner) else { return false };
+        let unit = unit_members::failed(&unit, runner).ok().flatten().unwrap_or(unit);
+        matches!((unit.get("Result"), unit.get("NRestarts")), ("success" | "", "0" | ""))
+    }
+
+    fn runs_unmanaged(&self, runner: &Runner) -> Option<String> {
+        let unit = systemd::Unit::read(&self.name, runner).ok()?;
+        (unit.get("ActiveState") == "active")
+            .then(|| format!("{} is active; run there: systemctl stop {}", self.name, systemd::argument(&self.name)))
     }
 
     fn quick_check(&self, runner: &Runner) -> Outcome {
-        let (name, unit) = (&self.name, systemd::Unit::read(&self.name, runner)?);
+        let unit = systemd::Unit::read(&self.name, runner)?;
+        let unit = unit_members::failed(&unit, runner)?.unwrap_or(unit);
+        let name = unit.get("Id");
         if !matches!(unit.get("NRestarts"), "" | "0") || unit.get("SubState").starts_with("auto-restart") {
             return Err(format!("{name} has ended, and systemd restarts it"));
         }

@@ -155,6 +155,7 @@ impl Service {
         }
         (self.is_recorded, self.record) = (false, Record::default());
         self.agent.status.set_record(&self.name, None);
+        self.agent.programs_changed.wake();
     }
 
     /// Gives each resource that should run a monitor, and no other.

@@ -18,6 +18,8 @@ use std::time::{Duration, Instant};
 
 /// The time between checks of a failed resource.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
+/// How long a program may be stopped from outside before it has failed. logrotate and packages stop and start it in two steps.
+const RESTARTS_WITHIN: Duration = Duration::from_secs(5);
 /// The most processes of a part whose end is noticed at once.
 const PROCESSES_MAX: usize = 16;
 
@@ -44,6 +46,8 @@ struct Watcher {
     /// When checks have failed, as far as they count for the tolerance.
     failures: Vec<Instant>,
     health: Health,
+    /// Whether a client waits for the result of this check.
+    is_asked: bool,
     /// Why the last check could not be launched.
     unchecked: Option<String>,
 }
@@ -51,6 +55,8 @@ struct Watcher {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Health {
     Good,
+    /// It was found stopped from outside at this time, and may come back.
+    Stopped(Instant),
     /// The last check has failed, but too few have.
     Tolerated,
     /// This check has failed. Only its success ends that.
@@ -88,6 +94,7 @@ impl Monitor {
             schedule,
             failures: Vec::new(),
             health: Health::Good,
+            is_asked: false,
             unchecked: None,
         };
         let (requests, received) = mpsc::channel();
@@ -130,8 +137,9 @@ impl Watcher {
             }
             self.wake.clear();
             let asked: Vec<_> = requests.try_iter().collect();
+            self.is_asked = !asked.is_empty();
             let has_ended = woken > Some(1);
-            let due = self.take_due().or((has_ended || !asked.is_empty()).then(|| lightest_check(&self.resource)));
+            let due = self.take_due().or((has_ended || self.is_asked).then(|| lightest_check(&self.resource)));
             if has_ended {
                 // A script may take the process for alive until its parent has collected it.
                 self.extra = Some((lightest_check(&self.resource), Instant::now() + AGAIN_AFTER));
@@ -170,7 +178,7 @@ impl Watcher {
     }
 
     fn examine(&mut self, check: Check, is_quick: bool) {
-        let mut is_unknown = false;
+        let (mut is_unknown, mut may_return) = (false, false);
         let outcome = self.parts.iter().try_for_each(|part| {
             let runner = self.runner(part, check);
             // Each further check of storage that hangs would leave another process.
@@ -180,6 +188,7 @@ impl Watcher {
                 runner.nothing_stuck().and_then(|()| part.check(&runner, check))
             };
             is_unknown = runner.could_not_launch();
+            may_return = outcome.is_err() && self.may_return(part, &runner);
             outcome
         });
         if wait(&[self.cancel.as_fd()], Some(Instant::now())).is_some() {
@@ -190,12 +199,27 @@ impl Watcher {
                 self.extra = Some((check, Instant::now() + AGAIN_AFTER));
                 self.note_unchecked(Some(reason));
             }
+            Err(_) if may_return => {
+                if self.health == Health::Good {
+                    self.health = Health::Stopped(Instant::now());
+                }
+                self.extra = Some((check, Instant::now() + AGAIN_AFTER));
+            }
             outcome => {
                 self.judge(check, outcome);
                 if !is_quick {
                     self.note_unchecked(None);
                 }
             }
+        }
+    }
+
+    fn may_return(&self, part: &Part, runner: &Runner) -> bool {
+        match self.health {
+            _ if self.is_asked => false,
+            Health::Good => part.was_stopped_cleanly(runner),
+            Health::Stopped(since) => since.elapsed() < RESTARTS_WITHIN,
+            Health::Tolerated | Health::Failed(_) => false,
         }
     }
 

@@ -9,11 +9,16 @@ use belay_proto::resources::Order;
 use belay_proto::tree::Tree;
 use belay_system::Waker;
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a test lets the resources run before it checks them. Many programs end soon after a start that has succeeded.
+const TEST_RUNS_FOR: Duration = Duration::from_secs(3);
 
 impl Service {
     pub(super) fn execute(&mut self, order: Order) -> Outcome {
         match order {
             Order::Start { tree, .. } => self.start(tree),
+            Order::Test { tree, .. } => self.test(tree),
             Order::Stop { .. } => self.stop(),
             Order::Look { .. } => {
                 self.look();
@@ -46,6 +51,10 @@ impl Service {
         }
         self.record = Record { tree, ..Record::default() };
         let started = self.enter(Stage::Busy("start".to_owned())).and_then(|()| self.start_these(&self.all()));
+        self.settle_or_undo(started)
+    }
+
+    fn settle_or_undo(&mut self, started: Outcome) -> Outcome {
         let Err(error) = started else {
             self.settle();
             return Ok(());
@@ -57,6 +66,16 @@ impl Service {
             }
             Err(left) => self.remain(format!("{error}. After that, {left}")),
         }
+    }
+
+    fn test(&mut self, tree: Tree) -> Outcome {
+        self.start(tree)?;
+        // Two checks of one resource must not run at once.
+        self.monitors.clear();
+        self.begin("test");
+        std::thread::sleep(TEST_RUNS_FOR);
+        let checked = self.check_all();
+        self.settle_or_undo(checked)
     }
 
     /// The tree of a start may be another than the watched one.

@@ -3,7 +3,7 @@
 use super::record::Held;
 use super::{Service, limit, monitor};
 use crate::host::program::Runner;
-use crate::parts::{Part, StopContext};
+use crate::parts::{Part, StopContext, is_on_mount_of};
 use crate::{Outcome, lock, log};
 use belay_proto::tree::{Claim, Resource, ResourceKind};
 use belay_system::Waker;
@@ -57,14 +57,15 @@ impl Service {
         let shared =
             if part.claim().is_none() { self.agent.status.parts_with_identity(&part.identity()).pop() } else { None };
         // An OCF agent finds its state under the name of the instance that has started.
-        let part = shared.as_ref().filter(|it| matches!(it, Part::Ocf(_))).unwrap_or(part);
-        let runs = shared.is_some() && part.check(runner, monitor::lightest_check(resource)).is_ok();
+        let mut part = shared.as_ref().filter(|it| it.owns_processes()).unwrap_or(part).clone();
+        let check = monitor::lightest_check(resource);
+        let runs = shared.is_some() && part.check(runner, check).is_ok();
         if !runs {
             part.may_start(runner)?;
+            part.prepare(limit(check.timeout), &self.parts_of_others(), runner)?;
         }
-        let held = Held { part: part.clone(), started: runs };
-        self.record.held.entry(resource.id.clone()).or_default().push(held);
-        self.save().inspect_err(|_| self.forget_newest_part(&resource.id))?;
+        self.hold(&resource.id, Held { part: part.clone(), started: runs })?;
+        let runner = &runner.renewed(runner.limit);
         if runs {
             return Ok(());
         }
@@ -76,7 +77,57 @@ impl Service {
             }
         })?;
         self.mark_started(&resource.id);
-        self.save()
+        self.save()?;
+        match &part {
+            Part::Script(script) if !resource.checks.is_empty() => {
+                script.wait_until_ready(limit(check.timeout), runner)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn parts_of_others(&self) -> Vec<Part> {
+        let is_own = |part: &Part| self.record.held.values().flatten().any(|held| held.part == *part);
+        self.agent.status.parts(|part| (matches!(part, Part::Unit(_)) || part.mountpoint().is_some()) && !is_own(part))
+    }
+
+    /// Puts a part into the record. Of two servers that an agent cannot tell apart, only the first gets there.
+    fn hold(&mut self, id: &str, held: Held) -> Outcome {
+        let agent = self.agent.clone();
+        agent.locks.with("the records", || {
+            if let Part::Ocf(own) = &held.part {
+                let differs =
+                    |other: &Part| if let Part::Ocf(other) = other { own.differs_from(other) } else { Ok(()) };
+                agent.status.parts(|other| differs(other).is_err()).iter().try_for_each(differs)?;
+            }
+            self.record.held.entry(id.to_owned()).or_default().push(held);
+            self.save().inspect_err(|_| self.forget_newest_part(id))
+        })
+    }
+
+    /// Runs each check of each resource once.
+    pub(super) fn check_all(&self) -> Outcome {
+        for resource in &self.record.tree.resources {
+            for Held { part, .. } in self.record.held.get(&resource.id).into_iter().flatten() {
+                for check in &resource.checks {
+                    let runner = Runner::new(&self.agent.folder, &part.identity(), limit(check.timeout));
+                    part.check(&runner, *check)
+                        .map_err(|error| format!("{} has started, and then failed: {error}", resource.id))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a resource exports folders that stay on this host when these resources stop.
+    fn keeps_locks(&self, id: &str, stopping: &BTreeSet<usize>) -> bool {
+        let parts = |id: &str| self.record.held.get(id).into_iter().flatten().map(|held| &held.part);
+        let resources = &self.record.tree.resources;
+        let leaving = stopping.iter().filter_map(|at| resources.get(*at));
+        let leaving: Vec<Resource> = leaving.filter(|it| it.kind.is_storage()).cloned().collect();
+        let stays = |folder: &str| !is_on_mount_of(&leaving, folder);
+        stopping.len() < resources.len()
+            && parts(id).all(|part| matches!(part, Part::Ocf(ocf) if ocf.exports().all(stays)))
     }
 
     /// For a part whose start never began. What kept it from beginning would fail its stop too, and that would fence the host.
@@ -117,8 +168,11 @@ impl Service {
                 left.push(position);
                 continue;
             }
-            let began = Instant::now();
-            match self.release_parts(&resource, |part, context, folder| stop_part(&resource, part, context, folder)) {
+            let (began, keeps_locks) = (Instant::now(), self.keeps_locks(&resource.id, positions));
+            let stop = |part: &Part, context: StopContext, folder: &Path| {
+                stop_part(&resource, part, StopContext { keeps_locks, ..context }, folder)
+            };
+            match self.release_parts(&resource, stop) {
                 Ok(()) => {
                     log::info(format_args!("service:{}: stopped {} in {:.0?}", self.name, resource.id, began.elapsed()))
                 }
@@ -167,7 +221,11 @@ impl Service {
             let claim_stays = others.filter_map(|other| other.part.claim()).any(|claim| Some(claim) == part.claim());
             let released = agent.locks.with(&identity, || {
                 if agent.status.parts_with_identity(&identity).len() <= 1 {
-                    end(&part, StopContext { started, claim_stays }, &agent.folder)?;
+                    end(
+                        &part,
+                        StopContext { started, claim_stays, others: &self.parts_of_others(), ..StopContext::default() },
+                        &agent.folder,
+                    )?;
                 }
                 if let Some(parts) = self.record.held.get_mut(id) {
                     parts.remove(at);
@@ -188,6 +246,7 @@ fn stop_part(resource: &Resource, part: &Part, mut context: StopContext, folder:
     // A start that was interrupted or too slow may have mounted it all the same.
     context.started |= matches!(part, Part::Mount(_)) && part.quick_check(&runner).is_ok();
     let stopped = part.stop(&runner, context);
+    context.has_stopped = stopped.is_ok();
     let runner = runner.renewed(limit(monitor::lightest_check(resource).timeout));
     let gone = part.end_processes(&runner).and_then(|()| part.confirm_gone(&runner.renewed(runner.limit), context));
     match (stopped, gone) {

@@ -4,10 +4,12 @@
 
 mod addresses;
 mod host;
+mod known_agents;
 mod mounts;
 mod output;
 mod programs;
 mod protocol;
+mod scripts;
 mod secrets;
 mod subtrees;
 mod trees;

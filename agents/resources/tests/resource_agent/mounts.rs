@@ -242,3 +242,43 @@ fn a_btrfs_is_known_by_each_of_its_devices() {
         assert_eq!((client.stop("web"), host.is(IS_MOUNTED)), (Answer::Done, false));
     }
 }
+
+#[test]
+fn a_stop_removes_the_mounts_below_a_file_system_and_those_of_its_device_and_no_other() {
+    let mut host = Host::new();
+    let disk = host.disk();
+    host.must("mount --make-shared /run; cd /run/t; new() { mkdir -p \"$1\"; mount -t tmpfs --make-shared none \"$1\"; }; new dev; new dev/pts; new dev/pts; new 'my data/hidden'
+        unshare --mount --propagation slave sleep 1002 >/dev/null 2>&1 &");
+    eventually("a sandboxed daemon runs", || host.runs("sleep 1002"));
+    let before = host.must("cat /proc/mounts");
+    let mut client = host.started(&tree([fs(&disk, |it| it.force_unmount = true)]));
+    host.must(
+        "cd /run/t/my*data; mkdir cache dev up ../ftp; mount --rbind ../dev dev; mount --bind up ../ftp
+        mount -t tmpfs none cache; cd cache; sleep 1001 >/dev/null 2>&1 &",
+    );
+    assert_eq!((client.stop("web"), host.must("cat /proc/mounts")), (Answer::Done, before));
+    assert!(host.runs("sleep 1002"));
+}
+
+#[test]
+fn the_mount_of_another_service_stays() {
+    let mut host = Host::new();
+    let (outer, inner) = (host.disk(), host.disk());
+    let mut client = host.started(&tree([fs(&outer, |it| it.force_unmount = true)]));
+    assert_eq!(client.start("other", &tree([fs(&inner, |it| it.mountpoint.push_str("/db"))])), Answer::Done);
+    assert_fails(client.stop("web"), "data/db belongs to another service");
+    assert_eq!((client.stop("other"), client.stop("web")), (Answer::Done, Answer::Done));
+}
+
+#[test]
+fn without_force_unmount_the_user_of_a_mount_below_stays_and_is_named() {
+    let mut host = Host::new();
+    let disk = host.disk();
+    let mut client = host.started(&tree([impatient(fs(&disk, |_| {}))]));
+    host.must("cd /run/t/my*data; mkdir cache; mount -t tmpfs none cache; cd cache; sleep 1001 >/dev/null 2>&1 &");
+    eventually(
+        "it is named",
+        || matches!(client.stop("web"), Answer::Failed(text) if text.contains("data/cache is used by sleep")),
+    );
+    assert!(host.runs("sleep 1001"));
+}

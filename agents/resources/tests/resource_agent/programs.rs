@@ -34,7 +34,7 @@ fn a_stop_ends_the_processes_that_the_script_has_left() {
     let mut client = host.started(&tree([script(&host, "a")]));
     assert_eq!(client.stop("web"), Answer::Done);
     assert!(!host.runs("sleep 100[12]"));
-    assert_eq!(host.must("ls $D/agent/processes"), "");
+    eventually("no note is left", || host.must("ls $D/agent/processes").is_empty());
 }
 
 #[test]

@@ -2,11 +2,12 @@
 
 mod list;
 mod resources;
+mod test_run;
 
 use crate::shared::checks::WAIT;
 use crate::shared::config::change::{self, Approval, InForce, Outcome};
 use crate::shared::config::edits::{Setting, make, set, setting};
-use crate::shared::config::versions::Versions;
+use crate::shared::config::versions::protocol_in_force;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{connect, named_service};
 use crate::shared::{names, service_check};
@@ -94,11 +95,13 @@ not finish.")]
         #[arg(long, value_name = "SPAN", default_value_t = WAIT)]
         wait: Span,
     },
+    Test(test_run::Test),
 }
 
 pub(super) fn run(socket: &Path, command: ServiceCommand, console: &mut Console) -> Result<u8, Failure> {
     match command {
         ServiceCommand::List => list::run(socket, console),
+        ServiceCommand::Test(options) => test_run::run(socket, &options, console),
         ServiceCommand::Add { name, settings, resources, approval } => {
             add(socket, &name, settings, resources, approval, console)
         }
@@ -127,7 +130,7 @@ fn add(
     let service =
         ServiceName::of_kind(ServiceName::TREE, name).map_err(|error| Failure::new(2, format!("belay: {error}")))?;
     let in_force = InForce::ask(socket)?;
-    if !Versions::new(socket).kept()?.protocol.has(Rule::ServicesRun) {
+    if !protocol_in_force(socket)?.has(Rule::ServicesRun) {
         let text = "the cluster runs no services until all of its hosts have this version of Belay; see which \
                     are older with: belay status";
         return Err(Failure::of(text));

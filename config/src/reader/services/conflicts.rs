@@ -2,7 +2,6 @@
 //!
 //! The later service in the file gets the flaw. rgmanager also kept the first reference to an address or a file system.
 
-use super::nfs;
 use super::placed::Placed;
 use crate::model::{FailoverDomain, Policy};
 use crate::reader::findings::{Findings, quoted};
@@ -55,7 +54,7 @@ impl<'d> Taken<'d> {
         let mut own = BTreeSet::new();
         for (resource, element) in placed.tree.resources.iter().zip(&placed.elements) {
             let at = xml::tag(*element);
-            let is_server = nfs::runs(resource, "nfsserver");
+            let is_server = resource.kind.is_agent("nfsserver");
             let once = resource.kind.claim().map(|claim| claim.to_string());
             if let Some(what) =
                 once.or(is_server.then(|| "an NFS server".to_owned())).filter(|it| !own.insert(it.clone()))
@@ -73,6 +72,18 @@ impl<'d> Taken<'d> {
                 findings
                     .warning(at, format!("{name} and {other} both have an NFS server, and a host can run only one"))
                     .help("join the services, or give them restricted failover domains without a common host");
+            }
+            let ResourceKind::Ocf(ocf) = &resource.kind else { continue };
+            for (parameter, value) in ocf.instance_parameters() {
+                let id = resource.id.rsplit_once('#').map_or(resource.id.as_str(), |(id, _)| id);
+                if let Some(other) = self.rival(&format!("{} {parameter} {value}", ocf.agent), used(id)) {
+                    findings
+                        .warning(
+                            xml::tag(*element),
+                            format!("{id} has the same {parameter} as a server of {other}, so a host can run only one"),
+                        )
+                        .help(format!("give each its own with <parameter name=\"{parameter}\" value=\"…\"/>"));
+                }
             }
         }
     }

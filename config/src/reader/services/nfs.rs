@@ -101,11 +101,6 @@ fn folder(values: &mut Values<'_, '_, '_>, inherited: &Inherited) -> Option<Stri
     text::plain_path(path).map_err(|demand| _ = values.error(at, format!("the folder of <{kind}> must {demand}"))).ok()
 }
 
-/// Whether a resource runs this OCF agent.
-pub(super) fn runs(resource: &Resource, agent: &str) -> bool {
-    matches!(&resource.kind, ResourceKind::Ocf(ocf) if ocf.agent == agent)
-}
-
 /// Tells each `<nfsserver>` its identity and the addresses of the service, and gives hints about what clients would notice.
 pub(super) fn complete(name: &ServiceName, placed: &mut Placed<'_>, service: &mut Values<'_, '_, '_>) {
     let address = |claim| if let Claim::Address(address) = claim { Some(address.to_string()) } else { None };
@@ -121,7 +116,7 @@ pub(super) fn complete(name: &ServiceName, placed: &mut Placed<'_>, service: &mu
             ocf.parameters.entry("nfs_ip".to_owned()).or_insert(addresses);
         }
     }
-    let any = |agent| placed.tree.resources.iter().any(|resource| runs(resource, agent));
+    let any = |agent| placed.tree.resources.iter().any(|resource| resource.kind.is_agent(agent));
     if service.get("nfslock") == Some(true) && any("exportfs") && !any("nfsserver") {
         let at = service.place("nfslock");
         service
@@ -139,7 +134,7 @@ fn warn_of_local_state(placed: &Placed<'_>, service: &mut Values<'_, '_, '_>) {
         if ocf.agent == agent { ocf.parameters.get(name) } else { None }
     }
     let resources = &placed.tree.resources;
-    let Some(position) = resources.iter().position(|resource| runs(resource, "nfsserver")) else { return };
+    let Some(position) = resources.iter().position(|resource| resource.kind.is_agent("nfsserver")) else { return };
     let Some(state) = parameter(&resources[position], "nfsserver", "nfs_shared_infodir") else { return };
     let mut mounted = resources[..position].iter().filter_map(|resource| match &resource.kind {
         ResourceKind::Mount(mount) => Some(&mount.mountpoint),
@@ -155,7 +150,7 @@ fn warn_of_local_state(placed: &Placed<'_>, service: &mut Values<'_, '_, '_>) {
 /// A client that reaches the address while its export is missing gets an error instead of waiting.
 fn hint_at_order(placed: &Placed<'_>, service: &mut Values<'_, '_, '_>) {
     let resources = &placed.tree.resources;
-    let is_nfs = |resource: &Resource| runs(resource, "exportfs") || runs(resource, "nfsserver");
+    let is_nfs = |resource: &Resource| resource.kind.is_agent("exportfs") || resource.kind.is_agent("nfsserver");
     let Some(last) = resources.iter().rposition(is_nfs) else { return };
     let mut before = resources.iter().zip(&placed.elements).take(last);
     if let Some((address, element)) = before.find(|(resource, _)| matches!(resource.kind, ResourceKind::Address(_))) {

@@ -39,6 +39,9 @@ const NEED_PACEMAKER: [&str; 24] = [
     "storage-mon",
 ];
 
+/// More such agents. Belay 0.2 accepts them, and all members must agree on the flaw of a service.
+const ALSO_NEED_PACEMAKER: [&str; 2] = ["azure-sap-zone", "podman-etcd"];
+
 /// An agent of the provider `heartbeat`, with those parameters that have a value.
 pub(super) fn agent<const N: usize>(agent: &str, parameters: [(&str, Option<String>); N]) -> ResourceKind {
     let parameters = parameters.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
@@ -70,6 +73,12 @@ pub(super) fn read(used: Used<'_>, kind: &mut ResourceKind, findings: &mut Findi
     let at = xml::tag(used.element);
     if let Some((problem, help)) = problem(ocf) {
         findings.error(at, format!("the agent {} {problem}", ocf.agent)).help(help);
+    } else if ocf.provider == "heartbeat" && ALSO_NEED_PACEMAKER.contains(&ocf.agent.as_str()) {
+        findings.mistake(at, format!("the agent {} needs Pacemaker", ocf.agent)).help("remove the resource");
+    } else if used.kind() == "named" && !ocf.parameters.contains_key("monitor_ip") {
+        findings
+            .warning(at, "the agent named starts only a server that answers for localhost on 127.0.0.1")
+            .help("say what it answers with the parameters monitor_ip, monitor_request and monitor_response");
     } else if used.kind() == "mysql" && !ocf.parameters.contains_key("datadir") {
         findings
             .warning(at, "the agent mysql uses /var/lib/mysql, even if its configuration names another datadir")

@@ -29,6 +29,10 @@ pub(super) fn mount(kind: &str, values: &mut Values<'_, '_, '_>, inherited: &mut
     if kind != "bind-mount" {
         mount.fstype = text::optional(values, "fstype", text::identifier);
         mount.options = text::optional(values, "options", text::argument);
+    } else if let Some(options) = values.element().attribute_node("options") {
+        values
+            .mistake(options.range(), "<bind-mount> ignores options, and mounts the folder writable")
+            .help("write <fs device=\"/folder\" options=\"bind,ro\" …/>");
     }
     inherited.fsid = None;
     mount.source = match kind {

@@ -6,6 +6,7 @@
 use super::catalog::Used;
 use crate::reader::findings::{Findings, quoted};
 use crate::reader::values::Values;
+use crate::reader::xml;
 use belay_proto::Span;
 use belay_proto::tree::{Check, Limit, Resource, ResourceKind, Subtree};
 
@@ -33,6 +34,9 @@ const SLOW_AGENTS: [&str; 16] = [
     "sybaseASE",
     "vmware",
 ];
+
+/// Newer ones, and the seconds that they ask for. They keep the default, because all members must agree on it.
+const NEWER_SLOW_AGENTS: [(&str, u64); 3] = [("ibmmq", 180), ("mediationzone", 360), ("powervs-subnet", 900)];
 
 /// The default limits of start and stop, and the depth, interval and limit of each check, in seconds.
 pub(in crate::reader) fn defaults(element: &str, agent: Option<&str>) -> (u64, u64, &'static [(u32, u64, u64)]) {
@@ -113,6 +117,13 @@ pub(super) fn resource(
     let least = if values.get("__enforce_timeouts") == Some(true) { [0; 3] } else { least(used.kind()) };
     for element in used.children("action") {
         action(&mut Values::of(element, findings), least, &mut resource);
+    }
+    if let Some((agent, seconds)) = NEWER_SLOW_AGENTS.iter().find(|(agent, _)| resource.kind.is_agent(agent))
+        && resource.start_timeout == Span::seconds(start)
+    {
+        findings
+            .warning(xml::tag(used.element), format!("the agent {agent} may need {seconds} s, and gets {start} s"))
+            .help(format!("add <action name=\"start\" timeout=\"{seconds}\"/>, and the same for stop"));
     }
     resource.checks.retain(|check| !check.interval.is_zero());
     resource.checks.sort_by_key(|check| check.depth);

@@ -113,7 +113,10 @@ impl Proposals {
         // It also asks corosync again, which may have been restarted since it refused its file.
         let is_old = |what: &What| {
             matches!(what, What::Inventory { .. } | What::CorosyncRead { trouble: Some(_), .. })
-                || matches!(what, What::Observation { seen: Seen::Unmanaged { .. }, .. })
+                || matches!(
+                    what,
+                    What::Observation { seen: Seen::Unmanaged { .. } | Seen::UnmanagedProgram { .. }, .. }
+                )
         };
         self.unconfirmed.retain(|what| !is_old(what));
         // The power failure may be over by now, and a host that was off may run again. The clients are told to repeat the request.

@@ -145,7 +145,7 @@ impl ManagedService<'_> {
     }
 
     pub(super) fn count_crash(&mut self) {
-        if self.name.is_tree() || !self.context.has(Rule::CrashLoopsPause) {
+        if !self.context.has(Rule::CrashLoopsPause) {
             return;
         }
         let (now, crashes) = (self.context.time, self.record.guest.crashes.get_or_insert_default());
@@ -161,7 +161,8 @@ impl ManagedService<'_> {
     /// restart in place. So there is no pause if placement would not start it on its host.
     pub(super) fn needs_pause(&self, owner: NodeId) -> bool {
         let is_due = self.record.guest.pause().is_some_and(|(_, until)| until > self.context.time);
-        if !is_due || self.context.locked || self.record.has_requests() {
+        // The driver makes the pauses of a service with resources.
+        if !is_due || self.name.is_tree() || self.context.locked || self.record.has_requests() {
             return false;
         }
         let search = Search { prefer: Some(owner), ..Search::default() };

@@ -61,6 +61,7 @@ impl ManagedService<'_> {
             Some((happened, text)) => self.enter(next.phase, happened, text, cause),
             None => self.record.phase = next.phase,
         }
+        self.follow_test(event);
         true
     }
 

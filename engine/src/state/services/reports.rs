@@ -65,9 +65,10 @@ impl ManagedService<'_> {
     }
 
     pub(super) fn started(&mut self, owner: NodeId) {
-        if !self.happens(&Event::Started, Cause::Before) {
+        if self.stops_after_test() || !self.happens(&Event::Started, Cause::Before) {
             return;
         }
+        self.record.tree.spared.clear();
         // A hypervisor has at most one domain of this name, so a copy that a failed stop left here is this one.
         self.record.suspects.remove(&owner);
         // A copy seen on another host meanwhile is the second one. The owner keeps its own.
@@ -203,6 +204,8 @@ impl ManagedService<'_> {
                 self.extra_copy_gone(from);
             }
             Seen::Unmanaged { version, found } if stops_in_part => self.note_unmanaged(from, *version, found.as_ref()),
+            Seen::UnmanagedProgram { found } if stops_in_part => self.note_unmanaged_program(from, found.as_ref()),
+            Seen::LinkIsBack if stops_in_part => self.link_is_back(from),
             _ if self.record.epoch != epoch => {}
             Seen::Gone { .. } if stops_in_part && self.record.phase.is_stuck_on(from) => self.remains_are_gone(from),
             Seen::Gone { .. } if self.record.phase.is_stuck_on(from) => self.stop_may_work_on(from),
@@ -212,8 +215,13 @@ impl ManagedService<'_> {
             Seen::ResourcesTouched { what, failed } if stops_in_part => {
                 let happened = if *failed { EventName::ResourcesNotChanged } else { EventName::ResourcesChanged };
                 self.observe(from, happened, format!("on {}: {what}", self.place(from)), Cause::Root);
+                if *failed {
+                    self.count_crash();
+                }
             }
             Seen::Unmanaged { .. }
+            | Seen::UnmanagedProgram { .. }
+            | Seen::LinkIsBack
             | Seen::ResourceFailed { .. }
             | Seen::ResourcesStopped { .. }
             | Seen::ResourcesTouched { .. } => {}

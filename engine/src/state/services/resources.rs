@@ -40,6 +40,16 @@ pub struct TreeRecord {
     pub cost_a_host: Option<Timestamp>,
     /// An older Belay ignored it, and no administrator has enabled it since. Its dependants run without it, as they did.
     pub ignored: bool,
+    /// The hosts on which a unit or script of it runs without the service, and which one. That holds no start back: a script
+    /// may only claim to run.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unmanaged_programs: BTreeMap<NodeId, String>,
+    /// The hosts that had remains of it when it was enabled. None of them is fenced for it until it has started.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub spared: BTreeSet<NodeId>,
+    /// It is on its host only for a test, and is disabled afterwards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_tested: bool,
 }
 
 impl TreeRecord {
@@ -61,6 +71,7 @@ impl TreeRecord {
     pub(super) fn forget(&mut self, host: NodeId) {
         self.unchecked.remove(&host);
         self.unmanaged.remove(&host);
+        self.unmanaged_programs.remove(&host);
     }
 }
 
@@ -116,6 +127,7 @@ impl ManagedService<'_> {
         }
         let place = self.place(owner);
         self.observe(owner, EventName::ResourceFailed, format!("failed on {place}: {reason}"), Cause::Root);
+        self.count_crash();
         let policy = self.context.policy(self.name).cloned().unwrap_or_default();
         let decision = recovery::decide(&policy, &mut self.record.restarts, self.context.time);
         self.note(EventName::RecoveryDecided, decision.words(&policy, &place), Cause::Before);
@@ -201,6 +213,20 @@ impl ManagedService<'_> {
         }
     }
 
+    /// A host has looked for the units and scripts of the service.
+    pub(super) fn note_unmanaged_program(&mut self, host: NodeId, found: Option<&String>) {
+        let programs = &mut self.record.tree.unmanaged_programs;
+        programs.remove(&host);
+        programs.extend(found.map(|found| (host, found.clone())));
+    }
+
+    /// A host on which the start has failed need not wait for the next round.
+    pub(super) fn link_is_back(&mut self, host: NodeId) {
+        if self.record.search.tried.contains(&host) {
+            self.record.search.begin_again();
+        }
+    }
+
     /// Resets what belongs to the former phase.
     pub(super) fn leave_phase(&mut self) {
         if self.record.tree.convalesces.take().is_some() {
@@ -220,5 +246,6 @@ pub(crate) fn unmanaged_words(host: &str, found: &str) -> String {
 belay_proto::since! {
     struct TreeRecord {
         SERVICES: stopped, unmanaged, unchecked, convalesces, recovers, dependants_first, stays_failed, cost_a_host, ignored;
+        V0_3: unmanaged_programs, spared, is_tested;
     }
 }

@@ -3,7 +3,7 @@
 use belay_proto::entry::{FenceOutcome, Seen, What, WorkOutcome};
 
 /// All values that [`kind`] returns.
-pub(crate) const KINDS: [&str; 91] = [
+pub(crate) const KINDS: [&str; 94] = [
     "acknowledge fencing",
     "arm",
     "carried",
@@ -92,6 +92,9 @@ pub(crate) const KINDS: [&str; 91] = [
     "write corosync.conf",
     "transfers",
     "switched",
+    "test",
+    "unmanaged program",
+    "link is back",
     "cancel the migration of",
     "patch",
     "report on the patch run",
@@ -131,6 +134,8 @@ pub(crate) fn kind(what: &What) -> &'static str {
             Seen::ResourcesTouched { .. } => "resources touched",
             Seen::ResourcesStopped { .. } => "resources stopped",
             Seen::Unmanaged { .. } => "unmanaged",
+            Seen::UnmanagedProgram { .. } => "unmanaged program",
+            Seen::LinkIsBack => "link is back",
         },
         What::Inventory { .. } => "inventory",
         What::Facts { .. } => "facts",

@@ -75,11 +75,13 @@ impl EntryGenerator<'_, '_> {
             Some(host) if !self.dice.once_in(8) => host,
             _ => self.node(),
         };
-        let seen = match self.dice.below(7) {
+        let seen = match self.dice.below(9) {
             0 | 1 => Seen::ResourceFailed { reason: self.text() },
             2 => Seen::ResourcesTouched { what: self.text(), failed: self.dice.once_in(2) },
             3 | 4 => Seen::ResourcesStopped { ids: (0..self.dice.below(3)).map(|_| self.text()).collect() },
             5 => Seen::Unmanaged { version, found: self.dice.once_in(2).then(|| self.text()) },
+            6 => Seen::UnmanagedProgram { found: self.dice.once_in(2).then(|| self.text()) },
+            7 => Seen::LinkIsBack,
             _ => Seen::Gone { why: GoneReason::Died },
         };
         (from, What::Observation { epoch: self.epoch(state, &service), service, seen })

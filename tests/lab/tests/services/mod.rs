@@ -7,6 +7,7 @@
 mod commands;
 mod daemons;
 mod hosts;
+mod outside;
 mod parts;
 mod patch;
 mod stage;
@@ -28,6 +29,13 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("PostgreSQL is killed", |stage| parts::killed(stage, Program::Postgres))
         .scene("resources are added and changed, and subtrees recover on their own", parts::subtrees)
         .scene("a unit stops with its socket, and a wrapper is refused", units::sockets_and_wrappers)
+        .scene(
+            "the programs of a target, a socket and su are watched and stopped",
+            outside::programs_outside_of_their_unit,
+        )
+        .scene("a unit runs on a second host", outside::second_copy)
+        .scene("a link returns", outside::link_returns)
+        .scene("belay service test finds a stop that fails", outside::test_on_each_host)
         .scene("the service is frozen, and stopped", commands::freeze_and_stop)
         .scene("a start fails", starts::fails)
         .scene("the device is mounted by hand", starts::mounted_by_hand)

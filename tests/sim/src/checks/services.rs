@@ -45,7 +45,7 @@ impl Sim {
         let Some(record) = self.daemon(host).and_then(|daemon| daemon.node.state().service(&name)) else { return };
         let (epoch, frozen) = (record.epoch, record.frozen);
         match order {
-            Order::Start { .. } => self.check_start(host, &name, epoch),
+            Order::Start { .. } | Order::Test { .. } => self.check_start(host, &name, epoch),
             Order::Stop { .. } if matches!(record.phase, Phase::Stopping { owner, .. } if owner == host) => {
                 self.check_stop(host, &name);
             }

@@ -218,6 +218,9 @@ fn belay<'a>(mut words: impl Iterator<Item = &'a str>, cluster: &Cluster) -> Res
         ("node", ["trust", name], _) => Ok(ClusterRequest::Trust { node: node(cluster, name)? }.into()),
         ("switch-on", [name], _) => Ok(ClusterRequest::SwitchOn { node: node(cluster, name)?, method: None }.into()),
         ("migrate", [vm], _) if off => Ok(ClusterRequest::CancelMigration { vm: service(vm)? }.into()),
+        ("service", ["test", name, host], _) => {
+            Ok(ServiceRequest::Test { service: service(name)?, target: node(cluster, host)? }.into())
+        }
         ("maintenance", ..) => mode(NodeMode::Maintenance),
         ("standby", ..) => mode(NodeMode::Standby),
         ("disarm", [], Some(span)) => Ok(ClusterRequest::Disarm { span, reason }.into()),

@@ -164,8 +164,11 @@ impl Sim {
         let names: BTreeSet<&String> =
             process.watched.keys().chain(records.keys()).chain(process.sent.keys()).collect();
         let changed = names.into_iter().filter_map(|name| {
-            let condition =
-                Condition { presence: resources.presence(name), unmanaged: process.unmanaged.get(name).cloned() };
+            let condition = Condition {
+                presence: resources.presence(name),
+                unmanaged: process.unmanaged.get(name).cloned(),
+                ..Condition::default()
+            };
             (process.sent.get(name) != Some(&condition)).then(|| (name.clone(), condition))
         });
         let changed: Vec<_> = changed.collect();
@@ -247,6 +250,7 @@ impl Sim {
 pub(crate) fn service_of_order(order: &Order) -> Option<&str> {
     match order {
         Order::Start { name, .. }
+        | Order::Test { name, .. }
         | Order::Stop { name }
         | Order::Look { name }
         | Order::Change { name }

@@ -90,9 +90,9 @@ impl Sim {
         let is_running = record.stage == Stage::Running;
         let mut draft = Draft { sim: self, host, name, record, up, has_lied: false, steps: VecDeque::new() };
         let ended = match order {
-            Order::Start { tree, .. } if !is_running => draft.start(tree, is_recorded),
+            Order::Start { tree, .. } | Order::Test { tree, .. } if !is_running => draft.start(tree, is_recorded),
             Order::Stop { .. } if is_recorded => draft.stop_all().map(|()| draft.add(0, Effect::Save(None))),
-            Order::Start { .. } | Order::Stop { .. } | Order::Look { .. } => Ok(()),
+            Order::Start { .. } | Order::Test { .. } | Order::Stop { .. } | Order::Look { .. } => Ok(()),
             _ if !is_running => Err("the service does not run on this host".to_owned()),
             Order::Change { .. } => watched.map_or(Ok(()), |tree| draft.change(tree)),
             Order::Restart { resource, .. } => draft.restart(&resource),

@@ -4,6 +4,7 @@ mod flags;
 mod go_elsewhere;
 mod start;
 mod stop;
+mod test_run;
 
 use crate::abilities::Abilities;
 use crate::life::{AfterStop, Phase};
@@ -93,6 +94,7 @@ impl ManagedService<'_> {
             ServiceRequest::Freeze { .. } => self.freeze(),
             ServiceRequest::Unfreeze { .. } => self.unfreeze(),
             ServiceRequest::Convalesce { .. } => self.convalesce(),
+            ServiceRequest::Test { target, .. } => self.test(*target),
         }
     }
 
@@ -175,7 +177,9 @@ impl ManagedService<'_> {
     fn describe(&self, request: &ServiceRequest) -> String {
         let verb = request.verb();
         match request {
-            ServiceRequest::Enable { target: Some(target), .. } => format!("{verb} it on {}", self.place(*target)),
+            ServiceRequest::Enable { target: Some(target), .. } | ServiceRequest::Test { target, .. } => {
+                format!("{verb} it on {}", self.place(*target))
+            }
             ServiceRequest::Relocate { target: Some(target), .. } | ServiceRequest::Migrate { target, .. } => {
                 format!("{verb} it to {}", self.place(*target))
             }

@@ -8,7 +8,7 @@ use crate::state::journal::Cause;
 use crate::state::requests::Refusal;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::Search;
-use belay_proto::{Code, NodeId, NodeMode, ServiceName};
+use belay_proto::{Code, NodeId, NodeMode, Rule, ServiceName};
 
 /// The host where an administrator wants a service to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,13 @@ impl ManagedService<'_> {
         self.record.search = Search { prefer, ..Search::default() };
         self.record.restarts.clear();
         self.record.guest.end_series();
-        (self.record.tree.ignored, self.record.tree.cost_a_host) = (false, None);
+        self.record.tree.ignored = false;
+        if self.name.is_tree() && self.context.has(Rule::EnableFencesNoHost) {
+            self.record.tree.spared =
+                self.record.suspects.iter().chain(self.record.extra_copies.keys()).copied().collect();
+        } else {
+            self.record.tree.cost_a_host = None;
+        }
         self.forbid_starts_by_hand();
         self.happens(&Event::Enabled, Cause::Before);
         Ok(Progress::UnderWay)

@@ -1,0 +1,14 @@
+//! The kernel's NFS server.
+
+use std::path::Path;
+
+pub(crate) fn runs() -> bool {
+    std::fs::read_to_string("/proc/fs/nfsd/threads").is_ok_and(|threads| threads.trim() != "0")
+}
+
+/// Drops the locks of all clients on a file system. Some kernels crash if that is asked while the server is stopped.
+pub(crate) fn unlock(point: &Path) {
+    if runs() {
+        let _ = std::fs::write("/proc/fs/nfsd/unlock_filesystem", format!("{}\n", point.display()));
+    }
+}

@@ -1,0 +1,61 @@
+//! Finds the units and scripts that run on this host without their service, as after a boot, a package upgrade or logrotate.
+
+use crate::Agent;
+use crate::host::program::Runner;
+use crate::host::wait;
+use crate::parts::{Part, is_on_mount_of};
+use belay_proto::tree::{ResourceKind, Tree};
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The shortest and the longest pause between two searches.
+const PAUSE_MIN: Duration = Duration::from_secs(30);
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// A pause is so many times as long as the search before it, so that hundreds of services cost little.
+const PAUSE_FACTOR: u32 = 50;
+/// What has stopped a program from outside mostly starts it again within this time.
+const AFTER_A_CHANGE: Duration = Duration::from_secs(3);
+/// The time for one resource.
+const WITHIN: Duration = Duration::from_secs(10);
+
+/// Starts the thread that searches regularly, and after a service has left this host.
+pub(crate) fn follow(agent: &Arc<Agent>) {
+    let agent = agent.clone();
+    std::thread::spawn(move || {
+        let mut pause = PAUSE_MIN;
+        loop {
+            if wait(&[agent.programs_changed.as_fd()], Some(Instant::now() + pause)).is_some() {
+                std::thread::sleep(AFTER_A_CHANGE);
+                agent.programs_changed.clear();
+            }
+            let began = Instant::now();
+            for name in agent.status.names() {
+                let tree = agent.status.watched_and_absent(&name);
+                agent.status.set_unmanaged_program(&name, tree.and_then(|tree| find(&agent, &tree)));
+            }
+            pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+        }
+    });
+}
+
+/// Names a program of the tree that runs, and that the agent has started for no service.
+pub(crate) fn find(agent: &Agent, tree: &Tree) -> Option<String> {
+    let is_unmanaged = |part: &Part| agent.status.parts_with_identity(&part.identity()).is_empty();
+    tree.resources.iter().find_map(|resource| {
+        let can_be_asked = match &resource.kind {
+            // Without the mount, that path could be any file.
+            ResourceKind::Script { file } => !resource.checks.is_empty() && !is_on_mount_of(&tree.resources, file),
+            kind => matches!(kind, ResourceKind::Units { .. }),
+        };
+        let runner = Runner::new(&agent.folder, &format!("unmanaged {}", resource.id), WITHIN);
+        if !can_be_asked || runner.nothing_stuck().is_err() {
+            return None;
+        }
+        Part::all_of("", resource, &runner).ok()?.into_iter().filter(is_unmanaged).find_map(|part| {
+            let text = part.runs_unmanaged(&runner)?;
+            // A service may have started meanwhile.
+            is_unmanaged(&part).then_some(text)
+        })
+    })
+}

@@ -1,0 +1,87 @@
+//! The test of a disabled service on one host.
+//!
+//! ```text
+//!   disabled ──► starting, with all checks ──► stopping ──► disabled
+//! ```
+//!
+//! What must never happen here: the service counts as started, so that its dependants start; it goes to another host; or a host is
+//! fenced for its stop.
+
+use super::Progress;
+use crate::life::{AfterStop, Event, Phase};
+use crate::overview::Place;
+use crate::state::journal::Cause;
+use crate::state::requests::Refusal;
+use crate::state::services::managed::ManagedService;
+use crate::state::services::record::{Search, ServiceRecord};
+use crate::state::shutdown::GOES_DOWN;
+use belay_proto::{Code, NodeId, ServiceRequest};
+
+impl ManagedService<'_> {
+    pub(super) fn test(&mut self, host: NodeId) -> Result<Progress, Refusal> {
+        if !self.name.is_tree() || self.record.phase != Phase::Disabled {
+            return Err((Code::Invalid, "only a disabled service can be tested".into()));
+        }
+        if let Some(other) = self.record.extra_copies.keys().next() {
+            return Err((
+                Code::Depend,
+                format!("resources of it are left on {}; remove them first", self.place(*other)),
+            ));
+        }
+        if self.context.goes_down() {
+            return Err((Code::Again, GOES_DOWN.into()));
+        }
+        self.context.refuse_while_locked()?;
+        self.refuse_start_on(host)?;
+        self.happens(&Event::Enabled, Cause::Before);
+        self.start_on(host, Cause::Before);
+        self.record.tree.is_tested = true;
+        Ok(Progress::UnderWay)
+    }
+
+    /// The start has all conditions of placement, but waits for none.
+    fn refuse_start_on(&self, host: NodeId) -> Result<(), Refusal> {
+        let overview = self.overview();
+        overview.refuse_target(self.name, host)?;
+        let search = Search { prefer: Some(host), ..Search::default() };
+        let probe = ServiceRecord { phase: Phase::WAITING, search, ..self.record.clone() };
+        let later = || (Code::Again, "the cluster is not ready".to_owned());
+        let (place, weighed) = overview.place(self.name, &probe, &overview.placement_input().ok_or_else(later)?);
+        match (place, weighed.iter().find(|it| it.node == host).and_then(|it| it.obstacle)) {
+            (_, Some(obstacle)) => Err((Code::Depend, overview.in_words(self.name, host, obstacle))),
+            (Place::On(on), _) if on == host => Ok(()),
+            (Place::Wait(wait), _) => Err(wait.refusal(self.context)),
+            _ => Err(later()),
+        }
+    }
+
+    /// Stops a service that has started for a test. Returns whether it does.
+    pub(in crate::state::services) fn stops_after_test(&mut self) -> bool {
+        let stops =
+            self.record.tree.is_tested && matches!(self.record.phase, Phase::Starting { .. } | Phase::Started { .. });
+        if stops {
+            self.begin_stop(AfterStop::Disable { even_if_failed: false });
+        }
+        stops
+    }
+
+    /// Ends a test as soon as the service has left its host, in whichever way.
+    pub(in crate::state::services) fn follow_test(&mut self, event: &Event<'_>) {
+        match self.record.phase {
+            _ if !self.record.tree.is_tested => {}
+            Phase::Started { .. } => _ = self.stops_after_test(),
+            Phase::Stopped { .. } | Phase::Disabled => {
+                let has_passed = matches!((event, &self.record.phase), (Event::Stopped, Phase::Disabled));
+                self.record.tree.is_tested = false;
+                self.happens(&Event::Rests { disabled: true }, Cause::Before);
+                let request = self.record.request.as_ref().and_then(|id| self.requests.about_service(id));
+                if !has_passed && matches!(request, Some(ServiceRequest::Test { .. })) {
+                    let reason =
+                        if let Event::StartFailed { reason } = event { reason } else { "the test was interrupted" };
+                    self.answer(Code::Failure, reason);
+                }
+            }
+            _ => {}
+        }
+    }
+}
