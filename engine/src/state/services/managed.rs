@@ -70,7 +70,8 @@ impl ManagedService<'_> {
         self.leave_phase();
         let record = &mut *self.record;
         let former = record.phase.owner();
-        if former.is_some() && phase.owner() != former {
+        // After a test it has still not run, so its dependants go on without it.
+        if former.is_some() && phase.owner() != former && !record.tree.is_tested {
             record.last_owner = former;
         }
         let runs_nowhere = |phase: &Phase| matches!(phase, Phase::Stopped { .. } | Phase::Disabled);
