@@ -315,7 +315,11 @@ impl Actions for Mount {
             return Ok(());
         }
         if self.own(&mounts::read()?).is_some() {
-            return Err(format!("{} is still mounted on {1}; run: umount {1}", self.wanted.source, word(&self.point)));
+            return Err(format!(
+                "{} is still mounted on {1}; end the programs that use it, and run: umount {1}",
+                self.wanted.source,
+                word(&self.point)
+            ));
         }
         self.is_released(runner, context)
     }

@@ -7,6 +7,8 @@ use crate::{Outcome, child, log};
 use belay_proto::text::command;
 use belay_proto::tree::Check;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The exit status of `status` after a stop. After a crash it is 1 or 2, because a pid file or a lock is left.
@@ -21,6 +23,12 @@ pub(crate) struct Script {
     /// Whether `status` said "running" even after a stop before the start. Then it proves nothing after the next stop.
     #[serde(default)]
     always_runs: bool,
+}
+
+/// The scripts whose `status` has said "stopped" on this host. Their "running" means that a program runs.
+fn truthful() -> MutexGuard<'static, BTreeSet<String>> {
+    static FILES: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    FILES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The name that systemd would give the unit of a script in `/etc/init.d`.
@@ -45,7 +53,19 @@ impl Script {
     }
 
     fn status(&self, runner: &Runner) -> Option<i32> {
-        self.run("status", Role::Brief, runner).ok()?.code
+        let code = self.run("status", Role::Brief, runner).ok()?.code;
+        if matches!(code, Some(1..=NOT_RUNNING)) {
+            truthful().insert(self.file.clone());
+        }
+        code
+    }
+
+    /// Fails if no check would notice the end of its program.
+    pub(crate) fn can_be_checked(&self) -> Outcome {
+        if !self.always_runs {
+            return Ok(());
+        }
+        Err(format!("{} status ends with 0 after a stop, so Belay cannot check it; make it end with 3", self.file))
     }
 
     /// A program that runs already began before the resources that it needs.
@@ -53,13 +73,20 @@ impl Script {
         if self.status(&runner.renewed(check_limit)) != Some(0) {
             return Ok(());
         }
-        // Such a script often fails to remove what is not there.
-        self.run("stop", Role::Stop, runner)?;
-        let patience = runner.renewed(ENDS_WITHIN);
+        // A script whose status is always 0 often fails to remove what is not there.
+        let has_stopped = self.run("stop", Role::Stop, runner)?.code == Some(0);
+        let is_truthful = truthful().contains(&self.file);
+        let patience = runner.renewed(if is_truthful && has_stopped { runner.left() } else { ENDS_WITHIN });
         while self.status(&runner.renewed(check_limit)) == Some(0) {
             if !patience.pause(ASK_EVERY) {
-                log::warn(format_args!("{} status ends with 0 after a stop, so Belay cannot check it", self.file));
+                if is_truthful {
+                    return Err(format!(
+                        "{} runs without its service, and its stop does not end it; end it by hand",
+                        self.file
+                    ));
+                }
                 self.always_runs = true;
+                self.can_be_checked().unwrap_or_else(log::warn);
                 break;
             }
         }

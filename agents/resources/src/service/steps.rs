@@ -109,6 +109,11 @@ impl Service {
     pub(super) fn check_all(&self) -> Outcome {
         for resource in &self.record.tree.resources {
             for Held { part, .. } in self.record.held.get(&resource.id).into_iter().flatten() {
+                if let Part::Script(script) = part
+                    && !resource.checks.is_empty()
+                {
+                    script.can_be_checked()?;
+                }
                 for check in &resource.checks {
                     let runner = Runner::new(&self.agent.folder, &part.identity(), limit(check.timeout));
                     part.check(&runner, *check)

@@ -15,6 +15,7 @@ fn a_status_that_is_always_0_is_found_before_the_start_and_fails_no_stop() {
     let checked = client.call(Order::Check { tree: tree.clone() });
     assert!(matches!(&checked, Answer::Checked(found) if found[0].text.contains("make it end with 3")), "{checked:?}");
     assert_eq!((client.start("web", &tree), client.stop("web")), (Answer::Done, Answer::Done));
+    assert_fails(client.call(Order::Test { name: "web".into(), tree: tree.clone() }), "cannot check it");
     host.must("echo exit 1 >/run/t/a.stop");
     assert_eq!(client.start("web", &tree), Answer::Done);
     assert_fails(client.stop("web"), "only a stop that succeeds");
@@ -32,6 +33,22 @@ fn a_program_that_runs_without_its_service_is_reported_and_restarted_with_it() {
     // Its status has told the truth, so it still counts.
     host.must("echo exit 0 >/run/t/a.stop");
     assert_fails(client.stop("web"), "still runs");
+}
+
+#[test]
+fn no_second_copy_starts_beside_a_program_that_is_slow_to_end_or_does_not_end() {
+    let host = Host::new();
+    let tree = tree([script(&host, "a")]);
+    let mut client = host.started(&tree);
+    assert_eq!(client.stop("web"), Answer::Done);
+    host.must("cd /run/t; touch a; echo exit 1 >a.stop; echo '[ ! -e a ] || touch twice' >a.start");
+    assert_fails(client.start("web", &tree), "its stop does not end it");
+    // It ends after more questions than a script gets whose status may be always 0.
+    host.must(
+        "cd /run/t; echo exit 0 >a.stop
+        echo 'echo >>asked; [ $(wc -l <asked) -lt 13 ] || rm -f a a.status' >a.status",
+    );
+    assert_eq!((client.start("web", &tree), host.is("test -e /run/t/twice")), (Answer::Done, false));
 }
 
 #[test]

@@ -43,7 +43,8 @@ fence devices and resources. What has no equivalent goes to standard error, with
 reason. Run this on a host of the cluster, where corosync.conf and the definitions of
 the VMs are.
 
-A VM or service that has lost something mandatory does not start by itself.
+A VM or service that has lost something mandatory does not start by itself, and
+those that depend on it wait.
 
 Groups and other resources become services. Belay adopts running VMs, but no running
 services: after the import, stop those in Pacemaker.

@@ -20,13 +20,14 @@ const PROBLEMS: u8 = 3;
 #[command(after_help = "\
 The service really runs on each host for some seconds, with its addresses and
 data. One that runs is disabled first, and returns to its host at the end.
+A stop passes if nothing is left. The journal says if Belay had to help it.
 
 Examples:
   belay service test web
   belay service test web node2 --yes
 
 Exit status: 0 it has passed on each host; 3 it has failed on one, or could not
-be tested there; 1 the test did not begin.")]
+be tested there; any other: it did not begin, or was interrupted.")]
 pub(in crate::belay) struct Test {
     /// The service
     name: String,
@@ -98,6 +99,8 @@ fn hosts<'a>(
         "some hosts have an older version of Belay; upgrade them first".to_owned()
     } else if status.locked {
         "the services are locked; first run: belay unlock".to_owned()
+    } else if names::service(status, name).is_some_and(|it| it.frozen) {
+        format!("it is frozen; first run: belay unfreeze {}", word(name.as_str()))
     } else if !matches!(shown, Some(ServiceState::Started | ServiceState::Disabled)) {
         format!("it is neither started nor disabled; first run: belay disable {}", word(name.as_str()))
     } else if shown == Some(ServiceState::Started) && !dependants.is_empty() {
