@@ -81,13 +81,17 @@ distributions: ## the packages on Debian 13, with virtqemud, and with rpm (CI do
 	tests/fresh/host trixie
 	tests/fresh/modular
 	$(LAB) --ignored distributions/
-machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused apparmor gfs2 reservations storage:lvm storage:drbd
+machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused apparmor reservations storage:lvm storage:drbd
+machines: MACHINES_13 ?= storage:lvm gfs2
 machines: ## emulated machines with watchdogs, AppArmor, GFS2, SCSI reservations, NFS, LVM and DRBD (slow; CI does not run it)
+## MACHINES: the tests on the Debian of this machine. MACHINES_13: those on Debian 13
 # The namespaces keep all packets inside, and end everything with the test.
 	@packaging/install-prerequisites test
 	@$(if $(filter debug,$(PROFILE)),$(CARGO) build --locked --workspace --bins,$(MAKE) --no-print-directory build)
-	@tests/machines/disk $(BUILT)/machines
-	@for test in $(MACHINES); do unshare --net --pid --fork --kill-child --mount-proc tests/machines/$${test/:/ } || exit; done
+	@$(if $(MACHINES),$(call emulate,$(MACHINES),machines))
+	@$(if $(MACHINES_13),$(call emulate,$(MACHINES_13),machines-trixie,trixie))
+emulate = tests/machines/disk $(BUILT)/$2 $3 && for test in $1; do \
+    MACHINES_FOLDER=$(BUILT)/$2 unshare --net --pid --fork --kill-child --mount-proc tests/machines/$${test/:/ } || exit; done
 slow-tests: ## the scenes of the lab that mostly wait (CI does not run it)
 	@packaging/install-prerequisites test
 	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
