@@ -6,6 +6,8 @@ mod alarms;
 #[cfg(test)]
 mod events;
 #[cfg(test)]
+mod exit_statuses;
+#[cfg(test)]
 mod overview;
 
 use crate::belay;

@@ -34,6 +34,8 @@ pub struct Diagnostic {
     pub message: String,
     /// Whether it is a warning only because a file in force must stay readable. A new file is refused for it.
     pub mistake: bool,
+    /// The element and the name in it, if the finding is that this name is unknown.
+    pub unknown: Option<(String, String)>,
     /// The advice.
     pub help: Option<String>,
     /// The file, as the caller named it.
@@ -63,6 +65,7 @@ mod tests {
             severity: Severity::Warning,
             message: "unknown attribute 'nme'".to_owned(),
             mistake: false,
+            unknown: None,
             help: Some("did you mean 'name'?".to_owned()),
             file: "cluster.conf".into(),
             span: 3..6,

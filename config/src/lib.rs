@@ -10,6 +10,7 @@ mod diagnostic;
 pub mod edit;
 mod encoding;
 mod limits;
+mod meaning;
 pub mod model;
 mod pasted;
 mod reader;
@@ -18,11 +19,13 @@ mod scan;
 mod secret;
 mod source;
 mod suggest;
+pub mod template;
 mod without_secrets;
 
 pub use diagnostic::{Diagnostic, Severity};
 pub use encoding::{NoPassword, NotText, decode, password};
 pub use limits::{LEVELS_MAX, XmlError, parse_xml, with_levels};
+pub use meaning::means_the_same;
 pub use model::{Cluster, Validated};
 pub use pasted::Pasted;
 pub use reader::{

@@ -17,7 +17,7 @@ pub use detection::{PROFILES, Survivor, Totem, shortest_safe_token};
 pub use fence_agents::ReservationKey;
 pub use fence_flaws::{FenceFlaw, FlawKind};
 pub use known_agents::{FenceEffect, KnownAgent, OffStatus};
-pub use notifications::Notifications;
+pub use notifications::{Notifications, WebhookFormat};
 pub use placement::{Affinity, Balance, OnBadHealth, Placement};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -527,7 +527,9 @@ impl Cluster {
         let uses = methods.chain(self.nodes.values().flat_map(|node| &node.unfence));
         let arguments = uses.flat_map(|device| &device.arguments);
         let all = arguments.chain(self.fence_devices.values().flat_map(|device| &device.arguments));
-        self.resources_have_passwords || all.into_iter().any(|(key, value)| is_secret(key) && !value.is_empty())
+        self.resources_have_passwords
+            || self.notifications.webhook.is_some()
+            || all.into_iter().any(|(key, value)| is_secret(key) && !value.is_empty())
     }
 
     /// The sum of all votes, or `expected_votes` if that is more.

@@ -31,6 +31,20 @@ impl Reading {
         self.diagnostics.iter().filter(move |finding| finding.severity == severity)
     }
 
+    /// Makes errors of the warnings about unknown names, unless the findings `before` a change have them as often. A script
+    /// reads no warning.
+    pub fn refuse_new_unknown_names(&mut self, before: &[Diagnostic]) {
+        let mut known: Vec<_> = before.iter().filter_map(|finding| finding.unknown.as_ref()).collect();
+        for finding in &mut self.diagnostics {
+            let Some(name) = &finding.unknown else { continue };
+            if let Some(at) = known.iter().position(|known| *known == name) {
+                known.swap_remove(at);
+            } else {
+                (finding.severity, self.cluster) = (Severity::Error, None);
+            }
+        }
+    }
+
     /// The first error, in one line.
     #[must_use]
     pub fn refusal(&self) -> Option<String> {

@@ -27,7 +27,9 @@ pub use files::{
     FileParameters, FileReply, HostFile, KeptVersion, ReloadParameters, ReloadReply, TextParameters, TextReply,
     VersionsParameters, VersionsReply,
 };
-pub use methods::{ChecksParameters, Method, REPLY_TIMEOUT, RenewalParameters, SnapshotParameters, StatusParameters};
+pub use methods::{
+    BackupParameters, ChecksParameters, Method, REPLY_TIMEOUT, RenewalParameters, SnapshotParameters, StatusParameters,
+};
 use serde::{Deserialize, Serialize};
 
 /// The interface's name.

@@ -6,6 +6,7 @@
 
 pub mod agent;
 pub mod alarm;
+pub mod backup;
 pub mod check;
 pub mod code;
 pub mod control;

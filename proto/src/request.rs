@@ -1,5 +1,6 @@
 //! The requests of administrators.
 
+use crate::backup::SavedServices;
 use crate::definition::DefinitionText;
 use crate::ids::NodeId;
 use crate::name::ServiceName;
@@ -190,6 +191,24 @@ pub enum ClusterRequest {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         format: Option<String>,
     },
+    /// Hold a part of a backup for [`ClusterRequest::Restore`]. A whole one can be too large for one request.
+    PrepareRestore {
+        /// What tells the backup from others. The cluster drops the parts of another one.
+        backup: String,
+        /// Some of its services.
+        services: SavedServices,
+    },
+    /// Put a `cluster.conf` into force in a cluster without services, together with the prepared backup.
+    Restore {
+        /// As in [`ClusterRequest::PrepareRestore`].
+        backup: String,
+        /// As in [`ClusterRequest::Configure`].
+        text: String,
+        /// As in [`ClusterRequest::Configure`].
+        replaces: u64,
+        /// Whether to lock the services.
+        locked: bool,
+    },
     /// Replace each `corosync.conf` that was written by hand, and keep it up to date from now on.
     WriteCorosync {},
     /// Stop all services, and then switch all hosts off (`belay shutdown`). The answer comes in between.
@@ -366,6 +385,7 @@ impl ClusterRequest {
             Self::Patch(_) | Self::SteerPatch { .. } => "patch",
             Self::ReportPatch { .. } => "report on the patch run",
             Self::WriteCorosync {} => "write corosync.conf",
+            Self::PrepareRestore { .. } | Self::Restore { .. } => "restore a backup",
             Self::Define { .. } => "define",
             Self::RevertDefinition { .. } => "revert the definition of",
             Self::UseDisk { .. } => "choose a disk of",
@@ -425,7 +445,8 @@ crate::since! {
         POWER: ShutDown {}, CancelShutdown {};
         TRUST: Renew {}, ReportRenewal { round, progress };
         V0_3: Trust { node }, SwitchOn { node, method }, CancelMigration { vm }, Patch(options),
-            SteerPatch { choice, node }, ReportPatch { order, failure };
+            SteerPatch { choice, node }, ReportPatch { order, failure }, PrepareRestore { backup, services },
+            Restore { backup, text, replaces, locked };
     }
     enum NodeMode { FIRST: Active, Maintenance, Standby; }
 }

@@ -212,6 +212,8 @@ rules! {
         EnableFencesNoHost,
         /// No host reported a program that ran without its service, or the return of a link.
         IdleHostsWatchServices,
+        /// Two events about modes and migrations had other words, and the end of maintenance counted VMs that had not left.
+        ReturningVmsAreCounted,
     }
 }
 

@@ -8,7 +8,7 @@ use belay_proto::entry::{ClusterRequest, Request};
 use clap::Args;
 use std::path::Path;
 
-/// Confirm that a lost member is off, if fencing cannot
+/// Confirm that a lost host is off, if fencing cannot
 #[derive(Debug, Args)]
 #[command(after_help = "\
 First make sure that the host is off or has no access to its disks. The cluster
@@ -18,7 +18,8 @@ disks.
 Example:
   belay ack-fence node3")]
 pub(super) struct AckFence {
-    /// The lost member
+    /// The lost host
+    #[arg(value_name = "HOST")]
     node: String,
     /// Do not ask for confirmation
     #[arg(long)]

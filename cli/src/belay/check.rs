@@ -116,9 +116,13 @@ fn report_survival(rehearsal: &Rehearsal, hosts: usize, console: &mut Console) -
     for (name, reason) in &survival.already {
         let _ = writeln!(out, "{name} has no place already: {reason}");
     }
+    let mut harmful = Vec::new();
     for loss in &survival.losses {
         let names: Vec<String> = loss.hosts.iter().map(|node| state.node_name(*node)).collect();
         let names = names.join(" and ");
+        if !loss.quorate || !loss.without_a_place.is_empty() {
+            harmful.push(names.clone());
+        }
         if !loss.quorate {
             let _ = writeln!(out, "without {names}: the others make no quorum, and nothing is recovered");
         } else if loss.without_a_place.is_empty() {
@@ -139,17 +143,21 @@ fn report_survival(rehearsal: &Rehearsal, hosts: usize, console: &mut Console) -
         );
     }
     let given = survival.is_given() && !survival.losses.is_empty();
-    let _ = writeln!(out, "{}", verdict(given, hosts));
+    let _ = writeln!(out, "{}", verdict(given, hosts, &harmful));
     console.print_result(&survival, |_, _| plain(&out))?;
     Ok(if given { 0 } else { simulation::NO_PLACE_STATUS })
 }
 
-fn verdict(given: bool, hosts: usize) -> String {
+fn verdict(given: bool, hosts: usize, harmful: &[String]) -> String {
     let hosts = if hosts == 1 { "any one host".to_owned() } else { format!("any {hosts} hosts") };
     if given {
         format!("The cluster survives the loss of {hosts}.")
+    } else if harmful.is_empty() {
+        format!("The cluster has too few hosts to survive the loss of {hosts}.")
+    } else if harmful.len() > 3 {
+        format!("The cluster does NOT survive {} of these losses.", harmful.len())
     } else {
-        format!("The cluster does NOT survive the loss of {hosts}.")
+        format!("The cluster does NOT survive the loss of {}.", harmful.join(", or of "))
     }
 }
 

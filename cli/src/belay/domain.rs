@@ -1,7 +1,8 @@
 //! `belay domain`: the failover domains. The comments are also the `--help` texts.
 
 use crate::shared::config::change::{self, Approval, InForce, Outcome};
-use crate::shared::config::edits::{Setting, make, set, setting};
+use crate::shared::config::edits::{Setting, make, names_and_settings, set, setting};
+use crate::shared::config::if_needed::Repeatable;
 use crate::shared::config::lists::{in_force, print};
 use crate::shared::console::{Console, Failure};
 use belay_config::Cluster;
@@ -26,10 +27,10 @@ Examples:
         /// The domain's name
         name: String,
         /// Its hosts, with a priority if it is ordered, and its settings
-        #[arg(value_name = "NODE[:PRIORITY] | SETTING=VALUE")]
+        #[arg(value_name = "HOST[:PRIORITY] | SETTING=VALUE")]
         items: Vec<String>,
         #[command(flatten)]
-        approval: Approval,
+        how: Repeatable,
     },
     /// Change settings of a failover domain
     #[command(after_help = "Example:\n  belay domain set west restricted=1 nofailback=1")]
@@ -48,7 +49,7 @@ Examples:
         /// The domain
         name: String,
         #[command(flatten)]
-        approval: Approval,
+        how: Repeatable,
     },
     /// Order the hosts of a failover domain, the best one first
     #[command(after_help = "\
@@ -60,7 +61,7 @@ Example:
         /// The domain
         name: String,
         /// Its hosts
-        #[arg(required = true)]
+        #[arg(required = true, value_name = "HOST")]
         nodes: Vec<String>,
         #[command(flatten)]
         approval: Approval,
@@ -73,10 +74,10 @@ Example:
         /// The domain
         name: String,
         /// The host, with a priority if the domain is ordered
-        #[arg(value_name = "NODE[:PRIORITY]")]
+        #[arg(value_name = "HOST[:PRIORITY]")]
         node: String,
         #[command(flatten)]
-        approval: Approval,
+        how: Repeatable,
     },
     /// Remove a host from a failover domain
     #[command(after_help = "Example:\n  belay domain remove-node west node3")]
@@ -84,35 +85,41 @@ Example:
         /// The domain
         name: String,
         /// The host
+        #[arg(value_name = "HOST")]
         node: String,
         #[command(flatten)]
-        approval: Approval,
+        how: Repeatable,
     },
 }
 
 pub(super) fn run(socket: &Path, command: DomainCommand, console: &mut Console) -> Result<u8, Failure> {
-    let (edits, approval) = match command {
+    let (what, edits, how) = match command {
         DomainCommand::List => return list(socket, console),
-        DomainCommand::Set { name, settings, approval } => (set(&Subject::Domain(name), settings), approval),
-        DomainCommand::Add { name, items, approval } => {
-            let (settings, nodes): (Vec<_>, Vec<_>) = items.iter().partition(|item| item.contains('='));
-            let settings = settings.into_iter().filter_map(|text| setting(text).ok()).collect();
+        DomainCommand::Set { name, settings, approval } => {
+            return make(socket, &set(&Subject::Domain(name), settings), approval, console);
+        }
+        DomainCommand::Add { name, items, how } => {
+            let (nodes, settings) = names_and_settings(&items)?;
             let mut edits = vec![Edit::AddDomain(name.clone(), settings)];
             for node in nodes {
                 edits.push(add_domain_node(&name, node)?);
             }
-            (edits, approval)
+            (format!("domain {name}"), edits, how)
         }
         DomainCommand::Order { name, nodes, approval } => {
             let old = InForce::ask(socket)?;
             let change = old.edited(&order(&old.cluster, &name, nodes))?;
             return change::make(socket, change, approval, console).map(Outcome::status);
         }
-        DomainCommand::Remove { name, approval } => (vec![Edit::RemoveDomain(name)], approval),
-        DomainCommand::AddNode { name, node, approval } => (vec![add_domain_node(&name, &node)?], approval),
-        DomainCommand::RemoveNode { name, node, approval } => (vec![Edit::RemoveDomainNode(name, node)], approval),
+        DomainCommand::Remove { name, how } => (format!("domain {name}"), vec![Edit::RemoveDomain(name)], how),
+        DomainCommand::AddNode { name, node, how } => {
+            (format!("{node} in domain {name}"), vec![add_domain_node(&name, &node)?], how)
+        }
+        DomainCommand::RemoveNode { name, node, how } => {
+            (format!("{node} in domain {name}"), vec![Edit::RemoveDomainNode(name, node)], how)
+        }
     };
-    make(socket, &edits, approval, console)
+    how.make(socket, &what, &edits, console)
 }
 
 /// Gives a domain these hosts, with priorities from 1.

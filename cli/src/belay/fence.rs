@@ -1,7 +1,7 @@
 //! `belay fence` and `belay fence test`: fence a host on purpose, and show that its fence devices work.
 
 use crate::shared::config::versions::text_in_force;
-use crate::shared::console::{Console, Failure};
+use crate::shared::console::{Console, Failure, confirmed};
 use crate::shared::daemon::{ask, named_member};
 use crate::shared::fence::{self, Awaits, fence_now, running_on, wait_until_back};
 use crate::shared::request::TIMEOUT_STATUS;
@@ -33,7 +33,7 @@ pub(super) struct Fence {
     #[command(subcommand)]
     command: Option<FenceCommand>,
     /// The host (its name, short name or number)
-    #[arg(required = true)]
+    #[arg(required = true, value_name = "HOST")]
     node: Option<String>,
     /// Do not ask for confirmation
     #[arg(long)]
@@ -54,13 +54,16 @@ Each step prints its time. belay events and belay status --json keep the date as
 a record.
 
 Example:
-  belay fence test node2")]
+  belay fence test node2
+
+Exit status: 0 tested, 1 no host was tested, 124 a host is not back.")]
     Test(FenceTest),
 }
 
 #[derive(Debug, Args)]
 struct FenceTest {
     /// The hosts [default: all, one after the other]
+    #[arg(value_name = "HOST")]
     nodes: Vec<String>,
     /// Do not ask for confirmation
     #[arg(long)]
@@ -91,6 +94,10 @@ fn test(socket: &Path, test: &FenceTest, console: &mut Console) -> Result<u8, Fa
         members = status.members.iter().filter(|member| member.online && member.configured && !member.local).collect();
         console.print("This host is left out. Test it from another one.\n")?;
     }
+    if members.is_empty() {
+        return Err(Failure::of("no host was tested, because no other one is online; see: belay status"));
+    }
+    let mut has_tested = false;
     for member in members {
         let (_, status) = ask(socket, console)?;
         keeps_quorum(&simulation::copy(socket)?, &status, member)?;
@@ -100,8 +107,9 @@ fn test(socket: &Path, test: &FenceTest, console: &mut Console) -> Result<u8, Fa
             continue;
         }
         test_one(socket, member, &status, test.wait, console)?;
+        has_tested = true;
     }
-    Ok(0)
+    if has_tested { Ok(0) } else { Err(Failure::of("no host was tested. Answer with y, or add --yes in a script")) }
 }
 
 /// Without quorum, the others could neither confirm that the host is off nor switch it on again.
@@ -134,9 +142,7 @@ fn has_sound_method(text: &str, host: NodeId) -> Result<(), Failure> {
 
 fn agrees_to_test(member: &MemberStatus, console: &mut Console) -> Result<bool, Failure> {
     let name = &member.name;
-    let answer = console
-        .typed(&format!("Migrate all VMs away from {name}, cut its power, and wait until it is back [y/N]? "))?;
-    Ok(matches!(answer.as_str(), "y" | "yes"))
+    confirmed(&format!("Migrate all VMs away from {name}, cut its power, and wait until it is back?"), console)
 }
 
 fn test_one(

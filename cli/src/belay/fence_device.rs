@@ -2,6 +2,7 @@
 
 use crate::shared::config::change::Approval;
 use crate::shared::config::edits::{make, set, with_settings};
+use crate::shared::config::if_needed::Repeatable;
 use crate::shared::config::lists::{in_force, print};
 use crate::shared::console::{Console, Failure};
 use belay_config::edit::{Attributes, Edit, Subject};
@@ -37,7 +38,7 @@ Examples:
         #[arg(long = "host", value_name = "HOST[,SETTING=VALUE]")]
         hosts: Vec<String>,
         #[command(flatten)]
-        approval: Approval,
+        how: Repeatable,
     },
     /// Change settings of a fence device, such as its password
     #[command(after_help = "\
@@ -61,7 +62,7 @@ Examples:
         /// The device
         name: String,
         #[command(flatten)]
-        approval: Approval,
+        how: Repeatable,
     },
 }
 
@@ -73,9 +74,9 @@ pub(super) fn run(socket: &Path, command: FenceDeviceCommand, console: &mut Cons
         };
         settings.into_iter().map(asked).collect()
     };
-    let (edits, approval) = match command {
+    let (name, edits, how) = match command {
         FenceDeviceCommand::List => return list(socket, console),
-        FenceDeviceCommand::Add { name, agent, settings, hosts, approval } => {
+        FenceDeviceCommand::Add { name, agent, settings, hosts, how } => {
             let arguments = ask_for_missing(settings)?;
             let add_to = |host: &String| -> Result<Edit, Failure> {
                 let (host, arguments) = with_settings("--host", host)?;
@@ -83,15 +84,15 @@ pub(super) fn run(socket: &Path, command: FenceDeviceCommand, console: &mut Cons
                 Ok(Edit::AddMethod(host, Method { name: name.clone(), devices: vec![device] }))
             };
             let methods = hosts.iter().map(add_to).collect::<Result<Vec<_>, _>>()?;
-            let device = Edit::AddFenceDevice(FenceDevice { name, agent, arguments });
-            ([vec![device], methods].concat(), approval)
+            let device = Edit::AddFenceDevice(FenceDevice { name: name.clone(), agent, arguments });
+            (name, [vec![device], methods].concat(), how)
         }
         FenceDeviceCommand::Set { name, settings, approval } => {
-            (set(&Subject::FenceDevice(name), ask_for_missing(settings)?), approval)
+            return make(socket, &set(&Subject::FenceDevice(name), ask_for_missing(settings)?), approval, console);
         }
-        FenceDeviceCommand::Remove { name, approval } => (vec![Edit::RemoveFenceDevice(name)], approval),
+        FenceDeviceCommand::Remove { name, how } => (name.clone(), vec![Edit::RemoveFenceDevice(name)], how),
     };
-    make(socket, &edits, approval, console)
+    how.make(socket, &format!("fence device {name}"), &edits, console)
 }
 
 /// A fence device. Its settings may contain passwords, so they are left out.

@@ -23,6 +23,16 @@ pub(super) fn with_topics(mut belay: Command) -> Command {
     belay.mut_subcommand("help", |help| help.subcommands(topics().map(Command::new)))
 }
 
+/// Joins the lines of each paragraph after the options. clap wraps line by line, which would leave single words.
+pub(super) fn with_whole_paragraphs(command: Command) -> Command {
+    let command = command.mut_subcommands(with_whole_paragraphs);
+    let Some(text) = command.get_after_help().map(ToString::to_string) else { return command };
+    let is_prose = |line: &str| !line.is_empty() && !line.starts_with(' ');
+    let lines: Vec<&str> = text.lines().collect();
+    let paragraphs = lines.chunk_by(|one, next| is_prose(one) && is_prose(next)).map(|lines| lines.join(" "));
+    command.after_help(paragraphs.collect::<Vec<_>>().join("\n"))
+}
+
 /// The word after `belay help`, if the command line is just that.
 pub(super) fn topic(belay: Command, arguments: &[OsString]) -> Option<String> {
     let open = belay.disable_help_subcommand(true).allow_external_subcommands(true);

@@ -5,7 +5,7 @@ use crate::setup::certificates::given::Given;
 use crate::setup::certificates::libvirt::Certificates;
 use crate::setup::host::{self, HostArgs, HostFacts, ask, edits};
 use crate::setup::services::{Membership, prepare};
-use crate::setup::{begin, unfinished};
+use crate::setup::{begin, resume};
 use crate::shared::config::corosync::new_key;
 use crate::shared::config::findings::valid;
 use crate::shared::console::{Console, Failure};
@@ -28,20 +28,27 @@ complete: Belay restarts its VMs.
 
 Examples:
   belay init
+  belay init --if-needed --yes --cluster alpha --no-bmc
   belay init --yes --cluster alpha --bmc 192.0.2.111 --bmc-user fence \\
              --bmc-password-file /root/bmc")]
 pub(super) struct Init {
     /// The cluster's name [default: the host's domain, or cluster]
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
+    /// Succeed if this host is in that cluster already; without --cluster, in any
+    #[arg(long)]
+    if_needed: bool,
     #[command(flatten)]
     host: HostArgs,
 }
 
 /// Returns whether the administrator waits for the next host now.
 pub(super) fn run(socket: &Path, options: &Init, console: &mut Console) -> Result<bool, Failure> {
-    if let Some(cluster) = unfinished(socket)? {
-        return begin(&cluster, socket, console).map(|_| false);
+    let other_name = |cluster: &Cluster| {
+        options.cluster.as_ref().filter(|name| **name != cluster.name).map(|name| format!("not in {name}"))
+    };
+    if resume(socket, options.if_needed, other_name, console)? {
+        return Ok(false);
     }
     let silent = options.host.yes;
     if !silent {

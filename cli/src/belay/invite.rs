@@ -27,6 +27,7 @@ use belay_config::{Cluster, corosync};
 use belay_proto::control::{MemberState, MemberStatus, Status};
 use belay_proto::{RequestId, Span, Timestamp};
 use clap::Args;
+use serde_json::json;
 use std::net::{IpAddr, TcpListener};
 use std::path::Path;
 use std::thread::sleep;
@@ -50,9 +51,13 @@ const CLOCKS_DIFFER: Span = Span::seconds(5);
 The command waits until the host has joined, and shows a new code for the next one.
 Its port (TCP 5409) is open only while it runs.
 
+With --json, it prints one line at once, with the first code. All else goes to
+standard error. So a script runs it with --hosts 1 for each host.
+
 Examples:
   belay invite
-  belay invite --hosts 1 --for 1h")]
+  belay invite --hosts 1 --for 1h
+  belay invite --hosts 1 --json")]
 pub(super) struct Invite {
     /// How long each code is valid, at most 1h
     #[arg(long = "for", value_name = "SPAN", default_value = "10m")]
@@ -91,19 +96,28 @@ pub(super) fn run(socket: &Path, options: &Invite, console: &mut Console) -> Res
     if span < options.span {
         console.print_error(&format!("warning: a code is valid for {VALID_MAX} at most, not for {}", options.span));
     }
-    for _ in 0..options.hosts.unwrap_or(usize::MAX) {
+    for number in 0..options.hosts.unwrap_or(usize::MAX) {
         let code = Code::new().map_err(|error| Failure::cannot("make a code", &error))?;
         let port = if options.port == PORT { String::new() } else { format!(" --port {}", options.port) };
-        console.print_now(&format!(
+        let text = format!(
             "\nTo add a host, run there:  belay join {address}{port}\nIts code, for one host and {span}:  {code}\n"
-        ))?;
+        );
+        console.print_now(&text)?;
+        // Scripts read the whole output as one value, so a second line would break them.
+        if number == 0 {
+            let value = json!({
+                "code": code.to_string(), "address": address, "port": options.port, "valid_ms": span, "text": text
+            });
+            console.print_result(&value, |_, _| String::new())?;
+            console.out.flush()?;
+        }
         if console.hints {
             console.print_error("Waiting for the host. Ctrl-C ends this; belay invite shows a new code.");
         }
         let until = Instant::now() + Duration::from(span);
         let mut invitation = Invitation { socket, code, until, added: None, started: false, stand_in: new_id()? };
         if !invitation.wait(&mut listener, console)? {
-            console.print("The code is no longer valid. belay invite shows a new one.\n")?;
+            console.print_now("The code is no longer valid. belay invite shows a new one.\n")?;
             return Ok(u8::from(options.hosts.is_some()));
         }
     }
@@ -174,7 +188,7 @@ impl Invitation<'_> {
         }
         pending_hosts::set(name, None)?;
         let text = text_in_force(self.socket)?;
-        console.print(&format!("{name} is a member. {}\n", sentences(&*valid("cluster.conf", &text)?)))?;
+        console.print_now(&format!("{name} is a member. {}\n", sentences(&*valid("cluster.conf", &text)?)))?;
         Ok(true)
     }
 

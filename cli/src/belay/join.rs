@@ -4,13 +4,15 @@ use crate::setup::certificates::given::{Given, needed};
 use crate::setup::certificates::libvirt::Certificates;
 use crate::setup::channel::{Channel, ChannelError};
 use crate::setup::code::Code;
-use crate::setup::host::{HostArgs, HostFacts};
+use crate::setup::host::{HostArgs, HostFacts, ask};
 use crate::setup::join_request::{JoinRequest, PORT, Reply};
 use crate::setup::services::{Membership, prepare};
-use crate::setup::{begin, unfinished};
+use crate::setup::{begin, resume};
 use crate::shared::client::describe;
 use crate::shared::config::findings::valid;
 use crate::shared::console::{Console, Failure};
+use belay_config::model::Node;
+use belay_config::{Cluster, corosync};
 use clap::Args;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
@@ -20,18 +22,19 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the administrator can type the code.
 const TRIES: usize = 3;
 
-/// Make this host a member of a cluster
+/// Add this host to a cluster
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Run belay invite on a member first: it shows the code. This host then gets the
-configuration, corosync's key, and certificates for live migration, and starts.
-New hardware with the name of a lost member takes its place.
+First run belay invite on a host of the cluster: it shows the code. This host then
+gets the configuration, corosync's key, and certificates for live migration, and
+starts. New hardware with the name of a lost host takes its place.
 
 Examples:
   belay join node1
-  belay join 192.0.2.11 --no-bmc --yes")]
+  belay join 192.0.2.11 --if-needed --no-bmc --yes")]
 pub(super) struct Join {
-    /// A member of the cluster, on which belay init or belay invite shows a code
+    /// A host of the cluster, on which belay init or belay invite shows a code
+    #[arg(value_name = "HOST")]
     member: String,
     /// The code. All users of this host can see it here, so leave this out: the command reads it from $BELAY_CODE, the
     /// terminal or standard input
@@ -40,6 +43,9 @@ pub(super) struct Join {
     /// The port of belay invite
     #[arg(long, value_name = "PORT", default_value_t = PORT)]
     port: u16,
+    /// Succeed if this host is in one cluster with that host already
+    #[arg(long)]
+    if_needed: bool,
     #[command(flatten)]
     host: HostArgs,
 }
@@ -51,14 +57,18 @@ pub(super) fn run(socket: &Path, options: &Join, console: &mut Console) -> Resul
              the code from $BELAY_CODE, the terminal or standard input",
         );
     }
-    if let Some(cluster) = unfinished(socket)? {
-        return begin(&cluster, socket, console);
+    let mut member = options.member.clone();
+    let stranger = |cluster: &Cluster| {
+        (!has_host(cluster, &member)).then(|| format!("which has no host {member}: belay node list shows its hosts"))
+    };
+    if resume(socket, options.if_needed, stranger, console)? {
+        return Ok(0);
     }
     let host = HostFacts::ask(&options.host, &options.member, console)?;
     let given = Certificates::of_this_host().given(&host.address);
-    let reply = apply(options, &host, given.as_ref(), console)?;
+    let reply = apply(options, &mut member, &host, given.as_ref(), console)?;
     let (configuration, corosync_key, authority, qemu_authority, warnings) = match reply {
-        Reply::Refused(reason) => return Err(Failure::of(format!("{} says: {reason}", options.member))),
+        Reply::Refused(reason) => return Err(Failure::of(format!("{member} says: {reason}"))),
         Reply::Welcome { configuration, corosync_key, authority, qemu_authority, warnings } => {
             (configuration, corosync_key, authority, qemu_authority, warnings)
         }
@@ -85,9 +95,24 @@ pub(super) fn run(socket: &Path, options: &Join, console: &mut Console) -> Resul
     begin(&cluster, socket, console)
 }
 
-/// Asks for the code, and sends it what the cluster must know of this host.
+/// Whether this name or address is that of a host of the cluster.
+fn has_host(cluster: &Cluster, host: &str) -> bool {
+    if cluster.node_named(host).is_some() {
+        return true;
+    }
+    let resolve = |name: &str| (name, PORT).to_socket_addrs().into_iter().flatten();
+    let wanted = Vec::from_iter(resolve(host));
+    let has = |node: &Node| {
+        let names = [Some(corosync::address(node)), node.altname.as_deref(), node.migration_address.as_deref()];
+        names.into_iter().flatten().flat_map(resolve).any(|address| wanted.contains(&address))
+    };
+    cluster.nodes.values().any(has)
+}
+
+/// Asks for the code, and sends `member` what the cluster must know of this host. The administrator can correct `member`.
 fn apply(
     options: &Join,
+    member: &mut String,
     host: &HostFacts,
     certificates: Option<&Given>,
     console: &mut Console,
@@ -98,9 +123,19 @@ fn apply(
         tried += 1;
         let code: Code = match &given {
             Some(code) => code.parse()?,
-            None => console.ask_for(&format!("The code that {} shows: ", options.member), false)?.parse()?,
+            None => console.ask_for(&format!("The code that {member} shows: "), false)?.parse()?,
         };
-        let stream = connect(&options.member, options.port)?;
+        let stream = loop {
+            match connect(member, options.port) {
+                Err(failure) if given.is_none() && !options.host.yes => {
+                    console.print_error(&failure.to_string());
+                    let answer = ask("The host that shows the code", Some(member.clone()), false, console);
+                    // A script has no further answer, and gets the status of the failure above.
+                    *member = answer.map_err(|_| Failure::new(1, ""))?;
+                }
+                connected => break connected?,
+            }
+        };
         let request = JoinRequest {
             host: host.clone(),
             time: (console.now)(),
@@ -116,9 +151,9 @@ fn apply(
                 console.print_error(&format!("{error}. Try again."));
             }
             Err(error @ ChannelError::Broken(_)) => {
-                return Err(Failure::of(format!("{}: {error}. Run the same command again", options.member)));
+                return Err(Failure::of(format!("{member}: {error}. Run the same command again")));
             }
-            other => return other.map_err(|error| Failure::of(format!("{}: {error}", options.member))),
+            other => return other.map_err(|error| Failure::of(format!("{member}: {error}"))),
         }
     }
 }

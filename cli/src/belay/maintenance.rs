@@ -17,7 +17,7 @@ The VMs keep running, and the cluster starts no others on the host. A VM stays
 there if it is frozen, cannot be migrated, or may run on no other host; the
 command lists these VMs. The host stays in maintenance across restarts of the
 host and of the whole cluster. With --off, the VMs migrate back, except those
-that an administrator has moved since.
+that an administrator has moved since, and the command waits while they do.
 
 A service cannot migrate: it stops, and starts on another host. Only its
 failover domain brings it back.

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// libvirt cancels within seconds, and a host gives up on it after a minute.
 const CANCELLED_WITHIN: Duration = Duration::from_secs(120);
 
-/// Move running VMs to another member
+/// Move running VMs to another host
 #[derive(Debug, Args)]
 #[command(after_help = "\
 If a migration fails, the VM runs on where it is, and the next one follows.
@@ -34,8 +34,8 @@ pub(super) struct Migrate {
     /// The VMs (web1 or vm:web1)
     #[arg(required = true, value_name = "VM")]
     service: Vec<String>,
-    /// The target member (its name, short name or number) [default: the best one]
-    #[arg(long, value_name = "NODE")]
+    /// The target host (its name, short name or number) [default: the best one]
+    #[arg(long, value_name = "HOST")]
     to: Option<String>,
     /// End their migrations
     #[arg(long, conflicts_with = "to")]

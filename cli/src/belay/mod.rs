@@ -2,6 +2,7 @@
 //! options and help texts. It imports no other command: this file passes in what it needs of one.
 
 mod ack_fence;
+mod backup;
 mod balance;
 mod check;
 mod completion;
@@ -38,6 +39,7 @@ mod switch_on;
 mod timing;
 mod top;
 mod vm;
+mod wait;
 mod why;
 mod write_manual;
 
@@ -69,10 +71,11 @@ Each command prints its result as JSON with --json.
 
 Exit status:
   0    success
-  1    the daemon does not answer
+  1    an error, such as a wrong setting or no answer of the daemon
   2    invalid command line
+  3    a check has found a problem
   124  no result within --wait; the request stays in force
-  else as clusvcadm: 252 no such service, 247 no quorum, 244 no such member,
+  else as clusvcadm: 252 no such service, 247 no quorum, 244 no such host,
        238 not permitted, 255 failure";
 
 /// Keeps virtual machines and services running on a cluster of hosts.
@@ -97,7 +100,10 @@ enum Command {
     Join(join::Join),
     Leave(leave::Leave),
     Renew(renew::Renew),
+    Backup(backup::Backup),
+    Restore(backup::Restore),
     Status(status::StatusOptions),
+    Wait(wait::Wait),
     Top(top::Top),
     Events(events::Events),
     Why(why::Why),
@@ -219,7 +225,10 @@ fn carry_out(options: Options, matches: &ArgMatches, old: RunOld, console: &mut 
         Command::Join(options) => join::run(&socket, &options, console),
         Command::Leave(options) => leave::run(&socket, &options, console),
         Command::Renew(options) => renew::run(&socket, &options, console),
-        Command::Status(_) => status::run(&socket, console),
+        Command::Backup(options) => backup::save(&socket, &options, console),
+        Command::Restore(options) => backup::restore(&socket, &options, console),
+        Command::Status(options) => status::run(&socket, &options, console),
+        Command::Wait(options) => wait::run(&socket, &options, console),
         Command::Top(_) => top::run(&socket, move |words: &_, console: &mut _| run(words, old, console), console),
         Command::Events(options) => events::run(&socket, &options, console),
         Command::Why(options) => why::run(&socket, &options, console),
@@ -291,7 +300,7 @@ pub(crate) fn command_line() -> clap::Command {
 
 /// The same, to print the help in this many columns.
 pub(crate) fn with_help(width: usize) -> clap::Command {
-    sections::with_sections(command_line(), width)
+    sections::with_sections(help::with_whole_paragraphs(command_line()), width)
 }
 
 /// Answers a shell that asks for completions, and then ends the process.

@@ -2,9 +2,10 @@
 
 use crate::shared::config::change::{self, Approval, InForce, Outcome};
 use crate::shared::config::corosync::copy_to;
-use crate::shared::config::edits::{Setting, set, setting, with_settings};
+use crate::shared::config::edits::{Setting, make, set, setting, with_settings};
 use crate::shared::config::findings::cluster_of;
 use crate::shared::config::hosts::{add_node, remove_with_own_devices};
+use crate::shared::config::if_needed::Repeatable;
 use crate::shared::config::{host_file, quorum};
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{ask, named_member};
@@ -43,7 +44,7 @@ Examples:
         #[arg(long, value_name = "DEVICE[,SETTING=VALUE]")]
         fence: Vec<String>,
         #[command(flatten)]
-        approval: Approval,
+        how: Repeatable,
     },
     /// Change settings of a host
     #[command(after_help = "\
@@ -80,7 +81,7 @@ Example:
         /// The host
         name: String,
         #[command(flatten)]
-        approval: Approval,
+        how: Repeatable,
     },
 }
 
@@ -92,26 +93,30 @@ pub(super) fn run(socket: &Path, command: NodeCommand, console: &mut Console) ->
         let node = named_member(&ask(socket, console)?.1, name)?.id;
         return run_for_cluster(socket, ClusterRequest::Trust { node }.into(), console);
     }
-    let changes_quorum = !matches!(command, NodeCommand::Set { .. });
     let old = InForce::ask(socket)?;
-    let (edits, approval, steps) = match command {
+    let (what, edits, how, steps) = match command {
         NodeCommand::List | NodeCommand::Trust { .. } => return Ok(0),
-        NodeCommand::Set { name, settings, approval } => (set(&Subject::Node(name), settings), approval, String::new()),
-        NodeCommand::Add { name, settings, fence, approval } => {
+        NodeCommand::Set { name, settings, approval } => {
+            return make(socket, &set(&Subject::Node(name), settings), approval, console);
+        }
+        NodeCommand::Add { name, settings, fence, how } => {
             let methods = fence.iter().map(|text| method(text)).collect::<Result<_, _>>()?;
             let steps = steps_to_add(&name, socket);
-            (add_node(&old.cluster, name, methods, settings), approval, steps)
+            (format!("host {name}"), add_node(&old.cluster, name, methods, settings), how, steps)
         }
-        NodeCommand::Remove { name, approval } => {
-            (remove_with_own_devices(&old.cluster, &name), approval, steps_to_remove(&name))
+        NodeCommand::Remove { name, how } => {
+            (format!("host {name}"), remove_with_own_devices(&old.cluster, &name), how, steps_to_remove(&name))
         }
     };
+    if how.is_done(socket, &what, &edits, console)? {
+        return Ok(0);
+    }
     let change = old.edited(&edits)?;
     let cluster = cluster_of(&change.text).ok();
-    let outcome = change::make(socket, change, approval, console)?;
+    let outcome = change::make(socket, change, how.approval, console)?;
     if outcome == Outcome::InForce {
         console.print(&steps)?;
-        if changes_quorum && let Some(cluster) = cluster {
+        if let Some(cluster) = cluster {
             console.print(&format!("{}\n", quorum::sentences(&cluster)))?;
         }
     }

@@ -3,33 +3,39 @@
 
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{ask, named_member, named_service};
+use crate::shared::names::service;
 use crate::shared::request::carry_out;
 use crate::shared::submit::Patience;
+use belay_proto::ServiceState;
 use belay_proto::control::Status;
 use belay_proto::entry::{Request, ServiceRequest};
+use belay_proto::text::word;
 use clap::{Args, Subcommand};
 use std::path::Path;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RequestCommand {
-    /// Start a service and keep it running
-    #[command(after_help = "\
+    /// Start a VM or service and keep it running
+    #[command(
+        visible_alias = "start",
+        after_help = "\
 Examples:
-  belay enable vm:web1               start it on the best member
+  belay enable vm:web1               start it on the best host
   belay enable vm:web1 --to node2
 
-clusvcadm -e starts it on the local member instead.")]
+clusvcadm -e starts it on the local host instead."
+    )]
     Enable(ServiceToArgs),
-    /// Stop a service and keep it stopped until it is enabled
+    /// Stop a VM or service and keep it stopped until it is enabled
     #[command(after_help = "Example:\n  belay disable vm:web1")]
     Disable(ServiceArgs),
-    /// Stop a service until a change of the membership starts it again
+    /// Stop a VM or service until a host joins or leaves
     #[command(after_help = "Example:\n  belay stop vm:web1\n\nTo keep it stopped, disable it.")]
     Stop(ServiceArgs),
-    /// Stop a service and start it on the same member
+    /// Stop a VM or service and start it on the same host
     #[command(after_help = "Example:\n  belay restart vm:web1")]
     Restart(ServiceArgs),
-    /// Stop a service and start it on another member
+    /// Stop a VM or service and start it on another host
     #[command(
         after_help = "Examples:\n  belay relocate vm:web1\n  belay relocate vm:web1 --to node2\n\nTo move a running VM, use migrate."
     )]
@@ -59,8 +65,8 @@ pub(super) struct ServiceArgs {
 pub(super) struct ServiceToArgs {
     #[command(flatten)]
     of: ServiceArgs,
-    /// The member to run it on (its name, short name or number)
-    #[arg(long, value_name = "NODE")]
+    /// The host to run it on (its name, short name or number)
+    #[arg(long, value_name = "HOST")]
     to: Option<String>,
 }
 
@@ -98,5 +104,14 @@ impl RequestCommand {
 
 pub(super) fn run(socket: &Path, command: &RequestCommand, console: &mut Console) -> Result<u8, Failure> {
     let (client, status) = ask(socket, console)?;
-    carry_out(client, socket, command.request(&status)?, command.arguments().patience.timeouts(), &status, console)
+    let request = command.request(&status)?;
+    let stopped = if matches!(command, RequestCommand::Stop(_)) { request.service().cloned() } else { None };
+    let exit_status = carry_out(client, socket, request, command.arguments().patience.timeouts(), &status, console)?;
+    if let Some(name) = stopped
+        && service(&status, &name).is_some_and(|it| it.state != ServiceState::Disabled)
+    {
+        let name = word(name.as_str());
+        console.print(&format!("It stays stopped until a host joins or leaves, or a belayd restarts.\nTo keep it stopped: belay disable {name}\n"))?;
+    }
+    Ok(exit_status)
 }

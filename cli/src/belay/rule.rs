@@ -1,15 +1,16 @@
 //! `belay rule`: which VMs share a host, and which do not. The comments are also the `--help` texts.
 
 use crate::shared::config::change::Approval;
-use crate::shared::config::edits::{Setting, make, setting};
+use crate::shared::config::edits::{Setting, make, names_and_settings, set};
+use crate::shared::config::if_needed::Repeatable;
 use crate::shared::config::lists::{in_force, print};
 use crate::shared::console::{Console, Failure};
-use belay_config::edit::{Edit, listed};
+use belay_config::edit::{Edit, Subject, listed};
 use clap::{Subcommand, ValueEnum};
 use serde::Serialize;
 use std::path::Path;
 
-/// List, add and remove rules about VMs that share a host, or do not
+/// List, add, change and remove rules about VMs that share a host, or do not
 #[derive(Debug, Subcommand)]
 pub(super) enum RuleCommand {
     /// List the placement rules with their VMs
@@ -31,6 +32,20 @@ Examples:
         #[arg(value_name = "VM | SETTING=VALUE", required = true)]
         items: Vec<String>,
         #[command(flatten)]
+        how: Repeatable,
+    },
+    /// Change the VMs or the settings of a placement rule
+    #[command(after_help = "\
+Examples:
+  belay rule set dns required=1
+  belay rule set dns dns1 dns2 dns3      exactly these VMs")]
+    Set {
+        /// The rule
+        name: String,
+        /// All its VMs if they change, and new settings; without a value, a setting is removed
+        #[arg(value_name = "VM | SETTING=VALUE", required = true)]
+        items: Vec<String>,
+        #[command(flatten)]
         approval: Approval,
     },
     /// Remove a placement rule
@@ -39,7 +54,7 @@ Examples:
         /// The rule
         name: String,
         #[command(flatten)]
-        approval: Approval,
+        how: Repeatable,
     },
 }
 
@@ -52,19 +67,25 @@ pub(super) enum Kind {
 }
 
 pub(super) fn run(socket: &Path, command: RuleCommand, console: &mut Console) -> Result<u8, Failure> {
-    let (edit, approval) = match command {
-        RuleCommand::List => return list(socket, console),
-        RuleCommand::Add { name, kind, items, approval } => {
-            let (settings, vms): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| item.contains('='));
-            let vms: Vec<String> = vms.iter().map(|vm| listed(vm)).collect();
-            let vms = ("vms".to_owned(), vms.join(" "));
-            let settings = settings.iter().filter_map(|text| setting(text).ok());
-            let attributes: Vec<Setting> = std::iter::once(vms).chain(settings).collect();
-            (Edit::AddRule { together: kind == Kind::Affinity, name, attributes }, approval)
+    match command {
+        RuleCommand::List => list(socket, console),
+        RuleCommand::Add { name, kind, items, how } => {
+            let (what, together) = (format!("rule {name}"), kind == Kind::Affinity);
+            how.make(socket, &what, &[Edit::AddRule { together, name, attributes: attributes(&items)? }], console)
         }
-        RuleCommand::Remove { name, approval } => (Edit::RemoveRule(name), approval),
-    };
-    make(socket, &[edit], approval, console)
+        RuleCommand::Set { name, items, approval } => {
+            make(socket, &set(&Subject::Rule(name), attributes(&items)?), approval, console)
+        }
+        RuleCommand::Remove { name, how } => {
+            how.make(socket, &format!("rule {name}"), &[Edit::RemoveRule(name)], console)
+        }
+    }
+}
+
+fn attributes(items: &[String]) -> Result<Vec<Setting>, Failure> {
+    let (vms, settings) = names_and_settings(items)?;
+    let vms: Vec<String> = vms.into_iter().map(listed).collect();
+    Ok((!vms.is_empty()).then(|| ("vms".to_owned(), vms.join(" "))).into_iter().chain(settings).collect())
 }
 
 /// A placement rule.

@@ -8,12 +8,12 @@ pub(crate) const SECTIONS: [(&str, &str, &[&str]); 7] = [
     (
         "Set up",
         "[Your first cluster](first-cluster.md), [Add, replace or remove a host](replace-host.md)",
-        &["init", "invite", "join", "leave", "renew", "import"],
+        &["init", "invite", "join", "leave", "renew", "backup", "restore", "import"],
     ),
     (
         "Look",
         "[Status words](status.md), [Check hosts and VMs](doctor.md), [Monitoring](monitoring.md)",
-        &["status", "top", "events", "why", "doctor", "check", "simulate", "notify", "metrics", "report"],
+        &["status", "wait", "top", "events", "why", "doctor", "check", "simulate", "notify", "metrics", "report"],
     ),
     (
         "Start, stop and move VMs and services",
@@ -33,7 +33,7 @@ pub(crate) const SECTIONS: [(&str, &str, &[&str]); 7] = [
             "unlock",
         ],
     ),
-    ("Protect VMs", "[Protect VMs](protect.md), [Definitions of VMs](configuration.md#definitions-of-vms)", &["vm"]),
+    ("Protect VMs", "[Protect VMs](protect.md), [Definitions of VMs](definitions.md)", &["vm"]),
     ("Protect services", "[Services](services.md)", &["service"]),
     (
         "Work on hosts",

@@ -22,6 +22,7 @@ Example:
 Exit status: 0 it is back or was on already, 124 it is not back.")]
 pub(super) struct SwitchOn {
     /// The host (its name, short name or number)
+    #[arg(value_name = "HOST")]
     node: String,
     /// Its fence method [default: the first that switches its power]
     #[arg(long, value_name = "NAME")]

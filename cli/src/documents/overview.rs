@@ -9,8 +9,9 @@ use std::fmt::Write;
 const INTRODUCTION: &str = "\
 # Commands
 
-`--help` after a command, or its manual page (`man belay-vm-add`), shows all options, examples and exit statuses. `--json` prints
-the result [for scripts](json.md). All users can look, the group `belay` can also act on VMs and hosts, and root can also change the
+`--help` after a command, or its manual page (`man belay-vm-add`), shows all options, examples and [exit statuses](exit-statuses.md). `--json` prints
+the result [for scripts](json.md). All users can see the status and the history, the group `belay` can also run checks such as
+`belay doctor` and act on VMs and hosts, and root can also change the
 configuration ([security](security.md)). The commands of the Cluster Suite have [their own page](old-commands.md).
 ";
 
@@ -31,7 +32,8 @@ fn add_rows(page: &mut String, before: &str, command: &Command) {
     if !command.is_subcommand_required_set() {
         let arguments: String = command.get_arguments().filter_map(argument).collect();
         let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-        let _ = writeln!(page, "| `{name}{arguments}` | {} |", about.replace('<', "&lt;"));
+        let also: String = command.get_visible_aliases().map(|alias| format!(", `{before} {alias}`")).collect();
+        let _ = writeln!(page, "| `{name}{arguments}`{also} | {} |", about.replace('<', "&lt;"));
     }
     command.get_subcommands().filter(|command| is_shown(command)).for_each(|command| add_rows(page, &name, command));
 }

@@ -57,11 +57,9 @@ impl HostFacts {
     /// Takes them from the command line, the host and the administrator. `towards` is an address of another member.
     pub(crate) fn ask(arguments: &HostArgs, towards: &str, console: &mut Console) -> Result<Self, Failure> {
         let name = name()?;
-        let known = arguments.address.clone();
-        let found = known.is_none().then(|| own_address(towards)).flatten().map(|address| address.to_string());
-        let address = match known {
-            Some(address) => address,
-            None => ask(&format!("The address of {name} for the other hosts"), found, arguments.yes, console)?,
+        let address = match &arguments.address {
+            Some(address) => address.clone(),
+            None => ask_address(&name, towards, arguments.yes, console)?,
         };
         address_of_this_host(&address)?;
         Ok(Self { bmc: bmc(&name, arguments, console)?, name, address })
@@ -111,6 +109,18 @@ pub(crate) fn name() -> Result<String, Failure> {
     Ok(name)
 }
 
+fn ask_address(name: &str, towards: &str, silent: bool, console: &mut Console) -> Result<String, Failure> {
+    let found = own_address(towards).map(|address| address.to_string());
+    loop {
+        let address = ask(&format!("The address of {name} for the other hosts"), found.clone(), silent, console)?;
+        if silent || address_of_this_host(&address).is_ok() {
+            return Ok(address);
+        }
+        // Without the answer: the next lines of a script are its password and its code.
+        console.print_error("That is no IP address of this host that others can reach (see: ip address). Try again.");
+    }
+}
+
 /// The address with which this host reaches another one, or that of its first network card.
 fn own_address(towards: &str) -> Option<IpAddr> {
     // Nothing is sent: the kernel only chooses the route.
@@ -142,7 +152,8 @@ fn bmc(name: &str, arguments: &HostArgs, console: &mut Console) -> Result<Option
     if arguments.no_bmc || (arguments.yes && arguments.bmc.is_none()) {
         return Ok(None);
     }
-    let found = bmc_address();
+    // After a failure the last answers are the defaults, so that Enter does not drop the BMC.
+    let (mut found, mut last_user) = (bmc_address(), None);
     loop {
         let place = match &arguments.bmc {
             Some(place) => place.clone(),
@@ -156,7 +167,7 @@ fn bmc(name: &str, arguments: &HostArgs, console: &mut Console) -> Result<Option
         }
         let user = match &arguments.bmc_user {
             Some(user) => user.clone(),
-            None => ask("  user", None, arguments.yes, console)?,
+            None => ask("  user", last_user, arguments.yes, console)?,
         };
         let password = match &arguments.bmc_password_file {
             Some(file) => fs::read(file)
@@ -174,8 +185,11 @@ fn bmc(name: &str, arguments: &HostArgs, console: &mut Console) -> Result<Option
             Err(error) if arguments.bmc.is_some() => {
                 return Err(Failure::of(format!("the BMC {place} cannot be used: {error}")));
             }
-            Err(error) => console.print_error(&format!("The BMC {place} cannot be used: {error}. Try again.")),
+            Err(error) => {
+                console.print_error(&format!("The BMC {place} cannot be used: {error}. Try again, or answer none."))
+            }
         }
+        (found, last_user) = (Some(place), Some(user));
     }
 }
 
@@ -206,7 +220,15 @@ fn try_bmc(place: &str, user: &str, password: &str) -> Result<Attributes, String
             break;
         }
     }
-    result
+    // The agent says this whenever ipmitool fails, and does not pass its reason on.
+    result.map_err(|said| {
+        if said.contains("Unable to obtain correct plug status") {
+            "the login failed. Check the password and the user, then the address, and that IPMI over LAN is on"
+                .to_owned()
+        } else {
+            said
+        }
+    })
 }
 
 /// The changes of the configuration that add a host with its fence device.

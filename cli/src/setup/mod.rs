@@ -24,6 +24,7 @@ pub(crate) mod renewal;
 pub(crate) mod services;
 
 use crate::shared::checks::WAIT;
+use crate::shared::config::change::InForce;
 use crate::shared::config::corosync;
 use crate::shared::config::findings::{self, valid};
 use crate::shared::config::quorum::sentences;
@@ -33,14 +34,53 @@ use crate::shared::doctor;
 use crate::shared::paths::{self, cluster_conf};
 use belay_config::corosync::{is_example, is_ours};
 use belay_config::{Cluster, Validated};
+use serde_json::json;
 use std::path::Path;
 
-/// Only root can set up a host, and only one that is in no cluster. Returns the cluster whose files `init` or `join` wrote
-/// before an error stopped them.
-pub(crate) fn unfinished(socket: &Path) -> Result<Option<Validated>, Failure> {
+/// Ends `init` or `join` on a host that has a cluster already, and returns false on a new host. With `if_needed`, `objection`
+/// says why that cluster is not the one that the command names.
+pub(crate) fn resume(
+    socket: &Path,
+    if_needed: bool,
+    objection: impl Fn(&Cluster) -> Option<String>,
+    console: &mut Console,
+) -> Result<bool, Failure> {
     if !nix::unistd::geteuid().is_root() {
         return Err(Failure::of("only root can do this; try sudo"));
     }
+    let check = |cluster: &Cluster| match if_needed.then(|| objection(cluster)).flatten() {
+        Some(objection) => Err(Failure::of(format!(
+            "this host is in the cluster {}, {objection}. To leave the cluster: belay leave",
+            cluster.name
+        ))),
+        None => Ok(()),
+    };
+    if if_needed && let Ok((_, status)) = connect(socket) {
+        let cluster = InForce::ask(socket)?.cluster;
+        if !cluster.nodes.contains_key(&status.node) {
+            let text = format!("the cluster {} has removed this host. Run belay leave here first", status.cluster);
+            return Err(Failure::of(text));
+        }
+        check(&cluster)?;
+        console.set_json_fields(json!({ "changed": false }));
+        console.print(&format!("This host is in the cluster {} already.\n", cluster.name))?;
+        return Ok(true);
+    }
+    let Some(cluster) = unfinished(socket)? else { return Ok(false) };
+    check(&cluster)?;
+    // This host was set up to the end. A restart of corosync would disturb all that uses it, such as GFS2.
+    if if_needed && services::systemctl(&["is-enabled", "--quiet", "belayd.service"]).is_ok() {
+        services::systemctl(&["start", "corosync.service", "belayd.service"])?;
+        services::wait(socket, console)?;
+        console.set_json_fields(json!({ "changed": true }));
+        console.print(&format!("This host is in the cluster {}, and belayd runs again.\n", cluster.name))?;
+        return Ok(true);
+    }
+    begin(&cluster, socket, console).map(|_| true)
+}
+
+/// Refuses a host that is in a cluster. Returns the cluster whose files `init` or `join` wrote before an error stopped them.
+fn unfinished(socket: &Path) -> Result<Option<Validated>, Failure> {
     let (file, present) = (cluster_conf(), corosync::present());
     let is_new = present.is_empty() || is_example(&present);
     if !file.exists() && (is_new || is_ours(&present)) {
@@ -66,6 +106,7 @@ pub(crate) fn unfinished(socket: &Path) -> Result<Option<Validated>, Failure> {
 /// Starts this host as a member, and says what is missing and what comes next.
 pub(crate) fn begin(cluster: &Cluster, socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     services::start(cluster, socket, console)?;
+    console.set_json_fields(json!({ "changed": true }));
     console.print(&format!("\nThis host is a member of the cluster {}.\n", cluster.name))?;
     console.print_now(&format!("{}\n\n", sentences(cluster)))?;
     doctor::print_problems(socket, WAIT, console)?;

@@ -135,8 +135,8 @@ pub(super) fn start_units() -> Result<(), Failure> {
     // It would stop the VMs of the cluster. It must not be stopped itself now, because that stops them too.
     let _ = systemctl(&["disable", "--quiet", "libvirt-guests.service"]);
     let libvirt = libvirt().units;
-    systemctl(&[&["enable", "--quiet", "corosync.service", "belayd.service"], &libvirt[..]].concat())?;
     systemctl(&[&["start"], &libvirt[..]].concat())?;
+    systemctl(&[&["enable", "--quiet", "corosync.service", "belayd.service"], &libvirt[..]].concat())?;
     // A distribution may have started corosync with its example.
     systemctl(&["restart", "corosync.service", "belayd.service"])
 }

@@ -2,7 +2,10 @@
 //!
 //! Calls block, because a command does one thing at a time. Every wait has a time limit, unless the caller wants none.
 
-use belay_proto::control::{ControlError, INTERFACE_NAME, Method, REPLY_TIMEOUT, Status, StatusParameters};
+use super::paths::cluster_conf;
+use belay_proto::control::{
+    ControlError, DEFAULT_SOCKET, INTERFACE_NAME, Method, REPLY_TIMEOUT, Status, StatusParameters,
+};
 use belay_proto::text;
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, UnixAddr, connect, getsockopt, setsockopt, socket, sockopt};
@@ -22,7 +25,7 @@ use std::time::Duration;
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// No daemon listens on the socket.
-    #[error("cannot reach the daemon on {path}: {}; {}", describe(.error), advice(.error))]
+    #[error("cannot reach the daemon on {path}: {}; {}", describe(.error), first_step(.path, &cluster_conf(), .error))]
     Unreachable {
         /// The socket.
         path: PathBuf,
@@ -56,6 +59,15 @@ pub(crate) fn describe(error: &io::Error) -> String {
     // An error about a temporary file has its number only in the text, before the name of that file.
     let text = || error.to_string().split(" (os error ").next().unwrap_or_default().to_owned();
     error.raw_os_error().map_or_else(text, |number| Errno::from_raw(number).desc().to_owned())
+}
+
+/// On a new host, the daemon would not start. Another socket than the usual one may be that of another host.
+fn first_step(socket: &Path, configuration: &Path, error: &io::Error) -> &'static str {
+    if socket == Path::new(DEFAULT_SOCKET) && configuration.try_exists().is_ok_and(|exists| !exists) {
+        "this host belongs to no cluster: belay init creates one, and belay join joins one"
+    } else {
+        advice(error)
+    }
 }
 
 /// What to do if the socket does not answer.
@@ -254,4 +266,17 @@ fn is_clean(json: &[u8]) -> bool {
 
 fn timed_out(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_host_is_sent_to_init_and_not_to_systemctl() {
+        let folder = tempfile::tempdir().unwrap();
+        let step = |file: &Path| first_step(Path::new(DEFAULT_SOCKET), file, &io::ErrorKind::NotFound.into());
+        assert!(step(&folder.path().join("cluster.conf")).contains("belay init"));
+        assert!(step(folder.path()).contains("systemctl start belayd"));
+    }
 }

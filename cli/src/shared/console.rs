@@ -6,6 +6,7 @@ use belay_proto::text::is_printable;
 use jiff::tz::TimeZone;
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use serde::Serialize;
+use serde_json::{Map, Value};
 use std::fmt::Display;
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::path::Path;
@@ -43,6 +44,8 @@ pub struct Console {
 pub struct Json {
     text: String,
     printed: bool,
+    /// More fields for the result.
+    fields: Map<String, Value>,
 }
 
 /// Why a command failed.
@@ -142,15 +145,28 @@ impl Console {
             return self.print(&text);
         };
         output.printed = true;
+        let mut fields = std::mem::take(&mut output.fields);
+        if !fields.is_empty()
+            && let Ok(Value::Object(own)) = serde_json::to_value(value)
+        {
+            fields.extend(own);
+            return Ok(writeln!(self.out, "{}", json(&fields)?)?);
+        }
         Ok(writeln!(self.out, "{}", json(value)?)?)
+    }
+
+    /// With `--json`, the next result also has the fields of this object, and none that were set before.
+    pub(crate) fn set_json_fields(&mut self, object: Value) {
+        if let (Some(output), Value::Object(fields)) = (&mut self.json, object) {
+            output.fields = fields;
+        }
     }
 
     /// With `--json`, prints the text of a command that has no value of its own.
     pub(crate) fn finish_json(&mut self) -> Result<(), Failure> {
-        match self.json.take() {
-            Some(Json { text, printed: false }) => Ok(writeln!(self.out, "{}", serde_json::json!({ "text": text }))?),
-            _ => Ok(()),
-        }
+        let Some(Json { text, printed: false, mut fields }) = self.json.take() else { return Ok(()) };
+        fields.insert("text".to_owned(), text.into());
+        Ok(writeln!(self.out, "{}", json(&fields)?)?)
     }
 
     /// Prints lines to `out` that contain text from other sources, and no colours.

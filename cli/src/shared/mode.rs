@@ -4,10 +4,12 @@
 use super::client::status_at;
 use super::console::{Console, Failure};
 use super::daemon::{ask, named_member, refused};
-use super::request::{TIMEOUT_STATUS, report, wait_until};
+use super::request::{ASK_EVERY, TIMEOUT_STATUS, report, wait_until};
 use super::submit::{Submitted, Timeouts, submit_and_watch};
+use super::warning;
 use belay_proto::control::{MemberStatus, ServiceStatus, Status, Verdict};
 use belay_proto::entry::{ClusterRequest, NodeMode, Request};
+use belay_proto::serving::Serving;
 use belay_proto::text::several;
 use belay_proto::{Code, NodeId, ServiceState, Span};
 use clap::Args;
@@ -18,6 +20,7 @@ use std::path::Path;
 #[derive(Debug, Args)]
 pub(crate) struct Host {
     /// The host (its name, short name or number)
+    #[arg(value_name = "HOST")]
     pub(crate) node: String,
     /// Put the host back into service
     #[arg(long)]
@@ -28,7 +31,7 @@ pub(crate) struct Host {
     /// Wait at most this long until the host is empty (90, 10m) [default: no limit]; with --off, until its VMs are back
     #[arg(long, value_name = "SPAN")]
     pub(crate) wait: Option<Span>,
-    /// Do not wait until the host is empty
+    /// Do not wait for the migrations
     #[arg(long, conflicts_with = "wait")]
     pub(crate) no_wait: bool,
     /// Succeed also if the quorum needs the host, or VMs run there that Belay does not manage
@@ -64,6 +67,11 @@ pub(crate) fn run(socket: &Path, request_for: NodeMode, host: &Host, console: &m
             console.print_result(&verdict, |verdict, _| done(name, mode, verdict))?;
             if let Some(limit) = timeouts.wait {
                 wait_until(socket, limit, |status| still_away(status, member.id), console)?;
+            } else if !host.no_wait {
+                console.out.flush()?;
+                while status_at(socket).is_ok_and(|status| are_returning(&status, member.id)) {
+                    std::thread::sleep(ASK_EVERY);
+                }
             }
             Ok(0)
         }
@@ -122,6 +130,14 @@ fn emptied(
     }
     console.print_result(&verdict, |_, _| String::new())?;
     Err(Failure::new(Code::Warning.exit_status(), format!("belay: {text}{}", advice.join("\n"))))
+}
+
+/// Whether VMs migrate back, or may wait for their turn. One that cannot return must not hold the command up.
+fn are_returning(status: &Status, host: NodeId) -> bool {
+    let is_online = |id| status.members.iter().any(|it| it.id == id && it.online);
+    let migrates = |it: &ServiceStatus| it.serving() == Serving::Yes && it.migration.is_some_and(|it| is_online(it.to));
+    let is_current = status.quorate && warning::age(status).is_none();
+    is_current && is_online(host) && still_away(status, host).is_some() && status.services.iter().any(migrates)
 }
 
 fn still_away(status: &Status, host: NodeId) -> Option<String> {

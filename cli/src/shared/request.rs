@@ -207,14 +207,17 @@ pub(crate) fn report(
             Ok(0)
         }
         code => {
+            // The change that the caller has announced does not happen.
+            console.set_json_fields(serde_json::json!({}));
             console.print_result(verdict, |_, _| String::new())?;
             let next = next_step(code);
             let next = match service {
                 Some(name) => next.replace("SERVICE", &word(name.as_str())),
                 None => next.replace("why SERVICE", "events"),
             };
-            let text =
-                format!("belay: {what}: {}{because}{}{next}", code.text(), if next.is_empty() { "" } else { "; " });
+            // The words of rgmanager blame a dependency, also for a rule or a lack of memory.
+            let result = if code == Code::Depend { "Not possible" } else { code.text() };
+            let text = format!("belay: {what}: {result}{because}{}{next}", if next.is_empty() { "" } else { "; " });
             Err(Failure::new(code.exit_status(), text))
         }
     }

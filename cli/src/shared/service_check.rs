@@ -44,22 +44,29 @@ pub(crate) fn run(
     Ok(if conflicts || !results.unprotected.is_empty() { PROBLEM_STATUS } else { 0 })
 }
 
-/// Tells where a VM or a service can run that was just added. Its hosts check that by themselves.
-pub(crate) fn tell_after_add(socket: &Path, added: &ServiceName, console: &mut Console) {
-    let check = format!("belay {} check {}", added.kind(), word(added.name()));
+/// Tells where VMs or services can run that were just added. Their hosts check that by themselves.
+pub(crate) fn tell_after_add(socket: &Path, added: &[ServiceName], console: &mut Console) {
+    let (check, it) = match added {
+        [] => return,
+        [one] => (format!("belay {} check {}", one.kind(), word(one.name())), "it"),
+        [first, ..] => (format!("belay {} check", first.kind()), "they"),
+    };
     let mut tell = || {
         let until = Instant::now() + FIRST_CHECK;
         let (_, status) = ask(socket, console)?;
-        let mut results = checks::results_until(until, socket, &status, console)?;
+        let results = checks::results_until(until, socket, &status, console)?;
         if !results.waiting_for.is_empty() {
-            return console.print(&format!("The hosts still check where it can run. See that with: {check}\n"));
+            return console.print(&format!("The hosts still check where {it} can run. See that with: {check}\n"));
         }
-        keep_only(&mut results, added.kind(), Some(added));
-        console.print(&screen(&results, &status, added.kind(), Some(added)))
+        added.iter().try_for_each(|one| {
+            let mut results = results.clone();
+            keep_only(&mut results, one.kind(), Some(one));
+            console.print(&screen(&results, &status, one.kind(), Some(one)))
+        })
     };
     if tell().is_err() {
         // It is protected in any case.
-        console.print_error(&format!("See where it can run with: {check}"));
+        console.print_error(&format!("See where {it} can run with: {check}"));
     }
 }
 
@@ -85,18 +92,19 @@ fn screen(results: &ChecksReply, status: &Status, kind: &str, one: Option<&Servi
         return out;
     }
     let all = status.services.iter().filter(|service| service.name.kind() == kind).count();
-    let plural = if kind == ServiceName::TREE { "services" } else { "VMs" };
+    let noun = if kind == ServiceName::TREE { "service" } else { "VM" };
     if one.is_some() && !results.unprotected.is_empty() {
         out.pop();
     }
     let _ = match (one, results.unprotected.len()) {
         (Some(one), 0) => writeln!(out, "{one} can run on two hosts or more."),
         (Some(_), _) => Ok(()),
-        (None, 0) if all == 0 && kind == ServiceName::TREE => {
-            writeln!(out, "There is no service; see: belay service add --help")
-        }
-        (None, 0) => writeln!(out, "Each of the {all} {plural} can run on two hosts or more."),
-        (None, count) => writeln!(out, "{count} of {all} {plural} are unprotected."),
+        (None, 0) if all == 0 => writeln!(out, "There is no {noun}; see: belay {kind} add --help"),
+        (None, 0) if all == 1 => writeln!(out, "The {noun} can run on two hosts or more."),
+        (None, 0) => writeln!(out, "Each of the {all} {noun}s can run on two hosts or more."),
+        (None, _) if all == 1 => writeln!(out, "The {noun} is unprotected."),
+        (None, 1) => writeln!(out, "1 of {all} {noun}s is unprotected."),
+        (None, count) => writeln!(out, "{count} of {all} {noun}s are unprotected."),
     };
     if results.findings.iter().any(|report| concerned(report, kind).is_empty()) {
         out.push_str("The hosts themselves have problems too: belay doctor\n");

@@ -109,8 +109,12 @@ pub(crate) fn submit_and_watch(
     console: &mut Console,
 ) -> Result<Submitted, ClientError> {
     let id = new_id()?;
-    let is_change =
-        matches!(request, Request::Cluster(ClusterRequest::Configure { .. } | ClusterRequest::Define { .. }));
+    let is_change = matches!(
+        request,
+        Request::Cluster(
+            ClusterRequest::Configure { .. } | ClusterRequest::Define { .. } | ClusterRequest::Restore { .. }
+        )
+    );
     let parameters = SubmitParameters { id: id.clone(), request };
     let deadline = timeouts.wait.map(|wait| Instant::now() + wait);
     let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());

@@ -6,9 +6,10 @@ use super::times::rough;
 use belay_proto::alarm::Alarm;
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus, Status};
 use belay_proto::history::Severity;
+use belay_proto::kinds::Kinds;
 use belay_proto::migration::amount;
 use belay_proto::serving::Serving;
-use belay_proto::{NodeId, NodeMode, ServiceState, Timestamp};
+use belay_proto::{NodeId, NodeMode, ServiceName, ServiceState, Timestamp};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -49,12 +50,12 @@ pub(crate) fn alarm_paint(alarm: &Alarm) -> Paint {
     if alarm.critical || alarm.name.is_empty() { Paint::Bad } else { Paint::Attention }
 }
 
-/// `3 of 5 services running`: those that serve, of those that should.
+/// `3 of 5 VMs running`: those that serve, of those that should.
 pub(crate) fn running(status: &Status) -> String {
-    let wanted = status.services.len() - status.count_serving(Serving::NotWanted);
+    let wanted = Kinds::of(status.services.iter().filter(|it| it.serving() != Serving::NotWanted).map(|it| &it.name));
     let unknown = status.count_serving(Serving::Unknown);
     let unknown = if unknown > 0 { format!(", {unknown} unknown") } else { String::new() };
-    format!("{} of {wanted} services running{unknown}", status.count_serving(Serving::Yes))
+    format!("{} of {} {} running{unknown}", status.count_serving(Serving::Yes), wanted.total(), wanted.word())
 }
 
 /// The table of the members.
@@ -122,6 +123,20 @@ pub(crate) fn urgency(service: &ServiceStatus) -> Urgency {
 /// The table of these services, problems first. A reason that several services have is printed once, before them. With
 /// `brief`, those services have no lines of their own, and only the first are named.
 pub(crate) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, console: &Console) -> String {
+    services_with(shown, status, brief, None, console)
+}
+
+/// The cells of more columns for a service, and their headings for none.
+pub(crate) type Columns<'a> = &'a dyn Fn(Option<&ServiceName>) -> String;
+
+/// The same with more columns. Such a table has headings.
+pub(crate) fn services_with(
+    shown: &[&ServiceStatus],
+    status: &Status,
+    brief: bool,
+    more: Option<Columns<'_>>,
+    console: &Console,
+) -> String {
     let names = members_by_id(status);
     let mut shown = shown.to_vec();
     shown.sort_by_key(|service| urgency(service));
@@ -147,7 +162,11 @@ pub(crate) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, c
         |service: &ServiceStatus| service.waiting.as_ref().is_some_and(|reason| waiting.contains_key(reason.as_str()));
     shown.retain(|service| !brief || !shares_reason(service));
     let widest_name = widest(shown.iter().map(|service| service.name.as_str()));
-    let widest_member = widest(status.members.iter().map(|member| member.name.as_str()));
+    let widest_member = widest(status.members.iter().map(|member| member.name.as_str()).chain(more.and(Some("HOST"))));
+    if let Some(more) = more {
+        let row = format!("  {:widest_name$}  STATE        {:widest_member$}   SINCE  {}", "NAME", "HOST", more(None));
+        let _ = writeln!(out, "{}", row.trim_end());
+    }
     for service in shown {
         let word = paint(&format!("{:11}", service_word(service)), service_paint(service), console.colour);
         let owner = service.owner.map_or("-", |owner| names.get(&owner).copied().unwrap_or("unknown"));
@@ -159,8 +178,9 @@ pub(crate) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, c
             Some(reason) => notes.push(format!("waits: {reason}")),
             None => {}
         }
-        let name = service.name.as_str();
-        let row = format!("  {name:widest_name$}  {word}  {owner:widest_member$}  {since:>6}  {}", notes.join("; "));
+        let (name, more) = (service.name.as_str(), more.map(|more| more(Some(&service.name))).unwrap_or_default());
+        let row =
+            format!("  {name:widest_name$}  {word}  {owner:widest_member$}  {since:>6}  {more}{}", notes.join("; "));
         let _ = writeln!(out, "{}", console.fold(row.trim_end(), widest_name + widest_member + 25));
     }
     out
@@ -254,6 +274,8 @@ pub(crate) fn service_notes(service: &ServiceStatus, names: &BTreeMap<NodeId, &s
         notes.push(format!("frozen by a guard: {guarded}"));
     } else if service.frozen {
         notes.push("frozen".to_owned());
+    } else if service.state == ServiceState::Stopped && service.serving() == Serving::NotWanted {
+        notes.push("until a host joins or leaves".to_owned());
     }
     if service.partial {
         notes.push("parts of it are stopped".to_owned());
@@ -273,6 +295,6 @@ pub(crate) fn service_notes(service: &ServiceStatus, names: &BTreeMap<NodeId, &s
     notes
 }
 
-fn widest<'a>(texts: impl Iterator<Item = &'a str>) -> usize {
+pub(crate) fn widest<'a>(texts: impl Iterator<Item = &'a str>) -> usize {
     texts.map(|text| text.chars().count()).max().unwrap_or(0).min(COLUMN_MAX)
 }

@@ -139,7 +139,7 @@ fn autostart_is_turned_off_for_each_vm_whatever_its_name() {
 fn a_host_whose_daemon_runs_and_one_whose_daemon_cannot_start_are_examined() {
     let mut hosts = Hosts::start();
     let found = hosts.run(1, "belay doctor --wait 1s");
-    assert!(found.out.contains("This cluster of 2 hosts works on with 1."), "{found}");
+    assert!(found.out.contains("This cluster of 2 hosts survives the loss of one host."), "{found}");
     assert!(found.out.contains("node1, node2 did not finish within 1s"), "they have no libvirt: {found}");
     hosts.kill(1);
     hosts.write(1, &CONF.replace("nodeid=\"2\"", "nodeid=\"1\""));
@@ -170,6 +170,20 @@ fn the_checks_end_also_if_systemd_never_answers() {
     let systemctl = folder.path().join("systemctl");
     std::fs::write(&systemctl, "#!/bin/sh\nwhile [ -e \"$0\" ]; do /bin/sleep 1; done\n").unwrap();
     std::fs::set_permissions(&systemctl, std::fs::Permissions::from_mode(0o755)).unwrap();
-    let found = said(&binary(folder.path(), "belay").arg("doctor").env("PATH", folder.path()).output().unwrap());
+    let (conf, mut belay) = (folder.path().join("cluster.conf"), binary(folder.path(), "belay"));
+    std::fs::write(&conf, CONF).unwrap();
+    let found = said(&belay.arg("doctor").env("PATH", folder.path()).env("BELAY_CONFIG", conf).output().unwrap());
     assert!(found.status == 3 && found.out.contains("did not answer in time"), "{found}");
+}
+
+#[test]
+fn a_new_host_gets_one_piece_of_advice() {
+    let folder = tempfile::tempdir().unwrap();
+    let systemctl = folder.path().join("systemctl");
+    std::fs::write(&systemctl, "#!/bin/sh\necho LoadState=loaded\n").unwrap();
+    std::fs::set_permissions(systemctl, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    let mut doctor = binary(folder.path(), "belay");
+    doctor.arg("doctor").env("PATH", folder.path()).env("BELAY_CONFIG", folder.path().join("none"));
+    let found = said(&doctor.output().unwrap());
+    assert!(found.out.contains("belay init") && !found.out.contains("systemctl"), "{found}");
 }

@@ -44,7 +44,8 @@ fn each_value_has_the_documented_fields() {
         ("why node1", "WhyHost"),
         ("node list", "Member"),
         ("check --protected", "Member"),
-        ("vm list", "Service"),
+        ("vm list", "Vm"),
+        ("notify show", "Notifications"),
         ("service list", "ServiceWithResources"),
         ("service check", "VmChecks"),
         ("convalesce mail", "Verdict"),
@@ -76,6 +77,12 @@ fn each_value_has_the_documented_fields() {
         assert_eq!(fields, documented(value), "{line}: {said}");
         if let Some(forecast) = first.get("forecast").and_then(Value::as_object) {
             assert_eq!(forecast.keys().cloned().collect::<BTreeSet<_>>(), documented("Forecast"));
+        }
+        if line == "status" {
+            assert_eq!(
+                first["services"][0].as_object().unwrap().keys().cloned().collect::<BTreeSet<_>>(),
+                documented("Service")
+            );
         }
         if let Some(resources) = first.get("resources") {
             assert_eq!(

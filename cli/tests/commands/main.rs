@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // The tests' own tools stop a test that cannot go on.
 
 mod alarms;
+mod backup;
 mod belay;
 mod ccs;
 mod clustat;
@@ -25,6 +26,7 @@ mod other_hosts;
 mod report;
 mod rg_test;
 mod sanbox;
+mod scripts;
 mod services;
 mod serving;
 mod setup;
@@ -36,3 +38,4 @@ mod total_loss;
 mod values;
 mod vm;
 mod vm_check;
+mod waiting;

@@ -95,7 +95,10 @@ fn the_documents_list_every_metric_and_alerts_and_the_dashboard_use_no_other() {
         assert!(names(text).is_subset(&printed), "{:?}", names(text).difference(&printed));
     }
     for alert in alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
-        assert!(documented.contains(&format!("\n### {alert}\n")), "{alert} has no section");
+        assert!(
+            documented.contains(&format!("<a id=\"{}\"></a>{alert} |", alert.to_lowercase())),
+            "{alert} has no section"
+        );
         assert!(alerts.contains(&format!("monitoring.md#{}\n", alert.to_lowercase())), "{alert} has no link");
     }
 }

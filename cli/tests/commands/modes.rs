@@ -65,7 +65,7 @@ fn maintenance_fails_if_the_quorum_needs_the_host_unless_it_is_forced() {
 }
 
 #[test]
-fn the_end_of_maintenance_waits_for_the_vms_only_on_request() {
+fn the_end_of_maintenance_waits_for_blocked_vms_only_on_request() {
     let mut status = in_mode(2, NodeMode::Maintenance, "");
     status.services.iter_mut().for_each(|service| service.home = Some(NodeId(2)));
     let world = TestCluster::new(Script::new(status));
@@ -80,7 +80,7 @@ fn maintenance_reports_an_empty_host_or_the_vms_that_stay() {
     snapshot("maintenance", empty, "belay maintenance node2");
     let blocked = script(Code::Warning, "1 VM stays there: vm:guest1 is frozen");
     snapshot("maintenance_blocked", blocked, "belay maintenance node2");
-    let back = script(Code::Success, "3 VMs are brought back");
+    let back = script(Code::Success, "3 VMs return");
     snapshot("maintenance_off", back, "belay maintenance node2 --off");
     snapshot("maintenance_no_quorum", script(Code::Quorum, "this host is alone"), "belay standby node2");
     snapshot("maintenance_no_member", script(Code::Success, ""), "belay maintenance node9");

@@ -1,5 +1,6 @@
 //! `belay notify`: the ways of a message.
 
+use crate::hosts::Hosts;
 use crate::support::{NOW, Script, TestCluster, alpha, binary, event, said};
 use belay_proto::Timestamp;
 use belay_proto::alarm::AlarmKind;
@@ -38,7 +39,7 @@ fn notify(world: &TestCluster, webhook: &str) -> Command {
 }
 
 /// Takes one HTTP request with a message. Looks for the URL in the arguments of all processes meanwhile.
-fn receive(listener: &TcpListener, secret: &str) -> Value {
+fn receive(listener: &TcpListener, secret: &str) -> (Vec<String>, Value) {
     let (stream, _) = listener.accept().unwrap();
     let processes = fs::read_dir("/proc").unwrap().flatten();
     let arguments = processes.filter_map(|process| fs::read_to_string(process.path().join("cmdline")).ok());
@@ -50,7 +51,7 @@ fn receive(listener: &TcpListener, secret: &str) -> Value {
     reader.read_exact(&mut body).unwrap();
     (&stream).write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").unwrap();
     assert!(head[0].contains(secret), "{head:?}");
-    serde_json::from_slice(&body).unwrap()
+    (head, serde_json::from_slice(&body).unwrap())
 }
 
 #[test]
@@ -72,7 +73,7 @@ fn a_test_message_takes_all_ways_and_says_which_one_failed() {
     assert_eq!(output.status, 1, "{output}");
     assert!(out.contains("mail to admin@example.com: sent\nwebhook: sent\n"), "{output}");
     assert!(out.contains("broken: FAILED: failed with exit status: 3; run the program by hand\n"), "{output}");
-    let message = server.join().unwrap();
+    let (_, message) = server.join().unwrap();
     assert_eq!(message["to_do"][0], "a \"quote\", a \\ and an ä");
     assert_eq!(message["alarms"][0]["commands"][0]["on"], "node3");
     assert_eq!(fs::read_to_string(names).unwrap(), "host-missing\n");
@@ -95,7 +96,52 @@ fn a_webhook_gets_a_large_message_at_an_address_with_brackets() {
     let server = thread::spawn(move || receive(&listener, &path));
     let output = said(&notify(&world, &address).arg("--test").output().unwrap());
     assert!(output.out.contains("webhook: sent\n"), "{output}");
-    assert!(server.join().unwrap().to_string().len() > 200_000);
+    assert!(server.join().unwrap().1.to_string().len() > 200_000);
+}
+
+#[test]
+fn a_webhook_gets_the_headers_and_the_template_that_were_set_and_no_output_has_them() {
+    let hosts = Hosts::start();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let secret = format!("t0ken-{}", std::process::id());
+    let address = format!("http://{}/{secret}", listener.local_addr().unwrap());
+    let notify = |words: &str, typed: &str| {
+        let mut command = hosts.command(1, &format!("belay notify {words}"));
+        let output = hosts.run_answering(command.env("BELAY_HOOKS", hosts.path(1, "hooks")), typed);
+        assert!(!output.to_string().contains("t0ken"), "{output}");
+        output
+    };
+    for (settings, typed, problem) in [
+        ("webhok", String::new(), "a setting is unknown"),
+        ("webhook=t0ken", String::new(), "other users can read webhook"),
+        ("mail=a;b", String::new(), "plain addresses"),
+        ("format=slack", String::new(), "needs a URL"),
+        ("webhook", "t0ken\n".to_owned(), "needs a URL"),
+        ("webhook format=slak", format!("{address}\n"), "is no format"),
+        ("webhook webhook_headers", format!("{address}\nt0ken\n\n"), "no list of headers"),
+        ("webhook webhook_body", format!("{address}\n"), "has no template"),
+    ] {
+        let output = notify(&format!("set {settings} --yes"), &typed);
+        assert!(output.status != 0 && output.to_string().contains(problem), "{output}");
+    }
+    let header = format!(r#"Authorization: a="{secret}\n""#);
+    let typed =
+        format!("{address}\n{header}\nPriority: high\n\n{{\"to\": \"t0ken\",\n\n\"title\": \"${{summary}}\"}}\n");
+    let set = notify("set webhook_body webhook_headers webhook --yes", &typed);
+    assert!(set.out.contains("version 2 is in force"), "{set}");
+    assert_eq!(notify("show", "").out, "mail     none\nwebhook  a template; headers: Authorization, Priority\n");
+
+    let server = thread::spawn(move || receive(&listener, &secret));
+    assert_eq!(notify("--test", "").status, 0);
+    let (head, body) = server.join().unwrap();
+    for line in [&header, "Priority: high", "Content-Type: application/json"] {
+        assert!(head.iter().any(|sent| sent == line), "{head:?}");
+    }
+    assert_eq!(body, serde_json::json!({ "to": "t0ken", "title": "This is a test message from node1" }));
+    let moved = notify("set webhook --yes", "http://127.0.0.2:1/\n");
+    assert!(moved.status == 1 && moved.err.contains("would get the webhook_headers of the old one"), "{moved}");
+    assert_eq!(notify("set webhook= --yes", "").status, 0);
+    assert!(hosts.run(1, "belay config show").out.contains("<notifications/>"));
 }
 
 fn death() -> HistoryEvent {

@@ -60,7 +60,7 @@ fn a_service_is_added_moved_stopped_and_removed() {
     expect(&hosts, "clustat -x", 0, "<group name=\"service:web\" state=\"112\"");
     expect(&hosts, "belay service list", 0, "service:web starts, in this order\n  script:web  node1/web\n");
     let vms = hosts.run(1, "belay vm list");
-    assert!(vms.status == 0 && !vms.to_string().contains("web"), "{vms}");
+    assert!(vms.status == 0 && vms.out.starts_with("No VM is protected"), "{vms}");
     expect(&hosts, "belay vm remove web --yes", 1, "there is no VM 'web'");
     expect(&hosts, "belay service remove web --yes", 1, "First run: belay disable service:web");
     let migration = hosts.run(1, "clusvcadm -M web -m node1");
@@ -111,8 +111,10 @@ fn a_resource_is_restored_or_changed_while_the_others_run_on() {
 
     hosts.write(1, &hosts.read(1).replace("/extra\"", "/other\""));
     expect(&hosts, "belay config diff", 1, "\n  service:web restarts script:extra\n");
+    expect(&hosts, "belay config apply --dry-run", 0, "moved: 0, restarted: 1, unchanged: 0");
     expect(&hosts, "belay config apply --yes", 0, "\n  service:web restarts script:extra\n");
     hosts.until("the other script to run", || actions(&other) == "start");
+    expect(&hosts, "belay wait", 0, "1 of 1 service running");
     assert_eq!((actions(&main), actions(&extra)), ("start".into(), "start stop start stop".into()));
 }
 
@@ -132,9 +134,9 @@ fn the_checks_name_what_is_missing_and_where() {
     );
     expect(&hosts, "belay check", 0, "warning: service:web on node1, node2: script:web: the script");
     expect(&hosts, "belay check", 0, "VMs: 0, services: 1,");
-    expect(&hosts, "belay doctor", 3, "needs of services\n  node1, node2: web: script:web: the script");
+    expect(&hosts, "belay doctor", 3, "needs of services\n  each of node1, node2: web: script:web: the script");
     expect(&hosts, "belay status", 0, "[service-unprotected] service:web can run on no host");
-    expect(&hosts, "belay vm check", 0, "Each of the 0 VMs");
+    expect(&hosts, "belay vm check", 0, "There is no VM");
     expect(&hosts, "belay vm check web", 252, "does not exist");
     script(folder.path(), "web");
     expect(&hosts, "belay service check web", 0, "service:web can run on two hosts or more.");

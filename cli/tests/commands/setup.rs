@@ -237,6 +237,66 @@ fn a_host_whose_state_is_a_mount_leaves_and_keeps_no_key_in_use() {
 }
 
 #[test]
+fn with_if_needed_init_and_join_succeed_only_in_the_cluster_that_they_name() {
+    let conf = CONF.replace(r#"nodeid="2""#, r#"nodeid="2" address="192.0.2.12""#);
+    let (daemons, host) = (Hosts::with(&conf), Host::new("node1"));
+    host.run(&format!("{INIT} --cluster alpha"));
+    let stopped = host.run("belay init --if-needed --cluster beta");
+    assert!(stopped.status == 1 && stopped.err.contains("alpha, not in beta"), "{stopped}");
+    let (before, socket) = (host.files(), daemons.conf(1).with_file_name("control.sock"));
+    let run = |line: &str| host.run(&format!("belay --socket {} --json {line}", socket.display()));
+    for line in ["init", "init --cluster alpha", "join node2", "join 192.0.2.12"] {
+        let (plain, again) = (run(line), run(&format!("{line} --if-needed")));
+        assert!(plain.status == 1 && plain.err.contains("in a cluster already"), "{plain}");
+        assert!(again.status == 0 && again.out.contains(r#""changed":false"#), "{again}");
+    }
+    for (line, cause) in [("init --cluster beta", "not in beta"), ("join 192.0.2.13", "has no host 192.0.2.13")] {
+        let refused = run(&format!("{line} --if-needed"));
+        assert!(refused.status == 1 && refused.err.contains(cause), "{refused}");
+    }
+    assert_eq!(host.files(), before);
+}
+
+#[test]
+fn the_json_of_invite_is_one_value_with_a_text_and_has_the_code_while_the_command_waits() {
+    let (daemons, host) = (Hosts::with(CONF), Host::new("node1"));
+    host.run(INIT);
+    let socket = daemons.conf(1).with_file_name("control.sock");
+    let invite = format!("belay --socket {} invite --hosts 1 --json", socket.display());
+    let waiting = host.run(&format!("cd $HOST; mkfifo out; {invite} --for 1h >out & head -n 1 out; kill $!"));
+    let ended = host.run(&format!("{invite} --for 1s"));
+    assert!(waiting.status == 0 && ended.status == 1 && ended.err.contains("no longer valid"), "{waiting}{ended}");
+    for output in [waiting, ended] {
+        let value: serde_json::Value = serde_json::from_str(&output.out).unwrap();
+        assert!(value["text"].is_string() && value["address"] == "node1" && value["port"] == 5409, "{output}");
+        assert!(output.err.contains(&format!(":  {}\n", value["code"].as_str().unwrap())), "{output}");
+    }
+}
+
+#[test]
+fn init_names_the_password_when_the_bmc_refuses_and_enter_keeps_the_bmc() {
+    let host = Host::new("node1");
+    let refusal = "ERROR: Failed: Unable to obtain correct plug status or plug is not available";
+    let agent = format!("#!/bin/sh\ngrep -qx passwd=right && exit\necho '{refusal}' >&2; exit 1\n");
+    fs::write(host.path("bin/fence_ipmilan"), agent).unwrap();
+    fs::write(host.path("bin/ipmitool"), "#!/bin/sh\n").unwrap();
+    let typed = "alpha 192.0.2.11 192.0.2.111 fence wrong '' '' right";
+    let ended = host.run(&format!("chmod +x $HOST/bin/*; printf '%s\\n' {typed} | belay init"));
+    assert!(ended.err.contains("Check the password") && ended.out.contains("[192.0.2.111]:   user [fence]"), "{ended}");
+    let conf = fs::read_to_string(host.path("etc/cluster/cluster.conf")).unwrap();
+    assert!(conf.contains(r#"ipaddr="192.0.2.111" login="fence" passwd="right""#), "{conf}");
+}
+
+#[test]
+fn join_asks_again_for_a_wrong_address_of_either_host() {
+    let typed = "192.0.2.99 secret 192.0.2.12 K7QM-3XRP-9VDT 192.0.2.11";
+    let ended = Host::new("node2").run(&format!("printf '%s\\n' {typed} | belay join 192.0.2.12 --no-bmc"));
+    assert_eq!(ended.err.matches("no IP address of this host").count(), 2, "{ended}");
+    assert!(ended.err.contains("192.0.2.12 does not answer") && !ended.err.contains("secret"), "{ended}");
+    assert!(ended.status == 1 && ended.err.contains("192.0.2.11 does not answer"), "{ended}");
+}
+
+#[test]
 fn no_code_is_shown_that_has_expired() {
     let refused = Host::new("node1").run("belay invite --for 0");
     assert!(refused.status == 2 && refused.err.contains("would expire at once"), "{refused}");

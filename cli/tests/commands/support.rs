@@ -260,7 +260,7 @@ fn answer(
         ControlQuery::Renewal(answer) => drop(answer.send(Default::default())),
         ControlQuery::Checks(answer) => drop(answer.send(script.checks.clone())),
         ControlQuery::Files(answer) => drop(answer.send(files.clone())),
-        ControlQuery::Reload { .. } => {}
+        ControlQuery::Reload { .. } | ControlQuery::Backup(_) => {}
         ControlQuery::Snapshot(answer) => drop(answer.send(script.snapshot.clone())),
         ControlQuery::Events { parameters, answer } => {
             let filter = parameters.clone();

@@ -11,20 +11,22 @@ fn a_remaining_host_begins_again_without_those_that_never_return() {
     let file = state.join("web1.xml");
     fs::write(&file, "<domain><name>web1</name><uuid>583d972e-e37c-4508-bda4-e8b301ac51a8</uuid></domain>").unwrap();
     assert_eq!(hosts.run(1, &format!("belay vm define web1 {} --yes", file.display())).status, 0);
-    let definition = state.join("definitions/web1/1");
-    hosts.until("the host to keep the definition", || definition.exists());
     hosts.kill(2);
+    hosts.until("the loss of the quorum", || hosts.run(1, "belay status").out.contains("NOT quorate"));
+    let backup = hosts.path(1, "backup");
+    let said = hosts.run(1, &format!("belay backup {}", backup.display()));
+    assert!(said.status == 237 && said.err.contains("no quorum"), "{said}");
     hosts.kill(1);
 
     for part in ["belay.db", "belay.db-wal", "belay.db-shm"] {
         fs::remove_file(state.join(part)).unwrap();
     }
-    let remaining = conf.lines().filter(|line| !line.contains("node2") && !line.contains("b2"));
+    let remaining = conf.lines().filter(|line| !["node2", "b2", "<vm"].iter().any(|word| line.contains(word)));
     hosts.write(1, &remaining.collect::<Vec<_>>().join("\n").replace("version=\"1\">", "version=\"2\">"));
     hosts.boot(1, "boot1");
     hosts.until("the host to be quorate alone", || {
         hosts.run(1, "belay status").out.contains("quorate, 1 of 1 members online")
     });
-    let said = hosts.run(1, &format!("belay vm define web1 {} --yes", definition.display()));
-    assert!(said.out.contains("version 1 is in force"), "{said}");
+    let said = hosts.run(1, &format!("belay restore {} --yes", backup.display()));
+    assert!(hosts.run(1, "belay vm show web1").out.contains("583d972e"), "{said}");
 }

@@ -9,7 +9,7 @@ use belay_proto::{DefinitionText, NodeId};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-fn xml(memory: u32) -> String {
+pub(crate) fn xml(memory: u32) -> String {
     format!(
         "<domain type='kvm'>\n  <name>web2</name>\n  <uuid>be1a0000-0000-4000-8000-000000000002</uuid>\n  \
          <memory unit='MiB'>{memory}</memory>\n  <devices>\n    <graphics type='vnc' passwd='s3cret'/>\n  </devices>\n</domain>\n"

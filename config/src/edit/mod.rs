@@ -3,6 +3,7 @@
 //! Read the new text afterwards: the reader checks a change like any other file, and its findings name the consequences.
 
 mod layout;
+mod repeat;
 
 use crate::limits::parse_xml;
 use crate::model::{Device, FenceDevice, Method, Node};
@@ -12,6 +13,7 @@ use belay_proto::ServiceName;
 pub use layout::Element;
 use layout::Layout;
 pub(crate) use layout::replaced;
+pub use repeat::{Repeated, repeated};
 
 /// The element whose attribute changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub enum Subject {
     FenceDevice(String),
     /// `rm/failoverdomains/failoverdomain` of this name.
     Domain(String),
+    /// The placement rule of this name.
+    Rule(String),
     /// `cman`, created if missing.
     Cman,
     /// `totem`, created if missing.
@@ -38,6 +42,8 @@ pub enum Subject {
     Placement,
     /// `fence_daemon`, created if missing.
     FenceDaemon,
+    /// `notifications`, created if missing.
+    Notifications,
 }
 
 /// Attributes with their values.
@@ -190,6 +196,7 @@ const TOTEM: Kind = Kind { called: "totem", path: &[], element: "totem" };
 const QDEVICE: Kind = Kind { called: "qdevice", path: &[], element: "qdevice" };
 const ALTNAME: Kind = Kind { called: "altname", path: &[], element: "altname" };
 const FENCE_DAEMON: Kind = Kind { called: "fence daemon", path: &[], element: "fence_daemon" };
+const NOTIFICATIONS: Kind = Kind { called: "notifications", path: &[], element: "notifications" };
 const DOMAIN_NODE: Kind = Kind { called: "node in this failover domain", path: &[], element: "failoverdomainnode" };
 
 impl Kind {
@@ -209,7 +216,10 @@ impl Kind {
 
     /// The element of this name. The names of two VMs may differ only in case, so an exact match is better.
     fn find<'a>(self, parent: Xml<'a>, name: &str) -> Result<Xml<'a>, EditError> {
-        let all = self.all(parent);
+        self.among(&self.all(parent), name)
+    }
+
+    fn among<'a>(self, all: &[Xml<'a>], name: &str) -> Result<Xml<'a>, EditError> {
         let called =
             |same: fn(&str, &str) -> bool| all.iter().find(|node| self.name(**node).is_some_and(|own| same(own, name)));
         called(|own, name| own == name).or_else(|| called(str::eq_ignore_ascii_case)).copied().ok_or_else(|| {
@@ -218,6 +228,11 @@ impl Kind {
             EditError::Missing { kind: self.called, name: name.to_owned(), near, names }
         })
     }
+}
+
+/// The placement rule of this name, of either kind.
+fn rule<'a>(root: Xml<'a>, name: &str) -> Result<Xml<'a>, EditError> {
+    AFFINITY.among(&[AFFINITY.all(root), ANTI_AFFINITY.all(root)].concat(), name)
 }
 
 /// One change of a text.
@@ -283,9 +298,7 @@ impl<'a> Change<'a> {
                 }
                 self.add(root, kind, name, attributes.clone(), Vec::new())
             }
-            Edit::RemoveRule(name) => {
-                self.remove(AFFINITY.find(root, name).or_else(|_| ANTI_AFFINITY.find(root, name))?)
-            }
+            Edit::RemoveRule(name) => self.remove(rule(root, name)?),
         }
     }
 
@@ -303,11 +316,13 @@ impl<'a> Change<'a> {
             Subject::Node(name) => Ok(NODE.find(root, name)?),
             Subject::FenceDevice(name) => Ok(FENCE_DEVICE.find(root, name)?),
             Subject::Domain(name) => Ok(DOMAIN.find(root, name)?),
+            Subject::Rule(name) => Ok(rule(root, name)?),
             Subject::Cman => only(CMAN),
             Subject::Totem => only(TOTEM),
             Subject::Qdevice => only(QDEVICE),
             Subject::Placement => only(PLACEMENT),
             Subject::FenceDaemon => only(FENCE_DAEMON),
+            Subject::Notifications => only(NOTIFICATIONS),
         };
         match (present, value) {
             (Ok(element), _) => self.layout.set(element, attribute, value),

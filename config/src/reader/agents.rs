@@ -160,12 +160,16 @@ fn compare(
         }
         unknown.push(attribute.range_value());
         let near = findings.near(parameter, known.iter().map(String::as_str)).map(str::to_owned);
-        findings.once(attribute.range(), format!("{name} ignores {}, which it does not know", quoted(parameter))).help(
-            near.map_or_else(
-                || format!("see its parameters with: man {name}"),
-                |near| format!("did you mean {}?", quoted(&near)),
-            ),
-        );
+        let message = format!("{name} ignores {}, which it does not know", quoted(parameter));
+        let mut finding = findings.once(attribute.range(), message);
+        // A name that resembles none may be for a newer agent on the other hosts.
+        if near.is_some() {
+            finding.mark_unknown(name, parameter);
+        }
+        finding.help(near.map_or_else(
+            || format!("see its parameters with: man {name}"),
+            |near| format!("did you mean {}?", quoted(&near)),
+        ));
     }
     unknown
 }

@@ -30,6 +30,13 @@ pub(super) struct Findings<'s> {
 pub(super) struct Finding<'f>(Option<&'f mut Diagnostic>);
 
 impl Finding<'_> {
+    /// Marks it for [`crate::Reading::refuse_new_unknown_names`].
+    pub(super) fn mark_unknown(&mut self, element: &str, name: &str) {
+        if let Some(finding) = &mut self.0 {
+            finding.unknown = Some((element.to_owned(), name.to_owned()));
+        }
+    }
+
     /// Adds advice, unless the text is empty.
     pub(super) fn help(self, text: impl Into<String>) {
         if let Some(finding) = self.0 {
@@ -108,6 +115,19 @@ impl<'s> Findings<'s> {
         self.warning(at, message)
     }
 
+    /// Adds a warning about an unknown name. Without advice, it stands for all places with this name.
+    pub(super) fn unknown(
+        &mut self,
+        at: Range<usize>,
+        (element, name): (&str, &str),
+        message: String,
+        help: Option<String>,
+    ) {
+        let mut finding = if help.is_some() { self.warning(at, message) } else { self.once(at, message) };
+        finding.mark_unknown(element, name);
+        finding.help(help.unwrap_or_default());
+    }
+
     /// Adds a hint.
     pub(super) fn info(&mut self, at: Range<usize>, message: impl Into<String>) -> Finding<'_> {
         self.push(Severity::Info, at, message.into())
@@ -151,7 +171,17 @@ impl<'s> Findings<'s> {
             return Finding(None);
         }
         let file = self.source.file.clone();
-        self.kept.push(Diagnostic { severity, message, mistake, help: None, file, span, line: 0, column: 0 });
+        self.kept.push(Diagnostic {
+            severity,
+            message,
+            mistake,
+            unknown: None,
+            help: None,
+            file,
+            span,
+            line: 0,
+            column: 0,
+        });
         Finding(self.kept.last_mut())
     }
 

@@ -1,11 +1,15 @@
 //! Reads whom Belay tells about failovers and problems.
+//!
+//! The headers and the template are attributes with `webhook` in their names, because version 0.2 hides the values of those
+//! although it does not know them. It would show a child element to all members of group belay.
 
 use super::findings::{Findings, quoted};
+use super::setting::Value;
 use super::values::Values;
 use super::xml::Xml;
 use crate::model::Notifications;
 
-/// `notifications`. Wrong values are only warnings, because the cluster runs without messages, too.
+/// `notifications`. Wrong values are no errors, because the cluster runs without messages, too.
 pub(super) fn read(element: Option<Xml<'_>>, findings: &mut Findings<'_>) -> Notifications {
     let Some(element) = element else { return Notifications::default() };
     let mut values = Values::of(element, findings);
@@ -30,7 +34,67 @@ pub(super) fn read(element: Option<Xml<'_>>, findings: &mut Findings<'_>) -> Not
                 .help("write a URL that begins with https:// or http://, without blanks and quotes");
         }
     }
+    if let Some(format) = values.text("format") {
+        match serde_json::from_value(format.value.trim().into()) {
+            Ok(known) => notifications.format = known,
+            Err(_) => {
+                values
+                    .mistake(format.at, format!("{} is no format of a webhook", quoted(format.value)))
+                    .help("write json, slack, mattermost, discord, teams or ntfy");
+            }
+        }
+    }
+    let (headers, body) = (values.text("webhook_headers"), values.text("webhook_body"));
+    // A copy without secrets has no address, and asterisks in place of these.
+    if notifications.webhook.is_some() {
+        notifications.headers = headers.map(|headers| read_headers(headers, &mut values)).unwrap_or_default();
+        if let Some(body) = body {
+            read_body(body, &mut notifications, &mut values);
+        }
+    }
     notifications
+}
+
+fn read_headers(headers: Value<'_>, values: &mut Values<'_, '_, '_>) -> Vec<(String, String)> {
+    let lines = |text: &'_ str| text.lines().filter(|line| line.contains(':')).count();
+    // XML reads a plain line break as a blank, which would make one header of two.
+    let written = values.element().document().input_text().get(headers.at.clone()).unwrap_or_default();
+    let all = headers.value.lines().map(str::trim).filter(|line| !line.is_empty()).map(header).collect();
+    match all {
+        Some(all) if lines(written) <= lines(headers.value) => all,
+        _ => {
+            values
+                .mistake(headers.at, "webhook_headers is no list of headers")
+                .help("write each as NAME: VALUE, in at most 8000 bytes, and in cluster.conf with &#10; between them");
+            Vec::new()
+        }
+    }
+}
+
+/// A header by RFC 9110. Common web servers refuse a longer one.
+fn header(line: &str) -> Option<(String, String)> {
+    let (name, value) = line.split_once(':').map(|(name, value)| (name, value.trim()))?;
+    let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c));
+    let is_value = !value.is_empty() && !value.contains(char::is_control);
+    (is_name && is_value && line.len() <= 8000).then(|| (name.to_owned(), value.to_owned()))
+}
+
+/// Tries the template now, so that it does not fail with the first real message.
+fn read_body(body: Value<'_>, notifications: &mut Notifications, values: &mut Values<'_, '_, '_>) {
+    notifications.body = Some(body.value.to_owned());
+    let sample = notifications.filled(|field| if field == "time" { "1" } else { "x" }.to_owned());
+    let (problem, help) = match sample.map(|sample| serde_json::from_str::<serde_json::Value>(&sample)) {
+        None => {
+            let fields = Notifications::FIELDS.map(|field| format!("${{{field}}}")).join(" ");
+            ("names an unknown field", format!("there are: {fields}"))
+        }
+        Some(Err(_)) if notifications.sends("json") => {
+            ("is not JSON", r#"write it like {"text": "${text}"}, or add a header with its Content-Type"#.to_owned())
+        }
+        Some(_) => return,
+    };
+    values.mistake(body.at, format!("webhook_body {problem}")).help(help);
+    notifications.body = None;
 }
 
 /// Whether curl's configuration can have this URL between quotes.

@@ -50,7 +50,7 @@ pub(super) struct Quorum {
 }
 
 rows! { Quorum {
-    /// Each of two hosts has quorum alone. See [two hosts](cluster-conf.md#two-hosts).
+    /// Each of two hosts has quorum alone. See [two hosts](two-hosts.md).
     "two_node": Switch(Integer) => two_node;
     /// The votes of the whole cluster, if they are more than those of the nodes. It is ignored if the votes of all nodes could
     /// not reach a majority of it, because it counted a quorum disk.
@@ -70,7 +70,7 @@ rows! { Totem {
 
 rows! { const QDEVICE {
     /// A server with `corosync-qnetd` that says which of two separated hosts goes on, instead of a race to fence. See
-    /// [two hosts](cluster-conf.md#two-hosts).
+    /// [two hosts](two-hosts.md).
     "host" required new: Host;
 }}
 
@@ -135,17 +135,17 @@ rows! { FenceDaemon {
     /// The time after which a watchdog that is not fed resets its host. Belay keeps it from 5 s to 60 s.
     "watchdog_timeout" new: Duration => watchdog_timeout = Span::seconds(5);
     /// Which of two separated hosts survives: `auto`, the name of a node, or `none`. Without it, `auto` applies unless a fence
-    /// device has a `delay`. See [two hosts](cluster-conf.md#two-hosts).
+    /// device has a `delay`. See [two hosts](two-hosts.md).
     "survivor" new: Text;
     /// How long the other host waits before it fences the survivor.
     "survivor_delay" new: Duration => survivor_delay = Span::seconds(5);
-    /// How long [storage may hang](shared-storage.md#storage-that-hangs-on-one-host) on one host only, until that host gives
+    /// How long [storage may hang](storage.md#storage-that-hangs-on-one-host) on one host only, until that host gives
     /// its VMs up. 0 means for ever.
     "storage_timeout" new: Duration => storage_timeout = Span::seconds(60);
     /// How long a VM may wait for a host whose [libvirt does not answer](failover.md#libvirt-does-not-answer), until Belay fences
     /// that host. After half of this time, Belay restarts libvirt. With 0 it does neither.
     "hypervisor_timeout" new: Duration => hypervisor_timeout = Span::seconds(300);
-    /// How long a host that is [cut off from its storage](shared-storage.md) stays so, until it restarts itself. 0 means for ever.
+    /// How long a host that is [cut off from its storage](fence-devices.md#storage-switches) stays so, until it restarts itself. 0 means for ever.
     "cut_off_timeout" new: Duration => cut_off_timeout = Span::seconds(300);
 } other fields { survivor }}
 
@@ -154,11 +154,18 @@ rows! { const NOTIFICATIONS {
     "mail" new: Text;
     /// A URL that gets the same messages.
     "webhook" new: Text;
+    /// What the webhook gets: `json` with all fields, which is the default, or a text for `slack`, `mattermost`, `discord`,
+    /// `teams` or `ntfy`.
+    "format" new: Text;
+    /// Headers for the webhook, each as `NAME: VALUE`, with `&#10;` between them. They count as a password.
+    "webhook_headers" new: Text;
+    /// A [template](monitoring.md#messages) in place of `format`: `{"message": "${text}"}`. It counts as a password.
+    "webhook_body" new: Text;
 }}
 
 // The attributes of `rm`.
 rows! { Cluster {
-    /// Who may write definitions of VMs in files. Without `any`, Belay [refuses](cluster-conf.md#who-may-write-definitions-) a
+    /// Who may write definitions of VMs in files. Without `any`, Belay [refuses](security.md#who-may-write-definitions) a
     /// definition that users other than root can change.
     "definition_writers" new:
         Words(&["root", "any"], "write root to refuse definitions that other users can change, or any to accept them");
@@ -207,8 +214,8 @@ rows! { Placement {
     /// What happens to VMs before their host shuts down or reboots. `migrate`: a VM that cannot migrate is shut down and starts
     /// elsewhere. `stop`: it is shut down and starts elsewhere. `return`: it is shut down and starts there again after the reboot.
     "on_shutdown" new: ON_SHUTDOWN => on_shutdown;
-    /// How long the VMs of a host that [shuts down](reboots.md) may take to leave it. VMs that could not migrate by then are
-    /// shut down.
+    /// How long the VMs of a host that [shuts down](reboots.md) may take to leave it. Belay cancels a slow migration early
+    /// enough to shut its guest down.
     "shutdown_timeout" new: Duration => shutdown_timeout = Span::seconds(300);
     /// How long a VM with `return` waits for its host before it starts elsewhere.
     "return_timeout" new: Duration => return_timeout = Span::seconds(600);
@@ -223,7 +230,7 @@ rows! { Placement {
 rows! { Affinity {
     /// The rule's name. It must be unique.
     "name" required new: Name;
-    /// The names of two or more VMs. See [placement](cluster-conf.md#placement-).
+    /// The names of two or more VMs. See [placement](placement.md#rules).
     "vms" required new: Name;
     /// A VM waits rather than break the rule. Otherwise the rule is a preference.
     "required" new: Switch(Same) => required;
@@ -285,7 +292,7 @@ rows! { Vm {
     /// It has no effect: Belay always uses libvirt.
     "use_virsh": Text;
     /// The file with the VM's definition. Without it and without `path`, the cluster
-    /// [keeps the definition](configuration.md#definitions-of-vms).
+    /// [keeps the definition](definitions.md).
     "xmlfile": Text;
     /// The folders to search for the VM's definition, with colons between them. The file is `NAME` or `NAME.xml`.
     "path": Text;

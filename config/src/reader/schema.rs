@@ -58,10 +58,8 @@ fn attributes(element: Xml<'_>, rule: &Rule, findings: &mut Findings<'_>) {
         let known = rule.read().map(|row| row.name).chain(each(rule.unused).map(|(name, _)| name));
         let free = known.filter(|known| !element.has_attribute(*known));
         let message = format!("unknown attribute {} of <{}>", quoted(name), rule.name);
-        match findings.near(name, free) {
-            Some(near) => findings.warning(attribute.range(), message).help(format!("did you mean '{near}'?")),
-            None => drop(findings.once(attribute.range(), message)),
-        }
+        let help = findings.near(name, free).map(|near| format!("did you mean '{near}'?"));
+        findings.unknown(attribute.range(), (rule.name, name), message, help);
     }
 }
 
@@ -104,11 +102,8 @@ fn child_element(child: Xml<'_>, parent: &Rule, findings: &mut Findings<'_>) {
     let known = parent.children.iter().copied().chain(each(parent.unused_children).map(|(name, _)| name));
     let near = findings.near(name, known);
     let (at, message) = (xml::tag(child), format!("unknown element <{}> in <{}>", unquoted(name), parent.name));
-    match (home, near) {
-        (Some(home), _) => findings.warning(at, message).help(format!("<{name}> belongs into <{}>", home.name)),
-        (None, Some(near)) => findings.warning(at, message).help(format!("did you mean <{near}>?")),
-        (None, None) => drop(findings.once(at, message)),
-    }
+    let home = home.map(|home| format!("<{name}> belongs into <{}>", home.name));
+    findings.unknown(at, (parent.name, name), message, home.or(near.map(|near| format!("did you mean <{near}>?"))));
 }
 
 /// The element of this name. Warns of a second one, which is not read.

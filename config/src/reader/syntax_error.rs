@@ -13,6 +13,11 @@ pub(super) fn report(error: &Error, text: &str, findings: &mut Findings<'_>) {
     let here = text.get(offset..).and_then(|rest| rest.chars().next());
     let at = offset..here.map_or(offset, |c| offset + c.len_utf8());
     match error {
+        _ if here == Some('*') && text[..offset].trim_end().ends_with('=') => {
+            findings
+                .error(at, not_xml("asterisks stand in place of a password"))
+                .help("get the whole text with: belay config show --with-passwords");
+        }
         Error::UnexpectedCloseTag(expected, actual, _) => {
             let (open, closed) = (unquoted(expected), unquoted(actual));
             let opened = scan::innermost_open(&text[..offset]).map(|tag| findings.line(tag.span.start));

@@ -47,6 +47,8 @@ mod survivor;
 #[cfg(test)]
 mod syntax_error;
 #[cfg(test)]
+mod template;
+#[cfg(test)]
 mod unknown;
 #[cfg(test)]
 mod values;

@@ -28,3 +28,37 @@ fn a_wrong_address_is_named_and_the_cluster_runs_without_it() {
     assert_eq!(said(&text), problems);
     assert_eq!(model(&text).notifications, Notifications::default());
 }
+
+fn webhook(more: &str) -> String {
+    with(&format!("<notifications webhook='https://example.com/a' {more}/>"))
+}
+
+#[test]
+fn headers_and_a_template_count_as_passwords() {
+    let text = webhook("webhook_headers='A: s3cret&#10;\n  B:c' webhook_body='[\"s3cret\",\n ${time}, \"${text}\"]'");
+    assert_eq!(said(&text), [""; 0]);
+    let cluster = model(&text);
+    assert_eq!(cluster.notifications.headers, [("A".into(), "s3cret".into()), ("B".into(), "c".into())]);
+    assert!(cluster.has_passwords());
+    let (cleared, report) = (without_secrets(&text).unwrap(), belay_config::for_report(&text).unwrap());
+    for shown in [format!("{cluster:?}"), belay_config::mask(&text), cleared, report] {
+        assert!(!shown.contains("s3cret"), "{shown}");
+    }
+}
+
+#[test]
+fn wrong_headers_and_templates_are_named_and_left_out() {
+    for (setting, problem) in [
+        ("webhook_headers='Bearer s3cret'", "webhook_headers is no list of headers"),
+        ("webhook_headers='A: b\nC: d'", "webhook_headers is no list of headers"),
+        ("webhook_headers='A: b&#13;C: d'", "webhook_headers is no list of headers"),
+        ("webhook_headers='@file: b'", "webhook_headers is no list of headers"),
+        ("webhook_body='[${text}]'", "webhook_body is not JSON"),
+        ("webhook_body='\"${txt}\"'", "webhook_body names an unknown field"),
+        ("webhook_body='\"${text\"'", "webhook_body names an unknown field"),
+    ] {
+        assert_eq!(said(&webhook(setting)), [format!("warning: {problem}")]);
+        assert_eq!(model(&webhook(setting)).notifications, model(&webhook("")).notifications);
+    }
+    assert_eq!(said(&webhook("webhook_headers='Content-Type: text/plain' webhook_body='${text}'")), [""; 0]);
+}

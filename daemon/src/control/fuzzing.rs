@@ -56,6 +56,7 @@ fn reply_to(query: ControlQuery) {
         ControlQuery::Submit { answer, .. } => {
             drop(answer.send(Verdict { code: Code::NoService, reason: String::new(), owner: None }));
         }
+        ControlQuery::Backup(answer) => drop(answer.send(Default::default())),
         ControlQuery::Renewal(answer) => drop(answer.send(Default::default())),
         ControlQuery::Checks(answer) => drop(answer.send(Default::default())),
         ControlQuery::Why { answer, .. } => drop(answer.send(None)),

@@ -8,10 +8,10 @@ use super::peer::Peer;
 use super::{Busy, ControlQuery, EventFeed, HostFiles};
 use belay_engine::state::State;
 use belay_proto::control::{
-    ChecksParameters, ControlError, DefinitionParameters, DomainParameters, EventsParameters, EventsReply,
-    FileParameters, INTERFACE, INTERFACE_NAME, Method, ReloadParameters, RenewalParameters, Rights, SnapshotParameters,
-    SnapshotReply, Status, StatusParameters, SubmitParameters, TextParameters, ValidateParameters, Verdict,
-    VersionsParameters, WhyParameters,
+    BackupParameters, ChecksParameters, ControlError, DefinitionParameters, DomainParameters, EventsParameters,
+    EventsReply, FileParameters, INTERFACE, INTERFACE_NAME, Method, ReloadParameters, RenewalParameters, Rights,
+    SnapshotParameters, SnapshotReply, Status, StatusParameters, SubmitParameters, TextParameters, ValidateParameters,
+    Verdict, VersionsParameters, WhyParameters,
 };
 use belay_proto::history::EventId;
 use belay_proto::text::{self, MAX_REASON_BYTES, TextError};
@@ -86,6 +86,7 @@ pub(super) async fn answer(call: &Call, peer: Peer, backend: &Backend) -> Result
         (INTERFACE_NAME, StatusParameters::NAME) => backend.status(peer).await.map(Answer::Once),
         (INTERFACE_NAME, SubmitParameters::NAME) => backend.submit(parameters, peer).await,
         (INTERFACE_NAME, SnapshotParameters::NAME) => backend.snapshot(peer).await,
+        (INTERFACE_NAME, BackupParameters::NAME) => backend.backup(peer).await,
         (INTERFACE_NAME, DefinitionParameters::NAME) => backend.definition(parameters, peer).await,
         (INTERFACE_NAME, DomainParameters::NAME) => backend.domain(parameters, peer).await,
         (INTERFACE_NAME, ValidateParameters::NAME) => backend.validate(parameters, peer).await,
@@ -217,6 +218,13 @@ impl Backend {
         let failed = |error| CallError::unavailable(&format!("cannot remove the passwords from the state: {error}"));
         let snapshot = cleared.map_err(|_| CallError::unavailable(STOPPING))?.map_err(failed)?;
         Ok(answer_to::<SnapshotParameters>(&SnapshotReply { snapshot }))
+    }
+
+    async fn backup(&self, peer: Peer) -> Result<Answer, CallError> {
+        only_root(peer, "make a backup, because it contains passwords and keys")?;
+        let saved = self.ask(ControlQuery::Backup).await?;
+        let answer = spawn_blocking(move || answer_to::<BackupParameters>(&saved)).await;
+        answer.map_err(|_| CallError::unavailable(STOPPING))
     }
 
     async fn definition(&self, parameters: &Value, peer: Peer) -> Result<Answer, CallError> {
@@ -352,6 +360,8 @@ fn gives_rights_of_root(request: &Request) -> bool {
                 | ClusterRequest::Patch(_)
                 | ClusterRequest::SteerPatch { .. }
                 | ClusterRequest::ReportPatch { .. }
+                | ClusterRequest::PrepareRestore { .. }
+                | ClusterRequest::Restore { .. }
                 | Configure { .. }
                 | Define { .. }
                 | RevertDefinition { .. }
@@ -374,6 +384,9 @@ fn check_texts(request: &Request) -> Result<(), String> {
         Request::Cluster(ClusterRequest::SetMode { reason, .. })
         | Request::Cluster(ClusterRequest::Disarm { reason, .. }) => {
             text::check(reason, MAX_REASON_BYTES).map_err(refuse("reason"))
+        }
+        Request::Cluster(ClusterRequest::PrepareRestore { backup, .. } | ClusterRequest::Restore { backup, .. }) => {
+            text::check(backup, MAX_REASON_BYTES).map_err(refuse("backup's name"))
         }
         Request::Cluster(ClusterRequest::UseDisk { target, file, format, .. }) => {
             let mut texts = [Some(target), Some(file), format.as_ref()].into_iter().flatten();

@@ -70,6 +70,8 @@ pub enum ControlQuery {
     Checks(oneshot::Sender<ChecksReply>),
     /// The last renewal of secrets.
     Renewal(oneshot::Sender<belay_proto::renewal::RenewalReply>),
+    /// What `belay backup` saves.
+    Backup(oneshot::Sender<belay_proto::backup::SavedCluster>),
     /// The state, as [`belay_engine::state::State::snapshot_for_simulation`] writes it. The server removes the passwords.
     Snapshot(oneshot::Sender<String>),
     /// The definition of a VM that the cluster keeps.
@@ -121,6 +123,7 @@ impl ControlQuery {
             Self::Files(answer) => answer.is_closed(),
             Self::Why { answer, .. } => answer.is_closed(),
             Self::Checks(answer) => answer.is_closed(),
+            Self::Backup(answer) => answer.is_closed(),
             Self::Renewal(answer) => answer.is_closed(),
             Self::Snapshot(answer) => answer.is_closed(),
             Self::Definition { answer, .. } => answer.is_closed(),

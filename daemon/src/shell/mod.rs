@@ -391,6 +391,7 @@ impl Shell {
             ControlQuery::Snapshot(answer) => {
                 let _ = answer.send(self.node.state().snapshot_for_simulation());
             }
+            ControlQuery::Backup(answer) => drop(answer.send(self.node.state().backup())),
             ControlQuery::Renewal(answer) => {
                 let _ = answer.send(self.node.state().renewal());
             }

@@ -117,6 +117,7 @@ fn replies_match_the_declared_types() {
     replies("Definition", &DefinitionReply { version: 1, text: Some(text), found }).unwrap();
     let (versions, edited) = (vec![KeptVersion { version: 1, time: Timestamp(1) }], Some(Timestamp(2)));
     replies("Versions", &VersionsReply { folder: "/f".into(), versions, edited, protocol: Protocol::TRUST }).unwrap();
+    replies("Backup", &belay_proto::backup::SavedCluster::default()).unwrap();
     replies("Text", &TextReply { text: Some("<cluster/>".into()) }).unwrap();
     replies("File", &FileReply { path: "/f".into(), text: None }).unwrap();
     replies("Reload", &ReloadReply { path: "/f".into(), version: 1 }).unwrap();
@@ -207,6 +208,9 @@ fn requests() -> Vec<Request> {
             format: Some("raw".into()),
         }
         .into(),
+        ClusterRequest::PrepareRestore { backup: "1".into(), services: [(service(), Default::default())].into() }
+            .into(),
+        ClusterRequest::Restore { backup: "1".into(), text: "<cluster/>".into(), replaces: 1, locked: false }.into(),
         ClusterRequest::WriteCorosync {}.into(),
         ClusterRequest::ShutDown {}.into(),
         ClusterRequest::CancelShutdown {}.into(),

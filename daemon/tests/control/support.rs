@@ -125,6 +125,7 @@ impl Backend {
                     drop(answer.send(verdict));
                 }
             }
+            ControlQuery::Backup(answer) => drop(answer.send(Default::default())),
             ControlQuery::Renewal(answer) => drop(answer.send(Default::default())),
             ControlQuery::Checks(answer) => drop(answer.send(Default::default())),
             ControlQuery::Why { service, answer } => {

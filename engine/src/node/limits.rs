@@ -20,6 +20,13 @@ pub fn too_large(request: &Request, protocol: Protocol) -> Option<String> {
             above("cluster.conf has", text.len(), MAX_BYTES, "shorten it, for example its comments")
                 .or_else(|| above("the new definitions have", added, MAX_BYTES, "add fewer VMs at a time"))
         }
+        Request::Cluster(ClusterRequest::Restore { text, .. }) => {
+            above("cluster.conf has", text.len(), MAX_BYTES, "shorten it, for example its comments")
+        }
+        Request::Cluster(ClusterRequest::PrepareRestore { services, .. }) => {
+            let bytes = services.iter().map(|(name, saved)| name.as_str().len() + saved.bytes()).sum();
+            above("this part of the backup has", bytes, MAX_BYTES, "send fewer services at a time")
+        }
         Request::Cluster(ClusterRequest::Define { text, .. }) => {
             above("the definition has", text.len(), DefinitionText::MAX_BYTES, "shorten it")
         }

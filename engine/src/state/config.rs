@@ -76,7 +76,7 @@ impl State {
         }
     }
 
-    fn take_config(&mut self, text: &str, definitions: &NewDefinitions) -> Result<u64, String> {
+    pub(super) fn take_config(&mut self, text: &str, definitions: &NewDefinitions) -> Result<u64, String> {
         let reading = belay_config::read_for(self.context.protocol, "cluster.conf", text);
         let refusal = reading.refusal().unwrap_or_default();
         let config = reading.cluster.ok_or(refusal)?;

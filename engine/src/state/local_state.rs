@@ -11,6 +11,7 @@
 //! host does not know them.
 
 use super::State;
+use belay_proto::backup::{SavedService, SavedServices};
 
 use super::journal::Cause;
 use super::services::record::ServiceRecord;
@@ -38,11 +39,21 @@ pub(crate) struct AllLocalState {
     /// The VMs whose snapshots or checkpoints libvirt does not take on their present host, and its reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     refused: BTreeMap<ServiceName, String>,
+    /// It is as secret as the parts. Each change of the configuration drops it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    prepared: Option<PreparedRestore>,
+}
+
+/// The parts of a backup that have arrived so far. They have no effect yet.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct PreparedRestore {
+    backup: String,
+    services: SavedServices,
 }
 
 impl AllLocalState {
     pub(super) fn is_empty(&self) -> bool {
-        self.parts.is_empty() && self.refused.is_empty()
+        self.parts.is_empty() && self.refused.is_empty() && self.prepared.is_none()
     }
 
     pub(crate) fn of(&self, name: &ServiceName) -> BTreeMap<Part, Carried> {
@@ -79,6 +90,27 @@ impl AllLocalState {
         for (part, carried) in parts {
             self.set(name, part, Some(carried), MAX_BYTES);
         }
+    }
+
+    /// Holds these services of a backup besides its earlier ones.
+    pub(super) fn prepare(&mut self, backup: &str, services: &SavedServices) {
+        let mut all = self.take_prepared(backup);
+        all.extend(services.clone());
+        self.prepared = Some(PreparedRestore { backup: backup.to_owned(), services: all });
+    }
+
+    /// Returns what has arrived of this backup, and holds nothing afterwards.
+    pub(super) fn take_prepared(&mut self, backup: &str) -> SavedServices {
+        self.prepared.take().filter(|it| it.backup == backup).map(|it| it.services).unwrap_or_default()
+    }
+
+    /// Gives a VM the parts in its backup.
+    pub(super) fn restore(&mut self, name: &ServiceName, saved: &SavedService) {
+        // They become older ones again when the present ones replace them.
+        let older =
+            saved.older.iter().map(|(part, files)| (*part, Carried { files: Ok(files.clone()), storage: None }));
+        self.take_over(name, older.collect());
+        self.take_over(name, saved.carried.clone());
     }
 
     /// Replaces a part, and returns the former one. If all parts have more bytes than this, the new one stays on its host.
@@ -119,6 +151,7 @@ impl AllLocalState {
 
     /// Drops those of VMs that were removed.
     pub(super) fn drop_unused(&mut self, config: &Cluster) {
+        self.prepared = None;
         self.parts.retain(|name, _| config.services.contains_key(name));
         self.older.retain(|name, _| config.services.contains_key(name));
         self.refused.retain(|name, _| config.services.contains_key(name));
@@ -220,7 +253,8 @@ pub(crate) fn only_there(carried: &Carried) -> Option<&str> {
 }
 
 belay_proto::since! {
-    struct AllLocalState { LOCAL_STATE: parts, older, refused; }
+    struct AllLocalState { LOCAL_STATE: parts, older, refused; V0_3: prepared; }
+    struct PreparedRestore { V0_3: backup, services; }
 }
 
 #[cfg(test)]

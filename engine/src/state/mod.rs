@@ -29,6 +29,7 @@
 //! What must never happen here: Belay starts a service that may still run on a lost host. Only
 //! [`fencing::proof::FencedProof`] takes a service from a lost host.
 
+mod backup;
 mod calendar;
 pub mod checks;
 pub mod config;

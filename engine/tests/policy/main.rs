@@ -2,6 +2,7 @@
 //! blocks.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // The tests' own tools stop a test that cannot go on.
 
+mod backup;
 mod checks;
 mod cluster;
 mod configuration;

@@ -158,3 +158,23 @@ fn a_disk_error_that_has_reached_the_guest_is_an_alarm_until_it_reboots() {
         assert_eq!(cluster.alarm_data().iter().any(|alarm| alarm.starts_with("guest-got-disk-error")), expected);
     }
 }
+
+#[test]
+fn the_end_of_maintenance_counts_only_vms_that_have_left() {
+    let mode = |mode| ClusterRequest::SetMode { node: TWO, mode, reason: String::new() };
+    for (leaves, reason) in [(false, ""), (true, "1 VM returns")] {
+        let mut cluster = Cluster::new().started_on(TWO);
+        if !leaves {
+            cluster.ask(ServiceRequest::Freeze { service: a() });
+        }
+        cluster.ask(mode(NodeMode::Maintenance));
+        cluster.ask(mode(NodeMode::Maintenance));
+        assert!(cluster.said.iter().any(|text| text.contains("node2 stays in maintenance")), "{:?}", cluster.said);
+        if leaves {
+            cluster.ends(TWO, WorkOutcome::MigrateEnded { ok: true, reason: String::new() });
+            cluster.ends(TWO, WorkOutcome::Looked { running: false }).ends(ONE, WorkOutcome::Looked { running: true });
+        }
+        let id = cluster.ask(mode(NodeMode::Active));
+        assert_eq!(cluster.answer(&id).unwrap().reason, reason);
+    }
+}

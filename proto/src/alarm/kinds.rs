@@ -42,7 +42,7 @@ Urgent {
         "The cluster stands still, and [the status is old](status.md#how-old-a-status-is). Run `belay doctor` on each host. \
          Jumbo frames that a switch drops are one cause."
     SecondHostAwaited "second-host-awaited" "One of two hosts has started alone" []
-        "No VM starts. Start the other host, or [go on without it](cluster-conf.md#one-of-two-hosts-starts-alone)."
+        "No VM starts. Start the other host, or [go on without it](two-hosts.md#one-of-two-hosts-starts-alone)."
     VmFrozenByBelay "vm-frozen-by-belay" "Belay froze a VM" ["belay why SERVICE", "belay unfreeze SERVICE"]
         "Belay checks each of its own decisions before a host acts on it: for example, that no VM runs twice, and that a \
          disabled one stays off. A decision that fails this check is a bug in Belay. Belay does not carry it out, and freezes \
@@ -186,10 +186,10 @@ Host {
          cluster has less room and fewer votes. [Switch it on](fencing.md#switch-a-host-on). If it is to stay off, \
          `belay maintenance node2` ends the alarm."
     FenceMethodWrong "fence-method-wrong" "Belay does not use a fence method" ["belay fence test HOST"]
-        "The method has switched another machine off, or none. [Correct it](fencing.md#wrong-cables), then test it."
+        "The method has switched another machine off, or none. [Correct it](fence-devices.md#wrong-cables), then test it."
     FenceDeviceFails "fence-device-fails" "A fence device does not work" ["belay why HOST"]
         "Correct the device before the host fails: its address, password or cable, or \
-         [an outlet that two hosts have](fencing.md#two-hosts-one-outlet). `belay why node2` has the output of the fence agent."
+         [an outlet that two hosts have](fence-devices.md#two-hosts-one-outlet). `belay why node2` has the output of the fence agent."
     HypervisorSilent "hypervisor-silent" "The hypervisor of a host does not answer" ["HOST: systemctl restart libvirtd"]
         "libvirt hangs there, so the host gets no VMs. The guests run on through a restart of `libvirtd` (on RHEL `virtqemud`). \
          Belay [tries that, and may fence the host](failover.md#libvirt-does-not-answer)."
@@ -200,26 +200,26 @@ Host {
          If the alarm says that the agent cannot write to `/run`, make room there: `du -x /run | sort -n`. The agent can stop no \
          program until then, and goes on by itself afterwards."
     StoreNotWritable "store-not-writable" "A host cannot write its store" []
-        "`/var/lib/belay` is [full or read-only](damaged-store.md#a-full-disk) there, or [its disk hangs](damaged-store.md#a-disk-that-hangs)."
+        "`/var/lib/belay` is [full or read-only](total-loss.md#a-full-disk) there, or [its disk hangs](total-loss.md#a-disk-that-hangs)."
     StorageHangs "storage-hangs" "Storage hangs on a host" ["belay fence HOST"]
-        "It hangs or gives errors, so [its VMs have no disks](shared-storage.md#storage-that-hangs-on-one-host). Repair the storage. Fencing the host helps only if another one reaches the disks."
+        "It hangs or gives errors, so [its VMs have no disks](storage.md#storage-that-hangs-on-one-host). Repair the storage. Fencing the host helps only if another one reaches the disks."
     HostCutOff "host-cut-off" "A fenced host is back without a restart" []
-        "It is [cut off from its storage](shared-storage.md), and gets no VMs. It restarts itself when it has been empty for five \
+        "It is [cut off from its storage](fence-devices.md#storage-switches), and gets no VMs. It restarts itself when it has been empty for five \
          minutes. Otherwise restart it."
     HostNotUnfenced "host-not-unfenced" "A host may have no access to its storage" ["fence_node -U HOST"]
-        "[Unfencing](shared-storage.md) failed, or one of two hosts came back while it was being fenced. It gets no VMs. Correct the \
+        "[Unfencing](fence-devices.md#storage-switches) failed, or one of two hosts came back while it was being fenced. It gets no VMs. Correct the \
          cause or look at its VMs, as the alarm says. Then unfence it."
     LockManagerFailed "lock-manager-failed" "The lock manager of a host has failed" ["belay maintenance HOST"]
         "The lock manager of GFS2 ended there, and its locks wait. Move the VMs away, then restart the host."
     LockManagerProblem "lock-manager-problem" "The check of a host found a problem with its lock manager" ["belay doctor"]
-        "The alarm says what is wrong with the host's [shared storage](shared-storage.md), and `belay doctor` what to do."
+        "The alarm says what is wrong with the host's [shared storage](storage.md#gfs2-and-shared-volume-groups), and `belay doctor` what to do."
     StateLost "state-lost" "No host could read its store" []
-        "The cluster [began again](damaged-store.md#when-no-host-can-read-its-store). Set again what the alarm lists."
+        "The cluster [began again](total-loss.md#when-no-host-can-read-its-store). Set again what the alarm lists."
     ServiceStateLost "service-state-lost" "A service is not started, because its state was lost"
         ["belay enable SERVICE", "belay disable SERVICE"]
         "It may have been disabled. Check that its definition names its newest disks, then enable or disable it."
     HostLostState "host-lost-state" "This host lost its copy of the cluster's state" []
-        "It does not vote until it has [learned the state](damaged-store.md) from the other hosts. Start them."
+        "It does not vote until it has [learned the state](total-loss.md#a-damaged-store) from the other hosts. Start them."
     TooFewDaemons "too-few-daemons" "belayd runs on too few hosts" ["HOST: systemctl start belayd"]
         "Start `belayd` on the hosts that the alarm names. If they never return: [go on without them](total-loss.md)."
     HostLeftOut "host-left-out" "Belay on a host cannot take part" []
@@ -228,7 +228,7 @@ Host {
     StoreTooNew "store-too-new" "This host cannot read its store" []
         "[A newer version](upgrades.md#back-to-an-older-version) wrote it. Install the version that the alarm names."
     HostHasFirstRelease "host-has-first-release" "A host still has the first release of Belay" []
-        "Until you [upgrade the named hosts](upgrades.md#from-the-first-release), nothing is started or fenced."
+        "Until you [upgrade the named hosts](older-versions.md#from-the-first-release), nothing is started or fenced."
     HostCannotReadState "host-cannot-read-state" "An older Belay has not read the cluster's state" []
         "It supervises no VM. [Upgrade](upgrades.md) that host."
     HostIsOlder "host-is-older" "A host has an older Belay" []

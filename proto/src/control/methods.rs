@@ -7,6 +7,7 @@ use super::{
     TextReply, ValidateParameters, Verdict, VersionsParameters, VersionsReply, WhyParameters, WhyReply,
 };
 use crate::agent::{DomainDefinition, Objections};
+use crate::backup::SavedCluster;
 use crate::renewal::RenewalReply;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -57,6 +58,10 @@ methods! {
     Text(TextParameters) -> TextReply { const VERBATIM: bool = true; }
     File(FileParameters) -> FileReply { const VERBATIM: bool = true; }
     Reload(ReloadParameters) -> ReloadReply { const VERBATIM: bool = true; }
+    Backup(BackupParameters) -> SavedCluster {
+        const TIME_LIMIT: Option<Duration> = Some(Duration::from_secs(60));
+        const VERBATIM: bool = true;
+    }
 }
 
 // These have braces, because Varlink needs an object where serde would write `null`.
@@ -72,6 +77,10 @@ pub struct ChecksParameters {}
 /// Parameters of `Renewal`.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct RenewalParameters {}
+
+/// Parameters of `Backup`.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct BackupParameters {}
 
 /// Parameters of `Snapshot`.
 #[derive(Clone, Copy, Debug, Serialize)]

@@ -241,6 +241,7 @@ V0_3 {
         CorosyncConfTakenOver "corosync-conf-taken-over" Notice "An administrator let Belay write `corosync.conf`."
         DefinitionReverted "definition-reverted" Notice "An administrator decided to keep a VM's definition in force."
         NameChanged "name-changed" Notice "An administrator has renamed a VM."
+        Restored "restored" Notice "An administrator has restored a VM or a service from a backup."
         DefinitionInForce "definition-in-force" Notice "A version of a VM's definition is in force."
         DiskChosen "disk-chosen" Notice "An administrator chose the file of a VM's disk."
         StateLost "state-lost" Critical "The cluster has lost its state, and begins again from a configuration."

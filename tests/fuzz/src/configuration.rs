@@ -97,6 +97,8 @@ fn set(changed: &str, subject: &Subject, attribute: &str, value: &str) {
         Subject::Service(name) => ("service", Some(name)),
         Subject::Node(name) => ("clusternode", Some(name)),
         Subject::Domain(name) => ("failoverdomain", Some(name)),
+        Subject::Rule(name) => ("affinity", Some(name)),
+        Subject::Notifications => ("notifications", None),
         Subject::Cman => ("cman", None),
         Subject::Placement => ("placement", None),
         Subject::FenceDaemon => ("fence_daemon", None),

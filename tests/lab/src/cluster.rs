@@ -247,7 +247,10 @@ pub fn set_up(root: &Path, build: &str, text: &str) -> Result<()> {
 /// Passes the container's boot id to `belayd`. The container mounts its own boot id over the kernel's, but a service
 /// with its own view of the file system sees the kernel's, which all hosts of the lab share and no reboot changes.
 /// systemd knows the right one as `%b`.
-fn pass_boot_id(root: &Path) -> Result<()> {
+///
+/// # Errors
+/// When the disk has no Belay.
+pub fn pass_boot_id(root: &Path) -> Result<()> {
     let unit = std::fs::read_to_string(root.join("usr/lib/systemd/system/belayd.service"))?;
     let start = unit.lines().find(|line| line.starts_with("ExecStart=")).context("belayd.service starts nothing")?;
     let text = format!("[Service]\nExecStart=\n{start} --boot-id %b\n");

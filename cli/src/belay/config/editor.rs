@@ -41,6 +41,7 @@ fn edit(
         open(file)?;
         let text = findings::read(file)?;
         if text == old {
+            change::nothing_changes(replaces, console);
             console.print("Nothing was edited.\n")?;
             return Ok(Outcome::Unchanged);
         }

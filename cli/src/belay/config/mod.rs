@@ -1,5 +1,6 @@
 //! `belay config`: shows the configuration, changes it on all hosts, and returns to older versions.
 
+mod apply;
 mod corosync;
 mod editor;
 mod history;
@@ -8,10 +9,10 @@ mod revert;
 
 pub(super) use options::ConfigCommand;
 
-use crate::shared::config::change::{self, Change, Outcome, apply};
+use crate::shared::config::change::{self, Change, Outcome};
 use crate::shared::config::difference::{Named, print_difference, print_text};
 use crate::shared::config::versions::Versions;
-use crate::shared::config::{findings, host_file, restarts};
+use crate::shared::config::{host_file, restarts};
 use crate::shared::console::{Console, Failure};
 use std::path::Path;
 
@@ -23,13 +24,7 @@ pub(super) fn run(socket: &Path, command: ConfigCommand, console: &mut Console) 
         }
         ConfigCommand::Diff { version, with } => diff(socket, version, with, console),
         ConfigCommand::History => history::run(&versions, console),
-        ConfigCommand::Apply { file, approval } => {
-            let (file, text) = match file {
-                Some(file) => (file.clone(), findings::read(&file)?),
-                None => host_file::cluster_conf(socket)?,
-            };
-            apply(socket, &file, text, approval, console).map(Outcome::status)
-        }
+        ConfigCommand::Apply(options) => apply::run(socket, &options, console).map(Outcome::status),
         ConfigCommand::Edit { approval } => editor::run(socket, approval, console),
         ConfigCommand::Revert => revert::run(socket, console),
         ConfigCommand::Corosync { approval } => corosync::run(socket, approval, console),

@@ -1,8 +1,8 @@
 //! The command line of `belay config`. The comments are also the `--help` texts.
 
+use super::apply::Apply;
 use crate::shared::config::change::Approval;
 use clap::Subcommand;
-use std::path::PathBuf;
 
 /// Show and change the configuration of the cluster
 #[derive(Debug, Subcommand)]
@@ -42,22 +42,7 @@ Exit status: 0 no difference, 1 some.")]
     /// List the versions that were in force, oldest first, and what each changed
     #[command(after_help = "Example:\n  belay config history")]
     History,
-    /// Put an edited cluster.conf into force on all hosts
-    #[command(after_help = "\
-The command checks the file, raises config_version, shows the difference and its
-effects, and asks. Then all hosts use the new configuration and write it to their
-cluster.conf.
-
-Examples:
-  vi /etc/cluster/cluster.conf && belay config apply
-  belay config apply --dry-run
-  belay config apply /root/cluster.conf.new --yes")]
-    Apply {
-        /// The file [default: /etc/cluster/cluster.conf]
-        file: Option<PathBuf>,
-        #[command(flatten)]
-        approval: Approval,
-    },
+    Apply(Apply),
     /// Edit the configuration in force, and put it into force on all hosts
     #[command(after_help = "\
 Opens a copy with $VISUAL, $EDITOR or vi. If the text does not come into force,

@@ -27,7 +27,7 @@ pub(super) fn unit<'a>(cib: Cib<'a>, resource: Element<'a>) -> Option<Unit> {
         _ if switch(&cib.policy(resource), "globally-unique") == Some(true) => return None,
         ("systemd" | "service" | "lsb", name) if !name.contains(['/', ' ']) => enable(name, ""),
         ("ocf", "controld") => {
-            enable("dlm", ", and name dlm-fence in dlm.conf (docs/shared-storage.md#gfs2-and-shared-volume-groups)")
+            enable("dlm", ", and name dlm-fence in dlm.conf (docs/storage.md#gfs2-and-shared-volume-groups)")
         }
         ("ocf", "lvmlockd") => enable("lvmlockd", ""),
         ("ocf", "LVM-activate") if parameters.get("activation_mode") == Some(&"shared") => {

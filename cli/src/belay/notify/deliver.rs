@@ -1,6 +1,7 @@
 //! The ways of a message: mail through `sendmail`, a webhook through `curl`, and the programs in a folder.
 
 use super::message::Message;
+use super::webhook;
 use crate::shared::config::fence_agents::find;
 use crate::shared::paths::path_from;
 use belay_config::model::Notifications;
@@ -24,14 +25,14 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// A way to send messages.
 pub(super) enum Way {
     Mail(Vec<String>),
-    Webhook(String),
+    Webhook(String, Notifications),
     Hook(PathBuf),
 }
 
 /// All ways: those of the configuration, and the programs of this host.
 pub(super) fn ways(notifications: &Notifications) -> Vec<Way> {
     let mail = Some(&notifications.mail).filter(|mail| !mail.is_empty()).cloned().map(Way::Mail);
-    let webhook = notifications.webhook.clone().map(Way::Webhook);
+    let webhook = notifications.webhook.clone().map(|url| Way::Webhook(url, notifications.clone()));
     mail.into_iter().chain(webhook).chain(hooks().into_iter().map(Way::Hook)).collect()
 }
 
@@ -66,7 +67,7 @@ impl Way {
     pub(super) fn name(&self) -> String {
         match self {
             Self::Mail(addresses) => format!("mail to {}", addresses.join(", ")),
-            Self::Webhook(_) => "webhook".to_owned(),
+            Self::Webhook(..) => "webhook".to_owned(),
             Self::Hook(program) => program.display().to_string(),
         }
     }
@@ -75,31 +76,27 @@ impl Way {
     pub(super) fn advice(&self) -> &'static str {
         match self {
             Self::Mail(_) => "look at the mail queue with: mailq",
-            Self::Webhook(_) => "check the webhook in cluster.conf, and the way there",
+            Self::Webhook(..) => "check the webhook in cluster.conf, and the way there",
             Self::Hook(_) => "run the program by hand",
         }
     }
 
     fn send(&self, message: &Message) -> Result<(), String> {
-        let json = json!(message).to_string();
         match self {
             Self::Mail(addresses) => {
                 let program = find("sendmail").ok_or("this host has no sendmail: install postfix, or nullmailer")?;
                 run(Program::new(program, LIMIT).args(["-i", "-t"]), &mail(addresses, message))
             }
-            Self::Webhook(url) => {
-                let (_open, body) =
-                    in_memory(&json).map_err(|error| format!("cannot hand the message to curl: {error}"))?;
-                // All users can read the arguments of a process, so curl reads the URL from standard input. A line there has
-                // room for 100 KB only, so the message is a file.
-                let input = format!(
-                    "url = \"{url}\"\nheader = \"Content-Type: application/json\"\ndata-binary = \"@{}\"\n",
-                    body.display()
-                );
+            Self::Webhook(url, settings) => {
+                let (_open, body) = in_memory(&webhook::body(message, settings))
+                    .map_err(|error| format!("cannot hand the message to curl: {error}"))?;
+                // All users can read the arguments of a process, so curl reads the URL and the headers from standard input. A
+                // line there has room for 100 KB only, so the message is a file.
+                let input = format!("{}data-binary = \"@{}\"\n", webhook::curl_options(url, settings), body.display());
                 // Without --globoff, brackets in the URL are a pattern, and an error in it prints the URL. Some servers
-                // refuse the header `Expect`, which curl adds to a large message.
+                // refuse the header `Expect`, which curl adds to a large message. --fail alone takes a redirect for success.
                 let options = "--disable --globoff --header Expect: --silent --show-error --fail --output /dev/null \
-                               --max-time 10 --retry 3 --retry-connrefused --config -";
+                               --location --max-redirs 0 --max-time 10 --retry 3 --retry-connrefused --config -";
                 let program = find("curl").ok_or("this host has no curl: install it")?;
                 run(Program::new(program, LIMIT).args(options.split_whitespace()), &input)
             }
@@ -114,7 +111,7 @@ impl Way {
                 let services: Vec<String> = message.services.iter().map(plain).collect();
                 let alarms = message.alarms.iter().map(|alarm| alarm.name.as_str()).filter(|name| !name.is_empty());
                 let hook = hook.env("BELAY_ALARMS", Vec::from_iter(alarms.collect::<BTreeSet<_>>()).join(" "));
-                run(hook.env("BELAY_SERVICES", fitting(&services).join(" ")), &json)
+                run(hook.env("BELAY_SERVICES", fitting(&services).join(" ")), &json!(message).to_string())
             }
         }
     }

@@ -4,9 +4,11 @@ mod deliver;
 mod feed;
 mod incident;
 mod message;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod watch;
+mod webhook;
 
 use crate::shared::client::Client;
 use crate::shared::config::versions::Versions;
@@ -36,12 +38,11 @@ const MEMORY: &str = "notify.json";
 /// Send messages about failovers by mail, webhook and programs
 #[derive(Debug, Args)]
 #[command(after_help = "\
-belay-notify.service runs this command on every host. cluster.conf says who gets
-the messages:
-  <notifications mail=\"admin@example.com\" webhook=\"https://chat.example.com/…\"/>
-Programs in /etc/belay/hooks.d get each message as JSON on standard input.
+belay-notify.service runs this command on every host. Programs in
+/etc/belay/hooks.d get each message as JSON on standard input.
 
-Example:
+Examples:
+  belay notify set mail=admin@example.com
   belay notify --test
 
 Exit status of --test: 0 all sent, 1 some message was not sent.")]
@@ -49,11 +50,16 @@ pub(super) struct NotifyOptions {
     /// Send a test message from this host, and say what became of it
     #[arg(long)]
     test: bool,
+    #[command(subcommand)]
+    command: Option<settings::SettingsCommand>,
 }
 
 pub(super) fn run(socket: &Path, options: &NotifyOptions, console: &mut Console) -> Result<u8, Failure> {
-    if options.test {
-        return test(socket, console);
+    match (&options.command, options.test) {
+        (Some(_), true) => return Err(Failure::new(2, "belay: run belay notify --test as a command of its own")),
+        (Some(command), false) => return settings::run(socket, command, console),
+        (None, true) => return test(socket, console),
+        (None, false) => {}
     }
     loop {
         match follow(socket, console) {
@@ -128,8 +134,8 @@ fn test(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let (_, status) = connect(socket)?;
     let ways = ways(&configured(socket, status.config_version)?);
     if ways.is_empty() {
-        let text = "belay: no messages are sent: add <notifications mail=\"admin@example.com\"/> to cluster.conf with \
-                    belay config edit, or put a program into /etc/belay/hooks.d";
+        let text = "belay: no messages are sent: run belay notify set mail=admin@example.com, or put a program into \
+                    /etc/belay/hooks.d";
         return Err(Failure::new(1, text));
     }
     let me = status.members.iter().find(|member| member.local).map_or("this host", |member| &member.name);

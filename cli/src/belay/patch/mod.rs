@@ -42,6 +42,7 @@ out; 249 VMs are in the way; 124 this host has lost sight of the run; 248 a run
 is under way, or none is there to steer.")]
 pub(super) struct Patch {
     /// The hosts, in this order [default: all, and this one last]
+    #[arg(value_name = "HOST")]
     nodes: Vec<String>,
     /// Only update the packages
     #[arg(long)]

@@ -50,7 +50,8 @@ pub(super) fn list(cluster: &Cluster, made: Made) -> Vec<Left> {
         add(what, Some("belay config edit".to_owned()));
     }
     if cluster.notifications.webhook.is_some() {
-        add("the address of the webhook".to_owned(), Some("belay config edit".to_owned()));
+        let command = "belay notify set webhook webhook_headers";
+        add("the address and the headers of the webhook".to_owned(), Some(command.to_owned()));
     }
     if !cluster.totem.secauth {
         let what = "all that the hosts send to each other: they do not encrypt, so every host in the network can join. Remove \

@@ -1,5 +1,6 @@
 //! `belay service list`: the services with their states, hosts and resources.
 
+use crate::shared::config::settings::{self, Settings};
 use crate::shared::console::{Console, Failure, plain};
 use crate::shared::daemon::ask;
 use crate::shared::{simulation, tables};
@@ -15,6 +16,7 @@ struct Service<'a> {
     status: &'a ServiceStatus,
     /// In the order of their starts. None if the daemon does not tell them to this user.
     resources: Option<Vec<Listed>>,
+    settings: Option<Settings>,
 }
 
 /// A resource without its parameters and options, which may contain passwords.
@@ -36,7 +38,11 @@ pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
         None
     });
     let tree = |name| state.as_ref()?.config()?.services.get(name)?.kind.tree();
-    let services = status.services.iter().map(|status| Service { status, resources: tree(&status.name).map(listed) });
+    let services = status.services.iter().map(|status| Service {
+        status,
+        resources: tree(&status.name).map(listed),
+        settings: state.as_ref().and_then(|state| settings::of(state, &status.name)),
+    });
     console.print_result(&services.collect::<Vec<_>>(), |services, console| screen(services, &status, console))?;
     Ok(0)
 }
@@ -69,7 +75,7 @@ fn described(kind: &ResourceKind) -> String {
 
 fn screen(services: &[Service<'_>], status: &Status, console: &Console) -> String {
     let mut out = tables::services(&status.services.iter().collect::<Vec<_>>(), status, false, console);
-    for Service { status, resources } in services {
+    for Service { status, resources, .. } in services {
         let Some(resources) = resources.as_ref().filter(|resources| !resources.is_empty()) else { continue };
         let indented = |resource: &Listed| "  ".repeat(resource.depth) + &resource.id;
         let width = resources.iter().map(|resource| indented(resource).chars().count()).max().unwrap_or(0);

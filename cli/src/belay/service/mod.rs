@@ -7,6 +7,7 @@ mod test_run;
 use crate::shared::checks::WAIT;
 use crate::shared::config::change::{self, Approval, InForce, Outcome};
 use crate::shared::config::edits::{Setting, make, set, setting};
+use crate::shared::config::if_needed::Repeatable;
 use crate::shared::config::versions::protocol_in_force;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{connect, named_service};
@@ -49,7 +50,7 @@ man cluster.conf lists the settings and attributes.")]
         #[command(flatten)]
         resources: Resources,
         #[command(flatten)]
-        approval: Approval,
+        how: Repeatable,
     },
     /// Change settings of a service
     #[command(after_help = "\
@@ -73,7 +74,7 @@ To change its resources: belay config edit")]
         /// The service
         name: String,
         #[command(flatten)]
-        approval: Approval,
+        how: Repeatable,
     },
     /// Check which hosts can run the services
     #[command(after_help = "\
@@ -102,15 +103,14 @@ pub(super) fn run(socket: &Path, command: ServiceCommand, console: &mut Console)
     match command {
         ServiceCommand::List => list::run(socket, console),
         ServiceCommand::Test(options) => test_run::run(socket, &options, console),
-        ServiceCommand::Add { name, settings, resources, approval } => {
-            add(socket, &name, settings, resources, approval, console)
-        }
+        ServiceCommand::Add { name, settings, resources, how } => add(socket, &name, settings, resources, how, console),
         ServiceCommand::Set { name, settings, approval } => {
             make(socket, &set(&Subject::Service(bare(&name, socket)?), settings), approval, console)
         }
-        ServiceCommand::Remove { name, approval } => {
+        ServiceCommand::Remove { name, how } => {
             refuse_while_it_may_run(&name, socket)?;
-            make(socket, &[Edit::RemoveService(bare(&name, socket)?)], approval, console)
+            let name = bare(&name, socket)?;
+            how.make(socket, &format!("service:{name}"), &[Edit::RemoveService(name)], console)
         }
         ServiceCommand::Check { name, wait } => {
             service_check::run(socket, ServiceName::TREE, name.as_deref(), wait, console)
@@ -123,7 +123,7 @@ fn add(
     name: &str,
     settings: Vec<Setting>,
     resources: Resources,
-    approval: Approval,
+    how: Repeatable,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let name = name.strip_prefix("service:").unwrap_or(name);
@@ -135,10 +135,13 @@ fn add(
                     are older with: belay status";
         return Err(Failure::of(text));
     }
-    let change = in_force.edited(&[Edit::AddService(name.to_owned(), settings, resources.elements(name))])?;
-    let outcome = change::make(socket, change, approval, console)?;
+    let edits = [Edit::AddService(name.to_owned(), settings, resources.elements(name))];
+    if how.is_done(socket, service.as_str(), &edits, console)? {
+        return Ok(0);
+    }
+    let outcome = change::make(socket, in_force.edited(&edits)?, how.approval, console)?;
     if outcome == Outcome::InForce {
-        service_check::tell_after_add(socket, &service, console);
+        service_check::tell_after_add(socket, &[service], console);
     }
     Ok(outcome.status())
 }

@@ -32,6 +32,7 @@ pub(in crate::belay) struct Test {
     /// The service
     name: String,
     /// The hosts [default: all that its failover domain allows]
+    #[arg(value_name = "HOST")]
     nodes: Vec<String>,
     /// Do not ask for confirmation
     #[arg(long)]

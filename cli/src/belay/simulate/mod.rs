@@ -6,9 +6,11 @@
 mod steps;
 
 use crate::shared::console::{Console, Failure, plain};
+use crate::shared::simulation::moves::moves;
 use crate::shared::simulation::{NO_PLACE_STATUS, begin, live, report};
 use clap::{ArgMatches, Args};
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// Simulate failures and changes on a copy of the cluster
@@ -78,15 +80,16 @@ pub(super) fn run(
         }
         None => live(socket, &mut out)?,
     };
-    let before = rehearsal.places();
+    let (before, mut restarts) = (rehearsal.places(), BTreeMap::new());
     for step in steps {
         let (event, title) = step.event(rehearsal.state(), parse_request)?;
         let played = rehearsal.play(&event).map_err(Failure::of)?;
+        restarts.extend(report::restarts(&played));
         out.push_str(&report::step(&title, &played, &rehearsal, verbose));
         results.push(json!({ "title": title, "result": played }));
     }
     let without_place = rehearsal.without_a_place();
-    out.push_str(&report::summary(&before, &rehearsal, &without_place));
+    out.push_str(&report::summary(&before, &moves(&before, &rehearsal, &restarts), &rehearsal, &without_place));
     let value = json!({
         "steps": results,
         "places_before": before,

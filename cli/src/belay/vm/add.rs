@@ -4,13 +4,15 @@ use super::definition::Vm;
 use super::other_host::{Domain, host_of_unmanaged};
 use super::validation;
 use crate::shared::client::status_at;
-use crate::shared::config::change::{self, Approval, Change, Definitions, InForce, Outcome};
+use crate::shared::config::change::{self, Approval, Change, Definitions, InForce, Origin, Outcome};
 use crate::shared::config::edits::Setting;
 use crate::shared::config::findings::read;
+use crate::shared::config::if_needed::Repeatable;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::call;
 use crate::shared::names::member_name;
 use crate::shared::request::run_for_cluster;
+use crate::shared::service_check;
 use belay_config::definition::VmDefinition;
 use belay_config::edit::Edit;
 use belay_config::model::Definition;
@@ -18,28 +20,77 @@ use belay_proto::agent::DomainDefinition;
 use belay_proto::control::DomainParameters;
 use belay_proto::entry::ClusterRequest;
 use belay_proto::text::word;
-use belay_proto::{DefinitionText, ServiceName};
+use belay_proto::{Code, DefinitionText, ServiceName};
+use std::collections::BTreeSet;
 use std::path::Path;
 
+/// Adds all VMs in one change, or none.
 pub(super) fn run(
     socket: &Path,
-    vm: &ServiceName,
-    settings: Vec<Setting>,
+    vms: BTreeSet<ServiceName>,
+    settings: &[Setting],
     file: Option<&Path>,
-    approval: Approval,
+    how: Repeatable,
     console: &mut Console,
 ) -> Result<Outcome, Failure> {
-    let name = vm.name();
     let has = |setting: &str| settings.iter().any(|(key, value)| key == setting && !value.is_empty());
     let on_shared_storage = has("path") || has("xmlfile");
     if on_shared_storage && file.is_some() {
         return Err(Failure::new(2, "belay: use either --file, or path or xmlfile"));
     }
-    let keeps_defined = has("define");
-    let edits = [Edit::AddVm(name.to_owned(), settings)];
-    if on_shared_storage {
-        return change::make(socket, InForce::ask(socket)?.edited(&edits)?, approval, console);
+    if vms.len() > 1 && (file.is_some() || has("xmlfile")) {
+        return Err(Failure::new(2, "belay: a file defines one VM: add each with a command of its own"));
     }
+    let edit = |vm: &ServiceName| Edit::AddVm(vm.name().to_owned(), settings.to_vec());
+    let (mut new, mut definitions, mut notes) = (Vec::new(), Definitions::new(), String::new());
+    for vm in vms {
+        if how.if_needed
+            && let Some(file) = file
+        {
+            refuse_other_definition(socket, &vm, file)?;
+        }
+        if how.is_done(socket, vm.as_str(), &[edit(&vm)], console)? {
+            continue;
+        }
+        if !on_shared_storage {
+            let (definition, note) = find(socket, &vm, file, has("define"), console)?;
+            definitions.insert(vm.clone(), definition);
+            notes += &note;
+        }
+        new.push(vm);
+    }
+    if new.is_empty() {
+        return Ok(Outcome::Unchanged);
+    }
+    let edits: Vec<Edit> = new.iter().map(edit).collect();
+    let change = Change { definitions, origin: Origin::NewVms, ..InForce::ask(socket)?.edited(&edits)? };
+    let outcome = change::make(socket, change, how.approval, console)?;
+    if outcome == Outcome::InForce {
+        console.print(&notes)?;
+        service_check::tell_after_add(socket, &new, console);
+    }
+    Ok(outcome)
+}
+
+/// Reads the file only if the VM exists, because a pipe can be read once.
+fn refuse_other_definition(socket: &Path, vm: &ServiceName, file: &Path) -> Result<(), Failure> {
+    let own = Vm { vm: vm.clone(), socket };
+    if !InForce::ask(socket)?.cluster.services.contains_key(vm) || own.present()?.text == Some(read(file)?.into()) {
+        return Ok(());
+    }
+    let define = belay_proto::text::command(&["belay", "vm", "define", vm.name(), &file.to_string_lossy()]);
+    Err(Failure::of(format!("{vm} exists, but not with this definition. To put it into force: {define}")))
+}
+
+/// The definition of a new VM, and what to say when the cluster has it.
+fn find(
+    socket: &Path,
+    vm: &ServiceName,
+    file: Option<&Path>,
+    keeps_defined: bool,
+    console: &mut Console,
+) -> Result<(change::Definition, String), Failure> {
+    let name = vm.name();
     let status = status_at(socket)?;
     let elsewhere = host_of_unmanaged(&status, name)?.filter(|host| *host != status.node);
     let found = match elsewhere {
@@ -65,14 +116,8 @@ pub(super) fn run(
         return Err(Failure::of(text));
     }
     let definition = change::Definition { text, runs_on: elsewhere.or(domain.running.as_ref().map(|_| status.node)) };
-    let definitions = Definitions::from([(vm.clone(), definition)]);
-    let change = Change { definitions, ..InForce::ask(socket)?.edited(&edits)? };
-    let outcome = change::make(socket, change, approval, console)?;
-    if outcome == Outcome::InForce {
-        let host = elsewhere.map_or("this host".to_owned(), |host| member_name(&status, host));
-        console.print(&what_happens(name, &host, &domain, keeps_defined))?;
-    }
-    Ok(outcome)
+    let host = elsewhere.map_or("this host".to_owned(), |host| member_name(&status, host));
+    Ok((definition, what_happens(name, &host, &domain, keeps_defined)))
 }
 
 /// What libvirt on this host knows of a domain.
@@ -129,16 +174,36 @@ pub(super) fn define(
     socket: &Path,
     vm: &ServiceName,
     file: &Path,
+    if_missing: bool,
     approval: Approval,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let text = from_file(socket, vm.name(), file, console)?;
     let own = Vm { vm: vm.clone(), socket };
-    if own.place()? != Definition::InCluster {
+    let has_file = own.place()? != Definition::InCluster;
+    if has_file && !if_missing {
         return own.define_instead_of_file(text, approval, console);
     }
     let present = own.present()?;
+    if if_missing && (has_file || present.text.is_some()) {
+        change::nothing_changes(present.version, console);
+        return console.print(&format!("{vm} has a definition already\n")).map(|()| 0);
+    }
+    if present.text.as_ref() != Some(&text) {
+        change::changes_to(present.version.saturating_add(1), &[], console);
+    } else if approval.dry_run {
+        return change::does_not_differ(&file.display().to_string(), present.version, console).map(Outcome::status);
+    } else {
+        change::nothing_changes(present.version, console);
+    }
     if approval.dry_run {
+        let uuid = |text: &DefinitionText| VmDefinition::read(text).ok()?.uuid;
+        if let Some(own) = present.text.as_ref().and_then(uuid)
+            && uuid(&text).as_ref() != Some(&own)
+        {
+            let text = format!("belay: the UUID of {vm} is {own}: a VM keeps it, so correct the definition");
+            return Err(Failure::new(Code::Invalid.exit_status(), text));
+        }
         console.print(&format!("{} can be version {} of its definition\n", file.display(), present.version + 1))?;
         return Ok(0);
     }

@@ -118,6 +118,7 @@ impl Vm<'_> {
         found.retain(|found| found.reverted == reverted && hosts.insert(found.node));
         let name = word(self.vm.name());
         let Some(first) = found.first() else {
+            change::nothing_changes(present.version, console);
             console.print(&format!("libvirt has no other definition of {name} than the cluster\n"))?;
             return Ok(0);
         };
@@ -140,6 +141,7 @@ impl Vm<'_> {
     }
 
     fn define(&self, text: DefinitionText, replaces: u64, console: &mut Console) -> Result<u8, Failure> {
+        change::changes_to(replaces.saturating_add(1), &[], console);
         run_for_cluster(self.socket, ClusterRequest::Define { vm: self.vm.clone(), text, replaces }.into(), console)
     }
 
@@ -155,6 +157,7 @@ impl Vm<'_> {
         let result = editor::open(&file).and_then(|()| {
             let text = findings::read(&file)?;
             if text == *old {
+                change::nothing_changes(version, console);
                 console.print("Nothing was edited.\n")?;
                 return Ok(0);
             }

@@ -3,6 +3,7 @@
 mod add;
 mod definition;
 mod disk;
+mod list;
 mod options;
 mod other_host;
 mod permit;
@@ -14,36 +15,36 @@ pub(super) use options::VmCommand;
 use crate::shared::client::status_at;
 use crate::shared::config::change::{self, InForce, Outcome};
 use crate::shared::config::difference::print_text;
-use crate::shared::config::edits::{make, set};
+use crate::shared::config::edits::{Setting, make, names_and_settings, set};
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::ask;
 use crate::shared::names::find_service;
-use crate::shared::{service_check, tables};
+use crate::shared::service_check;
 use belay_config::edit::{Edit, Subject};
 use belay_proto::ServiceName;
-use belay_proto::control::ServiceStatus;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> Result<u8, Failure> {
     let defined = |name: &str| vm(name, socket).map(|vm| definition::Vm { vm, socket });
     match command {
-        VmCommand::List => list(socket, console),
-        VmCommand::Add { name, settings, file, approval } => {
-            let vm = named(name.strip_prefix("vm:").unwrap_or(&name))?;
-            let outcome = add::run(socket, &vm, settings, file.as_deref(), approval, console)?;
-            if outcome == Outcome::InForce {
-                service_check::tell_after_add(socket, &vm, console);
-            }
-            Ok(outcome.status())
+        VmCommand::List => list::run(socket, console),
+        VmCommand::Add { name, items, file, how } => {
+            let (vms, settings) = new_vms(&name, &items)?;
+            explain_sizes(&settings, console)?;
+            add::run(socket, vms, &settings, file.as_deref(), how, console).map(Outcome::status)
         }
         VmCommand::Console { name, screen } => other_host::console(socket, &vm(&name, socket)?, screen, console),
         VmCommand::Set { name, settings, approval } => {
+            explain_sizes(&settings, console)?;
             make(socket, &set(&Subject::Vm(bare(&name, socket)), settings), approval, console)
         }
-        VmCommand::Remove { name, approval } => {
+        VmCommand::Remove { name, how } => {
             let name = bare(&name, socket);
-            let change = InForce::ask(socket)?.edited(&[Edit::RemoveVm(name.clone())])?;
-            let outcome = change::make(socket, change, approval, console)?;
+            let edits = [Edit::RemoveVm(name.clone())];
+            if how.is_done(socket, &format!("vm:{name}"), &edits, console)? {
+                return Ok(0);
+            }
+            let outcome = change::make(socket, InForce::ask(socket)?.edited(&edits)?, how.approval, console)?;
             if outcome == Outcome::InForce {
                 definition::tell_where_it_is_kept(&name, socket, console)?;
             }
@@ -52,8 +53,8 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
         VmCommand::Rename { name, new_name, approval } => {
             rename::run(&defined(&name)?, &named(new_name.strip_prefix("vm:").unwrap_or(&new_name))?, approval, console)
         }
-        VmCommand::Define { name, file, approval } => {
-            add::define(socket, &vm(&name, socket)?, &file, approval, console)
+        VmCommand::Define { name, file, if_missing, approval } => {
+            add::define(socket, &vm(&name, socket)?, &file, if_missing, approval, console)
         }
         VmCommand::Show { name, version, with_passwords } => {
             print_text(&defined(&name)?.text(version)?.1, with_passwords, console)
@@ -94,12 +95,21 @@ fn named(name: &str) -> Result<ServiceName, Failure> {
     ServiceName::vm(name).map_err(wrong)
 }
 
-fn list(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
-    let (_, now) = ask(socket, console)?;
-    let vms = now.services.iter().filter(|service| service.name.kind() == ServiceName::VM);
-    let vms: Vec<&ServiceStatus> = vms.collect();
-    console.print_result(&vms, |vms, console| {
-        tables::services(vms, &now, false, console) + &tables::unmanaged_vms(&now, false)
-    })?;
-    Ok(0)
+/// The VMs of `belay vm add`, and their settings.
+fn new_vms(first: &str, items: &[String]) -> Result<(BTreeSet<ServiceName>, Vec<Setting>), Failure> {
+    // A word after a setting is more likely a part of one than a VM.
+    if let Some(word) = items.iter().skip_while(|item| !item.contains('=')).find(|item| !item.contains('=')) {
+        return Err(Failure::new(2, format!("belay: write it as {word}=VALUE, or name all VMs before the settings")));
+    }
+    let (more, settings) = names_and_settings(items)?;
+    let vms = std::iter::once(first).chain(more).map(|name| named(name.strip_prefix("vm:").unwrap_or(name)));
+    Ok((vms.collect::<Result<_, _>>()?, settings))
+}
+
+/// In other products, these settings change the guest.
+fn explain_sizes(settings: &[Setting], console: &mut Console) -> Result<(), Failure> {
+    if settings.iter().any(|(name, value)| matches!(name.as_str(), "memory" | "vcpus") && !value.is_empty()) {
+        console.print("memory and vcpus count for placement only. To change the guest: belay vm edit NAME\n")?;
+    }
+    Ok(())
 }

@@ -3,6 +3,7 @@
 use crate::shared::checks::WAIT;
 use crate::shared::config::change::Approval;
 use crate::shared::config::edits::{Setting, setting};
+use crate::shared::config::if_needed::Repeatable;
 use belay_proto::Span;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use std::path::PathBuf;
 /// List, add, change, remove and check VMs, and manage their definitions
 #[derive(Debug, Subcommand)]
 pub(crate) enum VmCommand {
-    /// List the VMs with their states and hosts, problems first
+    /// List the VMs with their states, hosts and sizes, problems first
     #[command(after_help = "Example:\n  belay vm list")]
     List,
     /// Open the serial console of a VM on any host, or show the address of its screen
@@ -28,14 +29,15 @@ Examples:
         #[arg(long)]
         screen: bool,
     },
-    /// Protect a VM
+    /// Protect VMs
     #[command(after_help = "\
 The cluster takes the VM's definition from libvirt on the host that runs it, or
 else on this one, and starts the VM on any host with it. A running VM keeps
-running.
+running. memory and vcpus count for placement only.
 
 Examples:
   belay vm add web2
+  belay vm add dns1 dns2 priority=1 --if-needed
   belay vm add db memory=16G vcpus=8 domain=west priority=1
   belay vm add test --file /root/test.xml autostart=0 --dry-run
   belay vm add old path=/vms          use the file /vms/old.xml on shared storage
@@ -44,17 +46,20 @@ man cluster.conf lists the settings.")]
     Add {
         /// The VM's name, as virsh shows it
         name: String,
-        /// Its settings, as attributes of <vm>
-        #[arg(value_name = "SETTING=VALUE", value_parser = setting)]
-        settings: Vec<Setting>,
+        /// More VMs, and then the settings of all, as attributes of <vm>
+        #[arg(value_name = "NAME | SETTING=VALUE")]
+        items: Vec<String>,
         /// Take the definition from this file
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
         #[command(flatten)]
-        approval: Approval,
+        how: Repeatable,
     },
     /// Change settings of a VM
     #[command(after_help = "\
+memory and vcpus count for placement only. The guest gets what its definition
+says.
+
 Examples:
   belay vm set web2 memory=8G max_restarts=3
   belay vm set web2 depend=service:nfs depend_mode=soft
@@ -74,7 +79,7 @@ Examples:
         /// The VM
         name: String,
         #[command(flatten)]
-        approval: Approval,
+        how: Repeatable,
     },
     /// Give a disabled VM another name, in the cluster and in libvirt
     #[command(after_help = "\
@@ -128,7 +133,7 @@ Exit status: 0 no difference, 1 some.")]
         /// The VM
         name: String,
         /// The host whose definition to take, if there are several
-        #[arg(long, value_name = "NODE")]
+        #[arg(long, value_name = "HOST")]
         from: Option<String>,
         /// Do not ask before a VM loses its path or xmlfile
         #[arg(long, short)]
@@ -164,6 +169,9 @@ Examples:
         name: String,
         /// The file
         file: PathBuf,
+        /// Change nothing if the VM has a definition already, even another one
+        #[arg(long)]
+        if_missing: bool,
         #[command(flatten)]
         approval: Approval,
     },

@@ -23,10 +23,12 @@ pub(super) fn run(old: &Vm<'_>, new: &ServiceName, approval: Approval, console: 
         Failure::of(format!("its definition has no <uuid>. Add it with: belay vm edit {}", word(old.vm.name())))
     })?;
     print_difference(Named("in force", &in_force.text), Named("renamed", &change.text), console)?;
+    change::changes_to(in_force.version.saturating_add(1), &[], console);
     if approval.dry_run {
         return Ok(0);
     }
     if declines(approval.yes, &format!("\nRename {} to {new} on all hosts?", old.vm), console)? {
+        change::nothing_changes(in_force.version, console);
         return Ok(1);
     }
     // Another administrator may have enabled it meanwhile.
@@ -34,7 +36,7 @@ pub(super) fn run(old: &Vm<'_>, new: &ServiceName, approval: Approval, console: 
     let definitions = Definitions::from([(new.clone(), change::Definition { text: text.into(), runs_on: None })]);
     change::make_quietly(old.socket, Change { definitions, ..change }, console)?;
     console.print(&format!("{} is {new} now. To start it: belay enable {}\n", old.vm, word(new.as_str())))?;
-    service_check::tell_after_add(old.socket, new, console);
+    service_check::tell_after_add(old.socket, std::slice::from_ref(new), console);
     Ok(0)
 }
 

@@ -1,6 +1,6 @@
 //! The way of each change into force: check, difference, effects, question, request.
 
-use super::difference::{Named, difference};
+use super::difference::{Named, changed_lines, difference};
 use super::findings::{self, cluster_of};
 use super::versions::{Versions, protocol_in_force};
 use super::{corosync, exposure, fence_agents, host_file, ocf_agents, restarts};
@@ -8,7 +8,8 @@ use crate::shared::client::status_at;
 use crate::shared::console::{Console, Failure, declines};
 use crate::shared::daemon::ask;
 use crate::shared::request::granted;
-use crate::shared::simulation;
+use crate::shared::simulation::moves::Move;
+use crate::shared::simulation::{self, Effects};
 use belay_config::edit::{self, Edit};
 use belay_config::{Cluster, Severity};
 use belay_engine::node::too_large;
@@ -17,6 +18,7 @@ use belay_proto::entry::ClusterRequest;
 use belay_proto::text::word;
 use belay_proto::{Code, DefinitionText, NodeId, Protocol, Rule, ServiceName};
 use clap::Args;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -44,6 +46,19 @@ pub(crate) struct Change {
     pub(crate) replaces: u64,
     /// The definitions of VMs that the change adds.
     pub(crate) definitions: Definitions,
+    pub(crate) origin: Origin,
+}
+
+/// Where a new text comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A whole file. Only it may bring names that Belay does not know, since it may be of the Cluster Suite.
+    File,
+    Template,
+    /// Settings on the command line.
+    Settings,
+    /// `belay vm add`, which has more to say, and so a short preview.
+    NewVms,
 }
 
 /// Definitions of VMs, by VM.
@@ -58,13 +73,13 @@ pub(crate) struct Definition {
 
 impl Change {
     pub(crate) fn new(name: impl Into<String>, text: String, replaces: u64) -> Self {
-        Self { name: name.into(), text, replaces, definitions: Definitions::new() }
+        Self { name: name.into(), text, replaces, definitions: Definitions::new(), origin: Origin::File }
     }
 }
 
 /// The configuration in force, from which a change is made.
 pub(crate) struct InForce {
-    version: u64,
+    pub(crate) version: u64,
     pub(crate) text: String,
     /// Empty if the text has errors.
     pub(crate) cluster: Cluster,
@@ -77,7 +92,8 @@ impl InForce {
     }
 
     pub(crate) fn edited(&self, edits: &[Edit]) -> Result<Change, Failure> {
-        Ok(Change::new("cluster.conf", edit::apply(&self.text, edits).map_err(Failure::of)?, self.version))
+        let text = edit::apply(&self.text, edits).map_err(Failure::of)?;
+        Ok(Change { origin: Origin::Settings, ..Change::new("cluster.conf", text, self.version) })
     }
 }
 
@@ -106,14 +122,31 @@ impl Outcome {
     }
 }
 
+/// Tells a script that this version comes into force, or would without `--dry-run`.
+pub(crate) fn changes_to(version: u64, moves: &[Move], console: &mut Console) {
+    console.set_json_fields(json!({ "changed": true, "version": version, "moves": moves }));
+}
+
+/// Tells a script that this version stays in force.
+pub(crate) fn nothing_changes(version: u64, console: &mut Console) {
+    console.set_json_fields(json!({ "changed": false, "version": version, "moves": [] }));
+}
+
+pub(crate) fn does_not_differ(name: &str, version: u64, console: &mut Console) -> Result<Outcome, Failure> {
+    nothing_changes(version, console);
+    console.print(&format!("{name} does not differ from version {version}, which is in force: no change\n"))?;
+    Ok(Outcome::Unchanged)
+}
+
 /// Prints the findings about a text, except warnings about `before` too. Returns its version; none if it has errors.
 pub(crate) fn check(
     socket: &Path,
     name: &str,
     text: &str,
-    before: Option<&str>,
+    before: Option<(&str, Origin)>,
     console: &mut Console,
 ) -> Result<Option<u64>, Failure> {
+    let (before, origin) = before.unzip();
     let mut reading = belay_config::read(name, text);
     let agents = reading.cluster.as_ref().map(|cluster| fence_agents::ask(cluster)).unwrap_or_default();
     let ocf_agents = reading.cluster.as_ref().map(|cluster| ocf_agents::ask(cluster)).unwrap_or_default();
@@ -130,11 +163,17 @@ pub(crate) fn check(
         reading.diagnostics
     });
     let known = known.unwrap_or_default();
+    if origin.is_some_and(|origin| origin != Origin::File) {
+        reading.refuse_new_unknown_names(&known);
+    }
     reading.diagnostics.retain(|finding| {
         finding.severity == Severity::Error || !known.iter().any(|known| known.message == finding.message)
     });
     findings::print_findings(&reading, console)?;
     let Some(cluster) = &reading.cluster else {
+        if let Ok(version) = Versions::new(socket).in_force() {
+            nothing_changes(version, console);
+        }
         let errors = reading.of(Severity::Error).count();
         console.print_error(&format!("belay: {name} cannot be used: errors: {errors}. Nothing was changed"));
         return Ok(None);
@@ -153,7 +192,7 @@ pub(crate) fn make(
     console: &mut Console,
 ) -> Result<Outcome, Failure> {
     let before = Versions::new(socket).text(change.replaces)?;
-    match check(socket, &change.name, &change.text, Some(&before), console)? {
+    match check(socket, &change.name, &change.text, Some((&before, change.origin)), console)? {
         Some(_) => make_checked(socket, change, approval, console),
         None => Ok(Outcome::Invalid),
     }
@@ -166,7 +205,7 @@ pub(crate) fn make_checked(
     approval: Approval,
     console: &mut Console,
 ) -> Result<Outcome, Failure> {
-    let Change { name, text, replaces, definitions } = change;
+    let Change { name, text, replaces, definitions, origin } = change;
     let (_, status) = ask(socket, console)?;
     let present = status.config_version;
     if replaces != present {
@@ -181,7 +220,7 @@ pub(crate) fn make_checked(
     let versions = Versions::new(socket);
     let old = versions.text(present)?;
     if text == old {
-        console.print(&format!("{name} does not differ from version {present}, which is in force\n"))?;
+        does_not_differ(&name, present, console)?;
         if let Some(edited) = versions.replaced_edit(present) {
             let edited = edited.display();
             console
@@ -190,6 +229,7 @@ pub(crate) fn make_checked(
         return Ok(Outcome::Unchanged);
     }
     let other_edit = host_file::cluster_conf(socket).ok().filter(|(_, edited)| *edited != old && *edited != text);
+    let brief = (origin == Origin::NewVms).then(|| changed_lines(&old, &text, console.colour));
     let (version, text) = raised(text, present)?;
     let texts = definitions.iter().map(|(vm, definition)| (vm.clone(), definition.text.clone())).collect();
     let request = ClusterRequest::Configure { text: text.clone(), replaces, definitions: texts }.into();
@@ -199,27 +239,50 @@ pub(crate) fn make_checked(
     }
     corosync::refuse_change(&old, &text)?;
     let (before, after) = (format!("version {present}"), format!("version {version}"));
-    console.print(&difference(Named(&before, &old), Named(&after, &text), console.colour))?;
+    console.print(&brief.unwrap_or_else(|| difference(Named(&before, &old), Named(&after, &text), console.colour)))?;
     console.print(&of_services(&old, &text, protocol))?;
-    if status.quorate {
-        let running = definitions.iter().filter_map(|(vm, definition)| Some((vm, definition.runs_on?)));
-        console.print_plain(&simulation::configure(socket, &text, running)?)?;
-    }
+    let effects =
+        if status.quorate { play(socket, (&old, &text), &definitions, origin, console)? } else { Effects::default() };
     if let Some((file, _)) = other_edit {
         console
             .print_error(&format!("{} has other edits, which will be replaced: see belay config diff", file.display()));
     }
     if approval.dry_run {
+        if origin == Origin::Template
+            && let Some(why) = effects.refusal
+        {
+            return Err(Failure::new(Code::Invalid.exit_status(), format!("belay: in a copy of the cluster, {why}")));
+        }
+        changes_to(version, &effects.moves, console);
         return Ok(Outcome::Shown);
     }
+    nothing_changes(present, console);
     if declines(approval.yes, &format!("\nPut version {version} into force on all hosts?"), console)? {
         return Ok(Outcome::Declined);
     }
     // Over a new connection: the daemon closes one that was silent while the administrator read.
     granted(socket, request, &format!("version {version} is not in force"), None, console)?;
+    changes_to(version, &effects.moves, console);
     let status = status_at(socket).unwrap_or(status);
     console.print(&format!("version {version} is in force{}\n", places(&status)))?;
     Ok(Outcome::InForce)
+}
+
+/// Prints what the change does to a copy of the cluster.
+fn play(
+    socket: &Path,
+    (old, new): (&str, &str),
+    definitions: &Definitions,
+    origin: Origin,
+    console: &mut Console,
+) -> Result<Effects, Failure> {
+    let running = definitions.iter().filter_map(|(vm, definition)| Some((vm, definition.runs_on?)));
+    let effects = simulation::configure(socket, new, running, restarts::actions(old, new))?;
+    if origin != Origin::NewVms || effects.refusal.is_some() {
+        console.print_plain(&effects.events)?;
+    }
+    console.print_plain(&effects.summary)?;
+    Ok(effects)
 }
 
 /// What the change does to the resources of services.

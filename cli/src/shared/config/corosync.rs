@@ -40,7 +40,7 @@ pub(crate) fn with_addresses_of(present: &str, text: &str) -> Result<String, Fai
 }
 
 /// Refuses a change of `cluster.conf` that makes its addresses unusable. Each host looks at the names itself.
-pub(super) fn refuse_change(old: &str, new: &str) -> Result<(), Failure> {
+pub(crate) fn refuse_change(old: &str, new: &str) -> Result<(), Failure> {
     let unusable = |text| corosync::unusable(&corosync::write(&cluster_of(text).ok()?, false), &|_| Vec::new());
     match unusable(new).filter(|why| unusable(old).as_ref() != Some(why)) {
         Some(why) => Err(Failure::of(format!("{why}. Nothing was changed"))),

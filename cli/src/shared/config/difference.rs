@@ -28,16 +28,34 @@ pub(crate) fn difference(old: Named<'_>, new: Named<'_>, colour: bool) -> String
 
 /// The same for texts that are not XML. `mask` hides their secrets, and keeps all lines.
 pub(crate) fn masked_difference(old: Named<'_>, new: Named<'_>, mask: fn(&str) -> String, colour: bool) -> String {
+    lines_of_difference(old, new, mask, colour, CONTEXT)
+}
+
+/// Only the lines that differ, without passwords.
+pub(crate) fn changed_lines(old: &str, new: &str, colour: bool) -> String {
+    lines_of_difference(Named("", old), Named("", new), mask_evenly, colour, 0)
+}
+
+/// Without lines of context there are no headings either.
+fn lines_of_difference(
+    old: Named<'_>,
+    new: Named<'_>,
+    mask: fn(&str) -> String,
+    colour: bool,
+    context: usize,
+) -> String {
     let (old_lines, new_lines) = (lines(old.1), lines(new.1));
     let diff = TextDiff::configure().timeout(SEARCH_AT_MOST).diff_slices(&old_lines, &new_lines);
     let (old_shown, new_shown) = (mask(old.1), mask(new.1));
     let (old_shown, new_shown) = (lines(&old_shown), lines(&new_shown));
     let mut out = String::new();
-    for group in diff.grouped_ops(CONTEXT) {
-        if out.is_empty() {
+    for group in diff.grouped_ops(context) {
+        if context > 0 && out.is_empty() {
             let _ = write!(out, "--- {}\n+++ {}\n", old.0, new.0);
         }
-        let _ = writeln!(out, "{}", UnifiedHunkHeader::new(&group));
+        if context > 0 {
+            let _ = writeln!(out, "{}", UnifiedHunkHeader::new(&group));
+        }
         let mut removed = Vec::new();
         for change in group.iter().flat_map(|op| diff.iter_changes(op)) {
             let (sign, how, shown, at) = match change.tag() {

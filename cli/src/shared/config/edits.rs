@@ -18,6 +18,13 @@ pub(crate) fn setting(text: &str) -> Result<Setting, String> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
+/// Separates the words without `=` from the settings.
+pub(crate) fn names_and_settings(items: &[String]) -> Result<(Vec<&str>, Attributes), Failure> {
+    let (settings, names): (Vec<_>, Vec<_>) = items.iter().map(String::as_str).partition(|item| item.contains('='));
+    let read = |text| setting(text).map_err(|error| Failure::new(2, format!("belay: {text}: {error}")));
+    Ok((names, settings.into_iter().map(read).collect::<Result<_, _>>()?))
+}
+
 /// An empty value removes the attribute.
 pub(crate) fn set(subject: &Subject, settings: Attributes) -> Vec<Edit> {
     let edit = |(attribute, value): Setting| {

@@ -11,24 +11,25 @@ pub(crate) fn sentences(cluster: &Cluster) -> String {
     // The hosts with the most votes fail first.
     let left = |down: &usize| votes.iter().take(hosts - *down).sum::<u32>() >= cluster.quorum();
     let may_fail = (1..hosts).take_while(left).count();
-    let works = match (hosts, may_fail) {
+    let lost = match (hosts, may_fail) {
         (1, _) => {
             let text = "This cluster has one host. If it fails, its VMs wait until it is back: a second host would start them.";
             return text.to_owned();
         }
         (2, 1) => {
-            let pair = "This cluster of 2 hosts works on with 1.";
+            let pair = "This cluster of 2 hosts survives the loss of one host.";
             return if cluster.qdevice.is_some() { pair.to_owned() } else { format!("{pair} {}", split(cluster)) };
         }
         (_, 0) => return format!("This cluster needs all of its {hosts} hosts: if one fails, no VM is recovered."),
-        _ => format!("This cluster of {hosts} hosts works on with {}.", hosts - may_fail),
+        (_, 1) => "one host".to_owned(),
+        _ => format!("{may_fail} hosts"),
     };
     let more = if hosts.is_multiple_of(2) && votes.first() == votes.last() {
-        " With one host more, it would work on then too."
+        format!(" With one host more, it would survive the loss of {}.", may_fail + 1)
     } else {
-        ""
+        String::new()
     };
-    format!("{works} While {} are down, no VM is recovered.{more}", may_fail + 1)
+    format!("This cluster of {hosts} hosts survives the loss of {lost}.{more}")
 }
 
 /// Which of two hosts goes on if they lose each other.
@@ -60,13 +61,12 @@ mod tests {
     #[test]
     fn the_sentence_fits_the_number_of_hosts_and_their_votes() {
         assert!(said(&[1], "").starts_with("This cluster has one host."));
-        assert!(said(&[1, 1], TWO_NODE).starts_with("This cluster of 2 hosts works on with 1. If"));
-        let three = "This cluster of 3 hosts works on with 2. While 2 are down, no VM is recovered.";
+        assert!(said(&[1, 1], TWO_NODE).starts_with("This cluster of 2 hosts survives the loss of one host. If"));
+        let three = "This cluster of 3 hosts survives the loss of one host.";
         assert_eq!(said(&[1, 1, 1], ""), three);
-        let four = "This cluster of 4 hosts works on with 3. While 2 are down, no VM is recovered. With one host more, it \
-                    would work on then too.";
+        let four = "This cluster of 4 hosts survives the loss of one host. With one host more, it would survive the loss of 2.";
         assert_eq!(said(&[1; 4], ""), four);
-        assert!(said(&[1; 5], "").contains("works on with 3. While 3 are down"));
+        assert!(said(&[1; 5], "").contains("survives the loss of 2 hosts."));
         assert!(said(&[3, 1, 1], "").starts_with("This cluster needs all of its 3 hosts"));
     }
 
@@ -81,6 +81,6 @@ mod tests {
             assert!(said.contains(&format!("lose each other, {survivor} switches the other off")), "{said}");
         }
         let decided = said(&[1, 1], &format!("{TWO_NODE}<qdevice host='third'/>"));
-        assert_eq!(decided, "This cluster of 2 hosts works on with 1.");
+        assert_eq!(decided, "This cluster of 2 hosts survives the loss of one host.");
     }
 }

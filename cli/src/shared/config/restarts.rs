@@ -2,28 +2,49 @@
 
 use super::findings::cluster_of;
 use crate::shared::console::plain;
+use crate::shared::simulation::moves::Action;
+use belay_proto::ServiceName;
 use belay_proto::tree::Tree;
+use std::collections::BTreeMap;
+
+/// The resources of a service that a change touches.
+struct Touched {
+    stops: Vec<String>,
+    restarts: Vec<String>,
+    starts: Vec<String>,
+}
 
 /// A section for the services that both texts have. Empty if no resource changes, or if a text has errors.
 pub(crate) fn between(old: &str, new: &str) -> String {
-    let (Ok(old), Ok(new)) = (cluster_of(old), cluster_of(new)) else { return String::new() };
-    let lines = new.trees().filter_map(|(name, new)| {
-        let old = old.services.get(name)?.kind.tree()?;
-        // A service with a flaw does not start, and its list is not complete.
-        let changes = (old.flaw.is_none() && new.flaw.is_none()).then(|| changes(old, new))?;
-        (!changes.is_empty()).then(|| format!("  {name} {changes}\n"))
-    });
-    let lines: String = lines.collect();
+    let line = |(name, it): (ServiceName, Touched)| {
+        let parts = [("stops", it.stops), ("restarts", it.restarts), ("starts", it.starts)];
+        let parts = parts.iter().filter(|(_, ids)| !ids.is_empty());
+        let parts: Vec<_> = parts.map(|(verb, ids)| format!("{verb} {}", ids.join(", "))).collect();
+        format!("  {name} {}\n", parts.join("; "))
+    };
+    let lines: String = touched(old, new).into_iter().map(line).collect();
     if lines.is_empty() { lines } else { plain(&format!("\nResources, if their service runs\n{lines}")) }
 }
 
-fn changes(old: &Tree, new: &Tree) -> String {
-    let changes = old.changes_to(new);
-    let (restarts, starts) = ids(new).filter(|id| changes.contains(*id)).partition(|id| old.position(id).is_some());
-    let stops: Vec<&str> = ids(old).filter(|id| new.position(id).is_none()).collect();
-    let parts = [("stops", stops), ("restarts", restarts), ("starts", starts)];
-    let parts = parts.iter().filter(|(_, ids)| !ids.is_empty());
-    parts.map(|(verb, ids)| format!("{verb} {}", ids.join(", "))).collect::<Vec<_>>().join("; ")
+/// The same as data. The host of a service does this by itself, so a simulation does not show it.
+pub(crate) fn actions(old: &str, new: &str) -> BTreeMap<ServiceName, Action> {
+    let action = |it: Touched| if it.restarts.is_empty() { Action::Change } else { Action::Restart };
+    touched(old, new).into_iter().map(|(name, it)| (name, action(it))).collect()
+}
+
+fn touched(old: &str, new: &str) -> Vec<(ServiceName, Touched)> {
+    let (Ok(old), Ok(new)) = (cluster_of(old), cluster_of(new)) else { return Vec::new() };
+    let of = |(name, new)| Some((ServiceName::clone(name), changes(old.services.get(name)?.kind.tree()?, new)?));
+    new.trees().filter_map(of).collect()
+}
+
+fn changes(old: &Tree, new: &Tree) -> Option<Touched> {
+    // A service with a flaw does not start, and its list is not complete.
+    let changes = (old.flaw.is_none() && new.flaw.is_none()).then(|| old.changes_to(new))?;
+    let changed = ids(new).filter(|id| changes.contains(*id)).map(str::to_owned);
+    let (restarts, starts): (Vec<_>, _) = changed.partition(|id| old.position(id).is_some());
+    let stops: Vec<_> = ids(old).filter(|id| new.position(id).is_none()).map(str::to_owned).collect();
+    (stops.len() + restarts.len() + starts.len() > 0).then_some(Touched { stops, restarts, starts })
 }
 
 fn ids(tree: &Tree) -> impl Iterator<Item = &str> {

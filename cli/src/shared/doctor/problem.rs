@@ -107,7 +107,9 @@ pub(crate) fn list(problems: &[Problem]) -> String {
             let _ = writeln!(out, "{gap}{subject}");
             last = subject;
         }
-        let places = [hosts.join(", "), several(vms), several(services)];
+        // The texts are about one host: "its clock".
+        let each = if hosts.len() > 1 { "each of " } else { "" };
+        let places = [format!("{each}{}", hosts.join(", ")), several(vms), several(services)];
         // The text of an alarm names them.
         let places: String = places
             .iter()

@@ -17,7 +17,10 @@ const NEEDED: [&[&str]; 3] =
 
 pub(crate) fn examine(error: &ClientError) -> DoctorReport {
     let mut problems = configuration(&cluster_conf());
-    problems.extend(services());
+    // `belay init` and `belay join` start the services.
+    if cluster_conf().exists() {
+        problems.extend(services());
+    }
     if problems.is_empty() {
         problems.push(Problem::new("belayd", error.to_string()));
     }

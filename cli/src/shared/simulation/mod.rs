@@ -1,5 +1,6 @@
 //! Runs the cluster's engine on a copy of its state, or on a new cluster with a `cluster.conf`.
 
+pub(crate) mod moves;
 pub(crate) mod report;
 mod survival;
 
@@ -11,9 +12,11 @@ use super::daemon::refused;
 use belay_engine::rehearsal::{Played, Rehearsal, RehearsalError, SimulatedEvent};
 use belay_engine::state::State;
 use belay_proto::control::SnapshotParameters;
+use belay_proto::history::EventName;
 use belay_proto::text::word;
 use belay_proto::{NodeId, ServiceName};
-use std::collections::BTreeSet;
+use moves::{Action, Move};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::path::Path;
 
@@ -42,22 +45,48 @@ pub(crate) fn live(socket: &Path, out: &mut String) -> Result<Rehearsal, Failure
     Ok(rehearsal)
 }
 
-/// Plays a new configuration on a copy of the running cluster, and describes the effects. The cluster finds the VMs in
-/// `running` on their hosts.
+/// What a new configuration would do.
+#[derive(Default)]
+pub(crate) struct Effects {
+    pub(crate) events: String,
+    pub(crate) summary: String,
+    pub(crate) moves: Vec<Move>,
+    /// The event with which the cluster would refuse it.
+    pub(crate) refusal: Option<String>,
+}
+
+/// Plays a new configuration on a copy of the running cluster. The cluster finds the VMs in `running` on their hosts.
+/// `in_place` has the services whose resources change.
 pub(crate) fn configure<'a>(
     socket: &Path,
     text: &str,
     running: impl Iterator<Item = (&'a ServiceName, NodeId)>,
-) -> Result<String, Failure> {
+    mut in_place: BTreeMap<ServiceName, Action>,
+) -> Result<Effects, Failure> {
     let mut rehearsal = live(socket, &mut String::new())?;
-    running.for_each(|(vm, node)| rehearsal.runs(vm.clone(), node));
-    let (before, already) = (rehearsal.places(), rehearsal.without_a_place());
+    let (mut before, already) = (rehearsal.places(), rehearsal.without_a_place());
+    let mut running: BTreeMap<_, _> = running.map(|(vm, node)| (vm.clone(), node)).collect();
+    // A template may name a VM that runs without protection so far.
+    for host in rehearsal.state().member_statuses(NodeId(0)).iter().filter(|host| host.online) {
+        running.extend(host.unmanaged_vms.iter().filter_map(|vm| Some((ServiceName::vm(&vm.name).ok()?, host.id))));
+    }
+    for (vm, node) in running {
+        rehearsal.runs(vm.clone(), node);
+        before.insert(vm, Some(node));
+    }
     let played = rehearsal.play(&SimulatedEvent::Configure(text.to_owned())).map_err(Failure::of)?;
     let mut without_place = rehearsal.without_a_place();
     without_place.retain(|name, _| !already.contains_key(name));
+    in_place.extend(report::restarts(&played));
+    let moves = moves::moves(&before, &rehearsal, &in_place);
+    let refusal = played.steps.iter().find(|step| step.event.name == Some(EventName::ConfigIgnored));
     let title = "Effects, played on a copy of the running cluster";
-    let effects = report::step(title, &played, &rehearsal, false);
-    Ok(shortened(&effects) + &shortened(&report::summary(&before, &rehearsal, &without_place)))
+    Ok(Effects {
+        events: shortened(&report::step(title, &played, &rehearsal, false)),
+        summary: shortened(&report::summary(&before, &moves, &rehearsal, &without_place)),
+        refusal: refusal.map(|step| step.event.text.clone()),
+        moves,
+    })
 }
 
 /// Leaves out lines before the last one of a long text, so that the question after it stays in view.

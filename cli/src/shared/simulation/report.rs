@@ -1,8 +1,9 @@
 //! Prints a simulation: each step with its effects, and the final state.
 
+use super::moves::{Action, Move, Places};
 use belay_engine::rehearsal::{Played, Rehearsal};
-use belay_proto::history::{EventKind, HistoryEvent, Severity};
-use belay_proto::{NodeId, ServiceName};
+use belay_proto::history::{EventKind, HistoryEvent, Severity, SubjectState};
+use belay_proto::{ServiceName, ServiceState};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -48,25 +49,43 @@ fn sentence(event: &HistoryEvent) -> String {
     }
 }
 
+/// The VMs and services that start in a step. If one ends on its former host, it was restarted.
+pub(crate) fn restarts(played: &Played) -> impl Iterator<Item = (ServiceName, Action)> {
+    let starts = played.steps.iter().filter(|it| it.event.state == Some(SubjectState::Service(ServiceState::Starting)));
+    starts.filter_map(|step| Some((step.event.service.clone()?, Action::Restart)))
+}
+
 /// Compares the final state with the first.
 pub(crate) fn summary(
-    before: &BTreeMap<ServiceName, Option<NodeId>>,
+    before: &Places,
+    moves: &[Move],
     rehearsal: &Rehearsal,
     without_place: &BTreeMap<ServiceName, String>,
 ) -> String {
-    let state = rehearsal.state();
-    let place = |owner: Option<NodeId>| owner.map_or_else(|| "nowhere".to_owned(), |owner| state.node_name(owner));
-    let after = rehearsal.places();
-    let moved: Vec<_> = after.iter().filter(|(name, owner)| before.get(*name) != Some(owner)).collect();
     let mut out = String::from("\nIn the end\n");
-    for (name, owner) in &moved {
-        let from = before.get(*name).map_or_else(|| "new".to_owned(), |owner| place(*owner));
-        let _ = writeln!(out, "  {name}: {from} -> {}", place(**owner));
+    for Move { service, action, from, to } in moves {
+        let from = from.as_deref().unwrap_or(if before.contains_key(service) { "nowhere" } else { "new" });
+        let _ = match action {
+            Action::Restart => writeln!(out, "  {service}: restarts on {from}"),
+            Action::Change => writeln!(out, "  {service}: gets other resources on {from}"),
+            _ => writeln!(out, "  {service}: {from} -> {}", to.as_deref().unwrap_or("nowhere")),
+        };
     }
     for (name, reason) in without_place {
         let _ = writeln!(out, "  {name} has no host: {reason}");
     }
-    let stay = after.len().saturating_sub(moved.len());
-    let _ = writeln!(out, "  moved: {}, unchanged: {stay}, without a host: {}", moved.len(), without_place.len());
+    let count = |action| moves.iter().filter(|it| it.action == action).count();
+    let _ = write!(out, "  moved: {}", count(Action::Move));
+    let others = [
+        (Action::Start, "started"),
+        (Action::Stop, "stopped"),
+        (Action::Restart, "restarted"),
+        (Action::Change, "changed"),
+    ];
+    for (action, word) in others.into_iter().filter(|(action, _)| count(*action) > 0) {
+        let _ = write!(out, ", {word}: {}", count(action));
+    }
+    let stay = rehearsal.state().services().count().saturating_sub(moves.len());
+    let _ = writeln!(out, ", unchanged: {stay}, without a host: {}", without_place.len());
     out
 }

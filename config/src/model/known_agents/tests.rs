@@ -65,7 +65,7 @@ fn cells(row: &KnownAgent) -> String {
         KeyOrPlug => "`key`, else `plug`",
     };
     let effect = match effect {
-        _ if unconfirmed => "[proves nothing](fencing.md#agents-that-prove-nothing)",
+        _ if unconfirmed => "[proves nothing](fence-devices.md#agents-that-prove-nothing)",
         FenceEffect::Power => "cuts the power",
         CutsOff => "cuts the storage off",
         Dumps => "[waits for a dump](#dump-first-then-power)",

@@ -5,6 +5,7 @@ use super::State;
 use crate::life::Phase;
 use crate::state::journal::Cause;
 use belay_config::definition::{with_file, with_known_disks};
+use belay_proto::backup::SavedService;
 use belay_proto::disks::{DiskFacts, KnownDisk, KnownDisks};
 use belay_proto::history::EventName;
 use belay_proto::text::word;
@@ -24,6 +25,17 @@ impl State {
             let text = format!("it has other disks now: {}", changes.join(", "));
             self.change(vm, |service| service.observe(from, EventName::DisksChanged, text, Cause::Before));
         }
+    }
+
+    /// Gives a VM the disks in its backup, and what libvirt had chosen for it.
+    pub(in crate::state) fn restore_machine(&mut self, by: &str, vm: &ServiceName, saved: &SavedService) {
+        // Restored storage has another identity, and each start would refuse it as a copy.
+        let anywhere = |disk: &KnownDisk| KnownDisk {
+            facts: DiskFacts { storage: None, chosen: false, ..disk.facts.clone() },
+            ..disk.clone()
+        };
+        self.take_disks(by, vm, &saved.disks.iter().map(anywhere).collect::<Vec<_>>().into());
+        self.definitions.records.entry(vm.clone()).or_default().choices = saved.choices.clone();
     }
 
     /// Returns whether the disks are others than before.

@@ -40,6 +40,10 @@ impl State {
             ClusterRequest::Configure { text, replaces, definitions } => {
                 self.change_config(id, (via, by), (text, definitions), *replaces);
             }
+            ClusterRequest::PrepareRestore { backup, services } => self.prepare_restore(id, backup, services),
+            ClusterRequest::Restore { backup, text, replaces, locked } => {
+                self.restore_backup(id, by, (backup, text), *replaces, *locked);
+            }
             ClusterRequest::Define { vm, text, replaces } => self.define(id, by, vm, text, *replaces),
             ClusterRequest::RevertDefinition { vm } => self.revert_definition(id, by, vm),
             ClusterRequest::UseDisk { vm, target, file, format } => {

@@ -47,6 +47,8 @@ impl Requests {
                 text.clear();
                 definitions.clear();
             }
+            Request::Cluster(ClusterRequest::PrepareRestore { services, .. }) => services.clear(),
+            Request::Cluster(ClusterRequest::Restore { text, .. }) => text.clear(),
             Request::Cluster(ClusterRequest::Define { text, .. }) => *text = DefinitionText::default(),
             Request::Cluster(ClusterRequest::ReportRenewal { progress, .. }) => progress.sealed.clear(),
             _ => {}

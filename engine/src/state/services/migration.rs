@@ -90,7 +90,11 @@ impl ManagedService<'_> {
     pub(super) fn migration_ended(&mut self, ok: bool, reason: &str) {
         let Phase::Migrating { from, to, stage: MigrationStage::Moving } = self.record.phase else { return };
         if !ok {
-            let text = format!("the migration to {} failed: {reason}", self.place(to));
+            let text = if self.context.has(Rule::ReturningVmsAreCounted) {
+                format!("failed to migrate to {}: {reason}", self.place(to))
+            } else {
+                format!("the migration to {} failed: {reason}", self.place(to))
+            };
             self.note(EventName::MigrationFailed, text, Cause::Before);
             self.record.search.last_failure = Some(reason.to_owned());
         }

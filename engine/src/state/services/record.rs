@@ -117,6 +117,9 @@ pub struct ServiceRecord {
     /// The host that was lost during its first start, until a start is known to have worked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub may_have_run_on: Option<NodeId>,
+    /// It comes from a backup. Until it has run, a TPM that a host has of it is not its own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restored: bool,
     /// The host where libvirt could start it without Belay before it was to start again. That host is asked before another
     /// one starts it. No host had this before protocol 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -238,7 +241,7 @@ impl ServiceRecord {
 
     /// The host that has the newest of what belongs to it: where it ran last or may have, or where it starts for the first time.
     pub(crate) fn kept_on(&self) -> Option<NodeId> {
-        self.ran_on.or(self.may_have_run_on).or(self.phase.owner())
+        if self.restored { self.ran_on } else { self.ran_on.or(self.may_have_run_on).or(self.phase.owner()) }
     }
 
     /// Whether it should run now, and Belay looks for a host.
@@ -346,6 +349,6 @@ belay_proto::since! {
         LOCAL_STATE: ran_on, by_hand_on, snapshots_on, saved_on, resumes;
         ELECTORATE: state_lost;
         SERVICES: tree;
-        V0_3: uuid, may_have_run_on, stop_again, guest, transfer, moved, bound;
+        V0_3: uuid, may_have_run_on, stop_again, guest, transfer, moved, bound, restored;
     }
 }

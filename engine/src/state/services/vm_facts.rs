@@ -2,7 +2,8 @@
 
 use super::Services;
 use super::record::ServiceRecord;
-use crate::life::Phase;
+use crate::life::{Phase, Wanted};
+use belay_proto::backup::SavedService;
 use belay_proto::{DefinitionText, NodeId, ServiceName, Size};
 
 impl Services {
@@ -60,7 +61,13 @@ impl Services {
 
     /// Its definition comes from libvirt on this host. That counts as its last host, unless it has run in the cluster.
     pub(in crate::state) fn was_defined_on(&mut self, vm: &ServiceName, host: NodeId) {
-        self.change(vm, |record| *record.ran_on.get_or_insert(host));
+        self.change(vm, |record| record.ran_on = record.ran_on.or((!record.restored).then_some(host)));
+    }
+
+    /// A service that was just added comes from a backup.
+    pub(in crate::state) fn restore(&mut self, name: &ServiceName, saved: &SavedService) {
+        let phase = if saved.enabled { Phase::Stopped { wanted: Wanted::Now } } else { Phase::Disabled };
+        self.change(name, |record| (record.phase, record.frozen, record.restored) = (phase, saved.frozen, true));
     }
 
     /// A VM that was just added is the disabled one that had this record.
@@ -68,7 +75,7 @@ impl Services {
         self.change(vm, |record| {
             (record.phase, record.last_owner) = (Phase::Disabled, former.last_owner);
             (record.ran_on, record.may_have_run_on) = (former.ran_on, former.may_have_run_on);
-            record.snapshots_on = former.snapshots_on;
+            (record.snapshots_on, record.restored) = (former.snapshots_on, former.restored);
         });
     }
 

@@ -54,6 +54,7 @@ fn opens_whole(commit: &str, version: u64, events: usize, [disabled, frozen]: [&
     let started = alone.services.iter().filter(|service| service.state == ServiceState::Started).count();
     ensure!(started == services(&then).iter().filter(|words| words[1] == "started").count(), "{alone:#?}");
     let then = then.replace(" started ", " unknown ");
+    let now = now.replace("until a host joins or leaves; ", "");
     ensure!(services(&then).len() >= 5 && services(&now) == services(&then), "{now}");
     let disarmed = alone.disarmed.map(|disarmed| disarmed.reason);
     ensure!(disarmed.as_deref() == then.contains("DISARMED").then_some("new switch"), "{now}");

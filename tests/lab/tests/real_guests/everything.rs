@@ -1,7 +1,8 @@
 //! What the cluster is for, on a real guest: Linux with UEFI, a TPM and two snapshots goes through a migration, a kill, a reboot and a
-//! power cut of its host. [`Cluster::check_guests`] fails if it has lost an acknowledged write, its TPM's key or its UEFI variable.
+//! power cut of its host, and through the loss of all hosts.
+//! [`Cluster::check_guests`] fails if it has lost an acknowledged write, its TPM's key or its UEFI variable.
 
-use super::{PATIENCE, migrate, remove, settled, writes};
+use super::{PATIENCE, migrate, remove, settled, total_loss, writes};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
@@ -56,6 +57,9 @@ pub(crate) fn happens(cluster: &Cluster) -> Result<()> {
     host.power_on()?;
     host.wait_booted(PATIENCE)?;
     settled(cluster)?;
+
+    eprintln!("   all hosts are lost, and new ones get the backup");
+    total_loss::and_restore(cluster, || keeps_everything(cluster, 4))?;
     remove(cluster, VM)
 }
 

@@ -3,6 +3,7 @@
 mod disks;
 mod everything;
 mod local_state;
+mod total_loss;
 mod virsh;
 
 use anyhow::{Context, Result};
@@ -29,7 +30,7 @@ pub(crate) fn tests() -> Vec<Trial> {
             local_state::follow,
         )
         .scene(
-            "a Linux guest with snapshots survives a migration, a kill, a reboot and a power cut",
+            "a Linux guest with snapshots survives a migration, a kill, a reboot, a power cut and a total loss",
             everything::happens,
         );
     [linux, small].into_iter().flat_map(Suite::tests).collect()

@@ -1,5 +1,7 @@
 //! `belay status`: the whole cluster on one screen, problems first.
 
+mod monitor;
+
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::connect;
 use crate::shared::forecast::{self, is_coming};
@@ -10,6 +12,7 @@ use crate::shared::times::rough;
 use crate::shared::warning;
 use belay_proto::alarm::Alarm;
 use belay_proto::control::{Phase, ServiceStatus, Status};
+use belay_proto::kinds::Kinds;
 use belay_proto::{NodeId, Span};
 use clap::Args;
 use std::collections::BTreeMap;
@@ -21,18 +24,32 @@ const HEALTHY_SHOWN: usize = 20;
 /// The most alarms of one name that a terminal shows.
 const ALARMS_SHOWN: usize = 5;
 
-/// Show members, services and problems
+/// Show hosts, VMs, services and problems
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  belay status\n  belay status --json | jq '.services[] | select(.state == \"failed\")'"
-)]
-pub(super) struct StatusOptions;
+#[command(after_help = "\
+Examples:
+  belay status
+  belay status --json | jq '.services[] | select(.state == \"failed\")'
+  belay status --monitor
 
-pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
-    let (_, mut status) = connect(socket)?;
+Exit status with --monitor:
+  0  OK
+  1  warning: an alarm, a host is offline or unprotected, a VM does not run
+  2  critical: no daemon or quorum, a lost host, a faulty VM, a critical alarm
+  3  unknown: the daemon runs, but gives this command no status")]
+pub(super) struct StatusOptions {
+    /// Print one line, and end with the exit status of a monitoring plug-in
+    #[arg(long)]
+    monitor: bool,
+}
+
+pub(super) fn run(socket: &Path, options: &StatusOptions, console: &mut Console) -> Result<u8, Failure> {
     // Scripts find each alarm there, also those of an older daemon.
-    status.alarm_details = status.all_alarms();
-    console.print_result(&status, screen)?;
+    let status = connect(socket).map(|(_, status)| Status { alarm_details: status.all_alarms(), ..status });
+    if options.monitor {
+        return monitor::run(status, console);
+    }
+    console.print_result(&status?, screen)?;
     Ok(0)
 }
 
@@ -42,6 +59,7 @@ pub(super) fn screen(status: &Status, console: &Console) -> String {
     out.push_str(&attention(&forecast::alarms(status), console));
     out.push_str("\nMembers\n");
     out.push_str(&members(status, console));
+    let kinds = Kinds::in_cluster(status).plural();
     let mut shown: Vec<&ServiceStatus> = status.services.iter().collect();
     let healthy = shown.iter().filter(|service| urgency(service) == Urgency::Healthy).count();
     let summary = console.terminal && healthy > HEALTHY_SHOWN;
@@ -59,12 +77,12 @@ pub(super) fn screen(status: &Status, console: &Console) -> String {
     if let Some(forecast) = many {
         // With many members, the heading has left the screen.
         let (coming, left) = (forecast.coming.len(), forecast::time_left(forecast));
-        let _ = writeln!(out, "  {coming} services start or wait for their turn, {left}");
+        let _ = writeln!(out, "  {coming} {kinds} start or wait for their turn, {left}");
     }
     if summary {
         let has_trees = status.services.iter().any(|service| service.name.is_tree());
         let more = if has_trees { ", belay service list" } else { "" };
-        let _ = writeln!(out, "  {healthy} services run without problems; list them with: belay vm list{more}");
+        let _ = writeln!(out, "  {healthy} {kinds} run without problems; list them with: belay vm list{more}");
     }
     out + &unmanaged_vms(status, console.terminal)
 }

@@ -1,0 +1,160 @@
+//! `belay restore`: checks a backup, shows what it does to this cluster, asks, and sends it.
+
+use super::summary::Summary;
+use super::{definition_files, format, new_hosts};
+use crate::shared::config::change::{Approval, InForce};
+use crate::shared::config::difference::{Named, difference};
+use crate::shared::config::{corosync, edits, findings};
+use crate::shared::console::{Console, Failure, declines};
+use crate::shared::request::granted;
+use crate::shared::submit::new_id;
+use belay_config::edit::{self, Edit, Subject};
+use belay_proto::ServiceName;
+use belay_proto::backup::{SavedCluster, SavedServices};
+use belay_proto::entry::ClusterRequest;
+use clap::Args;
+use serde::Serialize;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// A request ends with the service that takes it beyond this size.
+const PART_BYTES: usize = 1024 * 1024;
+const ANSWER_WITHIN: Duration = Duration::from_secs(300);
+const NO_ANSWER: &str =
+    "belay: the cluster does not answer. If belay status shows no VMs later, run this command again";
+
+/// Bring a backup onto a new cluster, after a total loss
+#[derive(Debug, Args)]
+#[command(after_help = "\
+First build the new cluster with belay init and belay join, and bring back the
+disks of the VMs. The cluster keeps its name, hosts, fence devices and timing,
+and gets all else from the backup, at once or not at all. VMs that ran start
+again. What was disabled, stopped or failed is disabled, and what was frozen
+stays frozen.
+
+Examples:
+  belay restore alpha.belay
+  belay restore alpha.belay --disabled         start nothing
+  gpg --decrypt alpha.belay.gpg | belay restore - --yes")]
+pub(in crate::belay) struct Restore {
+    /// A file of belay backup, or - for a pipe
+    file: PathBuf,
+    /// Leave all VMs and services disabled, for a trial or while disks are missing
+    #[arg(long)]
+    disabled: bool,
+    /// Use this whole cluster.conf, with its hosts. Begin with: belay backup --show-config
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    approval: Approval,
+}
+
+/// The result for scripts.
+#[derive(Serialize)]
+struct Restored {
+    changed: bool,
+    version: u64,
+    starts: Vec<ServiceName>,
+}
+
+pub(in crate::belay) fn restore(socket: &Path, options: &Restore, console: &mut Console) -> Result<u8, Failure> {
+    let mut saved = format::read(&options.file)?;
+    let summary = Summary::of(&saved)?;
+    let present = InForce::ask(socket)?;
+    if let Some(name) = present.cluster.services.keys().next() {
+        return Err(Failure::of(format!(
+            "this cluster has {name} already, and a backup can only be restored into one without VMs and services. \
+             To take back a change, see: belay config history"
+        )));
+    }
+    console.print(&summary.text(console))?;
+    summary.warn(console);
+    let version = present.cluster.version.max(summary.version).saturating_add(1);
+    adapt(&mut saved, &present, version, options, console)?;
+    let starts = saved.services.iter().filter(|(_, it)| it.enabled && !it.frozen && !saved.locked);
+    let result = Restored { changed: true, version, starts: starts.map(|(name, _)| name.clone()).collect() };
+    let names: Vec<&str> = result.starts.iter().map(ServiceName::as_str).collect();
+    console.print_plain(&match names.join(", ") {
+        names if names.is_empty() => "\nNothing starts.\n".to_owned(),
+        names => format!(
+            "\nBelay starts {names}.\nThe old hosts must be off and stay off: a VM that runs twice destroys its disk.\n"
+        ),
+    })?;
+    if options.approval.dry_run {
+        return console.print_result(&result, |_, _| String::new()).map(|()| 0);
+    }
+    if declines(options.approval.yes, "\nRestore the backup?", console)? {
+        return Ok(1);
+    }
+    send(socket, saved, present.cluster.version, console)?;
+    let done = format!("The backup is restored as version {version}. See the result with: belay status\n");
+    console.print_result(&result, |_, _| done).map(|()| 0)
+}
+
+/// Fits the backup to this cluster, and shows what that changes.
+fn adapt(
+    saved: &mut SavedCluster,
+    present: &InForce,
+    version: u64,
+    options: &Restore,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let text = match &options.config {
+        Some(file) => findings::read(file)?,
+        None => new_hosts::replace(&saved.config, &present.text)?,
+    };
+    // Mistakes that the lost cluster lived with are only warnings here.
+    let reading = belay_config::read("cluster.conf", &text);
+    findings::print_findings(&reading, console)?;
+    let Some(cluster) = &reading.cluster else {
+        return Err(Failure::of(
+            "the configuration does not fit this cluster, and nothing was changed. Join the missing hosts, or correct \
+             the text of belay backup --show-config, and name it with --config",
+        ));
+    };
+    saved.services.retain(|name, _| cluster.services.contains_key(name));
+    for name in cluster.services.keys() {
+        saved.services.entry(name.clone()).or_default().enabled &= !options.disabled;
+    }
+    let mut changes = edits::set(&Subject::Cluster, vec![("name".to_owned(), present.cluster.name.clone())]);
+    for (vm, in_file) in definition_files::read(cluster) {
+        let definition = &mut saved.services.entry(vm.clone()).or_default().definition;
+        if in_file.is_some() {
+            *definition = None;
+        } else if definition.is_some() {
+            console.print_plain(&format!(
+                "This host cannot read the file of {vm}, so the cluster keeps its saved definition.\n"
+            ))?;
+            let none = ["path", "xmlfile"].map(|setting| (setting.to_owned(), String::new()));
+            changes.extend(edits::set(&Subject::Vm(vm.name().to_owned()), none.into()));
+        }
+    }
+    let text = edit::apply(&text, &changes).map_err(Failure::of)?;
+    corosync::refuse_change(&present.text, &text)?;
+    if text != saved.config {
+        let lines = difference(Named("the backup", &saved.config), Named("this cluster", &text), console.colour);
+        console.print(&format!("\nThe configuration will differ from the saved one:\n{lines}"))?;
+    }
+    saved.config = edit::apply(&text, &[Edit::Version(version)]).map_err(Failure::of)?;
+    Ok(())
+}
+
+fn send(socket: &Path, saved: SavedCluster, replaces: u64, console: &mut Console) -> Result<(), Failure> {
+    let backup = new_id()?.to_string();
+    let mut submit = |request: ClusterRequest| {
+        granted(socket, request.into(), "the backup is not restored", Some((ANSWER_WITHIN, NO_ANSWER)), console)
+            .map(drop)
+    };
+    let mut left = saved.services;
+    while !left.is_empty() {
+        let (mut services, mut bytes) = (SavedServices::new(), 0);
+        while bytes < PART_BYTES
+            && let Some((name, service)) = left.pop_first()
+        {
+            bytes += service.bytes();
+            services.insert(name, service);
+        }
+        submit(ClusterRequest::PrepareRestore { backup: backup.clone(), services })?;
+    }
+    submit(ClusterRequest::Restore { backup, text: saved.config, replaces, locked: saved.locked })
+}

@@ -1,0 +1,112 @@
+//! `belay config apply`: puts a file into force, or completes a template and puts that into force.
+
+use crate::shared::config::change::{self, Approval, Change, InForce, Origin, Outcome};
+use crate::shared::config::{findings, host_file};
+use crate::shared::console::{Console, Failure};
+use belay_config::edit::{self, Edit};
+use belay_config::{means_the_same, template};
+use belay_proto::text::several;
+use clap::Args;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+const PASSWORD_BYTES_MAX: u16 = u16::MAX;
+
+/// Put an edited cluster.conf, or a template, into force on all hosts
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The command checks the file, raises config_version, shows the difference and its
+effects, and asks. Then all hosts use the new configuration and write it to
+their cluster.conf.
+
+A FILE without config_version is a template. Each of its elements replaces the
+one of that name, and the others stay. Hosts keep their nodeid, address and
+fencing unless the template has them. Another layout is no change.
+
+With passwd_from_file=\"FILE\" in place of passwd, the command reads the password
+from that file. The same works for each other secret.
+
+Examples:
+  vi /etc/cluster/cluster.conf && belay config apply
+  belay config apply --dry-run
+  belay config apply /root/cluster.conf.new --yes
+  belay config apply template.xml --ignore-version --prune --yes --json")]
+pub(crate) struct Apply {
+    /// The file [default: /etc/cluster/cluster.conf]
+    file: Option<PathBuf>,
+    /// Take the file as a template, also if it has a config_version
+    #[arg(long, requires = "file")]
+    ignore_version: bool,
+    /// Remove what the template lacks, such as VMs. Hosts, their fence devices and corosync's settings stay
+    #[arg(long, requires = "file")]
+    prune: bool,
+    #[command(flatten)]
+    approval: Approval,
+}
+
+pub(super) fn run(socket: &Path, options: &Apply, console: &mut Console) -> Result<Outcome, Failure> {
+    let (file, text) = match &options.file {
+        Some(file) => (file.clone(), findings::read(file)?),
+        None => host_file::cluster_conf(socket)?,
+    };
+    let name = file.display().to_string();
+    let text = template::with_secrets(&text, |named| password(&file.with_file_name("").join(named)));
+    let text = text.map_err(|cause| Failure::of(format!("{name}: {cause}")))?;
+    // A raised version in the host's own file must come into force, or that file would count as edited for ever.
+    let is_own = options.file.is_none() || host_file::cluster_conf(socket).is_ok_and(|(_, own)| own == text);
+    if options.ignore_version || !is_own && template::lacks_version(&text) {
+        return of_template(socket, name, &text, options, console);
+    }
+    if let Ok(own) = findings::cluster_of(&text) {
+        if options.prune {
+            let text = format!("belay: {name} has a config_version, so it is no template: add --ignore-version");
+            return Err(Failure::new(2, text));
+        }
+        let old = InForce::ask(socket)?;
+        // A higher number than the next one is meant to overtake another file.
+        let is_repeated = own.version <= old.version.saturating_add(1)
+            && edit::apply(&text, &[Edit::Version(old.version)]).is_ok_and(|text| text == old.text);
+        if is_repeated && !is_own {
+            return change::does_not_differ(&name, old.version, console);
+        }
+    }
+    change::apply(socket, &file, text, options.approval, console)
+}
+
+fn of_template(
+    socket: &Path,
+    name: String,
+    text: &str,
+    options: &Apply,
+    console: &mut Console,
+) -> Result<Outcome, Failure> {
+    let old = InForce::ask(socket)?;
+    let completed = template::complete(text, &old.text, options.prune);
+    let checked = completed.as_ref().map_or(text, |it| &it.in_its_lines);
+    let checked = change::check(socket, &name, checked, Some((&old.text, Origin::Template)), console)?;
+    let (Some(_), Some(completed)) = (checked, completed) else { return Ok(Outcome::Invalid) };
+    if !completed.kept.is_empty() {
+        console.print(&format!("Not in {name}, and kept without --prune: {}\n", several(&completed.kept)))?;
+    }
+    if means_the_same(&old.text, &completed.text) {
+        return change::does_not_differ(&name, old.version, console);
+    }
+    let change = Change { origin: Origin::Template, ..Change::new(name, completed.text, old.version) };
+    change::make_checked(socket, change, options.approval, console)
+}
+
+/// The message does not name the file: an administrator may have written the password in its place.
+fn password(file: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    let read = File::open(file).and_then(|file| file.take(PASSWORD_BYTES_MAX.into()).read_to_end(&mut bytes));
+    let cause = match (read, belay_config::password(&bytes)) {
+        (Err(error), _) => crate::shared::client::describe(&error),
+        (Ok(length), _) if length == usize::from(PASSWORD_BYTES_MAX) => "it is too long for a password".to_owned(),
+        (_, Err(error)) => error.to_string(),
+        // More likely a failed step of a script than a device without a password.
+        (_, Ok(password)) if password.is_empty() => "it is empty".to_owned(),
+        (_, Ok(password)) => return Ok(password),
+    };
+    Err(format!("cannot use that file: {cause}"))
+}

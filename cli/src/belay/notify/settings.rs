@@ -1,0 +1,163 @@
+//! `belay notify show` and `belay notify set`: who gets the messages. The comments are also the `--help` texts.
+
+use crate::shared::config::change::{self, Approval, InForce, Outcome};
+use crate::shared::config::findings::cluster_of;
+use crate::shared::config::versions::protocol_in_force;
+use crate::shared::config::{edits, lists};
+use crate::shared::console::{Console, Failure, plain};
+use belay_config::edit::{Attributes, Subject};
+use belay_config::model::{Notifications, WebhookFormat};
+use belay_proto::Protocol;
+use clap::Subcommand;
+use serde_json::json;
+use std::io::{self, IsTerminal, Read};
+use std::path::Path;
+
+/// In the order of the questions. The template is last, because only the end of the input ends it.
+const NAMES: [&str; 5] = ["mail", "format", "webhook", "webhook_headers", "webhook_body"];
+
+#[derive(Debug, Subcommand)]
+pub(super) enum SettingsCommand {
+    /// Show who gets the messages, without the secrets of the webhook
+    #[command(after_help = "Example:\n  belay notify show")]
+    Show,
+    /// Change who gets the messages
+    #[command(after_help = "\
+The command asks for each setting without '=', in this order:
+  mail             addresses, with blanks between them
+  format           json (default), slack, mattermost, discord, teams or ntfy
+  webhook          its URL
+  webhook_headers  NAME: VALUE in each line, and then an empty line
+  webhook_body     a template in place of the format, to the end of the input
+
+A template may have ${summary}, ${text}, ${cluster}, ${kind}, ${id}, ${time},
+${hosts} and ${services}. It is JSON unless a header names another Content-Type.
+
+Examples:
+  belay notify set mail=admin@example.com
+  belay notify set format=slack webhook
+  belay notify set format=ntfy webhook webhook_headers
+  belay notify set webhook_body --yes < template.json
+  belay notify set webhook=       remove it, with its headers and template")]
+    Set {
+        /// The new settings; with an empty value, a setting is removed
+        #[arg(value_name = "SETTING[=VALUE]", required = true)]
+        settings: Vec<String>,
+        #[command(flatten)]
+        approval: Approval,
+    },
+}
+
+pub(super) fn run(socket: &Path, command: &SettingsCommand, console: &mut Console) -> Result<u8, Failure> {
+    match command {
+        SettingsCommand::Show => show(&lists::in_force(socket)?.notifications, console).map(|()| 0),
+        SettingsCommand::Set { settings, approval } => set(socket, settings, *approval, console).map(Outcome::status),
+    }
+}
+
+fn show(now: &Notifications, console: &mut Console) -> Result<(), Failure> {
+    let headers: Vec<String> = now.headers.iter().map(|(name, _)| name.clone()).collect();
+    let (webhook, body) = (now.webhook.is_some(), now.body.is_some());
+    let shown = json!({ "mail": now.mail, "webhook": webhook, "format": now.format, "headers": headers, "body": body });
+    console.print_result(&shown, |shown, _| {
+        let list = |names: &[String]| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        let format = if body { "a template" } else { shown["format"].as_str().unwrap_or_default() };
+        let webhook = if webhook { format!("{format}; headers: {}", list(&headers)) } else { "none".to_owned() };
+        plain(&format!("mail     {}\nwebhook  {webhook}\n", list(&now.mail)))
+    })
+}
+
+fn set(socket: &Path, words: &[String], approval: Approval, console: &mut Console) -> Result<Outcome, Failure> {
+    let in_force = InForce::ask(socket)?;
+    let settings = completed(words, console)?;
+    let change = in_force.edited(&edits::set(&Subject::Notifications, settings.clone()))?;
+    if let Ok(cluster) = cluster_of(&change.text) {
+        let new = cluster.notifications;
+        if let Some(problem) = without_effect(&settings, &new) {
+            return Err(Failure::of(format!("{problem}. Nothing was changed")));
+        }
+        if let Some(name) = secret_for_another_server(&settings, &in_force.cluster.notifications, &new) {
+            return Err(Failure::of(format!(
+                "the new webhook would get the {name} of the old one. Enter it again, or remove it with {name}="
+            )));
+        }
+        let is_plain = new.format == WebhookFormat::Json && new.headers.is_empty() && new.body.is_none();
+        if !is_plain && protocol_in_force(socket)? < Protocol::V0_3 {
+            console.print_error("warning: hosts with an older Belay send plain JSON without headers: upgrade them");
+        }
+    }
+    change::make(socket, change, approval, console)
+}
+
+/// Headers and templates can contain a password.
+fn secret_for_another_server(settings: &Attributes, old: &Notifications, new: &Notifications) -> Option<&'static str> {
+    let server = |of: &Notifications| of.webhook.as_ref().and_then(|url| url.split('/').nth(2).map(str::to_owned));
+    let secrets = [("webhook_headers", !new.headers.is_empty()), ("webhook_body", new.body.is_some())];
+    let kept = secrets.into_iter().find(|(name, is_set)| *is_set && settings.iter().all(|(given, _)| given != name));
+    if server(old) == server(new) { None } else { kept.map(|(name, _)| name) }
+}
+
+/// The reader only warns of these, because older versions accepted them.
+fn without_effect(settings: &Attributes, new: &Notifications) -> Option<&'static str> {
+    settings.iter().filter(|(_, value)| !value.is_empty()).find_map(|(name, _)| match name.as_str() {
+        "mail" => new.mail.is_empty().then_some("mail takes plain addresses with blanks between them"),
+        _ if new.webhook.is_none() => {
+            Some("the setting webhook needs a URL that begins with https:// or http://, without blanks and quotes")
+        }
+        "format" if new.body.is_some() => {
+            Some("the template counts in place of a format; remove it with webhook_body=")
+        }
+        _ => None,
+    })
+}
+
+/// The settings with their values. No error repeats a word, which may be a secret.
+fn completed(words: &[String], console: &mut Console) -> Result<Attributes, Failure> {
+    let mut given = Vec::new();
+    for word in words {
+        let (name, value) = word.split_once('=').map_or((word.as_str(), None), |(name, value)| (name, Some(value)));
+        let unknown = || Failure::new(2, format!("belay: a setting is unknown; there are: {}", NAMES.join(", ")));
+        given.push((NAMES.iter().position(|known| *known == name).ok_or_else(unknown)?, name, value));
+        if matches!(name, "webhook" | "webhook_headers") && value.is_some_and(|value| !value.is_empty()) {
+            let instead = format!("This asks for it instead: belay notify set {name}");
+            return Err(Failure::new(2, format!("belay: other users can read {name} on the command line. {instead}")));
+        }
+    }
+    given.sort_by_key(|(order, ..)| *order);
+    let mut settings = Attributes::new();
+    for (_, name, value) in given {
+        let value = value.map_or_else(|| ask(name, console), |value| Ok(value.to_owned()))?;
+        if name == "webhook" && value.trim().is_empty() {
+            // The next webhook must not get the password of this one.
+            settings.extend(["format", "webhook_headers", "webhook_body"].map(|name| (name.to_owned(), String::new())));
+        }
+        settings.push((name.to_owned(), value.trim().to_owned()));
+    }
+    Ok(settings)
+}
+
+fn ask(name: &str, console: &mut Console) -> Result<String, Failure> {
+    let question = |text: &str| if io::stdin().is_terminal() { format!("{text}: ") } else { String::new() };
+    let mut text = String::new();
+    match name {
+        "webhook_headers" => loop {
+            let line = console.ask_for(&question("A header as NAME: VALUE, or Enter after the last one"), true)?;
+            if line.trim().is_empty() {
+                break;
+            }
+            text.extend([line.trim(), "\n"]);
+        },
+        "webhook_body" => {
+            console.print_now(&question("The template, and then Ctrl-D in a new line"))?;
+            // The reader refuses a configuration with that much.
+            let limit = u64::try_from(belay_config::MAX_BYTES).unwrap_or(u64::MAX);
+            let read = console.input.by_ref().take(limit).read_to_string(&mut text);
+            read.map_err(|error| Failure::of(format!("cannot read the template: {error}")))?;
+            if text.trim().is_empty() {
+                return Err(Failure::new(2, "belay: the input has no template; to remove it, write webhook_body="));
+            }
+        }
+        _ => text = console.ask_for(&question(name), name == "webhook")?,
+    }
+    Ok(text)
+}

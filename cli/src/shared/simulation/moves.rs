@@ -1,0 +1,46 @@
+//! What a simulation does to each VM and service, as data.
+
+use belay_engine::rehearsal::Rehearsal;
+use belay_proto::{NodeId, ServiceName};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// The host of each VM and service.
+pub(crate) type Places = BTreeMap<ServiceName, Option<NodeId>>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Action {
+    Start,
+    Stop,
+    Move,
+    /// It stops and starts on its host, or some of its resources do.
+    Restart,
+    /// It gains or loses resources, and the others run on.
+    Change,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Move {
+    pub(crate) service: ServiceName,
+    pub(crate) action: Action,
+    pub(crate) from: Option<String>,
+    pub(crate) to: Option<String>,
+}
+
+/// Compares the final places with the first ones. `in_place` says what happens to those that stay on their hosts.
+pub(crate) fn moves(before: &Places, rehearsal: &Rehearsal, in_place: &BTreeMap<ServiceName, Action>) -> Vec<Move> {
+    let name = |host: Option<NodeId>| host.map(|host| rehearsal.state().node_name(host));
+    let of = |(service, to): (ServiceName, Option<NodeId>)| {
+        let from = before.get(&service).copied().flatten();
+        let action = match (from, to) {
+            (None, None) => return None,
+            (None, Some(_)) => Action::Start,
+            (Some(_), None) => Action::Stop,
+            _ if from == to => *in_place.get(&service)?,
+            _ => Action::Move,
+        };
+        Some(Move { service, action, from: name(from), to: name(to) })
+    };
+    rehearsal.places().into_iter().filter_map(of).collect()
+}

@@ -1,0 +1,109 @@
+//! Finds out whether an addition or a removal was made before, for scripts that run twice.
+
+use super::{AFFINITY, ANTI_AFFINITY, DOMAIN, DOMAIN_NODE, METHOD, NODE, SERVICE, VM};
+use super::{Edit, EditError, Element, Kind, Subject, apply, devices};
+use crate::limits::parse_xml;
+use crate::model::Method;
+use crate::reader::xml::{self, Xml};
+
+/// What a configuration has of the element that some edits add or remove.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Repeated {
+    /// The edits are still to be made.
+    No,
+    /// The element to remove does not exist.
+    Absent,
+    /// The element to add exists. This is the configuration in which it has the attributes of the edits.
+    Present(String),
+    /// It exists, but this part of it is another one: `its hosts`.
+    Other(&'static str),
+}
+
+/// The first edit adds or removes the element, and the others complete that.
+///
+/// # Errors
+///
+/// If the text is not XML, or an edit is wrong for another reason.
+pub fn repeated(text: &str, edits: &[Edit]) -> Result<Repeated, EditError> {
+    let Some(first) = edits.first() else { return Ok(Repeated::No) };
+    let document = parse_xml(text).map_err(|error| EditError::Syntax(error.to_string()))?;
+    let root = document.root_element();
+    // The second removal of `WEB` must not hit `web`.
+    let lacks = |kind: Kind, name: &str| kind.all(root).iter().all(|it| kind.name(*it) != Some(name));
+    match (first, apply(text, std::slice::from_ref(first))) {
+        (Edit::RemoveVm(name), _) if lacks(VM, name) => return Ok(Repeated::Absent),
+        (Edit::RemoveService(name), _) if lacks(SERVICE, name) => return Ok(Repeated::Absent),
+        (Edit::AddDomainNode(..), Err(error @ EditError::Missing { .. })) => return Err(error),
+        (_, Err(EditError::Missing { .. })) => return Ok(Repeated::Absent),
+        (_, Err(EditError::Exists { .. })) => {}
+        (_, other) => return other.map(|_| Repeated::No),
+    }
+    for edit in edits {
+        if let Some(part) = other_part(root, edit, edits.len() - 1)? {
+            return Ok(Repeated::Other(part));
+        }
+    }
+    apply(text, &edits.iter().flat_map(settings).collect::<Vec<_>>()).map(Repeated::Present)
+}
+
+/// What differs besides attributes. `further` edits follow the first one.
+fn other_part(root: Xml<'_>, edit: &Edit, further: usize) -> Result<Option<&'static str>, EditError> {
+    let has_methods = |node: &str, methods: &[Method]| {
+        let present = METHOD.all(NODE.find(root, node)?);
+        let mut present = present.into_iter();
+        Ok(methods.iter().all(|method| present.any(|it| contains(it, &devices(&method.devices)))))
+    };
+    let (is_same, part) = match edit {
+        Edit::AddService(name, _, resources) => (contains(SERVICE.find(root, name)?, resources), "its resources"),
+        Edit::AddNode(node) => (has_methods(&node.name, &node.methods)?, "its fence methods"),
+        Edit::AddMethod(node, method) => (has_methods(node, std::slice::from_ref(method))?, "its hosts"),
+        Edit::AddDomain(name, _) => {
+            (further == 0 || DOMAIN_NODE.all(DOMAIN.find(root, name)?).len() == further, "its hosts")
+        }
+        Edit::AddDomainNode(domain, node, priority) => match DOMAIN_NODE.find(DOMAIN.find(root, domain)?, node) {
+            Ok(node) => {
+                let present = node.attribute("priority").and_then(|it| it.trim().parse().ok());
+                (priority.is_none() || *priority == present, "the priority of a host")
+            }
+            Err(_) => (false, "its hosts"),
+        },
+        Edit::AddRule { together, name, .. } => {
+            (if *together { AFFINITY } else { ANTI_AFFINITY }.find(root, name).is_ok(), "its kind")
+        }
+        _ => return Ok(None),
+    };
+    Ok((!is_same).then_some(part))
+}
+
+/// Whether an element has these children in this order. They may have more attributes, and time limits.
+fn contains(parent: Xml<'_>, wanted: &[Element]) -> bool {
+    let present: Vec<_> = parent.children().filter(|it| it.is_element() && !xml::is(*it, "action")).collect();
+    let is_same = |(present, wanted): (&Xml<'_>, &Element)| {
+        xml::is(*present, wanted.name)
+            && wanted.attributes.iter().all(|(name, value)| present.attribute(name.as_str()) == Some(value))
+            && contains(*present, &wanted.children)
+    };
+    present.len() == wanted.len() && present.iter().zip(wanted).all(is_same)
+}
+
+/// The edits that give the present element the attributes of a new one.
+fn settings(edit: &Edit) -> Vec<Edit> {
+    let (subject, attributes) = match edit.clone() {
+        Edit::AddVm(name, attributes) => (Subject::Vm(name), attributes),
+        Edit::AddService(name, attributes, _) => (Subject::Service(name), attributes),
+        Edit::AddDomain(name, attributes) => (Subject::Domain(name), attributes),
+        Edit::AddRule { name, attributes, .. } => (Subject::Rule(name), attributes),
+        Edit::AddFenceDevice(device) => {
+            (Subject::FenceDevice(device.name), [vec![("agent".to_owned(), device.agent)], device.arguments].concat())
+        }
+        // The other `Set` beside a new host is the quorum for one host more.
+        set @ Edit::Set { subject: Subject::Node(_), .. } => return vec![set],
+        _ => return Vec::new(),
+    };
+    let set = |(attribute, value): (String, String)| Edit::Set {
+        subject: subject.clone(),
+        attribute,
+        value: Some(value).filter(|value| !value.is_empty()),
+    };
+    attributes.into_iter().map(set).collect()
+}

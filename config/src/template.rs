@@ -1,0 +1,191 @@
+//! Makes a whole `cluster.conf` of a template, which has only the parts that its author keeps in git.
+//!
+//! An element of the template replaces the one in force. What the template lacks is copied from the text in force, since
+//! `belay join` and `belay vm add` write there too.
+
+use crate::edit::{escaped, replaced};
+use crate::limits::parse_xml;
+use crate::meaning::LISTS;
+use crate::reader::xml::{self, Xml};
+use crate::secret::is_secret_of;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// The attributes that an element keeps unless the template has them. Belay chose them when the cluster was set up.
+const INHERITED: [(&str, &[&str]); 4] = [
+    ("cluster", &["name", "config_version"]),
+    ("clusternode", &["nodeid", "address"]),
+    ("cman", &["two_node", "expected_votes"]),
+    ("rm", &["migration_uri"]),
+];
+
+/// The children of `<cluster>` that pruning leaves. Without them the hosts could lose each other, or their fencing.
+const NEVER_PRUNED: [&str; 6] = ["clusternodes", "fencedevices", "rm", "cman", "totem", "qdevice"];
+
+/// `<cluster>`, `<rm>`, `<placement>`.
+const LEVELS_OF_LISTS: usize = 3;
+
+/// The end of an attribute that names the file with a secret.
+const FROM_FILE: &str = "_from_file";
+
+type Parts = Vec<(Range<usize>, String)>;
+
+/// A completed template.
+pub struct Completed {
+    /// The configuration, with the version that is in force.
+    pub text: String,
+    /// The same with the line numbers of the template, for findings.
+    pub in_its_lines: String,
+    /// The VMs and services that stay although the template lacks them.
+    pub kept: Vec<String>,
+}
+
+/// Whether a text is XML without `config_version`.
+#[must_use]
+pub fn lacks_version(text: &str) -> bool {
+    parse_xml(text).is_ok_and(|document| !document.root_element().has_attribute("config_version"))
+}
+
+/// Replaces each `passwd_from_file="FILE"` by `passwd` with what `read` returns for the file, and so for other secrets.
+///
+/// # Errors
+///
+/// If `read` fails, or if the value would be shown.
+pub fn with_secrets(text: &str, read: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
+    // The reader explains the error.
+    let Ok(document) = parse_xml(text) else { return Ok(text.to_owned()) };
+    let mut parts = Parts::new();
+    for element in document.descendants() {
+        for attribute in element.attributes() {
+            let Some(name) = attribute.name().strip_suffix(FROM_FILE) else { continue };
+            let label = if name == "value" { element.attribute("name").unwrap_or(name) } else { name };
+            let secret = if element.has_attribute(name) {
+                Err(format!("the element has {name} too: remove one of them"))
+            } else if is_secret_of(element.tag_name().name(), label) {
+                read(attribute.value())
+            } else {
+                Err(format!("Belay does not hide {label} as a password: write the value itself"))
+            };
+            let line = || document.text_pos_at(attribute.range().start).row;
+            let secret = secret.map_err(|cause| format!("{name}{FROM_FILE} in line {}: {cause}", line()))?;
+            parts.push((attribute.range(), format!("{name}=\"{}\"", escaped(&secret))));
+        }
+    }
+    Ok(replaced(text, parts))
+}
+
+/// With `prune`, only the hosts stay, with their fencing and the settings of corosync. None if a text is no `<cluster>`.
+#[must_use]
+pub fn complete(template: &str, in_force: &str, prune: bool) -> Option<Completed> {
+    let (new, old) = (parse_xml(template).ok()?, parse_xml(in_force).ok()?);
+    let (new, old) = (Some(new.root_element()).filter(|root| xml::is(*root, "cluster"))?, old.root_element());
+    let version = format!("config_version=\"{}\"", escaped(old.attribute("config_version")?));
+    let mut parts = Vec::from_iter(new.attribute_node("config_version").map(|own| (own.range(), version)));
+    inherit(&[new], &[old], 1, &mut parts);
+    let text = replaced(template, parts.iter().rev().cloned());
+    if prune {
+        return complete(template, &pruned(old, parse_xml(&text).ok()?.root_element()), false);
+    }
+    let flat = parts.into_iter().rev().map(|(at, part)| (at, part.replace(['\r', '\n'], " ")));
+    let kept = services(old).difference(&services(new)).cloned().collect();
+    Some(Completed { text, in_its_lines: replaced(template, flat), kept })
+}
+
+fn services(root: Xml<'_>) -> BTreeSet<String> {
+    let all = xml::children(root, "rm").flat_map(elements).map(identity);
+    all.filter(|(kind, _)| matches!(*kind, "vm" | "service")).map(|(kind, name)| format!("{kind}:{name}")).collect()
+}
+
+/// The text in force with only those parts that are never pruned. `completed` says which fence devices are used.
+fn pruned(old: Xml<'_>, completed: Xml<'_>) -> String {
+    let text = old.document().input_text();
+    let uses = completed.descendants().filter(|it| xml::is(*it, "device"));
+    let used: BTreeSet<_> = uses.map(|it| it.attribute("name")).collect();
+    let devices = xml::children(old, "fencedevices").flat_map(elements);
+    let unused = devices.filter(|it| !used.contains(&it.attribute("name")));
+    let sections = elements(old).filter(|it| !NEVER_PRUNED.contains(&it.tag_name().name()));
+    let gone = sections.chain(unused).chain(xml::children(old, "rm").flat_map(elements)).map(|it| it.range());
+    let settings = xml::children(old, "rm").flat_map(|rm| rm.attributes());
+    let settings = settings.filter(|it| !inherited("rm").contains(&it.name())).map(|it| it.range());
+    replaced(text, gone.chain(settings).map(|at| (with_blanks_before(text, at), "")))
+}
+
+/// Collects what the template's element lacks of the one in force. Both may be written in several pieces, as two `<rm>`.
+fn inherit<'a>(new: &[Xml<'a>], old: &[Xml<'a>], level: usize, parts: &mut Parts) {
+    let Some(&first) = new.first() else { return };
+    let kind = first.tag_name().name();
+    for name in inherited(kind).iter().filter(|name| !new.iter().any(|it| it.has_attribute(**name))) {
+        if let Some(value) = old.iter().find_map(|it| it.attribute(*name)) {
+            parts.push((after_attributes(first), format!(" {name}=\"{}\"", escaped(value))));
+        }
+    }
+    if level > LEVELS_OF_LISTS || !LISTS.contains(&kind) && kind != "clusternode" {
+        return;
+    }
+    let (wanted, present) = (by_identity(new), by_identity(old));
+    for (identity, wanted) in &wanted {
+        inherit(wanted, present.get(identity).map_or(&[], Vec::as_slice), level + 1, parts);
+    }
+    // A copy follows the same neighbour as before, so that the difference does not show it.
+    let (mut at_start, mut after, mut neighbour) = (String::new(), BTreeMap::<usize, String>::new(), None);
+    for child in old.iter().copied().flat_map(elements) {
+        let text = child.document().input_text();
+        let copy = &text[with_blanks_before(text, child.range())];
+        match (wanted.get(&identity(child)), neighbour) {
+            (Some(wanted), _) => neighbour = wanted.last().map(|it| it.range().end),
+            (None, Some(end)) => after.entry(end).or_default().push_str(copy),
+            (None, None) => at_start.push_str(copy),
+        }
+    }
+    parts.extend(after.into_iter().map(|(end, copies)| (end..end, copies)));
+    if !at_start.is_empty() {
+        parts.push(first_in(first, at_start));
+    }
+}
+
+/// The change that puts a text before all children of an element.
+fn first_in(parent: Xml<'_>, copies: String) -> (Range<usize>, String) {
+    let (text, from) = (parent.document().input_text(), after_attributes(parent).end);
+    let end = text[from..].find('>').map_or(text.len(), |at| from + at + 1);
+    if !text[..end].ends_with("/>") {
+        return (end..end, copies);
+    }
+    let start = parent.range().start;
+    let indent = if copies.starts_with('<') { "" } else { &text[with_blanks_before(text, start..start)] };
+    (end - 2..end, format!(">{copies}{indent}</{}>", &text[xml::tag(parent)][1..]))
+}
+
+fn inherited(kind: &str) -> &'static [&'static str] {
+    INHERITED.iter().find(|(of, _)| *of == kind).map_or(&[], |(_, names)| names)
+}
+
+fn elements(parent: Xml<'_>) -> impl Iterator<Item = Xml<'_>> {
+    parent.children().filter(Xml::is_element)
+}
+
+/// What makes two elements of a list the same one.
+fn identity(element: Xml<'_>) -> (&str, String) {
+    let mut names = ["ref", "name", "address"].into_iter().filter_map(|name| element.attribute(name));
+    let name = names.find(|name| !name.is_empty()).unwrap_or_default();
+    match element.tag_name().name() {
+        "anti-affinity" => ("affinity", name.to_owned()),
+        "altname" => ("altname", String::new()),
+        kind @ ("clusternode" | "failoverdomain") => (kind, name.to_ascii_lowercase()),
+        kind => (kind, name.to_owned()),
+    }
+}
+
+fn by_identity<'a>(parents: &[Xml<'a>]) -> BTreeMap<(&'a str, String), Vec<Xml<'a>>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    parents.iter().copied().flat_map(elements).for_each(|child| all.entry(identity(child)).or_default().push(child));
+    all
+}
+
+fn after_attributes(element: Xml<'_>) -> Range<usize> {
+    let end = element.attributes().map(|it| it.range().end).max().unwrap_or_else(|| xml::tag(element).end);
+    end..end
+}
+
+fn with_blanks_before(text: &str, at: Range<usize>) -> Range<usize> {
+    text[..at.start].trim_end().len()..at.end
+}

@@ -1,0 +1,105 @@
+//! Backups: what a cluster saves, and how a new one takes it.
+//!
+//! One entry restores everything. So no VM starts without its TPM, or although it was disabled, wherever the command is interrupted.
+
+use super::State;
+use super::journal::Cause;
+use super::services::record::ServiceRecord;
+use crate::life::{AfterStop, Phase, Wanted};
+use belay_proto::backup::{SavedCluster, SavedService, SavedServices};
+use belay_proto::entry::ServiceRequest;
+use belay_proto::history::EventName;
+use belay_proto::{Code, RequestId, ServiceName};
+
+const NOT_NEW: &str = "the cluster has VMs or services, and a backup can only be restored into one without any";
+
+impl State {
+    /// The cluster as it is now.
+    #[must_use]
+    pub fn backup(&self) -> SavedCluster {
+        let saved = |name: &ServiceName, record: &ServiceRecord| SavedService {
+            enabled: self.is_meant_to_run(record),
+            frozen: record.frozen,
+            definition: self.definitions.text(name).cloned(),
+            disks: self.definitions.disks(name),
+            choices: self.definitions.get(name).map(|definition| definition.choices.clone()).unwrap_or_default(),
+            carried: self.local_state.of(name),
+            older: self.local_state.older_of(name),
+        };
+        SavedCluster {
+            time: self.context.time,
+            config: self.config_text().to_owned(),
+            locked: self.context.locked,
+            services: self.services.iter().map(|(name, record)| (name.clone(), saved(name, record))).collect(),
+        }
+    }
+
+    /// A request to stop counts before it has taken effect.
+    fn is_meant_to_run(&self, record: &ServiceRecord) -> bool {
+        let mut requests = record.request.iter().chain(&record.queue).filter_map(|id| self.requests.about_service(id));
+        let is_to_stop = requests.any(|it| matches!(it, ServiceRequest::Disable { .. } | ServiceRequest::Stop { .. }));
+        let stays_off = match &record.phase {
+            Phase::Disabled | Phase::Failed { .. } | Phase::Stopped { wanted: Wanted::AtNextView } => true,
+            Phase::Stopping { then, .. } | Phase::Seeking { then: Some(then), .. } => {
+                matches!(then, AfterStop::Stop | AfterStop::Disable { .. })
+            }
+            _ => record.tree.is_tested,
+        };
+        // A cluster that has lost its state does not know whether the service was disabled.
+        !is_to_stop && !stays_off && !record.is_unknown()
+    }
+
+    pub(super) fn prepare_restore(&mut self, id: &RequestId, backup: &str, services: &SavedServices) {
+        if self.services.iter().next().is_some() {
+            return self.answer(id, Code::Invalid, NOT_NEW);
+        }
+        self.local_state.prepare(backup, services);
+        self.answer(id, Code::Success, "");
+    }
+
+    pub(super) fn restore_backup(
+        &mut self,
+        id: &RequestId,
+        by: &str,
+        (backup, text): (&str, &str),
+        replaces: u64,
+        locked: bool,
+    ) {
+        let saved = self.local_state.take_prepared(backup);
+        if self.services.iter().next().is_some() {
+            return self.answer(id, Code::Invalid, NOT_NEW);
+        }
+        let config = belay_config::read_for(self.context.protocol, "cluster.conf", text).cluster;
+        let is_whole = config.is_none_or(|config| config.services.keys().eq(saved.keys()));
+        if !is_whole || self.context.config().map_or(0, |config| config.version) != replaces {
+            return self.answer(id, Code::Again, "another administrator has changed the cluster meanwhile: try again");
+        }
+        let definitions = saved.iter().filter_map(|(vm, saved)| Some((vm.clone(), saved.definition.clone()?)));
+        if let Err(why) = self.take_config(text, &definitions.collect()) {
+            return self.answer(id, Code::Invalid, why);
+        }
+        saved.iter().for_each(|(name, saved)| self.restore_service(by, name, saved));
+        if locked {
+            self.set_locked(id, by, true);
+        }
+        self.answer(id, Code::Success, "");
+    }
+
+    fn restore_service(&mut self, by: &str, name: &ServiceName, saved: &SavedService) {
+        self.services.restore(name, saved);
+        if let Some(text) = &saved.definition {
+            self.set_definition(name, text, by);
+        }
+        if !name.is_tree() {
+            self.restore_machine(by, name, saved);
+            self.local_state.restore(name, saved);
+        }
+        let state = match (saved.enabled, saved.frozen) {
+            (false, _) => "it stays disabled",
+            (true, true) => "it stays frozen",
+            (true, false) => "it is to be started",
+        };
+        let text = format!("{by} restored it from a backup; {state}");
+        self.change(name, |service| service.note(EventName::Restored, text, Cause::Before));
+    }
+}
