@@ -14,7 +14,7 @@ CONSOLE := console/dist/belay.js
 WORKSPACE := --workspace --exclude belay-sim
 LAB := $(CARGO) test --locked $(WORKSPACE) --test lab --
 DEMO_CRATES := belayd belay-cli belay-agent-libvirt fence-belay-demo belay-demo
-.PHONY: help demo check test lint shellcheck sim fuzz fresh fresh-12 fresh-13 distributions machines slow-tests silence record-release \
+.PHONY: help demo check test lint shellcheck ansible-lint sim fuzz fresh fresh-12 fresh-13 distributions machines slow-tests silence record-release \
     bench bench-hosts bench-peers pages book console build install deb rpm clean
 
 help:
@@ -34,15 +34,17 @@ test: ## installs what is missing and runs every test. FAILED=1: those that have
 ## ONLY=lab/fencing: the tests of one part (engine, daemon, lab, sim, …) with this text in their names
 # The shell gets ONLY from the environment, because the names of scenes have blanks and quotes.
 	@tests/run $(if $(ONLY),--only "$$ONLY") $(if $(filter-out 0 no,$(FAILED)),--failed)
-lint: ## formatting, clippy, licences, shellcheck
+lint: ## formatting, clippy, licences, shellcheck, ansible-lint
 	@packaging/install-prerequisites test
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --locked --workspace --all-targets -- --deny warnings
 	$(CARGO) clippy --locked --package belay-fuzz --features libfuzzer --all-targets -- --deny warnings
 	tests/licences
-	@$(MAKE) --no-print-directory shellcheck
+	@$(MAKE) --no-print-directory shellcheck ansible-lint
 shellcheck: ## all scripts, by their first lines
 	shellcheck --external-sources $$(git grep -lE '^#!/bin/(ba)?sh' -- packaging tests console/tests .ci ':!*.rs' ':!*.md')
+ansible-lint: ## the role for Ansible
+	cd packaging/ansible && LC_ALL=C.UTF-8 ansible-lint --offline --nocolor --strict --profile production roles/belay </dev/null
 
 sim: ## simulated clusters with everything going wrong (SEEDS=0..1000 STEPS=3000 HOSTS=3)
 ## SERVICES=1: all have services with resources. DEFINITIONS=1: all keep the definitions, TPMs and snapshots of their VMs
@@ -159,7 +161,7 @@ deb rpm: ## packages with what `make install` installs, for Debian and Ubuntu, o
 	@$(MAKE) --no-print-directory $(BUILT)/package/$(PROFILE)/$@
 	@ls $(BUILT)/package/$(PROFILE)/$@/*.$@
 $(BUILT)/package/$(PROFILE)/%: $(addprefix $(BUILT)/$(PROFILE)/,$(INSTALLED)) $(CONSOLE) \
-		Makefile daemon/Cargo.toml $(wildcard packaging/* packaging/*/* systemd/* systemd/*/*)
+		Makefile daemon/Cargo.toml $(wildcard packaging/* packaging/*/* packaging/ansible/roles/belay/*/* systemd/* systemd/*/*)
 	@packaging/build $* $(PROFILE) $(BUILT) belay-rhcs-compat $(OLD_NAMES) $(OLD_SERVICES)
 clean: ## removes what was built
 	$(CARGO) clean

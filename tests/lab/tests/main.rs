@@ -5,6 +5,7 @@
 // `make test` reads the results of the scenes from the standard output, so they print to the standard error.
 #![deny(clippy::print_stdout)]
 
+mod ansible;
 mod console;
 mod definitions;
 mod fencing;
@@ -34,6 +35,7 @@ fn main() -> ExitCode {
         real_guests::tests(),
         release::tests(),
         services::tests(),
+        ansible::tests(),
         host_health::tests(),
         definitions::tests(),
         console::tests(),
