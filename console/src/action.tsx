@@ -21,11 +21,13 @@ export interface Action {
   preview?: string[];
   /** Flags that the user may add to both commands, each with its label. */
   options?: Record<string, string>;
+  /** What speaks against it. A menu shows that below the title. */
+  obstacle?: string;
   explanation?: ComponentChildren;
   /** What the user must type before. */
   typed?: string;
   danger?: boolean;
-  /** The command only shows something, and starts at once. */
+  /** The command changes nothing, and starts at once. */
   reads?: boolean;
   /** Only an administrator may run it. */
   asRoot?: boolean;
@@ -34,7 +36,7 @@ export interface Action {
 }
 
 /** Why the user may not act, or not in this way. */
-export function whyNot(cluster: Cluster, action?: Action): string | false {
+export function whyNot(cluster: Cluster, action?: Partial<Action>): string | false {
   if (action?.asRoot || action?.change) {
     return !cluster.mayConfigure && "Only an administrator may do this: switch on “Administrative access”";
   }
@@ -70,6 +72,9 @@ export function ActionDialog({ cluster, action, onClose }: { cluster: Cluster; a
   const asRoot = action.asRoot || cluster.asRoot;
   const plan = usePlan(action.preview && [...action.preview, ...flags], asRoot);
   const unplanned = action.preview && plan?.status !== 0 && (plan ? "This is not possible now" : "Asking the cluster what it would do …");
+  const prediction = usePrediction(cluster, action.simulated);
+  // Other requests can have an effect without success, as maintenance has if one VM stays.
+  const forbidden = ["migrate", "relocate"].includes(action.words[0]!) && refusalOf(prediction);
   useCluster(cluster);
 
   const start = () => {
@@ -86,7 +91,7 @@ export function ActionDialog({ cluster, action, onClose }: { cluster: Cluster; a
     <Dialog title={action.title} wide={Boolean(action.preview)} onClose={onClose}>
       <DialogBody>
         {action.explanation}
-        {!running && action.simulated && <Prediction cluster={cluster} request={action.simulated} />}
+        {!running && action.simulated && <Prediction cluster={cluster} request={action.simulated} simulation={prediction} />}
         {!running && action.options && <Options options={action.options} flags={flags} onInput={setFlags} />}
         {!running && plan && <Plan label="What will happen" text={plan.output} />}
         {!running && unplanned && <Alert tone={plan ? "danger" : "info"} title={unplanned} />}
@@ -109,7 +114,7 @@ export function ActionDialog({ cluster, action, onClose }: { cluster: Cluster; a
           <>
             <Button
               kind={action.danger ? "danger" : "primary"}
-              disabledBecause={unplanned || (action.typed && typed !== action.typed && `Type ${action.typed} first`)}
+              disabledBecause={unplanned || forbidden || (action.typed && typed !== action.typed && `Type ${action.typed} first`)}
               onClick={start}
             >
               {action.title}
@@ -130,18 +135,28 @@ function Options({ options, flags, onInput }: { options: Record<string, string>;
   ));
 }
 
+type Predicted = Simulation | Error | undefined;
+
 /** What the cluster's engine does with the request on a copy of the state. */
-function Prediction({ cluster, request }: { cluster: Cluster; request: string }) {
-  const [simulation, setSimulation] = useState<Simulation>();
-  const [problem, setProblem] = useState<string>();
+function usePrediction(cluster: Cluster, request: string | undefined): Predicted {
+  const [predicted, setPredicted] = useState<Predicted>();
   useEffect(() => {
-    simulate(cluster, ["--request", request]).then(setSimulation, (error: Error) => setProblem(error.message));
+    if (request) simulate(cluster, ["--request", request]).then(setPredicted, setPredicted);
   }, [request]);
+  return predicted;
+}
+
+function refusalOf(predicted: Predicted): string | false {
+  const verdict = predicted instanceof Error ? undefined : predicted?.steps[0]?.result.verdict;
+  return verdict != null && verdict.code !== "success" && `The cluster would refuse this: ${verdict.reason || verdict.code}`;
+}
+
+function Prediction({ cluster, request, simulation }: { cluster: Cluster; request: string; simulation: Predicted }) {
   if (!cluster.status!.quorate) return <Alert tone="warning" title="Without quorum, the cluster does this only when more hosts are back" />;
-  if (problem) return <Alert tone="warning" title={`The effects cannot be predicted: ${problem}`} />;
+  if (simulation instanceof Error) return <Alert tone="warning" title={`The effects cannot be predicted: ${simulation.message}`} />;
   if (!simulation) return <p>Asking the cluster what it would do …</p>;
   const name = (host: number | null | undefined) => cluster.host(host)?.name;
-  const { verdict } = simulation.steps[0]!.result;
+  const refusal = !request.startsWith("ack-fence") && refusalOf(simulation);
   // A copy of the cluster first carries out what is under way, so the present places are those of the status.
   const before = new Map(cluster.status!.services.map((service) => [service.name, service.owner]));
   const moves = Object.entries(simulation.places)
@@ -161,9 +176,7 @@ function Prediction({ cluster, request }: { cluster: Cluster; request: string })
   return (
     <div class="prediction">
       <h2>What will happen</h2>
-      {verdict && verdict.code !== "success" && !request.startsWith("ack-fence") && (
-        <Alert tone="warning" title={`The cluster would refuse this: ${verdict.reason || verdict.code}`} />
-      )}
+      {refusal && <Alert tone="warning" title={refusal} />}
       {stay.length > 0 && (
         <Alert tone="warning" title={`${list(stay, 10)} cannot move, and would stay on ${host}`} />
       )}

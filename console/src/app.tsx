@@ -5,6 +5,7 @@ import { cockpit } from "./cockpit";
 import { type Cluster, useCluster } from "./cluster";
 import { ClusterPage } from "./cluster-page";
 import { ConfigurationPage } from "./configuration-page";
+import { EventsPage } from "./events-page";
 import { FailoverPage } from "./failover-page";
 import { starting, wordsOfForecast } from "./forecast";
 import { FRESH_MS, healthOf, running } from "./health";
@@ -18,6 +19,7 @@ import { count, span } from "./words";
 const PAGES = [
   { path: "", title: "Cluster" },
   { path: "failovers", title: "Failovers" },
+  { path: "events", title: "Events" },
   { path: "what-if", title: "What if" },
   { path: "configuration", title: "Configuration" },
 ];
@@ -54,6 +56,8 @@ export function App({ cluster }: { cluster: Cluster }) {
         {cluster.away && <NoDaemon cluster={cluster} />}
         {page === "failovers" ? (
           <FailoverPage cluster={cluster} id={detail} />
+        ) : page === "events" ? (
+          <EventsPage cluster={cluster} service={detail} />
         ) : page === "what-if" ? (
           <WhatIfPage cluster={cluster} survival={survival} />
         ) : page === "configuration" ? (

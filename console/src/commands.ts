@@ -25,6 +25,10 @@ interface Options {
   onOutput?: (text: string) => void;
 }
 
+/** Whether a setting of this name is a password, as in `proto/src/secret.rs`. */
+export const isSecret = (name: string) =>
+  /pass|pwd|secret|community|token|credential|key|[_-]kg|webhook|(^|[_-])(pw|pin)($|[_-])/i.test(name) && !/([_-](script|file|path)|keyfile)$/i.test(name);
+
 /** Runs any program, and resolves also if it fails. */
 export function run(command: string[], { asRoot, input, environ = [], onOutput }: Options = {}): Running {
   // Cockpit gives the process a socket as standard input, which cannot be opened as /dev/stdin. A pipe can.

@@ -7,12 +7,15 @@ import { ask, run } from "./commands";
 import { type Domain, DomainDetails, NewDomain } from "./domains";
 import { FenceDeviceForm } from "./fence-device-form";
 import { Invitation } from "./invitation";
-import { isTree } from "./kinds";
+import { bare, isTree, pathOf } from "./kinds";
+import { MessagesCard, MessagesForm, type Notifications } from "./messages";
+import { usePaged } from "./paging";
 import { Alert, Button, Card, Cell, Row, Table } from "./patternfly";
 import { RuleForm } from "./rule-form";
+import { ServiceForm } from "./service-form";
 import { TextEditor } from "./text-editor";
 import { UnmanagedTable, unmanagedIn } from "./unmanaged";
-import { short } from "./words";
+import { labelOfService, short } from "./words";
 
 interface FenceDevice {
   name: string;
@@ -31,11 +34,12 @@ interface Parts {
   devices: FenceDevice[];
   domains: Domain[];
   rules: Rule[];
+  notifications: Notifications;
   /** The VMs of libvirt on this host that the cluster does not protect. */
   free: string[];
 }
 
-type Open = "invitation" | "device" | "domain" | "rule" | "text" | undefined;
+type Open = "invitation" | "device" | "domain" | "rule" | "service" | "messages" | "text" | undefined;
 
 export function ConfigurationPage({ cluster }: { cluster: Cluster }) {
   const [parts, setParts] = useState<Parts>();
@@ -45,6 +49,7 @@ export function ConfigurationPage({ cluster }: { cluster: Cluster }) {
   const status = cluster.status!;
   const names = status.services.map((service) => service.name);
   const vms = names.filter((name) => !isTree(name)).map(short);
+  const [trees, moreTrees] = usePaged(status.services.filter(({ name }) => isTree(name)));
   const version = status.config_version;
   useEffect(() => {
     const asRoot = { asRoot: true };
@@ -53,11 +58,12 @@ export function ConfigurationPage({ cluster }: { cluster: Cluster }) {
       ask<FenceDevice[]>(["fence-device", "list"], asRoot),
       ask<Domain[]>(["domain", "list"], asRoot),
       ask<Rule[]>(["rule", "list"], asRoot),
+      ask<Notifications>(["notify", "show"], asRoot),
       domains,
     ]).then(
-      ([devices, domains, rules, found]) => {
+      ([devices, domains, rules, notifications, found]) => {
         const names = found.status === 0 ? found.output.split("\n").map((name) => name.trim()) : [];
-        setParts({ devices, domains, rules, free: names.filter((name) => name && !vms.includes(name)) });
+        setParts({ devices, domains, rules, notifications, free: names.filter((name) => name && !vms.includes(name)) });
         setProblem(undefined);
       },
       (error: Error) => setProblem(error.message),
@@ -91,6 +97,23 @@ export function ConfigurationPage({ cluster }: { cluster: Cluster }) {
           <p>No host reports a VM that Belay does not protect. A stopped VM appears only in the console of its host.</p>
         )}
       </Card>
+      <Card title="Services" actions={<Button onClick={() => setOpen("service")}>Add a service</Button>}>
+        {trees.length === 0 && <p>A service keeps addresses, file systems and programs running together on one host.</p>}
+        {trees.length > 0 && (
+          <Table label="Services" head={["Service", "State", ""]}>
+            {trees.map((tree) => (
+              <Row key={tree.name}>
+                <Cell label="Service">
+                  <a href={`#/${pathOf(tree.name).map(encodeURIComponent).join("/")}`}>{bare(tree.name)}</a>
+                </Cell>
+                <Cell label="State">{labelOfService(tree)}</Cell>
+                <Cell label="">{remove(`Remove ${tree.name}`, "service", "remove", tree.name)}</Cell>
+              </Row>
+            ))}
+          </Table>
+        )}
+        {moreTrees}
+      </Card>
       <Card title="Hosts" actions={<Button onClick={() => setOpen("invitation")}>Add a host</Button>}>
         <Table label="Hosts" head={["Host", "Switched off by", ""]}>
           {hosts.map((host) => {
@@ -117,7 +140,7 @@ export function ConfigurationPage({ cluster }: { cluster: Cluster }) {
           ))}
         </Table>
       </Card>
-      <Card title="Failover domains" actions={<Button onClick={() => setOpen("domain")}>Add a failover domain</Button>}>
+      <Card title="Failover domains" actions={<Button onClick={() => setOpen("domain")}>Add a domain</Button>}>
         {parts.domains.map((domain) => (
           <DomainDetails key={JSON.stringify(domain)} domain={domain} names={names} change={setChange} />
         ))}
@@ -140,6 +163,7 @@ export function ConfigurationPage({ cluster }: { cluster: Cluster }) {
           </Table>
         )}
       </Card>
+      <MessagesCard cluster={cluster} now={parts.notifications} edit={() => setOpen("messages")} />
       <Card title="cluster.conf" actions={<Button onClick={() => setOpen("text")}>Edit the text</Button>}>
         <p>Version {version} is in force. All hosts have the same text.</p>
       </Card>
@@ -147,6 +171,8 @@ export function ConfigurationPage({ cluster }: { cluster: Cluster }) {
       {open === "device" && <FenceDeviceForm hosts={hosts} change={setChange} onClose={close} />}
       {open === "domain" && <NewDomain hosts={hosts} change={setChange} onClose={close} />}
       {open === "rule" && <RuleForm vms={vms} change={setChange} onClose={close} />}
+      {open === "service" && <ServiceForm domains={parts.domains.map(({ name }) => name)} change={setChange} onClose={close} />}
+      {open === "messages" && <MessagesForm now={parts.notifications} change={setChange} onClose={close} />}
       {open === "text" && <TextEditor change={setChange} onClose={close} />}
       {change && (
         <ChangeDialog

@@ -31,7 +31,12 @@ export function DomainDetails({ domain, names, change }: { domain: Domain; names
     change({ title: `Add ${one} to ${name}`, words: [...(isTree(one) ? ["service", "set", bare(one)] : ["vm", "set", one]), `domain=${name}`] });
   return (
     <div class="domain">
-      <h3>{name}</h3>
+      <div class="titled">
+        <h3>{name}</h3>
+        <Button kind="link" onClick={() => change({ title: `Remove the domain ${name}`, words: ["domain", "remove", name] })}>
+          Remove the domain {name}
+        </Button>
+      </div>
       <p>
         {own.length > 0 ? list(own) : `No ${any} so far`}
         {domain.ordered ? ", if possible on the first of these hosts" : ""}
@@ -50,17 +55,10 @@ export function DomainDetails({ domain, names, change }: { domain: Domain; names
           <Select
             label={`Add a ${any} to ${name}`}
             value=""
-            options={[{ value: "", text: "…" }, ...free]}
+            options={[{ value: "", text: "Choose one" }, ...free]}
             onInput={(one) => one && add(one)}
           />
         )}
-        <Button
-          kind="link"
-          label={`Remove ${name}`}
-          onClick={() => change({ title: `Remove ${name}`, words: ["domain", "remove", name] })}
-        >
-          Remove
-        </Button>
       </div>
     </div>
   );

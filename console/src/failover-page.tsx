@@ -10,7 +10,7 @@ import { kindsIn } from "./kinds";
 import { Lanes } from "./lanes";
 import { usePaged } from "./paging";
 import { Alert, Button, Card, Cell, Label, Row, Table } from "./patternfly";
-import { clock, exactClock, short } from "./words";
+import { clock, exactClock, otherDay, short } from "./words";
 
 /** The least time between two runs of the command, which reads the status and the history. */
 const PAUSE_MS = 500;
@@ -96,7 +96,7 @@ function Shown({ failover, name, now }: { failover: Failover; name: (host?: numb
 }
 
 const EVENTS_SHOWN = 200;
-const TONES = { critical: "danger", error: "danger", warning: "warning", notice: "neutral", info: "neutral" } as const;
+export const TONES_OF_EVENTS = { critical: "danger", error: "danger", warning: "warning", notice: "neutral", info: "neutral" } as const;
 
 export function Events({ events }: { events: HistoryEvent[] }) {
   // `belay why` shows what fence agents print.
@@ -106,8 +106,8 @@ export function Events({ events }: { events: HistoryEvent[] }) {
     <>
       <ol class="events">
         {shown.map((event) => (
-          <li key={`${event.id.index}.${event.id.part}`} class={`event-${TONES[event.severity]}`}>
-            <time>{exactClock(event.time)}</time> {event.service && <b>{short(event.service)} </b>}
+          <li key={`${event.id.index}.${event.id.part}`} class={`event-${TONES_OF_EVENTS[event.severity]}`}>
+            <time>{otherDay(event.time)}{exactClock(event.time)}</time> {event.service && <b>{short(event.service)} </b>}
             {event.text}
           </li>
         ))}

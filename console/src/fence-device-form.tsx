@@ -2,7 +2,7 @@
 
 import { useEffect, useState } from "preact/hooks";
 import type { Change } from "./change";
-import { type Ended, run } from "./commands";
+import { type Ended, isSecret, run } from "./commands";
 import { Alert, Button, Checkbox, Dialog, DialogBody, Input, NextButtons, Select } from "./patternfly";
 
 interface Parameter {
@@ -17,8 +17,6 @@ interface Parameter {
 
 /** Settings that Belay gives the agent itself, or that only a person at a terminal needs. */
 const HIDDEN = /^(action|plug|port|nodename|method|verbose.*|debug.*|version|help|quiet|separator|.*_script|.*_timeout|delay|disable_.*|login_timeout|power_wait|retry_on|stonith_.*|missing_as_off)$/;
-/** As `belay config show` hides them. */
-const SECRET = /pass|secret|community|token|credential|key|_kg/;
 /** Settings that most devices need come first, in this order. */
 const COMMON = ["ip", "ipaddr", "username", "login", "password", "passwd", "lanplus", "ssl", "ssl_insecure"];
 /** Old names of the same settings. */
@@ -35,7 +33,7 @@ function parameters(metadata: string): Parameter[] {
       name,
       text: node.querySelector("shortdesc")?.textContent?.trim() || name,
       required: node.getAttribute("required") === "1",
-      secret: SECRET.test(name) && !/(_script|_file|_path|keyfile)$/.test(name),
+      secret: isSecret(name),
       initial: content?.getAttribute("default") ?? "",
       options: [...node.querySelectorAll("option")].map((option) => option.getAttribute("value") ?? ""),
       isSwitch: content?.getAttribute("type") === "boolean",

@@ -86,6 +86,13 @@ export function Lanes({ picture, name, now, timed = true }: Props) {
           </div>
         </div>
       )}
+      <ul class="legend" aria-hidden="true">
+        {[...new Set(segments.map(({ segment: { kind } }) => (kind === "runs" ? "online" : kind)))].map((kind) => (
+          <li key={kind}>
+            <span class={`segment-${kind}`} /> {kind === "online" ? "running" : WORDS[kind]}
+          </li>
+        ))}
+      </ul>
       {more}
       <p class="cause" aria-live="polite">
         {shown ? (shown.cause ? cause(shown, timed) : "So it was before.") : "Choose a part of a lane to see its cause."}

@@ -9,9 +9,14 @@ interface Props {
   refused: (action: Action) => string | false;
   actions: Action[];
   act: (action: Action) => void;
+  /** Runs before the menu opens, so that its items do not move under the pointer. */
+  prepare?: () => Promise<unknown>;
 }
 
-export function Menu({ label, refused, actions, act }: Props) {
+/** After this time the menu opens unprepared. */
+const PREPARE_MS = 1000;
+
+export function Menu({ label, refused, actions, act, prepare }: Props) {
   const [open, setOpen] = useState(false);
   const id = useId();
   const menu = useRef<HTMLDivElement>(null);
@@ -49,7 +54,10 @@ export function Menu({ label, refused, actions, act }: Props) {
         aria-haspopup="menu"
         aria-expanded={open}
         aria-controls={open ? id : undefined}
-        onClick={() => setOpen(!open)}
+        onClick={async () => {
+          if (!open) await Promise.race([prepare?.(), new Promise((resolve) => setTimeout(resolve, PREPARE_MS))]);
+          setOpen(!open);
+        }}
       >
         <svg viewBox="0 0 16 16" width="1em" height="1em" fill="currentColor" aria-hidden="true">
           <circle cx="8" cy="2.5" r="1.6" />
@@ -80,6 +88,7 @@ export function Menu({ label, refused, actions, act }: Props) {
                     <span class="pf-v6-c-menu__item-main">
                       <span class="pf-v6-c-menu__item-text">{action.title}</span>
                     </span>
+                    {action.obstacle && <span class="note">{action.obstacle}</span>}
                   </button>
                 </li>
               );

@@ -178,6 +178,7 @@ export function NextButtons({ disabledBecause, onNext, onClose, children }: Next
       <Button kind="link" onClick={onClose}>
         Cancel
       </Button>
+      {disabledBecause && <p class="note">{disabledBecause}</p>}
     </DialogButtons>
   );
 }
@@ -213,20 +214,24 @@ interface InputProps {
   secret?: boolean;
   required?: boolean;
   placeholder?: string;
+  /** For a text of several lines. */
+  rows?: number;
 }
 
-export function Input({ label, value, onInput, help, secret, required, placeholder }: InputProps) {
+export function Input({ label, value, onInput, help, secret, required, placeholder, rows }: InputProps) {
   const rest = {
     value,
     required: required ?? false,
     placeholder,
-    onInput: (event: TargetedInputEvent<HTMLInputElement>) => onInput(event.currentTarget.value),
+    onInput: (event: TargetedInputEvent<HTMLInputElement | HTMLTextAreaElement>) => onInput(event.currentTarget.value),
   };
   return (
     <Field label={label} help={help}>
       {(id) => (
         <span class="pf-v6-c-form-control">
-          {secret ? (
+          {rows ? (
+            <textarea id={id} rows={rows} autocomplete="off" spellcheck={false} {...rest} />
+          ) : secret ? (
             <input id={id} type="password" autocomplete="new-password" {...rest} />
           ) : (
             <input id={id} type="text" autocomplete="off" {...rest} />
@@ -240,18 +245,19 @@ export function Input({ label, value, onInput, help, secret, required, placehold
 interface SelectProps {
   label: string;
   value: string;
-  options: (string | { value: string; text: string })[];
+  options: (string | { value: string; text: string })[] | Record<string, string>;
   onInput: (value: string) => void;
   help?: ComponentChildren;
 }
 
 export function Select({ label, value, options, onInput, help }: SelectProps) {
+  const all = Array.isArray(options) ? options : Object.entries(options).map(([value, text]) => ({ value, text }));
   return (
     <Field label={label} help={help}>
       {(id) => (
         <span class="pf-v6-c-form-control">
           <select id={id} value={value} onChange={(event) => onInput(event.currentTarget.value)}>
-            {options.map((option) => {
+            {all.map((option) => {
               const { value, text } = typeof option === "string" ? { value: option, text: option } : option;
               return (
                 <option key={value} value={value}>
@@ -260,6 +266,9 @@ export function Select({ label, value, options, onInput, help }: SelectProps) {
               );
             })}
           </select>
+          <svg class="arrow" viewBox="0 0 16 16" width="1em" height="1em" fill="currentColor" aria-hidden="true">
+            <path d="M3 6h10l-5 5.5Z" />
+          </svg>
         </span>
       )}
     </Field>
@@ -284,9 +293,23 @@ export function Checkbox(props: { label: string; checked: boolean; onInput: (che
   );
 }
 
+/** Names with their values. */
+export function Facts({ facts }: { facts: [string, string][] }) {
+  return (
+    <dl class="facts">
+      {facts.map(([name, value]) => (
+        <div key={name}>
+          <dt>{name}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
 export function Table({ head, label, children }: { head: string[]; label: string; children: ComponentChildren }) {
   return (
-    <table class="pf-v6-c-table pf-m-compact pf-m-grid-md" aria-label={label}>
+    <table class="pf-v6-c-table pf-m-compact" aria-label={label}>
       <thead class="pf-v6-c-table__thead">
         <tr class="pf-v6-c-table__tr">
           {head.map((title) => (
@@ -309,7 +332,7 @@ export function Row({ children, selected }: { children: ComponentChildren; selec
 export function Cell({ label, children }: { label: string; children?: ComponentChildren }) {
   return (
     <td class="pf-v6-c-table__td" data-label={label}>
-      {children}
+      {children === "" ? null : children}
     </td>
   );
 }

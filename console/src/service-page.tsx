@@ -7,12 +7,14 @@ import type { Cluster } from "./cluster";
 import { Events } from "./failover-page";
 import type { Why } from "./interface";
 import { bare, isTree } from "./kinds";
+import { useListed } from "./listed";
 import { MigrationProgress } from "./migration";
 import { consoleOf } from "./other-consoles";
 import { Alert, Button, Card, Cell, Label, Row, Table } from "./patternfly";
 import { actions, move } from "./requests";
 import { Resources } from "./resources";
 import { ScreenshotCard } from "./screenshot";
+import { SettingsCard } from "./settings";
 import { servingOf, short, span, toneOfService, wordOfService } from "./words";
 
 export function ServicePage({ cluster, name }: { cluster: Cluster; name: string }) {
@@ -30,7 +32,8 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
       },
       (error: Error) => setProblem(error.message),
     );
-  }, [name, state]);
+  }, [name, state, cluster.status!.config_version]);
+  const listed = useListed(cluster, name);
   const tree = isTree(name);
   if (!service) return <Alert tone="warning" title={`There is no ${tree ? "service" : "VM"} ${bare(name)} in this cluster`} />;
 
@@ -45,14 +48,15 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
         {migration && <MigrationProgress to={cluster.nameOf(migration.to)} transfer={migration.transfer} />}
         {migration && transition !== null && <p class="note">It began {span(cluster.now - transition)} ago.</p>}
         {service.waiting && <p>{service.waiting}</p>}
-        <div class="row">
-          {actions(service, []).map((action) => (
+        <div class="row buttons">
+          {actions(service, [], why?.hosts).map((action) => (
             <ActionButton key={action.title} cluster={cluster} action={action} act={act} />
           ))}
           {!tree && owner && <MachineLink local={owner.local} host={owner.name} vm={short(name)} />}
         </div>
       </Card>
-      {tree && <Resources cluster={cluster} name={name} />}
+      {tree && <Resources listed={listed} />}
+      <SettingsCard cluster={cluster} listed={listed} />
       {problem && <Alert tone="warning" title={problem} />}
       {why?.screenshot && <ScreenshotCard cluster={cluster} screenshot={why.screenshot} />}
       {why && (
@@ -71,7 +75,7 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
                     ) : node === migration?.to ? (
                       <Label tone="info">it migrates here</Label>
                     ) : (
-                      <Label tone={obstacle ? "warning" : lacks ? "info" : "success"}>{obstacle || lacks || "yes"}</Label>
+                      <Label tone={obstacle ? "warning" : lacks ? "info" : "neutral"}>{obstacle || lacks || "yes"}</Label>
                     )}
                     {preferred && <p class="note">its failover domain prefers this host</p>}
                   </Cell>
@@ -89,7 +93,7 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
         </Card>
       )}
       {why && why.chain.length > 0 && (
-        <Card title="How it got there">
+        <Card title="How it got there" actions={<a href={`#/events/${encodeURIComponent(name)}`}>All its events</a>}>
           <Events events={why.chain} />
         </Card>
       )}
@@ -108,9 +112,9 @@ function MachineLink({ local, host, vm }: { local: boolean; host: string; vm: st
       </a>
     );
   }
-  const missing = !cockpit.manifests?.["machines"] && "Install cockpit-machines first";
+  if (!cockpit.manifests?.["machines"]) return <p class="note">For its screen and hardware, install cockpit-machines.</p>;
   return (
-    <Button kind="link" disabledBecause={missing} onClick={() => cockpit.jump(path)}>
+    <Button kind="link" onClick={() => cockpit.jump(path)}>
       Its screen and hardware
     </Button>
   );

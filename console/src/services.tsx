@@ -6,7 +6,7 @@ import { type Action, whyNot } from "./action";
 import { cockpit } from "./cockpit";
 import type { Cluster } from "./cluster";
 import { comingOf } from "./forecast";
-import type { Member, Service } from "./interface";
+import type { Member, Service, Why } from "./interface";
 import { bare, capital, pathOf } from "./kinds";
 import { Menu } from "./menu";
 import { MigrationProgress } from "./migration";
@@ -95,7 +95,7 @@ export function ServiceTable({ cluster, kind, services, survival, act }: Props) 
               hosts={online}
               names={online.map((host) => host.name).join()}
               rights={`${cluster.rights} ${cluster.mayConfigure}`}
-              refused={(action) => whyNot(cluster, action)}
+              cluster={cluster}
               act={act}
             />
           ))}
@@ -118,12 +118,15 @@ interface LineProps {
   hosts: Member[];
   names: string;
   rights: string;
-  refused: (action: Action) => string | false;
+  cluster: Cluster;
   act: (action: Action) => void;
 }
 
 const Line = memo(
-  ({ kind, service, host, target, since, next, hosts, refused, act }: LineProps) => {
+  ({ kind, service, host, target, since, next, hosts, cluster, act }: LineProps) => {
+    const [why, setWhy] = useState<Why>();
+    const prepare = () => cluster.call<Why>("Why", { service: service.name }).then(setWhy, () => setWhy(undefined));
+    const refused = (action: Action) => whyNot(cluster, action);
     // The list of hosts and the alarm say why its host is lost.
     const note = service.guarded ?? (servingOf(service) === "host_lost" ? null : service.waiting);
     return (
@@ -142,7 +145,7 @@ const Line = memo(
         <Cell label="Since">{since}</Cell>
         <Cell label="Next host">{next === "none" ? <Label tone="warning">none</Label> : next}</Cell>
         <Cell label="">
-          <Menu label={`Actions for ${short(service.name)}`} refused={refused} actions={actions(service, hosts)} act={act} />
+          <Menu label={`Actions for ${short(service.name)}`} refused={refused} actions={actions(service, hosts, why?.hosts)} act={act} prepare={prepare} />
         </Cell>
       </Row>
     );

@@ -94,16 +94,19 @@ export function span(ms: number): string {
   return seconds < 10 ? `${seconds.toFixed(1)} s` : `${Math.round(seconds)} s`;
 }
 
-const sameDay = new Intl.DateTimeFormat(undefined, { timeStyle: "medium" });
-const otherDay = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
+/** Swedish has the forms of ISO 8601, which the commands use too. */
+const DAY = new Intl.DateTimeFormat("sv", { dateStyle: "short" });
+const TIME = new Intl.DateTimeFormat("sv", { timeStyle: "medium" });
+
+export const day = (ms: number) => DAY.format(ms);
+
+/** The date to put before a time, unless it is today's. */
+export const otherDay = (ms: number) => (day(ms) === day(Date.now()) ? "" : `${day(ms)} `);
 
 /** The time of an event, to the millisecond: a failover takes few seconds. */
-export const exactClock = (ms: number) => `${new Date(ms).toLocaleTimeString("sv")}.${String(ms % 1000).padStart(3, "0")}`;
+export const exactClock = (ms: number) => `${TIME.format(ms)}.${String(ms % 1000).padStart(3, "0")}`;
 
-export function clock(ms: number): string {
-  const date = new Date(ms);
-  return (date.toDateString() === new Date().toDateString() ? sameDay : otherDay).format(date);
-}
+export const clock = (ms: number) => `${otherDay(ms)}${TIME.format(ms)}`;
 
 export function gib(mib: number): string {
   const value = mib / 1024;

@@ -31,6 +31,15 @@ export async function openPage(browser, server, path = "") {
   return page;
 }
 
+/** The labels of lanes and tabs of which only a part is visible. */
+function cutLabels() {
+  const isCut = (label) => {
+    const [own, room] = [label, label.closest(".segment, nav")].map((element) => element.getBoundingClientRect());
+    return own.top < room.bottom - 1 && own.right > room.right + 1;
+  };
+  return [...document.querySelectorAll(".segment span, nav a")].filter(isCut).map((label) => label.textContent);
+}
+
 /** Takes pictures for a person to look at, and lets axe look for what excludes users. */
 export async function inspect(page, name) {
   mkdirSync(SHOTS, { recursive: true });
@@ -38,11 +47,13 @@ export async function inspect(page, name) {
     await page.emulateMedia({ colorScheme });
     for (const width of [1280, 400]) {
       await page.setViewportSize({ width, height: 900 });
-      await page.screenshot({ path: `${SHOTS}/${name}-${colorScheme}-${width}.png` });
+      const fullPage = await page.evaluate(() => !document.querySelector("dialog") && document.body.scrollHeight < 2000);
+      await page.screenshot({ fullPage, path: `${SHOTS}/${name}-${colorScheme}-${width}.png` });
       const overflow = await page.evaluate(() => document.documentElement.scrollWidth - window.innerWidth);
       assert.ok(overflow <= 0, `${name} is ${overflow} pixels too wide at ${width}`);
+      assert.deepEqual(await page.evaluate(cutLabels), [], `${name} at ${width}`);
     }
-    await page.evaluate(AXE);
+    if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(AXE);
     const { violations } = await page.evaluate(() => window.axe.run());
     const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
     const found = serious.map(({ help, nodes }) => `${help}: ${nodes.map(({ html }) => html).slice(0, 3).join("\n  ")}`);

@@ -24,6 +24,14 @@ const heading = (page, name) => page.getByRole("heading", { name }).first().wait
 const press = (page, name) => page.getByRole("button", { name, exact: true }).last().click();
 const go = (page, name) => page.getByRole("link", { name, exact: true }).click();
 
+async function putIntoForce(page) {
+  await press(page, "Put it into force on all hosts");
+  await page.getByText("Done", { exact: true }).waitFor();
+  await press(page, "Close");
+}
+
+const configuration = () => lab("run", "node1", "belay config show --with-passwords");
+
 /** Starts a second server of Cockpit, for one user and without a login. Its session ends when no page is open. */
 async function serve(host, user = "root", port = 9190) {
   const server = "/usr/lib/cockpit/cockpit-ws --local-session=/usr/bin/cockpit-bridge --no-tls --address=0.0.0.0";
@@ -71,9 +79,7 @@ console.log("── a VM is protected");
 await press(first, "Protect web1");
 await first.getByText('<vm name="web1"/>').waitFor();
 await inspect(first, "change");
-await press(first, "Put it into force on all hosts");
-await first.getByText("Done").waitFor();
-await press(first, "Close");
+await putIntoForce(first);
 
 console.log("── a fence device");
 await press(first, "Add a fence device");
@@ -98,14 +104,49 @@ await press(first, "Cancel");
 assert.equal(await first.getByLabel("Login name").inputValue(), BMC_USER);
 await press(first, "Cancel");
 console.log("── a failover domain, ordered with the mouse");
-await press(first, "Add a failover domain");
+await press(first, "Add a domain");
 await first.getByLabel("Name", { exact: true }).fill("west");
 await first.getByText("3. node3").dragTo(first.getByText("1. node1"));
 await press(first, "Go on");
 await first.getByText('<failoverdomainnode name="node3" priority="1"/>').waitFor();
-await press(first, "Put it into force on all hosts");
-await first.getByText("Done").waitFor();
+await putIntoForce(first);
+await first.locator(".titled").getByRole("button", { name: "Remove the domain west" }).waitFor();
+
+console.log("── messages");
+await lab("run", "node1", "printf '#!/bin/sh\\ncat >> /run/mail\\n' > /usr/sbin/sendmail && chmod +x /usr/sbin/sendmail");
+await press(first, "Choose who gets them");
+await first.getByLabel("Mail addresses").fill("admin@example.com");
+const webhook = first.getByLabel("Webhook", { exact: true });
+await webhook.selectOption("template");
+await first.getByLabel("Its address").fill(`http://${address(1)}:9190/t0ken`);
+await first.getByLabel("Its headers").fill("Authorization: Bearer t0ken\n\nPriority: high");
+await first.getByLabel("Its template").fill('{"message": ${text}}');
+await press(first, "Go on");
+await first.getByText("webhook_body is not JSON").waitFor();
+await press(first, "Cancel");
+await first.getByLabel("Its template").fill('{"message": "${text}"}');
+await inspect(first, "messages");
+assert.ok(await first.locator("dialog select + .arrow").isVisible());
+await press(first, "Go on");
+assert.doesNotMatch(await first.getByLabel("Difference and effects").innerText(), /t0ken/);
+await putIntoForce(first);
+await first.getByText("a template of your own; headers: Authorization, Priority").waitFor();
+for (const [receiver, shown, written] of [
+  ["ntfy", "ntfy; headers", /9190\/t0ken" webhook_headers="Authorization: Bearer t0ken&#10;Priority: high" format="ntfy"\/>/],
+  ["none", "none", /<notifications mail="admin@example.com"\/>/],
+]) {
+  await press(first, "Choose who gets them");
+  await webhook.selectOption(receiver);
+  await press(first, "Go on");
+  await putIntoForce(first);
+  await first.locator("dd", { hasText: shown }).waitFor();
+  assert.match(await configuration(), written);
+}
+await press(first, "Send a test message");
+await first.getByText("mail to admin@example.com: sent").waitFor();
 await press(first, "Close");
+assert.match(await lab("run", "node1", "cat /run/mail"), /^To: admin@example.com/);
+
 console.log("── the text");
 await press(first, "Edit the text");
 const text = first.getByLabel("Text of cluster.conf");
@@ -119,6 +160,7 @@ console.log("── it migrates, by keyboard only");
 const second = pages[2];
 await second.getByRole("button", { name: "Actions for web1" }).focus();
 await second.keyboard.press("Enter");
+await second.getByRole("menu").waitFor();
 while (!(await second.evaluate(() => document.activeElement.textContent)).endsWith("to node3")) {
   await second.keyboard.press("ArrowDown");
 }
@@ -134,14 +176,69 @@ await inspect(second, "cluster");
 assert.equal(await second.getByText("Not protected: it was never fenced").count(), 0);
 assert.equal(await second.getByRole("heading", { name: "All is well" }).count(), 0);
 
+await second.setViewportSize({ width: 400, height: 900 });
+const { height } = await second.getByRole("table", { name: "VMs" }).locator("tbody tr").boundingBox();
+assert.ok(height < 70, `a VM takes ${height} pixels`);
+await second.setViewportSize({ width: 1280, height: 900 });
+
+console.log("── its size and settings");
+await press(second, "web1");
+await second.getByText(/^\d+ MiB, 1 vCPU$/).waitFor();
+await press(second, "Change the settings");
+await second.getByLabel("Start order").fill("5");
+await second.getByLabel("If the guest powers off").selectOption("leave it off");
+await second.getByRole("option", { name: "west" }).waitFor({ state: "attached" });
+await inspect(second, "settings");
+await press(second, "Go on");
+await putIntoForce(second);
+await second.locator("dd", { hasText: "leave it off" }).waitFor();
+assert.match(await configuration(), /<vm name="web1" guest_shutdown="stop" priority="5"\/>/);
+await inspect(second, "vm");
+
+console.log("── its events, and all events");
+await go(second, "All its events");
+const events = second.getByRole("list", { name: "Events" });
+await events.getByText("migrating from node1 to node3").waitFor();
+assert.deepEqual([...new Set(await events.locator("b").allTextContents())], ["web1"]);
+await second.getByLabel("VM", { exact: true }).selectOption("all");
+await events.getByText("of cluster office is in force").first().waitFor();
+await lab("run", "node1", "belay freeze web1 && belay unfreeze web1");
+await events.getByText("root asked to unfreeze it").waitFor();
+await inspect(second, "events");
+
+console.log("── a forbidden migration comes last, and has no active button");
+await lab("run", "node2", "belay domain add east node2 node3 restricted=1 --yes && belay vm set web1 domain=east --yes");
+await go(second, "Cluster");
+await press(second, "Actions for web1");
+const forbidden = second.getByRole("menuitem").last().filter({ hasText: /^Migrate web1 to node1.*domain/ });
+await forbidden.waitFor();
+await forbidden.click();
+await second.getByText("The cluster would refuse this").waitFor();
+assert.ok(await second.getByRole("button", { name: "Migrate web1 to node1" }).getAttribute("aria-disabled"));
+await press(second, "Cancel");
+await press(first, "Remove the domain east");
+await putIntoForce(first);
+
 console.log("── what if");
 await go(second, "What if");
 await press(second, "node3 fails");
 await second.getByText("All VMs would run.").waitFor();
 await inspect(second, "what-if");
 
-console.log("── a service shows its resources, moves, and stops");
-await lab("run", "node1", "belay service add front --ip 10.77.0.100 autostart=0 --yes && clusvcadm -e front -m node1");
+console.log("── a new service shows its resources, moves, and stops");
+const unit = "printf '[Service]\\nExecStart=sleep infinity\\n' > /etc/systemd/system/shop.service";
+for (const host of [1, 2, 3]) await lab("run", `node${host}`, unit);
+await press(first, "Add a service");
+await first.getByLabel("Name", { exact: true }).fill("front");
+await first.getByLabel("Address", { exact: true }).fill("10.77.0.100");
+for (const kind of ["File system", "Unit of systemd"]) await first.getByLabel("Add a resource").selectOption(kind);
+await first.getByLabel("Unit", { exact: true }).fill("shop");
+await first.getByLabel("Start it now").uncheck();
+await inspect(first, "new-service");
+await press(first, "Remove: File system");
+await press(first, "Go on");
+await putIntoForce(first);
+await lab("run", "node1", "clusvcadm -e front -m node1 && systemctl is-active shop");
 const addresses = (host) => lab("run", host, "ip -brief address");
 /** Presses a button of the service's page, confirms the request, and waits for its answer. */
 async function request(button, title, answer) {
@@ -156,9 +253,18 @@ await heading(second, "service:front is started on node1");
 await second.getByText("ip:10.77.0.100").first().waitFor();
 await request("Relocate it there", "Relocate service:front to node3", "done; it runs on node3");
 assert.match(await addresses("node3"), /10\.77\.0\.100/);
-await request("Stop service:front", "Stop service:front", "disable service:front: done");
+await request("Disable service:front", "Disable service:front", "disable service:front: done");
 for (const host of ["node1", "node3"]) assert.doesNotMatch(await addresses(host), /10\.77\.0\.100/);
-await lab("run", "node1", "belay service remove front --yes");
+await heading(second, "service:front is disabled");
+assert.equal(await second.locator("main .icon-success").count(), 0);
+await press(second, "Change the settings");
+await second.getByLabel("After a failure").selectOption("relocate");
+await press(second, "Go on");
+await putIntoForce(second);
+await second.locator("dd", { hasText: "start it on another host" }).waitFor();
+await press(first, "Remove service:front");
+await putIntoForce(first);
+assert.doesNotMatch(await configuration(), /front/);
 
 console.log("── the host loses its power");
 await go(second, "Failovers");
@@ -217,9 +323,7 @@ await dialog.getByText(/web1 started on node[13]/).waitFor();
 await press(first, "Close");
 await go(first, "Configuration");
 await press(first, "Remove bmc-node2");
-await press(first, "Put it into force on all hosts");
-await first.getByText("Done").waitFor();
-await press(first, "Close");
+await putIntoForce(first);
 
 console.log("── a user without rights");
 await lab("run", "node1", "useradd guest");

@@ -95,8 +95,11 @@ const daemon = createServer((client) => {
   client.on("data", (data) => {
     const messages = (rest + data).split("\0");
     rest = messages.pop();
-    for (const { method } of messages.map((message) => JSON.parse(message))) {
-      if (method.endsWith(".Events")) {
+    for (const { method, more, parameters } of messages.map((message) => JSON.parse(message))) {
+      if (method.endsWith(".Events") && !more) {
+        const history = Array.from({ length: (parameters.before?.index ?? 151) - 1 }, (_, at) => event(at + 1));
+        reply({ events: history.slice(-parameters.last) });
+      } else if (method.endsWith(".Events")) {
         reply({ events: [event(1)] }, true);
         feeds.add((events) => reply({ events }, true));
       } else if (method.endsWith(".Why")) {
@@ -116,7 +119,7 @@ const resources = [
   { id: "systemd:nginx", parent: "ip:10.0.0.5", text: "nginx.service" },
   { id: "script:backup", parent: null, text: "/etc/init.d/backup" },
 ];
-const listed = JSON.stringify([{ name: "service:guest0", resources }]);
+const listed = JSON.stringify([{ name: "service:guest0", resources, settings: { domain: "", recovery: "relocate" } }]);
 const script = `#!/bin/sh
 case "$*" in
   "--json service list") echo '${listed}' ;;
@@ -232,6 +235,15 @@ try {
   await page.getByRole("button", { name: "Show more (1201 left)" }).waitFor();
   assert.equal(await page.locator(".events li").count(), 200);
 
+  await page.getByRole("link", { name: "Events" }).click();
+  const history = page.getByRole("list", { name: "Events" }).locator("b");
+  for (const [first, length, button] of [[150, 100, "Older events"], [50, 50, "Newer events"], [150, 100]]) {
+    await history.first().filter({ hasText: `guest${first}` }).waitFor();
+    assert.equal(await history.count(), length);
+    assert.equal(await page.getByRole("button", { name: /er events$/ }).count(), 1);
+    if (button) await page.getByRole("button", { name: button }).click();
+  }
+
   // Services with the names of VMs. One runs without a resource.
   const trees = up.slice(0, TREES).map((vm, at) => ({
     ...vm,
@@ -298,6 +310,7 @@ try {
   await open("vm:guest50");
   await progress.waitFor();
   await page.getByText("its failover domain prefers this host").waitFor();
+  await page.getByText("For its screen and hardware, install cockpit-machines.").or(page.getByRole("button", { name: "Its screen" })).waitFor();
   await inspect(page, "migration");
   await press("Cancel the migration of guest50");
   await confirm("Cancel the migration", "migrate vm:guest50 --cancel");

@@ -6,7 +6,7 @@ import { healthOf, running } from "../src/health";
 import type { Alarm, Member, Service, Status } from "../src/interface";
 import { kindsOf } from "../src/kinds";
 import { actions } from "../src/requests";
-import { labelOfService } from "../src/words";
+import { clock, exactClock, labelOfService, toneOfService } from "../src/words";
 
 const service = (name: string, change: Partial<Service> = {}) => ({ name, state: "started", owner: 1, ...change }) as Service;
 const status = (services: Service[], change: Partial<Status> = {}) =>
@@ -54,4 +54,22 @@ test("services on their way share one alarm, apart from the VMs", () => {
     alarmsOf(status([], { alarm_details, forecast })).map(({ text }) => text.split(" have")[0]),
     ["2 services", "2 VMs"],
   );
+});
+
+test("a move that has an obstacle comes last, and there is no best host if all have one", () => {
+  const verdicts = ["", "rule apart"].map((obstacle, at) => ({ node: at + 1, obstacle, lacks: null }));
+  const all = actions(service("vm:web"), HOSTS, verdicts);
+  assert.deepEqual([all[0]!.title, all.at(-1)!.title, all.at(-1)!.obstacle], ["Restart web", "Migrate web to node2", "rule apart"]);
+});
+
+test("each button that runs disable says so, and a disabled VM is not green", () => {
+  for (const state of ["started", "migrating", "stopped", "failed"] as const) {
+    assert.match(actions(service("vm:web", { state }), []).find(({ words }) => words[0] === "disable")!.title, /^Disable web/);
+  }
+  assert.equal(toneOfService(service("vm:web", { state: "disabled" })), "neutral");
+});
+
+test("all times have 24 hours", () => {
+  const time = new Date(2020, 11, 26, 21, 8, 57, 905).getTime();
+  assert.deepEqual([clock(time), exactClock(time)], ["2020-12-26 21:08:57", "21:08:57.905"]);
 });
