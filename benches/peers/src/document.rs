@@ -1,7 +1,7 @@
-//! Writes `docs/benchmarks.md`.
+//! Writes the record, `docs/developers/peers.md`, and its summary, `docs/benchmarks.md`.
 
 use crate::measurements::{Manager, Measurements, What};
-use crate::{Part, machine};
+use crate::{Part, machine, summary};
 use anyhow::Result;
 use belay_lab::{command, lab};
 use std::fmt::Write as _;
@@ -39,7 +39,7 @@ const DRAIN: &str = "\n## Emptying a host\n";
 
 /// Writes the part about VMs from all measurements.
 pub(crate) fn write(measurements: &Measurements) -> Result<()> {
-    let text = include_str!("benchmarks.md.in")
+    let text = include_str!("record.md.in")
         .replace("@TABLE@", &table(measurements))
         .replace("@MACHINE@", &machine::description()?)
         .replace("@BUSY@", &busy(measurements))
@@ -47,10 +47,12 @@ pub(crate) fn write(measurements: &Measurements) -> Result<()> {
     replace(Part::Vms, &text)
 }
 
-/// Writes one part of the page, and keeps the others.
+/// Writes one part of the record, and keeps the others.
 pub(crate) fn replace(part: Part, text: &str) -> Result<()> {
-    let path = lab::repository().join("docs/benchmarks.md");
-    fs::write(&path, with_part(&fs::read_to_string(&path)?, part, text))?;
+    let path = lab::repository().join("docs/developers/peers.md");
+    let record = with_part(&fs::read_to_string(&path)?, part, text);
+    fs::write(&path, &record)?;
+    fs::write(lab::repository().join("docs/benchmarks.md"), summary::page(&record)?)?;
     eprintln!("written: {}", path.display());
     Ok(())
 }

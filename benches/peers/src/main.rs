@@ -10,6 +10,7 @@ mod pacemaker;
 mod scenes;
 mod services;
 mod site;
+mod summary;
 
 use anyhow::{Result, ensure};
 use clap::Parser;

@@ -1,5 +1,5 @@
-//! Rules about the book for administrators and the folder for developers: each lists its pages, and the book's links stay in
-//! it.
+//! Rules about the book for administrators and the folder for developers: each lists its pages, the book's links stay in
+//! it, and the book stays short.
 
 use belay_tidy::{File, files, refuse};
 
@@ -20,12 +20,48 @@ fn the_book_lists_every_page_once_and_its_links_stay_in_it() {
         if listed != 1 && page.path != "docs/SUMMARY.md" {
             broken.push(format!("docs/SUMMARY.md lists {} {listed} times", page.path));
         }
-        let leaves = |line: &str| line.contains("](../") || line.contains("](developers/");
+        let leaves = |line: &str| line.contains("](../") || line.contains("developers/");
         broken.extend(page.lines().filter(|(_, line)| leaves(line)).map(|(number, _)| {
-            format!("{}:{number}: the book does not contain that file; name it without a link", page.path)
+            format!("{}:{number}: the book does not contain that file; give the fact in place", page.path)
         }));
     }
     refuse("the pages in docs/ are one book", &broken);
+}
+
+fn written_pages() -> impl Iterator<Item = File> {
+    pages().into_iter().filter(|page| !page.text.starts_with("<!-- `make pages`"))
+}
+
+/// Without a limit, each corrected fault adds a sentence, until the exceptions hide the rules.
+#[test]
+fn the_pages_that_are_not_generated_have_at_most_37_000_words() {
+    let words: usize = written_pages().map(|page| page.text.split_whitespace().count()).sum();
+    assert!(words <= 37_000, "the book has {words} words: shorten a page before you add to one");
+}
+
+#[test]
+fn old_commands_older_versions_tests_and_times_stay_on_their_pages() {
+    let homes: [(&[&str], &[&str]); 4] = [
+        (&["clustat", "clusvcadm", "ccs_tool", "cman_tool"], &["old-commands.md", "older-versions.md"]),
+        (&["0.1.0", "Belay 0.", "ersion 0."], &["older-versions.md", "old-commands.md"]),
+        (&["not tested", "No test", "no test"], &["tested.md"]),
+        (&[" 2.2 s", " 2.6 s", " 5.1 s"], &["timing.md"]),
+    ];
+    let mut broken = Vec::new();
+    for page in written_pages() {
+        for (marks, home) in homes.iter().filter(|(_, home)| !home.iter().any(|name| page.is(name))) {
+            let strays = page.lines().filter(|(_, line)| marks.iter().any(|mark| line.contains(mark)));
+            broken.extend(strays.map(|(number, _)| format!("{}:{number}: belongs in {}", page.path, home[0])));
+        }
+    }
+    refuse("each of these subjects has one page", &broken);
+}
+
+#[test]
+fn the_changelog_begins_with_what_to_do_before_an_upgrade() {
+    let changelog = files().into_iter().find(|file| file.path == "CHANGELOG.md").unwrap().text;
+    let newest = changelog.lines().skip_while(|line| !line.starts_with("## "));
+    assert_eq!(newest.filter(|line| !line.is_empty()).nth(1), Some("### Before you upgrade"));
 }
 
 #[test]

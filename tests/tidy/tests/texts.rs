@@ -95,6 +95,7 @@ fn has_heading(file: &Path, anchor: &str) -> bool {
         kept.map(|c| if c == ' ' { '-' } else { c }).collect()
     };
     text.lines().filter(|line| line.starts_with('#')).any(|line| slug(line) == anchor)
+        || text.contains(&format!("<a id=\"{anchor}\">"))
 }
 
 #[test]

@@ -1,0 +1,46 @@
+//! The short page for the book. Its figures come from the record, because each part is measured at another time.
+
+use anyhow::{Context, Result};
+use std::fmt::Write as _;
+
+/// The label in the book, and the first cells of the row in the record.
+const ROWS: [(&str, &str); 7] = [
+    ("one of six VMs is killed", "a VM is killed: until it runs again | 6"),
+    ("a host with six VMs loses power", "the host of all VMs loses power: until the last VM runs elsewhere | 6"),
+    ("a host with idle VMs is emptied", "idle guests: until the host is empty"),
+    ("a service's PostgreSQL is killed", "PostgreSQL is killed"),
+    ("a service's host loses power", "the host loses power"),
+    ("a service is moved", "an administrator moves the service"),
+    ("share of a core to watch each of six VMs", "CPU time to watch one VM, in percent of one core | 6"),
+];
+
+pub(crate) fn page(record: &str) -> Result<String> {
+    let mut table = "| | Belay | Pacemaker |\n|---|---|---|\n".to_owned();
+    for (label, key) in ROWS {
+        let row = between(record, &format!("\n| {key} | "), '\n').unwrap_or_default();
+        // Each table of the record ends with these three columns. A run with other numbers of VMs lacks some rows.
+        if let [.., ours, theirs, _ratio] = row.split(" | ").collect::<Vec<_>>()[..] {
+            writeln!(table, "| {label} | {ours} | {theirs} |")?;
+        }
+    }
+    Ok(include_str!("summary.md.in")
+        .replace("@TABLE@", &table)
+        .replace("@MACHINE@", between(record, "machine with ", '.').context("the record names no machine")?)
+        .replace("@PACEMAKER@", between(record, ", pacemaker ", '-').context("the record names no Pacemaker")?))
+}
+
+fn between<'a>(text: &'a str, start: &str, end: char) -> Option<&'a str> {
+    text.split_once(start)?.1.split(end).next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_book_has_each_row_as_the_record_has_it() {
+        let page = page(include_str!("../../../docs/developers/peers.md")).unwrap();
+        assert_eq!(page, include_str!("../../../docs/benchmarks.md"));
+        assert!(ROWS.iter().all(|(label, _)| page.contains(label)), "{page}");
+    }
+}
