@@ -15,18 +15,30 @@ const ROWS: [(&str, &str); 7] = [
 ];
 
 pub(crate) fn page(record: &str) -> Result<String> {
-    let mut table = "| | Belay | Pacemaker |\n|---|---|---|\n".to_owned();
+    let mut table = "| | Belay | Pacemaker | version of Belay |\n|---|---|---|---|\n".to_owned();
     for (label, key) in ROWS {
-        let row = between(record, &format!("\n| {key} | "), '\n').unwrap_or_default();
+        let rest = record.split_once(&format!("\n| {key} | ")).unwrap_or_default().1;
+        let row = rest.lines().next().unwrap_or_default();
         // Each table of the record ends with these three columns. A run with other numbers of VMs lacks some rows.
         if let [.., ours, theirs, _ratio] = row.split(" | ").collect::<Vec<_>>()[..] {
-            writeln!(table, "| {label} | {ours} | {theirs} |")?;
+            writeln!(
+                table,
+                "| {label} | {ours} | {theirs} | {} |",
+                version(rest).context("a part names no versions")?
+            )?;
         }
     }
     Ok(include_str!("summary.md.in")
         .replace("@TABLE@", &table)
         .replace("@MACHINE@", between(record, "machine with ", '.').context("the record names no machine")?)
         .replace("@PACEMAKER@", between(record, ", pacemaker ", '-').context("the record names no Pacemaker")?))
+}
+
+/// Each part of the record ends with its versions.
+fn version(rest: &str) -> Option<&str> {
+    rest.split("Belay ")
+        .skip(1)
+        .find_map(|after| after.split_once(", corosync ").map(|it| it.0).filter(|it| !it.contains(' ')))
 }
 
 fn between<'a>(text: &'a str, start: &str, end: char) -> Option<&'a str> {
