@@ -25,7 +25,7 @@ use crate::ring::{RingId, RoundId};
 use crate::since::{Since, known_items_if_any};
 use crate::table::table;
 use crate::time::{Span, Timestamp};
-pub use fencing::{DeviceProblem, FenceOutcome, SignOfLife};
+pub use fencing::{DeviceProblem, FenceOutcome, Presence, SignOfLife};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -214,6 +214,10 @@ rules! {
         IdleHostsWatchServices,
         /// Two events about modes and migrations had other words, and the end of maintenance counted VMs that had not left.
         ReturningVmsAreCounted,
+        /// A webhook always got plain JSON, without headers.
+        WebhooksHaveFormats,
+        /// A fence device that said "off" of a member was an alarm, and still a proof when that host was lost.
+        FalseOffBarsDevices,
     }
 }
 

@@ -125,9 +125,14 @@ impl Cluster {
     /// Whether a method switches a machine off, and not only its storage.
     #[must_use]
     pub fn cuts_power(&self, node: &Node, method: &Method) -> bool {
-        method.devices.iter().filter(|used| !node.opens_with(&used.fence_device)).any(|used| {
-            self.fence_devices.get(&used.fence_device).is_some_and(|device| device.effect() == FenceEffect::Power)
-        })
+        method.devices.iter().any(|used| self.is_power_switch(node, used))
+    }
+
+    /// The same for one of its devices.
+    #[must_use]
+    pub fn is_power_switch(&self, node: &Node, used: &Device) -> bool {
+        !node.opens_with(&used.fence_device)
+            && self.fence_devices.get(&used.fence_device).is_some_and(|device| device.effect() == FenceEffect::Power)
     }
 
     fn only_conditions(&self, devices: &[Device]) -> bool {

@@ -8,9 +8,10 @@ use super::power_cycle::{STATUS, lacks_status, metadata_arguments, with_action};
 use super::{FenceAction, Purpose, RunEnd, RunId, input};
 use crate::Moment;
 use belay_engine::work::{DeviceOrder, DeviceTarget};
-use belay_proto::entry::{DeviceProblem, What};
+use belay_proto::NodeId;
+use belay_proto::entry::{DeviceProblem, Presence, What};
 use belay_proto::fence_fault::DeviceFault;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,9 +33,15 @@ pub(super) struct DeviceChecks {
     failures: u32,
     /// Why it has failed at last, while its metadata is read: the agent may have no `status`.
     failure: Option<(Option<DeviceFault>, String)>,
+    /// Set if its host was a member before the question that runs.
+    asked_during: Option<Presence>,
+    /// Set if it has said "off" of a member, and is asked once more.
+    off_during: Option<Presence>,
     found: Vec<DeviceProblem>,
     /// The result of the last complete round, until the state has it.
     result: Option<Vec<DeviceProblem>>,
+    /// The hosts that the last round found off while they were no members.
+    absent: BTreeSet<NodeId>,
     next_at: Moment,
 }
 
@@ -50,6 +57,15 @@ impl DeviceChecks {
             *self = Self { next_at: context.now + MEMBERS_APART * (place + 1), ..Self::default() };
         }
         self.order = order;
+        self.hurry_after_return(context.now);
+    }
+
+    /// A host that was off is about to get VMs, and its device may still say "off".
+    fn hurry_after_return(&mut self, now: Moment) {
+        let Some(order) = &self.order else { return };
+        if self.left.is_empty() && self.absent.iter().any(|host| order.members.contains_key(host)) {
+            self.next_at = self.next_at.min(now + MEMBERS_APART * (order.place + 1));
+        }
     }
 
     /// When to call [`DeviceChecks::resume`].
@@ -74,7 +90,9 @@ impl DeviceChecks {
                 order.reported.as_ref().is_some_and(|known| known.iter().map(plain).eq(result.iter().map(plain)));
             let pause = if result.is_empty() { AGAIN_AFTER_SUCCESS } else { AGAIN_AFTER_PROBLEM };
             self.next_at = context.now + if known { pause } else { context.settings.report_again };
-            if !known {
+            if known {
+                self.hurry_after_return(context.now);
+            } else {
                 context.out.push(FenceAction::Report(What::DevicesChecked { problems: result.clone() }));
                 self.result = Some(result);
             }
@@ -92,6 +110,7 @@ impl DeviceChecks {
         if let Some(flaw) = flaw {
             return self.finish(context, Some((false, None, flaw.clone())));
         }
+        self.asked_during = self.order.as_ref().and_then(|order| order.members.get(node)).copied();
         match input::arguments(device, fence_device, name) {
             Ok(arguments) => {
                 // The metadata shows at least that the agent is installed.
@@ -120,6 +139,14 @@ impl DeviceChecks {
         }
         match how {
             RunEnd::Succeeded { .. } | RunEnd::FoundAnswering => self.finish(context, None),
+            // The host may have lost its power a moment ago.
+            RunEnd::FoundOff | RunEnd::StillAnswers { .. }
+                if self.asked_during.is_some() && self.off_during.is_none() =>
+            {
+                self.off_during = self.asked_during;
+                self.next_at =
+                    context.now + self.order.as_ref().map_or(Duration::ZERO, |order| order.missed_within.into());
+            }
             RunEnd::FoundOff | RunEnd::StillAnswers { .. } => {
                 self.finish(context, Some((true, None, "it says that the host is off".to_owned())))
             }
@@ -135,14 +162,32 @@ impl DeviceChecks {
     /// A device has answered, or does not.
     fn finish(&mut self, context: &mut AttemptContext<'_>, problem: Option<(bool, Option<DeviceFault>, String)>) {
         self.failures = 0;
+        let off_during = self.off_during.take();
         self.next_at = context.now;
         let Some(target) = self.left.pop_front() else { return };
         if let Some((says_off, fault, reason)) = problem {
-            let device = target.fence_device.name;
-            self.found.push(DeviceProblem { node: target.node, device, says_off, fault, reason });
+            let (device, off_during) = (target.fence_device.name, if says_off { off_during } else { None });
+            self.found.push(DeviceProblem { node: target.node, device, says_off, off_during, fault, reason });
         }
         if self.left.is_empty() {
+            let absent = self.found.iter().filter(|it| it.says_off && it.off_during.is_none());
+            self.absent = absent.map(|it| it.node).collect();
             self.result = Some(std::mem::take(&mut self.found));
+        } else if off_during.is_some() {
+            self.report_early(context);
+        }
+    }
+
+    /// A false "off" must be known before its host is lost, and the rest of a round can take minutes.
+    fn report_early(&self, context: &mut AttemptContext<'_>) {
+        let known = self.order.as_ref().and_then(|order| order.reported.as_deref()).unwrap_or_default();
+        let is_left = |node| self.left.iter().any(|target| target.node == node);
+        // The state counts the problems of a host, so old and new ones must not mix.
+        let older = known.iter().filter(|it| is_left(it.node) && self.found.iter().all(|new| new.node != it.node));
+        let problems: Vec<_> = self.found.iter().chain(older).cloned().collect();
+        let of_members = |all: &[DeviceProblem]| all.iter().filter(|it| it.off_during.is_some()).count();
+        if of_members(&problems) > of_members(known) {
+            context.out.push(FenceAction::Report(What::DevicesChecked { problems }));
         }
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::Moment;
 use belay_config::model::{Device, FenceDevice, Method};
 use belay_engine::work::{DeviceOrder, DeviceTarget};
-use belay_proto::entry::{DeviceProblem, FenceOutcome, SignOfLife};
+use belay_proto::entry::{DeviceProblem, FenceOutcome, Presence, SignOfLife};
 use belay_proto::fence_fault::{DeviceFault, MethodFault};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
@@ -153,7 +153,7 @@ fn device_order(agents: &[&str], reported: Option<Vec<DeviceProblem>>) -> FenceE
         fence_device: FenceDevice { name: (*agent).to_owned(), agent: (*agent).to_owned(), arguments: Vec::new() },
     };
     let targets = (2..).zip(agents).map(target).collect();
-    FenceEvent::Devices(Some(DeviceOrder { version: 1, place: 0, targets, reported }.into()))
+    FenceEvent::Devices(Some(DeviceOrder { targets, reported, ..DeviceOrder::default() }.into()))
 }
 
 #[test]
@@ -172,7 +172,14 @@ fn a_fence_device_that_fails_three_times_is_reported_until_the_state_has_it() {
     host.wait(Duration::from_secs(5));
     let problem = |node, device: &str, says_off: bool, reason: &str| {
         let (device, reason) = (device.to_owned(), reason.to_owned());
-        DeviceProblem { node: NodeId(node), device, says_off, fault: (!says_off).then_some(DeviceFault::Other), reason }
+        DeviceProblem {
+            node: NodeId(node),
+            device,
+            says_off,
+            off_during: None,
+            fault: (!says_off).then_some(DeviceFault::Other),
+            reason,
+        }
     };
     let problems = vec![
         problem(3, "bad", false, "it ended with exit status 1"),
@@ -184,6 +191,43 @@ fn a_fence_device_that_fails_three_times_is_reported_until_the_state_has_it() {
     assert!(host.runs.is_empty() && host.devices.len() == 2);
     host.wait(Duration::from_secs(60));
     host.expect("good status of node2", succeeded());
+}
+
+const PRESENCE: Presence = Presence { since: belay_proto::Timestamp(7), version: 1 };
+
+fn with_node2_as_member(agents: &[&str]) -> FenceEvent {
+    let FenceEvent::Devices(Some(order)) = device_order(agents, None) else { unreachable!() };
+    let (members, missed_within) = ([(NodeId(2), PRESENCE)].into(), belay_proto::Span::seconds(13));
+    FenceEvent::Devices(Some(DeviceOrder { members, missed_within, ..(*order).clone() }.into()))
+}
+
+#[test]
+fn off_about_a_member_is_reported_as_soon_as_it_lasts_longer_than_corosync_needs() {
+    for (again, reported) in [(RunEnd::FoundOff, vec![Some(PRESENCE)]), (succeeded(), vec![])] {
+        let mut host = Host::new();
+        host.step(with_node2_as_member(&["a", "slow"]));
+        host.wait(Duration::from_secs(3));
+        host.expect("a status of node2", RunEnd::FoundOff);
+        host.wait(Duration::from_secs(12));
+        assert!(host.runs.is_empty() && host.devices.is_empty());
+        host.wait(Duration::from_secs(1));
+        host.expect("a status of node2", again);
+        assert_eq!(Vec::from_iter(host.devices.iter().flatten().map(|it| it.off_during)), reported);
+    }
+}
+
+#[test]
+fn the_device_of_a_host_that_was_off_is_asked_when_that_host_joins() {
+    let mut host = Host::new();
+    host.step(device_order(&["a"], None));
+    host.wait(Duration::from_secs(3));
+    host.expect("a status of node2", RunEnd::FoundOff);
+    host.step(device_order(&["a"], host.devices.first().cloned()));
+    host.wait(Duration::from_secs(60));
+    assert!(host.runs.is_empty());
+    host.step(with_node2_as_member(&["a"]));
+    host.wait(Duration::from_secs(3));
+    host.expect("a status of node2", succeeded());
 }
 
 #[test]

@@ -188,7 +188,8 @@ impl State {
             }
             What::PutBack { vm, epoch, trouble } => self.apply_put_back(entry.from, vm, *epoch, trouble.as_ref()),
             What::DevicesChecked { problems } => {
-                fencing::protection::note_devices_checked(&mut self.membership, entry.from, problems)
+                fencing::protection::note_devices_checked(&mut self.membership, entry.from, problems);
+                fencing::false_off::note(&mut self.fencing, &self.context, &self.membership, problems);
             }
             What::Checked { round, found } => self.apply_check(entry.from, *round, found.as_ref()),
             What::FenceOutcome { victim, attempt, outcome } => {

@@ -4,6 +4,7 @@ use super::{DeviceOrder, DeviceTarget, FenceWork, SwitchOnWork, Work, WorkKind};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
 use crate::state::context::Context;
+use crate::state::fencing::false_off::{missed_within, port, presences};
 use crate::state::fencing::{Attempt, Fencing, Victim, switch_on_devices, watchdog};
 use crate::state::membership::Membership;
 use crate::state::membership::record::Standing;
@@ -105,7 +106,13 @@ pub(super) fn order_devices(
     let record = overview.membership.get(me).filter(|record| idle && record.in_view());
     let Some((record, config)) = record.zip(overview.context.cluster()) else { return order.take().is_some() };
     let reported = record.devices.as_ref().map(|report| &report.problems);
-    if order.as_ref().is_some_and(|order| order.version == config.version && order.reported.as_ref() == reported) {
+    let members = || presences(overview.context, overview.membership);
+    let is_current = |order: &DeviceOrder| {
+        order.version == config.version
+            && order.reported.as_ref() == reported
+            && members().eq(order.members.iter().map(|(id, presence)| (*id, *presence)))
+    };
+    if order.as_deref().is_some_and(is_current) {
         return false;
     }
     let place = config.nodes.keys().position(|id| *id == me).and_then(|place| u32::try_from(place).ok());
@@ -113,6 +120,8 @@ pub(super) fn order_devices(
         version: config.version,
         place: place.unwrap_or(0),
         targets: targets(config, me),
+        members: members().collect(),
+        missed_within: missed_within(config),
         reported: reported.cloned(),
     }));
     true
@@ -126,10 +135,6 @@ fn targets(config: &Cluster, me: NodeId) -> Vec<DeviceTarget> {
         let uses = methods.iter().enumerate().flat_map(|(at, method)| method.devices.iter().map(move |d| (at, d)));
         for (at, device) in uses {
             let Some(fence_device) = config.fence_devices.get(&device.fence_device) else { continue };
-            let port = |device: &belay_config::model::Device| {
-                let port = |(key, _): &&(String, String)| key != "action" && key != "option";
-                device.arguments.iter().filter(port).cloned().collect::<Vec<_>>()
-            };
             let same = |target: &DeviceTarget| {
                 target.node == *id
                     && target.fence_device.name == fence_device.name

@@ -21,7 +21,7 @@ use belay_config::Validated;
 use belay_config::model::{Device, FenceDevice, Method, Service};
 use belay_proto::check::Found;
 use belay_proto::disks::KnownDisks;
-use belay_proto::entry::{DeviceProblem, DomainsByUuid};
+use belay_proto::entry::{DeviceProblem, DomainsByUuid, Presence};
 use belay_proto::local_state::{Carried, LocalState, Part};
 use belay_proto::{DefinitionText, Index, NodeId, OwnershipEpoch, ServiceName, ServiceState, Span};
 use std::collections::{BTreeMap, BTreeSet};
@@ -267,7 +267,7 @@ pub struct Assignments {
 }
 
 /// The fence devices that a host has to ask regularly.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeviceOrder {
     /// The version of the configuration.
     pub version: u64,
@@ -275,6 +275,10 @@ pub struct DeviceOrder {
     pub place: u32,
     /// The devices of the other hosts.
     pub targets: Vec<DeviceTarget>,
+    /// The hosts that are members now.
+    pub members: BTreeMap<NodeId, Presence>,
+    /// A host that is off is no member any more after this time.
+    pub missed_within: Span,
     /// The problems that the state has from this host; `None` if it has not reported since it joined.
     pub reported: Option<Vec<DeviceProblem>>,
 }

@@ -9,6 +9,7 @@ mod configuration;
 mod corosync;
 mod definitions;
 mod events;
+mod false_off;
 mod fencing;
 mod local_state;
 mod lock;

@@ -1,6 +1,8 @@
 //! Random entries on random states: applying them never panics, and all members keep the same state.
 
 #[cfg(test)]
+mod backups;
+#[cfg(test)]
 mod entries;
 #[cfg(test)]
 mod release;

@@ -186,7 +186,7 @@ Host {
          cluster has less room and fewer votes. [Switch it on](fencing.md#switch-a-host-on). If it is to stay off, \
          `belay maintenance node2` ends the alarm."
     FenceMethodWrong "fence-method-wrong" "Belay does not use a fence method" ["belay fence test HOST"]
-        "The method has switched another machine off, or none. [Correct it](fence-devices.md#wrong-cables), then test it."
+        "The method belongs to another machine, or to none. [Correct it](fence-devices.md#wrong-cables), then test it."
     FenceDeviceFails "fence-device-fails" "A fence device does not work" ["belay why HOST"]
         "Correct the device before the host fails: its address, password or cable, or \
          [an outlet that two hosts have](fence-devices.md#two-hosts-one-outlet). `belay why node2` has the output of the fence agent."

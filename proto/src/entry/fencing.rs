@@ -1,7 +1,7 @@
 //! What hosts report about fence devices, and about their attempts to fence.
 
 use crate::fence_fault::{DeviceFault, MethodFault};
-use crate::ids::NodeId;
+use crate::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// A fence device that does not work for a host.
@@ -14,11 +14,23 @@ pub struct DeviceProblem {
     /// The device answers, and says that the host is off.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub says_off: bool,
+    /// Set if it has said so twice, and corosync had the time to miss the host in between.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub off_during: Option<Presence>,
     /// Set if its agent ran and failed. `reason` has the agent's output then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<DeviceFault>,
     /// The error, without secrets.
     pub reason: String,
+}
+
+/// A time in which a host is a member without a break, and keeps its fence devices.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Presence {
+    /// When the host joined.
+    pub since: Timestamp,
+    /// The version of the configuration.
+    pub version: u64,
 }
 
 /// What shows whether a lost host lives. It changes no decision, and helps to recognise a false alarm.

@@ -1,7 +1,8 @@
 //! The protocols that brought the parts of entries, and what members with an older one are told instead.
 
 use super::{
-    Departure, DeviceProblem, Entry, FenceOutcome, GoneReason, Member, Seen, SignOfLife, View, What, WorkOutcome,
+    Departure, DeviceProblem, Entry, FenceOutcome, GoneReason, Member, Presence, Seen, SignOfLife, View, What,
+    WorkOutcome,
 };
 use crate::pause::PauseReason;
 use crate::{Protocol, Since};
@@ -42,7 +43,8 @@ crate::since! {
         V0_3: Health { hang, screenshot }, Transfers(transfer), Switched { pause }, UnmanagedProgram { found }, LinkIsBack;
     }
     enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; LOCAL_STATE: Saved, Interrupted, Halted; }
-    struct DeviceProblem { FIRST: node, device, says_off, reason; V0_3: fault; }
+    struct DeviceProblem { FIRST: node, device, says_off, reason; V0_3: fault, off_during; }
+    struct Presence { V0_3: since, version; }
     enum SignOfLife { FIRST: PoweredOn { device }, Links { up, down }; POWER: AfterOff, Outlived { method }, StayedInRing { method }; }
     enum FenceOutcome {
         FIRST: Confirmed { method, switch_on }, FoundOff { method }, WatchdogFired, Failed { reason; V0_3: faults },

@@ -37,7 +37,7 @@ pub struct KnownAgent {
     /// Pacemaker uses it for hosts that reset themselves. Belay has its own watchdog, so an import leaves the agent out.
     pub replaced_by_watchdog: bool,
     /// It reports success also if the host runs on. The engine takes that as proof, so a file with it gets a warning.
-    pub(crate) unconfirmed: bool,
+    pub unconfirmed: bool,
 }
 
 /// What the success of an agent says about the host.
@@ -124,6 +124,7 @@ const AGENTS: &[KnownAgent] = &[
     KnownAgent { name: "fence_brocade", effect: CutsOff, ..USUAL },
     KnownAgent { name: "fence_cisco_mds", effect: CutsOff, ..USUAL },
     KnownAgent { name: "fence_compute", extra_seconds: 180, unconfirmed: true, ..USUAL },
+    KnownAgent { name: "fence_crosslink", unconfirmed: true, ..USUAL },
     KnownAgent { name: "fence_drac", ..BMC },
     KnownAgent { name: "fence_drac5", selects_by: PlugOrAddress, ..USUAL },
     KnownAgent { name: "fence_emerson", off_status: AfterLongWait, ..USUAL },

@@ -39,9 +39,14 @@ impl Fencing {
             addresses: addresses(config, node),
             // For a request, the state waits for the ring (`on_request.rs`).
             in_ring: !self.is_asked_for(id) && membership.view().is_some_and(|view| view.hosts.contains(&id)),
-            silent_within: Span(SILENT_WITHIN.0 + 3 * u64::from(config.totem.token_ms)),
+            silent_within: silent_within(config),
         }
     }
+}
+
+/// A host that answers for longer than this after "off" is not off.
+pub(super) fn silent_within(config: &Cluster) -> Span {
+    Span(SILENT_WITHIN.0 + 3 * u64::from(config.totem.token_ms))
 }
 
 fn refusal(

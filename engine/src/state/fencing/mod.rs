@@ -6,6 +6,7 @@
 
 pub(crate) mod awaited;
 mod checks;
+pub(crate) mod false_off;
 pub(crate) mod faults;
 mod lost_hosts;
 mod on_request;

@@ -78,13 +78,8 @@ impl Fencing {
                 };
                 let problems = || method.devices.iter().map(|used| problem_of(&used.fence_device));
                 // The host runs on its other supplies, and the method would switch those off.
-                let is_supply = |used: &&Device| {
-                    config
-                        .fence_devices
-                        .get(&used.fence_device)
-                        .is_some_and(|device| device.effect() == FenceEffect::Power)
-                        && overview.context.host(node).is_some_and(|host| !host.opens_with(&used.fence_device))
-                };
+                let is_supply =
+                    |used: &&Device| overview.context.host(node).is_some_and(|host| config.is_power_switch(host, used));
                 let mut supplies = method.devices.iter().filter(is_supply);
                 let has_supply = overview.context.has(Rule::SuppliesMayBeOff)
                     && supplies.any(|used| problem_of(&used.fence_device).is_none());

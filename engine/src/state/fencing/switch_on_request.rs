@@ -51,7 +51,7 @@ fn answer_without_work(state: &State, node: NodeId) -> Option<(Code, String)> {
         }
         // An "on" must not overtake the "off" of a member that fences it.
         Some(Standing::Unknown | Standing::Lost { .. }) => (
-            Code::Failure,
+            Code::Fencing,
             format!("{name} is not proven to be off; to cut its power or find it off, run: belay fence {name}"),
         ),
         _ if state.context.disarmed.is_some() => {

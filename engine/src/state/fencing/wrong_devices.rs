@@ -27,6 +27,8 @@ pub(super) struct WrongDevices {
 pub(super) enum Evidence {
     /// Its host answered after "off".
     Answered,
+    /// Its devices said "off" while its host was a member.
+    SaidOff,
     /// Its host was still in the ring at this moment, long after "off". It may have booted before corosync missed it.
     StayedInRing { at: Timestamp },
     /// The host `hit` was lost in this boot, instead of `meant`. The method belongs to one of the two.
@@ -44,7 +46,7 @@ impl WrongDevices {
         }
         let methods = self.methods.entry(node).or_default();
         // An answer is certain. A loss may have another cause, and is taken back then.
-        let is_certain = methods.get(method) == Some(&Evidence::Answered);
+        let is_certain = matches!(methods.get(method), Some(Evidence::Answered | Evidence::SaidOff));
         if !methods.contains_key(method) || !is_certain && !matches!(evidence, Evidence::LostInstead { .. }) {
             methods.insert(method.to_owned(), evidence);
         }
@@ -98,6 +100,9 @@ impl WrongDevices {
         let why = match self.methods.get(&node)?.get(method)? {
             Evidence::Answered | Evidence::StayedInRing { .. } => {
                 format!("{name} still answered after it, so it may have switched another machine off")
+            }
+            Evidence::SaidOff => {
+                format!("it said that {name} is off while {name} ran, so it may belong to another machine")
             }
             Evidence::LostInstead { meant, hit, .. } => format!(
                 "{} was lost when {} was to be fenced, so the two may have each other's devices",
@@ -189,7 +194,9 @@ pub(super) fn follow_outlets(fencing: &mut Fencing, context: &Context, old: &Clu
         for (former, evidence) in was.methods.iter().filter_map(|method| Some((method, wrong.get(&method.name)?))) {
             let (outlets, cut_power) = (old.outlets_of(was, former), old.cuts_power(was, former));
             let follows = |method: &&Method| {
-                new.outlets_of(node, method).is_superset(&outlets)
+                let now = new.outlets_of(node, method);
+                // After a false "off" from all outlets, none of them is known to be right.
+                (now.is_superset(&outlets) || *evidence == Evidence::SaidOff && !now.is_disjoint(&outlets))
                     && (!outlets.is_empty() || method == &former)
                     && (!cut_power || new.cuts_power(node, method))
             };
@@ -202,5 +209,5 @@ pub(super) fn follow_outlets(fencing: &mut Fencing, context: &Context, old: &Clu
 
 belay_proto::since! {
     struct WrongDevices { WIRING: methods; }
-    enum Evidence { WIRING: Answered, LostInstead { meant, hit, boot }; V0_3: StayedInRing { at }; }
+    enum Evidence { WIRING: Answered, LostInstead { meant, hit, boot }; V0_3: StayedInRing { at }, SaidOff; }
 }

@@ -74,7 +74,7 @@ impl EntryGenerator<'_, '_> {
         }
         let problem = |_| {
             let (node, says_off, reason) = (self.node(), self.dice.once_in(2), self.text());
-            DeviceProblem { node, device: "bmc1".to_owned(), says_off, fault: None, reason }
+            DeviceProblem { node, device: "bmc1".to_owned(), says_off, off_during: None, fault: None, reason }
         };
         What::DevicesChecked { problems: (0..2).map(problem).collect() }
     }
