@@ -68,12 +68,14 @@ fn nothing_changes_for_a_bad_file_or_without_consent_and_no_file_is_lost() {
 #[test]
 fn a_pipe_and_an_edited_configuration_restore_a_part_without_starting_it() {
     let (hosts, file) = new_cluster();
-    fs::write(&file, CONF.replace("</rm>", "<vm name=\"new1\"/></rm>")).unwrap();
+    fs::write(&file, CONF.replace("</rm>", "<vm name=\"new1\"/></rm>").replace("\"192.0.2.1\"", "\"192.0.2.99\""))
+        .unwrap();
     let mut restore = hosts.command(1, &format!("belay restore - --config {file} --disabled --yes"));
     let said = hosts.run_answering(&mut restore, FORMAT_1);
     assert_eq!(said.status, 0, "{said}");
     let output = hosts.command(1, "belay backup -").output().unwrap();
-    let services = content(&String::from_utf8(output.stdout).unwrap()).services;
+    let SavedCluster { services, config, .. } = content(&String::from_utf8(output.stdout).unwrap());
+    assert!(config.contains("\"192.0.2.1\"") && !config.contains("192.0.2.99"), "an old fence device is back");
     let found: Vec<_> = services.iter().map(|(name, it)| (name.name(), it.enabled, it.carried.len())).collect();
     assert_eq!(found, [("new1", false, 0), ("web1", false, 4)]);
 }

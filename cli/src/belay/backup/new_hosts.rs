@@ -1,16 +1,16 @@
 //! A saved `cluster.conf` for new hosts. They may have other addresses, and a saved fence device may switch another machine by now.
 
 use crate::shared::console::Failure;
-use roxmltree::{Document, Node, ParsingOptions};
+use belay_config::parse_xml;
+use roxmltree::{Document, Node};
 
 /// The elements that describe hosts and their network.
 const OF_HOSTS: [&str; 5] = ["clusternodes", "fencedevices", "cman", "totem", "qdevice"];
 
-/// The saved text with these elements of the present one. The reader has accepted both texts.
+/// The saved text with these elements of the present one.
 pub(super) fn replace(saved: &str, present: &str) -> Result<String, Failure> {
-    let parse =
-        |text| Document::parse_with_options(text, ParsingOptions { allow_dtd: true, ..ParsingOptions::default() });
-    let (old, new) = (parse(saved).map_err(Failure::of)?, parse(present).map_err(Failure::of)?);
+    // The reader explains the error.
+    let (Ok(old), Ok(new)) = (parse_xml(saved), parse_xml(present)) else { return Ok(saved.to_owned()) };
     let (old, mut new) = (of_hosts(&old), of_hosts(&new));
     let mut text = saved.to_owned();
     // From the end, so that the earlier places stay. The first one also takes the elements that have no place.
@@ -18,7 +18,7 @@ pub(super) fn replace(saved: &str, present: &str) -> Result<String, Failure> {
         let here = new.extract_if(.., |element| position == 0 || element.tag_name() == place.tag_name());
         let here: Vec<&str> = here.filter_map(|element| present.get(element.range())).collect();
         let around = text.get(..place.range().start).zip(text.get(place.range().end..));
-        let (before, after) = around.ok_or_else(|| Failure::of("the saved hosts cannot be replaced: use --config"))?;
+        let (before, after) = around.ok_or_else(|| Failure::of("the saved hosts cannot be replaced"))?;
         text = format!("{before}{}{after}", here.join("\n  "));
     }
     Ok(text)

@@ -12,6 +12,7 @@ use belay_config::edit::{self, Edit, Subject};
 use belay_proto::ServiceName;
 use belay_proto::backup::{SavedCluster, SavedServices};
 use belay_proto::entry::ClusterRequest;
+use belay_proto::text::word;
 use clap::Args;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
@@ -42,7 +43,7 @@ pub(in crate::belay) struct Restore {
     /// Leave all VMs and services disabled, for a trial or while disks are missing
     #[arg(long)]
     disabled: bool,
-    /// Use this whole cluster.conf, with its hosts. Begin with: belay backup --show-config
+    /// Use this cluster.conf instead of the saved one. Begin with: belay backup --show-config
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -77,9 +78,14 @@ pub(in crate::belay) fn restore(socket: &Path, options: &Restore, console: &mut 
     console.print_plain(&match names.join(", ") {
         names if names.is_empty() => "\nNothing starts.\n".to_owned(),
         names => format!(
-            "\nBelay starts {names}.\nThe old hosts must be off and stay off: a VM that runs twice destroys its disk.\n"
+            "\nBelay tries to start {names}.\n\
+             The old hosts must be off and stay off: a VM that runs twice destroys its disk.\n"
         ),
     })?;
+    for (name, _) in saved.services.iter().filter(|(_, it)| it.enabled && it.frozen) {
+        let command = format!("belay unfreeze {}", word(name.as_str()));
+        console.print_plain(&format!("{name} stays off, with all that depends on it, until you run: {command}\n"))?;
+    }
     if options.approval.dry_run {
         return console.print_result(&result, |_, _| String::new()).map(|()| 0);
     }
@@ -87,7 +93,8 @@ pub(in crate::belay) fn restore(socket: &Path, options: &Restore, console: &mut 
         return Ok(1);
     }
     send(socket, saved, present.cluster.version, console)?;
-    let done = format!("The backup is restored as version {version}. See the result with: belay status\n");
+    let done =
+        format!("The backup is restored as version {version}. See the result with: belay status && belay doctor\n");
     console.print_result(&result, |_, _| done).map(|()| 0)
 }
 
@@ -99,10 +106,8 @@ fn adapt(
     options: &Restore,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let text = match &options.config {
-        Some(file) => findings::read(file)?,
-        None => new_hosts::replace(&saved.config, &present.text)?,
-    };
+    let edited = options.config.as_deref().map(findings::read).transpose()?;
+    let text = new_hosts::replace(edited.as_ref().unwrap_or(&saved.config), &present.text)?;
     // Mistakes that the lost cluster lived with are only warnings here.
     let reading = belay_config::read("cluster.conf", &text);
     findings::print_findings(&reading, console)?;
