@@ -36,7 +36,7 @@ pub struct Completed {
     pub text: String,
     /// The same with the line numbers of the template, for findings.
     pub in_its_lines: String,
-    /// The VMs and services that stay although the template lacks them.
+    /// What stays although the template lacks it, and pruning would remove.
     pub kept: Vec<String>,
 }
 
@@ -83,17 +83,26 @@ pub fn complete(template: &str, in_force: &str, prune: bool) -> Option<Completed
     let mut parts = Vec::from_iter(new.attribute_node("config_version").map(|own| (own.range(), version)));
     inherit(&[new], &[old], 1, &mut parts);
     let text = replaced(template, parts.iter().rev().cloned());
+    let pruned = pruned(old, parse_xml(&text).ok()?.root_element());
     if prune {
-        return complete(template, &pruned(old, parse_xml(&text).ok()?.root_element()), false);
+        return complete(template, &pruned, false);
     }
     let flat = parts.into_iter().rev().map(|(at, part)| (at, part.replace(['\r', '\n'], " ")));
-    let kept = services(old).difference(&services(new)).cloned().collect();
+    let staying = &items(new) | &items(parse_xml(&pruned).ok()?.root_element());
+    let kept = items(old).difference(&staying).cloned().collect();
     Some(Completed { text, in_its_lines: replaced(template, flat), kept })
 }
 
-fn services(root: Xml<'_>) -> BTreeSet<String> {
-    let all = xml::children(root, "rm").flat_map(elements).map(identity);
-    all.filter(|(kind, _)| matches!(*kind, "vm" | "service")).map(|(kind, name)| format!("{kind}:{name}")).collect()
+/// The names of all that is in lists.
+fn items(root: Xml<'_>) -> BTreeSet<String> {
+    let is_list = |element: &Xml<'_>| LISTS.contains(&element.tag_name().name());
+    let all = root.descendants().filter(is_list).flat_map(elements).filter(|it| !is_list(it)).map(identity);
+    all.map(|(kind, name)| match kind {
+        "affinity" => format!("rule:{name}"),
+        _ if name.is_empty() => kind.to_owned(),
+        _ => format!("{kind}:{name}"),
+    })
+    .collect()
 }
 
 /// The text in force with only those parts that are never pruned. `completed` says which fence devices are used.

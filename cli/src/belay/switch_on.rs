@@ -3,8 +3,7 @@
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{ask, named_member};
 use crate::shared::fence::{Awaits, wait_until_back};
-use crate::shared::request::carry_out;
-use crate::shared::submit::Timeouts;
+use crate::shared::request::granted;
 use belay_proto::{ClusterRequest, Span};
 use clap::Args;
 use std::path::Path;
@@ -36,13 +35,16 @@ pub(super) struct SwitchOn {
 }
 
 pub(super) fn run(socket: &Path, options: &SwitchOn, console: &mut Console) -> Result<u8, Failure> {
-    let (client, status) = ask(socket, console)?;
+    let (_, status) = ask(socket, console)?;
     let member = named_member(&status, &options.node)?;
     let request = ClusterRequest::SwitchOn { node: member.id, method: options.method.clone() };
     let began = Instant::now();
-    let code = carry_out(client, socket, request.into(), Timeouts::from_environment(), &status, console)?;
-    if code != 0 || options.no_wait || member.online {
-        return Ok(code);
+    let what = format!("switch on {}", member.name);
+    // The verdict comes before the first attempt, so nothing is "done" yet.
+    let verdict = granted(socket, request.into(), &what, None, console)?;
+    console.print_result(&verdict, |verdict, _| format!("{what}: {}\n", verdict.reason))?;
+    if options.no_wait || member.online {
+        return Ok(0);
     }
     wait_until_back(socket, member, began, options.wait, Awaits::SwitchOn, console)
 }

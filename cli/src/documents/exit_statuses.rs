@@ -19,6 +19,8 @@ of a [`Verdict`](json.md).
 ";
 
 const EXCEPTIONS: &str = "
+`belay backup` and the commands that edit the configuration end with 1, not with 238, 244 or 252.
+
 `belay status --monitor` has the statuses of monitoring plug-ins: 0 OK, 1 warning, 2 critical or no daemon, 3 unknown. Without that
 option, `belay status` ends with 0 whenever the daemon answers. The [old commands](old-commands.md) keep their own statuses.
 ";

@@ -36,11 +36,9 @@ pub(crate) fn carry_out(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let subject = match &request {
-        Request::Cluster(
-            ClusterRequest::AcknowledgeFence { node }
-            | ClusterRequest::Trust { node }
-            | ClusterRequest::SwitchOn { node, .. },
-        ) => member_name(status, *node),
+        Request::Cluster(ClusterRequest::AcknowledgeFence { node } | ClusterRequest::Trust { node }) => {
+            member_name(status, *node)
+        }
         Request::Cluster(ClusterRequest::Lock {} | ClusterRequest::Unlock {}) => "the services".to_owned(),
         Request::Cluster(ClusterRequest::CancelShutdown {}) => "the shutdown".to_owned(),
         Request::Cluster(ClusterRequest::Define { vm, .. })
@@ -66,11 +64,12 @@ pub(crate) fn carry_out(
     match submitted.map_err(refused)? {
         Submitted::Verdict(verdict) => report(&what, &verdict, service.as_ref(), status, console),
         Submitted::TimedOut(id) => {
+            let next = service.map_or_else(|| "events".to_owned(), |name| format!("why {}", word(name.as_str())));
             let waited = timeouts.wait.map(|wait| Span::from(wait).to_string()).unwrap_or_default();
             Err(Failure::new(
                 TIMEOUT_STATUS,
                 format!(
-                    "belay: {what}: no outcome after {waited}; the request (id {id}) stays in force, see: belay events"
+                    "belay: {what}: no outcome after {waited}; the request (id {id}) stays in force, see: belay {next}"
                 ),
             ))
         }

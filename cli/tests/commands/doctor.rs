@@ -7,7 +7,7 @@ use belay_engine::rehearsal::Rehearsal;
 use belay_proto::NodeId;
 use belay_proto::alarm::AlarmKind;
 use belay_proto::check::{Finding, FindingKind};
-use belay_proto::control::{CheckReport, ChecksReply};
+use belay_proto::control::{CheckReport, ChecksReply, MemberState};
 use belay_proto::repair::Repair;
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -52,6 +52,18 @@ fn an_alarm_is_left_out_by_its_name_and_not_by_its_words() {
     let found: serde_json::Value = serde_json::from_str(&run(world.socket(), 100, "belay doctor --json").out).unwrap();
     let alarms = found["problems"].as_array().unwrap().iter().filter(|problem| problem["subject"] == "alarms");
     assert_eq!(alarms.map(|problem| &problem["alarm"]).collect::<Vec<_>>(), ["vm-down"]);
+}
+
+#[test]
+fn a_host_that_has_left_is_missed() {
+    let mut status = alpha();
+    set_alarms(&mut status, []);
+    status.members[2].state = MemberState::Left;
+    let snapshot = Rehearsal::cold(ROOMY, &BTreeSet::new()).unwrap().0.state().snapshot();
+    let world = TestCluster::new(Script { snapshot, ..Script::new(status) });
+    let found = run(world.socket(), 100, "belay doctor");
+    assert!(found.out.contains("node3.example.com: it is not in the cluster"), "{found}");
+    assert!(found.status == 3 && !found.out.contains("survives the loss"), "{found}");
 }
 
 #[test]

@@ -40,6 +40,10 @@ fn notify(world: &TestCluster, webhook: &str) -> Command {
 
 /// Takes one HTTP request with a message. Looks for the URL in the arguments of all processes meanwhile.
 fn receive(listener: &TcpListener, secret: &str) -> (Vec<String>, Value) {
+    answer(listener, secret, "200 OK")
+}
+
+fn answer(listener: &TcpListener, secret: &str, status: &str) -> (Vec<String>, Value) {
     let (stream, _) = listener.accept().unwrap();
     let processes = fs::read_dir("/proc").unwrap().flatten();
     let arguments = processes.filter_map(|process| fs::read_to_string(process.path().join("cmdline")).ok());
@@ -49,7 +53,7 @@ fn receive(listener: &TcpListener, secret: &str) -> (Vec<String>, Value) {
     let length = head.iter().find_map(|line| line.strip_prefix("Content-Length: ")).unwrap().parse().unwrap();
     let mut body = vec![0; length];
     reader.read_exact(&mut body).unwrap();
-    (&stream).write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").unwrap();
+    (&stream).write_all(format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n").as_bytes()).unwrap();
     assert!(head[0].contains(secret), "{head:?}");
     (head, serde_json::from_slice(&body).unwrap())
 }
@@ -97,6 +101,21 @@ fn a_webhook_gets_a_large_message_at_an_address_with_brackets() {
     let output = said(&notify(&world, &address).arg("--test").output().unwrap());
     assert!(output.out.contains("webhook: sent\n"), "{output}");
     assert!(server.join().unwrap().1.to_string().len() > 200_000);
+}
+
+#[test]
+fn a_webhook_that_answers_with_a_redirect_has_not_taken_the_message() {
+    let world = TestCluster::new(Script::new(alpha()));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let path = format!("moved-{}", std::process::id());
+    let address = format!("http://{}/{path}", listener.local_addr().unwrap());
+    let server = thread::spawn(move || answer(&listener, &path, "302 Found\r\nLocation: /login"));
+    let output = said(&notify(&world, &address).arg("--test").output().unwrap());
+    server.join().unwrap();
+    assert!(
+        output.status == 1 && output.out.contains("webhook: FAILED") && output.err.contains("redirect"),
+        "{output}"
+    );
 }
 
 #[test]

@@ -131,6 +131,7 @@ fn a_command_that_does_nothing_of_what_was_asked_fails() {
     let hosts = Hosts::with(&CONF.replace("path=", "note=\"mine\" path="));
     fails(&hosts, "fence test", 1, "no host was tested");
     fails(&hosts, "vm set web1 max_restart=3 --yes", 1, "did you mean 'max_restarts'?");
+    fails(&hosts, "vm add web2 path=/nowhere depend=web1 --yes", 1, "did you mean 'vm:web1'?");
     fails(&hosts, "fence-device set b1 lanplu=1 --yes", 1, "did you mean 'lanplus'?");
     fails(&hosts, "service add web --ip 192.0.2.9,monitor_lnk=0 autostart=0 --yes", 1, "monitor_link");
     fails(&hosts, "vm add web2 path=/nowhere autostart --yes", 2, "autostart=VALUE");

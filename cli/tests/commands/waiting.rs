@@ -18,7 +18,7 @@ fn healthy() -> Status {
 fn wait_and_the_monitor_judge_each_state() {
     // The statuses of `wait`, of `wait --all-hosts` and of the monitor, and a part of what they say.
     type Case = (fn(&mut Status), [u8; 3], &'static str);
-    let cases: [Case; 11] = [
+    let cases: [Case; 12] = [
         (|_| {}, [0, 0, 0], "BELAY OK - 1 of 1 VM running | hosts=3;;;0;3 running=1;;;0;1 alarms=0;;;0\n"),
         (|it| it.quorate = false, [124, 124, 2], "CRITICAL - no quorum"),
         (|it| it.age_ms = 600_000, [124, 124, 2], "stands still"),
@@ -26,6 +26,7 @@ fn wait_and_the_monitor_judge_each_state() {
         (|it| (it.members[2].online, it.members[2].state) = (false, MemberState::Down), [0, 124, 1], "n3 down"),
         (|it| it.members[2].unprotected = Some(String::new()), [0, 0, 1], "WARNING - n3 unprotected"),
         (|it| it.services[0].state = ServiceState::Starting, [124, 124, 1], "vm:a is starting"),
+        (|it| it.services[0].state = ServiceState::Stopped, [124, 124, 2], "CRITICAL - vm:a"),
         (|it| it.services[0].state = ServiceState::Migrating, [124, 124, 0], "vm:a is migrating"),
         (|it| it.services[0].home = Some(NodeId(2)), [124, 124, 0], "vm:a is not back on n2"),
         (|it| it.services[0].serving = Some(Serving::GuestHangs), [124, 124, 2], "vm:a hung"),

@@ -197,7 +197,7 @@ const QDEVICE: Kind = Kind { called: "qdevice", path: &[], element: "qdevice" };
 const ALTNAME: Kind = Kind { called: "altname", path: &[], element: "altname" };
 const FENCE_DAEMON: Kind = Kind { called: "fence daemon", path: &[], element: "fence_daemon" };
 const NOTIFICATIONS: Kind = Kind { called: "notifications", path: &[], element: "notifications" };
-const DOMAIN_NODE: Kind = Kind { called: "node in this failover domain", path: &[], element: "failoverdomainnode" };
+const DOMAIN_NODE: Kind = Kind { called: "failover domain member", path: &[], element: "failoverdomainnode" };
 
 impl Kind {
     /// The elements of this kind that the reader finds. Others of the same name have no meaning.

@@ -69,6 +69,7 @@ fn depend(name: &ServiceName, values: &mut Values<'_, '_, '_>, names: &Names<'_,
     if known.is_none() {
         let bare = ServiceName::vm(wanted).ok().filter(|vm| names.known.contains_key(vm));
         let near = values.findings.near(wanted, names.known.keys().map(ServiceName::as_str)).map(str::to_owned);
+        let lacks_kind = bare.is_some();
         let help = match bare.map(String::from).or(near) {
             Some(meant) => format!("did you mean '{meant}'?"),
             None if wanted.split_whitespace().nth(1).is_some() || wanted.contains(',') => {
@@ -76,9 +77,13 @@ fn depend(name: &ServiceName, values: &mut Values<'_, '_, '_>, names: &Names<'_,
             }
             None => "write vm: or service: and a name of this file".to_owned(),
         };
-        values
-            .warning(value.at, format!("there is no {} here: {name} does not wait for it", quoted(wanted)))
-            .help(help);
+        let mut finding =
+            values.warning(value.at, format!("there is no {} here: {name} does not wait for it", quoted(wanted)));
+        // Any other name may be that of a VM which a script adds next.
+        if lacks_kind {
+            finding.mark_unknown("depend", wanted);
+        }
+        finding.help(help);
     }
     known
 }

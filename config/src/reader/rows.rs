@@ -268,8 +268,8 @@ rows! { Policy {
     /// The VM starts only while this VM or service runs: `depend="vm:db"`, `depend="service:images"`. An unknown one is ignored,
     /// with a warning.
     "depend": Text;
-    /// How strictly the VM depends on the other one. `hard`: it also stops when the other VM stops. `soft`: it only waits for
-    /// its start.
+    /// How strictly the VM depends on the other one. `hard`: it also stops when the other one has no host any more, but
+    /// not while that one restarts or moves. `soft`: it only waits for its start.
     "depend_mode": OldWords(
         &["hard", "soft"],
         "hard stops the VM when the other one stops, soft only lets it wait for the start",

@@ -30,8 +30,8 @@ rows! { const SERVICE {
     "restart_expire_time": Duration;
     /// The service starts only while this service or VM runs: `depend="service:db"`, `depend="vm:db"`.
     "depend": Text;
-    /// How strictly the service depends on the other one. `hard`, the default: it also stops when the other one stops. `soft`: it
-    /// only waits for its start.
+    /// How strictly the service depends on the other one. `hard`, the default: it also stops when the other one has no host any
+    /// more, but not while that one restarts or moves. `soft`: it only waits for its start.
     "depend_mode": OldWords(
         &["hard", "soft"],
         "hard stops the service when the other one stops, soft only lets it wait for the start",

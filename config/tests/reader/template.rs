@@ -50,7 +50,10 @@ fn what_a_template_lacks_stays() {
         );
     }
     assert_eq!(completed("<cluster>\n  <rm>\n    <vm name=\"b\"/>\n  </rm>\n</cluster>", false), IN_FORCE);
-    assert_eq!(complete("<cluster/>", IN_FORCE, false).unwrap().kept, ["service:web", "vm:a", "vm:b"]);
+    assert_eq!(
+        complete("<cluster/>", IN_FORCE, false).unwrap().kept,
+        ["fencedevice:unused", "notifications", "rule:pair", "service:web", "vm:a", "vm:b"]
+    );
 }
 
 #[test]

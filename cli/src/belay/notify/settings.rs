@@ -7,7 +7,7 @@ use crate::shared::config::{edits, lists};
 use crate::shared::console::{Console, Failure, plain};
 use belay_config::edit::{Attributes, Subject};
 use belay_config::model::{Notifications, WebhookFormat};
-use belay_proto::Protocol;
+use belay_proto::Rule;
 use clap::Subcommand;
 use serde_json::json;
 use std::io::{self, IsTerminal, Read};
@@ -82,7 +82,7 @@ fn set(socket: &Path, words: &[String], approval: Approval, console: &mut Consol
             )));
         }
         let is_plain = new.format == WebhookFormat::Json && new.headers.is_empty() && new.body.is_none();
-        if !is_plain && protocol_in_force(socket)? < Protocol::V0_3 {
+        if !is_plain && !protocol_in_force(socket)?.has(Rule::WebhooksHaveFormats) {
             console.print_error("warning: hosts with an older Belay send plain JSON without headers: upgrade them");
         }
     }

@@ -167,25 +167,40 @@ fn a_failover_that_waits_for_an_administrator_is_two_messages() {
     assert_ne!(end.id, message.id);
 }
 
+fn death(cluster: &Rehearsal, number: u32) -> HistoryEvent {
+    HistoryEvent {
+        id: EventId { index: cluster.state().index(), part: 1000 + number },
+        time: cluster.state().time(),
+        kind: EventKind::Observation,
+        name: Some(EventName::Died),
+        severity: Severity::Warning,
+        node: Some(NodeId(1)),
+        service: Some("vm:vm0".parse().unwrap()),
+        state: None,
+        text: "died on node1: it was killed".to_owned(),
+        cause: None,
+    }
+}
+
+#[test]
+fn a_message_that_is_held_back_leaves_before_all_hosts_have_rebooted() {
+    let cluster = cluster();
+    let mut hosts = [Host::new(1, &cluster)];
+    assert_eq!([1, 2].map(|number| all(&mut hosts, 20, &[death(&cluster, number)], &cluster).len()), [1, 0]);
+    let ([mut host], mut meanwhile) = (hosts, status(&cluster, 1, &[]));
+    meanwhile.members[1].online = false;
+    assert_eq!(host.watch.look(&[], &meanwhile, host.now, &TimeZone::UTC), []);
+    let messages = host.look(5, &[], &cluster);
+    assert_eq!(Vec::from_iter(messages.iter().map(|it| it.summary.as_str())), ["vm:vm0 died on node1: it was killed"]);
+}
+
 #[test]
 fn a_vm_that_dies_again_and_again_does_not_fill_a_mailbox() {
     let mut cluster = cluster();
     let mut host = Host::new(1, &cluster);
     let mut messages = Vec::new();
-    for death in 1..=360 {
-        let event = HistoryEvent {
-            id: EventId { index: cluster.state().index(), part: 1000 + death },
-            time: cluster.state().time(),
-            kind: EventKind::Observation,
-            name: Some(EventName::Died),
-            severity: Severity::Warning,
-            node: Some(NodeId(1)),
-            service: Some("vm:vm0".parse().unwrap()),
-            state: None,
-            text: "died on node1: it was killed".to_owned(),
-            cause: None,
-        };
-        messages.extend(host.look(10, &[event], &cluster));
+    for number in 1..=360 {
+        messages.extend(host.look(10, &[death(&cluster, number)], &cluster));
         messages.extend(host.look(10, &[], &cluster));
     }
     assert_eq!(messages[0].summary, "vm:vm0 died on node1: it was killed");

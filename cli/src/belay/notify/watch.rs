@@ -170,7 +170,9 @@ impl Watch {
         let due = if settled { now.since(incident.active) >= CALM } else { now.since(incident.noticed) >= LONG };
         let hosts = incident.failed_hosts(status).count();
         let all_run = settled && hosts == 0 && incident.services(status).all(runs);
-        let too_soon = all_run && self.told_of_vms.is_some_and(|told| now.since(told) < PAUSE);
+        // If the hosts reboot one after the other, soon none knows of it.
+        let is_known_to_all = incident.witnesses.is_superset(&online(status));
+        let too_soon = all_run && is_known_to_all && self.told_of_vms.is_some_and(|told| now.since(told) < PAUSE);
         if !due || too_soon || !settled && incident.told {
             return true;
         }

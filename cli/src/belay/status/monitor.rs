@@ -71,7 +71,8 @@ fn problems(status: &Status) -> Vec<(Level, String)> {
         all.push((level(host.state == MemberState::Lost), format!("{} {word}", host.name)));
     }
     for service in status.services.iter().filter(|it| !matches!(it.serving(), Serving::Yes | Serving::NotWanted)) {
-        let is_critical = service.serving().is_fault() || service.state == ServiceState::Failed;
+        let is_critical =
+            service.serving().is_fault() || matches!(service.state, ServiceState::Failed | ServiceState::Stopped);
         all.push((level(is_critical), format!("{} {}", service.name, predicate(service))));
     }
     // An older daemon sends no names.

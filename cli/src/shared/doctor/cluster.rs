@@ -78,8 +78,16 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
         problems.push(Problem { hosts: unchecked, ..Problem::new("unfinished checks", text) });
     }
     let host = status.members.iter().find(|member| member.local).map(|member| member.name.clone());
-    let quorum = state.config().map(|config| quorum::sentences(config));
+    let quorum = with_absent_hosts(&status).or_else(|| state.config().map(|config| quorum::sentences(config)));
     Ok(DoctorReport { host: host.unwrap_or_default(), problems, fine, quorum })
+}
+
+/// What the configuration survives would be a false promise while a host is away.
+fn with_absent_hosts(status: &Status) -> Option<String> {
+    let hosts = || status.members.iter().filter(|member| member.configured);
+    let (all, online) = (hosts().count(), hosts().filter(|member| member.online).count());
+    let next = if status.quorate { " To see what another loss would do, run: belay check --survives 1" } else { "" };
+    (online < all).then(|| format!("This cluster has only {online} of its {all} hosts.{next}"))
 }
 
 fn without_a_second_host(results: &ChecksReply, status: &Status) -> Vec<Problem> {
@@ -95,8 +103,7 @@ fn without_a_second_host(results: &ChecksReply, status: &Status) -> Vec<Problem>
 /// Absent hosts, and hosts that could not be fenced.
 fn of_members(status: &Status) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let absent = |state| matches!(state, MemberState::Unknown | MemberState::Lost | MemberState::Down);
-    for member in status.members.iter().filter(|member| member.configured && absent(member.state)) {
+    for member in status.members.iter().filter(|member| member.configured && member.state != MemberState::Online) {
         // No command runs on a host that is off, and its alarm says what to do.
         if status
             .alarm_details
