@@ -282,7 +282,7 @@ await first.getByText("node3 stays off, and the next failure of a host can cost 
 await inspect(first, "stays-off");
 await press(first, "Switch node3 on");
 await first.getByRole("dialog").getByRole("button", { name: "Switch node3 on" }).click();
-await first.getByText("switch on node3: done").waitFor();
+await first.getByText("switch on node3: node3 is being switched on").waitFor();
 await press(first, "Close");
 await lab("run", "node1", "until clustat -m node3; do sleep 0.5; done; belay migrate web1 --to node2");
 
