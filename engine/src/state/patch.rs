@@ -167,6 +167,13 @@ impl State {
         self.answer(id, Code::Success, "");
     }
 
+    /// No daemon has held this state. So no host could report or watch meanwhile, and only a wall clock says how long that took.
+    pub(super) fn restart_time_of_patch_step(&mut self) {
+        if let Some(run) = self.context.patch.as_mut().filter(|run| !run.has_ended && run.paused.is_none()) {
+            run.since = self.context.time;
+        }
+    }
+
     fn take_patch(&mut self) -> Option<(PatchRun, NodeId)> {
         let host = *self.context.patch_run()?.left.first()?;
         Some((self.context.patch.take()?, host))
