@@ -65,12 +65,16 @@ impl Sim {
         // The window is about decisions. The start itself may wait for its turn on the host.
         let Some(decided) = state.service(service).and_then(|record| record.transition) else { return };
         let (allowed, window) = (policy.max_restarts as usize, policy.restart_expire_time);
+        let is_first_release = state.protocol() == belay_proto::Protocol::FIRST;
         let died_here = self.facts.died.remove(domain_of(service)) == Some(host);
         let (at, last, restarts) =
             self.facts.restarts_in_place.entry(service.clone()).or_insert((host, epoch, BTreeMap::new()));
+        // If all hosts go back to the release 0.1.0, it sets their stores aside, and begins again with the first epoch. No later
+        // version runs then that could keep the count.
+        let begins_anew = is_first_release && epoch < *last;
         // A restart in place takes one epoch. After more epochs the policy has moved on, even if it chose the same host
         // again.
-        let moved_on = *at != host || epoch > last.next();
+        let moved_on = *at != host || epoch > last.next() || begins_anew;
         if moved_on {
             (*at, *restarts) = (host, BTreeMap::new());
         }
