@@ -10,7 +10,9 @@ const OF_HOSTS: [&str; 5] = ["clusternodes", "fencedevices", "cman", "totem", "q
 /// The saved text with these elements of the present one.
 pub(super) fn replace(saved: &str, present: &str) -> Result<String, Failure> {
     // The reader explains the error.
-    let (Ok(old), Ok(new)) = (parse_xml(saved), parse_xml(present)) else { return Ok(saved.to_owned()) };
+    let Ok(old) = parse_xml(saved) else { return Ok(saved.to_owned()) };
+    let new =
+        parse_xml(present).map_err(|_| Failure::of("cannot read this cluster's hosts; see: belay config show"))?;
     let (old, mut new) = (of_hosts(&old), of_hosts(&new));
     let mut text = saved.to_owned();
     // From the end, so that the earlier places stay. The first one also takes the elements that have no place.
@@ -36,5 +38,6 @@ mod tests {
         let present = "<c><cman/><fencedevices>new</fencedevices><clusternodes/><rm/></c>";
         let both = "<c><cman/>\n  <clusternodes/><!--ä--><rm>old</rm><fencedevices>new</fencedevices></c>";
         assert_eq!(super::replace(saved, present).unwrap(), both);
+        assert!(super::replace(saved, "").is_err());
     }
 }
