@@ -34,8 +34,9 @@ Examples:
 
 Exit status with --monitor:
   0  OK
-  1  warning: an alarm, a host is offline or unprotected, a VM does not run
-  2  critical: no daemon or quorum, a lost host, a faulty VM, a critical alarm
+  1  warning: an alarm, a host is offline or unprotected, a VM is starting
+  2  critical: no daemon or quorum, a lost host, a critical alarm,
+     a VM is faulty, or stopped although it should run
   3  unknown: the daemon runs, but gives this command no status")]
 pub(super) struct StatusOptions {
     /// Print one line, and end with the exit status of a monitoring plug-in
