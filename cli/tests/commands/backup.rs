@@ -55,6 +55,7 @@ fn nothing_changes_for_a_bad_file_or_without_consent_and_no_file_is_lost() {
         (FORMAT_1.to_owned(), "backup --check", 237, "Backup of cluster old (lost1), version 17"),
         (FORMAT_1.to_owned(), "backup --show-config", 0, "s3cret"),
         (FORMAT_1.to_owned(), "backup", 1, "this cluster has no VMs"),
+        (FORMAT_1.replace("backup 1", "backup 2"), "backup", 1, "a newer Belay wrote it"),
         (CONF.to_owned(), "backup", 1, "it is no backup"),
     ] {
         fs::write(&file, &text).unwrap();

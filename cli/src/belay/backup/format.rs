@@ -10,6 +10,8 @@ use std::io::Read;
 use std::path::Path;
 
 pub(super) const BEGINNING: &str = "belay-backup ";
+/// Enough for that and the number of the format.
+pub(super) const HEAD_BYTES: u64 = 32;
 /// Raise it if an older Belay would restore less than the file has.
 const FORMAT: u32 = 1;
 const MAX_MIB: u64 = 256;
@@ -41,6 +43,11 @@ pub(super) fn read(file: &Path) -> Result<SavedCluster, Failure> {
     let read = File::open(source).and_then(|open| open.take((MAX_MIB << 20) + 1).read_to_end(&mut bytes));
     read.map_err(|error| Failure::of_file("read", file, &error))?;
     parse(&bytes).map_err(|why| Failure::of(format!("{} cannot be restored: {why}", file.display())))
+}
+
+/// Whether a file that begins like this is from a newer Belay.
+pub(super) fn is_newer(first: &[u8]) -> bool {
+    matches!(parse(first), Err(Unusable::Newer(_)))
 }
 
 fn parse(bytes: &[u8]) -> Result<SavedCluster, Unusable> {

@@ -107,9 +107,12 @@ fn reason_to_keep(path: &Path, new: &SavedCluster) -> Option<&'static str> {
         return Some("it is no plain file");
     }
     let mut first = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(format::BEGINNING.len() as u64).read_to_end(&mut first));
-    if read.is_err() || !format::BEGINNING.as_bytes().starts_with(&first) {
+    let read = File::open(path).and_then(|file| file.take(format::HEAD_BYTES).read_to_end(&mut first));
+    if read.is_err() || format::BEGINNING.bytes().zip(&first).any(|(own, found)| own != *found) {
         return Some("it is no backup");
+    }
+    if format::is_newer(&first) {
+        return Some("a newer Belay wrote it");
     }
     let old = format::read(path).ok()?;
     let version = |saved: &SavedCluster| valid("cluster.conf", &saved.config).map_or(0, |cluster| cluster.version);
