@@ -128,6 +128,11 @@ fn is_whole(pid: i32, environment: &[u8]) -> Option<bool> {
     let line = text(pid, "stat")?;
     let (_, fields) = Fields::split(&line)?;
     let field = |number| fields.get::<usize>(number);
+    // The kernel shows 1 in place of this address to a reader that may not trace the process. With `CAP_PERFMON` such a reader still
+    // gets the environment, but cannot tell whether it is complete, however long it waits.
+    if field(START_CODE)? == 1 {
+        return Some(true);
+    }
     // A kernel thread and a process that ends have no memory. `exec` sets the start of the code after the environment.
     let length = field(ENV_END)?.saturating_sub(field(ENV_START)?);
     Some(field(VSIZE)? == 0 || (field(START_CODE)? != 0 && length == environment.len()))

@@ -53,8 +53,10 @@ const MAIN_SCENES: Group = with_hosts(
     ],
 );
 
-/// These run no test host, but they too hang with only the capabilities that root has in an unprivileged container.
-const DEMO: Group = with_hosts("demo", &["demo"], &["demo/every step", "faults/faults/stores::the_stores_of_"]);
+const DEMO: Group = Group {
+    privilege: Privilege::Root,
+    ..unprivileged("demo", &["demo"], &["demo/every step", "faults/faults/stores::the_stores_of_"])
+};
 
 const RUST_LINTS: Group = unprivileged("rust-lints", &["check"], &["lints/formatting", "lints/clippy"]);
 const OTHER_LINTS: Group = unprivileged("other-lints", &["lints"], &["lints/", "console/types"]);

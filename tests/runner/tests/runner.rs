@@ -201,7 +201,7 @@ fn a_test_that_the_machine_cannot_run_is_counted_and_fails_a_complete_run() {
     for (skips_fail, line) in [(false, "0 passed, 0 failed, 1 skipped"), (true, "0 passed, 1 failed")] {
         let denied = Denied { privilege: Privilege::TestHosts, reason: String::new() };
         let admission = Admission::new(Selection::only("demo", &[]), Some(denied), Passed::default());
-        assert!(admission.admit("demo/unit/any", true));
+        assert!(admission.admit("demo/every step", false) && admission.admit("demo/unit/any", true));
         assert_eq!(closing_line(admission, &["demo/guests/any", "lab/fencing/not selected"], skips_fail), line);
     }
 }
