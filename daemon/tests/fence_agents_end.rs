@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -124,7 +126,7 @@ fn fence_agents_end_with_a_killed_daemon_and_the_next_one_ends_their_children() 
     daemon.kill();
     until(dir, "the second agent outlives its daemon", || !alive(&second));
     // No other daemon follows this one.
-    let _ = Command::new("kill").args(["-9", &its_own]).status();
+    let _ = kill(Pid::from_raw(its_own.parse().unwrap()), Signal::SIGKILL);
 }
 
 /// Two methods, the first with a wrong password; a password whose key has a typing error; and all that makes the agent

@@ -3,6 +3,8 @@
 // All of this is test code.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use std::fs;
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -77,7 +79,7 @@ impl Demo {
 impl Drop for Demo {
     fn drop(&mut self) {
         for pid in processes_of(self.dir.path()) {
-            let _ = Command::new("kill").args(["-9", &pid.to_string()]).stderr(Stdio::null()).status();
+            let _ = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL);
         }
         for child in &mut self.children {
             let _ = child.kill();
