@@ -122,14 +122,14 @@ record-release: ## records how the releases answer tests/release/calls.txt. RELE
 bench: ## the growth with the number of VMs, the engine, and the way from a death to a replacement. PARTS='growth engine' selects
 ## growth takes BENCH_VMS='300 1000', BENCH_ONLY=plain or hard, BENCH_PROGRAMS=FOLDER, and BENCH_KEEP=1 to keep the logs
 	@packaging/install-prerequisites demo
-	$(CARGO) build --release --locked $(addprefix --package ,$(DEMO_CRATES))
-	$(CARGO) bench --locked --package belay-benches -- $(PARTS)
+	$(CARGO) build --release --locked $(addprefix --package ,$(DEMO_CRATES) belay-benches)
+	$(BUILT)/release/belay-benches $(PARTS)
 bench-hosts: ## real corosync: a cold start, a reload, the loss of four hosts, an upgrade (BENCH_HOSTS=32 BENCH_VMS=1000 BENCH_TOKEN=7000)
 ## BENCH_ONLY=failures or upgrade. The upgrade begins with the last release, or with the programs in BENCH_FORMER=FOLDER
 	@packaging/install-prerequisites test
-	@$(MAKE) --no-print-directory build
+	$(CARGO) build --release --locked $(addprefix --package ,$(DEMO_CRATES) belay-agent-resources belay-benches)
 	$(if $(BENCH_FORMER),,tests/release/build packages $(lastword $(RELEASES)))
-	BENCH_FORMER='$(abspath $(or $(BENCH_FORMER),$(BUILT)/released/$(lastword $(RELEASES))))' $(CARGO) bench --locked --package belay-benches -- hosts
+	BENCH_FORMER='$(abspath $(or $(BENCH_FORMER),$(BUILT)/released/$(lastword $(RELEASES))))' $(BUILT)/release/belay-benches hosts
 bench-peers: ## Belay and Pacemaker on the same hosts, about an hour; writes docs/benchmarks.md
 ## VMS='1 6': these sizes. PARTS=vms, services or drain: one part. ADD=1 keeps the earlier measurements
 	@packaging/install-prerequisites peers

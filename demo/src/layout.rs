@@ -172,12 +172,14 @@ impl Host {
     }
 }
 
-/// The programs that Cargo built with this test or benchmark: they are in the parent of its directory.
+/// The folder of the programs that Cargo built together with this one. A test is in its subfolder `deps`.
 ///
 /// # Errors
-/// When this program is not in such a directory.
+/// When the path of this program is unknown.
 pub fn built_programs() -> Result<PathBuf> {
-    Ok(std::env::current_exe()?.ancestors().nth(2).context("this program is in no target folder")?.to_owned())
+    let program = std::env::current_exe()?;
+    let folder = program.ancestors().skip(1).find(|folder| !folder.ends_with("deps"));
+    Ok(folder.context("this program is in no target folder")?.to_owned())
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `cargo bench --package belay-benches` runs all benchmarks and prints their tables. An argument selects a part:
+//! `make bench` runs all benchmarks and prints their tables. An argument selects a part:
 //! `growth`, `engine`, `status`, `death`, `idle`, `guests`. The part `hosts` needs root, and runs only if it is named.
 
 use belay_benches::noise::Noise;
@@ -10,8 +10,7 @@ fn main() -> anyhow::Result<ExitCode> {
     if let Some(ended) = large::run_as_agent() {
         return ended;
     }
-    // Cargo itself passes options such as --bench.
-    let only: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
+    let only: Vec<String> = std::env::args().skip(1).collect();
     let wanted = |part: &str| only.is_empty() || only.iter().any(|word| word == part);
     let before = Noise::measure();
     if wanted("growth") {
