@@ -26,8 +26,8 @@ impl State {
         let silent = nodes
             .filter(|id| !waiting_for.contains(id))
             .filter_map(|id| Some((*id, self.checks().lacks_result(membership, *id)?)));
-        let silent = silent.collect();
-        let unprotected = services.iter().filter_map(|(name, _)| unprotected(overview, name, &silent)).collect();
+        let obstacles = Obstacles { of_hosts: silent.collect(), ..Obstacles::new(overview) };
+        let unprotected = services.iter().filter_map(|(name, _)| unprotected(overview, name, &obstacles)).collect();
         ChecksReply { waiting_for, findings: all_findings(overview), unprotected }
     }
 
@@ -68,8 +68,43 @@ fn by_hosts<'a, Names: Iterator<Item = Option<&'a String>>>(
     names
 }
 
-/// Whether a VM or a service has less than two hosts, and why. `silent` are the hosts that could not check it, with the reason.
-fn unprotected(overview: Overview<'_>, name: &ServiceName, silent: &BTreeMap<NodeId, &str>) -> Option<Unprotected> {
+/// Why hosts cannot run VMs and services. When a share is missing, each of a thousand VMs has a finding of its own, so searching all
+/// findings for each VM would slow every status down.
+struct Obstacles<'a> {
+    /// By the kind and the name of a service, and the host.
+    of_services: BTreeMap<(&'a str, &'a str, NodeId), &'a str>,
+    /// The hosts that could not check anything.
+    of_hosts: BTreeMap<NodeId, &'a str>,
+}
+
+impl<'a> Obstacles<'a> {
+    fn new(overview: Overview<'a>) -> Self {
+        let mut of_services = BTreeMap::new();
+        for (id, record) in overview.membership.iter() {
+            for found in record.check.found.iter().filter(|found| found.finding.kind.prevents_start()) {
+                let vms = found.vms.iter().map(|name| (ServiceName::VM, name));
+                for (kind, name) in vms.chain(found.services.iter().map(|name| (ServiceName::TREE, name))) {
+                    of_services.entry((kind, name.as_str(), id)).or_insert(found.finding.text.as_str());
+                }
+            }
+        }
+        Self { of_services, of_hosts: BTreeMap::new() }
+    }
+
+    fn get(&'a self, name: &'a ServiceName, host: NodeId) -> Option<&'a str> {
+        self.of_services.get(&(name.kind(), name.name(), host)).or_else(|| self.of_hosts.get(&host)).copied()
+    }
+
+    /// The services of one kind that have less than two hosts, of those that have an obstacle.
+    fn unprotected(&self, overview: Overview<'_>, kind: &str) -> Vec<Unprotected> {
+        let names: BTreeSet<&str> = self.of_services.keys().filter(|key| key.0 == kind).map(|key| key.1).collect();
+        let names = names.into_iter().filter_map(|name| ServiceName::of_kind(kind, name).ok());
+        names.filter_map(|name| unprotected(overview, &name, self)).collect()
+    }
+}
+
+/// Whether a VM or a service has less than two hosts, and why.
+fn unprotected(overview: Overview<'_>, name: &ServiceName, obstacles: &Obstacles<'_>) -> Option<Unprotected> {
     let (policy, config) = (overview.context.policy(name)?, overview.context.cluster()?);
     if let Some(flaw) = config.services.get(name).and_then(|service| service.kind.tree()?.flaw.as_ref()) {
         let reason = format!("it has a mistake in cluster.conf: {flaw}");
@@ -78,23 +113,16 @@ fn unprotected(overview: Overview<'_>, name: &ServiceName, silent: &BTreeMap<Nod
     if let Some(wait) = overview.services.get(name).and_then(|record| overview.runs_renamed(record)) {
         return Some(Unprotected { service: name.clone(), only: None, reason: wait.words(overview.context) });
     }
-    let (unfit, allowed) = (overview.unfit_hosts(name), allowed_hosts(overview, policy));
+    let allowed = allowed_hosts(overview, policy);
     let without_unit = |id: &NodeId| Some((*id, format!("{} is not active", overview.missing_unit(policy, *id)?)));
     let without_unit: BTreeMap<NodeId, String> = allowed.iter().filter_map(without_unit).collect();
-    let mut usable =
-        allowed.iter().filter(|id| !unfit.contains(id) && !without_unit.contains_key(id) && !silent.contains_key(id));
+    let why = |id| obstacles.get(name, id).or_else(|| without_unit.get(&id).map(String::as_str));
+    let mut usable = allowed.iter().filter(|id| why(**id).is_none());
     let only = usable.next().copied();
     if usable.next().is_some() {
         return None;
     }
     let mut lacking: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    let why = |id| {
-        overview
-            .lacks(name, id)
-            .map(|finding| finding.text.as_str())
-            .or_else(|| silent.get(&id).copied())
-            .or_else(|| without_unit.get(&id).map(String::as_str))
-    };
     for (id, text) in allowed.iter().filter_map(|id| Some((*id, why(*id)?))) {
         lacking.entry(text).or_default().push(overview.context.node_name(id));
     }
@@ -125,10 +153,8 @@ pub(super) fn alarms(overview: Overview<'_>) -> Vec<Alarm> {
         let vms: Vec<ServiceName> = vms.iter().filter_map(|vm| ServiceName::vm(vm).ok()).collect();
         AlarmKind::VmsConflict.alarm(text).of(&vms)
     });
-    let lacking = found().filter(|found| found.finding.kind.prevents_start()).flat_map(|found| &found.vms);
-    let lacking: BTreeSet<ServiceName> = lacking.filter_map(|vm| ServiceName::vm(vm).ok()).collect();
-    let unprotected: Vec<Unprotected> =
-        lacking.iter().filter_map(|name| unprotected(overview, name, &BTreeMap::new())).collect();
+    let obstacles = Obstacles::new(overview);
+    let unprotected = obstacles.unprotected(overview, ServiceName::VM);
     let of_volumes = overview.membership.iter().flat_map(|(id, record)| {
         let found = record.check.found.iter().filter(|found| found.finding.kind == FindingKind::LockManager);
         found.map(move |found| {
@@ -145,18 +171,9 @@ pub(super) fn alarms(overview: Overview<'_>) -> Vec<Alarm> {
     } else {
         alarms.extend(unprotected.into_iter().map(|vm| unprotected_alarm(overview, AlarmKind::VmUnprotected, vm)));
     }
-    alarms.extend(service_alarms(overview));
+    let services = obstacles.unprotected(overview, ServiceName::TREE).into_iter();
+    alarms.extend(services.map(|service| unprotected_alarm(overview, AlarmKind::ServiceUnprotected, service)));
     alarms
-}
-
-/// Services that have less than two hosts because hosts lack something.
-fn service_alarms(overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
-    let found = overview.membership.iter().flat_map(|(_, record)| &record.check.found);
-    let lacking = found.filter(|found| found.finding.kind.prevents_start()).flat_map(|found| &found.services);
-    let lacking: BTreeSet<ServiceName> =
-        lacking.filter_map(|name| ServiceName::of_kind(ServiceName::TREE, name).ok()).collect();
-    let services = lacking.into_iter().filter_map(move |name| unprotected(overview, &name, &BTreeMap::new()));
-    services.map(move |service| unprotected_alarm(overview, AlarmKind::ServiceUnprotected, service))
 }
 
 fn unprotected_alarm(overview: Overview<'_>, kind: AlarmKind, unprotected: Unprotected) -> Alarm {
