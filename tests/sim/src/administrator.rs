@@ -108,6 +108,7 @@ impl Sim {
         let waiting = self.facts.to_confirm.take().filter(|id| self.hosts.get(id).is_some_and(|h| !h.powered));
         if let Some(node) = waiting.or(found) {
             self.power_off(node, "is switched off by hand");
+            // Belay refuses the confirmation until corosync has noticed the loss, and its answer says to repeat the command then.
             if self.sees_in_ring(through, node) {
                 self.facts.to_confirm = Some(node);
             } else {
