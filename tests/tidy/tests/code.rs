@@ -192,6 +192,16 @@ fn every_crate_obeys_the_lints_and_every_shared_dependency_is_used() {
             broken.push(format!("Cargo.toml: no crate uses {name}"));
         }
     }
+    for file in &manifests {
+        // `cargo clippy --all-targets` selects only the programs that are tests or benchmarks.
+        let is_unchecked = |target: &str| target.contains("\ntest = false") && !target.contains("\nbench = true");
+        if file.text.split("\n[").filter(|table| table.starts_with("[test]]")).any(is_unchecked) {
+            broken.push(format!(
+                "{}: clippy skips a test program with `test = false` unless it has `bench = true`",
+                file.path
+            ));
+        }
+    }
     refuse("manifests", &broken);
 }
 

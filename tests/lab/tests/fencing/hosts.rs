@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use belay_lab::bmc::Habit;
 use belay_lab::cluster::Cluster;
 use belay_lab::until;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 pub(crate) fn two_at_once(cluster: &Cluster) -> Result<()> {
     let lost = [cluster.host("h2")?, cluster.host("h5")?];
