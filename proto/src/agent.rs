@@ -4,6 +4,7 @@
 use crate::check::{Finding, Found};
 use crate::definition::DefinitionText;
 use crate::disk_claims::DiskClaims;
+use crate::disk_lock::{HeldLock, LockNews};
 use crate::disks::{DiskFacts, KnownDisks};
 use crate::entry::{DomainName, GoneReason};
 use crate::facts::{HostFacts, Size};
@@ -312,6 +313,8 @@ pub enum Answer {
     },
     /// Answers [`CallKind::Start`]: nothing was started, because the domain needs these claims and has not got all of them.
     NeedsDisks(DiskClaims),
+    /// Answers [`CallKind::Start`]: the domain does not run, because one of its disks is locked.
+    DiskLocked(HeldLock),
     /// Answers [`CallKind::DisksInUse`]. A domain that does not run has no claims, and one whose storage does not answer is left out.
     DisksInUse(BTreeMap<DomainName, DiskClaims>),
     /// Answers [`CallKind::Stop`]: the domain ran here and has ended.
@@ -530,6 +533,13 @@ pub enum AgentEvent {
         name: String,
         /// The disk and the error.
         detail: String,
+    },
+    /// Something has happened to a lock on a disk.
+    DiskLock {
+        /// The domain's name.
+        name: String,
+        /// What has happened.
+        news: LockNews,
     },
     /// Another set of storage hangs than before. The agent also sends it after it has looked for the first time.
     StorageHangs {

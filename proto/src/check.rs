@@ -72,8 +72,12 @@ pub enum FindingKind {
     NotChecked,
     /// What a resource of a service needs: a program, an agent, a unit, a device or a network.
     Resource,
-    /// The VM needs something of libvirt that is there now, but not after the next boot of the host.
+    /// The VM needs something that is there now, but not after the next boot of the host.
     AfterBoot,
+    /// A mount option or a multipath setting turns a short outage of the storage into I/O errors.
+    StorageSetting,
+    /// The storage would keep the locks of a dead host.
+    StorageLock,
     /// A kind that older builds do not know.
     #[cfg(feature = "next-protocol")]
     Next,
@@ -157,6 +161,7 @@ crate::since! {
             LockManager, Name, Clock, Link, QuorumDevice, Migration, Watchdog, Updates, PowerButton, NotChecked;
         SERVICES: Resource;
         V0_3: AfterBoot;
+        V0_4: StorageSetting, StorageLock;
         NEXT: #[cfg(feature = "next-protocol")] Next;
     }
     struct Found { FIRST: finding, vms; SERVICES: services; }

@@ -11,6 +11,7 @@ use crate::check::Found;
 use crate::corosync::CorosyncFile;
 use crate::definition::DefinitionText;
 use crate::disk_claims::{DiskClaims, DomainClaims};
+use crate::disk_lock::{Addresses, HeldLock, LockNews};
 use crate::disks::KnownDisks;
 use crate::facts::{Delays, HostFacts, Size, UnmanagedVm};
 use crate::guest::Hang;
@@ -142,6 +143,8 @@ pub enum What {
     Delays(Delays),
     /// What the proposer sees of its networks, its hardware and its units. This replaces the last report.
     Health(Arc<HealthReport>),
+    /// The proposer has other IP addresses than the cluster knows. The virtual IPs of services are left out.
+    Addresses(Addresses),
     /// VMs that run on the proposer have other networks than the cluster knows.
     Networks(NetworksByDomain),
     /// The proposer has put a tap device back into its bridge.
@@ -410,6 +413,8 @@ pub enum WorkOutcome {
         /// All that the domain would use.
         claims: DiskClaims,
     },
+    /// The start failed because a disk is locked, and a look confirmed that the domain does not run here.
+    DiskLocked(HeldLock),
     /// The host stopped the domain.
     Stopped,
     /// The host stopped the domain by force, because its guest did not shut down.
@@ -530,6 +535,8 @@ pub enum Seen {
     },
     /// The host has a link for each address of the service again. The epoch does not matter.
     LinkIsBack,
+    /// Something has happened to a lock on one of its disks. The epoch does not matter.
+    DiskLock(LockNews),
 }
 
 table! {

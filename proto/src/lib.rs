@@ -13,6 +13,7 @@ pub mod control;
 pub mod corosync;
 pub mod definition;
 pub mod disk_claims;
+pub mod disk_lock;
 pub mod disks;
 pub mod entry;
 pub mod facts;

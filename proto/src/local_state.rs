@@ -2,6 +2,7 @@
 
 use crate::definition::DefinitionText;
 use crate::disk_claims::DiskClaims;
+use crate::disk_lock::FormerHosts;
 use crate::disks::KnownDisks;
 use crate::table::table;
 use crate::{Protocol, Since};
@@ -30,6 +31,9 @@ pub struct LocalState {
     /// The host on which the VM ran last, if that was another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ran_on: Option<String>,
+    /// Whose locks on its disks a start may remove.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_hosts: Option<Box<FormerHosts>>,
     /// What the cluster carries from host to host.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub carried: BTreeMap<Part, Carried>,

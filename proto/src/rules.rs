@@ -223,6 +223,8 @@ rules! {
     V0_4 {
         /// An administrator could confirm that a host was off while it was still a member of the corosync ring.
         RingMembersAreNotOff,
+        /// Hosts did not report their addresses, so the locks of a dead host could not be told from those of other clients.
+        HostsReportAddresses,
         /// A VM started although another VM was using its disk.
         DisksAreClaimed,
     }

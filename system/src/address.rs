@@ -1,5 +1,6 @@
 //! Whether other hosts can reach the address of this one. Debian maps a host's own name to 127.0.1.1.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use std::sync::mpsc;
@@ -18,6 +19,18 @@ pub fn addresses(name: &str) -> Vec<IpAddr> {
 #[must_use]
 pub fn is_own(address: IpAddr) -> bool {
     !UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+}
+
+/// The addresses of this host's interfaces. Link-local ones are left out, since the tap device of each guest has one.
+#[must_use]
+pub fn of_this_host() -> BTreeSet<IpAddr> {
+    let all = nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|interface| interface.address);
+    all.filter_map(|address| match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
+        (Some(v4), _) if !v4.ip().is_link_local() => Some(v4.ip().into()),
+        (_, Some(v6)) if !v6.ip().is_unicast_link_local() => Some(v6.ip().into()),
+        _ => None,
+    })
+    .collect()
 }
 
 /// Checks an address or name of this host, as corosync would resolve it.

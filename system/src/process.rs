@@ -1,7 +1,7 @@
 //! Reads the processes of this host from `/proc`, and waits for their end.
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::ffi::{OsStr, OsString};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
@@ -161,6 +161,14 @@ impl Pidfd {
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.pid
+    }
+
+    /// Sends `SIGKILL`, and never to another process that has got the same id since.
+    ///
+    /// # Errors
+    /// When the process is gone, or belongs to another user.
+    pub fn kill(&self) -> io::Result<()> {
+        Ok(pidfd_send_signal(&self.handle, Signal::KILL)?)
     }
 
     /// A zombie has ended: it has no memory, files or locks any more.

@@ -139,7 +139,7 @@ rows! { FenceDaemon {
     "survivor" new: Text;
     /// How long the other host waits before it fences the survivor.
     "survivor_delay" new: Duration => survivor_delay = Span::seconds(5);
-    /// How long [storage may hang](storage.md#storage-that-hangs-on-one-host) on one host only, until that host gives
+    /// How long [storage may hang](storage-failover.md#storage-that-hangs-on-one-host) on one host only, until that host gives
     /// its VMs up. 0 means for ever.
     "storage_timeout" new: Duration => storage_timeout = Span::seconds(60);
     /// How long a VM may wait for a host whose [libvirt does not answer](failover.md#libvirt-does-not-answer), until Belay fences

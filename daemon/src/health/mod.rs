@@ -10,21 +10,29 @@ mod units;
 
 use crate::settings::Settings;
 use belay_proto::NodeId;
+use belay_proto::disk_lock::Addresses;
 use belay_proto::entry::What;
 use belay_proto::health::{HealthReport, Level, NetworksByDomain, Source, Symptom, Watchlist};
 use std::path::Path;
+use std::time::Duration;
 use tokio::sync::{mpsc, watch};
+
+const ADDRESSES_EVERY: Duration = Duration::from_secs(20);
+/// All members keep the addresses in their states.
+const ADDRESSES_MAX: usize = 256;
 
 /// A change for the node.
 pub(crate) enum News {
     Report(HealthReport),
     Networks(NetworksByDomain),
+    Addresses(Addresses),
 }
 
 /// The main loop's end of the threads. No call waits.
 pub(crate) struct Sensors {
     report: watch::Receiver<HealthReport>,
     domains: watch::Receiver<NetworksByDomain>,
+    addresses: watch::Receiver<Addresses>,
     orders: watch::Sender<network::Orders>,
     units: units::Units,
     memory: Option<memory::Memory>,
@@ -37,6 +45,7 @@ impl Sensors {
         // The cluster may still have the findings of the last daemon.
         report.mark_changed();
         let (tell_domains, domains) = watch::channel(NetworksByDomain::new());
+        let (tell_addresses, addresses) = watch::channel(Addresses::default());
         let orders = watch::Sender::default();
         let mut memory = None;
         if has_the_machine(settings) {
@@ -44,12 +53,13 @@ impl Sensors {
             programs::watch(vec![helpers.join("health.d"), settings.config.with_file_name("health.d")], board.clone());
             let repairs = network::Repairs::start(helpers.join("put-tap-back"), events);
             network::watch(cluster, node, orders.subscribe(), repairs, tell_domains, board.clone());
+            spawn("addresses", move || watch_addresses(&tell_addresses));
             // A container sees the memory of the whole machine.
             if !Path::new("/run/systemd/container").exists() {
                 memory = Some(memory::Memory::watch(board.clone()));
             }
         }
-        Self { report, domains, orders, units: units::Units::new(board), memory }
+        Self { report, domains, addresses, orders, units: units::Units::new(board), memory }
     }
 
     pub(crate) fn watch(&mut self, list: Watchlist) {
@@ -73,8 +83,17 @@ impl Sensors {
         tokio::select! {
             Ok(()) = self.report.changed() => Some(News::Report(self.report.borrow_and_update().clone())),
             Ok(()) = self.domains.changed() => Some(News::Networks(self.domains.borrow_and_update().clone())),
+            Ok(()) = self.addresses.changed() => Some(News::Addresses(self.addresses.borrow_and_update().clone())),
             else => None,
         }
+    }
+}
+
+fn watch_addresses(known: &watch::Sender<Addresses>) {
+    loop {
+        let own = belay_system::address::of_this_host().into_iter().filter(|address| !address.is_loopback());
+        known.send_if_modified(|known| replace(known, Addresses::new(own.take(ADDRESSES_MAX).collect())));
+        std::thread::sleep(ADDRESSES_EVERY);
     }
 }
 

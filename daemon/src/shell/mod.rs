@@ -257,6 +257,7 @@ impl Shell {
                 Some(what) = sources.reports.recv() => self.report(what),
                 Some(news) = self.sensors.next() => self.step(match news {
                     News::Report(report) => Event::Health(report),
+                    News::Addresses(addresses) => Event::Addresses(addresses),
                     News::Networks(domains) => Event::Networks(domains),
                 }),
                 Some(event) = sources.persisted.recv() => self.step(event),

@@ -14,7 +14,9 @@ use super::{Call, CallId, NoticeKind, Question, Reply, Settings, VmAction, VmEve
 use crate::Moment;
 use belay_engine::work::{Assigned, Assignments};
 use belay_proto::agent::{AgentEvent, Answer, CallKind};
-use belay_proto::{OwnershipEpoch, ServiceName};
+use belay_proto::disk_lock::LockNews;
+use belay_proto::entry::{Seen, What};
+use belay_proto::{OwnershipEpoch, ServiceName, ServiceState};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -196,6 +198,9 @@ impl VmDriver {
             NoticeKind::Event(AgentEvent::Replaced { name, before, now }) => {
                 return self.out.extend(self.definitions.replaced(name, before, now).map(VmAction::Report));
             }
+            NoticeKind::Event(AgentEvent::DiskLock { name, news }) => {
+                return self.out.extend(self.report_about_lock(name, news).map(VmAction::Report));
+            }
             NoticeKind::Event(AgentEvent::Connected) => self.definitions.look_at_all(),
             NoticeKind::Event(AgentEvent::Carried { name, part, carried }) => {
                 return self.local_state.changed(name, *part, carried.clone());
@@ -203,6 +208,14 @@ impl VmDriver {
             NoticeKind::Event(event) => self.guests.notice(now, uri, event),
         }
         self.monitor.notice(now, uri, what);
+    }
+
+    /// The agent repeats the news of a release, which matters only while the VM has no host.
+    fn report_about_lock(&self, domain: &str, news: &LockNews) -> Option<What> {
+        let service = ServiceName::of_kind(&self.settings.kind, domain).ok()?;
+        let &Assigned { epoch, state, .. } = self.assignments.services.get(&service)?;
+        let matters = *news != LockNews::Released || state == ServiceState::Stopped;
+        matters.then(|| What::Observation { service, epoch, seen: Seen::DiskLock(news.clone()) })
     }
 
     fn answered(&mut self, now: Moment, call: CallId, mut reply: Reply) {

@@ -47,6 +47,8 @@ pub(crate) enum Event<'a> {
     Started,
     /// Its owner could not start it.
     StartFailed { reason: &'a str },
+    /// Its owner found one of its disks locked, and it does not run there.
+    DiskLocked { reason: &'a str },
     /// Its owner could not start it, and could not take back what it had started.
     UndoFailed { reason: &'a str },
     /// Its owner stopped it.
@@ -144,6 +146,9 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
         }
         (Starting { owner }, Event::StartFailed { reason }) => {
             Next::enters(waiting, EventName::StartFailed, format!("could not be started on {}: {reason}", name(*owner)))
+        }
+        (Starting { .. }, Event::DiskLocked { reason }) => {
+            Next::enters(waiting, EventName::DiskLocked, format!("has to wait, because {reason}"))
         }
         (Starting { owner }, Event::UndoFailed { reason }) => {
             let text = format!("could not be started on {}, and is partly left there: {reason}", name(*owner));

@@ -77,6 +77,7 @@ fn events(policy: &Policy) -> Vec<(&'static str, Event<'_>)> {
         ("its host is told to migrate it", Event::ToMigrate { to: OTHER }),
         ("its owner started it", Event::Started),
         ("its owner could not start it", Event::StartFailed { reason: "" }),
+        ("its disk is locked", Event::DiskLocked { reason: "" }),
         ("its owner could not start it, and left resources", Event::UndoFailed { reason: "" }),
         ("its owner stopped it", Event::Stopped),
         ("it was not there to be stopped", Event::NothingToStop),

@@ -121,6 +121,7 @@ impl Node {
             }
             Event::Report(what) => replica.report(step, what),
             Event::Health(report) => chores.health.sees(replica, step, report),
+            Event::Addresses(addresses) => chores.health.has_addresses(addresses),
             Event::Networks(networks) => chores.health.has_networks(networks),
             Event::ConfigFile { version, text } => match chores.file.read(replica, version, text) {
                 Ok(config) => replica.set_own_file(config),

@@ -4,6 +4,7 @@ use super::FileRefusal;
 use crate::work::Assignments;
 use crate::work::CorosyncWork;
 use belay_proto::control::Verdict;
+use belay_proto::disk_lock::Addresses;
 use belay_proto::entry::{Departure, Entry, Request, What};
 use belay_proto::health::{HealthReport, NetworksByDomain, Watchlist};
 use belay_proto::history::{HistoryEvent, Severity};
@@ -139,6 +140,8 @@ pub enum Event {
     Health(HealthReport),
     /// The networks of the domains that run here have changed. These are all of them.
     Networks(NetworksByDomain),
+    /// The IP addresses of this host have changed.
+    Addresses(Addresses),
     /// The local `cluster.conf` is new or changed, and valid.
     ConfigFile {
         /// Its `config_version`.

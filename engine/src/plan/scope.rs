@@ -45,6 +45,7 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
         // No plan about services reads what these report.
         What::Tick
         | What::Delays(_)
+        | What::Addresses(_)
         | What::UnprotectedDisks { .. }
         | What::TapPutBack(_)
         | What::WallClock { .. }

@@ -75,14 +75,15 @@ fn weigh_all(draft: &mut Draft<'_>, guess: Size) {
     }
 }
 
-/// Whether a service needs a host now.
+/// Whether a service needs a host now. One that waits for a locked disk does, so that it keeps its room there.
 pub(super) fn is_due(overview: Overview<'_>, record: &ServiceRecord) -> bool {
     record.needs_host() && record.search.retry_at.is_none_or(|at| at <= overview.context.time)
+        || record.waits_for_lock()
 }
 
 /// Begins a new round of starts for a service that is due after a pause.
 pub(super) fn end_pause(draft: &mut Draft<'_>, name: &ServiceName) {
-    if draft.service(name).is_some_and(|record| record.search.retry_at.is_some()) {
+    if draft.service(name).and_then(|record| record.search.retry_at).is_some_and(|at| at <= draft.time()) {
         draft.decide(Decision::Service(name.clone(), ServiceOrder::SearchAgain), Cause::Before);
     }
 }
@@ -138,6 +139,7 @@ pub(super) fn order(
     Some(match place {
         Place::On(on) => match first_to_ask(overview, record, on) {
             Some(host) => ServiceOrder::AskFirst { host },
+            None if record.waits_for_lock() => ServiceOrder::Queue { on },
             None if turns.free([on]) || !Abilities::of(name).waits_for_turn => {
                 turns.take([on]);
                 ServiceOrder::Start { on }

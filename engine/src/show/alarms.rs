@@ -77,6 +77,7 @@ impl State {
                 alarms.push(kind.alarm(text).on(owner()).of([name]));
             }
             alarms.extend(super::guests::alarms(overview, name, record, now));
+            alarms.extend(super::disk_locks::alarm(overview, name, record, now));
             alarms.extend(failure_alarm(context, name, record));
         }
         by_urgency(overview, alarms)

@@ -26,7 +26,10 @@ impl State {
         let silent = nodes
             .filter(|id| !waiting_for.contains(id))
             .filter_map(|id| Some((*id, self.checks().lacks_result(membership, *id)?)));
-        let obstacles = Obstacles { of_hosts: silent.collect(), ..Obstacles::new(overview) };
+        let obstacles = Obstacles {
+            of_hosts: silent.collect(),
+            ..Obstacles::new(overview, &[FindingKind::StorageLock, FindingKind::NotChecked])
+        };
         let unprotected = services.iter().filter_map(|(name, _)| unprotected(overview, name, &obstacles)).collect();
         ChecksReply { waiting_for, findings: all_findings(overview), unprotected }
     }
@@ -78,13 +81,18 @@ struct Obstacles<'a> {
 }
 
 impl<'a> Obstacles<'a> {
-    fn new(overview: Overview<'a>) -> Self {
+    /// A finding of a kind in `doubts` keeps a host from counting for a failover, but not the host that runs the service already.
+    fn new(overview: Overview<'a>, doubts: &[FindingKind]) -> Self {
         let mut of_services = BTreeMap::new();
+        let owner = |kind, name| overview.services.get(&ServiceName::of_kind(kind, name).ok()?)?.phase.owner();
         for (id, record) in overview.membership.iter() {
-            for found in record.check.found.iter().filter(|found| found.finding.kind.prevents_start()) {
-                let vms = found.vms.iter().map(|name| (ServiceName::VM, name));
-                for (kind, name) in vms.chain(found.services.iter().map(|name| (ServiceName::TREE, name))) {
-                    of_services.entry((kind, name.as_str(), id)).or_insert(found.finding.text.as_str());
+            for Found { finding, vms, services } in &record.check.found {
+                let vms = vms.iter().map(|name| (ServiceName::VM, name.as_str()));
+                for (kind, name) in vms.chain(services.iter().map(|name| (ServiceName::TREE, name.as_str()))) {
+                    if finding.kind.prevents_start() || doubts.contains(&finding.kind) && owner(kind, name) != Some(id)
+                    {
+                        of_services.entry((kind, name, id)).or_insert(finding.text.as_str());
+                    }
                 }
             }
         }
@@ -153,7 +161,7 @@ pub(super) fn alarms(overview: Overview<'_>) -> Vec<Alarm> {
         let vms: Vec<ServiceName> = vms.iter().filter_map(|vm| ServiceName::vm(vm).ok()).collect();
         AlarmKind::VmsConflict.alarm(text).of(&vms)
     });
-    let obstacles = Obstacles::new(overview);
+    let obstacles = Obstacles::new(overview, &[FindingKind::StorageLock]);
     let unprotected = obstacles.unprotected(overview, ServiceName::VM);
     let of_volumes = overview.membership.iter().flat_map(|(id, record)| {
         let found = record.check.found.iter().filter(|found| found.finding.kind == FindingKind::LockManager);

@@ -99,7 +99,7 @@ fn progress<'a>(
         _ if serving == Serving::Yes => Progress::Runs,
         Phase::Starting { owner } if !is_lost && is_in_time() => Progress::Starts(*owner),
         _ if record.frozen || serving == Serving::NotWanted => return None,
-        Phase::Stopped { wanted: Wanted::InTurn } => Progress::InTurn,
+        Phase::Stopped { wanted: Wanted::InTurn } if !record.waits_for_lock() => Progress::InTurn,
         Phase::Stopped { wanted: Wanted::Now } => policy.depend.as_ref().map_or(Progress::Blocked, Progress::Follows),
         _ => Progress::Blocked,
     })

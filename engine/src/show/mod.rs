@@ -4,6 +4,7 @@ mod alarms;
 mod checks;
 mod cluster;
 mod corosync;
+mod disk_locks;
 mod fencing;
 mod forecast;
 mod guests;

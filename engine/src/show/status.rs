@@ -141,8 +141,9 @@ fn service_status(state: &State, name: &ServiceName, record: &ServiceRecord) -> 
 
 /// What a service waits for, or what is wrong with it.
 pub(super) fn waits_for(state: &State, name: &ServiceName, record: &ServiceRecord) -> Option<String> {
-    let noted =
-        record.waiting.as_ref().map(ToString::to_string).or_else(|| state.overview().standstill_words(name, record));
+    let noted = super::disk_locks::words(state.overview(), record);
+    let noted = noted.or_else(|| record.waiting.as_ref().map(ToString::to_string));
+    let noted = noted.or_else(|| state.overview().standstill_words(name, record));
     let noted = noted.or_else(|| super::guests::words(record));
     let noted = noted.or_else(|| record.trouble.as_ref().map(ToString::to_string));
     let noted = noted.or_else(|| waits_to_move(record)).or_else(|| waits_for_owner(state, record));

@@ -38,7 +38,8 @@ pub struct HostCheck {
 
 /// Whether the problem does no harm before another host fails.
 pub(crate) fn threatens_failover(kind: FindingKind) -> bool {
-    matches!(kind, FindingKind::Link | FindingKind::QuorumDevice | FindingKind::Name | FindingKind::Watchdog)
+    use FindingKind::{Link, Name, QuorumDevice, StorageLock, Watchdog};
+    matches!(kind, Link | QuorumDevice | Name | Watchdog | StorageLock)
 }
 
 impl Checks {

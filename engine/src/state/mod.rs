@@ -171,6 +171,7 @@ impl State {
             What::StorageHangs { kind, domains } => self.apply_storage_hangs(entry.from, kind, domains),
             What::Unprotected { domains } => self.membership.note_unprotected(&self.context, entry.from, domains),
             What::UnprotectedDisks { claims } => self.membership.note_unprotected_disks(entry.from, claims),
+            What::Addresses(addresses) => self.membership.note_own_addresses(entry.from, addresses),
             What::DisksInUse { vm, claims } => self.services.note_disks_in_use(entry.from, vm, claims),
             What::Uuids { vms } => renamed::note_uuids(&mut self.services, &self.definitions, entry.from, vms),
             What::Health(report) => {

@@ -3,7 +3,7 @@
 use super::{
     Assigned, AssignedTree, Assignments, CheckOrder, Migrations, ServiceList, ServiceWork, Trees, Work, WorkKind,
 };
-use super::{fencing, vms};
+use super::{addresses, fencing, vms};
 use crate::life::{Phase, Task};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
@@ -49,6 +49,7 @@ impl State {
         changed |= migrations != assignments.migrations;
         assignments.migrations = migrations;
         changed |= assign_unprotected(self, me, assignments);
+        changed |= addresses::assign(self.overview(), committed, assignments);
         changed |= order_check(self, me, &mut assignments.check);
         changed |= fencing::order_devices(self.fencing(), self.overview(), me, &mut assignments.devices);
         let known = (assignments.facts_known, assignments.inventory_wanted, assignments.definitions_settled);

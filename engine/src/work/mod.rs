@@ -1,6 +1,7 @@
 //! The work of one host, derived from the state. A driver gets the whole list each time it changes, and begins what it
 //! is not yet doing. So a daemon that dies loses no work.
 
+mod addresses;
 mod assign;
 mod corosync;
 mod fencing;
@@ -10,6 +11,7 @@ mod migrations;
 mod trees;
 mod vms;
 
+pub use addresses::FencedHost;
 pub(crate) use assign::{inventory_wanted, work_of};
 pub use corosync::CorosyncWork;
 pub use guests::AssignedGuest;
@@ -21,6 +23,7 @@ use belay_config::Validated;
 use belay_config::model::{Device, FenceDevice, Method, Service};
 use belay_proto::check::Found;
 use belay_proto::disk_claims::{DiskClaims, DomainClaims};
+use belay_proto::disk_lock::Addresses;
 use belay_proto::disks::KnownDisks;
 use belay_proto::entry::{DeviceProblem, DomainsByUuid, Presence};
 use belay_proto::local_state::{Carried, LocalState, Part};
@@ -263,6 +266,10 @@ pub struct Assignments {
     pub unprotected_elsewhere: Vec<DomainsByUuid>,
     /// The disks of the unprotected domains on this host, as the cluster knows them; none before protocol 13.
     pub unprotected_disks: Option<DomainClaims>,
+    /// The names and IP addresses of the hosts.
+    pub addresses: Arc<Vec<(String, Addresses)>>,
+    /// The hosts whose locks on the storage may be freed. A host is listed no later than the starts that follow from its fencing.
+    pub fenced: Arc<Vec<FencedHost>>,
     /// Which VMs this host has to check; `None` if it has reported the present round.
     pub check: Option<Arc<CheckOrder>>,
     /// Which fence devices this host has to check; `None` while a host has to be fenced.

@@ -120,8 +120,8 @@ Vm {
         "Belay [keeps recovering it](services.md#when-a-resource-fails). `journalctl -u belay-resources` on its host has each \
          failed check. The alarm ends ten minutes after the last one."
     GuestGotDiskError "guest-got-disk-error" "A guest got an error from a disk" ["belay restart SERVICE"]
-        "The guest runs on, but may have made its file systems read-only. Repair the storage, and look at the guest. The alarm \
-         ends when the guest reboots, or when the VM restarts or migrates."
+        "The guest runs on, but may have made its file systems read-only. Repair the storage, and look at the guest. If Ceph has \
+         blocklisted the guest's QEMU, only a restart of the VM helps. The alarm ends when the guest reboots, or when the VM restarts or migrates."
     GuestSleeps "guest-sleeps" "A guest sleeps" ["HOST: virsh dompmwakeup --domain VM"]
         "The guest has suspended itself, and [stands still](status.md#guests-that-stand-still) until you wake it."
     GuestDiskFull "guest-disk-full" "The storage of a guest is full" []
@@ -136,6 +136,10 @@ Vm {
     FrozenGuestStandsStill "frozen-guest-stands-still" "The guest of a frozen VM stands still" ["belay unfreeze SERVICE"]
         "It panicked, or its storage is full or has failed. Belay neither restarts nor resumes a frozen VM. Repair what the \
          alarm names, then unfreeze the VM."
+    DiskLocked "disk-locked" "A VM cannot start, because its disk is locked" ["belay why SERVICE"]
+        "The lock has outlasted the usual lease of an NFS server. If the VM's last host is down, boot that host, or \
+         [release its locks on the server](storage-failover.md#image-locks-on-nfs). Otherwise find the program that has the image \
+         open. Belay starts the VM as soon as the lock is gone."
     VmDown "vm-down" "A VM has been down for ten minutes" ["belay why SERVICE"]
         "The alarm ends with the reason, and `belay why vm:web1` lists what keeps the VM from each host. If Belay cannot tell \
          the newest image of a disk: [choose one](snapshots.md#a-vm-waits-because-its-newest-image-is-not-known)."
@@ -211,7 +215,7 @@ Host {
     StoreNotWritable "store-not-writable" "A host cannot write its store" []
         "`/var/lib/belay` is [full or read-only](total-loss.md#a-full-disk) there, or [its disk hangs](total-loss.md#a-disk-that-hangs)."
     StorageHangs "storage-hangs" "Storage hangs on a host" ["belay fence HOST"]
-        "It hangs or gives errors, so [its VMs have no disks](storage.md#storage-that-hangs-on-one-host). Repair the storage. Fencing the host helps only if another one reaches the disks."
+        "It hangs or gives errors, so [its VMs have no disks](storage-failover.md#storage-that-hangs-on-one-host). Repair the storage. Fencing the host helps only if another one reaches the disks."
     HostCutOff "host-cut-off" "A fenced host is back without a restart" []
         "It is [cut off from its storage](fence-devices.md#storage-switches), and gets no VMs. It restarts itself when it has been empty for five \
          minutes. Otherwise restart it."

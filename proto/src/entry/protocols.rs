@@ -23,7 +23,7 @@ crate::since! {
         POWER: WatchdogOutdated { asked }, WallClock { ahead };
         V0_3: Unprotected { domains }, Uuids { vms }, Health(report), Networks(domains), TapPutBack(tap),
             SetAside { vm, text }, Choices { vm, choices };
-        V0_4: DisksInUse { vm, claims }, UnprotectedDisks { claims };
+        V0_4: DisksInUse { vm, claims }, UnprotectedDisks { claims }, Addresses(addresses);
         NEXT: #[cfg(feature = "next-protocol")] Greeting;
     }
     enum Departure { FIRST: Keep, Stop, ShutDown, RingStops; }
@@ -35,7 +35,7 @@ crate::since! {
         LOCAL_STATE: Received { ran };
         WIRING: Killed;
         SERVICES: Convalesced { trouble };
-        V0_4: NeedsDisks { claims };
+        V0_4: NeedsDisks { claims }, DiskLocked(held);
     }
     enum Seen {
         FIRST: Gone { why }, Running, Paused { why }, Resumed, Rebooted, IoError { detail }, Unknown { reason };
@@ -43,6 +43,7 @@ crate::since! {
         SERVICES: ResourceFailed { reason }, ResourcesTouched { what, failed }, ResourcesStopped { ids },
             Unmanaged { version, found };
         V0_3: Health { hang, screenshot }, Transfers(transfer), Switched { pause }, UnmanagedProgram { found }, LinkIsBack;
+        V0_4: DiskLock(news);
     }
     enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; LOCAL_STATE: Saved, Interrupted, Halted; }
     struct DeviceProblem { FIRST: node, device, says_off, reason; V0_3: fault, off_during; }
@@ -67,6 +68,12 @@ impl What {
             && !protocol.carries(&*outcome)
         {
             *outcome = WorkOutcome::Stopped;
+        }
+        if let Self::Outcome { outcome, .. } = &mut self
+            && !protocol.carries(&*outcome)
+            && let WorkOutcome::DiskLocked(held) = outcome
+        {
+            *outcome = WorkOutcome::StartFailed { reason: held.error.clone() };
         }
         if !protocol.carries(&self) {
             match &mut self {

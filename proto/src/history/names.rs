@@ -261,4 +261,13 @@ V0_3 {
         DecisionRefused "decision-refused" Critical "Belay refused a decision of its own about a host."
     }
 }
+V0_4 {
+    Service {
+        DiskLocked "disk-locked" Warning "A VM cannot start until a lock on its disk is released."
+    }
+    Observation {
+        LockRemoved "lock-removed" Notice "A host has removed the lock that an earlier copy of a VM left on a Ceph image."
+        LockNotRemoved "lock-not-removed" Warning "A host starts a VM although its Ceph image may still be locked."
+    }
+}
 }

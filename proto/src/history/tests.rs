@@ -6,12 +6,12 @@ const NAMES: &str = "
     config-in-force confirmed-off copy-found copy-gone corosync-conf-in-use corosync-conf-not-read
     corosync-conf-not-written corosync-conf-taken-over corosync-stopped daemon-answers daemon-left daemon-lost
     date-adjusted decision-refused definition-differs definition-in-force definition-kept definition-reverted
-    definition-set-aside dependency-gone died disabled disabled-by-upgrade disarmed disk-chosen disks-changed
+    definition-set-aside dependency-gone died disabled disabled-by-upgrade disarmed disk-chosen disk-locked disks-changed
     drain-blocked enabled ended-for-hang ended-with-host fails-back fencing-attempted fencing-averted fencing-decided
     fencing-failed fencing-requested frozen frozen-by-guard hangs host-assumed-off host-emptied-for-fencing host-empty
     host-excluded host-fenced host-gives-up host-healthy host-joined host-leaves host-left host-left-out host-lost
     host-may-be-back host-stays host-stays-off host-trusted host-unhealthy hosts-power-off hypervisor-answers
-    hypervisor-restarts hypervisor-silent killed left-with-locks links-down links-up lock-manager-waits locked
+    hypervisor-restarts hypervisor-silent killed left-with-locks links-down links-up lock-manager-waits lock-not-removed lock-removed locked
     lost-host-is-on lost-host-removed lost-in-migration makes-room may-be-cut-off migrated migrating migration-cancelled
     migration-failed migration-switched missing mode-changed moved-away name-changed no-fence-method no-host-could-start
     nothing-to-stop panicked panicked-and-restarted partly-switched-on patch-ended patch-paused patch-requested

@@ -179,6 +179,8 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     sim.trace.keep_all = options.keep_all;
     sim.odds = odds;
     sim.host_health = host_health;
+    sim.disk_locks.lease_ms =
+        extras.contains(&Extra::DiskLocks).then(|| Rng::new(seed.rotate_left(7)).range(10_000, 90_000));
     sim.plan_upgrades(&mut Rng::new(!seed));
     // An upgrade needs all hosts.
     let lasting = if sim.upgrades { None } else { LastingFaults::draw(seed, &sim.shape, options) };

@@ -16,6 +16,7 @@ use crate::trace::Trace;
 use crate::upgrades::Build;
 use crate::world::definitions::Definitions;
 use crate::world::disk::Disk;
+use crate::world::disk_locks::DiskLocks;
 use crate::world::fence_executor::{FenceExecutor, FenceExecutorEvent};
 use crate::world::host_health::{HostHealth, Sensors};
 use crate::world::hypervisor::{Hypervisor, HypervisorEvent};
@@ -87,6 +88,8 @@ pub(crate) enum WorldEvent {
     PowerOn(NodeId),
     PowerOff(NodeId, &'static str),
     StorageAnswers(NodeId),
+    /// The storage server drops the locks of a dead host.
+    LeaseExpires,
     /// A watchdog was last fed for this time, and its timeout is over.
     NotFed(NodeId, u64),
     Thaw(NodeId),
@@ -238,6 +241,7 @@ pub struct Sim {
     pub(crate) virsh_migrations: Vec<VirshMigration>,
     pub(crate) local_state: LocalState,
     pub(crate) patching: Patching,
+    pub(crate) disk_locks: DiskLocks,
 }
 
 impl Sim {
@@ -308,6 +312,7 @@ impl Sim {
             virsh_migrations: Vec::new(),
             local_state: LocalState::default(),
             patching: Patching::default(),
+            disk_locks: DiskLocks::default(),
         }
     }
 

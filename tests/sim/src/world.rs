@@ -3,6 +3,7 @@
 pub(crate) mod daemon;
 pub(crate) mod definitions;
 pub(crate) mod disk;
+pub(crate) mod disk_locks;
 pub(crate) mod fence_executor;
 pub(crate) mod hangs;
 pub(crate) mod host_health;

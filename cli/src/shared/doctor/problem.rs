@@ -95,7 +95,12 @@ pub(crate) fn fine(problems: &[Problem], has_services: bool) -> Vec<&'static str
     let checked = SUBJECTS.iter().filter(|(kind, _)| *kind != FindingKind::NotChecked).map(|(_, subject)| *subject);
     let of_services: &[_] = if has_services { &[NEEDS_OF_SERVICES, RISKS_OF_SERVICES] } else { &[] };
     let checked = checked.chain(of_services.iter().copied());
-    checked.filter(|subject| problems.iter().all(|problem| problem.subject != *subject)).collect()
+    let unfinished = || problems.iter().filter(|problem| problem.subject == subject(FindingKind::NotChecked));
+    let is_unknown = |name: &str| {
+        name == subject(NEED) && unfinished().any(|problem| !problem.vms.is_empty())
+            || name == NEEDS_OF_SERVICES && unfinished().any(|problem| !problem.services.is_empty())
+    };
+    checked.filter(|name| !is_unknown(name) && problems.iter().all(|problem| problem.subject != *name)).collect()
 }
 
 /// The problems by subject.

@@ -13,6 +13,7 @@ pub(super) fn hide_in_uris(line: &mut AgentLine) {
             Answer::Checked(findings) => findings.iter_mut().map(|finding| &mut finding.text).collect(),
             Answer::HostChecked(found) => found.iter_mut().map(|found| &mut found.finding.text).collect(),
             Answer::Validated(objections) => objections.refused.iter_mut().chain(&mut objections.notes).collect(),
+            Answer::DiskLocked(held) => vec![&mut held.error],
             Answer::StorageFull { file } => vec![file],
             _ => Vec::new(),
         },

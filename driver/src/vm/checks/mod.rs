@@ -99,9 +99,15 @@ impl Checks {
         round.open -= 1;
         round.note(step, reply);
         if now >= round.ends_at && !round.waiting.is_empty() {
-            round.waiting.clear();
-            let text = "the check took too long, so not all VMs were checked";
-            round.found.entry(Finding::new(FindingKind::NotChecked, text)).or_default();
+            let finding = Finding::new(FindingKind::NotChecked, "the check took too long, so not all VMs were checked");
+            for step in std::mem::take(&mut round.waiting) {
+                match step {
+                    Step::Host => round.add(None, finding.clone()),
+                    Step::Read(name) | Step::Ask(name, _) | Step::Resources(name) => {
+                        round.add(Some(&name), finding.clone())
+                    }
+                }
+            }
         }
         if round.open > 0 || !round.waiting.is_empty() {
             return None;

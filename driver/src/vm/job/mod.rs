@@ -19,6 +19,7 @@ use crate::Moment;
 use belay_config::model::Service;
 use belay_engine::work::{ServiceList, Work, WorkKind};
 use belay_proto::agent::{Fault, FaultKind};
+use belay_proto::disk_lock::HeldLock;
 use belay_proto::entry::WorkOutcome;
 use belay_proto::local_state::LocalState;
 use belay_proto::{DefinitionText, OwnershipEpoch, ServiceName, ServiceState};
@@ -293,6 +294,7 @@ pub(super) fn may_have_worked(fault: &Fault) -> bool {
 fn shorten_reason(outcome: WorkOutcome) -> WorkOutcome {
     match outcome {
         WorkOutcome::StartFailed { reason } => WorkOutcome::StartFailed { reason: shorten(reason) },
+        WorkOutcome::DiskLocked(held) => WorkOutcome::DiskLocked(HeldLock { error: shorten(held.error), ..held }),
         WorkOutcome::StopFailed { reason } => WorkOutcome::StopFailed { reason: shorten(reason) },
         WorkOutcome::MigrateEnded { ok, reason } => WorkOutcome::MigrateEnded { ok, reason: shorten(reason) },
         other => other,

@@ -9,7 +9,8 @@
 //!                                          └─ time is over: Stop by force ──► StartFailed
 //! ```
 //!
-//! If the agent refuses because the cluster has not granted the disks, the outcome after the look is `NeedsDisks`.
+//! If the agent refuses because the cluster has not granted the disks, the outcome after the look is `NeedsDisks`. If a disk is
+//! locked, it is `DiskLocked`.
 
 use super::context::{JobContext, JobState, WAITING};
 use super::stop::Stop;
@@ -83,6 +84,9 @@ impl Start {
             (Stage::CallsStart, Input::Reply(Reply::Answer(Ok(Answer::NeedsDisks(claims))))) => {
                 self.refused(state, context, WorkOutcome::NeedsDisks { claims })
             }
+            (Stage::CallsStart, Input::Reply(Reply::Answer(Ok(Answer::DiskLocked(held))))) => {
+                self.refused(state, context, WorkOutcome::DiskLocked(held))
+            }
             (Stage::CallsStart, Input::Reply(reply)) => match reply.answer().and_then(started_pid) {
                 Ok(pid) => Some(started(pid)),
                 Err(fault) if mutant::is(Mutant::FailedStartIsNotLookedAt) => Some(failed(fault.message)),
@@ -147,6 +151,7 @@ impl Start {
         let mut local_state = state.task.local_state.clone();
         // libvirt learns the others when the domain runs.
         local_state.carried.retain(|part, _| part.precedes_start());
+        local_state.former_hosts = Some(Box::new(context.assignments.former_hosts(local_state.ran_on.as_deref())));
         let what = CallKind::Start { name: state.domain(), xml: self.xml.clone(), local_state };
         self.stage = Stage::CallsStart;
         state.call_agent_with_quorum(context, what, self.until.since(context.now));

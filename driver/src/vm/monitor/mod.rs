@@ -422,6 +422,7 @@ fn running_after(outcome: &WorkOutcome) -> Option<bool> {
         WorkOutcome::Started => Some(true),
         WorkOutcome::StartFailed { .. }
         | WorkOutcome::NeedsDisks { .. }
+        | WorkOutcome::DiskLocked(_)
         | WorkOutcome::Stopped
         | WorkOutcome::Killed
         | WorkOutcome::NothingToStop
@@ -448,6 +449,7 @@ fn domain_of(event: &AgentEvent) -> Option<&str> {
         | AgentEvent::Rebooted { name }
         | AgentEvent::ShuttingDown { name }
         | AgentEvent::IoError { name, .. }
+        | AgentEvent::DiskLock { name, .. }
         | AgentEvent::Carried { name, .. }
         | AgentEvent::Replaced { name, .. }
         | AgentEvent::Redefined { name } => Some(name),

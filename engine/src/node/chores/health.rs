@@ -6,14 +6,17 @@
 use crate::life::Phase;
 use crate::node::{Action, Replica, Step};
 use belay_proto::Rule;
+use belay_proto::disk_lock::Addresses;
 use belay_proto::entry::What;
 use belay_proto::health::{HealthReport, Network, NetworksByDomain, Watchlist};
+use belay_proto::tree::Claim;
 use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     report: Option<Arc<HealthReport>>,
     networks: NetworksByDomain,
+    addresses: Option<Addresses>,
     watched: Option<Watchlist>,
     /// The hash of the history, and the quorum, with which nothing was left to do. An idle cluster costs nothing so.
     settled: Option<(u64, bool)>,
@@ -32,6 +35,10 @@ impl Health {
         (self.networks, self.settled) = (networks, None);
     }
 
+    pub(crate) fn has_addresses(&mut self, addresses: Addresses) {
+        (self.addresses, self.settled) = (Some(addresses), None);
+    }
+
     pub(crate) fn compare(&mut self, replica: &Replica, step: &mut Step) {
         let now = (replica.state().chain(), replica.quorate());
         if self.settled.replace(now) == Some(now) {
@@ -43,7 +50,10 @@ impl Health {
             step.push(Action::WatchHealth(list));
         }
         if is_heard(replica) {
-            for what in self.new_networks(replica).into_iter().chain(self.new_report(replica)) {
+            for what in [self.new_networks(replica), self.new_report(replica), self.new_addresses(replica)]
+                .into_iter()
+                .flatten()
+            {
                 self.settled = None;
                 replica.send(step, what);
             }
@@ -53,6 +63,18 @@ impl Health {
     fn new_report(&self, replica: &Replica) -> Option<What> {
         let report = self.report.as_ref()?;
         (replica.own_record()?.health.report != *report).then(|| What::Health(Arc::clone(report)))
+    }
+
+    /// A virtual IP is left out: it moves to a surviving host, whose locks would then count as those of the dead one.
+    fn new_addresses(&self, replica: &Replica) -> Option<What> {
+        let (mut own, context) = (self.addresses.as_deref()?.clone(), replica.state().overview().context);
+        for claim in context.cluster()?.trees().flat_map(|(_, tree)| tree.claims()) {
+            if let Claim::Address(address) = claim {
+                own.remove(&address);
+            }
+        }
+        let is_news = context.has(Rule::HostsReportAddresses) && *replica.own_record()?.addresses != own;
+        is_news.then(|| What::Addresses(own.into()))
     }
 
     fn new_networks(&self, replica: &Replica) -> Option<What> {

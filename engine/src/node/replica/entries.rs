@@ -42,10 +42,11 @@ impl Replica {
             }
             return;
         }
-        let is_optional = matches!(
-            what,
-            What::SignOfLife { .. } | What::TapPutBack(_) | What::Unprotected { .. } | What::Uuids { .. }
-        ) || matches!(what, What::Observation { seen: Seen::Switched { .. }, .. });
+        let is_optional =
+            matches!(
+                what,
+                What::SignOfLife { .. } | What::TapPutBack(_) | What::Unprotected { .. } | What::Uuids { .. }
+            ) || matches!(what, What::Observation { seen: Seen::Switched { .. } | Seen::DiskLock(_), .. });
         if is_optional && !self.state.protocol().carries(&what) {
             return;
         }

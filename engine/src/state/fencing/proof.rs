@@ -95,8 +95,13 @@ impl FencedProof {
         self.how == How::Confirmed
     }
 
+    /// Whether it follows from the configuration alone, so that neither a device nor a person has looked at the host.
+    pub(crate) fn is_assumed(&self) -> bool {
+        matches!(self.how, How::CleanStart | How::Removed)
+    }
+
     /// The event that records the proof.
-    pub(in crate::state) fn event(&self) -> EventId {
+    pub(crate) fn event(&self) -> EventId {
         self.event
     }
 

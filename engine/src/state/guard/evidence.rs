@@ -73,6 +73,7 @@ impl<'a> Evidence<'a> {
                     outcome,
                     WorkOutcome::StartFailed { .. }
                         | WorkOutcome::NeedsDisks { .. }
+                        | WorkOutcome::DiskLocked(_)
                         | WorkOutcome::Stopped
                         | WorkOutcome::Killed
                         | WorkOutcome::NothingToStop

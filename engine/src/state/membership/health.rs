@@ -11,6 +11,7 @@
 use super::Membership;
 use crate::state::context::Context;
 use crate::state::journal::node_event;
+use belay_proto::disk_lock::Addresses;
 use belay_proto::health::{HealthReport, Level, Network, NetworkReport, Source, Tap, Uplink};
 use belay_proto::history::{EventId, EventName};
 use belay_proto::text::clean;
@@ -242,6 +243,13 @@ impl Health {
 }
 
 impl Membership {
+    /// A member says which IP addresses it has.
+    pub(in crate::state) fn note_own_addresses(&mut self, node: NodeId, addresses: &Addresses) {
+        if let Some(record) = self.nodes.get_mut(&node).filter(|record| record.in_view()) {
+            record.addresses = addresses.clone();
+        }
+    }
+
     /// A member says what it sees. `is_used` tells the networks that VMs still have.
     pub(in crate::state) fn note_health(
         &mut self,

@@ -14,6 +14,7 @@ use crate::state::guard::tripped::Tripped;
 use crate::state::hanging_storage::HangingStorage;
 use belay_proto::control::MemberState;
 use belay_proto::disk_claims::DomainClaims;
+use belay_proto::disk_lock::Addresses;
 use belay_proto::entry::{Departure, DomainsByUuid};
 use belay_proto::history::EventId;
 use belay_proto::{BootId, HostFacts, Incarnation, NodeMode, RequestId, ServiceName, Size, Software, Timestamp};
@@ -125,6 +126,9 @@ pub struct NodeRecord {
     /// The size that the host reported.
     #[serde(default)]
     pub facts: Option<HostFacts>,
+    /// The IP addresses that it reported last. They stay when it is down, because they identify its locks on the storage.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub addresses: Addresses,
     /// Its longest delays of the last days.
     #[serde(default, skip_serializing_if = "DelaysByDay::is_empty")]
     pub delays: DelaysByDay,
@@ -308,7 +312,7 @@ belay_proto::since! {
             last_event, available;
         SERVICES: evacuation, keeps_addresses;
         V0_3: health, shutdown_began, unprotected, unmanaged_size, silent_since, hypervisor_restarted, spared_until;
-        V0_4: unprotected_disks;
+        V0_4: unprotected_disks, addresses;
     }
     struct Evacuation { SERVICES: service, until; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }

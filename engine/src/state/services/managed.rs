@@ -85,7 +85,7 @@ impl ManagedService<'_> {
             record.owned_since = Some(self.context.time);
         }
         if phase.serves() || matches!(phase, Phase::Disabled | Phase::Stopped { wanted: Wanted::AtNextView }) {
-            record.down_since = None;
+            (record.down_since, record.search.lock) = (None, None);
         } else {
             record.down_since.get_or_insert(self.context.time);
         }

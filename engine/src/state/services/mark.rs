@@ -159,7 +159,10 @@ impl Mark {
         let (phase, moves) = (&record.phase, &record.moves);
         let mut mark = Self {
             concerns: concerns(context, name, policy, record),
-            queue: record.queued_on().map(|host| (host, Rank::of(context, name, policy))),
+            queue: match record.queued_on() {
+                Some(host) if !record.waits_for_lock() => Some((host, Rank::of(context, name, policy))),
+                _ => None,
+            },
             start_pause: record.retry_at(),
             move_pause: if phase.counts_as_started() { moves.retry_at } else { None },
             demand: Demand {

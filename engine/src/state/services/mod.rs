@@ -5,6 +5,7 @@ mod by_hand;
 mod cluster;
 mod configured;
 mod disk_claims;
+pub(crate) mod disk_locks;
 mod ending;
 mod extra_copies;
 pub mod guest;

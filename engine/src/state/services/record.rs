@@ -12,6 +12,7 @@ use crate::state::fencing::proof::FencedProof;
 use crate::state::guard::tripped::Tripped;
 use belay_config::model::Policy;
 use belay_proto::disk_claims::{DiskClaim, DiskClaims};
+use belay_proto::disk_lock::HeldLock;
 use belay_proto::history::{EventId, HistoryEvent};
 use belay_proto::migration::Transfer;
 use belay_proto::{DefinitionText, Index, NodeId, OwnershipEpoch, RequestId, Rule, Size, Span, Timestamp};
@@ -53,6 +54,18 @@ pub struct Search {
     /// The host to which those others go, because it cannot start where they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub meets_at: Option<NodeId>,
+    /// Set if the last attempt found a disk locked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lock: Option<LockWait>,
+}
+
+/// The wait of a VM for a locked disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockWait {
+    /// What the last attempt found.
+    pub(crate) held: HeldLock,
+    /// When the first attempt found a lock.
+    pub(crate) since: Timestamp,
 }
 
 impl Search {
@@ -345,7 +358,8 @@ impl ServiceRecord {
 
 belay_proto::since! {
     enum ExtraCopy { FIRST: AskingOwner, BeingStopped, Tolerated; }
-    struct Search { FIRST: tried, prefer, avoid, rounds, retry_at, last_failure; ELECTORATE: failed_on, meets_at; }
+    struct Search { FIRST: tried, prefer, avoid, rounds, retry_at, last_failure; ELECTORATE: failed_on, meets_at; V0_4: lock; }
+    struct LockWait { V0_4: held, since; }
     struct Moves { FIRST: asked, follows, failed, failure, rounds, retry_at, waits; V0_3: given_up, cancelled; }
 
     struct LostEnd { FIRST: node, proof; }

@@ -30,6 +30,7 @@ impl ManagedService<'_> {
             WorkOutcome::Started if is_owner => self.started(from),
             WorkOutcome::StartFailed { reason } if is_owner => self.start_failed(from, reason),
             WorkOutcome::NeedsDisks { claims } => self.needs_disks(from, claims),
+            WorkOutcome::DiskLocked(held) if is_owner => self.disk_locked(from, held),
             WorkOutcome::Killed if is_owner => {
                 self.note_killed(from);
                 self.apply_outcome(from, epoch, &WorkOutcome::Stopped);
@@ -86,6 +87,7 @@ impl ManagedService<'_> {
 
     pub(super) fn start_failed(&mut self, owner: NodeId, reason: &str) {
         if self.happens(&Event::StartFailed { reason }, Cause::Before) {
+            self.record.search.lock = None;
             self.record.search.tried.insert(owner);
             self.record.search.last_failure = Some(format!("{}: {reason}", self.place(owner)));
         }
@@ -207,6 +209,7 @@ impl ManagedService<'_> {
             Seen::Unmanaged { version, found } if stops_in_part => self.note_unmanaged(from, *version, found.as_ref()),
             Seen::UnmanagedProgram { found } if stops_in_part => self.note_unmanaged_program(from, found.as_ref()),
             Seen::LinkIsBack if stops_in_part => self.link_is_back(from),
+            Seen::DiskLock(news) => self.note_lock(from, news),
             _ if self.record.epoch != epoch => {}
             Seen::Gone { .. } if stops_in_part && self.record.phase.is_stuck_on(from) => self.remains_are_gone(from),
             Seen::Gone { .. } if self.record.phase.is_stuck_on(from) => self.stop_may_work_on(from),

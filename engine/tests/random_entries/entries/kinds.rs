@@ -108,7 +108,9 @@ pub(crate) fn kind(what: &What) -> &'static str {
         What::Request { request, .. } => request.verb(),
         What::Outcome { outcome, .. } => match outcome {
             WorkOutcome::Started => "started",
-            WorkOutcome::StartFailed { .. } | WorkOutcome::NeedsDisks { .. } => "start failed",
+            WorkOutcome::StartFailed { .. } | WorkOutcome::NeedsDisks { .. } | WorkOutcome::DiskLocked(_) => {
+                "start failed"
+            }
             WorkOutcome::Stopped | WorkOutcome::Killed => "stopped",
             WorkOutcome::NothingToStop => "nothing to stop",
             WorkOutcome::StopFailed { .. } => "stop failed",
@@ -128,7 +130,7 @@ pub(crate) fn kind(what: &What) -> &'static str {
             Seen::Rebooted => "rebooted",
             Seen::Panicked { .. } => "panicked",
             Seen::Health { .. } => "hang",
-            Seen::IoError { .. } => "io error",
+            Seen::IoError { .. } | Seen::DiskLock(_) => "io error",
             Seen::Unknown { .. } => "unknown",
             Seen::ResourceFailed { .. } => "resource failed",
             Seen::ResourcesTouched { .. } => "resources touched",
@@ -140,7 +142,7 @@ pub(crate) fn kind(what: &What) -> &'static str {
         What::Inventory { .. } => "inventory",
         What::Facts { .. } => "facts",
         What::Delays(_) => "delays",
-        What::Health(_) => "health",
+        What::Addresses(_) | What::Health(_) => "health",
         What::Networks(_) => "networks",
         What::TapPutBack(_) => "tap put back",
         What::FoundDefinition { .. } | What::SetAside { .. } | What::Choices { .. } => "found definition",

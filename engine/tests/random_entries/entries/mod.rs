@@ -11,6 +11,7 @@ use super::written::{Dice, NONSENSE, file};
 use belay_engine::state::State;
 use belay_engine::work::WorkKind;
 use belay_proto::DefinitionText;
+use belay_proto::disk_lock::{HeldLock, LockNews};
 use belay_proto::disks::{DiskFacts, KnownDisk};
 use belay_proto::entry::{Entry, FenceOutcome, GoneReason, Member, Seen, SignOfLife, View, What, WorkOutcome};
 use belay_proto::guest::{Doubt, Hang, Hung};
@@ -211,6 +212,10 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             }
             WorkKind::Start(vm) if bad && self.dice.once_in(2) => {
                 (vm, WorkOutcome::NeedsDisks { claims: self.claims() })
+            }
+            WorkKind::Start(vm) if bad && self.dice.once_in(3) => {
+                let image = self.dice.once_in(2).then(|| self.text());
+                (vm, WorkOutcome::DiskLocked(HeldLock { image, error: self.text() }))
             }
             WorkKind::Start(vm) if bad => (vm, WorkOutcome::StartFailed { reason: self.text() }),
             WorkKind::Start(vm) => (vm, WorkOutcome::Started),
@@ -423,6 +428,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             5 => Seen::Paused { why: self.text().into() },
             6 => Seen::Resumed,
             7 => Seen::Rebooted,
+            8 if self.dice.once_in(2) => Seen::DiskLock(LockNews::Released),
             8 => Seen::IoError { detail: self.text().into() },
             9 => Seen::Gone { why: GoneReason::Interrupted },
             10 => Seen::Gone { why: GoneReason::Halted },

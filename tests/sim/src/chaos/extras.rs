@@ -28,10 +28,12 @@ pub(crate) enum Extra {
     Hangs,
     /// At last, an administrator patches all hosts.
     Patch,
+    /// The storage keeps the locks of a dead host until its lease expires.
+    DiskLocks,
 }
 
 /// Each with its name and its share of the seeds, in percent.
-const EXTRAS: [(Extra, &str, u64); 11] = [
+const EXTRAS: [(Extra, &str, u64); 12] = [
     (Extra::Definitions, "definitions", 15),
     (Extra::Switch, "switch", 6),
     (Extra::LateHosts, "late_hosts", 15),
@@ -43,6 +45,7 @@ const EXTRAS: [(Extra, &str, u64); 11] = [
     (Extra::HostHealth, "host_health", 20),
     (Extra::Hangs, "hangs", 12),
     (Extra::Patch, "patch", 8),
+    (Extra::DiskLocks, "disk_locks", 20),
 ];
 
 impl Extra {

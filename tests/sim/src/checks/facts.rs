@@ -412,7 +412,10 @@ impl Sim {
             _ => None,
         });
         // A guest that died during its start has failed to start. The next try is no restart.
-        if let What::Outcome { service, outcome: WorkOutcome::StartFailed { .. }, .. } = what {
+        if let What::Outcome {
+            service, outcome: WorkOutcome::StartFailed { .. } | WorkOutcome::DiskLocked(_), ..
+        } = what
+        {
             self.facts.restarts_in_place.remove(service);
         }
         let free = match what {
@@ -420,6 +423,7 @@ impl Sim {
                 service,
                 outcome:
                     WorkOutcome::StartFailed { .. }
+                    | WorkOutcome::DiskLocked(_)
                     | WorkOutcome::Stopped
                     | WorkOutcome::Killed
                     | WorkOutcome::NothingToStop

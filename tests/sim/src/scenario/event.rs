@@ -65,6 +65,8 @@ pub enum Event {
     FailStorage(NodeId),
     /// They work again.
     RestoreStorage(NodeId),
+    /// From now on, the storage keeps the locks of a dead host for so many milliseconds.
+    LocksOutliveHosts(u64),
     /// Networks for guests, hardware or units change.
     Health(HealthEvent),
     /// The store of a host whose daemon does not run is damaged.
@@ -350,6 +352,8 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         Event::Freeze(names.host(words)?)
     } else if words.take("thaw") {
         Event::Thaw(names.host(words)?)
+    } else if words.take("locks outlive hosts by") {
+        Event::LocksOutliveHosts(milliseconds(words.need("how long", "write: locks outlive hosts by 90s")?)?)
     } else if words.take("mend") {
         Event::Mend
     } else if words.take("sides hear themselves") {

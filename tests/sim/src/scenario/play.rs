@@ -302,6 +302,7 @@ impl<'a> Player<'a> {
             Event::ReportsComeAgain => sim.odds.duplicates = 100,
             Event::HangStorage(host) => sim.set_storage_fault(*host, Some(StorageFault::Hangs)),
             Event::FailStorage(host) => sim.set_storage_fault(*host, Some(StorageFault::Errors)),
+            Event::LocksOutliveHosts(lease) => sim.disk_locks.lease_ms = Some(*lease),
             Event::RestoreStorage(host) => sim.set_storage_fault(*host, None),
             Event::Health(event) => event.happen(sim),
             Event::EventsLost(lost) => sim.odds.event_lost = if *lost { 100 } else { 0 },

@@ -27,6 +27,7 @@ impl Sim {
             | WorldEvent::StartByHand(..)
             | WorldEvent::RemoveByHand(..)
                 if self.after_faults => {}
+            WorldEvent::LeaseExpires => self.release_expired_locks(),
             WorldEvent::StorageAnswers(host) => self.set_storage_fault(host, None),
             WorldEvent::PowerOff(host, why) => {
                 self.power_off(host, why);
@@ -78,6 +79,7 @@ impl Sim {
 
     /// Cuts a host's power.
     pub fn power_off(&mut self, host: NodeId, why: &str) {
+        self.keep_locks_of(host);
         let Some(h) = self.hosts.get_mut(&host).filter(|h| h.powered) else { return };
         (h.powered, h.corosync, h.frozen, h.dies_after_actions) = (false, false, None, None);
         h.gave_up = false;

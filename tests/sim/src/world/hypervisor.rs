@@ -224,6 +224,9 @@ impl Sim {
             let delay = self.rng.range(50, 400);
             return self.failed(host, delay, &caller, FaultKind::Failed, "no such image");
         }
+        if self.finds_disk_locked(host, name, &caller) {
+            return;
+        }
         let op = self.next_number();
         if let Some(h) = self.hosts.get_mut(&host) {
             h.hypervisor.ongoing.insert(name.to_owned(), OngoingCall::Starting(op));

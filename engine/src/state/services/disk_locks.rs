@@ -1,0 +1,82 @@
+//! The wait for a locked disk.
+//!
+//! QEMU locks its images, and an NFS server keeps the locks of a dead host until that host's lease expires. Until then a start fails
+//! on every host, so it is pointless to try the next one, and a growing backoff would keep the VM down long after the lock is gone.
+//! The VM therefore waits without blaming a host. The host that found the lock watches it and reports its release, and a slow retry
+//! covers a report that is lost.
+//!
+//! Meanwhile the VM is queued on a host (`plan/starts.rs`). That keeps its memory from less important VMs, but it takes none of the
+//! host's `max_starts`, so that VMs on other storage do not wait for it.
+
+use super::managed::ManagedService;
+use super::record::{LockWait, ServiceRecord};
+use crate::life::Event;
+use crate::state::journal::Cause;
+use belay_proto::disk_lock::{HeldLock, LockNews};
+use belay_proto::history::EventName;
+use belay_proto::text::clean;
+use belay_proto::{Code, NodeId, Span};
+
+/// Only an attempt to start shows whether a lock that the host cannot see is gone. Each attempt adds two events to the history, so
+/// they are this frequent only for as long as a lease usually lasts (sanlock's takes 140 s).
+const QUICK_RETRY: Span = Span::seconds(2);
+const QUICK_RETRIES_FOR: Span = Span::seconds(180);
+const SLOW_RETRY_MIN: Span = Span::seconds(30);
+const SLOW_RETRY_MAX: Span = Span::seconds(300);
+
+impl ServiceRecord {
+    /// Whether it would start now if its disk were not locked.
+    pub(crate) fn waits_for_lock(&self) -> bool {
+        self.search.lock.is_some() && self.retry_at().is_some()
+    }
+}
+
+impl ManagedService<'_> {
+    /// The host that was to start the VM found its disk locked.
+    pub(super) fn disk_locked(&mut self, owner: NodeId, held: &HeldLock) {
+        let reason = lock_words(held);
+        if !self.happens(&Event::DiskLocked { reason: &reason }, Cause::Before) {
+            return;
+        }
+        let (search, now) = (&mut self.record.search, self.context.time);
+        let since = search.lock.as_ref().map_or(now, |wait| wait.since);
+        let pause = match now.since(since) {
+            waited if held.image.is_none() && waited < QUICK_RETRIES_FOR => QUICK_RETRY,
+            waited => Span(waited.0 / 4).clamp(SLOW_RETRY_MIN, SLOW_RETRY_MAX),
+        };
+        search.lock = Some(LockWait { held: held.clone(), since });
+        (search.retry_at, search.prefer) = (Some(now + pause), Some(owner));
+        self.answer(Code::Failure, format!("{reason}; it will be started when the lock is released"));
+    }
+
+    /// A host reports on a lock. The epoch does not matter, because a late report causes one needless attempt at most.
+    pub(super) fn note_lock(&mut self, from: NodeId, news: &LockNews) {
+        let host = self.place(from);
+        let (happened, text) = match news {
+            LockNews::Released => {
+                if self.record.search.lock.is_some() {
+                    self.record.search.retry_at = None;
+                }
+                return;
+            }
+            LockNews::Removed { image, holder } => {
+                (EventName::LockRemoved, format!("had a stale lock on {image} from {holder}, which {host} has removed"))
+            }
+            LockNews::NotRemoved { image, reason } => (
+                EventName::LockNotRemoved,
+                format!(
+                    "may have to wait before it can write to {image}, because {host} did not remove its lock: {reason}"
+                ),
+            ),
+        };
+        self.observe(from, happened, clean(&text), Cause::Before);
+    }
+}
+
+/// What is locked, as a clause about the VM.
+pub(crate) fn lock_words(held: &HeldLock) -> String {
+    clean(&match &held.image {
+        Some(image) => format!("its disk {image} is locked"),
+        None => format!("one of its disks is locked ({})", held.error),
+    })
+}

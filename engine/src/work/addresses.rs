@@ -1,0 +1,61 @@
+//! The addresses by which storage servers know the hosts, so that a host can free the locks that a dead one has left.
+
+use super::Assignments;
+use crate::overview::Overview;
+use crate::state::membership::record::{NodeRecord, Standing};
+use belay_proto::disk_lock::FormerHosts;
+use belay_proto::{Index, NodeId};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// A host that is proven down, and has not been in the ring since.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FencedHost {
+    /// Its number.
+    pub node: NodeId,
+    /// Its name in the configuration.
+    pub name: String,
+    /// Its addresses, without those that another host has too, such as the one of libvirt's default network.
+    pub addresses: Vec<IpAddr>,
+}
+
+impl Assignments {
+    /// From where an earlier copy of a VM may have locked its disks. `ran_on` is the name of its last host.
+    #[must_use]
+    pub fn former_hosts(&self, ran_on: Option<&str>) -> FormerHosts {
+        let last = self.addresses.iter().filter(|(name, _)| Some(name.as_str()) == ran_on);
+        FormerHosts {
+            fenced: self.fenced.iter().flat_map(|host| &host.addresses).copied().collect(),
+            last: last.flat_map(|(_, addresses)| addresses.iter()).copied().collect(),
+        }
+    }
+}
+
+/// Updates the assignments, and returns whether they have changed.
+pub(super) fn assign(overview: Overview<'_>, committed: Index, assignments: &mut Assignments) -> bool {
+    let Overview { context, membership, .. } = overview;
+    let known = || {
+        let reported = membership.iter().filter(|(_, record)| !record.addresses.is_empty());
+        reported.filter_map(|(id, record)| Some((&context.host(id)?.name, &record.addresses)))
+    };
+    let mut changed = !known().eq(assignments.addresses.iter().map(|(name, addresses)| (name, addresses)));
+    if changed {
+        assignments.addresses = Arc::new(known().map(|(name, addresses)| (name.clone(), addresses.clone())).collect());
+    }
+    let fenced = membership.iter().filter(|(_, record)| is_fenced(record, committed)).map(|(node, record)| {
+        let is_unique = |address: &_| membership.iter().all(|(id, it)| id == node || !it.addresses.contains(address));
+        let addresses = record.addresses.iter().copied().filter(is_unique).collect();
+        FencedHost { node, name: context.node_name(node), addresses }
+    });
+    let fenced: Vec<FencedHost> = fenced.collect();
+    if fenced != *assignments.fenced {
+        (assignments.fenced, changed) = (Arc::new(fenced), true);
+    }
+    changed
+}
+
+/// The locks of a host are the last guard against a second copy, so they stay where Belay only assumes that the host is off.
+fn is_fenced(record: &NodeRecord, committed: Index) -> bool {
+    let Standing::Down(proof) = &record.standing else { return false };
+    !record.was_seen && !proof.is_assumed() && proof.event().index <= committed
+}
