@@ -4,12 +4,12 @@ mod choices;
 mod cpu;
 mod difference;
 mod disks;
+mod drives;
 mod exclusive;
 mod media;
 mod needs;
 mod part;
 mod pool;
-mod servers;
 mod signs;
 mod values;
 
@@ -25,12 +25,12 @@ pub use cpu::{GuestCpu, with_cpu_of, with_early_cpu_check};
 pub use disks::{
     ReadyJobs, differ_only_in_disks, known_disks, ready_block_jobs, with_file, with_known_disks, without_chains,
 };
+pub use drives::{Drive, Location, NetworkDisk, Server, Volume};
 pub use exclusive::Layer;
 pub use media::{first_media, with_drives_of};
 pub use needs::{DiskImages, Image, NeededFile, Needs};
 pub use part::{Part, deepest_part};
 pub use pool::Pool;
-pub use servers::Servers;
 pub use signs::SignsOfLife;
 pub use values::objections;
 
@@ -72,6 +72,15 @@ pub enum Secret {
     Uuid(String),
     /// By its type (`ceph`, `iscsi`, …) and its usage.
     Usage(String, String),
+}
+
+impl fmt::Display for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Uuid(uuid) => f.write_str(uuid),
+            Self::Usage(kind, usage) => write!(f, "for {kind} {usage}"),
+        }
+    }
 }
 
 /// A disk of a domain.

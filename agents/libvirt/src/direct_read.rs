@@ -2,9 +2,10 @@
 
 use nix::errno::Errno;
 use nix::libc::O_DIRECT;
+use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 use std::fs::OpenOptions;
 use std::io::{self, Read};
-use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 /// A block for reads that bypass the memory of the kernel, which need an aligned buffer.
@@ -47,4 +48,17 @@ pub(crate) fn storage_failure(error: &io::Error) -> Option<&'static str> {
         ETIMEDOUT,
     ];
     failures.contains(&errno).then(|| errno.desc())
+}
+
+/// An NFS server may give root no rights. The owner of the folder has them.
+pub(crate) fn as_root_or_owner<T>(disk: &Path, look: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let refused = match look() {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => error,
+        other => return other,
+    };
+    let owner = disk.parent().ok_or(refused)?.metadata()?;
+    // This concerns only the present thread, which ends after the look.
+    setfsgid(Gid::from_raw(owner.gid()));
+    setfsuid(Uid::from_raw(owner.uid()));
+    look()
 }

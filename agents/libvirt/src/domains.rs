@@ -9,7 +9,7 @@ use crate::native::{self, Change, Notice, Row};
 use crate::output::Output;
 use crate::registry::{Registry, SeenDomain};
 use crate::threads::lock;
-use belay_config::definition::{Servers, SignsOfLife};
+use belay_config::definition::{Drive, SignsOfLife};
 use belay_proto::agent::{AgentEvent, Domain, DomainState};
 use belay_proto::entry::GoneReason;
 use belay_system::Waker;
@@ -138,9 +138,9 @@ impl Domains {
         inner.registry.iter().filter_map(|(_, running)| Some((running.name.clone(), running.pid?))).collect()
     }
 
-    /// The servers of the disks that a running domain has on the network.
-    pub(crate) fn servers(&self, name: &str) -> Vec<Servers> {
-        Servers::of_disks(&self.emulators.status(name).unwrap_or_default())
+    /// The disks of a running domain.
+    pub(crate) fn drives(&self, name: &str) -> Option<Vec<Drive>> {
+        Some(Drive::all(&self.emulators.status(name)?))
     }
 
     /// The devices that show whether the guest of a running domain lives.

@@ -133,13 +133,22 @@ impl Link {
     /// and then end it.
     pub(crate) fn connection_for(&self, open_call: &Arc<OpenCall>) -> Result<CallConnection, Fault> {
         let shared = self.connection(open_call.left())?;
-        let open = || {
-            // After a failure, the shared connection either works or shows that libvirt is gone.
-            let connect = Arc::new(Connect::open(Some(&self.uri)).ok()?);
-            Some(Connection { number: shared.number, is_remote: keep_alive(&connect), connect, _subscription: None })
-        };
-        let own = if shared.is_remote { open_call.in_libvirt("connecting", open)? } else { None };
+        // After a failure, the shared connection either works or shows that libvirt is gone.
+        let own =
+            if shared.is_remote { open_call.in_libvirt("connecting", || self.open_beside(&shared))? } else { None };
         Ok(CallConnection { shared, own })
+    }
+
+    /// The same for a thread that belongs to no call, and that may hang with libvirt.
+    pub(crate) fn separate_connection(&self) -> Option<CallConnection> {
+        let shared = self.connection(OPEN_WITHIN).ok()?;
+        let own = if shared.is_remote { Some(self.open_beside(&shared)?) } else { None };
+        Some(CallConnection { shared, own })
+    }
+
+    fn open_beside(&self, shared: &Connection) -> Option<Connection> {
+        let connect = Arc::new(Connect::open(Some(&self.uri)).ok()?);
+        Some(Connection { number: shared.number, is_remote: keep_alive(&connect), connect, _subscription: None })
     }
 
     /// Gives up a dead connection.

@@ -26,18 +26,20 @@ mod dispatcher;
 mod domains;
 mod emulators;
 mod file_watch;
+mod image_locks;
 mod link;
 mod lister;
 mod local_state;
 mod log;
+mod lookup;
 mod native;
+mod network_disks;
 mod output;
 mod paths;
 mod qcow2;
 mod reap;
 mod registry;
 mod same_storage;
-mod servers;
 mod sizes;
 mod storage;
 mod threads;
@@ -89,6 +91,10 @@ struct Options {
 }
 
 fn main() -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|argument| argument == network_disks::ceph::CLIENT_ARGUMENT) {
+        network_disks::ceph_client::run();
+        native::ceph::exit_at_once();
+    }
     let options = Options::parse();
     match run(&options) {
         Ok(()) => ExitCode::SUCCESS,
@@ -121,8 +127,8 @@ fn run(options: &Options) -> anyhow::Result<()> {
     let domains = Arc::new(Domains::new(Emulators::of(&options.uri), local_state, Arc::clone(&output), waker));
     domains.processes_alive();
     watch::start(Arc::clone(&domains), reaper);
-    storage::start(Arc::clone(&domains), Arc::clone(&output));
     let link = Link::start(&options.uri, Arc::clone(&domains), Arc::clone(&output));
+    storage::start(&domains, &link);
     let cannot_migrate = embed_root(&options.uri).map(|_| {
         "an embedded hypervisor cannot migrate: libvirt allows one in a process, and has no way to another; stop the \
          domain here and start it there"
@@ -139,7 +145,8 @@ fn run(options: &Options) -> anyhow::Result<()> {
         is_system,
         paths,
         claim_paths: Paths::default(),
-        servers: servers::Attempts::default(),
+        image_locks: Default::default(),
+        silent_storage: Default::default(),
     });
     let dispatcher = CallDispatcher::start(Arc::clone(&output));
     take_calls(&context, &dispatcher, &output)?;

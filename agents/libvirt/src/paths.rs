@@ -1,7 +1,7 @@
 //! Looks for files on storage that may hang. Nothing can interrupt such a look, so each has a thread, and no further one
 //! begins in a folder that does not answer.
 
-use crate::direct_read::{read_block, storage_failure};
+use crate::direct_read::{as_root_or_owner, read_block, storage_failure};
 use crate::threads::{lock, spawn};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -26,6 +26,8 @@ pub(crate) struct Paths {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Look {
     Exists,
+    /// Neither root nor the owner of its folder may read it. The emulator may have the right.
+    Forbidden,
     /// The first part of the path that does not exist.
     Missing(PathBuf),
     /// The folder.
@@ -43,8 +45,7 @@ impl Paths {
     pub(crate) fn look(&self, path: &Path) -> Look {
         self.look_with(path, |path| {
             let kind = path.symlink_metadata().and_then(|_| path.metadata())?.file_type();
-            // The kernel may remember a file for a minute after its server has stopped to answer. A file that may not be read
-            // exists, and the emulator may have the right.
+            // The kernel may remember a file for a minute after its server has stopped to answer.
             if kind.is_file() || kind.is_block_device() {
                 read_block(path)?;
             }
@@ -54,7 +55,8 @@ impl Paths {
 
     fn look_with(&self, path: &Path, look: fn(&Path) -> std::io::Result<()>) -> Look {
         let looked_at = path.to_owned();
-        let found = self.within_time(path, move || match look(&looked_at) {
+        let found = self.within_time(path, move || match as_root_or_owner(&looked_at, || look(&looked_at)) {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => Look::Forbidden,
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let is_missing = |path: &&Path| look(path).is_err_and(|error| error.kind() == ErrorKind::NotFound);
                 Look::Missing(looked_at.ancestors().take_while(is_missing).last().unwrap_or(&looked_at).to_owned())
@@ -118,9 +120,9 @@ mod tests {
 
     #[test]
     fn storage_that_fails_is_told_from_a_file_that_is_forbidden() {
-        let (paths, file) = (Paths::default(), Path::new("/srv/vm/web1.img"));
+        let (paths, file) = (Paths::default(), Path::new("/web1.img"));
         assert_eq!(paths.look_with(file, |_| Err(nix::errno::Errno::ESTALE.into())), Look::Fails("Stale file handle"));
-        assert_eq!(paths.look_with(file, |_| Err(nix::errno::Errno::EACCES.into())), Look::Exists);
+        assert_eq!(paths.look_with(file, |_| Err(nix::errno::Errno::EACCES.into())), Look::Forbidden);
     }
 
     #[test]

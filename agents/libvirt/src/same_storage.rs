@@ -8,10 +8,10 @@
 //! The marker is a symbolic link to nowhere. It appears together with its id, also if two hosts create it at the same
 //! time, and libvirt's storage pools do not show it as a volume.
 
+use crate::direct_read::as_root_or_owner;
 use crate::paths::Paths;
 use nix::sys::stat::{major, minor};
 use nix::sys::statfs::{FsType, statfs};
-use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
@@ -125,19 +125,6 @@ fn device_id(identity: Option<String>, name: &str) -> Option<String> {
     }
 }
 
-/// An NFS server may give root no rights. The owner of the folder has them.
-fn as_root_or_owner<T>(disk: &Path, look: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    let refused = match look() {
-        Err(error) if error.kind() == ErrorKind::PermissionDenied => error,
-        other => return other,
-    };
-    let owner = disk.parent().ok_or(refused)?.metadata()?;
-    // This concerns only the present thread, which ends after the look.
-    setfsgid(Gid::from_raw(owner.gid()));
-    setfsuid(Uid::from_raw(owner.uid()));
-    look()
-}
-
 fn storage_of(disk: &Path, create: bool) -> io::Result<Option<String>> {
     let disk = disk.canonicalize()?;
     let metadata = disk.metadata()?;
@@ -200,6 +187,7 @@ fn device(folder: &Path) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use nix::unistd::{Uid, setfsuid};
     use std::path::PathBuf;
     use std::thread;
     use std::time::Duration;

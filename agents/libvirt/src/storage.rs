@@ -1,24 +1,23 @@
 //! Notices storage that hangs or fails. The guests have no disks then, although their processes run.
 //!
 //! The agent regularly reads a block from each mount and each device on which the emulators have their disks. Nothing can
-//! interrupt such a read. So each has a thread, and the next one begins only when it has ended. For disks on the network, that
-//! thread looks at the connections ([`servers`]).
+//! interrupt such a read. So each has a thread, and the next one begins only when it has ended. Disks on the network have a
+//! [watch](NetworkWatch) of their own, whose results join the same report.
 
 use crate::direct_read::{read_block, storage_failure};
 use crate::domains::Domains;
-use crate::output::Output;
-use crate::servers;
+use crate::link::Link;
+use crate::network_disks::watch::{self, NetworkWatch};
 use crate::threads::spawn;
-use belay_config::definition::Servers;
 use belay_proto::agent::AgentEvent;
 use belay_system::mounts::Mounts;
 use nix::errno::Errno;
 use nix::libc::{O_ACCMODE, O_RDONLY};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -31,19 +30,56 @@ const DISKS_EVERY: u32 = 30;
 const OPENS_WITHIN: u32 = 3;
 /// Storage fails after so many failed reads in a row. Another path may take over after the first.
 const FAILS_AFTER: u32 = 2;
+/// The watch over network disks needs libvirt. Its last result expires, so that no host is fenced for an outage that may be over.
+const NETWORK_RESULT_LASTS: Duration = Duration::from_secs(45);
+
+/// Domains whose storage hangs or fails, each with that storage.
+type Troubles = BTreeMap<String, String>;
 
 /// Begins to watch.
-pub(crate) fn start(domains: Arc<Domains>, output: Arc<Output>) {
-    if domains.sees_processes() {
-        spawn("storage", move || {
-            let mut watch = StorageWatch::default();
-            loop {
-                if let Some(domains) = watch.look(&domains.processes(), |name| domains.servers(name), Instant::now()) {
-                    output.event(AgentEvent::StorageHangs { domains });
-                }
-                thread::sleep(EVERY);
+pub(crate) fn start(domains: &Arc<Domains>, link: &Arc<Link>) {
+    if !domains.sees_processes() {
+        return;
+    }
+    let ((sender, results), watched, link) = (mpsc::channel(), Arc::clone(domains), Arc::clone(link));
+    let kept_open = sender.clone();
+    spawn("network-disks", move || {
+        let mut network = NetworkWatch::default();
+        loop {
+            let began = Instant::now();
+            let _ = network.round(&watched, &link).map(|troubles| sender.send(troubles));
+            thread::sleep(watch::EVERY.saturating_sub(began.elapsed()));
+        }
+    });
+    let domains = Arc::clone(domains);
+    spawn("storage", move || {
+        // Without a sender, the wait for a result would end at once.
+        let _sender = kept_open;
+        report(&domains, &results);
+    });
+}
+
+/// Watches files and devices, and reports each change of their troubles or of those on the network.
+fn report(domains: &Domains, network: &mpsc::Receiver<Troubles>) {
+    let (mut watch, mut next_look, mut heard) = (StorageWatch::default(), Instant::now(), Instant::now());
+    let (mut of_files, mut of_network, mut told): (Option<Troubles>, Option<Troubles>, _) = (None, None, None);
+    loop {
+        if Instant::now() >= next_look {
+            of_files = watch.look(&domains.processes(), Instant::now()).or(of_files);
+            next_look = Instant::now() + EVERY;
+        }
+        if heard.elapsed() > NETWORK_RESULT_LASTS {
+            of_network = Some(Troubles::new());
+        }
+        if let Some((mut all, files)) = of_network.clone().zip(of_files.clone()) {
+            all.extend(files);
+            if told.replace(all.clone()).as_ref() != Some(&all) {
+                domains.send(AgentEvent::StorageHangs { domains: all });
             }
-        });
+        }
+        if let Ok(troubles) = network.recv_timeout(next_look.saturating_duration_since(Instant::now())) {
+            (of_network, heard) = (Some(troubles), Instant::now());
+        }
     }
 }
 
@@ -54,28 +90,17 @@ struct StorageWatch {
     disks: BTreeMap<u32, (u32, Vec<Disk>)>,
     /// By mount point or device.
     places: BTreeMap<String, Place>,
-    told: Option<BTreeMap<String, String>>,
+    told: Option<Troubles>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Disk {
-    /// The mount point, the device or the servers.
+    /// The mount point or the device.
     place: String,
-    way: Way,
-}
-
-/// How an emulator reaches a disk.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Way {
-    /// By this open file. An installation medium is not written, and may fail without harm to the guest.
-    File {
-        file: PathBuf,
-        is_written: bool,
-    },
-    Network {
-        pid: u32,
-        servers: Servers,
-    },
+    /// The emulator's open file.
+    file: PathBuf,
+    /// An installation medium is not written, and may fail without harm to the guest.
+    is_written: bool,
 }
 
 /// The reads from one mount or device.
@@ -115,13 +140,8 @@ impl Place {
 
 impl StorageWatch {
     /// Begins the reads that are due. Returns the domains whose storage hangs or fails, if that has changed.
-    fn look(
-        &mut self,
-        processes: &[(String, u32)],
-        servers: impl Fn(&str) -> Vec<Servers>,
-        now: Instant,
-    ) -> Option<BTreeMap<String, String>> {
-        self.find_disks(processes, servers);
+    fn look(&mut self, processes: &[(String, u32)], now: Instant) -> Option<Troubles> {
+        self.find_disks(processes);
         let mut files: BTreeMap<&String, Vec<Disk>> = BTreeMap::new();
         for disk in self.disks.values().flat_map(|(_, disks)| disks) {
             files.entry(&disk.place).or_default().push(disk.clone());
@@ -133,33 +153,30 @@ impl StorageWatch {
                 let (failure, failed) = (Arc::new(OnceLock::new()), self.places.get(name).and_then(Place::failures));
                 self.places.insert(name.clone(), Place { began: now, failure: Arc::clone(&failure), failed });
                 spawn("read", move || {
-                    failure.get_or_init(|| failure_of_all(&files, read_block).or_else(|| failure_of_network(&files)));
+                    failure.get_or_init(|| failure_of_all(&files, read_block));
                 });
             }
         }
         self.news(news)
     }
 
-    fn find_disks(&mut self, processes: &[(String, u32)], servers: impl Fn(&str) -> Vec<Servers>) {
+    fn find_disks(&mut self, processes: &[(String, u32)]) {
         let round = self.rounds;
         self.rounds = round.wrapping_add(1);
         self.disks.retain(|pid, _| processes.iter().any(|(_, known)| known == pid));
-        for (name, pid) in processes {
+        for (_, pid) in processes {
             let (first, known) = self.disks.entry(*pid).or_insert((round, Vec::new()));
             // An administrator may have removed the disk, and then its server.
             let fails = |disk: &Disk| self.places.get(&disk.place).and_then(Place::failures).is_some();
             if known.iter().any(fails) || round.wrapping_sub(*first) < OPENS_WITHIN || round.is_multiple_of(DISKS_EVERY)
             {
                 *known = disks(*pid).unwrap_or_default();
-                let on_network =
-                    |servers: Servers| Disk { place: servers.to_string(), way: Way::Network { pid: *pid, servers } };
-                known.extend(servers(name).into_iter().map(on_network));
             }
         }
     }
 
     /// The domains whose storage hangs or fails. `None` if that is not known yet.
-    fn troubles(&self, processes: &[(String, u32)], now: Instant) -> Option<BTreeMap<String, String>> {
+    fn troubles(&self, processes: &[(String, u32)], now: Instant) -> Option<Troubles> {
         let trouble = |disk: &Disk| self.places.get(&disk.place)?.trouble(&disk.place, now);
         let of_domain =
             |(name, pid): &(String, u32)| Some((name.clone(), self.disks.get(pid)?.1.iter().find_map(trouble)?));
@@ -174,7 +191,7 @@ impl StorageWatch {
         (!is_early).then(|| processes.iter().filter_map(of_domain).collect())
     }
 
-    fn news(&mut self, troubles: Option<BTreeMap<String, String>>) -> Option<BTreeMap<String, String>> {
+    fn news(&mut self, troubles: Option<Troubles>) -> Option<Troubles> {
         let troubles = troubles.filter(|troubles| self.told.as_ref() != Some(troubles))?;
         self.told = Some(troubles.clone());
         Some(troubles)
@@ -186,8 +203,7 @@ impl StorageWatch {
 fn failure_of_all(disks: &[Disk], read: impl Fn(&Path) -> io::Result<Vec<u8>>) -> Option<&'static str> {
     let mut first = None;
     for disk in disks {
-        let Way::File { file, is_written } = &disk.way else { return None };
-        let error = read(file).err()?;
+        let error = read(&disk.file).err()?;
         // The emulator has closed it.
         if error.kind() == io::ErrorKind::NotFound {
             continue;
@@ -198,26 +214,11 @@ fn failure_of_all(disks: &[Disk], read: impl Fn(&Path) -> io::Result<Vec<u8>>) -
         if is_stale {
             storage_failure(&read(Path::new(&disk.place)).err()?)?;
         }
-        if *is_written {
+        if disk.is_written {
             first = first.or(Some(failure));
         }
     }
     first
-}
-
-/// A failure, if the emulators have no connection to the servers or one that does not work, and the servers take no new one.
-fn failure_of_network(disks: &[Disk]) -> Option<&'static str> {
-    let users = || {
-        disks.iter().filter_map(|disk| match &disk.way {
-            Way::Network { pid, servers } => Some((*pid, servers)),
-            Way::File { .. } => None,
-        })
-    };
-    let all: BTreeSet<&Servers> = users().map(|(_, servers)| servers).collect();
-    let connections: Vec<bool> = users().flat_map(|(pid, servers)| servers::connections(pid, servers)).collect();
-    let is_connected = !connections.is_empty() && connections.iter().all(|works| *works);
-    let works = all.is_empty() || is_connected || all.into_iter().any(servers::answer);
-    (!works).then_some("no connection")
 }
 
 /// The disks that a process has open. This reads nothing from them, since they may hang.
@@ -237,8 +238,7 @@ fn disks(pid: u32) -> io::Result<Vec<Disk>> {
         } else {
             None
         };
-        disks
-            .extend(place.map(|place| Disk { place, way: Way::File { file, is_written: is_open_for_writing(&info) } }));
+        disks.extend(place.map(|place| Disk { place, file, is_written: is_open_for_writing(&info) }));
     }
     Ok(disks)
 }
@@ -281,21 +281,16 @@ mod tests {
     fn the_disks_of_a_process_are_found() {
         let file = tempfile::NamedTempFile::new_in(env!("CARGO_MANIFEST_DIR")).expect("a file");
         let found = disks(std::process::id()).expect("this process");
-        let ours = found.iter().find_map(|disk| match &disk.way {
-            Way::File { file: open, is_written: true } if fs::read_link(open).is_ok_and(|path| path == file.path()) => {
-                Some((&disk.place, open))
-            }
-            _ => None,
-        });
-        assert!(ours.is_some_and(|(place, open)| !place.is_empty() && read_block(open).is_ok()), "{found:?}");
+        let ours = found.iter().find(|disk| fs::read_link(&disk.file).is_ok_and(|path| path == file.path()));
+        assert!(
+            ours.is_some_and(|disk| disk.is_written && !disk.place.is_empty() && read_block(&disk.file).is_ok()),
+            "{found:?}"
+        );
     }
 
     /// web1 has its disk on `/srv/vm`, where this is known.
     fn watch_with(place: Place) -> StorageWatch {
-        let disk = vec![Disk {
-            place: "/srv/vm".to_owned(),
-            way: Way::File { file: PathBuf::from("/nowhere"), is_written: true },
-        }];
+        let disk = vec![Disk { place: "/srv/vm".to_owned(), file: PathBuf::from("/nowhere"), is_written: true }];
         StorageWatch {
             disks: BTreeMap::from([(1, (0, disk))]),
             places: BTreeMap::from([("/srv/vm".to_owned(), place)]),
@@ -343,10 +338,7 @@ mod tests {
             _ => Ok(Vec::new()),
         };
         let failure = |place: &str, files: [&str; 2], is_written| {
-            failure_of_all(
-                &files.map(|file| Disk { place: place.to_owned(), way: Way::File { file: file.into(), is_written } }),
-                read,
-            )
+            failure_of_all(&files.map(|file| Disk { place: place.to_owned(), file: file.into(), is_written }), read)
         };
         assert_eq!(failure("/srv", ["closed", "broken"], true), Some("I/O error"));
         assert_eq!(failure("/stale", ["stale", "stale"], true), Some("Stale file handle"));

@@ -14,6 +14,24 @@ pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> bool {
     thread.is_ok()
 }
 
+/// Applies `work` to each item, to several at the same time, and returns the results in order.
+pub(crate) fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    const AT_ONCE: usize = 16;
+    let work = &work;
+    let of_chunk = |chunk: &[T]| -> Vec<R> {
+        thread::scope(|scope| {
+            let begin = |item| (item, thread::Builder::new().spawn_scoped(scope, move || work(item)));
+            let threads: Vec<_> = chunk.iter().map(begin).collect();
+            let results = threads.into_iter().map(|(item, thread)| match thread {
+                Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+                Err(_) => work(item),
+            });
+            results.collect()
+        })
+    };
+    items.chunks(AT_ONCE).flat_map(of_chunk).collect()
+}
+
 /// Locks a mutex, even if a thread panicked while it held the lock: the other calls must go on.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

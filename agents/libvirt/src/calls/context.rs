@@ -3,11 +3,11 @@
 use super::faults::{failed, is, unless_missing};
 use crate::dispatcher::OpenCall;
 use crate::domains::Domains;
+use crate::image_locks::ImageLocks;
 use crate::link::{CallConnection, Connection, Link};
 use crate::lister::DomainLister;
 use crate::native;
 use crate::paths::Paths;
-use crate::servers::Attempts;
 use belay_config::definition::SignsOfLife;
 use belay_proto::agent::{DomainState, Fault, FaultKind};
 use std::collections::BTreeMap;
@@ -30,10 +30,12 @@ pub(crate) struct Context {
     /// Whether the hypervisor is the one that systemd starts.
     pub(crate) is_system: bool,
     pub(crate) paths: Paths,
-    /// The lookups for disk claims. A start tolerates a slow one, so it must not mark its folder as hanging in `paths`, where that
+    /// The lookups for disk claims and locks. A start tolerates a slow one, so it must not mark its folder as hanging in `paths`, where that
     /// would fail this start and those of all other VMs in the folder.
     pub(crate) claim_paths: Paths,
-    pub(crate) servers: Attempts,
+    pub(crate) image_locks: ImageLocks,
+    /// When a check last got no answer from each network storage.
+    pub(crate) silent_storage: Mutex<BTreeMap<String, Instant>>,
 }
 
 /// The limits of a migration, in MiB/s.

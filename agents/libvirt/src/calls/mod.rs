@@ -15,6 +15,7 @@ mod needs;
 mod restore_metadata;
 mod standstill;
 mod start;
+mod start_disks;
 mod stop;
 mod vitals;
 

@@ -10,6 +10,7 @@
 
 use super::context::{Active, Context, Session};
 use super::faults::{failed, refused, unless_missing};
+use super::start_disks::StartDisks;
 use super::{claims, definition, disks, needs};
 use crate::dispatcher::OpenCall;
 use crate::log::log;
@@ -43,13 +44,13 @@ pub(super) fn start(context: &Context, open_call: &Arc<OpenCall>, vm: &Vm<'_>) -
     let definition = VmDefinition::read_of(name, vm.xml).map_err(|error| refused(&error))?;
     let session = context.session(open_call)?;
     let begun = Instant::now();
-    let (mut destroyed_leftover, mut released) = (false, None);
+    let (mut destroyed_leftover, mut prepared) = (false, None);
     loop {
         open_call.check()?;
         let Some(active) = session.active(name)? else {
             refuse_unknown_process(context, name)?;
             refuse_renamed(&session, &definition)?;
-            if released.is_none() {
+            if prepared.is_none() {
                 prepare(&session, &definition)?;
                 // This comes before the UEFI variables are restored, because their file may belong to another VM.
                 if let Some(granted) = &vm.local_state.claims
@@ -59,11 +60,19 @@ pub(super) fn start(context: &Context, open_call: &Arc<OpenCall>, vm: &Vm<'_>) -
                 }
             }
             disks::check(&context.paths, &definition, vm.local_state)?;
-            let patient = released.get_or_insert_with(Instant::now).elapsed() < RELEASE_WITHIN;
+            let (start_disks, released) = match &mut prepared {
+                Some(prepared) => prepared,
+                None => {
+                    let start_disks = StartDisks::new(&session, name, vm.xml)?;
+                    start_disks.remove_stale_locks(vm.local_state)?;
+                    prepared.insert((start_disks, Instant::now()))
+                }
+            };
+            let patient = released.elapsed() < RELEASE_WITHIN;
             if let Some(local_state) = &context.domains.local_state {
                 local_state.restore(&definition, vm.local_state).map_err(failed)?;
             }
-            if let Some(answer) = create(&session, vm, patient)? {
+            if let Some(answer) = create(&session, vm, start_disks, patient)? {
                 return Ok(answer);
             }
             thread::sleep(RETRY_AFTER);
@@ -143,13 +152,14 @@ fn refuse_renamed(session: &Session<'_>, definition: &VmDefinition) -> Result<()
 ///
 /// For a moment libvirt no longer finds the dead domain but refuses the new one ("already being removed"). It uses the
 /// same error number for other failures. So this number means "try again" only while `patient` is true.
-fn create(session: &Session<'_>, vm: &Vm<'_>, patient: bool) -> Result<Option<Answer>, Fault> {
+fn create(session: &Session<'_>, vm: &Vm<'_>, disks: &StartDisks<'_>, patient: bool) -> Result<Option<Answer>, Fault> {
     let (Session { context, open_call, connection }, name) = (session, vm.name);
     let created = match define(session, vm)? {
         // The deadline may have passed, and another host may start the domain.
         Ok(domain) => open_call.in_libvirt("starting the domain", || {
-            boot(&domain, vm.local_state.resumes).inspect(|_| tell_definition(context, name, &domain, None))
-        })?,
+            let booted = disks.while_they_answer(|| boot(&domain, vm.local_state.resumes))?;
+            Ok(booted.inspect(|_| tell_definition(context, name, &domain, None)))
+        })??,
         Err(error) => Err(error),
     };
     match created {
@@ -171,7 +181,10 @@ fn create(session: &Session<'_>, vm: &Vm<'_>, patient: bool) -> Result<Option<An
         Err(error) if patient && error.code() == ErrorNumber::OperationFailed.into() => Ok(None),
         Err(error) => {
             let fault = session.fault(&error);
-            if session.active(name)?.is_some() { Ok(None) } else { Err(fault) }
+            if session.active(name)?.is_some() {
+                return Ok(None);
+            }
+            disks.held_lock(&error).map(|held| Some(Answer::DiskLocked(held))).ok_or(fault)
         }
     }
 }

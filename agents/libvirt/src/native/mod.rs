@@ -9,6 +9,7 @@
 //! users can build this one with a changed `virt`.
 #![allow(unsafe_code)]
 
+pub(crate) mod ceph;
 mod checkpoints;
 mod events;
 mod health;

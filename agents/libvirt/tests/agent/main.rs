@@ -12,6 +12,7 @@ mod embedded;
 mod guest;
 mod guest_events;
 mod hang;
+mod image_locks;
 mod libvirtd;
 mod local_state;
 mod network_disks;

@@ -58,8 +58,9 @@ fn a_server_that_is_gone_is_reported_and_found_by_a_check() {
         AgentEvent::StorageHangs { domains } => domains.get("web1").filter(|place| place.starts_with("nbd")).cloned(),
         _ => None,
     });
-    assert_eq!(place, format!("nbd at 127.0.0.1 port {port} (no connection)"));
-    assert_eq!(findings(&mut agent, &xml), [format!("the storage nbd at 127.0.0.1 port {port} does not answer")]);
+    assert_eq!(place, format!("nbd at 127.0.0.1 port {port}"));
+    let found = findings(&mut agent, &xml).concat();
+    assert!(found.starts_with(&format!("the storage {place} does not answer")) && found.contains("refused"), "{found}");
 
     let _server = Server::start(&image, port);
     let last = |agent: &Agent| {

@@ -4,7 +4,8 @@ use super::candidate::Candidate;
 use super::emulator;
 use crate::calls::faults::{is, unless_missing};
 use crate::calls::needs::{has_volume, networks, pools_with, takes_device};
-use belay_config::definition::{Needs, Secret, VmDefinition};
+use crate::lookup;
+use belay_config::definition::{Location, Needs, Pool, Secret, VmDefinition, Volume};
 use belay_proto::check::{Finding, FindingKind, NAME};
 use belay_proto::repair::{Repair, start_pool};
 use std::path::Path;
@@ -123,22 +124,18 @@ fn check_volume(connect: &Connect, name: &str) -> Result<Option<Finding>, Error>
         let start = start_pool(pool_name);
         return Ok(Some(finding(format!("libvirt's storage pool {pool_name} is not active")).fixed_by(start)));
     }
-    if !has_volume(&pool, volume)? {
+    // A file is read like any other disk. libvirt's list may be outdated, and refreshing it would hang with the storage.
+    let named = Volume { pool: pool_name.to_owned(), name: volume.to_owned(), is_direct: false };
+    let is_file = matches!(Pool::locate(&pool.xml_desc(0)?, &named), Some(Location::Path(_)));
+    if !is_file && !has_volume(&pool, volume)? {
         let next = "if it exists, activate it (LVM: lvchange -ay), and refresh the pool with virsh pool-refresh";
         return Ok(Some(finding(format!("libvirt finds no volume {name}: {next}"))));
     }
     pool_after_boot(&pool)
 }
 
-fn check_secret(connect: &Connect, secret: &Secret) -> Result<Option<Finding>, Error> {
-    let (found, name) = match secret {
-        Secret::Uuid(uuid) => (connect.lookup_secret_by_uuid_string(uuid), uuid.clone()),
-        Secret::Usage(kind, usage) => {
-            let types = [("volume", 1), ("ceph", 2), ("iscsi", 3), ("tls", 4), ("vtpm", 5)];
-            let Some((_, number)) = types.iter().find(|(name, _)| name == kind) else { return Ok(None) };
-            (connect.lookup_secret_by_usage(*number, usage), format!("for {kind} {usage}"))
-        }
-    };
+fn check_secret(connect: &Connect, name: &Secret) -> Result<Option<Finding>, Error> {
+    let Some(found) = lookup::secret(connect, name) else { return Ok(None) };
     let secret = match found {
         Err(error) if is(&error, ErrorNumber::NoSupport) => return Ok(None),
         found => unless_missing(found, ErrorNumber::NoSecret)?,

@@ -10,6 +10,7 @@ mod emulator;
 mod host;
 mod images;
 mod libvirt;
+mod network_disks;
 mod parts;
 mod selinux;
 mod validation;
@@ -17,15 +18,18 @@ mod validation;
 use super::context::Context;
 use super::{claims, disks};
 use crate::dispatcher::OpenCall;
-use belay_config::definition::{Needs, Servers, VmDefinition};
+use crate::lookup;
+use crate::network_disks::probe::Probe;
+use belay_config::definition::{DiskImages, Drive, Image, Location, Needs, VmDefinition};
 use belay_proto::agent::{Answer, Fault, Objections, OtherHost};
 use belay_proto::check::{Finding, FindingKind};
 pub(super) use candidate::Candidate;
 use std::sync::Arc;
+use virt::connect::Connect;
 
 pub(super) fn check(context: &Context, open_call: &Arc<OpenCall>, candidate: &Candidate<'_>) -> Result<Answer, Fault> {
     let read = VmDefinition::read_of(candidate.name, candidate.xml);
-    let (definition, needs) = match read.and_then(|read| Ok((read, Needs::read(candidate.xml)?))) {
+    let (definition, mut needs) = match read.and_then(|read| Ok((read, Needs::read(candidate.xml)?))) {
         Ok(read) => read,
         Err(error) => return Ok(Answer::Checked(vec![Finding::new(FindingKind::Definition, error.to_string())])),
     };
@@ -34,18 +38,39 @@ pub(super) fn check(context: &Context, open_call: &Arc<OpenCall>, candidate: &Ca
         session.ask("checking the domain", |connect| libvirt::findings(connect, candidate, &definition, &needs))?;
     // The parts of another machine cannot be seen from here.
     if context.domains.sees_processes() {
+        let (volumes, probes) =
+            session.ask("looking its disks up", |connect| Ok(other_disks(connect, candidate.xml)))?;
+        needs.disks.extend(volumes);
         found.extend(parts::findings(&context.paths, &definition, &needs));
         let other = disks::on_other_storage(&context.paths, &definition, candidate.disks);
         found.extend(other.into_iter().map(|text| Finding::new(FindingKind::Storage, text)));
-        let silent = Servers::of_disks(candidate.xml).into_iter().filter(|servers| !context.servers.answer(servers));
-        found.extend(
-            silent.map(|servers| Finding::new(FindingKind::Storage, format!("the storage {servers} does not answer"))),
-        );
+        // A missing secret has a finding of its own.
+        if found.iter().all(|finding| finding.kind != FindingKind::Secret) {
+            found.extend(network_disks::findings(context, &probes));
+        }
         found.extend(cpus::findings(&needs.pinned_to));
     }
     found.sort();
     found.dedup();
     Ok(Answer::Checked(found))
+}
+
+/// The needed disks for which the definition has no path: the files and devices in storage pools, and the network disks, each with
+/// whether the guest writes to it.
+fn other_disks(connect: &Connect, xml: &str) -> (Vec<DiskImages>, Vec<(Probe, bool)>) {
+    let (mut drives, mut volumes, mut probes) = (Drive::all(xml), Vec::new(), Vec::new());
+    drives.retain(|drive| !drive.optional && !matches!(drive.location, Location::Path(_)));
+    for drive in lookup::resolved(connect, drives) {
+        probes.extend(drive.network_disk().map(|disk| (Probe::new(connect, disk), drive.writable)));
+        if let Location::Path(path) = drive.location {
+            volumes.push(DiskImages {
+                removable: false,
+                named: vec![Image { path, format: drive.format }],
+                goes_on: true,
+            });
+        }
+    }
+    (volumes, probes)
 }
 
 /// What libvirt has against a definition that is to come into force.

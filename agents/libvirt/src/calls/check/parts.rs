@@ -49,17 +49,32 @@ fn disk(paths: &Paths, disk: &DiskImages) -> Option<Finding> {
             ": eject {path}, copy it to storage that all hosts share, or write startupPolicy='optional' into its <source>, \
              so that the VM starts without it"
         );
-        missing(paths, path, if disk.removable { &medium } else { "" })
+        match paths.look(Path::new(path)) {
+            Look::Forbidden => {
+                let text = format!("{path} was not checked: neither root nor the owner of its folder may read it");
+                Some(Finding::new(FindingKind::NotChecked, text))
+            }
+            look => Some(Finding::new(
+                FindingKind::Storage,
+                problem(look, path, if disk.removable { &medium } else { "" })?,
+            )),
+        }
     };
-    let text = disk.named.iter().find_map(|image| of_image(&image.path));
     let below = || if disk.goes_on { images::problem(paths, disk.named.last()?) } else { None };
-    text.or_else(below).map(|text| Finding::new(FindingKind::Storage, text))
+    disk.named
+        .iter()
+        .find_map(|image| of_image(&image.path))
+        .or_else(|| Some(Finding::new(FindingKind::Storage, below()?)))
 }
 
 /// Says that a file is missing, and what to do about it.
 fn missing(paths: &Paths, path: &str, advice: &str) -> Option<String> {
-    match paths.look(Path::new(path)) {
-        Look::Exists => None,
+    problem(paths.look(Path::new(path)), path, advice)
+}
+
+fn problem(look: Look, path: &str, advice: &str) -> Option<String> {
+    match look {
+        Look::Exists | Look::Forbidden => None,
         Look::Missing(missing) => Some(format!("{} does not exist{advice}", missing.display())),
         Look::Fails(error) => Some(format!("the storage of {path} fails: {error}")),
         Look::Hangs(folder) => Some(format!("the storage of {} does not answer", folder.display())),

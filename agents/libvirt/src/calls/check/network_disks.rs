@@ -1,0 +1,107 @@
+//! Whether this host can read the network disks of a domain, and could take them over from a dead host.
+
+use crate::calls::context::Context;
+use crate::network_disks::ceph::{Report, Task};
+use crate::network_disks::failure::Failure;
+use crate::network_disks::probe::Probe;
+use crate::threads::{in_parallel, lock};
+use belay_config::definition::{NetworkDisk, Server};
+use belay_proto::check::{Finding, FindingKind};
+use belay_proto::text::command;
+use belay_system::address::addresses_in_time;
+use std::time::{Duration, Instant};
+
+const ANSWERS_WITHIN: Duration = Duration::from_secs(8);
+/// For this long, a storage that was silent is not asked again. A round with hundreds of VMs would otherwise wait for each one.
+const SILENT_FOR: Duration = Duration::from_secs(5);
+
+/// `probes` has each disk with whether the guest writes to it.
+pub(super) fn findings(context: &Context, probes: &[(Probe, bool)]) -> Vec<Finding> {
+    let of_disk = |(probe, writable): &(Probe, bool)| {
+        let disk = &probe.disk;
+        match read(context, probe) {
+            Ok(report) => [
+                (*writable && report.cannot_break_locks).then(|| weak_key(disk)),
+                single_monitor(disk, report.monitors),
+                report.unfinished.map(|failure| not_checked(disk, &failure)),
+            ]
+            .into_iter()
+            .flatten()
+            .collect(),
+            Err(failure) => vec![unreadable(disk, &failure)],
+        }
+    };
+    in_parallel(probes, of_disk).concat()
+}
+
+fn read(context: &Context, probe: &Probe) -> Result<Report, Failure> {
+    let storage = probe.disk.storage();
+    lock(&context.silent_storage).retain(|_, since| since.elapsed() < SILENT_FOR);
+    if lock(&context.silent_storage).contains_key(&storage) {
+        return Err(Failure::Silent);
+    }
+    let result = probe.read(Task::Inspect, ANSWERS_WITHIN);
+    if let Err(Failure::Silent) = result {
+        lock(&context.silent_storage).insert(storage, Instant::now());
+    }
+    result
+}
+
+fn unreadable(disk: &NetworkDisk, failure: &Failure) -> Finding {
+    let text = match failure {
+        Failure::NotChecked(_) => return not_checked(disk, failure),
+        Failure::Silent => format!("the storage {} does not answer", disk.storage()),
+        Failure::Broken(error) => format!("the storage {} does not answer: {error}", disk.storage()),
+        Failure::Refused(error) => format!("the disk {disk} is not accessible: {error}"),
+    };
+    Finding::new(FindingKind::Storage, text)
+}
+
+fn not_checked(disk: &NetworkDisk, failure: &Failure) -> Finding {
+    Finding::new(FindingKind::NotChecked, format!("the storage {} was not checked: {failure}", disk.storage()))
+}
+
+/// Migrations and clean stops hand the lock over, so such a key works until the first real failure.
+fn weak_key(disk: &NetworkDisk) -> Finding {
+    let client = format!("client.{}", disk.login.as_ref().map_or("admin", |(user, _)| user));
+    let pool = format!("profile rbd pool={}", disk.name.split('/').next().unwrap_or_default());
+    let text = format!(
+        "Ceph's key {client} may not blocklist a dead client, so the guest could not write after a failover or a crash. Give it \
+         mon 'profile rbd'; ceph auth caps replaces all capabilities, so list each pool that the key uses"
+    );
+    Finding::new(FindingKind::StorageLock, text).fixed_by(command(&[
+        "ceph",
+        "auth",
+        "caps",
+        &client,
+        "mon",
+        "profile rbd",
+        "osd",
+        &pool,
+    ]))
+}
+
+fn single_monitor(disk: &NetworkDisk, monitors: usize) -> Option<Finding> {
+    let [Server::Tcp(name, _)] = &disk.servers[..] else { return None };
+    let text = format!(
+        "its definition names only one of Ceph's {monitors} monitors, so it cannot start while {name} is down: add a <host> for each"
+    );
+    (monitors > 1 && addresses_in_time(name).len() == 1).then(|| Finding::new(FindingKind::StorageSetting, text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_monitor_in_a_definition_is_a_risk_only_if_ceph_has_more() {
+        let disk = |count| NetworkDisk {
+            servers: vec![Server::Tcp("192.0.2.1".into(), None); count],
+            ..NetworkDisk::default()
+        };
+        assert_eq!(
+            [(1, 3), (1, 1), (2, 3), (0, 3)].map(|(named, all)| single_monitor(&disk(named), all).is_some()),
+            [true, false, false, false]
+        );
+    }
+}
