@@ -79,6 +79,25 @@ impl Lab {
         })
     }
 
+    /// Replaces a guest's image by a raw disk with this `<source>`, to which the image has been copied.
+    pub(crate) fn use_network_disk(&self, guest: &str, source: &str) -> Result<()> {
+        let file = self.thread().path(format!("shared/{guest}.xml"));
+        let text = fs::read_to_string(&file)?
+            .replace("<disk type='file'", "<disk type='network'")
+            .replace("type='qcow2'", "type='raw' cache='none'")
+            .replace(&format!("<source file='{SHARED}/{guest}.qcow2'/>"), source);
+        fs::write(&file, text)?;
+        Ok(fs::remove_file(file.with_extension("qcow2"))?)
+    }
+
+    /// Whether a guest has booted more than `boots` times, and its disk has acknowledged a write since.
+    #[must_use]
+    pub fn writes_after(&self, guest: &str, boots: usize) -> bool {
+        // This does not wait for the lab's thread, which may be busy with a power switch.
+        let output = fs::read_to_string(self.thread().path(format!("shared/{guest}.serial"))).unwrap_or_default();
+        writes::read(&output).iter().skip(boots).any(|boot| boot.writes > 0)
+    }
+
     /// The boots of a guest so far, in order.
     ///
     /// # Errors

@@ -155,6 +155,18 @@ impl Lab {
         self.thread.ask(move |_| change(&root))
     }
 
+    /// Stores a secret for libvirt on the disk of each host, with its value in base64.
+    pub(crate) fn add_secret(&self, uuid: &'static str, usage: &str, value: &str) -> Result<()> {
+        self.hosts.iter().try_for_each(|host| {
+            let xml = format!("<secret ephemeral='no' private='no'><uuid>{uuid}</uuid>{usage}</secret>");
+            let value = value.to_owned();
+            self.with_disk(&host.name, move |root| {
+                disk::put(root, &format!("etc/libvirt/secrets/{uuid}.xml"), &xml)?;
+                disk::put(root, &format!("etc/libvirt/secrets/{uuid}.base64"), &value)
+            })
+        })
+    }
+
     /// Starts a program of this machine in the lab's network.
     ///
     /// # Errors

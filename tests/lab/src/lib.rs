@@ -15,6 +15,7 @@
 //! bridge.
 
 pub mod bmc;
+pub mod ceph;
 pub mod cgroup;
 pub mod clustat;
 pub mod cluster;
@@ -24,7 +25,9 @@ pub mod device;
 pub mod disk;
 pub mod guest;
 pub mod host;
+pub mod iscsi;
 pub mod lab;
+pub mod lease;
 pub mod linux;
 pub mod netns;
 pub mod network;

@@ -82,12 +82,15 @@ impl Machines {
         if self.unplugged.contains(name) { set_link(name, false) } else { Ok(()) }
     }
 
-    /// Cuts a host's power: kills all its processes and waits until they have ended. What they wrote to the disk stays.
+    /// Cuts a host's power: it sends no further packet, and its processes have ended on return. What they wrote to the disk stays.
     ///
     /// # Errors
     /// When it does not die.
     pub fn power_off(&mut self, name: &str) -> Result<()> {
         let Some(mut running) = self.running.remove(name) else { return Ok(()) };
+        // This machine's kernel would close the TCP connections of the killed processes, which a host without power cannot do.
+        let _ = set_link(name, false);
+        self.switch.disconnect(name);
         // When the last process has ended, the kernel unmounts the host's file systems. It must not write back their caches.
         let _ = running.storage.hang(true);
         // Killing process 1 of the outer namespace makes the kernel kill all processes of that namespace and of those
@@ -106,7 +109,6 @@ impl Machines {
         cgroup::remove(&running.groups);
         // The kernel removes the network card some time after the last process, but the next boot needs its name.
         let _ = ip(&["link", "del", &card(name)]);
-        self.switch.disconnect(name);
         Ok(())
     }
 

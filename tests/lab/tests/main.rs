@@ -8,6 +8,7 @@
 mod ansible;
 mod console;
 mod definitions;
+mod disks;
 mod fencing;
 mod from_git;
 mod hangs;
@@ -32,6 +33,7 @@ fn main() -> ExitCode {
     let suites = [
         fencing::tests(),
         planned::tests(),
+        disks::tests(),
         two_hosts::tests(),
         real_guests::tests(),
         release::tests(),

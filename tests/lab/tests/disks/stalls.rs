@@ -1,0 +1,62 @@
+//! Servers that accept connections and deliver no data.
+
+use super::{PATIENCE, Site, says};
+use anyhow::{Result, ensure};
+use belay_lab::ceph::OSD_PORTS;
+use belay_lab::until;
+use std::time::{Duration, Instant};
+
+fn set_storage_timeout(site: &Site, timeout: &str) -> Result<()> {
+    let edit = format!("s/storage_timeout=\"[^\"]*\" //; s/<fence_daemon /&storage_timeout=\"{timeout}\" /");
+    site.cluster.configure(&site.cluster.lab.hosts()[0], &edit)
+}
+
+/// One host has both VMs and loses its connections too, while the others can still connect. Fencing it would bring no VM back.
+pub(super) fn for_all_hosts(site: &Site) -> Result<()> {
+    let (host, witness) = site.hosts_around("rbd1")?;
+    set_storage_timeout(site, "10s")?;
+    host.must(&format!("belay relocate vm:lun1 --to {}", host.name))?;
+    site.settled()?;
+    let (processes, fenced, began) = (site.cluster.processes()?, site.cluster.fenced(), Instant::now());
+    site.ceph.stall(true).and(site.iscsi.stall(true))?;
+    says(witness, "belay status --json", "where these VMs hang: vm:lun1, vm:rbd1")?;
+    eprintln!("   the alarm came after {:.1} s", began.elapsed().as_secs_f64());
+    let rule = "OUTPUT --protocol tcp --match multiport --dports 3260,3300,6789 --jump DROP";
+    host.must(&format!("iptables --append {rule}"))?;
+    says(witness, "belay vm check rbd1", "can run on no host")?;
+    // This is past the timeout. A slow machine would only make the test weaker.
+    std::thread::sleep(Duration::from_secs(12));
+    host.must(&format!("iptables --delete {rule}"))?;
+    site.ceph.stall(false).and(site.iscsi.stall(false))?;
+    until("the alarm clears", PATIENCE, || {
+        witness.must("belay status --json").ok().filter(|it| !it.contains("storage-hangs"))
+    })?;
+    ensure!(
+        site.cluster.fenced() == fenced && site.cluster.processes()? == processes,
+        "a guest that could wait was killed"
+    );
+    says(witness, "belay vm check", "Each of the 3 VMs")
+}
+
+pub(super) fn during_a_start(site: &Site) -> Result<()> {
+    set_storage_timeout(site, "1h")?;
+    for (vm, ports) in [("lun1", "3260"), ("rbd1", OSD_PORTS)] {
+        let (host, witness) = site.hosts_around(vm)?;
+        let rule = format!("OUTPUT --protocol tcp --dport {ports} --jump DROP");
+        host.must(&format!("iptables --append {rule}"))?;
+        site.writes_again(vm, || site.kill(vm))?;
+        says(witness, &format!("belay why vm:{vm}"), "could not be read for 10 s")?;
+        host.must(&format!("iptables --delete {rule}"))?;
+    }
+    Ok(())
+}
+
+/// The monitor still answers that host.
+pub(super) fn on_one_host(site: &Site) -> Result<()> {
+    let (host, witness) = site.hosts_around("rbd1")?;
+    set_storage_timeout(site, "5s")?;
+    site.writes_again("rbd1", || {
+        host.must(&format!("iptables --append OUTPUT --protocol tcp --dport {OSD_PORTS} --jump DROP")).map(drop)
+    })?;
+    says(witness, "belay events --last 200", &format!("{} gives up its VMs", host.name))
+}
