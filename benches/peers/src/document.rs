@@ -33,9 +33,10 @@ const ROWS: &[(What, &str, Unit)] = &[
 const PACKAGES: &[&str] =
     &["pacemaker", "resource-agents", "corosync", "fence-agents", "libvirt-daemon-system", "qemu-system-x86"];
 
-/// The headings with which the second and the third part of the page begin.
+/// The headings with which the later parts of the page begin.
 const SERVICES: &str = "\n## A service\n";
 const DRAIN: &str = "\n## Emptying a host\n";
+const STORAGE: &str = "\n## Until the guest writes again\n";
 
 /// Writes the part about VMs from all measurements.
 pub(crate) fn write(measurements: &Measurements) -> Result<()> {
@@ -58,12 +59,14 @@ pub(crate) fn replace(part: Part, text: &str) -> Result<()> {
 }
 
 fn with_part(page: &str, part: Part, text: &str) -> String {
+    let (page, storage) = page.split_at(page.find(STORAGE).unwrap_or(page.len()));
     let (page, drain) = page.split_at(page.find(DRAIN).unwrap_or(page.len()));
     let (vms, services) = page.split_at(page.find(SERVICES).unwrap_or(page.len()));
     match part {
-        Part::Vms => format!("{text}{services}{drain}"),
-        Part::Services => format!("{vms}{SERVICES}\n{text}{drain}"),
-        Part::Drain => format!("{vms}{services}{DRAIN}\n{text}"),
+        Part::Vms => format!("{text}{services}{drain}{storage}"),
+        Part::Services => format!("{vms}{SERVICES}\n{text}{drain}{storage}"),
+        Part::Drain => format!("{vms}{services}{DRAIN}\n{text}{storage}"),
+        Part::Storage => format!("{vms}{services}{drain}{STORAGE}\n{text}"),
     }
 }
 
@@ -121,7 +124,7 @@ pub(crate) fn comparison(ours: &[f64], theirs: &[f64]) -> String {
     if ours > theirs { format!("{shown}, **Belay is worse**") } else { shown }
 }
 
-fn median(sorted: &[f64]) -> f64 {
+pub(crate) fn median(sorted: &[f64]) -> f64 {
     let middle = sorted.len() / 2;
     if sorted.len() % 2 == 1 { sorted[middle] } else { f64::midpoint(sorted[middle - 1], sorted[middle]) }
 }

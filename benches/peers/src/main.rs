@@ -10,6 +10,7 @@ mod pacemaker;
 mod scenes;
 mod services;
 mod site;
+mod storage;
 mod summary;
 
 use anyhow::{Result, ensure};
@@ -35,7 +36,7 @@ struct Options {
     /// Measure only this part, and keep the others on the page.
     #[arg(long)]
     part: Vec<Part>,
-    /// Measure `services` and `drain` with these programs of Belay, and print the sections instead of writing the page.
+    /// Measure `services`, `drain` and `storage` with these programs of Belay, and print the sections instead of writing the page.
     /// `released` is a debug build of the last release, from tests/release/build.
     #[arg(long, value_parser = ["debug", "release", belay_lab::released::BUILD], conflicts_with = "rewrite")]
     build: Option<String>,
@@ -47,19 +48,27 @@ enum Part {
     Vms,
     Services,
     Drain,
+    Storage,
 }
 
 fn main() -> Result<()> {
     let options = Options::parse();
     let is_wanted = |part| options.part.is_empty() || options.part.contains(&part);
     let is_trial = options.build.is_some();
-    ensure!(!is_trial || !options.part.contains(&Part::Vms), "--build is only for the parts services and drain");
+    ensure!(
+        !is_trial || !options.part.contains(&Part::Vms),
+        "--build is only for the parts services, drain and storage"
+    );
     if is_wanted(Part::Vms) && !is_trial {
         measure_vms(&options)?;
     }
     // The lab's thread needs the name for the whole run.
     let build: &'static str = options.build.clone().map_or("release", |name| name.leak());
-    for (part, measure) in [(Part::Services, services::measure as fn(_, _) -> _), (Part::Drain, drain::measure)] {
+    for (part, measure) in [
+        (Part::Services, services::measure as fn(_, _) -> _),
+        (Part::Drain, drain::measure),
+        (Part::Storage, storage::measure),
+    ] {
         if !is_wanted(part) || options.rewrite {
             continue;
         }

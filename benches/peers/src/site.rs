@@ -32,6 +32,17 @@ pub(crate) struct Site {
 impl Site {
     /// Boots the hosts and waits until all VMs run on the first one.
     pub(crate) fn boot(manager: Manager, build: &'static str, count: usize, fencing: Fencing) -> Result<Self> {
+        Self::boot_after(manager, build, count, fencing, |_| Ok(()))
+    }
+
+    /// The same, but `prepare` changes the lab before the hosts boot.
+    pub(crate) fn boot_after(
+        manager: Manager,
+        build: &'static str,
+        count: usize,
+        fencing: Fencing,
+        prepare: impl FnOnce(&Lab) -> Result<()>,
+    ) -> Result<Self> {
         let lab = Lab::create_hosts(&HOSTS)?;
         let vms: Vec<String> = (1..=count).map(|number| format!("vm{number}")).collect();
         // The lab keeps the names of guests for the whole run.
@@ -50,6 +61,7 @@ impl Site {
                 Manager::Pacemaker => pacemaker::install(root, &settings, fencing),
             })?;
         }
+        prepare(&lab)?;
         let watch = Watch::start(&lab)?;
         let site = Self { manager, lab, watch, vms };
         let started = site.start();

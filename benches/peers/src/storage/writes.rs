@@ -1,0 +1,22 @@
+//! The stopwatch that ends with a guest's first acknowledged write.
+
+use crate::site::PATIENCE;
+use anyhow::Result;
+use belay_lab::{Lab, until};
+use std::time::Instant;
+
+/// Does something that makes the guests boot. Returns for each one the seconds from then until it has written to its disk.
+pub(super) fn first_writes(lab: &Lab, vms: &[String], action: impl FnOnce() -> Result<()>) -> Result<Vec<f64>> {
+    let boots = vms.iter().map(|vm| lab.boots(vm)).collect::<Result<Vec<_>>>()?;
+    let (mut times, began) = (vec![None; vms.len()], Instant::now());
+    action()?;
+    let all = until("all guests write", PATIENCE, || {
+        for ((vm, boots), time) in vms.iter().zip(&boots).zip(&mut times) {
+            if time.is_none() && lab.writes_after(vm, *boots) {
+                *time = Some(began.elapsed().as_secs_f64());
+            }
+        }
+        times.iter().copied().collect()
+    });
+    Ok(all?.0)
+}
