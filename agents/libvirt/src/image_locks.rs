@@ -1,6 +1,9 @@
 //! Watches the lock that has kept a domain from starting, and tells the daemon when it is gone.
 //!
 //! The agent only asks the kernel whether a lock could be taken, which on NFS asks the server. It never takes or removes one.
+//!
+//! An NFS 4 server may also have delegated the image to the dead host. It then delays each open until that host's lease expires. The
+//! agent tells that from storage that hangs by asking for the free space, which the server still answers.
 
 use crate::direct_read::as_root_or_owner;
 use crate::domains::Domains;
@@ -10,10 +13,11 @@ use belay_proto::agent::AgentEvent;
 use belay_proto::disk_lock::LockNews;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc::{self, c_short};
+use nix::sys::statfs::{NFS_SUPER_MAGIC, statfs};
 use std::collections::BTreeMap;
-use std::fs::OpenOptions;
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -26,52 +30,72 @@ const WATCH_FOR: Duration = Duration::from_secs(360);
 /// The cluster ignores the news until it has applied the outcome of the start, so it is sent several times.
 const REPEATS: u32 = 6;
 
-/// When the present watch of each domain began. The thread of any other watch ends.
+/// What keeps a writer from an image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Held {
+    No,
+    ByLock,
+    ByDelegation,
+}
+
 #[derive(Clone, Default)]
-pub(crate) struct ImageLocks(Arc<Mutex<BTreeMap<String, Instant>>>);
+pub(crate) struct ImageLocks {
+    /// When the present watch of each domain began. The thread of any other watch ends.
+    watches: Arc<Mutex<BTreeMap<String, Instant>>>,
+    paths: Paths,
+}
 
 impl ImageLocks {
-    /// Begins to watch the first of these images that is locked, and returns it.
-    pub(crate) fn watch(
-        &self,
-        domains: &Arc<Domains>,
-        paths: &Paths,
-        name: &str,
-        images: Vec<String>,
-    ) -> Option<String> {
-        let image = images.into_iter().find(|image| is_locked(paths, image) == Some(true))?;
+    /// `None` if the storage does not say.
+    pub(crate) fn test(&self, image: &str) -> Option<Held> {
+        let image = Path::new(image);
+        let (path, own) = (image.to_owned(), image.to_owned());
+        // `Paths` takes a whole folder as hanging, so each image gets a folder of its own there.
+        match self.paths.within_time(&image.join("lock"), move || as_root_or_owner(&path, || has_lock(&path))) {
+            Some(found) => found.ok().map(|is_locked| if is_locked { Held::ByLock } else { Held::No }),
+            None => self.paths.within_time(image, move || nfs_server_answers(&own))?.then_some(Held::ByDelegation),
+        }
+    }
+
+    /// Begins to watch an image of a domain, and returns whether that has worked.
+    pub(crate) fn watch(&self, domains: &Arc<Domains>, name: &str, image: &str) -> bool {
         let began = Instant::now();
-        lock(&self.0).insert(name.to_owned(), began);
-        let (this, domains, paths, name, path) =
-            (self.clone(), Arc::clone(domains), paths.clone(), name.to_owned(), image.clone());
-        let begun = spawn("lock", move || {
+        lock(&self.watches).insert(name.to_owned(), began);
+        let (this, domains, name, image) = (self.clone(), Arc::clone(domains), name.to_owned(), image.to_owned());
+        spawn("lock", move || {
             let mut told = 0;
-            while told < REPEATS && began.elapsed() < WATCH_FOR && lock(&this.0).get(&name) == Some(&began) {
-                if is_locked(&paths, &path) == Some(false) {
+            while told < REPEATS && began.elapsed() < WATCH_FOR && lock(&this.watches).get(&name) == Some(&began) {
+                if this.test(&image) == Some(Held::No) {
                     domains.send(AgentEvent::DiskLock { name: name.clone(), news: LockNews::Released });
                     told += 1;
                 }
                 std::thread::sleep(EVERY);
             }
-            lock(&this.0).retain(|other, at| (other, *at) != (&name, began));
-        });
-        begun.then_some(image)
+            lock(&this.watches).retain(|other, at| (other, *at) != (&name, began));
+        })
     }
 
     /// Ends the watch for a domain, because another start of it begins.
     pub(crate) fn forget(&self, name: &str) {
-        lock(&self.0).remove(name);
+        lock(&self.watches).remove(name);
     }
 }
 
-/// Whether a lock keeps a writer away. `None` if the storage does not say.
-fn is_locked(paths: &Paths, image: &str) -> Option<bool> {
-    let path = Path::new(image).to_owned();
-    paths.within_time(Path::new(image), move || as_root_or_owner(&path, || has_lock(&path)))?.ok()
+/// Whether the image is in a folder on NFS whose server answers.
+fn nfs_server_answers(image: &Path) -> bool {
+    image
+        .parent()
+        .and_then(|folder| statfs(folder).ok())
+        .is_some_and(|found| found.filesystem_type() == NFS_SUPER_MAGIC)
 }
 
 fn has_lock(path: &Path) -> io::Result<bool> {
-    let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
+    // To open another kind can wait for ever, or have an effect.
+    let kind = path.metadata()?.file_type();
+    if !kind.is_file() && !kind.is_block_device() {
+        return Ok(false);
+    }
+    let file = File::open(path)?;
     for byte in BYTES {
         let (l_type, l_whence) = (libc::F_WRLCK as c_short, libc::SEEK_SET as c_short);
         let mut wanted = libc::flock { l_type, l_whence, l_start: byte, l_len: 1, l_pid: 0 };

@@ -30,7 +30,7 @@ pub(crate) struct Context {
     /// Whether the hypervisor is the one that systemd starts.
     pub(crate) is_system: bool,
     pub(crate) paths: Paths,
-    /// The lookups for disk claims and locks. A start tolerates a slow one, so it must not mark its folder as hanging in `paths`, where that
+    /// The lookups for disk claims. A start tolerates a slow one, so it must not mark its folder as hanging in `paths`, where that
     /// would fail this start and those of all other VMs in the folder.
     pub(crate) claim_paths: Paths,
     pub(crate) image_locks: ImageLocks,

@@ -19,6 +19,7 @@ use belay_config::definition::VmDefinition;
 use belay_proto::agent::{AgentEvent, Answer, DomainState, Fault};
 use belay_proto::local_state::LocalState;
 use belay_proto::text::word;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
@@ -50,23 +51,12 @@ pub(super) fn start(context: &Context, open_call: &Arc<OpenCall>, vm: &Vm<'_>) -
         let Some(active) = session.active(name)? else {
             refuse_unknown_process(context, name)?;
             refuse_renamed(&session, &definition)?;
-            if prepared.is_none() {
-                prepare(&session, &definition)?;
-                // This comes before the UEFI variables are restored, because their file may belong to another VM.
-                if let Some(granted) = &vm.local_state.claims
-                    && let Some(needed) = claims::of_definition(&session, vm.xml).beyond(granted)?
-                {
-                    return Ok(Answer::NeedsDisks(needed));
-                }
-            }
-            disks::check(&context.paths, &definition, vm.local_state)?;
             let (start_disks, released) = match &mut prepared {
                 Some(prepared) => prepared,
-                None => {
-                    let start_disks = StartDisks::new(&session, name, vm.xml)?;
-                    start_disks.remove_stale_locks(vm.local_state)?;
-                    prepared.insert((start_disks, Instant::now()))
-                }
+                None => match prepare_disks(&session, vm, &definition)? {
+                    ControlFlow::Break(answer) => return Ok(answer),
+                    ControlFlow::Continue(start_disks) => prepared.insert((start_disks, Instant::now())),
+                },
             };
             let patient = released.elapsed() < RELEASE_WITHIN;
             if let Some(local_state) = &context.domains.local_state {
@@ -101,10 +91,34 @@ pub(super) fn start(context: &Context, open_call: &Arc<OpenCall>, vm: &Vm<'_>) -
     }
 }
 
+/// Makes the disks ready for QEMU, or breaks with the answer that says what the start has to wait for.
+fn prepare_disks<'a>(
+    session: &'a Session<'a>,
+    vm: &Vm<'a>,
+    definition: &VmDefinition,
+) -> Result<ControlFlow<Answer, StartDisks<'a>>, Fault> {
+    prepare(session, definition)?;
+    let start_disks = StartDisks::new(session, vm.name, vm.xml, vm.local_state)?;
+    if vm.local_state.ran_on.is_some()
+        && let Some(held) = start_disks.delegated_image()
+    {
+        return Ok(ControlFlow::Break(Answer::DiskLocked(held)));
+    }
+    // This comes before the UEFI variables are restored and before locks are removed, because both may belong to another VM.
+    if let Some(granted) = &vm.local_state.claims
+        && let Some(needed) = claims::of_definition(session, vm.xml).beyond(granted)?
+    {
+        return Ok(ControlFlow::Break(Answer::NeedsDisks(needed)));
+    }
+    disks::check(&session.context.paths, definition, vm.local_state)?;
+    start_disks.remove_stale_locks()?;
+    Ok(ControlFlow::Continue(start_disks))
+}
+
 fn prepare(session: &Session<'_>, definition: &VmDefinition) -> Result<(), Fault> {
     let is_missing = |path: &Path| {
         let own = path.to_owned();
-        session.context.paths.within_time(path, move || own.exists()) == Some(false)
+        session.context.claim_paths.within_time(path, move || own.exists()) == Some(false)
     };
     let prepare = || needs::prepare(session.connection.connect(), definition, is_missing);
     session.open_call.in_libvirt("starting its networks and pools", prepare)

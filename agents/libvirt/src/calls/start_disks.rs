@@ -2,6 +2,7 @@
 
 use super::context::Session;
 use super::faults::{failed, is};
+use crate::image_locks::Held;
 use crate::lookup;
 use crate::network_disks::ceph::Task;
 use crate::network_disks::failure::Failure;
@@ -9,7 +10,7 @@ use crate::network_disks::probe::Probe;
 use crate::threads::{in_parallel, lock, spawn};
 use belay_config::definition::{Drive, Location};
 use belay_proto::agent::{AgentEvent, Fault};
-use belay_proto::disk_lock::{HeldLock, LockNews};
+use belay_proto::disk_lock::{FormerHosts, HeldLock, LockNews};
 use belay_proto::local_state::LocalState;
 use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
 use std::sync::{Arc, Mutex};
@@ -18,6 +19,9 @@ use virt::error::{Error, ErrorNumber};
 
 /// If a disk does not answer for this long, the start fails, so that a host that can read the disk gets its turn.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
+/// A host that has just died may have run OSDs. Requests then wait on all hosts until Ceph has marked those down, which takes 20 s
+/// (`osd_heartbeat_grace`) and the time for peering.
+const CEPH_RECOVERS_WITHIN: Duration = Duration::from_secs(45);
 /// A start that ends sooner needs no probe.
 const SLOW_START: Duration = Duration::from_secs(3);
 
@@ -25,6 +29,7 @@ const SLOW_START: Duration = Duration::from_secs(3);
 pub(super) struct StartDisks<'a> {
     session: &'a Session<'a>,
     name: &'a str,
+    former: FormerHosts,
     /// The files and devices that it writes to.
     images: Vec<String>,
     /// Its network disks, each with whether the domain is the only writer.
@@ -32,7 +37,7 @@ pub(super) struct StartDisks<'a> {
 }
 
 impl<'a> StartDisks<'a> {
-    pub(super) fn new(session: &'a Session<'a>, name: &'a str, xml: &str) -> Result<Self, Fault> {
+    pub(super) fn new(session: &'a Session<'a>, name: &'a str, xml: &str, had: &LocalState) -> Result<Self, Fault> {
         session.context.image_locks.forget(name);
         session.ask("looking its disks up", |connect| {
             let (mut images, mut probes) = (Vec::new(), Vec::new());
@@ -43,33 +48,32 @@ impl<'a> StartDisks<'a> {
                     images.push(path);
                 }
             }
-            Ok(Self { session, name, images, probes: Arc::new(probes) })
+            let mut former = had.former_hosts.as_deref().cloned().unwrap_or_default();
+            if had.ran_here && !probes.is_empty() {
+                former.last.extend(belay_system::address::of_this_host());
+            }
+            Ok(Self { session, name, former, images, probes: Arc::new(probes) })
         })
     }
 
     /// Removes the locks that an earlier copy has left on images of Ceph. If that fails, the domain starts all the same, and librbd
     /// breaks them later. Only an image that does not answer at all fails the start, because QEMU would hang on it.
-    pub(super) fn remove_stale_locks(&self, had: &LocalState) -> Result<(), Fault> {
+    pub(super) fn remove_stale_locks(&self) -> Result<(), Fault> {
         let ceph = self.probes.iter().filter(|(probe, is_exclusive)| *is_exclusive && probe.disk.is_ceph());
         let ceph: Vec<&Probe> = ceph.map(|(probe, _)| probe).collect();
-        let mut former = had.former_hosts.as_deref().cloned().unwrap_or_default();
-        if had.ran_here && !ceph.is_empty() {
-            former.last.extend(belay_system::address::of_this_host());
-        }
         // After the deadline, another host may be starting the domain.
         self.session.open_call.check()?;
-        let limit = ANSWERS_WITHIN.min(self.session.open_call.left());
+        let (former, left) = (&self.former, self.session.open_call.left());
+        let unlock = |probe: &&Probe| probe.read(Task::Unlock(former.clone()), patience(probe, former).min(left));
         let mut result = Ok(());
-        for (probe, read) in
-            ceph.iter().zip(in_parallel(&ceph, |probe| probe.read(Task::Unlock(former.clone()), limit)))
-        {
+        for (probe, read) in ceph.iter().zip(in_parallel(&ceph, unlock)) {
             let not_removed =
                 |why: Failure| LockNews::NotRemoved { image: probe.disk.name.clone(), reason: why.to_string() };
             let news = match read {
                 Ok(report) => report.lock.or(report.unfinished.map(not_removed)),
                 Err(failure @ Failure::NotChecked(_)) if !former.fenced.is_empty() => Some(not_removed(failure)),
                 Err(Failure::Silent) => {
-                    result = Err(unreadable(probe, &Failure::Silent));
+                    result = Err(unreadable(probe, former, &Failure::Silent));
                     None
                 }
                 // QEMU reports what is wrong.
@@ -89,10 +93,10 @@ impl<'a> StartDisks<'a> {
         }
         let ((booting, ended), killed_for) = (mpsc::channel::<()>(), Arc::new(Mutex::new(None)));
         let (probes, domains) = (Arc::clone(&self.probes), Arc::clone(&self.session.context.domains));
-        let (name, verdict) = (self.name.to_owned(), Arc::clone(&killed_for));
+        let (name, former, verdict) = (self.name.to_owned(), self.former.clone(), Arc::clone(&killed_for));
         spawn("start-disks", move || {
             while ended.recv_timeout(SLOW_START) == Err(RecvTimeoutError::Timeout) {
-                let faults = in_parallel(&probes, |(probe, _)| Some(unreadable(probe, &probe.outage(ANSWERS_WITHIN)?)));
+                let faults = in_parallel(&probes, |(probe, _)| outage(probe, &former));
                 let Some(fault) = faults.into_iter().flatten().next() else { continue };
                 // Under this lock the start cannot be answered, so a domain that was reported as started is never killed.
                 let mut verdict = lock(&verdict);
@@ -113,14 +117,34 @@ impl<'a> StartDisks<'a> {
         // The first is from QEMU, and the second from virtlockd or sanlock.
         let is_lock = error.message().contains("Is another process using the image")
             || is(error, ErrorNumber::ResourceBusy) && error.message().to_lowercase().contains("lock");
+        is_lock.then(|| HeldLock { image: self.watch(Held::ByLock), error: error.message().to_owned() })
+    }
+
+    /// The image of which the VM's last host still has a delegation. QEMU would hang on it.
+    pub(super) fn delegated_image(&self) -> Option<HeldLock> {
+        let image = self.watch(Held::ByDelegation)?;
+        Some(HeldLock { error: format!("the server keeps {image} for another client"), image: Some(image) })
+    }
+
+    fn watch(&self, held: Held) -> Option<String> {
         let context = self.session.context;
-        is_lock.then(|| HeldLock {
-            image: context.image_locks.watch(&context.domains, &context.claim_paths, self.name, self.images.clone()),
-            error: error.message().to_owned(),
-        })
+        let image = self.images.iter().find(|image| context.image_locks.test(image) == Some(held))?;
+        context.image_locks.watch(&context.domains, self.name, image).then(|| image.clone())
     }
 }
 
-fn unreadable(probe: &Probe, failure: &Failure) -> Fault {
-    failed(format!("its disk {} could not be read for {} s: {failure}", probe.disk, ANSWERS_WITHIN.as_secs()))
+fn patience(probe: &Probe, former: &FormerHosts) -> Duration {
+    if probe.disk.is_ceph() && !former.fenced.is_empty() { CEPH_RECOVERS_WITHIN } else { ANSWERS_WITHIN }
+}
+
+fn outage(probe: &Probe, former: &FormerHosts) -> Option<Fault> {
+    match probe.outage(patience(probe, former))? {
+        // By default `qemu-nbd` serves one client and lets the next one wait, so the starting QEMU may be why it is silent.
+        Failure::Silent if probe.disk.protocol == "nbd" => None,
+        failure => Some(unreadable(probe, former, &failure)),
+    }
+}
+
+fn unreadable(probe: &Probe, former: &FormerHosts, failure: &Failure) -> Fault {
+    failed(format!("its disk {} could not be read for {} s: {failure}", probe.disk, patience(probe, former).as_secs()))
 }

@@ -6,11 +6,12 @@
 //! | result | reported |
 //! |---|---|
 //! | the first disk answers | nothing |
-//! | both fail, and no guest finishes a request on this storage meanwhile | all domains on this storage |
-//! | otherwise | the domain of the first disk, unless its guest finishes a request on it |
+//! | only the first disk fails | its domain, unless that guest has finished a request on it |
+//! | both fail | all domains on this storage, unless any guest has finished a request on it |
 //!
 //! A report can get the host fenced, which is why a guest's own requests outweigh the agent's reads. A new client can fail where an
-//! established one works, for example if the server allows no further connection.
+//! established one works, for example if the server allows no further connection. Requests count from one round to the next, so a
+//! single one withdraws the report, and the host's `storage_timeout` begins anew.
 
 use super::probe::Probe;
 use crate::domains::Domains;
@@ -41,12 +42,30 @@ struct Watched {
     disk: NetworkDisk,
 }
 
+impl Watched {
+    fn key(&self) -> (String, String) {
+        (self.domain.clone(), self.target.clone())
+    }
+}
+
+/// The finished requests of guests, by domain and disk.
+type Counters = BTreeMap<(String, String), i64>;
+
+/// What one round leaves for the next.
+#[derive(Default)]
+struct Storage {
+    /// Which of its disks is read next. It stays at a disk that fails, so that the report stays the same.
+    turn: usize,
+    /// Empty while the agent's reads work.
+    counters: Counters,
+}
+
 #[derive(Default)]
 pub(crate) struct NetworkWatch {
     /// The network disks of each process, and when they were looked up.
     disks: BTreeMap<u32, (Instant, Vec<Watched>)>,
-    /// For each storage, which of its disks is read next. It stays at a disk that fails, so that the report stays the same.
-    turns: BTreeMap<String, usize>,
+    /// By the name of the storage.
+    storages: BTreeMap<String, Storage>,
     troubles: BTreeMap<String, String>,
 }
 
@@ -58,17 +77,21 @@ impl NetworkWatch {
         for watched in self.disks.values().flat_map(|(_, disks)| disks) {
             by_storage.entry(watched.disk.storage()).or_default().push(watched.clone());
         }
-        self.turns.retain(|storage, _| by_storage.contains_key(storage));
-        for (storage, disks) in &mut by_storage {
-            let turn = *self.turns.entry(storage.clone()).or_default() % disks.len();
-            disks.rotate_left(turn);
-        }
-        let found = in_parallel(&Vec::from_iter(by_storage.values()), |disks| stalled_domains(link, disks));
+        let mut earlier = std::mem::take(&mut self.storages);
+        let with_past = |(name, mut disks): (String, Vec<Watched>)| {
+            let storage = earlier.remove(&name).unwrap_or_default();
+            let first = storage.turn % disks.len();
+            disks.rotate_left(first);
+            (name, storage, disks)
+        };
+        let all: Vec<_> = by_storage.into_iter().map(with_past).collect();
+        let found = in_parallel(&all, |(_, storage, disks)| examine(link, disks, &storage.counters));
         let mut troubles = BTreeMap::new();
-        for ((storage, turn), stalled) in self.turns.iter_mut().zip(found) {
-            let stalled = stalled?;
-            *turn = turn.wrapping_add(usize::from(stalled.is_empty()));
-            troubles.extend(stalled.into_iter().map(|domain| (domain, storage.clone())));
+        for ((name, storage, disks), found) in all.into_iter().zip(found) {
+            let (stalled, counters) = found?;
+            troubles.extend(disks.into_iter().take(stalled).map(|disk| (disk.domain, name.clone())));
+            self.storages
+                .insert(name, Storage { turn: storage.turn.wrapping_add(usize::from(stalled == 0)), counters });
         }
         self.troubles.clone_from(&troubles);
         Some(troubles)
@@ -97,41 +120,43 @@ impl NetworkWatch {
     }
 }
 
-/// Examines one storage, beginning with the first of its disks.
-fn stalled_domains(link: &Arc<Link>, disks: &[Watched]) -> Option<Vec<String>> {
+/// Examines one storage. Returns how many of its disks to report, from the first on, and the counters for the next round.
+fn examine(link: &Arc<Link>, disks: &[Watched], earlier: &Counters) -> Option<(usize, Counters)> {
     let connection = link.separate_connection()?;
     let probes: Vec<Probe> = disks.iter().take(2).map(|it| Probe::new(connection.connect(), it.disk.clone())).collect();
     let first = probes.first()?;
-    let Some(failure) = first.outage(SUSPECT_AFTER) else { return Some(Vec::new()) };
-    let before = finished_requests(link, disks);
+    let Some(failure) = first.outage(SUSPECT_AFTER) else { return Some((0, Counters::new())) };
+    let before = if earlier.is_empty() { &finished_requests(link, disks) } else { earlier };
     let fails = in_parallel(&probes, |probe| probe.outage(CONFIRM_FOR).is_some());
     let after = finished_requests(link, disks);
-    let works: Vec<bool> =
-        before.into_iter().zip(after).map(|pair| matches!(pair, (Some(a), Some(b)) if a != b)).collect();
-    let count = stalled_count(&fails, &works, disks.len());
+    let has_advanced =
+        |disk: &Watched| before.get(&disk.key()).zip(after.get(&disk.key())).is_some_and(|(a, b)| a != b);
+    let count = stalled_count(&fails, &Vec::from_iter(disks.iter().map(has_advanced)));
     if count > 0 {
         log!("warning: cannot read {}: {failure}", first.disk);
     }
-    Some(disks.iter().take(count).map(|it| it.domain.clone()).collect())
+    Some((count, after))
 }
 
-/// How many of the disks to report, from the first on. `fails` has the agent's reads, and `works` the guests' requests.
-fn stalled_count(fails: &[bool], works: &[bool], all: usize) -> usize {
-    if !fails.contains(&false) && !works.contains(&true) {
-        all
-    } else {
-        usize::from(fails.first() == Some(&true) && works.first() != Some(&true))
+/// `fails` has the agent's reads of the first disks, and `works` the guests' requests on all.
+fn stalled_count(fails: &[bool], works: &[bool]) -> usize {
+    match (fails, works) {
+        ([true, false], [false, ..]) => 1,
+        ([true] | [true, true], _) if !works.contains(&true) => works.len(),
+        _ => 0,
     }
 }
 
-/// How many requests each guest has finished on its disk. The list ends at the first QEMU that does not answer.
-fn finished_requests(link: &Arc<Link>, disks: &[Watched]) -> Vec<Option<i64>> {
+/// This ends at the first QEMU that does not answer. The next call skips that one, because libvirt is still waiting for it.
+fn finished_requests(link: &Arc<Link>, disks: &[Watched]) -> Counters {
     let (link, disks, (sender, counters)) = (Arc::clone(link), disks.to_vec(), mpsc::channel());
     spawn("counters", move || {
         let Some(connection) = link.separate_connection() else { return };
-        let _ = disks.iter().try_for_each(|watched| sender.send(requests_of(connection.connect(), watched)));
+        let _ = disks
+            .iter()
+            .try_for_each(|disk| sender.send(Some(disk.key()).zip(requests_of(connection.connect(), disk))));
     });
-    std::iter::from_fn(|| counters.recv_timeout(COUNTERS_WITHIN).ok()).collect()
+    std::iter::from_fn(|| counters.recv_timeout(COUNTERS_WITHIN).ok()).flatten().collect()
 }
 
 fn requests_of(connect: &Connect, watched: &Watched) -> Option<i64> {
@@ -150,10 +175,10 @@ mod tests {
     #[test]
     fn a_guest_that_finishes_requests_is_never_reported() {
         let idle = [false; 3];
-        assert_eq!(stalled_count(&[true, true], &idle, 3), 3);
-        assert_eq!(stalled_count(&[true, false], &idle, 3), 1, "only one disk is lost");
-        assert_eq!(stalled_count(&[false, true], &idle, 3), 0, "the second disk has the next turn");
-        assert_eq!(stalled_count(&[true, true], &[false, false, true], 3), 1);
-        assert_eq!(stalled_count(&[true, true], &[true, false, false], 3), 0);
+        assert_eq!(stalled_count(&[true, true], &idle), 3);
+        assert_eq!(stalled_count(&[true, false], &idle), 1, "only one disk is lost");
+        assert_eq!(stalled_count(&[false, true], &idle), 0, "the second disk has the next turn");
+        assert_eq!(stalled_count(&[true, true], &[false, false, true]), 0, "only new clients fail");
+        assert_eq!(stalled_count(&[true, false], &[true, false, false]), 0);
     }
 }

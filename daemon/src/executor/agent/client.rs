@@ -52,7 +52,7 @@ impl Agent {
         let gone = || unreachable(&self.uri, "was ended");
         let definition = secrets::definition_of(&what);
         self.calls.send(PendingCall { what, deadline, answer }).await.map_err(|_| gone())?;
-        answered.await.map_err(|_| gone())?.map_err(|fault| secrets::hide_definition(fault, definition.as_deref()))
+        secrets::hide_definition(answered.await.map_err(|_| gone())?, definition.as_deref())
     }
 
     /// Lists all running domains.

@@ -3,6 +3,7 @@
 
 use belay_proto::DefinitionText;
 use belay_proto::agent::{AgentEvent, AgentLine, Answer, CallKind, Fault};
+use belay_proto::disk_lock::HeldLock;
 use belay_system::secrets::Secrets;
 
 /// Hides the secrets in the URIs of each sentence. Names and definitions stay as they are.
@@ -13,7 +14,6 @@ pub(super) fn hide_in_uris(line: &mut AgentLine) {
             Answer::Checked(findings) => findings.iter_mut().map(|finding| &mut finding.text).collect(),
             Answer::HostChecked(found) => found.iter_mut().map(|found| &mut found.finding.text).collect(),
             Answer::Validated(objections) => objections.refused.iter_mut().chain(&mut objections.notes).collect(),
-            Answer::DiskLocked(held) => vec![&mut held.error],
             Answer::StorageFull { file } => vec![file],
             _ => Vec::new(),
         },
@@ -36,8 +36,10 @@ pub(super) fn definition_of(call: &CallKind) -> Option<DefinitionText> {
     }
 }
 
-/// The fault of a call without the secrets of its definition.
-pub(super) fn hide_definition(fault: Fault, definition: Option<&str>) -> Fault {
-    let secrets = Secrets::of_values(definition.into_iter().flat_map(belay_config::secrets));
-    Fault { message: secrets.hide(&fault.message), ..fault }
+/// The result of a call, without the secrets of its definition in libvirt's error.
+pub(super) fn hide_definition(mut result: Result<Answer, Fault>, definition: Option<&str>) -> Result<Answer, Fault> {
+    if let Err(Fault { message: error, .. }) | Ok(Answer::DiskLocked(HeldLock { error, .. })) = &mut result {
+        *error = Secrets::of_values(definition.into_iter().flat_map(belay_config::secrets)).hide(error);
+    }
+    result
 }

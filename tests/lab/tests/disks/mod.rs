@@ -30,6 +30,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("the volumes of pools are read", checks::volumes);
     let stalls = suite("disk_stalls")
         .scene("servers that stall are an alarm, and no host is fenced", stalls::for_all_hosts)
+        .scene("a host that only cannot open new connections keeps its guests", stalls::of_new_connections)
         .scene("a start on a disk that does not answer moves on to another host", stalls::during_a_start)
         .scene("a host that has lost the OSDs is fenced", stalls::on_one_host);
     [stalls, locks].into_iter().flat_map(Suite::tests).collect()

@@ -38,6 +38,20 @@ pub(super) fn for_all_hosts(site: &Site) -> Result<()> {
     says(witness, "belay vm check", "Each of the 3 VMs")
 }
 
+/// The agent's reads fail, and those of the other hosts work, but the guest writes through the connection that it has.
+pub(super) fn of_new_connections(site: &Site) -> Result<()> {
+    let (host, witness) = site.hosts_around("rbd1")?;
+    let alarms = || anyhow::Ok(witness.must("belay events --last 5000")?.matches("where these VMs hang").count());
+    let (before, rule) = (alarms()?, "OUTPUT --protocol tcp --syn --match multiport --dports 3300,6789 --jump DROP");
+    host.must(&format!("iptables --append {rule}"))?;
+    says(witness, "belay vm check rbd1", &format!("{}: the storage rbd pool vms", host.name))?;
+    // A whole round of the watch has passed by then.
+    std::thread::sleep(Duration::from_secs(22));
+    host.must(&format!("iptables --delete {rule}"))?;
+    ensure!(alarms()? == before, "a guest that works was reported");
+    witness.must("belay vm check").map(drop)
+}
+
 pub(super) fn during_a_start(site: &Site) -> Result<()> {
     set_storage_timeout(site, "1h")?;
     for (vm, ports) in [("lun1", "3260"), ("rbd1", OSD_PORTS)] {

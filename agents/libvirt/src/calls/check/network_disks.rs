@@ -64,10 +64,14 @@ fn not_checked(disk: &NetworkDisk, failure: &Failure) -> Finding {
 /// Migrations and clean stops hand the lock over, so such a key works until the first real failure.
 fn weak_key(disk: &NetworkDisk) -> Finding {
     let client = format!("client.{}", disk.login.as_ref().map_or("admin", |(user, _)| user));
-    let pool = format!("profile rbd pool={}", disk.name.split('/').next().unwrap_or_default());
+    let pool = match disk.name.split('/').collect::<Vec<_>>()[..] {
+        [pool, namespace, _] => format!("profile rbd pool={pool} namespace={namespace}"),
+        [pool, _, ..] => format!("profile rbd pool={pool}"),
+        _ => "profile rbd pool=rbd".to_owned(),
+    };
     let text = format!(
         "Ceph's key {client} may not blocklist a dead client, so the guest could not write after a failover or a crash. Give it \
-         mon 'profile rbd'; ceph auth caps replaces all capabilities, so list each pool that the key uses"
+         mon 'profile rbd'; ceph auth caps replaces all capabilities, so first add any other pool that ceph auth get shows"
     );
     Finding::new(FindingKind::StorageLock, text).fixed_by(command(&[
         "ceph",
