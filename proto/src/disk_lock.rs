@@ -12,7 +12,7 @@ pub type Addresses = Arc<BTreeSet<IpAddr>>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FormerHosts {
-    /// Those of the fenced hosts, on which no client is alive.
+    /// Those of the hosts that have just been fenced, on which no client is alive.
     pub fenced: Vec<IpAddr>,
     /// Those of the host that ran the VM last. Another program there, such as a backup, may hold the lock by now.
     pub last: Vec<IpAddr>,

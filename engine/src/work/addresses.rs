@@ -4,9 +4,13 @@ use super::Assignments;
 use crate::overview::Overview;
 use crate::state::membership::record::{NodeRecord, Standing};
 use belay_proto::disk_lock::FormerHosts;
-use belay_proto::{Index, NodeId};
+use belay_proto::{Index, NodeId, Span, Timestamp};
 use std::net::IpAddr;
 use std::sync::Arc;
+
+/// For this long after its fencing, a lock from a host is dead without asking. Later the host may have booted without joining, for
+/// example for a repair, and by then Ceph has given up on the dead clients by itself.
+const JUST_FENCED: Span = Span::seconds(30);
 
 /// A host that is proven down, and has not been in the ring since.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +21,8 @@ pub struct FencedHost {
     pub name: String,
     /// Its addresses, without those that another host has too, such as the one of libvirt's default network.
     pub addresses: Vec<IpAddr>,
+    /// When it was proven down.
+    pub proven_at: Timestamp,
 }
 
 impl Assignments {
@@ -25,7 +31,7 @@ impl Assignments {
     pub fn former_hosts(&self, ran_on: Option<&str>) -> FormerHosts {
         let last = self.addresses.iter().filter(|(name, _)| Some(name.as_str()) == ran_on);
         FormerHosts {
-            fenced: self.fenced.iter().flat_map(|host| &host.addresses).copied().collect(),
+            fenced: self.just_fenced.to_vec(),
             last: last.flat_map(|(_, addresses)| addresses.iter()).copied().collect(),
         }
     }
@@ -45,17 +51,22 @@ pub(super) fn assign(overview: Overview<'_>, committed: Index, assignments: &mut
     let fenced = membership.iter().filter(|(_, record)| is_fenced(record, committed)).map(|(node, record)| {
         let is_unique = |address: &_| membership.iter().all(|(id, it)| id == node || !it.addresses.contains(address));
         let addresses = record.addresses.iter().copied().filter(is_unique).collect();
-        FencedHost { node, name: context.node_name(node), addresses }
+        FencedHost { node, name: context.node_name(node), addresses, proven_at: record.since }
     });
     let fenced: Vec<FencedHost> = fenced.collect();
-    if fenced != *assignments.fenced {
+    let recent = fenced.iter().filter(|host| context.time.since(host.proven_at) < JUST_FENCED);
+    let recent: Vec<IpAddr> = recent.flat_map(|host| &host.addresses).copied().collect();
+    if fenced != *assignments.fenced || recent != *assignments.just_fenced {
+        assignments.just_fenced = Arc::new(recent);
         (assignments.fenced, changed) = (Arc::new(fenced), true);
     }
     changed
 }
 
-/// The locks of a host are the last guard against a second copy, so they stay where Belay only assumes that the host is off.
+/// The locks of a host are the last guard against a second copy, so they stay where Belay only assumes that the host is off, and
+/// where the host is still running and was only cut off from some storage.
 fn is_fenced(record: &NodeRecord, committed: Index) -> bool {
     let Standing::Down(proof) = &record.standing else { return false };
-    !record.was_seen && !proof.is_assumed() && proof.event().index <= committed
+    let may_run = record.was_seen || record.only_cut_off || proof.is_cut_off_by_hand() || proof.is_assumed();
+    !may_run && proof.event().index <= committed
 }

@@ -29,6 +29,7 @@ use belay_proto::entry::{DeviceProblem, DomainsByUuid, Presence};
 use belay_proto::local_state::{Carried, LocalState, Part};
 use belay_proto::{DefinitionText, Index, NodeId, OwnershipEpoch, ServiceName, ServiceState, Span};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// One piece of work for a host.
@@ -270,6 +271,8 @@ pub struct Assignments {
     pub addresses: Arc<Vec<(String, Addresses)>>,
     /// The hosts whose locks on the storage may be freed. A host is listed no later than the starts that follow from its fencing.
     pub fenced: Arc<Vec<FencedHost>>,
+    /// The addresses of those that were fenced in the last seconds.
+    pub just_fenced: Arc<Vec<IpAddr>>,
     /// Which VMs this host has to check; `None` if it has reported the present round.
     pub check: Option<Arc<CheckOrder>>,
     /// Which fence devices this host has to check; `None` while a host has to be fenced.

@@ -9,6 +9,7 @@ mod configuration;
 mod corosync;
 mod definitions;
 mod disk_claims;
+mod disk_locks;
 mod events;
 mod false_off;
 mod fencing;

@@ -35,11 +35,11 @@ impl State {
         if failure.is_some_and(|failure| from == node && self.apply_unfenced(node, number, failure)) {
             return;
         }
-        let addresses = match outcome {
+        let (is_running, addresses) = match outcome {
             FenceOutcome::Confirmed { method, .. } | FenceOutcome::FoundOff { method } => {
-                trees::addresses_left_by(self, node, method)
+                (trees::leaves_addresses(&self.context, node, method), trees::addresses_left_by(self, node, method))
             }
-            _ => None,
+            _ => (false, None),
         };
         let context = &mut self.context;
         match outcome {
@@ -49,6 +49,7 @@ impl State {
                         super::wrong_devices::note_found_off(&mut self.fencing, context, node, method);
                     }
                     self.mark_down(node, &proof);
+                    self.membership.note_only_cut_off(&self.context, node, is_running);
                     trees::keep_addresses(self, node, addresses);
                     if *outcome == FenceOutcome::WatchdogFired {
                         self.membership.note_fenced(&self.context, node);
@@ -59,6 +60,7 @@ impl State {
                 if let Some(proof) = self.fencing.confirmed(context, from, node, number, outcome) {
                     super::wrong_devices::note_method_works(&mut self.fencing, node, method);
                     self.mark_down(node, &proof);
+                    self.membership.note_only_cut_off(&self.context, node, is_running);
                     trees::keep_addresses(self, node, addresses);
                     self.membership.note_fenced(&self.context, node);
                     let devices = (method.as_str(), switch_on.as_slice());

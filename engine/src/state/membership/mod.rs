@@ -180,12 +180,19 @@ impl Membership {
         record
     }
 
+    /// The method that has just fenced a host leaves it running, or does not.
+    pub(super) fn note_only_cut_off(&mut self, context: &Context, node: NodeId, is_running: bool) {
+        if let Some(record) = self.nodes.get_mut(&node) {
+            record.only_cut_off = is_running && context.has(Rule::HostsReportAddresses);
+        }
+    }
+
     /// An absent host is proven to run nothing.
     pub(super) fn mark_down(&mut self, context: &Context, node: NodeId, proof: &FencedProof) {
         let record = self.nodes.entry(node).or_insert_with(|| NodeRecord::new(context.time));
         record.standing = Standing::Down(proof.clone());
         record.announced = None;
-        (record.ended, record.keeps_addresses) = (true, false);
+        (record.ended, record.keeps_addresses, record.only_cut_off) = (true, false, false);
         (record.ended_at, record.was_seen) = (Some(context.time), false);
         record.since = context.time;
         record.end_readiness();

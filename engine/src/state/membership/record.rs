@@ -64,6 +64,9 @@ pub struct NodeRecord {
     /// It had resources when it was only cut off from its storage, and may have any address until it boots.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_addresses: bool,
+    /// The method of its last fencing has left it running.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_cut_off: bool,
     /// The build of that daemon.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub software: Option<Software>,
@@ -312,7 +315,7 @@ belay_proto::since! {
             last_event, available;
         SERVICES: evacuation, keeps_addresses;
         V0_3: health, shutdown_began, unprotected, unmanaged_size, silent_since, hypervisor_restarted, spared_until;
-        V0_4: unprotected_disks, addresses;
+        V0_4: only_cut_off, unprotected_disks, addresses;
     }
     struct Evacuation { SERVICES: service, until; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }

@@ -22,7 +22,7 @@ pub(crate) enum ResourceExecutorEvent {
     Connects,
     /// The agent has ended.
     Disconnected,
-    Driver(ResourceEvent),
+    Driver(Box<ResourceEvent>),
 }
 
 #[derive(Debug)]
@@ -83,7 +83,7 @@ impl Sim {
             ResourceExecutorEvent::Woken { .. } => {}
             ResourceExecutorEvent::Connects => self.connect(host),
             ResourceExecutorEvent::Disconnected => self.cannot_connect(host, "it has ended"),
-            ResourceExecutorEvent::Driver(event) => self.drive_trees(host, event),
+            ResourceExecutorEvent::Driver(event) => self.drive_trees(host, *event),
         }
     }
 
@@ -114,7 +114,7 @@ impl Sim {
 
     pub(crate) fn agent_says(&mut self, host: NodeId, connection: u64, message: Message) {
         if self.tree_executor_mut(host).and_then(|executor| executor.connection).is_some_and(|it| it.0 == connection) {
-            self.arrives_in_order(host, ResourceExecutorEvent::Driver(ResourceEvent::Said(message)));
+            self.arrives_in_order(host, ResourceExecutorEvent::Driver(Box::new(ResourceEvent::Said(message))));
         }
     }
 
@@ -155,7 +155,11 @@ impl Sim {
 
     fn call_resource_agent(&mut self, host: NodeId, id: u64, what: Order, needs_quorum: bool) {
         if needs_quorum && !self.may_act(host) {
-            return self.tree_executor_after(host, 0, ResourceExecutorEvent::Driver(ResourceEvent::NotQuorate(id)));
+            return self.tree_executor_after(
+                host,
+                0,
+                ResourceExecutorEvent::Driver(Box::new(ResourceEvent::NotQuorate(id))),
+            );
         }
         let (now, at) = (self.now, self.now + self.rng.range(0, 3));
         let Some(executor) = self.tree_executor_mut(host) else { return };
