@@ -178,6 +178,8 @@ pub struct FenceDaemon {
     pub watchdog: WatchdogUse,
     /// How long after its last feeding a watchdog resets its host, at least.
     pub watchdog_timeout: Span,
+    /// Whether a host that only its BMC can fence is reported as unprotected.
+    pub bmc_only: BmcOnly,
     /// Which of two separated hosts survives.
     pub survivor: Survivor,
     /// How long the other host waits before it switches that one off.
@@ -199,8 +201,22 @@ pub enum WatchdogUse {
     Auto,
     /// All. If the fence methods of a lost host fail, its watchdog proves that it is down.
     Always,
+    /// As `Always` in a cluster of three hosts or more, and as `Auto` in a smaller one. The first host of a cluster can therefore
+    /// have this setting, without resetting itself while no other host could take its VMs.
+    Fallback,
     /// None.
     Never,
+}
+
+/// What Belay says about a host whose fencing depends on its BMC, which loses power together with the host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BmcOnly {
+    /// The host is reported as unprotected.
+    #[default]
+    Warn,
+    /// Nothing, because the administrator has accepted the risk.
+    Accept,
 }
 
 /// A set of members that a service prefers or is restricted to.
@@ -498,8 +514,15 @@ impl Cluster {
             && self.nodes.get(&node).is_some_and(|node| match self.fence_daemon.watchdog {
                 WatchdogUse::Auto => node.methods.is_empty(),
                 WatchdogUse::Always => true,
+                WatchdogUse::Fallback => self.nodes.len() >= 3 || node.methods.is_empty(),
                 WatchdogUse::Never => false,
             })
+    }
+
+    /// Whether corosync has a second link. It refuses one that only some hosts have.
+    #[must_use]
+    pub fn has_two_links(&self) -> bool {
+        self.nodes.values().all(|node| node.altname.is_some())
     }
 
     /// The member of this name. Ignores case, and accepts a host name without its domain (`node1` finds

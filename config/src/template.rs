@@ -137,10 +137,13 @@ fn pruned(old: Xml<'_>, completed: Xml<'_>) -> String {
     let used: BTreeSet<_> = uses.map(|it| it.attribute("name")).collect();
     let devices = xml::children(old, "fencedevices").flat_map(elements);
     let unused = devices.filter(|it| !used.contains(&it.attribute("name")));
-    let sections = elements(old).filter(|it| !NEVER_PRUNED.contains(&it.tag_name().name()));
+    let sections =
+        elements(old).filter(|it| !NEVER_PRUNED.contains(&it.tag_name().name()) && inherited(*it).is_empty());
     let gone = sections.chain(unused).chain(xml::children(old, "rm").flat_map(elements)).map(|it| it.range());
-    let settings = xml::children(old, "rm").flat_map(|rm| rm.attributes());
-    let settings = settings.filter(|it| !inherited("rm").contains(&it.name())).map(|it| it.range());
+    let fence_daemon = xml::children(old, "fence_daemon").filter(|it| !inherited(*it).is_empty());
+    let settings = xml::children(old, "rm").chain(fence_daemon).flat_map(|element| {
+        element.attributes().filter(move |it| !inherited(element).contains(&it.name())).map(|it| it.range())
+    });
     replaced(text, gone.chain(settings).map(|at| (with_blanks_before(text, at), "")))
 }
 
@@ -148,7 +151,8 @@ fn pruned(old: Xml<'_>, completed: Xml<'_>) -> String {
 fn inherit<'a>(new: &[Xml<'a>], old: &[Xml<'a>], level: usize, parts: &mut Parts) {
     let Some(&first) = new.first() else { return };
     let kind = first.tag_name().name();
-    for name in inherited(kind).iter().filter(|name| !new.iter().any(|it| it.has_attribute(**name))) {
+    let names = old.first().map_or(&[][..], |old| inherited(*old));
+    for name in names.iter().filter(|name| !new.iter().any(|it| it.has_attribute(**name))) {
         if let Some(value) = old.iter().find_map(|it| it.attribute(*name)) {
             parts.push((after_attributes(first), format!(" {name}=\"{}\"", escaped(value))));
         }
@@ -189,8 +193,14 @@ fn first_in(parent: Xml<'_>, copies: String) -> (Range<usize>, String) {
     (end - 2..end, format!(">{copies}{indent}</{}>", &text[xml::tag(parent)][1..]))
 }
 
-fn inherited(kind: &str) -> &'static [&'static str] {
-    INHERITED.iter().find(|(of, _)| *of == kind).map_or(&[], |(_, names)| names)
+/// The attributes that this element of the configuration in force keeps.
+fn inherited(old: Xml<'_>) -> &'static [&'static str] {
+    match old.tag_name().name() {
+        // `belay init` and `join` record here how a loss of power is covered. A template that only sets a delay must not undo that.
+        "fence_daemon" if old.attribute("watchdog") == Some("fallback") => &["watchdog", "watchdog_timeout"],
+        "fence_daemon" if old.has_attribute("bmc_only") => &["bmc_only"],
+        kind => INHERITED.iter().find(|(of, _)| *of == kind).map_or(&[], |(_, names)| names),
+    }
 }
 
 fn elements(parent: Xml<'_>) -> impl Iterator<Item = Xml<'_>> {

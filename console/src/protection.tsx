@@ -4,7 +4,7 @@ import type { Action } from "./action";
 import type { Member } from "./interface";
 import { list } from "./words";
 
-/** How the daemon begins its reason if a host lacks nothing but a test. */
+/** How the daemon begins its reason if the next step for a host is a test. */
 export const NEVER_FENCED = "it was never fenced";
 
 export const isUntested = (host: Member) => host.unprotected?.startsWith(NEVER_FENCED) ?? false;

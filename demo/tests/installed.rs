@@ -122,6 +122,7 @@ fn systemd_accepts_the_units() {
         "belay-patch.service",
         "belay-renew.service",
         "belay-shutdown.service",
+        "belay-watchdog-driver.service",
         "belay-metrics.socket",
         "belay-resources.service",
         "belay-resources.socket",

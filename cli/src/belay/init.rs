@@ -47,7 +47,7 @@ pub(super) fn run(socket: &Path, options: &Init, console: &mut Console) -> Resul
     let other_name = |cluster: &Cluster| {
         options.cluster.as_ref().filter(|name| **name != cluster.name).map(|name| format!("not in {name}"))
     };
-    if resume(socket, options.if_needed, other_name, console)? {
+    if resume(socket, options.if_needed, &options.host, other_name, console)? {
         return Ok(false);
     }
     let silent = options.host.yes;
@@ -74,7 +74,7 @@ pub(super) fn run(socket: &Path, options: &Init, console: &mut Console) -> Resul
         qemu_authority: Some(&qemu),
     };
     prepare(&membership, console)?;
-    begin(&cluster, socket, console)?;
+    begin(&cluster, &options.host, socket, console)?;
     if silent {
         console.print("To add a host:  belay invite\n")?;
     }
@@ -106,6 +106,7 @@ mod tests {
         let host = |number: u8| HostFacts {
             name: format!("node{number}"),
             address: format!("192.0.2.1{number}"),
+            second_address: Some(format!("198.51.100.1{number}")),
             bmc: Some(vec![("ipaddr".into(), format!("192.0.2.11{number}")), ("passwd".into(), "a\"b".into())]),
         };
         let mut text = first_configuration("R&D", &host(1)).expect("a configuration");

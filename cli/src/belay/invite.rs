@@ -23,6 +23,7 @@ use crate::shared::paths::corosync_conf;
 use crate::shared::submit::new_id;
 use crate::shared::{compat, names};
 use belay_config::edit::{Edit, Subject};
+use belay_config::model::WatchdogUse;
 use belay_config::{Cluster, corosync};
 use belay_proto::control::{MemberState, MemberStatus, Status};
 use belay_proto::{RequestId, Span, Timestamp};
@@ -268,8 +269,14 @@ fn add(request: &JoinRequest, boot: &str, socket: &Path, console: &mut Console) 
     {
         return Err(Failure::new(1, conflict));
     }
+    let relies_on_two_links = cluster.has_two_links() && cluster.fence_daemon.watchdog == WatchdogUse::Fallback;
     let is_begun = |member: &MemberStatus| member.state == MemberState::Unknown && pending_hosts::has(&host.name, boot);
     let edits = match names::member(&status, &host.name).filter(|member| member.configured) {
+        None if relies_on_two_links && host.second_address.is_none() => {
+            let text = "a host with one address would take corosync's second link from all hosts, and their watchdogs would then \
+                        reset them when one switch fails. Join with --second-address";
+            return Err(Failure::new(1, text));
+        }
         None => edits(cluster, host),
         Some(member) if is_begun(member) => replace(cluster, host),
         // The name's old machine must be off, because this one takes its place.
@@ -315,6 +322,7 @@ fn replace(cluster: &Cluster, host: &HostFacts) -> Vec<Edit> {
         value: Some(host.address.clone()),
     };
     let mut edits = vec![address];
+    edits.extend(host.second_address.clone().map(|second| Edit::SetAltname(host.name.clone(), second)));
     if let Some((device, method)) = host.fencing() {
         if cluster.fence_devices.contains_key(&device.name) {
             edits.push(Edit::RemoveFenceDevice(device.name.clone()));

@@ -61,7 +61,7 @@ pub(super) fn run(socket: &Path, options: &Join, console: &mut Console) -> Resul
     let stranger = |cluster: &Cluster| {
         (!has_host(cluster, &member)).then(|| format!("which has no host {member}: belay node list shows its hosts"))
     };
-    if resume(socket, options.if_needed, stranger, console)? {
+    if resume(socket, options.if_needed, &options.host, stranger, console)? {
         return Ok(0);
     }
     let host = HostFacts::ask(&options.host, &options.member, console)?;
@@ -77,6 +77,12 @@ pub(super) fn run(socket: &Path, options: &Join, console: &mut Console) -> Resul
         console.print_error(&format!("warning: {warning}"));
     }
     let cluster = valid("cluster.conf", &configuration)?;
+    if host.second_address.is_some() && !cluster.has_two_links() {
+        console.print_error(
+            "warning: corosync has only one link until each host has a second address. Add the missing <altname> with: \
+             belay config edit",
+        );
+    }
     // A member of an older version does not compare the certificates.
     if let Some(given) = &given
         && authority.is_some()
@@ -92,7 +98,7 @@ pub(super) fn run(socket: &Path, options: &Join, console: &mut Console) -> Resul
         qemu_authority: qemu_authority.as_ref(),
     };
     prepare(&membership, console)?;
-    begin(&cluster, socket, console)
+    begin(&cluster, &options.host, socket, console)
 }
 
 /// Whether this name or address is that of a host of the cluster.

@@ -13,6 +13,7 @@ use clap::Args;
 use nix::ifaddrs::getifaddrs;
 use serde::{Deserialize, Serialize};
 use std::fs;
+use std::io::IsTerminal;
 use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -23,6 +24,9 @@ pub(crate) struct HostArgs {
     /// This host's address for the other hosts [default: the one with which it reaches them]
     #[arg(long, value_name = "IP")]
     pub(crate) address: Option<String>,
+    /// Its address in a second network, for a second corosync link
+    #[arg(long, value_name = "IP")]
+    pub(super) second_address: Option<String>,
     /// The address of its BMC, through which the others switch it off when it is lost
     #[arg(long, value_name = "IP[:PORT]")]
     pub(crate) bmc: Option<String>,
@@ -35,9 +39,24 @@ pub(crate) struct HostArgs {
     /// The host has no BMC
     #[arg(long, conflicts_with = "bmc")]
     pub(super) no_bmc: bool,
+    /// Arm the watchdogs of all hosts once there are three, for a host that loses power with its BMC [default with
+    /// --second-address on all hosts]
+    #[arg(long)]
+    pub(super) watchdog: bool,
+    /// Use no watchdog behind the BMCs, and accept that VMs wait for belay ack-fence after a loss of power
+    #[arg(long, conflicts_with = "watchdog")]
+    pub(super) no_watchdog: bool,
     /// Ask nothing: take the defaults
     #[arg(long, short)]
     pub(crate) yes: bool,
+}
+
+impl HostArgs {
+    /// Whether a person answers. A script that pipes its answers in relies on the order of the questions that it knows, so only
+    /// a person gets the optional ones.
+    pub(super) fn is_attended(&self, console: &Console) -> bool {
+        !self.yes && console.terminal && std::io::stdin().is_terminal()
+    }
 }
 
 /// How the cluster reaches and fences a host.
@@ -45,6 +64,8 @@ pub(crate) struct HostArgs {
 pub(crate) struct HostFacts {
     pub(crate) name: String,
     pub(crate) address: String,
+    #[serde(default)]
+    pub(crate) second_address: Option<String>,
     /// The arguments of `fence_ipmilan`.
     pub(crate) bmc: Option<Attributes>,
 }
@@ -62,7 +83,8 @@ impl HostFacts {
             None => ask_address(&name, towards, arguments.yes, console)?,
         };
         address_of_this_host(&address)?;
-        Ok(Self { bmc: bmc(&name, arguments, console)?, name, address })
+        let second_address = second_address(&address, arguments, console)?;
+        Ok(Self { bmc: bmc(&name, arguments, console)?, name, address, second_address })
     }
 
     /// The fence device and the method that uses it.
@@ -118,6 +140,29 @@ fn ask_address(name: &str, towards: &str, silent: bool, console: &mut Console) -
         }
         // Without the answer: the next lines of a script are its password and its code.
         console.print_error("That is no IP address of this host that others can reach (see: ip address). Try again.");
+    }
+}
+
+fn second_address(first: &str, arguments: &HostArgs, console: &mut Console) -> Result<Option<String>, Failure> {
+    let checked = |address: String| {
+        if address == first {
+            return Err(Failure::new(
+                2,
+                "belay: the second link needs another address than the first; see: ip address",
+            ));
+        }
+        address_of_this_host(&address).map(|()| address)
+    };
+    if arguments.second_address.is_some() || !arguments.is_attended(console) {
+        return arguments.second_address.clone().map(checked).transpose();
+    }
+    loop {
+        let answer =
+            ask("Its address in a second network, for a second link", Some("none".to_owned()), false, console)?;
+        match (answer != "none").then(|| checked(answer)).transpose() {
+            Err(failure) => console.print_error(&failure.to_string()),
+            chosen => return chosen,
+        }
     }
 }
 
@@ -236,5 +281,6 @@ pub(crate) fn edits(cluster: &Cluster, host: &HostFacts) -> Vec<Edit> {
     let (device, method) = host.fencing().unzip();
     let address = vec![("address".to_owned(), host.address.clone())];
     let node = add_node(cluster, host.name.clone(), method.into_iter().collect(), address);
-    device.map(Edit::AddFenceDevice).into_iter().chain(node).collect()
+    let link = host.second_address.clone().map(|address| Edit::SetAltname(host.name.clone(), address));
+    device.map(Edit::AddFenceDevice).into_iter().chain(node).chain(link).collect()
 }

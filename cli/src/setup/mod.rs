@@ -22,6 +22,7 @@ pub(crate) mod listener;
 pub(crate) mod pending_hosts;
 pub(crate) mod renewal;
 pub(crate) mod services;
+mod watchdog;
 
 use crate::shared::checks::WAIT;
 use crate::shared::config::change::InForce;
@@ -42,6 +43,7 @@ use std::path::Path;
 pub(crate) fn resume(
     socket: &Path,
     if_needed: bool,
+    options: &host::HostArgs,
     objection: impl Fn(&Cluster) -> Option<String>,
     console: &mut Console,
 ) -> Result<bool, Failure> {
@@ -78,7 +80,7 @@ pub(crate) fn resume(
         console.print(&format!("This host is in the cluster {}, and belayd runs again.\n", cluster.name))?;
         return Ok(true);
     }
-    begin(&cluster, socket, console).map(|_| true)
+    begin(&cluster, options, socket, console).map(|_| true)
 }
 
 /// Refuses a host that is in a cluster. Returns the cluster whose files `init` or `join` wrote before an error stopped them.
@@ -106,11 +108,17 @@ fn unfinished(socket: &Path) -> Result<Option<Validated>, Failure> {
 }
 
 /// Starts this host as a member, and says what is missing and what comes next.
-pub(crate) fn begin(cluster: &Cluster, socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+pub(crate) fn begin(
+    cluster: &Cluster,
+    options: &host::HostArgs,
+    socket: &Path,
+    console: &mut Console,
+) -> Result<u8, Failure> {
     services::start(cluster, socket, console)?;
     console.set_json_fields(json!({ "changed": true }));
     console.print(&format!("\nThis host is a member of the cluster {}.\n", cluster.name))?;
     console.print_now(&format!("{}\n\n", sentences(cluster)))?;
+    watchdog::set_up(socket, options, console)?;
     doctor::print_problems(socket, WAIT, console)?;
     console.print(
         "\nTo see the cluster:  belay status\nTo protect a VM that libvirt has on this host:  belay vm add NAME\n",

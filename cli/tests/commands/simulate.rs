@@ -58,6 +58,15 @@ fn a_simulation_shows_each_effect_of_the_loss_and_return_of_a_host() {
 }
 
 #[test]
+fn a_simulated_failure_warns_of_a_bmc_without_a_fallback() {
+    let world = world(ROOMY);
+    for (setting, warns) in [("bmc_only=warn", true), ("bmc_only=accept", false), ("watchdog=fallback", false)] {
+        let said = ask(&world, &format!("belay simulate --set fence_daemon.{setting} --fail node2"));
+        assert_eq!((said.status, said.out.contains("does not cover a loss of power")), (0, warns), "{said}");
+    }
+}
+
+#[test]
 fn a_configuration_is_simulated_as_a_new_cluster() {
     let world = world(ROOMY);
     let line = "belay simulate --config FILE --set vm:db.memory=9000 --fail node1";

@@ -68,7 +68,7 @@ pub fn write(cluster: &Cluster, encrypted: bool) -> String {
 #[must_use]
 pub fn write_for(protocol: Protocol, cluster: &Cluster, encrypted: bool) -> String {
     let (cipher, hash) = if encrypted { ("aes256", "sha256") } else { ("none", "none") };
-    let second_link = has_second_link(cluster);
+    let second_link = cluster.has_two_links();
     let links = link_settings(protocol, cluster.totem.token_ms, second_link);
     let mut text = format!(
         "{MARK}\n\
@@ -128,11 +128,6 @@ fn link_settings(protocol: Protocol, token_ms: u32, second_link: bool) -> String
     }
     let links: String = (0..=u8::from(second_link)).map(link).collect();
     format!("  knet_mtu: {PACKET_BYTES}\n{links}")
-}
-
-/// Corosync refuses a link that only some hosts have.
-fn has_second_link(cluster: &Cluster) -> bool {
-    cluster.nodes.values().all(|node| node.altname.is_some())
 }
 
 /// The server that decides between two hosts. Other clusters have none.

@@ -78,7 +78,7 @@ pub enum Edit {
     /// Removes a node, also from the failover domains.
     RemoveNode(String),
     /// Gives the node of this name an address in the second network.
-    AddAltname(String, String),
+    SetAltname(String, String),
     /// Adds a fence method to the node of this name, after its others.
     AddMethod(String, Method),
     /// Removes a fence method from the node of this name.
@@ -262,7 +262,7 @@ impl<'a> Change<'a> {
                 domains.filter(|member| member.attribute("name") == name).for_each(|member| self.layout.remove(member));
                 self.remove(node)
             }
-            Edit::AddAltname(node, name) => self.add(NODE.find(root, node)?, ALTNAME, name, Vec::new(), Vec::new()),
+            Edit::SetAltname(node, name) => self.set_altname(NODE.find(root, node)?, name),
             Edit::AddMethod(node, method) => {
                 self.add(NODE.find(root, node)?, METHOD, &method.name, Vec::new(), devices(&method.devices))
             }
@@ -334,6 +334,13 @@ impl<'a> Change<'a> {
             (Err(_), None) => {}
         }
         Ok(())
+    }
+
+    fn set_altname(&mut self, node: Xml<'a>, name: &str) -> Result<(), EditError> {
+        match ALTNAME.all(node).first() {
+            Some(present) => check("name", name).map(|()| self.layout.set(*present, "name", Some(name))),
+            None => self.add(node, ALTNAME, name, Vec::new(), Vec::new()),
+        }
     }
 
     fn remove(&mut self, element: Xml<'a>) -> Result<(), EditError> {

@@ -1,7 +1,7 @@
 //! What the agents of the package fence-agents do with their parameters.
 
 use super::known_agents::{FenceEffect, KnownAgent, OffStatus, SelectsBy};
-use super::{Cluster, Device, FenceDevice, Node};
+use super::{Cluster, Device, FenceDevice, Method, Node};
 
 impl FenceDevice {
     /// What Belay knows of the device's agent.
@@ -69,6 +69,12 @@ pub enum ReservationKey {
 }
 
 impl Cluster {
+    /// Whether a method fails when its host loses power, because one of its devices is the host's own BMC.
+    #[must_use]
+    pub fn needs_bmc(&self, method: &Method) -> bool {
+        method.devices.iter().any(|used| self.fence_devices.get(&used.fence_device).is_some_and(|it| it.is_bmc(used)))
+    }
+
     /// The key for a use of `fence_scsi` or `fence_mpath`; none for other agents.
     #[must_use]
     pub fn reservation_key(&self, node: &Node, used: &Device) -> Option<ReservationKey> {

@@ -5,7 +5,7 @@ use super::findings::Findings;
 use super::values::Values;
 use super::xml::{self, Xml};
 use crate::model::{FenceDaemon, WatchdogUse};
-use belay_proto::Span;
+use belay_proto::{Protocol, Span};
 
 /// A killed daemon restarts within a second or two, on a busy host within some more.
 const SHORTEST_GRACE: Span = Span::seconds(5);
@@ -35,6 +35,10 @@ pub(super) fn read(element: Option<Xml<'_>>, two_node: bool, findings: &mut Find
         if let Some((message, help)) = check(name, &mut daemon, two_node) {
             values.warning(xml::place(element, name), message).help(help);
         }
+    }
+    if daemon.watchdog == WatchdogUse::Fallback {
+        // Older members refuse the word.
+        findings.needs(Protocol::V0_4);
     }
     daemon
 }

@@ -127,13 +127,18 @@ rows! { FenceDaemon {
     "daemon_grace" new: Duration => daemon_grace = Span::seconds(30);
     /// Belay does not fence absent hosts when the cluster forms.
     "clean_start": Switch(Integer) => clean_start;
-    /// Which hosts reset themselves when they are lost. `auto` means those without a fence method. See [watchdog](watchdog.md).
+    /// Which hosts reset themselves when they are lost. `auto` means those without a fence method, and `fallback` means all
+    /// as soon as the cluster has three hosts. See [watchdog](watchdog.md).
     "watchdog" new: Words(
-        &["auto", "always", "never"],
-        "write auto for hosts without a fence method, always to let every lost host reset itself, or never",
+        &["auto", "always", "fallback", "never"],
+        "write auto for hosts without a fence method, always to let every lost host reset itself, fallback for the same \
+         from three hosts on, or never",
     ) => watchdog;
     /// The time after which a watchdog that is not fed resets its host. Belay keeps it from 5 s to 60 s.
     "watchdog_timeout" new: Duration => watchdog_timeout = Span::seconds(5);
+    /// With `accept`, a host is not reported as unprotected merely because
+    /// [its BMC does not cover a loss of power](fencing.md#a-bmc-loses-power-with-its-host).
+    "bmc_only" new: OldWords(&["warn", "accept"], "write warn or accept") => bmc_only;
     /// Which of two separated hosts survives: `auto`, the name of a node, or `none`. Without it, `auto` applies unless a fence
     /// device has a `delay`. See [two hosts](two-hosts.md).
     "survivor" new: Text;

@@ -9,7 +9,7 @@ use std::fs;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-const FIX: &str = "echo softdog > /etc/modules-load.d/belay.conf && systemctl restart systemd-modules-load";
+const FIX: &str = "systemctl enable --now belay-watchdog-driver";
 
 pub(super) fn findings(host: &Host) -> Vec<Finding> {
     if !host.watchdog {

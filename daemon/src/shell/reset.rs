@@ -4,6 +4,7 @@
 use super::{Shell, systemd, terminals};
 use crate::settings::RingKind;
 use crate::watchdog::{Need, note};
+use belay_config::model::WatchdogUse;
 use belay_engine::node::Event;
 use belay_proto::entry::What;
 use belay_proto::{Index, Rule, Span};
@@ -60,7 +61,22 @@ impl Shell {
         });
     }
 
+    /// Lets systemd load a driver if the device is missing, because the daemon may not load modules. This happens only with
+    /// `watchdog="fallback"`: the other values exist in clusters whose hosts have never had a driver, and an upgrade must not
+    /// make those hosts reset themselves.
+    fn load_watchdog_driver(&mut self) {
+        let is_chosen = self.node.state().config().is_some_and(|it| it.fence_daemon.watchdog == WatchdogUse::Fallback);
+        if is_chosen && self.is_service_of_a_host() && self.watchdog.driver_is_due() {
+            tokio::spawn(async {
+                if let Err(error) = systemd::load_watchdog_driver().await {
+                    tracing::warn!("no driver for the watchdog was loaded: {error}");
+                }
+            });
+        }
+    }
+
     pub(super) fn arm_watchdog(&mut self, asked: Index, configured: Span) {
+        self.load_watchdog_driver();
         if let Some(timeout) = self.need(configured).and_then(|need| self.watchdog.arm(asked, need)) {
             // Fails only when the main loop has ended.
             drop(self.persisted.send(Event::Report(What::Watchdog { asked, timeout })));

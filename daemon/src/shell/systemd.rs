@@ -120,6 +120,10 @@ pub(super) async fn start_patch_unit() -> std::io::Result<()> {
     order(&["start", "--no-block", "belay-patch.service"]).await
 }
 
+pub(super) async fn load_watchdog_driver() -> std::io::Result<()> {
+    order(&["start", "belay-watchdog-driver.service"]).await
+}
+
 async fn order(arguments: &[&str]) -> std::io::Result<()> {
     let ended = systemctl(arguments, ACCEPTS_WITHIN).await?;
     if ended.status.success() { Ok(()) } else { Err(std::io::Error::other(ended.stderr.trim())) }

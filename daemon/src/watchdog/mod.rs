@@ -38,6 +38,9 @@ const FEEDS_AGAIN_WITHIN: Duration = Duration::from_secs(2);
 /// The pause before a device is opened again that could not be set up.
 const RETRY_MS: u64 = 30_000;
 
+/// The pause between two attempts to load a driver.
+const LOAD_AGAIN_MS: u64 = 600_000;
+
 /// The pause between two requests for a new question.
 const ASK_AGAIN_MS: u64 = 1000;
 
@@ -90,6 +93,7 @@ pub(crate) struct Watchdog {
     /// Why it cannot be used. Each reason is logged once.
     trouble: String,
     retry_ms: u64,
+    load_again_ms: u64,
     /// The question that a former daemon has answered, if this one cannot go on with its device, and when to say so again.
     unanswered: Option<(Index, u64)>,
 }
@@ -134,7 +138,16 @@ impl Watchdog {
         }
         let folder = std::env::var_os("NOTIFY_SOCKET").and(std::env::var_os("RUNTIME_DIRECTORY"));
         let holder = folder.map(|folder| Holder::new(Path::new(&folder)));
-        Self { path, armed, holder, trouble: String::new(), retry_ms: 0, unanswered: None }
+        Self { path, armed, holder, trouble: String::new(), retry_ms: 0, load_again_ms: 0, unanswered: None }
+    }
+
+    /// Whether the device is missing, and it is time for an attempt to load a driver.
+    pub(crate) fn driver_is_due(&mut self) -> bool {
+        let is_due = self.load_again_ms <= now().mono_ms && !self.path.exists();
+        if is_due {
+            self.load_again_ms = now().mono_ms + LOAD_AGAIN_MS;
+        }
+        is_due
     }
 
     /// Arms the device for this question, if that is not done yet. Returns the longest time from a feeding to the reset.

@@ -62,7 +62,7 @@ fn member_status(state: &State, id: NodeId, record: &NodeRecord, me: NodeId, use
         since: Some(state.date(record.since)),
         detail: member_detail(state, id, record),
         fenced: record.fenced.map(|at| state.date(at)),
-        unprotected: state.fencing().unprotected(state.overview(), id, record),
+        unprotected: state.unprotected(id, record),
         agent_output: super::fencing::agent_output(state.overview(), id),
         memory_mib: state.capacity(id).0,
         used_mib: used_mib.saturating_add(record.unmanaged_size.unwrap_or_default().memory_mib),

@@ -15,6 +15,7 @@ mod false_off;
 mod fencing;
 mod local_state;
 mod lock;
+mod power_loss;
 mod recovery;
 mod requests;
 mod serving;

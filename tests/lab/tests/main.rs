@@ -7,6 +7,7 @@
 
 mod ansible;
 mod console;
+mod dead_bmc;
 mod definitions;
 mod disks;
 mod fencing;
@@ -48,6 +49,7 @@ fn main() -> ExitCode {
         hangs::tests(),
         migrations::tests(),
         standstill::tests(),
+        dead_bmc::tests(),
         watchdog::tests(),
         lab_network::tests(),
         hosts::tests(),

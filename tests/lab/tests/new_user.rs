@@ -17,7 +17,7 @@ const RESTART_LIBVIRT: &str = "for d in libvirtd virtqemud; do systemctl try-res
 
 pub(crate) fn tests() -> Vec<Trial> {
     let debian_12 = first_days("new_user", || Session::begin("host"));
-    let first_vm = Suite::new("first_vm", on_this_system)
+    let first_vm = Suite::new("first_vm", || on_this_system(&["node1", "node2"]))
         .after_each(|user, _| never_twice(user))
         .scene("three commands protect a VM", |user| three_commands(user).and_then(|()| killed_vm_returns(user)));
     let broken_join = Suite::new("broken_join", || Session::begin("host"))
@@ -105,7 +105,7 @@ fn answers(host: &Host) -> [String; 4] {
 }
 
 /// The last code on the first host's screen, if it is a new one.
-fn code(first: &Host, used: &[String]) -> Option<String> {
+pub(crate) fn code(first: &Host, used: &[String]) -> Option<String> {
     let screen = first.run("cat /root/screen").ok()?.stdout;
     let code = screen.rsplit_once("Its code, for one host and 10m:")?.1.split_whitespace().next()?.to_owned();
     (!used.contains(&code)).then_some(code)
@@ -236,9 +236,9 @@ fn daily_work(lab: &Lab, daemon: &str) -> Result<()> {
     Ok(())
 }
 
-/// Two of the lab's usual hosts, without the configuration that `init` and `join` have to make.
-fn on_this_system() -> Result<Session> {
-    let lab = with_packages(Lab::create_hosts(&["node1", "node2"])?)?;
+/// The lab's usual hosts, without the configuration that `init` and `join` have to make.
+pub(crate) fn on_this_system(names: &[&str]) -> Result<Session> {
+    let lab = with_packages(Lab::create_hosts(names)?)?;
     for host in lab.hosts() {
         lab.with_disk(&host.name, |root| {
             std::fs::remove_file(root.join("etc/corosync/corosync.conf"))?;

@@ -71,7 +71,7 @@ const ROTATING: &[Group] = &[
         reads_documents: true,
         ..with_hosts("agents", &["tools", "pacemaker", "promtool"], &["libvirt/", "resources/", "cli/", "config/"])
     },
-    with_hosts("fencing", &["tools"], &["lab/fencing/", "lab/watchdog/"]),
+    with_hosts("fencing", &["tools"], &["lab/fencing/", "lab/watchdog/", "lab/dead_bmc/"]),
     with_hosts("membership", &["tools", "qdevice"], &["lab/two_hosts/", "lab/hosts/", "lab/real_cluster/"]),
     with_hosts("planned", &["tools"], &["lab/restarts/", "lab/changes/", "lab/migrations/"]),
     with_hosts("guests", &["tools"], &["lab/real_guests/", "lab/linux_guests/", "lab/definitions/"]),

@@ -161,6 +161,9 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     if !options.cut.without.contains(WATCHDOGS) && !shape.switch {
         shape.draw_watchdogs(&mut Rng::new(seed.rotate_left(17) ^ 0x57a7_c4d0));
     }
+    if extras.contains(&Extra::OnboardBmcs) {
+        shape.onboard_bmcs = (1..=shape.hosts).collect();
+    }
     let (mut chaos, odds) = Chaos::draw(seed, options.cut.clone());
     if options.services.unwrap_or(extras.contains(&Extra::Services) && options.protocol >= Protocol::SERVICES) {
         chaos.add_services(&mut shape);

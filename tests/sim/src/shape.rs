@@ -100,6 +100,8 @@ pub struct Shape {
     pub unfenceable: Vec<u32>,
     /// A switch cuts hosts off from their storage, and nothing switches them off.
     pub switch: bool,
+    /// The hosts whose fence devices with a name that begins with `bmc` lose power together with them.
+    pub onboard_bmcs: Vec<u32>,
     /// The hosts with a watchdog.
     pub watchdogs: Vec<u32>,
     /// Attributes of `fence_daemon` as XML.
@@ -136,6 +138,7 @@ impl Shape {
             quorum_device: false,
             unfenceable: Vec::new(),
             switch: false,
+            onboard_bmcs: Vec::new(),
             watchdogs: Vec::new(),
             fence_daemon: String::new(),
             vms,

@@ -211,6 +211,8 @@ pub struct Sim {
     pub(crate) sides_hear_themselves: bool,
     /// The hosts whose fence devices switch another host, and that host.
     pub(crate) wrong_cables: BTreeMap<NodeId, NodeId>,
+    /// The hosts whose BMC has no power.
+    pub(crate) dead_bmcs: BTreeSet<NodeId>,
     pub(crate) rings: u64,
     pub(crate) position: u64,
     pub(crate) conf: String,
@@ -291,6 +293,7 @@ impl Sim {
             broken_links: BTreeSet::new(),
             sides_hear_themselves: false,
             wrong_cables: BTreeMap::new(),
+            dead_bmcs: BTreeSet::new(),
             rings: 0,
             position: 0,
             conf: conf.1,

@@ -36,6 +36,7 @@ const PROGRAMS: [(&str, &str); 4] = [
 
 const SCRIPTS: &[Embedded] = embed![
     "packaging/libvirt-hook" => "HOOKPROGRAMDIR/belay-libvirt-hook",
+    "packaging/load-watchdog-driver" => "LIBEXECDIR/",
     "packaging/put-tap-back" => "LIBEXECDIR/",
     "packaging/health.d/bmc" => "LIBEXECDIR/health.d/",
     "packaging/patch.d/after-ceph" => "LIBEXECDIR/patch.d/",
@@ -55,6 +56,7 @@ const DATA: &[Embedded] = embed![
     "systemd/belay-renew.service.in" => "UNITDIR/",
     "systemd/belay-resources.service.in" => "UNITDIR/",
     "systemd/belay-shutdown.service.in" => "UNITDIR/",
+    "systemd/belay-watchdog-driver.service.in" => "UNITDIR/",
     "systemd/belayd.service.in" => "UNITDIR/",
     "packaging/monitoring/alerts.yml" => "SHAREDIR/belay/",
     "systemd/belay-metrics.socket" => "UNITDIR/",

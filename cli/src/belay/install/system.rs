@@ -14,13 +14,14 @@ use std::time::Duration;
 const LIMIT: Duration = Duration::from_secs(600);
 
 /// In the order of stopping. `belay-patch.service` is left out, because it may be running the package manager.
-const UNITS: [&str; 6] = [
+const UNITS: [&str; 7] = [
     "belayd.service",
     "belay-notify.service",
     "belay-renew.service",
     "belay-resources.socket",
     "belay-resources.service",
     "belay-metrics.socket",
+    "belay-watchdog-driver.service",
 ];
 
 pub(super) fn has_systemd() -> bool {

@@ -8,6 +8,9 @@ mod steps;
 use crate::shared::console::{Console, Failure, plain};
 use crate::shared::simulation::moves::moves;
 use crate::shared::simulation::{NO_PLACE_STATUS, begin, live, report};
+use belay_engine::rehearsal::SimulatedEvent;
+use belay_engine::state::State;
+use belay_proto::NodeId;
 use clap::{ArgMatches, Args};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -81,8 +84,13 @@ pub(super) fn run(
         None => live(socket, &mut out)?,
     };
     let (before, mut restarts) = (rehearsal.places(), BTreeMap::new());
+    let (real, mut warnings) = (config.is_none().then(|| rehearsal.state().clone()), Vec::new());
     for step in steps {
         let (event, title) = step.event(rehearsal.state(), parse_request)?;
+        if let SimulatedEvent::Fail(hosts) = &event {
+            warnings
+                .extend(hosts.iter().filter_map(|host| power_loss_warning(rehearsal.state(), real.as_ref(), *host)));
+        }
         let played = rehearsal.play(&event).map_err(Failure::of)?;
         restarts.extend(report::restarts(&played));
         out.push_str(&report::step(&title, &played, &rehearsal, verbose));
@@ -90,12 +98,23 @@ pub(super) fn run(
     }
     let without_place = rehearsal.without_a_place();
     out.push_str(&report::summary(&before, &moves(&before, &rehearsal, &restarts), &rehearsal, &without_place));
+    out.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));
     let value = json!({
         "steps": results,
         "places_before": before,
         "places": rehearsal.places(),
         "without_a_place": without_place,
+        "warnings": warnings,
     });
     console.print_result(&value, |_, _| plain(&out))?;
     Ok(if without_place.is_empty() { 0 } else { NO_PLACE_STATUS })
+}
+
+/// Simulated fencing always succeeds, which would be a false promise for a host whose BMC loses power with it.
+fn power_loss_warning(simulated: &State, real: Option<&State>, host: NodeId) -> Option<String> {
+    let has_fallback = |state: &&State| state.config().is_some_and(|config| config.uses_watchdog(host));
+    // Only a real host shows whether a configured fallback works.
+    let judged = if has_fallback(&simulated) { real.filter(has_fallback)? } else { simulated };
+    let (name, risk) = (simulated.node_name(host), judged.power_loss_risk(host)?);
+    Some(format!("if the BMC of {name} fails with it, its services wait for belay ack-fence instead: {risk}"))
 }

@@ -6,6 +6,7 @@ pub(crate) mod difference;
 pub(crate) mod editor;
 pub(crate) mod edits;
 pub(crate) mod exposure;
+pub(crate) mod fallback;
 pub(crate) mod fence_agents;
 pub(crate) mod findings;
 pub(crate) mod history;

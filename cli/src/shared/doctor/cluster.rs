@@ -43,7 +43,7 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
         );
         problems.push(Problem::new("ring", text));
     }
-    problems.extend(of_members(&status));
+    problems.extend(of_members(&status, &state));
     problems.extend(without_a_host(&state, &results.unprotected));
     let found: Vec<Problem> = results.findings.iter().map(|report| of_report(report, &status)).collect();
     problems.extend(alarms(&status));
@@ -101,7 +101,7 @@ fn without_a_second_host(results: &ChecksReply, status: &Status) -> Vec<Problem>
 }
 
 /// Absent hosts, and hosts that could not be fenced.
-fn of_members(status: &Status) -> Vec<Problem> {
+fn of_members(status: &Status, state: &State) -> Vec<Problem> {
     let mut problems = Vec::new();
     for member in status.members.iter().filter(|member| member.configured && member.state != MemberState::Online) {
         // No command runs on a host that is off, and its alarm says what to do.
@@ -117,10 +117,14 @@ fn of_members(status: &Status) -> Vec<Problem> {
         problems.push(Problem { hosts: vec![member.name.clone()], ..problem });
     }
     // What several hosts lack is one problem. Its command is the same but for the name at its end.
-    let mut unprotected: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut unprotected: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (member, reason) in status.members.iter().filter_map(|member| Some((member, member.unprotected.as_ref()?))) {
+        // The status has room for one remedy, and the test of the devices comes first there.
+        let power_loss = if member.fenced.is_none() { state.power_loss_risk(member.id) } else { None };
         let reason = reason.strip_suffix(&format!(" {}", member.name)).unwrap_or(reason);
-        unprotected.entry(reason).or_default().push(member.name.clone());
+        for reason in power_loss.into_iter().chain([reason.to_owned()]) {
+            unprotected.entry(reason).or_default().push(member.name.clone());
+        }
     }
     problems
         .extend(unprotected.into_iter().map(|(reason, hosts)| Problem { hosts, ..Problem::new("fencing", reason) }));

@@ -3,13 +3,16 @@
 
 use super::{Context, Fencing, Membership};
 use crate::overview::Overview;
+use crate::state::State;
 use crate::state::membership::record::NodeRecord;
 
-use belay_config::model::{Cluster, Device, FenceEffect, Method, Node};
+use belay_config::model::{BmcOnly, Cluster, Device, FenceEffect, Method, Node, WatchdogUse};
 
 use belay_proto::entry::DeviceProblem;
 use belay_proto::{NodeId, Rule};
 use serde::{Deserialize, Serialize};
+
+const BMC_ALONE: &str = "its BMC alone does not cover a loss of power";
 
 /// The last report of a member about the fence devices of the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,14 +28,21 @@ impl DeviceReport {
     }
 }
 
-impl Fencing {
+impl State {
     /// Why the VMs of a member might not be recovered if it is lost, and what to do about that.
-    pub(crate) fn unprotected(&self, overview: Overview<'_>, node: NodeId, record: &NodeRecord) -> Option<String> {
+    pub(crate) fn unprotected(&self, node: NodeId, record: &NodeRecord) -> Option<String> {
+        let overview = self.overview();
         let config = overview.context.cluster().filter(|config| config.nodes.len() > 1 && record.in_view())?;
         let methods = &config.nodes.get(&node)?.methods;
         let name = overview.context.node_name(node);
+        let untested = |more: &str| {
+            let text = format!("it was never fenced so far with these devices{more}: belay fence test {name}");
+            record.fenced.is_none().then_some(text)
+        };
         if record.watchdog.timeout.is_some() {
-            return None;
+            // The devices are tried first, and one with a wrong address would switch another host off.
+            let is_second = config.fence_daemon.watchdog == WatchdogUse::Fallback && !methods.is_empty();
+            return if is_second { untested("; test that with") } else { None };
         }
         if methods.is_empty() {
             return Some(
@@ -43,21 +53,54 @@ impl Fencing {
         if methods.iter().all(|method| needs_crash(overview.context, config, method)) {
             return Some("fence_kdump proves only a crash of its kernel: add a method that cuts its power".to_owned());
         }
-        if methods.iter().all(|method| needs_crash(overview.context, config, method) || self.is_wrong(node, method)) {
+        if methods
+            .iter()
+            .all(|method| needs_crash(overview.context, config, method) || self.fencing.is_wrong(node, method))
+        {
             return Some(format!(
                 "its fence devices may switch another machine; correct them, then: belay fence test {name}"
             ));
         }
-        if let Some(problem) = self.unusable(overview, node, methods) {
+        if let Some(problem) = self.fencing.unusable(overview, node, methods) {
             let (device, reason) = (&problem.device, super::faults::problem_words(overview.context, problem));
             return Some(format!("no member could fence it: device {device}: {reason}"));
         }
-        record
-            .fenced
-            .is_none()
-            .then(|| format!("it was never fenced so far with these devices; test that with: belay fence test {name}"))
+        match self.power_loss_risk(node) {
+            Some(risk) => untested(&format!(", and {BMC_ALONE}; first run")).or(Some(risk)),
+            None => untested("; test that with"),
+        }
     }
 
+    /// Why nothing would prove that a member is down if it lost power together with its BMC, and what to do about that. `None`
+    /// also if the administrator has accepted this. No decision depends on it.
+    #[must_use]
+    pub fn power_loss_risk(&self, node: NodeId) -> Option<String> {
+        let config =
+            self.context.cluster().filter(|it| it.nodes.len() > 1 && it.fence_daemon.bmc_only == BmcOnly::Warn)?;
+        let (host, record) = config.nodes.get(&node).zip(self.node(node).filter(|record| record.in_view()))?;
+        // Belay itself disarms a watchdog for planned work, which is no gap in the set-up.
+        let has_watchdog = config.uses_watchdog(node) && (record.watchdog.timeout.is_some() || !record.watchdog.wanted);
+        if has_watchdog || !host.methods.iter().any(|method| config.needs_bmc(method)) {
+            return None;
+        }
+        let is_independent = |method: &&Method| {
+            !config.needs_bmc(method)
+                && !needs_crash(&self.context, config, method)
+                && !self.fencing.is_wrong(node, method)
+        };
+        if host.methods.iter().any(|method| is_independent(&method)) {
+            return None;
+        }
+        Some(if config.uses_watchdog(node) {
+            format!("{BMC_ALONE}, and its watchdog is not armed; see why with: belay doctor")
+        } else {
+            let remedy = if config.nodes.len() < 3 { "a PDU" } else { "the watchdog or a PDU" };
+            format!("{BMC_ALONE}; add {remedy}, or accept the risk: see belay fence-device fallback --help")
+        })
+    }
+}
+
+impl Fencing {
     /// The first problem, if no other member could use any method.
     pub(crate) fn unusable<'a>(
         &self,

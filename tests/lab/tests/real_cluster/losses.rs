@@ -24,6 +24,9 @@ pub(crate) fn test_of_fencing(cluster: &Cluster) -> Result<()> {
     cluster.vms().iter().for_each(|vm| cluster.watch.migrated(vm));
     ensure!(cluster.boots()? == boots, "a VM was killed");
     let first = cluster.host("h1")?;
+    let bmc_alone = format!("{} is UNPROTECTED: its BMC alone does not cover a loss of power", victim.name);
+    until(&bmc_alone, PATIENCE, || first.run(check).ok().filter(|says| says.stdout.contains(&bmc_alone)))?;
+    first.must("belay fence-device fallback none --yes")?;
     let is_protected = || first.run(check).ok().filter(|says| !says.stdout.contains(&victim.name));
     until("the host is protected", PATIENCE, is_protected).with_context(|| format!("{:?}", first.run(check)))?;
     Ok(())

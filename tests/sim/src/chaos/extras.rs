@@ -30,10 +30,12 @@ pub(crate) enum Extra {
     Patch,
     /// The storage keeps the locks of a dead host until its lease expires.
     DiskLocks,
+    /// A host that loses power takes its BMC along.
+    OnboardBmcs,
 }
 
 /// Each with its name and its share of the seeds, in percent.
-const EXTRAS: [(Extra, &str, u64); 12] = [
+const EXTRAS: [(Extra, &str, u64); 13] = [
     (Extra::Definitions, "definitions", 15),
     (Extra::Switch, "switch", 6),
     (Extra::LateHosts, "late_hosts", 15),
@@ -46,6 +48,7 @@ const EXTRAS: [(Extra, &str, u64); 12] = [
     (Extra::Hangs, "hangs", 12),
     (Extra::Patch, "patch", 8),
     (Extra::DiskLocks, "disk_locks", 20),
+    (Extra::OnboardBmcs, "onboard_bmcs", 25),
 ];
 
 impl Extra {

@@ -251,12 +251,12 @@ impl Sim {
             Fault::DaemonDies => self.kill_daemon(host),
             Fault::DaemonDiesSoon => self.kill_daemon_after(host, u32::try_from(rng.range(0, 60)).unwrap_or(0)),
             Fault::PowerCut => {
-                self.power_off(host, "loses power");
+                self.lose_power(host);
                 self.after(long, SimEvent::World(WorldEvent::PowerOn(host)));
             }
             Fault::PowerCutAll => {
                 for id in self.ids() {
-                    self.power_off(id, "loses power");
+                    self.lose_power(id);
                     self.after(rng.range(1000, 12_000), SimEvent::World(WorldEvent::PowerOn(id)));
                 }
             }

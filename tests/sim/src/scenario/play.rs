@@ -263,7 +263,7 @@ impl<'a> Player<'a> {
         const LONG: u64 = 1 << 40;
         let sim = &mut self.sim;
         match event {
-            Event::PowerOff(hosts) => hosts.iter().for_each(|host| sim.power_off(*host, "loses power")),
+            Event::PowerOff(hosts) => hosts.iter().for_each(|host| sim.lose_power(*host)),
             Event::PowerOn(hosts) => hosts.iter().for_each(|host| sim.power_on(*host)),
             Event::Freeze(host) => sim.freeze(*host, LONG),
             Event::Thaw(host) => sim.thaw(*host),

@@ -193,6 +193,11 @@ impl Setup {
         self.of(Kind::Host).filter(|host| host.get("watchdog").is_some()).filter_map(Element::number).collect()
     }
 
+    /// The hosts whose BMC loses power together with them.
+    pub(crate) fn onboard_bmcs(&self) -> Vec<u32> {
+        self.of(Kind::Host).filter(|host| host.get("onboard-bmc").is_some()).filter_map(Element::number).collect()
+    }
+
     /// The `cluster.conf` of this cluster.
     #[must_use]
     pub fn text(&self, environment: &Environment) -> String {
@@ -291,7 +296,10 @@ impl Element {
     fn plain(&self) -> String {
         let own = |key: &str| match key {
             "watchdog" => self.kind != Kind::Host,
-            _ => !matches!(key, "fence" | "unfence" | "start-timeout" | "stop-timeout" | "migrate-timeout"),
+            _ => !matches!(
+                key,
+                "fence" | "unfence" | "onboard-bmc" | "start-timeout" | "stop-timeout" | "migrate-timeout"
+            ),
         };
         let mut text = String::new();
         for (key, value) in self.attributes.iter().filter(|(key, _)| own(key)) {

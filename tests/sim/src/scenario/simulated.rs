@@ -33,6 +33,7 @@ pub(super) fn shape(setup: &Setup, warnings: &[String]) -> Result<Shape, String>
     shape.two_node = cluster.two_node;
     shape.unfenceable = cluster.nodes.values().filter(|node| node.methods.is_empty()).map(|node| node.id.0).collect();
     shape.watchdogs = setup.watchdogs();
+    shape.onboard_bmcs = setup.onboard_bmcs();
     for (name, service) in &cluster.services {
         let policy = vm_shape(&cluster, name, &service.policy);
         match service.kind.tree() {

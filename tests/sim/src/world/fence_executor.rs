@@ -168,6 +168,18 @@ impl Sim {
         if run.needs_quorum && !may_act {
             return self.fence_after(host, 0, FenceExecutorEvent::Ends { run: id, how: RunEnd::NotQuorate });
         }
+        if let Purpose::Status { device } | Purpose::Fence { device, .. } | Purpose::SwitchOn { device } = &run.purpose
+            && device.starts_with("bmc")
+            && self.dead_bmcs.contains(&self.wired_to(run.victim))
+        {
+            // A dead BMC refuses nothing, so the agent uses up its time.
+            let within = u64::try_from(run.within.as_millis()).unwrap_or(u64::MAX);
+            return self.fence_after(
+                host,
+                within,
+                FenceExecutorEvent::Ends { run: id, how: failed("it had not ended in time") },
+            );
+        }
         match run.purpose {
             Purpose::Metadata => {
                 let delay = self.rng.range(5, 40);

@@ -60,6 +60,7 @@ impl Sim {
     /// Switches a host on.
     pub fn power_on(&mut self, host: NodeId) {
         let broken = self.broken.get(&host).copied();
+        self.dead_bmcs.remove(&host);
         let boots = !broken.is_some_and(Broken::stays_off);
         let Some(h) = self.hosts.get_mut(&host).filter(|h| boots && !h.powered) else { return };
         h.powered = true;
@@ -75,6 +76,14 @@ impl Sim {
         let delay = self.rng.range(0, 800);
         self.host_after(host, delay, HostEvent::StartDaemon);
         self.connectivity_changed();
+    }
+
+    /// A host's power supplies fail. Unlike after fencing or a shutdown, an on-board BMC has no standby power then.
+    pub(crate) fn lose_power(&mut self, host: NodeId) {
+        self.power_off(host, "loses power");
+        if self.shape.onboard_bmcs.contains(&host.0) {
+            self.dead_bmcs.insert(host);
+        }
     }
 
     /// Cuts a host's power.

@@ -13,6 +13,13 @@
   throttle: 1
   when: belay_found.configured and belay_bmc_address | length > 0
 
+- name: Choose what fences a host that loses power with its BMC
+  ansible.builtin.command: belay fence-device fallback {{ belay_fence_fallback | quote }} {{ belay_approval }} --json
+  register: belay_fallback
+  changed_when: belay_fallback.rc == 0 and (belay_fallback.stdout | from_json).changed
+  check_mode: false
+  when: inventory_hostname == belay_first and belay_fence_fallback | length > 0
+
 - name: Change what all hosts share
   when: inventory_hostname == belay_first
   tags: belay_config

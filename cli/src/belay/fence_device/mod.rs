@@ -1,5 +1,7 @@
 //! `belay fence-device`: the devices that switch hosts off. The comments are also the `--help` texts.
 
+mod fallback;
+
 use crate::shared::config::change::Approval;
 use crate::shared::config::edits::{make, set, with_settings};
 use crate::shared::config::if_needed::Repeatable;
@@ -57,6 +59,19 @@ Examples:
         #[command(flatten)]
         approval: Approval,
     },
+    /// Choose what fences a host that loses power together with its BMC
+    #[command(
+        subcommand,
+        after_help = "\
+An on-board BMC runs on its host's power supplies. Without a second way to fence,
+the VMs of a host that loses power wait for belay ack-fence. A switched PDU is
+such a way too, and the only one for two hosts: add it with belay fence-device add.
+
+Examples:
+  belay fence-device fallback watchdog
+  belay fence-device fallback none"
+    )]
+    Fallback(fallback::Fallback),
     /// Remove a fence device, and the fence methods that use it
     #[command(after_help = "Example:\n  belay fence-device remove pdu")]
     Remove {
@@ -77,6 +92,7 @@ pub(super) fn run(socket: &Path, command: FenceDeviceCommand, console: &mut Cons
     };
     let (name, edits, how) = match command {
         FenceDeviceCommand::List => return list(socket, console),
+        FenceDeviceCommand::Fallback(choice) => return fallback::run(socket, choice, console),
         FenceDeviceCommand::Add { name, agent, settings, hosts, how } => {
             let with_secrets = |settings| secret_files::in_settings(socket, &name, Some(&agent), settings);
             let arguments = with_secrets(ask_for_missing(settings)?)?;

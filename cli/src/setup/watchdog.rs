@@ -1,0 +1,122 @@
+//! Puts the watchdog behind the BMCs of a cluster that `belay init` and `join` build.
+//!
+//! An armed watchdog can reset hosts, so a script that knows none of the options for it must get neither a watchdog nor a
+//! further question. The report of problems at the end of the command then names the gap.
+
+use super::host::HostArgs;
+use crate::shared::config::change::{self, InForce};
+use crate::shared::config::fallback::{accept_bmc_only, explanation, use_watchdog};
+use crate::shared::console::{Console, Failure, confirmed};
+use belay_config::Cluster;
+use belay_config::model::{BmcOnly, Node, WatchdogUse};
+use std::path::Path;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Choice {
+    Use,
+    Ask,
+    AcceptRisk,
+}
+
+fn choice(cluster: &Cluster, options: &HostArgs, is_attended: bool) -> Option<Choice> {
+    let settings = &cluster.fence_daemon;
+    if options.watchdog {
+        return (settings.watchdog != WatchdogUse::Fallback).then_some(Choice::Use);
+    }
+    if options.no_watchdog {
+        return Some(Choice::AcceptRisk);
+    }
+    let has_only_bmc = |node: &Node| !node.methods.is_empty() && node.methods.iter().all(|it| cluster.needs_bmc(it));
+    let is_undecided = settings.watchdog == WatchdogUse::Auto && settings.bmc_only == BmcOnly::Warn;
+    if !is_undecided || cluster.nodes.len() < 3 || !cluster.nodes.values().any(has_only_bmc) {
+        None
+    } else if cluster.has_two_links() && (is_attended || options.second_address.is_some()) {
+        Some(Choice::Use)
+    } else {
+        is_attended.then_some(Choice::Ask)
+    }
+}
+
+/// Changes the configuration of the cluster in which this host has just started.
+pub(super) fn set_up(socket: &Path, options: &HostArgs, console: &mut Console) -> Result<(), Failure> {
+    let cluster = InForce::ask(socket)?.cluster;
+    let Some(choice) = choice(&cluster, options, options.is_attended(console)) else { return Ok(()) };
+    let (edits, done) = if choice == Choice::AcceptRisk {
+        (accept_bmc_only(&cluster), "If a host loses power together with its BMC, its VMs wait for: belay ack-fence")
+    } else {
+        console.print_now(&explanation(&cluster))?;
+        if choice == Choice::Ask && !confirmed("Use the watchdog on all hosts?", console)? {
+            return Ok(());
+        }
+        (use_watchdog(&cluster), "The watchdog is set up. To undo that: belay fence-device fallback none")
+    };
+    // Another host may have joined while the administrator was reading.
+    match InForce::ask(socket)?.edited(&edits).and_then(|change| change::make_quietly(socket, change, console)) {
+        Ok(()) => console.print(&format!("{done}\n\n")),
+        Err(failure) => {
+            console.print_error(&failure.to_string());
+            Err(Failure::of(
+                "this host is a member, but the choice about the watchdog was not stored: see belay fence-device fallback --help",
+            ))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use belay_config::{edit, template};
+
+    fn text(hosts: u8, links: u8) -> String {
+        let node = |id| {
+            let altname = if links == 2 { format!("<altname name='b{id}'/>") } else { String::new() };
+            format!(
+                "<clusternode name='n{id}' nodeid='{id}'>{altname}<fence><method name='m'><device name='bmc' ip='c{id}'/>\
+                 </method></fence></clusternode>"
+            )
+        };
+        format!(
+            "<cluster name='c' config_version='1'><fence_daemon post_fail_delay='9'/><clusternodes>{}</clusternodes>\
+             <fencedevices><fencedevice name='bmc' agent='fence_ipmilan'/></fencedevices></cluster>",
+            (1..=hosts).map(node).collect::<String>()
+        )
+    }
+
+    fn read(text: &str) -> Cluster {
+        Cluster::clone(&belay_config::read("cluster.conf", text).cluster.unwrap())
+    }
+
+    #[test]
+    fn the_watchdog_is_the_default_with_two_links_and_never_surprises_a_script() {
+        let (plain, second) =
+            (HostArgs::default(), HostArgs { second_address: Some("b3".into()), ..HostArgs::default() });
+        for (hosts, links, options, is_attended, expected) in [
+            (3, 2, &plain, true, Some(Choice::Use)),
+            (3, 2, &second, false, Some(Choice::Use)),
+            (3, 1, &plain, true, Some(Choice::Ask)),
+            (3, 1, &second, false, None),
+            (3, 2, &plain, false, None),
+            (2, 2, &second, true, None),
+            (1, 1, &HostArgs { watchdog: true, ..HostArgs::default() }, false, Some(Choice::Use)),
+        ] {
+            assert_eq!(
+                choice(&read(&text(hosts, links)), options, is_attended),
+                expected,
+                "{hosts} {links} {options:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_choice_about_the_watchdog_survives_further_hosts_and_templates() {
+        for decide in [use_watchdog, accept_bmc_only] {
+            let decided = edit::apply(&text(3, 2), &decide(&read(&text(3, 2)))).unwrap();
+            assert_eq!(choice(&read(&decided), &HostArgs::default(), true), None);
+            let mut expected = read(&decided).fence_daemon;
+            expected.post_fail_delay = belay_proto::Span::ZERO;
+            for (own, prune) in [("<cluster/>", true), ("<cluster><fence_daemon clean_start='0'/></cluster>", false)] {
+                assert_eq!(read(&template::complete(own, &decided, prune).unwrap().text).fence_daemon, expected);
+            }
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! The changes of the configuration that decide what happens when a host loses power together with its BMC.
+
+use super::edits::set;
+use belay_config::Cluster;
+use belay_config::edit::{Edit, Subject};
+use belay_config::model::{FenceDaemon, WatchdogUse};
+use belay_proto::Span;
+
+/// The BMC fences quickly in all other cases, so the watchdog can afford to outlast a short outage of the network, or a restart
+/// of `belayd` that takes as long as the default `daemon_grace`.
+const TIMEOUT: Span = Span::seconds(30);
+
+/// A timeout that the administrator has chosen stays, and so does one on which the failover of a host depends already.
+fn timeout(cluster: &Cluster) -> Span {
+    let present = cluster.fence_daemon.watchdog_timeout;
+    let is_in_use = cluster.nodes.keys().any(|node| cluster.uses_watchdog(*node));
+    if is_in_use || present != FenceDaemon::default().watchdog_timeout { present } else { TIMEOUT }
+}
+
+fn settings(pairs: &[(&str, &str)]) -> Vec<Edit> {
+    set(&Subject::FenceDaemon, pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect())
+}
+
+/// Puts the watchdog behind the fence devices.
+pub(crate) fn use_watchdog(cluster: &Cluster) -> Vec<Edit> {
+    settings(&[("watchdog", "fallback"), ("watchdog_timeout", &timeout(cluster).to_string()), ("bmc_only", "")])
+}
+
+/// Accepts the risk, and undoes [`use_watchdog`].
+pub(crate) fn accept_bmc_only(cluster: &Cluster) -> Vec<Edit> {
+    let mut pairs = vec![("bmc_only", "accept")];
+    if cluster.fence_daemon.watchdog == WatchdogUse::Fallback {
+        pairs.push(("watchdog", ""));
+        pairs.extend((cluster.fence_daemon.watchdog_timeout == TIMEOUT).then_some(("watchdog_timeout", "")));
+    }
+    settings(&pairs)
+}
+
+/// What the watchdog does in this cluster, and what it costs.
+pub(crate) fn explanation(cluster: &Cluster) -> String {
+    let timeout = timeout(cluster);
+    let price = if cluster.has_two_links() {
+        "Keep corosync's two links on separate switches: if both fail for that long, all\nhosts reset themselves."
+    } else {
+        "corosync has only one link here. If its switch is down for that long, as during a\n\
+         reboot, ALL hosts reset themselves with their VMs. A second link or a bond across\n\
+         two switches prevents that, and so does belay disarm before planned work."
+    };
+    let later =
+        if cluster.nodes.len() < 3 { "The watchdog is armed only once the cluster has three hosts.\n" } else { "" };
+    format!(
+        "A host that loses power takes its BMC along, so nothing confirms that it is off,\n\
+         and its VMs stay down. The watchdog covers that case: a host that is cut off from\n\
+         the majority resets itself after {timeout}, so the others can then start its VMs.\n\
+         {price}\n{later}Test the watchdog once on each model of server: belayd --test-watchdog\n"
+    )
+}
