@@ -1,5 +1,6 @@
 //! Reads the definition of a libvirt domain: the parts that Belay checks and compares.
 
+mod ceph;
 mod choices;
 mod cpu;
 mod difference;
@@ -20,6 +21,7 @@ use belay_proto::value::{bytes_per, visible};
 use roxmltree::{ExpandedName, Node, TextPos};
 use std::fmt;
 
+pub use ceph::CephMonitors;
 pub use choices::{choices, with_choices};
 pub use cpu::{GuestCpu, with_cpu_of, with_early_cpu_check};
 pub use disks::{

@@ -16,7 +16,7 @@ use belay_proto::{NodeId, ServiceName, Span};
 pub use detection::{PROFILES, Survivor, Totem, shortest_safe_token};
 pub use fence_agents::ReservationKey;
 pub use fence_flaws::{FenceFlaw, FlawKind};
-pub use known_agents::{FenceEffect, KnownAgent, OffStatus};
+pub use known_agents::{BLOCKLIST_AGENT, FenceEffect, KnownAgent, OffStatus};
 pub use notifications::{Notifications, WebhookFormat};
 pub use placement::{Affinity, Balance, OnBadHealth, Placement};
 use serde::{Deserialize, Serialize};

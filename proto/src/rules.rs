@@ -225,6 +225,8 @@ rules! {
         RingMembersAreNotOff,
         /// Hosts did not report their addresses, so the locks of a dead host could not be told from those of other clients.
         HostsReportAddresses,
+        /// The agent for Ceph's blocklist was given no addresses, so it could fence no host.
+        BlocklistsFence,
         /// A VM started although another VM was using its disk.
         DisksAreClaimed,
     }

@@ -328,6 +328,13 @@ fn replace(cluster: &Cluster, host: &HostFacts) -> Vec<Edit> {
             edits.push(Edit::RemoveFenceDevice(device.name.clone()));
         }
         edits.extend([Edit::AddFenceDevice(device), Edit::AddMethod(host.name.clone(), method)]);
+        // The new method is now the last one, but the blocklist leaves a host running and must stay behind it.
+        if let Some(node) = cluster.node_named(&host.name) {
+            for last in node.methods.iter().filter(|method| cluster.relies_on_blocklist(node, method)) {
+                edits.push(Edit::RemoveMethod(host.name.clone(), last.name.clone()));
+                edits.push(Edit::AddMethod(host.name.clone(), last.clone()));
+            }
+        }
     }
     edits
 }

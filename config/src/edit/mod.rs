@@ -81,6 +81,8 @@ pub enum Edit {
     SetAltname(String, String),
     /// Adds a fence method to the node of this name, after its others.
     AddMethod(String, Method),
+    /// Adds a device to the `<unfence>` of the node of this name.
+    AddUnfence(String, Device),
     /// Removes a fence method from the node of this name.
     RemoveMethod(String, String),
     /// Adds a fence device.
@@ -265,6 +267,9 @@ impl<'a> Change<'a> {
             Edit::SetAltname(node, name) => self.set_altname(NODE.find(root, node)?, name),
             Edit::AddMethod(node, method) => {
                 self.add(NODE.find(root, node)?, METHOD, &method.name, Vec::new(), devices(&method.devices))
+            }
+            Edit::AddUnfence(node, used) => {
+                self.add(NODE.find(root, node)?, UNFENCE, &used.fence_device, used.arguments.clone(), Vec::new())
             }
             Edit::RemoveMethod(node, method) => self.remove(METHOD.find(NODE.find(root, node)?, method)?),
             Edit::AddFenceDevice(device) => {

@@ -1,6 +1,6 @@
 //! What the agents of the package fence-agents do with their parameters.
 
-use super::known_agents::{FenceEffect, KnownAgent, OffStatus, SelectsBy};
+use super::known_agents::{BLOCKLIST_AGENT, FenceEffect, KnownAgent, OffStatus, SelectsBy};
 use super::{Cluster, Device, FenceDevice, Method, Node};
 
 impl FenceDevice {
@@ -8,6 +8,12 @@ impl FenceDevice {
     #[must_use]
     pub fn known(&self) -> &'static KnownAgent {
         KnownAgent::named(&self.agent)
+    }
+
+    /// Whether it is the blocklist of a Ceph cluster.
+    #[must_use]
+    pub fn is_blocklist(&self) -> bool {
+        self.agent == BLOCKLIST_AGENT
     }
 
     /// What the success of the agent says about the host.
@@ -69,6 +75,13 @@ pub enum ReservationKey {
 }
 
 impl Cluster {
+    /// Whether a method leaves the host running, and relies on Ceph's blocklist to keep it from its disks.
+    #[must_use]
+    pub fn relies_on_blocklist(&self, node: &Node, method: &Method) -> bool {
+        let mut devices = method.devices.iter().filter_map(|used| self.fence_devices.get(&used.fence_device));
+        devices.any(FenceDevice::is_blocklist) && self.only_cuts_off(node, method)
+    }
+
     /// Whether a method fails when its host loses power, because one of its devices is the host's own BMC.
     #[must_use]
     pub fn needs_bmc(&self, method: &Method) -> bool {

@@ -110,8 +110,7 @@ pub(crate) fn work_of(state: &State, me: NodeId, committed: Index) -> Vec<Work> 
 }
 
 fn work_on_hosts(state: &State, me: NodeId, committed: Index) -> impl Iterator<Item = Work> {
-    let Overview { context, membership, .. } = state.overview();
-    fencing::work(state.fencing(), context, membership, me).into_iter().filter(move |work| work.decided <= committed)
+    fencing::work(state, me).into_iter().filter(move |work| work.decided <= committed)
 }
 
 /// When the whole cluster shuts down, each host has a long list, and most entries are about the work of others.

@@ -3,9 +3,10 @@
 use super::{DeviceOrder, DeviceTarget, FenceWork, SwitchOnWork, Work, WorkKind};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
+use crate::state::State;
 use crate::state::context::Context;
 use crate::state::fencing::false_off::{missed_within, port, presences};
-use crate::state::fencing::{Attempt, Fencing, Victim, switch_on_devices, watchdog};
+use crate::state::fencing::{Attempt, Fencing, Victim, blocklist, switch_on_devices, watchdog};
 use crate::state::membership::Membership;
 use crate::state::membership::record::Standing;
 use belay_config::model::{Cluster, Device, Node};
@@ -13,7 +14,8 @@ use belay_proto::NodeId;
 use std::sync::Arc;
 
 /// The fence work of one member.
-pub(super) fn work(fencing: &Fencing, context: &Context, membership: &Membership, me: NodeId) -> Vec<Work> {
+pub(super) fn work(state: &State, me: NodeId) -> Vec<Work> {
+    let (fencing, Overview { context, membership, .. }) = (state.fencing(), state.overview());
     let of_victims = fencing.victims().filter_map(|(node, victim)| {
         let both = mutant::is(Mutant::TwoFencers);
         let helps = |attempt: &Attempt| {
@@ -34,6 +36,10 @@ pub(super) fn work(fencing: &Fencing, context: &Context, membership: &Membership
                 return None;
             }
         }
+        let mut checks = fencing.checks(context, membership, node, &methods);
+        checks
+            .refused
+            .extend(methods.iter().enumerate().filter_map(|(at, it)| Some((at, state.blocklist_gap(node, it)?))));
         let work = FenceWork {
             victim: node,
             victim_name: context.node_name(node),
@@ -43,9 +49,9 @@ pub(super) fn work(fencing: &Fencing, context: &Context, membership: &Membership
             watchdog: if only_ask { None } else { membership.get(node).and_then(watchdog::reset_within) },
             may_be_off: is_first_try(membership, victim, attempt)
                 && membership.standing(node) == Some(&Standing::Lost { host_alive: false }),
-            checks: fencing.checks(context, membership, node, &methods),
+            checks,
             methods,
-            devices: config.fence_devices.clone(),
+            devices: blocklist::devices_for(context, membership, node),
         };
         Some(Work { decided: attempt.decided, what: WorkKind::Fence(work) })
     });
@@ -88,7 +94,7 @@ fn unfence_work(context: &Context, membership: &Membership, me: NodeId) -> Optio
         victim_name: context.node_name(me),
         attempt: attempt.number,
         uses: config.nodes.get(&me)?.unfence.clone(),
-        devices: config.fence_devices.clone(),
+        devices: blocklist::devices_for(context, membership, me),
     };
     Some(Work { decided: attempt.decided, what: WorkKind::Unfence(work) })
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // The tests' own tools stop a test that cannot go on.
 
 mod backup;
+mod blocklist;
 mod checks;
 mod cluster;
 mod configuration;

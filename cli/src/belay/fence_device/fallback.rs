@@ -17,6 +17,22 @@ themselves, so give corosync two links.
 Example:
   belay fence-device fallback watchdog")]
     Watchdog(Approval),
+    /// Put a lost host on Ceph's blocklist, if its VMs write only to that Ceph
+    #[command(after_help = "\
+Run it on a host where the ceph command has the administrator's key. It creates
+the Ceph user client.belay-fence, and gives each host a last fence method. All
+hosts need python3-rados. Run it again after you add a host or move a monitor.
+
+Examples:
+  belay fence-device fallback ceph
+  belay fence-device fallback ceph --alias mon1.example.com")]
+    Ceph {
+        /// A name under which the definitions of VMs refer to a monitor
+        #[arg(long = "alias", value_name = "NAME")]
+        aliases: Vec<String>,
+        #[command(flatten)]
+        approval: Approval,
+    },
     /// Accept that VMs wait for an administrator after a loss of power
     #[command(after_help = "\
 Belay stops reporting hosts that have only a BMC, and takes back
@@ -33,6 +49,11 @@ pub(super) fn run(socket: &Path, choice: Fallback, console: &mut Console) -> Res
         Fallback::Watchdog(approval) => {
             console.print(&format!("{}\n", explanation(&old.cluster)))?;
             (use_watchdog(&old.cluster), approval)
+        }
+        Fallback::Ceph { aliases, approval } => {
+            let edits = super::ceph::set_up(socket, &old.cluster, &aliases, approval.dry_run)?;
+            console.print(super::ceph::EXPLANATION)?;
+            (edits, approval)
         }
         Fallback::None(approval) => (accept_bmc_only(&old.cluster), approval),
     };

@@ -1,5 +1,6 @@
 //! `belay fence-device`: the devices that switch hosts off. The comments are also the `--help` texts.
 
+mod ceph;
 mod fallback;
 
 use crate::shared::config::change::Approval;
@@ -69,6 +70,7 @@ such a way too, and the only one for two hosts: add it with belay fence-device a
 
 Examples:
   belay fence-device fallback watchdog
+  belay fence-device fallback ceph
   belay fence-device fallback none"
     )]
     Fallback(fallback::Fallback),

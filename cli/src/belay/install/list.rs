@@ -35,6 +35,7 @@ const PROGRAMS: [(&str, &str); 4] = [
 ];
 
 const SCRIPTS: &[Embedded] = embed![
+    "packaging/fence_belay_ceph" => "SBINDIR/",
     "packaging/libvirt-hook" => "HOOKPROGRAMDIR/belay-libvirt-hook",
     "packaging/load-watchdog-driver" => "LIBEXECDIR/",
     "packaging/put-tap-back" => "LIBEXECDIR/",
@@ -67,6 +68,7 @@ const DATA: &[Embedded] = embed![
     "systemd/logind.conf.d/belay.conf" => "LOGINDDIR/",
     "packaging/man/belay-rhcs-compat.8" => "MANDIR/man8/",
     "packaging/man/belayd.8" => "MANDIR/man8/",
+    "packaging/man/fence_belay_ceph.8" => "MANDIR/man8/",
     "packaging/man/cluster.conf.5" => "MANDIR/man5/",
     "packaging/monitoring/dashboard.json" => "SHAREDIR/belay/",
     "packaging/cluster.rng" => "SCHEMADIR/",

@@ -112,7 +112,10 @@ pub(super) fn run(
 
 /// Simulated fencing always succeeds, which would be a false promise for a host whose BMC loses power with it.
 fn power_loss_warning(simulated: &State, real: Option<&State>, host: NodeId) -> Option<String> {
-    let has_fallback = |state: &&State| state.config().is_some_and(|config| config.uses_watchdog(host));
+    let has_fallback = |state: &&State| {
+        let Some((config, node)) = state.config().and_then(|it| Some((it, it.nodes.get(&host)?))) else { return false };
+        config.uses_watchdog(host) || node.methods.iter().any(|method| config.relies_on_blocklist(node, method))
+    };
     // Only a real host shows whether a configured fallback works.
     let judged = if has_fallback(&simulated) { real.filter(has_fallback)? } else { simulated };
     let (name, risk) = (simulated.node_name(host), judged.power_loss_risk(host)?);

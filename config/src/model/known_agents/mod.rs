@@ -11,6 +11,9 @@ use OffStatus::{AfterLongWait, AfterShortWait, BeforeReset};
 use SelectsBy::{Address, KeyOrPlug, KeyOrPosition, PlugOrAddress, PlugOrDomain};
 use std::time::Duration;
 
+/// Belay's own agent, which puts a host on Ceph's blocklist.
+pub const BLOCKLIST_AGENT: &str = "fence_belay_ceph";
+
 /// The properties of a fence agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KnownAgent {
@@ -120,6 +123,7 @@ const AGENTS: &[KnownAgent] = &[
     KnownAgent { name: "fence_amt_ws", shares_address: true, ..BMC },
     KnownAgent { name: "fence_aws", extra_seconds: 60, ..USUAL },
     KnownAgent { name: "fence_azure_arm", extra_seconds: 150, ..USUAL },
+    KnownAgent { name: BLOCKLIST_AGENT, effect: CutsOff, ..USUAL },
     KnownAgent { name: "fence_bladecenter", off_status: AfterLongWait, ..USUAL },
     KnownAgent { name: "fence_brocade", effect: CutsOff, ..USUAL },
     KnownAgent { name: "fence_cisco_mds", effect: CutsOff, ..USUAL },

@@ -3,9 +3,16 @@
 use super::*;
 use std::path::Path;
 
-/// Agents that Debian 12's package fence-agents lacks. Other versions have them, or the package fence-virt.
-const ELSEWHERE: [&str; 6] =
-    ["fence_amt_ws", "fence_hetzner_cloud", "fence_nutanix_ahv", "fence_virt", "fence_watchdog", "fence_xvm"];
+/// Agents that Debian 12's package fence-agents lacks. Other versions have them, the package fence-virt, or Belay itself.
+const ELSEWHERE: [&str; 7] = [
+    BLOCKLIST_AGENT,
+    "fence_amt_ws",
+    "fence_hetzner_cloud",
+    "fence_nutanix_ahv",
+    "fence_virt",
+    "fence_watchdog",
+    "fence_xvm",
+];
 
 /// A mistyped name would give the agent the properties of a plain power switch.
 #[test]

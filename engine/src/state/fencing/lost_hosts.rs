@@ -8,6 +8,17 @@ use crate::state::{State, trees};
 use belay_proto::NodeId;
 use belay_proto::entry::{FenceOutcome, View};
 
+impl ServiceRecord {
+    /// Whether a proof about this host changes anything for the service.
+    pub(super) fn is_released_with(&self, node: NodeId) -> bool {
+        self.phase.may_run_on(node)
+            || self.extra_copies.contains_key(&node)
+            || self.suspects.contains(&node)
+            || self.unanswered.contains(&node)
+            || self.tree.doubts(node)
+    }
+}
+
 impl State {
     /// An attempt to fence a host or to switch it on again ended.
     pub(in crate::state) fn apply_fence_outcome(
@@ -17,6 +28,13 @@ impl State {
         number: u32,
         outcome: &FenceOutcome,
     ) {
+        if self.fencing.victim(node).is_some()
+            && let Some(method) = super::blocklist::method_of(&self.context, node, outcome)
+            && let Some(gap) = self.blocklist_gap(node, method)
+        {
+            let reason = format!("method {}: {gap}", method.name);
+            return self.fencing.failed(&mut self.context, from, node, number, &reason, &[]);
+        }
         let says_off = matches!(
             outcome,
             FenceOutcome::Confirmed { .. } | FenceOutcome::FoundOff { .. } | FenceOutcome::WatchdogFired
@@ -140,14 +158,7 @@ impl State {
     /// Takes all services from a host that is proven to run nothing.
     pub(in crate::state) fn release(&mut self, node: NodeId, proof: &FencedProof) {
         self.membership.forget_unprotected(node);
-        let concerned = |record: &ServiceRecord| {
-            record.phase.may_run_on(node)
-                || record.extra_copies.contains_key(&node)
-                || record.suspects.contains(&node)
-                || record.unanswered.contains(&node)
-                || record.tree.doubts(node)
-        };
-        for name in self.services.names_where(concerned) {
+        for name in self.services.names_where(|record| record.is_released_with(node)) {
             self.change(&name, |service| service.host_down(node, proof));
         }
     }

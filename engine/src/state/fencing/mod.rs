@@ -6,6 +6,7 @@
 
 mod acknowledgement;
 pub(crate) mod awaited;
+pub(crate) mod blocklist;
 mod checks;
 pub(crate) mod false_off;
 pub(crate) mod faults;
@@ -304,7 +305,11 @@ impl Fencing {
             return None;
         }
         let (name, by, took) = (context.node_name(node), context.node_name(from), context.time.since(victim.since));
+        let is_blocklisted = blocklist::method_of(context, node, outcome).is_some();
         let text = match outcome {
+            _ if is_blocklisted => {
+                format!("{name} is fenced: {by} confirmed that it is on Ceph's blocklist, {took} after it was lost")
+            }
             FenceOutcome::WatchdogFired => {
                 format!("{name} has been reset by its own watchdog: {by} waited for it until {took} after the loss")
             }
@@ -317,7 +322,7 @@ impl Fencing {
             FenceOutcome::Failed { .. } | FenceOutcome::SwitchedOn | FenceOutcome::StaysOff { .. } => return None,
         };
         let id = context.note(node_event(EventName::HostFenced, node, text), victim.cause);
-        let proof = FencedProof::confirmed(victim, tried, number, outcome, id);
+        let proof = FencedProof::confirmed(victim, tried, number, outcome, is_blocklisted, id);
         proof.or_else(|| FencedProof::forged(Mutant::LateFenceOutcomeProves, id))
     }
 

@@ -25,6 +25,7 @@ enum How {
     CleanStart,
     Removed,
     AcknowledgedCutOff,
+    Blocklisted,
 }
 
 /// Each constructor requires the evidence that proves it.
@@ -41,9 +42,11 @@ impl FencedProof {
         tried: u32,
         number: u32,
         outcome: &FenceOutcome,
+        is_blocklisted: bool,
         event: EventId,
     ) -> Option<Self> {
         let how = match outcome {
+            FenceOutcome::Confirmed { .. } | FenceOutcome::FoundOff { .. } if is_blocklisted => How::Blocklisted,
             FenceOutcome::Confirmed { .. } | FenceOutcome::FoundOff { .. } => How::Confirmed,
             FenceOutcome::WatchdogFired => How::Reset,
             FenceOutcome::Failed { .. } | FenceOutcome::SwitchedOn | FenceOutcome::StaysOff { .. } => return None,
@@ -90,6 +93,11 @@ impl FencedProof {
         self.how == How::AcknowledgedCutOff
     }
 
+    /// Whether the host has lost only its access to Ceph.
+    pub(in crate::state) fn is_blocklisted(&self) -> bool {
+        self.how == How::Blocklisted
+    }
+
     /// Whether fence devices confirmed it.
     pub(crate) fn is_by_device(&self) -> bool {
         self.how == How::Confirmed
@@ -109,6 +117,7 @@ impl FencedProof {
     pub(in crate::state) fn verb(&self) -> &'static str {
         match self.how {
             How::Confirmed => "was fenced",
+            How::Blocklisted => "was put on Ceph's blocklist",
             How::Reset => "was reset by its watchdog",
             How::Acknowledged => "an administrator confirmed is off",
             How::AcknowledgedCutOff => "an administrator confirmed is cut off from the storage",
@@ -123,6 +132,7 @@ impl FencedProof {
     pub fn words(&self) -> &'static str {
         match self.how {
             How::Confirmed => "fenced",
+            How::Blocklisted => "fenced by Ceph's blocklist, and may still be running",
             How::Reset => "reset by its own watchdog",
             How::Acknowledged => "acknowledged as off by an administrator",
             How::AcknowledgedCutOff => "acknowledged as cut off from the storage by an administrator",
@@ -135,5 +145,5 @@ impl FencedProof {
 
 belay_proto::since! {
     struct FencedProof { FIRST: how, event; }
-    enum How { FIRST: Confirmed, Reset, Acknowledged, NewBoot, CleanStart, Removed; V0_4: AcknowledgedCutOff; }
+    enum How { FIRST: Confirmed, Reset, Acknowledged, NewBoot, CleanStart, Removed; V0_4: AcknowledgedCutOff, Blocklisted; }
 }

@@ -65,6 +65,11 @@ impl State {
             let (device, reason) = (&problem.device, super::faults::problem_words(overview.context, problem));
             return Some(format!("no member could fence it: device {device}: {reason}"));
         }
+        if let Some(mut gaps) =
+            methods.iter().map(|method| self.blocklist_gap(node, method)).collect::<Option<Vec<_>>>()
+        {
+            return gaps.pop();
+        }
         match self.power_loss_risk(node) {
             Some(risk) => untested(&format!(", and {BMC_ALONE}; first run")).or(Some(risk)),
             None => untested("; test that with"),
@@ -88,8 +93,9 @@ impl State {
                 && !needs_crash(&self.context, config, method)
                 && !self.fencing.is_wrong(node, method)
         };
-        if host.methods.iter().any(|method| is_independent(&method)) {
-            return None;
+        let gaps = host.methods.iter().filter(is_independent).map(|method| self.blocklist_gap(node, method));
+        if let Some(gap) = gaps.collect::<Option<Vec<_>>>()?.first() {
+            return Some(format!("{BMC_ALONE}, and {gap}"));
         }
         Some(if config.uses_watchdog(node) {
             format!("{BMC_ALONE}, and its watchdog is not armed; see why with: belay doctor")

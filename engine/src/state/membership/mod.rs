@@ -193,7 +193,9 @@ impl Membership {
         record.standing = Standing::Down(proof.clone());
         record.announced = None;
         (record.ended, record.keeps_addresses, record.only_cut_off) = (true, false, false);
-        (record.ended_at, record.was_seen) = (Some(context.time), false);
+        // A blocklisted host may still write to a cluster file system, so a lock manager that asks later needs another proof.
+        (record.ended_at, record.was_seen) =
+            if proof.is_blocklisted() { (record.ended_at, true) } else { (Some(context.time), false) };
         record.since = context.time;
         record.end_readiness();
         record.refused = None;

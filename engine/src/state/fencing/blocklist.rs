@@ -1,0 +1,112 @@
+//! When Ceph's blocklist is a proof (invariant S2).
+//!
+//! A blocklisted host runs on, and keeps all storage but that Ceph cluster. A proof releases everything that the host may have, so
+//! the blocklist counts only if all of that writes to this Ceph alone. The state is asked twice: before an agent runs, because a
+//! blocklisted QEMU never writes again even if its host returns, and when the agent's report arrives.
+
+use crate::state::State;
+use crate::state::context::Context;
+use crate::state::membership::Membership;
+use crate::state::services::record::ServiceRecord;
+use belay_config::definition::CephMonitors;
+use belay_config::model::{Definition, FenceDevice, Method};
+use belay_proto::entry::FenceOutcome;
+use belay_proto::text::clean;
+use belay_proto::{NodeId, Rule, ServiceName};
+use std::collections::BTreeMap;
+
+/// The addresses to blocklist. One that another host has too, like that of libvirt's default network, is left out. When a host
+/// unfences itself, its agent verifies that Ceph sees it under one of the remaining ones.
+fn addresses(membership: &Membership, node: NodeId) -> Vec<String> {
+    let own = membership.get(node).into_iter().flat_map(|record| record.addresses.iter());
+    let unique =
+        own.filter(|address| membership.iter().all(|(id, other)| id == node || !other.addresses.contains(address)));
+    unique.map(ToString::to_string).collect()
+}
+
+/// The fence devices for work on a host. Blocklists get its addresses as a further parameter.
+pub(crate) fn devices_for(context: &Context, membership: &Membership, node: NodeId) -> BTreeMap<String, FenceDevice> {
+    let mut devices = context.cluster().map(|config| config.fence_devices.clone()).unwrap_or_default();
+    let has_rule = context.has(Rule::BlocklistsFence);
+    for device in devices.values_mut().filter(|device| device.is_blocklist()) {
+        let list = if has_rule { addresses(membership, node).join(",") } else { String::new() };
+        device.arguments.push(("addresses".to_owned(), list));
+    }
+    devices
+}
+
+/// The method behind a success, if it relies on the blocklist.
+pub(super) fn method_of<'a>(context: &'a Context, node: NodeId, outcome: &FenceOutcome) -> Option<&'a Method> {
+    let (FenceOutcome::Confirmed { method: name, .. } | FenceOutcome::FoundOff { method: name }) = outcome else {
+        return None;
+    };
+    let (config, host) = context.cluster().zip(context.host(node))?;
+    let method = host.methods.iter().find(|method| method.name == *name && config.relies_on_blocklist(host, method))?;
+    context.has(Rule::BlocklistsFence).then_some(method)
+}
+
+impl State {
+    /// Why a method that relies on the blocklist proves nothing about this host now. `None` also for all other methods.
+    pub(crate) fn blocklist_gap(&self, node: NodeId, method: &Method) -> Option<String> {
+        let (config, host, record) = (self.context.cluster()?, self.context.host(node)?, self.node(node)?);
+        if !config.relies_on_blocklist(host, method) {
+            return None;
+        }
+        let is_blocklist = |name: &&String| config.fence_devices.get(*name).is_some_and(FenceDevice::is_blocklist);
+        let unfences =
+            method.devices.iter().map(|used| &used.fence_device).filter(is_blocklist).all(|it| host.opens_with(it));
+        let why = if !self.context.has(Rule::BlocklistsFence) {
+            "Belay is older on some hosts".to_owned()
+        } else if config.two_node {
+            "each of two hosts could blocklist the other".to_owned()
+        } else if !unfences || !record.storage.is_open() && !self.membership.is_cut_off(node) {
+            "the host has not unfenced itself, which verifies its address".to_owned()
+        } else if self.fencing.is_awaited_by_lock_manager(node) {
+            "a lock manager waits for the host, whose cluster file system it does not stop".to_owned()
+        } else if self.overview().waits_for_renamed(node) {
+            "a protected VM runs there under another name".to_owned()
+        } else {
+            // A copy for a simulation has neither the monitors nor the definitions, and judges by the claims alone.
+            let monitors = (!config.hides_fence_devices()).then(|| CephMonitors::of(config, method));
+            self.writer_outside(node, monitors.as_ref())?
+        };
+        Some(clean(&format!("Ceph's blocklist is no proof, because {why}")))
+    }
+
+    fn writer_outside(&self, node: NodeId, monitors: Option<&CephMonitors<'_>>) -> Option<String> {
+        let record = self.node(node)?;
+        // Only the status asks about a member. It does so for each host, so it must not visit all services.
+        let candidates: Vec<_> =
+            if record.in_view() { self.services.on(node).collect() } else { self.services.iter().collect() };
+        let mut released = candidates.into_iter().filter(|(_, service)| service.is_released_with(node));
+        released.find_map(|(name, service)| self.writes_outside(name, service, node, monitors)).or_else(|| {
+            // A proof also frees the disks of unmanaged VMs for protected ones.
+            let path = CephMonitors::claim_outside(monitors, record.unprotected_disks.iter().map(|(claim, _)| claim))?;
+            Some(format!("a VM that Belay does not manage writes to {path}"))
+        })
+    }
+
+    fn writes_outside(
+        &self,
+        name: &ServiceName,
+        record: &ServiceRecord,
+        node: NodeId,
+        monitors: Option<&CephMonitors<'_>>,
+    ) -> Option<String> {
+        let Some(vm) = self.context.cluster()?.services.get(name).and_then(|service| service.kind.vm()) else {
+            return Some(format!("{name} is not a VM"));
+        };
+        let text = self.definitions.text(name);
+        if vm.definition != Definition::InCluster || text.is_none() && monitors.is_some() {
+            return Some(format!("the cluster does not keep the definition of {name}"));
+        }
+        // The domain may be running with an earlier definition, or with one that an administrator gave to libvirt.
+        let found = self.definitions.get(name).and_then(|it| it.found.get(&node)).map(|found| &found.text);
+        let mut texts = text.into_iter().chain(&record.started_with).chain(found);
+        match texts.find_map(|text| monitors?.outside(text)) {
+            Some(what) => Some(format!("{name} has {what}")),
+            None => CephMonitors::claim_outside(monitors, record.claims.iter())
+                .map(|path| format!("{name} writes to {path}")),
+        }
+    }
+}
