@@ -5,13 +5,16 @@ use crate::shared::console::{Console, Failure, confirmed};
 use crate::shared::daemon::{ask, named_member};
 use crate::shared::fence::{self, Awaits, fence_now, running_on, wait_until_back};
 use crate::shared::request::TIMEOUT_STATUS;
-use crate::shared::{mode, simulation};
+use crate::shared::{mode, ready, simulation};
 use belay_engine::state::State;
 use belay_proto::control::{MemberStatus, Status};
 use belay_proto::{NodeId, NodeMode, Span};
 use clap::{Args, Subcommand};
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// The pause before the `ready` programs are asked again.
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(15);
 
 /// Cut the power of a host now, or test its fence devices
 #[derive(Debug, Args)]
@@ -71,6 +74,9 @@ struct FenceTest {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
+    /// Do not wait until the storage can spare the host
+    #[arg(long)]
+    ignore_storage: bool,
     /// Wait at most this long for each step
     #[arg(long, value_name = "SPAN", default_value = "10m")]
     wait: Span,
@@ -109,10 +115,30 @@ fn test(socket: &Path, test: &FenceTest, console: &mut Console) -> Result<u8, Fa
         if !test.yes && !agrees_to_test(member, console)? {
             continue;
         }
+        if !test.ignore_storage {
+            wait_for_storage(&status, &member.name, test.wait, console)?;
+            // Another host may have failed during that wait.
+            keeps_quorum(&simulation::copy(socket)?, &ask(socket, console)?.1, member)?;
+        }
         test_one(socket, member, &status, test.wait, console)?;
         has_tested = true;
     }
     if has_tested { Ok(0) } else { Err(Failure::of("no host was tested. Answer with y, or add --yes in a script")) }
+}
+
+/// Replicated storage on the hosts needs time to recover, in particular from the test of the previous host.
+fn wait_for_storage(status: &Status, host: &str, wait: Span, console: &mut Console) -> Result<(), Failure> {
+    let began = Instant::now();
+    while let Some(objection) = ready::objection(status, host) {
+        let Some(left) = Duration::from(wait).checked_sub(began.elapsed()) else {
+            return Err(Failure::of(format!(
+                "{host} is not tested: {objection}. To test it regardless, add --ignore-storage"
+            )));
+        };
+        console.print_error(&format!("The test of {host} waits: {objection}"));
+        std::thread::sleep(left.min(ASK_AGAIN_AFTER));
+    }
+    Ok(())
 }
 
 /// Without quorum, the others could neither confirm that the host is off nor switch it on again.

@@ -1,8 +1,10 @@
 //! `belay maintenance` and `belay standby`: empty a host. The comments are also the `--help` texts.
 
+use crate::shared::client::status_at;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::named_member;
 use crate::shared::mode::{self, Host};
+use crate::shared::ready;
 use belay_proto::NodeMode;
 use belay_proto::control::Status;
 use belay_proto::entry::Request;
@@ -60,5 +62,16 @@ impl ModeCommand {
 
 pub(super) fn run(socket: &Path, command: &ModeCommand, console: &mut Console) -> Result<u8, Failure> {
     let (mode, host) = command.parts();
-    mode::run(socket, mode, host, console)
+    let result = mode::run(socket, mode, host, console)?;
+    // Maintenance itself leaves the storage alone, but the host is usually switched off next.
+    if mode == NodeMode::Maintenance
+        && !host.off
+        && !host.no_wait
+        && let Ok(status) = status_at(socket)
+        && let Ok(member) = named_member(&status, &host.node)
+        && let Some(objection) = ready::objection(&status, &member.name)
+    {
+        console.print_error(&format!("warning: do not switch {} off yet: {objection}", member.name));
+    }
+    Ok(result)
 }

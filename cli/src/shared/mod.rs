@@ -15,6 +15,7 @@ pub(crate) mod mode;
 pub(crate) mod names;
 pub(crate) mod paths;
 pub(crate) mod planned;
+pub(crate) mod ready;
 pub(crate) mod request;
 pub(crate) mod service_check;
 pub(crate) mod simulation;

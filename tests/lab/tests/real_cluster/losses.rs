@@ -16,6 +16,7 @@ pub(crate) fn test_of_fencing(cluster: &Cluster) -> Result<()> {
     let never = format!("{} is UNPROTECTED: it was never fenced so far", victim.name);
     ensure!(says.code == Some(3) && says.stdout.contains(&never), "before the test: {}", says.stdout);
     cluster.vms().iter().for_each(|vm| cluster.watch.migrating(vm));
+    waits_for_storage(cluster.host("h1")?)?;
     let said = cluster.host("h1")?.run_within(&format!("belay fence test {} --yes", victim.name), seconds(300))?;
     eprintln!("{}", said.stdout);
     ensure!(said.code == Some(0), "{}{}", said.stdout, said.stderr);
@@ -30,6 +31,16 @@ pub(crate) fn test_of_fencing(cluster: &Cluster) -> Result<()> {
     let is_protected = || first.run(check).ok().filter(|says| !says.stdout.contains(&victim.name));
     until("the host is protected", PATIENCE, is_protected).with_context(|| format!("{:?}", first.run(check)))?;
     Ok(())
+}
+
+/// The shipped `ready-drbd` objects, because it finds a resource that is not up.
+fn waits_for_storage(host: &Host) -> Result<()> {
+    host.must("printf '#!/bin/sh\\necho r0\\n' | install /dev/stdin /usr/local/sbin/drbdadm")?;
+    let refusal = host.must("! belay fence test h3 --yes --wait 1 2>&1")?;
+    ensure!(refusal.contains("h3 is not tested: the DRBD resource r0"), "{refusal}");
+    let warning = host.run_within("belay maintenance h3", PATIENCE)?;
+    ensure!(warning.ok() && warning.stderr.contains("do not switch h3 off yet: the DRBD resource r0"), "{warning:?}");
+    host.must("rm /usr/local/sbin/drbdadm && belay maintenance h3 --off").map(drop)
 }
 
 pub(crate) fn power_cut(cluster: &Cluster) -> Result<()> {

@@ -1,0 +1,39 @@
+//! Asks this host's `ready` programs of `patch.d` whether the storage can spare a host, outside of `belay patch`.
+//!
+//! Belay's quorum says nothing about storage on the same hosts: without one more host, a degraded Ceph can fall below `min_size`
+//! and stall every VM.
+
+use super::names::member_name;
+use super::paths::cluster_conf;
+use belay_proto::control::Status;
+use belay_proto::text::clean;
+use belay_system::program::{Program, in_folders};
+use belay_system::secrets::Secrets;
+use std::time::Duration;
+
+const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
+
+/// The objection of the first program that fails. Other users than root get none, because the programs need root's keys.
+pub(crate) fn objection(status: &Status, host: &str) -> Option<String> {
+    if !nix::unistd::geteuid().is_root() {
+        return None;
+    }
+    let shipped =
+        std::env::current_exe().ok().and_then(|own| Some(own.parent()?.with_file_name("libexec/belay/patch.d")));
+    let folders = Vec::from_iter(shipped.into_iter().chain([cluster_conf().with_file_name("patch.d")]));
+    let mut programs = in_folders(&folders).into_iter().filter(|(name, _)| name.split('-').next() == Some("ready"));
+    programs.find_map(|(name, path)| {
+        if let Err(error) = belay_system::open_protected(&path) {
+            return Some(format!("{} is not run: {error}", path.display()));
+        }
+        let program = Program::new(&path, ANSWERS_WITHIN).env("BELAY_PATCH_HOST", host);
+        match program.env("BELAY_THIS_HOST", member_name(status, status.node)).merge_output().run() {
+            Ok(ended) if ended.status.success() => None,
+            Ok(ended) => {
+                let output = Secrets::default().hide(ended.stdout.trim());
+                Some(clean(&format!("{} ({name})", output.lines().last().unwrap_or("it gives no reason"))))
+            }
+            Err(error) => Some(error.to_string()),
+        }
+    })
+}
