@@ -22,7 +22,7 @@ fn cluster(more: &str) -> Cluster {
     let text = text.replace("</fence>", "</fence><unfence><device name='d' action='on'/></unfence>");
     for node in [ONE, TWO, THREE] {
         let own = [format!("192.0.2.{node}"), format!("2001:db8::{node}"), "192.168.122.1".to_owned()];
-        cluster.apply(node, What::Addresses(own.iter().map(|it| it.parse().unwrap()).collect()));
+        cluster.apply(node, What::Addresses(own.iter().map(|it| it.parse().unwrap()).collect::<BTreeSet<_>>().into()));
     }
     cluster.ask(ClusterRequest::Configure { text, replaces: 1, definitions: [(a(), definition(more))].into() });
     for node in [ONE, TWO, THREE] {

@@ -6,6 +6,7 @@
 #![deny(clippy::print_stdout)]
 
 mod ansible;
+mod blocklist;
 mod console;
 mod dead_bmc;
 mod definitions;
@@ -50,6 +51,7 @@ fn main() -> ExitCode {
         migrations::tests(),
         standstill::tests(),
         dead_bmc::tests(),
+        blocklist::tests(),
         watchdog::tests(),
         lab_network::tests(),
         hosts::tests(),
