@@ -7,9 +7,14 @@ use super::host::HostArgs;
 use crate::shared::config::change::{self, InForce};
 use crate::shared::config::fallback::{accept_bmc_only, explanation, use_watchdog};
 use crate::shared::console::{Console, Failure, confirmed};
+use crate::shared::simulation;
 use belay_config::Cluster;
 use belay_config::model::{BmcOnly, Node, WatchdogUse};
+use belay_engine::state::State;
 use std::path::Path;
+use std::time::{Duration, Instant};
+
+const ARMED_WITHIN: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Choice {
@@ -40,7 +45,10 @@ fn choice(cluster: &Cluster, options: &HostArgs, is_attended: bool) -> Option<Ch
 /// Changes the configuration of the cluster in which this host has just started.
 pub(super) fn set_up(socket: &Path, options: &HostArgs, console: &mut Console) -> Result<(), Failure> {
     let cluster = InForce::ask(socket)?.cluster;
-    let Some(choice) = choice(&cluster, options, options.is_attended(console)) else { return Ok(()) };
+    let Some(choice) = choice(&cluster, options, options.is_attended(console)) else {
+        wait_until_armed(socket);
+        return Ok(());
+    };
     let (edits, done) = if choice == Choice::AcceptRisk {
         (accept_bmc_only(&cluster), "If a host loses power together with its BMC, its VMs wait for: belay ack-fence")
     } else {
@@ -52,13 +60,29 @@ pub(super) fn set_up(socket: &Path, options: &HostArgs, console: &mut Console) -
     };
     // Another host may have joined while the administrator was reading.
     match InForce::ask(socket)?.edited(&edits).and_then(|change| change::make_quietly(socket, change, console)) {
-        Ok(()) => console.print(&format!("{done}\n\n")),
+        Ok(()) => {
+            wait_until_armed(socket);
+            console.print(&format!("{done}\n\n"))
+        }
         Err(failure) => {
             console.print_error(&failure.to_string());
             Err(Failure::of(
                 "this host is a member, but the choice about the watchdog was not stored: see belay fence-device fallback --help",
             ))
         }
+    }
+}
+
+/// Gives the hosts time to load their drivers, so that the report of problems names only those on which that has failed.
+fn wait_until_armed(socket: &Path) {
+    let is_pending = |state: State| {
+        let mut watchdogs = state.online().filter_map(|id| state.node(id)).map(|host| &host.watchdog);
+        state.config().is_some_and(|config| config.fence_daemon.watchdog == WatchdogUse::Fallback)
+            && watchdogs.any(|watchdog| watchdog.wanted && watchdog.timeout.is_none())
+    };
+    let began = Instant::now();
+    while began.elapsed() < ARMED_WITHIN && simulation::copy(socket).is_ok_and(is_pending) {
+        std::thread::sleep(Duration::from_millis(500));
     }
 }
 

@@ -299,7 +299,8 @@ impl FenceAttempt {
     /// The device does not say that the victim is off.
     fn not_found_off(&mut self, context: &mut AttemptContext<'_>, mut call: Call, how: &RunEnd) -> Option<AttemptEnd> {
         if let Some((used, device)) = self.fence_device().zip(self.configured()) {
-            if matches!(how, RunEnd::Succeeded { .. } | RunEnd::FoundAnswering) {
+            // A host that is not on the blocklist may still be dead.
+            if matches!(how, RunEnd::Succeeded { .. } | RunEnd::FoundAnswering) && !device.is_blocklist() {
                 context.note_sign(self.target(), SignOfLife::PoweredOn { device: device.name.clone() });
             }
             // The agent would sleep for 2 s, in case the BMC says "off" too early. The end of the victim's answers shows the

@@ -201,9 +201,7 @@ impl State {
             What::SignOfLife { victim, attempt, sign } => {
                 self.fencing.note_sign(&mut self.context, &self.membership, entry.from, *victim, *attempt, sign);
             }
-            What::Watchdog { asked, timeout } => {
-                watchdog::note_armed(&mut self.context, &mut self.membership, entry.from, *asked, *timeout)
-            }
+            What::Watchdog { asked, timeout } => watchdog::note_armed(self, entry.from, *asked, *timeout),
             What::WatchdogOutdated { asked } => {
                 watchdog::note_outdated(&self.context, &mut self.membership, entry.from, *asked)
             }

@@ -4,6 +4,7 @@ use anyhow::{Context, Result, ensure};
 use belay_lab::ceph::{Ceph, MONITOR};
 use belay_lab::cluster::Cluster;
 use belay_lab::suite::Suite;
+use belay_lab::thread::BASE;
 use belay_lab::{Guest, Host, until};
 use libtest_mimic::Trial;
 use std::time::{Duration, Instant};
@@ -33,7 +34,9 @@ impl Site {
             let ceph = started.insert(Ceph::start(lab)?);
             // A guest that writes then shows that the old client was evicted, and has not merely timed out.
             ceph.admin("ceph config set osd osd_client_watch_timeout 3600")?;
-            ceph.take_disk(lab, "rbd1")
+            ceph.take_disk(lab, "rbd1")?;
+            // A blocklisted copy pauses at its first error. Otherwise it would go on printing to the serial log of its successor.
+            ceph.admin(&format!("sed -i \"s/<driver /&error_policy='stop' /\" {BASE}/shared/rbd1.xml")).map(drop)
         })?;
         Ok(Self { cluster, ceph: started.context("no Ceph")? })
     }

@@ -48,7 +48,9 @@ fn join_command(first: &Host, host: &Host) -> Result<String> {
 
 fn all_are_covered(host: &Host) -> Result<()> {
     let status = || host.must("belay status").unwrap_or_default();
-    let is_covered = |text: &String| text.contains("3 of 3 members online") && !text.contains(BMC_ALONE);
+    let is_covered = |text: &String| {
+        text.contains("3 of 3 members online") && !text.contains(BMC_ALONE) && !text.contains("it has none")
+    };
     until("all watchdogs are armed", PATIENCE, || Some(status()).filter(is_covered)).map(drop).with_context(status)
 }
 

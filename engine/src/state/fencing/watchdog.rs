@@ -19,6 +19,7 @@ use super::super::context::Context;
 use super::super::journal::node_event;
 use super::super::membership::record::NodeRecord;
 use super::Membership;
+use belay_config::model::WatchdogUse;
 use belay_proto::history::EventName;
 use belay_proto::{Index, NodeId, Rule, Span};
 use serde::{Deserialize, Serialize};
@@ -77,17 +78,16 @@ pub(in crate::state) fn answers(watchdog: &Watchdog, asked: Index) -> bool {
 }
 
 /// A member has armed its watchdog.
-pub(in crate::state) fn note_armed(
-    context: &mut Context,
-    membership: &mut Membership,
-    from: NodeId,
-    asked: Index,
-    timeout: Span,
-) {
+pub(in crate::state) fn note_armed(state: &mut State, from: NodeId, asked: Index, timeout: Span) {
+    let State { context, membership, checks, .. } = state;
     if membership.note_watchdog(from, asked, timeout) {
         let name = context.node_name(from);
         let text = format!("{name} resets itself if it is cut off: its watchdog fires after {timeout}");
         context.note(node_event(EventName::WatchdogArmed, from, text), None);
+        // The host may have loaded the driver only now, after its check had found no device.
+        if context.cluster().is_some_and(|config| config.fence_daemon.watchdog == WatchdogUse::Fallback) {
+            checks.begin(context);
+        }
     }
 }
 
