@@ -9,6 +9,7 @@ use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, HostOrder};
 use crate::state::membership::record::{NodeRecord, Standing};
+use belay_config::model::Method;
 use belay_proto::{NodeId, Rule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -93,7 +94,8 @@ pub(super) fn survivors(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
     if record.spared_until.is_some_and(|until| until > context.time) {
         return None;
     }
-    let methods = &context.host(id)?.methods;
+    let proves = |method: &&Method| !context.has(Rule::BlocklistsFence) || state.blocklist_gap(id, method).is_none();
+    let methods = &Vec::from_iter(context.host(id)?.methods.iter().filter(proves).cloned());
     let has_method = methods.iter().any(|method| !state.fencing().is_wrong(id, method));
     let can_be_proven_down = record.watchdog.timeout.is_some()
         || has_method && state.fencing().unusable(state.overview(), id, methods).is_none();

@@ -84,3 +84,18 @@ fn the_blocklist_does_not_answer_a_lock_manager() {
     cluster.ask(ClusterRequest::confirm_off(THREE));
     assert!(cluster.answer(&id).is_some());
 }
+
+#[test]
+fn an_address_that_the_host_has_lost_since_it_unfenced_itself_is_blocked_too() {
+    let mut cluster = cluster("");
+    cluster.apply(THREE, What::Addresses(BTreeSet::from(["2001:db8::3".parse().unwrap()]).into()));
+    assert_eq!(lose_node3(&mut cluster).devices["d"].arguments.last().unwrap().1, "192.0.2.3,2001:db8::3");
+}
+
+#[test]
+fn a_method_that_was_renamed_while_it_ran_does_not_pass_for_a_power_cut() {
+    let mut cluster = cluster(FILE);
+    let (attempt, outcome) = (lose_node3(&mut cluster).attempt, FenceOutcome::FoundOff { method: "former".into() });
+    cluster.apply(ONE, What::FenceOutcome { victim: THREE, attempt, outcome });
+    assert_eq!(cluster.does(), "started node3");
+}

@@ -18,7 +18,8 @@ use std::collections::BTreeMap;
 /// The addresses to blocklist. One that another host has too, like that of libvirt's default network, is left out. When a host
 /// unfences itself, its agent verifies that Ceph sees it under one of the remaining ones.
 fn addresses(membership: &Membership, node: NodeId) -> Vec<String> {
-    let own = membership.get(node).into_iter().flat_map(|record| record.addresses.iter());
+    let own =
+        membership.get(node).into_iter().flat_map(|record| record.addresses.union(&record.storage.ceph_addresses));
     let unique =
         own.filter(|address| membership.iter().all(|(id, other)| id == node || !other.addresses.contains(address)));
     unique.map(ToString::to_string).collect()
@@ -46,6 +47,21 @@ pub(super) fn method_of<'a>(context: &'a Context, node: NodeId, outcome: &FenceO
 }
 
 impl State {
+    /// Why the success that an agent reports is no proof.
+    pub(super) fn blocklist_refusal(&self, node: NodeId, outcome: &FenceOutcome) -> Option<String> {
+        let (FenceOutcome::Confirmed { method: name, .. } | FenceOutcome::FoundOff { method: name }) = outcome else {
+            return None;
+        };
+        // It may have been the blocklist, and must not pass for a power cut.
+        let is_removed = self.context.host(node)?.methods.iter().all(|method| method.name != *name);
+        let gap = if is_removed && !self.node(node)?.storage.ceph_addresses.is_empty() {
+            "it was removed from the configuration while its agent ran".to_owned()
+        } else {
+            self.blocklist_gap(node, method_of(&self.context, node, outcome)?)?
+        };
+        Some(clean(&format!("method {name}: {gap}")))
+    }
+
     /// Why a method that relies on the blocklist proves nothing about this host now. `None` also for all other methods.
     pub(crate) fn blocklist_gap(&self, node: NodeId, method: &Method) -> Option<String> {
         let (config, host, record) = (self.context.cluster()?, self.context.host(node)?, self.node(node)?);

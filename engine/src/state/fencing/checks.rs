@@ -117,6 +117,15 @@ impl State {
                 self.membership.key_changes(node.id);
             }
             let changed = |name: &str| old.fence_devices.get(name) != new.fence_devices.get(name);
+            let mut blocklists = new.fence_devices.values().filter(|it| it.is_blocklist() && node.opens_with(&it.name));
+            let fsid = |config: &Cluster, name: &str| {
+                config.fence_devices.get(name)?.arguments.iter().find(|it| it.0 == "fsid").cloned()
+            };
+            if self.context.has(Rule::BlocklistsFence)
+                && blocklists.any(|it| !was.opens_with(&it.name) || fsid(&old, &it.name) != fsid(new, &it.name))
+            {
+                self.membership.blocklist_changes(node.id);
+            }
             if (was.methods != node.methods || was.unfence != node.unfence || node.fence_devices().any(changed))
                 && let Some(victim) = self.fencing.victims.get_mut(&node.id)
             {

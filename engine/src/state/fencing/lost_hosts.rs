@@ -29,10 +29,8 @@ impl State {
         outcome: &FenceOutcome,
     ) {
         if self.fencing.victim(node).is_some()
-            && let Some(method) = super::blocklist::method_of(&self.context, node, outcome)
-            && let Some(gap) = self.blocklist_gap(node, method)
+            && let Some(reason) = self.blocklist_refusal(node, outcome)
         {
-            let reason = format!("method {}: {gap}", method.name);
             return self.fencing.failed(&mut self.context, from, node, number, &reason, &[]);
         }
         let says_off = matches!(

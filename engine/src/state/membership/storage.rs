@@ -16,9 +16,12 @@ use crate::mutant::{self, Mutant};
 use crate::state::context::Context;
 use crate::state::fencing::Attempt;
 use crate::state::journal::node_event;
+use belay_config::model::FenceDevice;
 use belay_proto::history::{EventId, EventName};
 use belay_proto::{NodeId, RequestId, Rule, Span, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 /// The pause after a failed attempt. A switch may need a moment to start, and an administrator to correct a password.
 const AGAIN_AFTER: Span = Span::seconds(20);
@@ -44,6 +47,10 @@ pub struct Storage {
     /// The host has begun to unfence itself while it had services, and has not reported the end. Its agent may open the port at any time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     may_open: bool,
+    /// The addresses with which the host has unfenced itself from Ceph's blocklist in this boot. Ceph knows its clients by one of
+    /// them, even while the host does not report it, for example because the link is down.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) ceph_addresses: BTreeSet<IpAddr>,
 }
 
 /// See the module's description.
@@ -120,6 +127,9 @@ impl Storage {
     /// The host is in the view again. `ended` says whether its last boot was proven to have ended.
     pub(super) fn host_arrives(&mut self, same_boot: bool, ended: bool) {
         self.may_open &= same_boot;
+        if !same_boot {
+            self.ceph_addresses.clear();
+        }
         let was = std::mem::take(&mut self.access);
         self.access = match was {
             _ if !same_boot => Access::Unknown,
@@ -180,6 +190,12 @@ fn needs_unfencing(context: &Context, id: NodeId) -> bool {
     context.host(id).is_some_and(|node| !node.unfence.is_empty())
 }
 
+fn unfences_from_blocklist(context: &Context, id: NodeId) -> bool {
+    let Some((config, host)) = context.cluster().zip(context.host(id)) else { return false };
+    let mut devices = host.unfence.iter().filter_map(|used| config.fence_devices.get(&used.fence_device));
+    context.has(Rule::BlocklistsFence) && devices.any(FenceDevice::is_blocklist)
+}
+
 impl Membership {
     /// Whether a host has to unfence itself follows its standing and the configuration again. Returns the requests that waited
     /// for an attempt which does not take place.
@@ -221,9 +237,12 @@ impl Membership {
         number: u32,
         failure: Option<&str>,
     ) -> Option<Vec<RequestId>> {
-        let storage = &mut self.nodes.get_mut(&node)?.storage;
+        let NodeRecord { storage, addresses, .. } = self.nodes.get_mut(&node)?;
         if !matches!(&storage.access, Access::Tried(attempt) if attempt.number == number) {
             return None;
+        }
+        if failure.is_none() && unfences_from_blocklist(context, node) {
+            storage.ceph_addresses.extend(addresses.iter());
         }
         let name = context.node_name(node);
         let (access, happened, text) = match failure {
@@ -290,6 +309,14 @@ impl Membership {
         }
     }
 
+    /// A host has got a blocklist, or another one. It unfences itself again, which verifies its address there.
+    pub(in crate::state) fn blocklist_changes(&mut self, node: NodeId) {
+        let Some(storage) = self.nodes.get_mut(&node).map(|record| &mut record.storage) else { return };
+        if matches!(storage.access, Access::Open | Access::Tried(_)) {
+            storage.access = Access::Unknown;
+        }
+    }
+
     /// An administrator asks a member to unfence itself again.
     pub(in crate::state) fn ask_to_unfence(
         &mut self,
@@ -322,6 +349,6 @@ impl Membership {
 }
 
 belay_proto::since! {
-    struct Storage { FIRST: needed, access, failures, last_failure, requests, cause; POWER: old_key; V0_3: may_open; }
+    struct Storage { FIRST: needed, access, failures, last_failure, requests, cause; POWER: old_key; V0_3: may_open; V0_4: ceph_addresses; }
     enum Access { FIRST: Unknown, Waits { not_before }, Tried(attempt), Open, CutOff, Doubtful; }
 }
