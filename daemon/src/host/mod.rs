@@ -3,17 +3,20 @@
 //! Each check is one file and one row of [`CHECKS`]. A check may wait for a program, a file or a name server, so each has a
 //! thread and a time limit. The libvirt agent adds what it finds about libvirt.
 
+mod after_fencing;
 mod clock;
 mod gfs2;
 mod links;
 mod names;
 mod power_button;
 mod quorum_device;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod updates;
 mod watchdog;
 
+pub(crate) use after_fencing::FENCED_FAILURES;
 use belay_proto::agent::{Answer, Fault, OtherHost};
 use belay_proto::check::{Finding, FindingKind, Found};
 use belay_system::program::{Cause, Program};
@@ -35,6 +38,7 @@ const CHECKS: &[Check] = &[
     ("the quorum device", quorum_device::findings),
     ("its clock", clock::findings),
     ("its lock manager", gfs2::findings),
+    ("the programs of fenced.d", after_fencing::findings),
     ("its automatic updates", updates::findings),
     ("its power button", power_button::findings),
     ("its watchdog", watchdog::findings),
@@ -85,13 +89,15 @@ pub(crate) struct HostChecks {
     agent: PathBuf,
     /// Nothing can end a thread that hangs. So its check does not begin again before it has ended.
     overdue: Arc<Mutex<Vec<Running>>>,
+    /// Runs for each VM, and not once for the host.
+    pub(crate) storage: storage::StorageChecks,
 }
 
 type Running = (&'static str, JoinHandle<Vec<Finding>>);
 
 impl HostChecks {
     pub(crate) fn new(agent: PathBuf) -> Self {
-        Self { checks: CHECKS, agent, overdue: Arc::default() }
+        Self { checks: CHECKS, agent, overdue: Arc::default(), storage: storage::StorageChecks::default() }
     }
 
     /// All findings: those of the checks, and those of the agent's call, which runs at the same time.

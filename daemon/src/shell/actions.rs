@@ -5,6 +5,7 @@ use super::{Shell, journal};
 use crate::ring::RingError;
 use crate::store::{Record, SnapshotSource};
 use belay_engine::node::{Action, PersistRecord};
+use belay_engine::work::Assignments;
 use belay_proto::ring::RingMessage;
 
 use std::time::Duration;
@@ -35,8 +36,7 @@ impl Shell {
                         hook.tell(&assignments, self.node.identity().node, |node| state.node_name(node));
                     }
                     self.fencing.assign(&assignments);
-                    self.trees.assign(&assignments);
-                    self.vms.assign(assignments);
+                    self.assign_services(assignments);
                 }
                 Action::Quorate(quorate) => {
                     self.may_act.set_quorate(quorate);
@@ -67,10 +67,7 @@ impl Shell {
                 Action::WatchHealth(list) => self.sensors.watch(list),
                 Action::RestartHypervisor => self.restart_libvirt(),
                 Action::Patch => self.start_patch_unit(),
-                Action::StopAlone(assignments) => {
-                    self.trees.assign(&assignments);
-                    self.vms.assign(assignments);
-                }
+                Action::StopAlone(assignments) => self.assign_services(assignments),
                 Action::LeaveRing => self.may_leave_ring(),
                 Action::ArmWatchdog { asked, timeout } => self.arm_watchdog(asked, timeout),
                 Action::KeepWatchdog { asked, resets_within } => self.watchdog.go_on(asked, resets_within),
@@ -82,6 +79,18 @@ impl Shell {
         }
         self.keep_definitions(definitions);
         self.review_watchdog();
+    }
+
+    fn assign_services(&mut self, assignments: Assignments) {
+        // The cluster's time is behind while a daemon that has hung catches up, and this host's clock may be slow.
+        self.after_fencing.assign(assignments, self.node.state().time().max(super::now().wall));
+        self.hand_out_services();
+    }
+
+    pub(super) fn hand_out_services(&mut self) {
+        let assignments = self.after_fencing.hand_out();
+        self.trees.assign(&assignments);
+        self.vms.assign(assignments);
     }
 
     /// Tells libvirt's hook that this daemon answers, and whether this host has quorum.

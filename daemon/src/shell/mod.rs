@@ -2,6 +2,7 @@
 //! node's actions in order. It decides nothing.
 
 mod actions;
+mod after_fencing;
 pub mod allocator;
 mod boot;
 mod clock;
@@ -35,6 +36,7 @@ use crate::ring::{Ring, RingEvent};
 use crate::settings::{RingKind, Settings};
 use crate::store::{self, Health, StoreHandle};
 use crate::watchdog::Watchdog;
+use after_fencing::{AfterFencing, Programs};
 use anyhow::{Result, bail};
 use belay_engine::node::{Event, Node, PersistRecord};
 use belay_proto::control::Verdict;
@@ -85,6 +87,7 @@ struct Shell {
     /// `None` if the hypervisor has no hooks.
     hook: Option<HookUpdater>,
     fencing: FenceExecutor,
+    after_fencing: AfterFencing,
     watchdog: Watchdog,
     sensors: Sensors,
     delays: DelayMeter,
@@ -210,6 +213,7 @@ pub async fn run(settings: Settings) -> Result<()> {
         delays: DelayMeter::start(token, std::time::Instant::now()),
         redundancy,
         node: if host.lost_state { node.having_lost_its_state() } else { node },
+        after_fencing: AfterFencing::new(Programs::new(&settings)),
         settings,
         ring,
         store,
@@ -260,6 +264,12 @@ impl Shell {
                     News::Addresses(addresses) => Event::Addresses(addresses),
                     News::Networks(domains) => Event::Networks(domains),
                 }),
+                has_failed = self.after_fencing.next() => {
+                    self.hand_out_services();
+                    if has_failed {
+                        self.let_hosts_check();
+                    }
+                }
                 Some(event) = sources.persisted.recv() => self.step(event),
                 Some(query) = sources.queries.recv() => self.query(query),
                 Some(pinged) = sources.pinged.recv() => self.after_ping(pinged),

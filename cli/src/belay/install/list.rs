@@ -38,6 +38,7 @@ const SCRIPTS: &[Embedded] = embed![
     "packaging/fence_belay_ceph" => "SBINDIR/",
     "packaging/libvirt-hook" => "HOOKPROGRAMDIR/belay-libvirt-hook",
     "packaging/load-watchdog-driver" => "LIBEXECDIR/",
+    "packaging/nfs-expire" => "LIBEXECDIR/",
     "packaging/put-tap-back" => "LIBEXECDIR/",
     "packaging/health.d/bmc" => "LIBEXECDIR/health.d/",
     "packaging/patch.d/after-ceph" => "LIBEXECDIR/patch.d/",

@@ -9,11 +9,12 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 /// What each kind of finding is about.
-const SUBJECTS: [(FindingKind, &str); 12] = [
+const SUBJECTS: [(FindingKind, &str); 13] = [
     (FindingKind::Conflict, "conflicts between VMs"),
     (NEED, "needs of VMs"),
     (FindingKind::OtherManager, "other managers of VMs"),
     (FindingKind::LockManager, "lock managers"),
+    (FindingKind::StorageSetting, "storage settings"),
     (FindingKind::Name, "names"),
     (FindingKind::Clock, "clocks"),
     (FindingKind::Link, "links"),
@@ -74,6 +75,7 @@ impl Problem {
 pub(crate) fn subject(kind: FindingKind) -> &'static str {
     let kind = match kind {
         FindingKind::QuorumDevice => FindingKind::Link,
+        FindingKind::StorageLock => FindingKind::StorageSetting,
         FindingKind::AfterBoot => NEED,
         kind if kind.prevents_start() => NEED,
         kind => kind,

@@ -103,7 +103,11 @@ impl Actor {
                     if changed.is_err() {
                         return;
                     }
-                    VmEvent::Assigned(incoming.borrow_and_update().clone())
+                    let assignments = incoming.borrow_and_update().clone();
+                    if let (Some(host), Some(order)) = (&mut self.host, &assignments.check) {
+                        host.storage.timeout = order.config.fence_daemon.storage_timeout;
+                    }
+                    VmEvent::Assigned(assignments)
                 }
                 Some(Notice { uri, what }) = self.notices.recv() => VmEvent::Notice { uri: uri.to_string(), what },
                 Some((what, reply)) = self.domain_questions.recv() => {
@@ -184,6 +188,15 @@ async fn ask(
             let calling = agent.call(CallKind::CheckHost { others: others.clone(), watchdog }, call.within);
             let Some(host) = host else { return Reply::Answer(calling.await) };
             Reply::Answer(Ok(host.beside(calling, others, watchdog, call.within).await))
+        }
+        Question::Agent(ref what @ CallKind::Check { ref xml, .. }) => {
+            let calling = agent.call(what.clone(), call.within);
+            let Some(host) = host else { return Reply::Answer(calling.await) };
+            let (mut answer, of_storage) = tokio::join!(calling, host.storage.findings(xml.clone(), call.within));
+            if let Ok(Answer::Checked(found)) = &mut answer {
+                found.extend(of_storage);
+            }
+            Reply::Answer(answer)
         }
         Question::Agent(what) => {
             let starts = if let CallKind::Start { name, .. } = &what { Some(name.clone()) } else { None };

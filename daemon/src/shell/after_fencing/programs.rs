@@ -1,0 +1,81 @@
+//! Runs the programs for one fenced host side by side, and records their failures for `belay doctor`.
+
+use crate::host::FENCED_FAILURES;
+use crate::settings::Settings;
+use belay_engine::work::FencedHost;
+use belay_proto::text::clean;
+use belay_system::program::{Program, in_folders};
+use belay_system::secrets::Secrets;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Longer than starts wait, because a late release still helps a VM that is waiting for its image lock.
+const LIMIT: Duration = Duration::from_secs(20);
+const OUTPUT_MAX: usize = 64 << 10;
+/// `/proc/fs` is read-only for `belayd.service`, so systemd runs the program that writes there.
+const OUTSIDE_SANDBOX: [&str; 5] =
+    ["systemd-run", "--quiet", "--collect", "--service-type=oneshot", "--property=TimeoutStartSec=20"];
+
+#[derive(Clone)]
+pub(in crate::shell) struct Programs {
+    pub(super) folder: PathBuf,
+    /// Expires the clients of the NFS server on this host.
+    pub(super) nfs_expire: PathBuf,
+    /// Has a line for each program that failed, from the last fencing with a failure.
+    pub(super) failures: PathBuf,
+    pub(super) limit: Duration,
+}
+
+impl Programs {
+    pub(in crate::shell) fn new(settings: &Settings) -> Self {
+        Self {
+            folder: settings.config.with_file_name("fenced.d"),
+            nfs_expire: settings.agent.with_file_name("nfs-expire"),
+            failures: settings.socket.with_file_name(FENCED_FAILURES),
+            limit: LIMIT,
+        }
+    }
+
+    /// Blocks until all have ended. Returns whether a failure was recorded.
+    pub(super) fn run(&self, host: &FencedHost, serves_nfs: bool) -> bool {
+        let mut paths: Vec<PathBuf> = in_folders(std::slice::from_ref(&self.folder)).into_values().collect();
+        paths.retain(|path| !fs::metadata(path).is_ok_and(|file| file.mode() & 0o111 == 0));
+        paths.extend(serves_nfs.then(|| self.nfs_expire.clone()));
+        let failures = belay_system::side_by_side(&paths, |path| {
+            let reason = self.run_one(path, host).err()?;
+            let text = printable(&format!("after the fencing of {}, {reason}", host.name));
+            tracing::error!("{text}");
+            Some(text + "\n")
+        });
+        if failures.is_empty() {
+            return false;
+        }
+        let written = fs::write(&self.failures, failures.concat());
+        written.inspect_err(|error| tracing::error!("cannot write {}: {error}", self.failures.display())).is_ok()
+    }
+
+    fn run_one(&self, path: &PathBuf, host: &FencedHost) -> Result<(), String> {
+        let shown = path.display();
+        belay_system::open_protected(path).map_err(|error| format!("{shown} was not run: {error}"))?;
+        let program = if *path == self.nfs_expire {
+            Program::of_words(OUTSIDE_SANDBOX, self.limit).arg(path)
+        } else {
+            Program::new(path, self.limit)
+        };
+        let addresses = host.addresses.iter().map(ToString::to_string);
+        let program = program.arg(&host.name).args(addresses).merge_output().output_max(OUTPUT_MAX);
+        let ended = program.run().map_err(|error| format!("{shown} {}", error.cause))?;
+        let last_line = ended.stdout.trim().lines().last().unwrap_or("no output");
+        if !ended.status.success() {
+            return Err(format!("{shown} failed ({}): {last_line}", ended.status));
+        }
+        tracing::info!("{}", printable(&format!("{shown} ran for {}: {last_line}", host.name)));
+        Ok(())
+    }
+}
+
+fn printable(text: &str) -> String {
+    clean(&Secrets::default().hide(text)).chars().take(300).collect()
+}
