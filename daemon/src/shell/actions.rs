@@ -83,7 +83,8 @@ impl Shell {
 
     fn assign_services(&mut self, assignments: Assignments) {
         // The cluster's time is behind while a daemon that has hung catches up, and this host's clock may be slow.
-        self.after_fencing.assign(assignments, self.node.state().time().max(super::now().wall));
+        let state = self.node.state();
+        self.after_fencing.assign(assignments, state.time().max(state.time_at(super::now().wall)));
         self.hand_out_services();
     }
 

@@ -45,7 +45,8 @@ impl State {
     }
 
     /// The time of the cluster's clock at this date.
-    pub(crate) fn time_at(&self, date: Timestamp) -> Timestamp {
+    #[must_use]
+    pub fn time_at(&self, date: Timestamp) -> Timestamp {
         Timestamp(date.0.saturating_add_signed(self.context.calendar.ahead.saturating_neg()))
     }
 
