@@ -15,8 +15,16 @@ use std::time::Duration;
 const LIMIT: Duration = Duration::from_secs(20);
 const OUTPUT_MAX: usize = 64 << 10;
 /// `/proc/fs` is read-only for `belayd.service`, so systemd runs the program that writes there.
-const OUTSIDE_SANDBOX: [&str; 5] =
-    ["systemd-run", "--quiet", "--collect", "--service-type=oneshot", "--property=TimeoutStartSec=20"];
+const OUTSIDE_SANDBOX: [&str; 8] = [
+    "systemd-run",
+    "--quiet",
+    "--collect",
+    "--service-type=oneshot",
+    "--property=TimeoutStartSec=20",
+    "--property=NoNewPrivileges=yes",
+    "--property=ProtectSystem=strict",
+    "--property=CapabilityBoundingSet=CAP_DAC_OVERRIDE",
+];
 
 #[derive(Clone)]
 pub(in crate::shell) struct Programs {
