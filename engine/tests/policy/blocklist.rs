@@ -24,7 +24,8 @@ fn cluster(more: &str) -> Cluster {
         let own = [format!("192.0.2.{node}"), format!("2001:db8::{node}"), "192.168.122.1".to_owned()];
         cluster.apply(node, What::Addresses(own.iter().map(|it| it.parse().unwrap()).collect::<BTreeSet<_>>().into()));
     }
-    cluster.ask(ClusterRequest::Configure { text, replaces: 1, definitions: [(a(), definition(more))].into() });
+    cluster
+        .ask_on(THREE, ClusterRequest::Configure { text, replaces: 1, definitions: [(a(), definition(more))].into() });
     for node in [ONE, TWO, THREE] {
         cluster.apply(node, What::FenceOutcome { victim: node, attempt: 1, outcome: FenceOutcome::SwitchedOn });
     }
