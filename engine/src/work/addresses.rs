@@ -5,7 +5,7 @@ use crate::overview::Overview;
 use crate::state::membership::record::{NodeRecord, Standing};
 use belay_proto::disk_lock::FormerHosts;
 use belay_proto::{Index, NodeId, Span, Timestamp};
-use std::net::IpAddr;
+use core::net::IpAddr;
 use std::sync::Arc;
 
 /// For this long after its fencing, a lock from a host is dead without asking. Later the host may have booted without joining, for

@@ -28,8 +28,8 @@ use belay_proto::disks::KnownDisks;
 use belay_proto::entry::{DeviceProblem, DomainsByUuid, Presence};
 use belay_proto::local_state::{Carried, LocalState, Part};
 use belay_proto::{DefinitionText, Index, NodeId, OwnershipEpoch, ServiceName, ServiceState, Span};
+use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::Arc;
 
 /// One piece of work for a host.

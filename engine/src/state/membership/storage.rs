@@ -19,9 +19,9 @@ use crate::state::journal::node_event;
 use belay_config::model::FenceDevice;
 use belay_proto::history::{EventId, EventName};
 use belay_proto::{NodeId, RequestId, Rule, Span, Timestamp};
+use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 /// The pause after a failed attempt. A switch may need a moment to start, and an administrator to correct a password.
 const AGAIN_AFTER: Span = Span::seconds(20);
