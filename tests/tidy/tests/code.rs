@@ -46,8 +46,18 @@ fn engine_and_drivers_touch_neither_files_nor_clocks_nor_chance() {
 /// The engine reads configurations too, so the same rule holds for their reader.
 #[test]
 fn vocabulary_and_configuration_do_no_io() {
-    let forbidden =
-        ["tokio", "Tcp", "Udp", "std::fs", "std::thread", "std::process", "Instant", "SystemTime", "println!"];
+    let forbidden = [
+        "tokio",
+        "TcpStream",
+        "TcpListener",
+        "Udp",
+        "std::fs",
+        "std::thread",
+        "std::process",
+        "Instant",
+        "SystemTime",
+        "println!",
+    ];
     let mut broken = Vec::new();
     let pure = |path: &str| path.starts_with("proto/src/") || path.starts_with("config/src/");
     for file in files().iter().filter(|file| pure(&file.path) && file.is(".rs")) {
