@@ -10,7 +10,6 @@ use super::setting::Value;
 use super::values::Values;
 use super::xml::{self, Xml};
 use crate::model::{Device, FenceDevice, KnownAgent, Method};
-use belay_proto::Protocol;
 use belay_proto::value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,10 +39,6 @@ pub(super) fn devices(lists: &[Xml<'_>], findings: &mut Findings<'_>) -> BTreeMa
         }
         lines.insert(name.value.to_owned(), findings.line(element.range().start));
         let device = FenceDevice { name: name.value.to_owned(), agent, arguments };
-        if device.is_blocklist() {
-            // Older members would take this agent for a power switch.
-            findings.needs(Protocol::V0_4);
-        }
         devices.insert(device.name.clone(), device);
     }
     devices

@@ -25,7 +25,8 @@ fn addresses(membership: &Membership, node: NodeId) -> Vec<String> {
     unique.map(ToString::to_string).collect()
 }
 
-/// The fence devices for work on a host. Blocklists get its addresses as a further parameter.
+/// The fence devices for work on a host. Blocklists get its addresses as a further parameter. Without them the agent fails,
+/// so it never reports a success that an older member would take for a power cut.
 pub(crate) fn devices_for(context: &Context, membership: &Membership, node: NodeId) -> BTreeMap<String, FenceDevice> {
     let mut devices = context.cluster().map(|config| config.fence_devices.clone()).unwrap_or_default();
     let has_rule = context.has(Rule::BlocklistsFence);
