@@ -12,7 +12,7 @@ pub(crate) const FENCED_FAILURES: &str = "fenced-failures";
 pub(super) fn findings(_: &Host) -> Vec<Finding> {
     let path = Path::new(DEFAULT_SOCKET).with_file_name(FENCED_FAILURES);
     let finding = |line| {
-        let text = format!("{line}; correct the cause, and then remove the record of this failure");
+        let text = format!("{line}; correct the cause, remove the record of this failure, and run belay doctor again");
         Finding::new(FindingKind::StorageLock, text).fixed_by(format!("rm {}", path.display()))
     };
     std::fs::read_to_string(&path).unwrap_or_default().lines().map(finding).collect()

@@ -58,7 +58,8 @@ fn disk_error(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord
     let (error, host) = (record.passed_disk_error()?, overview.context.node_name(record.phase.owner()?));
     let text = format!(
         "the guest of {name} on {host} got an error from a disk ({error}), and may have stopped writing. Repair the storage, \
-         then reboot the guest"
+         then restart the VM: {}",
+        command(&["belay", "restart", name.as_str()])
     );
     Some(AlarmKind::GuestGotDiskError.alarm(text).on([host]).of([name]))
 }

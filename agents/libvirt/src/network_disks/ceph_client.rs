@@ -132,7 +132,7 @@ impl From<Error> for Failure {
             Error::Call(_, Errno::ETIMEDOUT) => Self::Silent,
             Error::Call(doing, Errno::EIO) => Self::Broken(format!("cannot {doing}: I/O error")),
             // Ceph uses this number for its own purpose.
-            Error::Call(_, Errno::ESHUTDOWN) => Self::Refused("this host is on Ceph's blocklist".to_owned()),
+            Error::Call(_, Errno::ESHUTDOWN) => Self::Refused("this host is on Ceph's blocklist; if it has booted since, remove its entries: see ceph osd blocklist ls".to_owned()),
             Error::Call(doing, errno) => Self::Refused(format!("cannot {doing}: {}", errno.desc())),
         }
     }

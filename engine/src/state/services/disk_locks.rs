@@ -64,9 +64,7 @@ impl ManagedService<'_> {
             }
             LockNews::NotRemoved { image, reason } => (
                 EventName::LockNotRemoved,
-                format!(
-                    "may have to wait before it can write to {image}, because {host} did not remove its lock: {reason}"
-                ),
+                format!("may be unable to write to {image}, because {host} did not remove its lock: {reason}"),
             ),
         };
         self.observe(from, happened, clean(&text), Cause::Before);
