@@ -84,6 +84,10 @@ fn stays_off_alarm(state: &State, node: NodeId, record: &NodeRecord) -> Option<A
             "could not be switched on",
             format!("Switch it on by hand, or repair its fence device, then: belay switch-on {name}"),
         ),
+        (None, Standing::Down(proof)) if record.is_missed() && proof.is_blocklisted() => (
+            "stays on Ceph's blocklist until it boots",
+            "Restore its power, or reset it if it is still running".to_owned(),
+        ),
         (None, Standing::Down(proof)) if record.is_missed() && context.shutdown.is_none() => {
             // A host that is only cut off from its storage runs on.
             let runs = state.overview().membership.is_in_ring(node) || proof.is_cut_off_by_hand();

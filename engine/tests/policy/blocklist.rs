@@ -50,6 +50,7 @@ fn the_blocklist_gets_the_addresses_that_only_the_victim_has_and_frees_a_vm_in_c
     assert!(work.checks.refused.is_empty(), "{:?}", work.checks);
     assert_eq!(work.devices["d"].arguments.last().unwrap().1, "192.0.2.3,2001:db8::3");
     assert_eq!(cluster.fenced(THREE, work.attempt).does(), "starting node1");
+    assert!(cluster.alarm_texts().concat().contains("node3 stays on Ceph's blocklist until it boots"));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ONE, THREE, TWO};
 use belay_proto::Span;
-use belay_proto::entry::What;
+use belay_proto::entry::{DeviceProblem, What};
 
 /// Three hosts with a BMC each, followed by these methods. node3 has been fenced once.
 fn cluster(settings: &str, methods: &str) -> Cluster {
@@ -49,4 +49,16 @@ fn a_watchdog_behind_a_bmc_counts_once_it_is_armed_and_does_not_replace_the_fenc
     }
     let untested = "it was never fenced so far with these devices; test that with: belay fence test node2";
     assert_eq!(reasons(&cluster)[1..], [untested, ""]);
+}
+
+#[test]
+fn a_second_device_that_no_member_can_use_does_not_cover_a_loss_of_power() {
+    let mut cluster = cluster("", "<method name='2'><device name='pdu'/></method>");
+    let (device, reason) = ("pdu".into(), "no answer".into());
+    let problem = DeviceProblem { node: THREE, device, says_off: false, off_during: None, fault: None, reason };
+    for member in [ONE, TWO] {
+        assert_eq!(reasons(&cluster)[2], "");
+        cluster.apply(member, What::DevicesChecked { problems: vec![problem.clone()] });
+    }
+    assert!(reasons(&cluster)[2].ends_with("no member can use the fence device pdu"));
 }

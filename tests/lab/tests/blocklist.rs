@@ -79,6 +79,8 @@ fn set_up(site: &Site) -> Result<()> {
     site.cluster.settled(&Vec::from_iter(site.cluster.lab.hosts()), PATIENCE)?;
     let (first, _) = site.prepare_victim()?;
     first.must("belay vm set rbd1 path= --yes && belay vm set file1 path= --yes")?;
+    // The gap of file1 must be reported below, although the risk was accepted before.
+    first.must("belay fence-device fallback none --yes")?;
     let command = "belay fence-device fallback ceph";
     says(first, &format!("{command} --yes 2>&1"), "the key of client.admin")?;
     let admin = site.ceph.admin("ceph auth get-key client.admin")?;
@@ -105,7 +107,9 @@ fn power_loss(site: &Site) -> Result<()> {
     until("rbd1 writes again", PATIENCE, || lab.writes_after("rbd1", boots).then_some(()))?;
     eprintln!("   rbd1 writes after {:.2} s\n{}", cut.elapsed().as_secs_f64(), first.must("belay events --last 15")?);
     says(first, "belay status", "fenced by Ceph's blocklist")?;
-    site.boot_victim(victim)
+    site.boot_victim(victim)?;
+    // The BMC has failed, so it is as untested as before.
+    says(first, "belay check --protected | grep h3", "never fenced so far").map(drop)
 }
 
 /// The host still reaches Ceph, so only the blocklist stops its guest.

@@ -6,7 +6,7 @@ use crate::shared::config::versions::protocol_in_force;
 use crate::shared::console::Failure;
 use belay_config::Cluster;
 use belay_config::edit::{Attributes, Edit, Subject};
-use belay_config::model::{BLOCKLIST_AGENT, Device, FenceDevice, Method, Node, WatchdogUse};
+use belay_config::model::{BLOCKLIST_AGENT, BmcOnly, Device, FenceDevice, Method, Node, WatchdogUse};
 use belay_proto::Rule;
 use belay_system::program::Program;
 use serde_json::Value;
@@ -25,6 +25,12 @@ pub(super) const EXPLANATION: &str = "\
 The blocklist is a proof only for a host whose VMs all write to this Ceph alone;
 belay doctor names the others. From now on, a host takes VMs after a boot only when
 it has reached Ceph's monitors, for which it needs the package python3-rados.
+
+";
+
+pub(super) const KEY_EXISTS: &str = "\
+The Ceph user client.belay-fence exists now, and its key was tested. If you decide
+against the blocklist, remove it with: ceph auth rm client.belay-fence
 
 ";
 
@@ -107,6 +113,10 @@ fn edits(cluster: &Cluster, arguments: Attributes) -> Vec<Edit> {
         if !node.opens_with(DEVICE) {
             edits.push(Edit::AddUnfence(node.name.clone(), used("on")));
         }
+    }
+    // An earlier acceptance of the risk would hide the hosts that the blocklist does not cover.
+    if cluster.fence_daemon.bmc_only != BmcOnly::Warn {
+        edits.extend(set(&Subject::FenceDaemon, vec![("bmc_only".into(), String::new())]));
     }
     edits
 }

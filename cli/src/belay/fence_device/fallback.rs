@@ -53,9 +53,17 @@ pub(super) fn run(socket: &Path, choice: Fallback, console: &mut Console) -> Res
         Fallback::Ceph { aliases, approval } => {
             let edits = super::ceph::set_up(socket, &old.cluster, &aliases, approval.dry_run)?;
             console.print(super::ceph::EXPLANATION)?;
+            if !approval.dry_run {
+                console.print(super::ceph::KEY_EXISTS)?;
+            }
             (edits, approval)
         }
-        Fallback::None(approval) => (accept_bmc_only(&old.cluster), approval),
+        Fallback::None(approval) => {
+            console.print(
+                "If a host loses power together with its BMC, its VMs stay down until you run\nbelay ack-fence.\n\n",
+            )?;
+            (accept_bmc_only(&old.cluster), approval)
+        }
     };
     change::make(socket, old.edited(&edits)?, approval, console).map(Outcome::status)
 }

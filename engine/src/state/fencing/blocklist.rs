@@ -115,7 +115,9 @@ impl State {
         };
         let text = self.definitions.text(name);
         if vm.definition != Definition::InCluster || text.is_none() && monitors.is_some() {
-            return Some(format!("the cluster does not keep the definition of {name}"));
+            return Some(format!(
+                "the cluster does not keep the definition of {name} (remove its setting path or xmlfile)"
+            ));
         }
         // The domain may be running with an earlier definition, or with one that an administrator gave to libvirt.
         let found = self.definitions.get(name).and_then(|it| it.found.get(&node)).map(|found| &found.text);

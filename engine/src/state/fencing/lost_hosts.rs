@@ -57,6 +57,7 @@ impl State {
             }
             _ => (false, None),
         };
+        let is_by_fallback = self.is_by_fallback(node, outcome);
         let context = &mut self.context;
         match outcome {
             FenceOutcome::FoundOff { .. } | FenceOutcome::WatchdogFired => {
@@ -68,7 +69,7 @@ impl State {
                     self.membership.note_only_cut_off(&self.context, node, is_running);
                     trees::keep_addresses(self, node, addresses);
                     if *outcome == FenceOutcome::WatchdogFired {
-                        self.membership.note_fenced(&self.context, node);
+                        self.membership.note_fenced(&self.context, node, is_by_fallback);
                     }
                 }
             }
@@ -78,7 +79,7 @@ impl State {
                     self.mark_down(node, &proof);
                     self.membership.note_only_cut_off(&self.context, node, is_running);
                     trees::keep_addresses(self, node, addresses);
-                    self.membership.note_fenced(&self.context, node);
+                    self.membership.note_fenced(&self.context, node, is_by_fallback);
                     let devices = (method.as_str(), switch_on.as_slice());
                     self.fencing.order_switch_on(&mut self.context, node, from, devices, proof.event());
                 } else {

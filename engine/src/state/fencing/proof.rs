@@ -94,7 +94,7 @@ impl FencedProof {
     }
 
     /// Whether the host has lost only its access to Ceph.
-    pub(in crate::state) fn is_blocklisted(&self) -> bool {
+    pub(crate) fn is_blocklisted(&self) -> bool {
         self.how == How::Blocklisted
     }
 

@@ -8,7 +8,7 @@ use crate::state::membership::record::NodeRecord;
 
 use belay_config::model::{BmcOnly, Cluster, Device, FenceEffect, Method, Node, WatchdogUse};
 
-use belay_proto::entry::DeviceProblem;
+use belay_proto::entry::{DeviceProblem, FenceOutcome};
 use belay_proto::{NodeId, Rule};
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +37,7 @@ impl State {
         let name = overview.context.node_name(node);
         let untested = |more: &str| {
             let text = format!("it was never fenced so far with these devices{more}: belay fence test {name}");
-            record.fenced.is_none().then_some(text)
+            record.is_untested().then_some(text)
         };
         if record.watchdog.timeout.is_some() {
             // The devices are tried first, and one with a wrong address would switch another host off.
@@ -76,6 +76,15 @@ impl State {
         }
     }
 
+    /// Whether a host was proven down by its fallback. Its first method has failed then, and must not count as tested.
+    pub(super) fn is_by_fallback(&self, node: NodeId, outcome: &FenceOutcome) -> bool {
+        let Some(first) = self.context.host(node).and_then(|host| host.methods.first()) else { return false };
+        if *outcome == FenceOutcome::WatchdogFired {
+            return self.context.cluster().is_some_and(|it| it.fence_daemon.watchdog == WatchdogUse::Fallback);
+        }
+        super::blocklist::method_of(&self.context, node, outcome).is_some_and(|method| method != first)
+    }
+
     /// Why nothing would prove that a member is down if it lost power together with its BMC, and what to do about that. `None`
     /// also if the administrator has accepted this. No decision depends on it.
     #[must_use]
@@ -93,12 +102,16 @@ impl State {
                 && !needs_crash(&self.context, config, method)
                 && !self.fencing.is_wrong(node, method)
         };
-        let gaps = host.methods.iter().filter(is_independent).map(|method| self.blocklist_gap(node, method));
+        let gaps = host.methods.iter().filter(is_independent).map(|method| {
+            let problem = self.fencing.unusable(self.overview(), node, std::slice::from_ref(method));
+            let broken = problem.map(|it| format!("no member can use the fence device {}", it.device));
+            broken.or_else(|| self.blocklist_gap(node, method))
+        });
         if let Some(gap) = gaps.collect::<Option<Vec<_>>>()?.first() {
             return Some(format!("{BMC_ALONE}, and {gap}"));
         }
         Some(if config.uses_watchdog(node) {
-            format!("{BMC_ALONE}, and its watchdog is not armed; see why with: belay doctor")
+            format!("{BMC_ALONE}, and its watchdog is not armed; belay doctor gives the reason under \"watchdogs\"")
         } else {
             let remedy = if config.nodes.len() < 3 { "a PDU" } else { "the watchdog or a PDU" };
             format!("{BMC_ALONE}; add {remedy}, or accept the risk: see belay fence-device fallback --help")

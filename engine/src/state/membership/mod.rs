@@ -354,8 +354,9 @@ impl Membership {
     }
 
     /// A host was fenced.
-    pub(super) fn note_fenced(&mut self, context: &Context, node: NodeId) {
+    pub(super) fn note_fenced(&mut self, context: &Context, node: NodeId, is_by_fallback: bool) {
         if let Some(record) = self.nodes.get_mut(&node) {
+            record.only_by_fallback = is_by_fallback && record.is_untested();
             record.fenced = Some(context.time);
         }
     }

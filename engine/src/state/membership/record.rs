@@ -67,6 +67,9 @@ pub struct NodeRecord {
     /// The method of its last fencing has left it running.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_cut_off: bool,
+    /// Each fencing so far was proven by the watchdog or the blocklist behind its devices.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_by_fallback: bool,
     /// The build of that daemon.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub software: Option<Software>,
@@ -238,6 +241,11 @@ impl Standing {
 }
 
 impl NodeRecord {
+    /// Whether its present fence devices have never fenced it.
+    pub(crate) fn is_untested(&self) -> bool {
+        self.fenced.is_none() || self.only_by_fallback
+    }
+
     pub(crate) fn new(time: Timestamp) -> Self {
         Self { since: time, ..Self::default() }
     }
@@ -315,7 +323,7 @@ belay_proto::since! {
             last_event, available;
         SERVICES: evacuation, keeps_addresses;
         V0_3: health, shutdown_began, unprotected, unmanaged_size, silent_since, hypervisor_restarted, spared_until;
-        V0_4: only_cut_off, unprotected_disks, addresses;
+        V0_4: only_cut_off, only_by_fallback, unprotected_disks, addresses;
     }
     struct Evacuation { SERVICES: service, until; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }
