@@ -298,7 +298,7 @@ const status = await lab("run", "node1", "belay status");
 console.log(status);
 for (const screen of [status, await first.locator("body").innerText()]) {
   assert.ok(screen.includes(night), screen);
-  assert.equal(screen.match(/ack-fence|BMC/g).length, 2, screen);
+  assert.equal(screen.match(/ack-fence|BMC(?! alone)/g).length, 2, screen);
   assert.match(screen, /0 of 2 (services|VMs) running/);
   assert.doesNotMatch(screen, /\bstarted\b|exit status/);
 }
