@@ -108,6 +108,19 @@ impl Site {
         Ok(())
     }
 
+    /// Switches the first host on after one of many power cuts, and waits until its VMs are back.
+    pub(crate) fn restore_home(&self) -> Result<()> {
+        self.home().power_on()?;
+        if self.manager == Manager::Belay {
+            // Belay returns no VMs to a host that keeps crashing. It counts the crash some seconds after the host has joined.
+            until("VMs return to the first host", PATIENCE, || {
+                self.witness().run(&format!("belay node trust {}; sleep 1", HOSTS[0])).ok()?;
+                (self.watch.on(HOSTS[0]).len() == self.vms.len()).then_some(())
+            })?;
+        }
+        self.wait_for_rest()
+    }
+
     /// How often a VM ended without shutting itself down.
     pub(crate) fn kills(&self) -> Result<usize> {
         let mut kills = 0;

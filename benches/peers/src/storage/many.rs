@@ -34,8 +34,7 @@ fn after_fencing(build: &'static str) -> Result<Vec<f64>> {
     let site = Site::boot(Manager::Belay, build, VMS, Fencing::Bmc)?;
     belay::wait_for_checks(site.witness())?;
     series(|| {
-        site.home().power_on()?;
-        site.wait_for_rest()?;
+        site.restore_home()?;
         machine::wait_until_calm()?;
         first_writes(&site.lab, &site.vms, || site.home().power_cut())?;
         let end = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs_f64();

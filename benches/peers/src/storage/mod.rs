@@ -73,8 +73,7 @@ fn play(site: &Site, column: &mut Column, busy: &mut Vec<f64>) -> Result<()> {
         belay::wait_for_checks(site.witness())?;
     }
     let mut add = |series: &mut [Vec<f64>], fail: &dyn Fn() -> Result<()>| {
-        site.home().power_on()?;
-        site.wait_for_rest()?;
+        site.restore_home()?;
         // Meanwhile each guest writes, so its QEMU has the lock.
         busy.push(machine::wait_until_calm()?);
         let times = first_writes(&site.lab, &site.vms, fail)?;
