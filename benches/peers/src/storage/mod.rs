@@ -17,8 +17,8 @@ use std::fmt::Write as _;
 use writes::first_writes;
 
 const POWER_CUTS: usize = 5;
-/// Belay delays the restart after the fifth crash in a row.
-const KILLS: usize = 3;
+/// The VMs have two restarts, and a third kill would move them to other hosts.
+const KILLS: usize = 2;
 /// The storage of each VM, in their order.
 const KINDS: [&str; 3] = ["a file without locks", "iSCSI", "Ceph"];
 
