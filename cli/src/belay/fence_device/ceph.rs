@@ -8,9 +8,10 @@ use belay_config::Cluster;
 use belay_config::edit::{Attributes, Edit, Subject};
 use belay_config::model::{BLOCKLIST_AGENT, BmcOnly, Device, FenceDevice, Method, Node, WatchdogUse};
 use belay_proto::Rule;
+use belay_system::address::addresses_in_time;
 use belay_system::program::Program;
 use serde_json::Value;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -72,8 +73,8 @@ pub(super) fn set_up(
         )));
     }
     for alias in aliases {
-        let mut resolved = (alias.as_str(), 0).to_socket_addrs().into_iter().flatten();
-        if !resolved.any(|found| monitors.iter().any(|(_, monitor)| monitor.ip() == found.ip())) {
+        let resolved = addresses_in_time(alias);
+        if !monitors.iter().any(|(_, monitor)| resolved.contains(&monitor.ip())) {
             return Err(Failure::of(format!("{alias} does not resolve to a monitor of this Ceph; see: ceph mon dump")));
         }
     }
