@@ -3,6 +3,7 @@
 use crate::shared::config::change::{self, Approval, InForce, Outcome};
 use crate::shared::config::fallback::{accept_bmc_only, explanation, use_watchdog};
 use crate::shared::console::{Console, Failure};
+use belay_config::model::FenceDevice;
 use clap::Subcommand;
 use std::path::Path;
 
@@ -53,7 +54,8 @@ pub(super) fn run(socket: &Path, choice: Fallback, console: &mut Console) -> Res
         Fallback::Ceph { aliases, approval } => {
             let edits = super::ceph::set_up(socket, &old.cluster, &aliases, approval.dry_run)?;
             console.print(super::ceph::EXPLANATION)?;
-            if !approval.dry_run {
+            // Once a fence device uses the key, removing it would keep hosts from unfencing themselves.
+            if !approval.dry_run && !old.cluster.fence_devices.values().any(FenceDevice::is_blocklist) {
                 console.print(super::ceph::KEY_EXISTS)?;
             }
             (edits, approval)
