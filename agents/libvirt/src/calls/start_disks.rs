@@ -138,7 +138,7 @@ fn patience(probe: &Probe, former: &FormerHosts) -> Duration {
 }
 
 fn outage(probe: &Probe, former: &FormerHosts) -> Option<Fault> {
-    match probe.outage(patience(probe, former))? {
+    match probe.outage(&Task::Nothing, patience(probe, former))? {
         // By default `qemu-nbd` serves one client and lets the next one wait, so the starting QEMU may be why it is silent.
         Failure::Silent if probe.disk.protocol == "nbd" => None,
         failure => Some(unreadable(probe, former, &failure)),

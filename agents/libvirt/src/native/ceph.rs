@@ -172,6 +172,12 @@ impl Image<'_> {
         check("read the image", result).map(drop)
     }
 
+    /// The id of the pool that has the data. With erasure coding, that is not the pool in the image's name.
+    pub(crate) fn data_pool(&self) -> Result<i64, Error> {
+        // SAFETY: the image is open.
+        Ok(unsafe { call!(rbd_get_data_pool_id(self.image => Handle) -> i64) })
+    }
+
     pub(crate) fn has_exclusive_lock(&self) -> Result<bool, Error> {
         let mut features = 0;
         // SAFETY: `features` is valid memory.

@@ -23,10 +23,12 @@ pub(super) struct Request {
 }
 
 /// What the client does after it has read a block.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Task {
     Nothing,
-    /// Find out what would spoil a failover.
+    /// Find out whether the pool is full.
+    CheckSpace,
+    /// Find out that, and what else would spoil a failover.
     Inspect,
     /// Remove the lock of the VM's earlier copy.
     Unlock(FormerHosts),
@@ -37,6 +39,8 @@ pub(crate) enum Task {
 pub(crate) struct Report {
     /// The image uses an exclusive lock, and the key may not blocklist a dead holder.
     pub(crate) cannot_break_locks: bool,
+    /// This is a [`Failure::Full`] only for a disk that the guest writes to.
+    pub(crate) is_full: bool,
     /// How many monitors the cluster has.
     pub(crate) monitors: usize,
     pub(crate) lock: Option<LockNews>,

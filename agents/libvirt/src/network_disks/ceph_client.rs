@@ -17,6 +17,7 @@ use super::failure::Failure;
 use crate::native::ceph::{Cluster, Error, Image, Locker};
 use belay_proto::disk_lock::{FormerHosts, LockNews};
 use nix::errno::Errno;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
@@ -47,6 +48,7 @@ fn carry_out(request: &Request) -> Result<Report, Error> {
     print(&Ok(unfinished(Failure::Silent)));
     let report = match &request.then {
         Task::Nothing => Ok(Report::default()),
+        Task::CheckSpace => is_full(&cluster, &image).map(|is_full| Report { is_full, ..Report::default() }),
         Task::Inspect => inspect(&cluster, &image),
         Task::Unlock(former) => {
             unlock(&cluster, &image, &request.image, former).map(|lock| Report { lock, ..Report::default() })
@@ -77,7 +79,32 @@ fn inspect(cluster: &Cluster, image: &Image<'_>) -> Result<Report, Error> {
     let cannot_break_locks = image.has_exclusive_lock()? && is_denied();
     let map = cluster.command(&json!({ "prefix": "mon dump", "format": "json" }).to_string()).unwrap_or_default();
     let monitors = serde_json::from_slice::<Value>(&map).ok().and_then(|map| Some(map.get("mons")?.as_array()?.len()));
-    Ok(Report { cannot_break_locks, monitors: monitors.unwrap_or(0), ..Report::default() })
+    let report = Report { cannot_break_locks, monitors: monitors.unwrap_or(0), ..Report::default() };
+    Ok(match is_full(cluster, image) {
+        Ok(is_full) => Report { is_full, ..report },
+        Err(error) => Report { unfinished: Some(error.into()), ..report },
+    })
+}
+
+/// An error must not count as free space, or a host could be fenced in favour of one that cannot write either.
+fn is_full(cluster: &Cluster, image: &Image<'_>) -> Result<bool, Error> {
+    let list =
+        cluster.command(&json!({ "prefix": "osd pool ls", "detail": "detail", "format": "json" }).to_string())?;
+    has_full_flag(&String::from_utf8_lossy(&list), image.data_pool()?)
+        .ok_or(Error::Call("list the pools", Errno::EBADMSG))
+}
+
+/// Ceph sets this flag on a pool that has reached its quota, and on each pool that has a full OSD.
+fn has_full_flag(list: &str, id: i64) -> Option<bool> {
+    #[derive(Deserialize)]
+    struct Pool {
+        pool_id: i64,
+        flags_names: String,
+    }
+    // Early releases of Ceph 18 print scores like these, which are not JSON.
+    let list = [":inf", ":-inf", ":nan", ":-nan"].iter().fold(list.to_owned(), |list, bad| list.replace(bad, ":null"));
+    let pool = serde_json::from_str::<Vec<Pool>>(&list).ok()?.into_iter().find(|pool| pool.pool_id == id)?;
+    Some(pool.flags_names.split(',').any(|flag| flag == "full"))
 }
 
 fn unlock(cluster: &Cluster, image: &Image<'_>, name: &str, former: &FormerHosts) -> Result<Option<LockNews>, Error> {
@@ -141,6 +168,13 @@ impl From<Error> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pool_is_full_only_with_that_flag_and_an_unlisted_one_is_unknown() {
+        let list =
+            r#"[{"pool_id":1,"flags_names":"nearfull","score":inf},{"pool_id":2,"flags_names":"full,full_quota"}]"#;
+        assert_eq!([1, 2, 3].map(|id| has_full_flag(list, id)), [Some(false), Some(true), None]);
+    }
 
     #[test]
     fn only_an_automatic_lock_of_one_client_on_a_former_host_may_be_removed() {

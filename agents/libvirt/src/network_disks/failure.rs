@@ -1,4 +1,4 @@
-//! Why a disk could not be read.
+//! Why a disk cannot be used.
 
 use belay_system::program::{Cause, RunError};
 use serde::{Deserialize, Serialize};
@@ -10,6 +10,8 @@ pub(crate) enum Failure {
     Silent,
     /// The storage cannot be reached, or the read itself failed. A running guest has the same problem.
     Broken(String),
+    /// The pool is full or has reached its quota. Reads still work, but writes wait.
+    Full,
     /// The server refused to open the disk. A guest that has it open already may work on, for example after its key was changed.
     Refused(String),
     /// The agent has no way to read the disk, so it does not know whether the disk works.
@@ -19,7 +21,7 @@ pub(crate) enum Failure {
 impl Failure {
     /// Whether the disk is out of reach for a running guest too.
     pub(crate) fn is_outage(&self) -> bool {
-        matches!(self, Self::Silent | Self::Broken(_))
+        matches!(self, Self::Silent | Self::Broken(_) | Self::Full)
     }
 }
 
@@ -33,6 +35,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Silent => f.write_str("the storage does not answer"),
+            Self::Full => f.write_str("its pool is full"),
             Self::Broken(reason) | Self::Refused(reason) | Self::NotChecked(reason) => f.write_str(reason),
         }
     }

@@ -44,14 +44,15 @@ impl Probe {
         }
     }
 
-    /// The failure, if the disk stays out of reach for this long.
-    pub(crate) fn outage(&self, lasting: Duration) -> Option<Failure> {
+    /// The failure, if the disk stays out of reach for this long. With [`Task::CheckSpace`], a full pool counts too.
+    pub(crate) fn outage(&self, then: &Task, lasting: Duration) -> Option<Failure> {
         let until = Instant::now() + lasting;
         let left = || until.saturating_duration_since(Instant::now());
         loop {
-            let failure = match self.read(Task::Nothing, left().max(RETRY_AFTER)).err()? {
-                Failure::NotChecked(_) if self.is_unreachable() => Failure::Broken("no connection".to_owned()),
-                failure if failure.is_outage() => failure,
+            let failure = match self.read(then.clone(), left().max(RETRY_AFTER)) {
+                Ok(report) if report.is_full => Failure::Full,
+                Err(Failure::NotChecked(_)) if self.is_unreachable() => Failure::Broken("no connection".to_owned()),
+                Err(failure) if failure.is_outage() => failure,
                 _ => return None,
             };
             if left().is_zero() {

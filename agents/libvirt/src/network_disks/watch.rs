@@ -13,6 +13,8 @@
 //! established one works, for example if the server allows no further connection. Requests count from one round to the next, so a
 //! single one withdraws the report, and the host's `storage_timeout` begins anew.
 
+use super::ceph::Task;
+use super::failure::Failure;
 use super::probe::Probe;
 use crate::domains::Domains;
 use crate::link::Link;
@@ -49,7 +51,13 @@ impl Watched {
 }
 
 /// The finished requests of guests, by domain and disk.
-type Counters = BTreeMap<(String, String), i64>;
+type Counters = BTreeMap<(String, String), Requests>;
+
+#[derive(PartialEq, Eq)]
+struct Requests {
+    reads: i64,
+    writes: i64,
+}
 
 /// What one round leaves for the next.
 #[derive(Default)]
@@ -125,15 +133,15 @@ fn examine(link: &Arc<Link>, disks: &[Watched], earlier: &Counters) -> Option<(u
     let connection = link.separate_connection()?;
     let probes: Vec<Probe> = disks.iter().take(2).map(|it| Probe::new(connection.connect(), it.disk.clone())).collect();
     let first = probes.first()?;
-    let Some(failure) = first.outage(SUSPECT_AFTER) else { return Some((0, Counters::new())) };
+    let Some(failure) = first.outage(&Task::CheckSpace, SUSPECT_AFTER) else { return Some((0, Counters::new())) };
     let before = if earlier.is_empty() { &finished_requests(link, disks) } else { earlier };
-    let fails = in_parallel(&probes, |probe| probe.outage(CONFIRM_FOR).is_some());
+    let fails = in_parallel(&probes, |probe| probe.outage(&Task::CheckSpace, CONFIRM_FOR).is_some());
     let after = finished_requests(link, disks);
-    let has_advanced =
-        |disk: &Watched| before.get(&disk.key()).zip(after.get(&disk.key())).is_some_and(|(a, b)| a != b);
+    let differ = |(a, b): (&Requests, &Requests)| if failure == Failure::Full { a.writes != b.writes } else { a != b };
+    let has_advanced = |disk: &Watched| before.get(&disk.key()).zip(after.get(&disk.key())).is_some_and(differ);
     let count = stalled_count(&fails, &Vec::from_iter(disks.iter().map(has_advanced)));
     if count > 0 {
-        log!("warning: cannot read {}: {failure}", first.disk);
+        log!("warning: cannot use {}: {failure}", first.disk);
     }
     Some((count, after))
 }
@@ -159,13 +167,13 @@ fn finished_requests(link: &Arc<Link>, disks: &[Watched]) -> Counters {
     std::iter::from_fn(|| counters.recv_timeout(COUNTERS_WITHIN).ok()).flatten().collect()
 }
 
-fn requests_of(connect: &Connect, watched: &Watched) -> Option<i64> {
+fn requests_of(connect: &Connect, watched: &Watched) -> Option<Requests> {
     let domain = connect.lookup_domain_by_name(&watched.domain).ok()?;
     // A further question to a QEMU that hangs would occupy another of libvirt's workers.
     if native::monitor_in_use(&domain).ok()?.is_some() {
         return None;
     }
-    domain.block_stats(&watched.target).ok().map(|stats| stats.rd_req.wrapping_add(stats.wr_req))
+    domain.block_stats(&watched.target).ok().map(|stats| Requests { reads: stats.rd_req, writes: stats.wr_req })
 }
 
 #[cfg(test)]

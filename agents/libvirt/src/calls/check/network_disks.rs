@@ -22,13 +22,14 @@ pub(super) fn findings(context: &Context, probes: &[(Probe, bool)]) -> Vec<Findi
         match read(context, probe) {
             Ok(report) => [
                 (*writable && report.cannot_break_locks).then(|| weak_key(disk)),
+                (*writable && report.is_full).then(|| unusable(disk, &Failure::Full)),
                 single_monitor(disk, report.monitors),
                 report.unfinished.map(|failure| not_checked(disk, &failure)),
             ]
             .into_iter()
             .flatten()
             .collect(),
-            Err(failure) => vec![unreadable(disk, &failure)],
+            Err(failure) => vec![unusable(disk, &failure)],
         }
     };
     in_parallel(probes, of_disk).concat()
@@ -47,11 +48,12 @@ fn read(context: &Context, probe: &Probe) -> Result<Report, Failure> {
     result
 }
 
-fn unreadable(disk: &NetworkDisk, failure: &Failure) -> Finding {
+fn unusable(disk: &NetworkDisk, failure: &Failure) -> Finding {
     let text = match failure {
         Failure::NotChecked(_) => return not_checked(disk, failure),
         Failure::Silent => format!("the storage {} does not answer", disk.storage()),
         Failure::Broken(error) => format!("the storage {} does not answer: {error}", disk.storage()),
+        Failure::Full => format!("the storage {} is full or has reached its quota; see ceph df detail", disk.storage()),
         Failure::Refused(error) => format!("the disk {disk} is not accessible: {error}"),
     };
     Finding::new(FindingKind::Storage, text)
