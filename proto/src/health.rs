@@ -62,6 +62,8 @@ pub struct Watchlist {
     pub units: BTreeSet<String>,
     /// The VMs whose tap devices this host may put back: they are started here, and not frozen.
     pub guests: BTreeSet<DomainName>,
+    /// The cluster may fence this host although it is a member, and wants to know whether storage on the host is still needed.
+    pub may_be_fenced: bool,
 }
 
 /// All that a host sees now. It has no value that changes all the time, because each change becomes an entry.
@@ -76,6 +78,9 @@ pub struct HealthReport {
     pub units: BTreeMap<String, bool>,
     /// The tap devices that are out of their bridges, and that the host could not put back.
     pub loose_taps: Vec<Tap>,
+    /// Why storage that this host serves would stop without it. The host reports this only while it may be fenced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub needed_by_storage: Option<String>,
 }
 
 /// What a host sees of one network.
@@ -171,7 +176,7 @@ pub struct Tap {
 crate::since! {
     struct Network { V0_3: kind, name, vlan; }
     enum NetworkKind { V0_3: Device, Libvirt; }
-    struct HealthReport { V0_3: networks, symptoms, units, loose_taps; }
+    struct HealthReport { V0_3: networks, symptoms, units, loose_taps; V0_4: needed_by_storage; }
     struct NetworkReport { V0_3: network, uplink, hears, gateway_answers; }
     enum Uplink { V0_3: Absent, Hidden, Up { lost }, Down { lost }; }
     struct Symptom { V0_3: source, level, text; }

@@ -227,6 +227,8 @@ rules! {
         HostsReportAddresses,
         /// The agent for Ceph's blocklist was given no addresses, so it could fence no host.
         BlocklistsFence,
+        /// A member was fenced even if Ceph or DRBD could not do without it.
+        StorageMayNeedAHost,
         /// A VM started although another VM was using its disk.
         DisksAreClaimed,
     }

@@ -6,6 +6,7 @@
 mod memory;
 mod network;
 mod programs;
+mod served_storage;
 mod units;
 
 use crate::settings::Settings;
@@ -36,6 +37,7 @@ pub(crate) struct Sensors {
     orders: watch::Sender<network::Orders>,
     units: units::Units,
     memory: Option<memory::Memory>,
+    may_be_fenced: Option<std::sync::mpsc::Sender<bool>>,
 }
 
 impl Sensors {
@@ -47,10 +49,12 @@ impl Sensors {
         let (tell_domains, domains) = watch::channel(NetworksByDomain::new());
         let (tell_addresses, addresses) = watch::channel(Addresses::default());
         let orders = watch::Sender::default();
-        let mut memory = None;
+        let (mut memory, mut may_be_fenced) = (None, None);
         if has_the_machine(settings) {
             let helpers = settings.agent.with_file_name("");
-            programs::watch(vec![helpers.join("health.d"), settings.config.with_file_name("health.d")], board.clone());
+            let folders = |name| vec![helpers.join(name), settings.config.with_file_name(name)];
+            programs::watch(folders("health.d"), board.clone());
+            may_be_fenced = Some(served_storage::watch(folders("patch.d"), board.clone()));
             let repairs = network::Repairs::start(helpers.join("put-tap-back"), events);
             network::watch(cluster, node, orders.subscribe(), repairs, tell_domains, board.clone());
             spawn("addresses", move || watch_addresses(&tell_addresses));
@@ -59,11 +63,14 @@ impl Sensors {
                 memory = Some(memory::Memory::watch(board.clone()));
             }
         }
-        Self { report, domains, addresses, orders, units: units::Units::new(board), memory }
+        Self { report, domains, addresses, orders, units: units::Units::new(board), memory, may_be_fenced }
     }
 
     pub(crate) fn watch(&mut self, list: Watchlist) {
         self.units.watch(&list.units);
+        if let Some(sender) = &self.may_be_fenced {
+            let _ = sender.send(list.may_be_fenced);
+        }
         self.orders.send_modify(|orders| orders.list = list);
     }
 

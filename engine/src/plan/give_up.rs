@@ -9,6 +9,7 @@ use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, HostOrder};
 use crate::state::membership::record::{NodeRecord, Standing};
+use crate::state::services::IndexKey;
 use belay_config::model::Method;
 use belay_proto::{NodeId, Rule, ServiceName, Span, Timestamp};
 
@@ -86,12 +87,22 @@ pub(super) fn is_calm(state: &State) -> bool {
     state.victims().next().is_none() && state.overview().membership.iter().all(|(_, node)| stays(node))
 }
 
-/// The other members, if they would keep their quorum without a host and could prove that it is down.
+/// Whether a member has a fault for which Belay may fence it: hanging storage, a silent libvirt, or a stop that has failed.
+pub(crate) fn may_be_fenced(Overview { membership, services, .. }: Overview<'_>, id: NodeId) -> bool {
+    let Some(record) = membership.get(id).filter(|record| record.in_view()) else { return false };
+    let mut not_stopped = services.with(IndexKey::NotStopped);
+    !record.hanging_storage.services.is_empty()
+        || record.silent_since.is_some()
+        || not_stopped.any(|(_, service)| matches!(service.phase, Phase::Failed { at, .. } if at == id))
+}
+
+/// The other members, if they would keep their quorum and their storage without a host, and could prove that it is down.
 pub(super) fn survivors(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
     let Overview { context, membership, .. } = state.overview();
     let record =
         membership.get(id).filter(|record| record.standing == Standing::Online && context.disarmed.is_none())?;
-    if record.spared_until.is_some_and(|until| until > context.time) {
+    if record.spared_until.is_some_and(|until| until > context.time) || record.health.report.needed_by_storage.is_some()
+    {
         return None;
     }
     let proves = |method: &&Method| !context.has(Rule::BlocklistsFence) || state.blocklist_gap(id, method).is_none();

@@ -10,6 +10,7 @@ use crate::state::membership::record::NodeRecord;
 use crate::state::membership::{Membership, silence_text, store_text};
 use belay_proto::NodeId;
 use belay_proto::alarm::{Alarm, AlarmKind};
+use belay_proto::text::clean;
 
 /// The members whose hypervisors do not answer, whose stores cannot be written, that are cut off from their storage, or
 /// whose software is too old.
@@ -21,7 +22,12 @@ pub(super) fn alarms(state: &State) -> impl Iterator<Item = Alarm> {
         let silence = error.map(|why| silence_alarm(state, id, record, why));
         let store =
             record.store_trouble.as_ref().map(|why| AlarmKind::StoreNotWritable.alarm(store_text(context, &name, why)));
-        silence.into_iter().chain(store).map(move |alarm| alarm.on([&name]))
+        let needed = record.health.report.needed_by_storage.as_ref().map(|why| {
+            let text =
+                format!("Belay does not fence {name} for now, to protect the storage that it serves: {}", clean(why));
+            AlarmKind::StorageNeedsHost.alarm(text)
+        });
+        silence.into_iter().chain(store).chain(needed).map(move |alarm| alarm.on([&name]))
     });
     of_members.chain(storage_alarms(context, membership)).chain(software_alarms(context, membership))
 }
@@ -85,6 +91,8 @@ pub(super) fn hanging_storage_alarms(state: &State) -> impl Iterator<Item = Alar
         let name = overview.context.node_name(id);
         let advice = if is_common {
             "most hosts have such trouble, so look at the storage itself".to_owned()
+        } else if record.health.report.needed_by_storage.is_some() {
+            "repair that, because fencing this host could stop the storage that it serves".to_owned()
         } else {
             format!("repair that, or run: belay fence {name}")
         };

@@ -18,8 +18,8 @@ const LIST_EVERY: Duration = Duration::from_secs(5);
 const RUN_EVERY: Duration = Duration::from_secs(60);
 const LIMIT: Duration = Duration::from_secs(30);
 /// A program that is stuck in the kernel cannot be killed, and each run would add a process.
-const PAUSE_AFTER_LIMIT: Duration = Duration::from_secs(600);
-const OUTPUT_MAX: usize = 64 << 10;
+pub(super) const PAUSE_AFTER_LIMIT: Duration = Duration::from_secs(600);
+pub(super) const OUTPUT_MAX: usize = 64 << 10;
 const TEXT_MAX: usize = 200;
 
 type Found = Option<(Level, String)>;
@@ -70,9 +70,13 @@ pub(super) fn watch(folders: Vec<PathBuf>, board: Board) {
 
 fn list(folders: &[PathBuf]) -> BTreeMap<String, File> {
     let file = |path| File { changed: fs::metadata(&path).map_or((0, 0), |it| (it.ctime(), it.ctime_nsec())), path };
+    executables(folders).into_iter().map(|(name, path)| (printable(&name), file(path))).collect()
+}
+
+pub(super) fn executables(folders: &[PathBuf]) -> BTreeMap<String, PathBuf> {
     let mut files = in_folders(folders);
     files.retain(|_, path| !fs::metadata(path).is_ok_and(|it| it.mode() & 0o111 == 0));
-    files.into_iter().map(|(name, path)| (printable(&name), file(path))).collect()
+    files
 }
 
 fn run(path: &Path, limit: Duration) -> Found {
@@ -106,6 +110,6 @@ fn first_line(output: &str) -> Option<&str> {
     output.lines().filter_map(|line| line.split('|').next()).map(str::trim).find(|line| !line.is_empty())
 }
 
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     belay_proto::text::clean(text).chars().take(TEXT_MAX).collect()
 }

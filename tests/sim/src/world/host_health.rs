@@ -37,6 +37,8 @@ pub enum HostPart {
     Memory,
     /// This unit is not active.
     Unit(String),
+    /// The replicas that other hosts keep of the storage that this host serves.
+    Replicas,
 }
 
 #[derive(Debug, Default)]
@@ -117,7 +119,9 @@ impl Sim {
         let mut sensors = std::mem::take(&mut daemon.sensors);
         // A daemon reports once before its programs have ended.
         let symptoms = if sensors.report.is_some() { self.symptoms(host) } else { Vec::new() };
-        let mut report = HealthReport { symptoms, ..HealthReport::default() };
+        let is_needed = sensors.watched.may_be_fenced && self.lost_since(host, HostPart::Replicas).is_some();
+        let needed_by_storage = is_needed.then(|| "it has the last replica".to_owned());
+        let mut report = HealthReport { symptoms, needed_by_storage, ..HealthReport::default() };
         for (network, gateway) in &sensors.watched.networks {
             let listener =
                 sensors.listeners.entry(network.clone()).or_insert(Listener { since: self.now, ..Listener::default() });

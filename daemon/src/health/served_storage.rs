@@ -1,0 +1,162 @@
+//! Asks the `fenceable` programs of `patch.d` whether Ceph or DRBD can do without this host, while the cluster may fence it.
+//!
+//! The `ready` programs cannot answer that. They wait for storage that is entirely healthy, which it never is when this host has lost
+//! its storage network, and that is the very case in which fencing helps.
+//!
+//! Only a clear objection counts. A program that hangs or crashes on a broken host keeps the VMs of that host down for no longer
+//! than its time limit.
+
+use super::{Board, programs, spawn};
+use belay_system::program::Program;
+use belay_system::secrets::Secrets;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::{Duration, Instant};
+
+const ASK_EVERY: Duration = Duration::from_secs(15);
+/// After a failed stop, an empty host is fenced within 5 s. Ceph is slowest when it is degraded, so a first answer that takes longer
+/// than this counts as an objection until it arrives.
+const SLOW: Duration = Duration::from_secs(2);
+const NO_ANSWER_YET: &str = "its fenceable programs have not answered yet";
+/// Shorter than the default `storage_timeout`.
+const LIMIT: Duration = Duration::from_secs(45);
+/// An objection outlasts this many rounds without an answer. Otherwise one election of Ceph's monitors would get the host fenced.
+const UNCONFIRMED_MAX: u32 = 3;
+
+struct Objection {
+    reason: String,
+    /// The rounds since a program last gave this reason.
+    unconfirmed: u32,
+}
+
+/// Returns the sender that tells the thread whether this host may be fenced.
+pub(super) fn watch(folders: Vec<PathBuf>, board: Board) -> Sender<bool> {
+    let (sender, orders) = mpsc::channel();
+    spawn("served storage", move || {
+        let report = |reason: Option<&str>| board.set(|report| &mut report.needed_by_storage, reason.map(String::from));
+        while orders.iter().any(|may_be_fenced| may_be_fenced) {
+            let mut began = Instant::now();
+            let mut standing = if_slow(|| report(Some(NO_ANSWER_YET)), || ask(&folders, None));
+            loop {
+                report(standing.as_ref().map(|objection| objection.reason.as_str()));
+                let has_hung = standing.is_none() && began.elapsed() >= LIMIT;
+                if !stays_at_risk(&orders, if has_hung { programs::PAUSE_AFTER_LIMIT } else { ASK_EVERY }) {
+                    break;
+                }
+                began = Instant::now();
+                standing = ask(&folders, standing);
+            }
+            report(None);
+        }
+    });
+    sender
+}
+
+/// Waits for this time, but returns `false` as soon as the cluster has no reason to fence this host any more.
+fn stays_at_risk(orders: &Receiver<bool>, pause: Duration) -> bool {
+    let until = Instant::now() + pause;
+    loop {
+        match orders.recv_timeout(until.saturating_duration_since(Instant::now())) {
+            Ok(true) => {}
+            other => return other == Err(RecvTimeoutError::Timeout),
+        }
+    }
+}
+
+/// Does the work, and calls `notify` meanwhile if it takes longer than [`SLOW`].
+fn if_slow<T>(notify: impl FnOnce() + Send, work: impl FnOnce() -> T) -> T {
+    std::thread::scope(|scope| {
+        let (_working, ended) = mpsc::channel::<()>();
+        let timer = move || (ended.recv_timeout(SLOW) == Err(RecvTimeoutError::Timeout)).then(notify);
+        let _ = std::thread::Builder::new().spawn_scoped(scope, timer);
+        work()
+    })
+}
+
+/// Runs all programs, and returns the objection that stands afterwards.
+fn ask(folders: &[PathBuf], earlier: Option<Objection>) -> Option<Objection> {
+    let mut programs = programs::executables(folders);
+    programs.retain(|name, _| name.split('-').next() == Some("fenceable"));
+    let answers = belay_system::side_by_side(&Vec::from_iter(programs.into_values()), |path| {
+        [run(path).inspect_err(|error| tracing::warn!("{} gave no answer: {error}", path.display()))]
+    });
+    let is_unclear = answers.iter().any(Result::is_err);
+    if let Some(reason) = answers.into_iter().flatten().flatten().next() {
+        return Some(Objection { reason, unconfirmed: 0 });
+    }
+    let earlier = earlier.filter(|it| is_unclear && it.unconfirmed < UNCONFIRMED_MAX)?;
+    Some(Objection { unconfirmed: earlier.unconfirmed + 1, ..earlier })
+}
+
+/// An objection is the exit status 1 with a reason on the standard output. A script that crashes prints only to its standard error.
+fn run(path: &Path) -> Result<Option<String>, String> {
+    belay_system::open_protected(path).map_err(|error| error.to_string())?;
+    let program = Program::new(path, LIMIT).output_max(programs::OUTPUT_MAX);
+    let ended = program.run().map_err(|error| format!("it {}", error.cause))?;
+    let last_line = |output: &str| Secrets::default().hide(output).trim().lines().last().map(programs::printable);
+    match (ended.status.code(), last_line(&ended.stdout)) {
+        (Some(0), _) => Ok(None),
+        (Some(1), Some(reason)) => Ok(Some(reason)),
+        _ => Err(last_line(&ended.stderr).unwrap_or_else(|| ended.status.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_clear_objection_of_a_protected_program_counts() {
+        for (name, mode, script, expected) in [
+            ("fenceable-a", "755", "echo asking; echo last copy; exit 1", Some("last copy")),
+            ("fenceable-a", "755", "echo fine", None),
+            ("fenceable-a", "755", "echo Traceback >&2; exit 1", None),
+            ("fenceable-a", "755", "echo no answer; exit 2", None),
+            ("fenceable-a", "777", "echo last copy; exit 1", None),
+            ("ready-backup", "755", "echo a backup runs; exit 1", None),
+        ] {
+            let found = ask_one(name, mode, script, None).map(|objection| objection.reason);
+            assert_eq!(found.as_deref(), expected, "{name} {mode}: {script}");
+        }
+    }
+
+    #[test]
+    fn an_objection_ends_with_a_clear_answer_or_after_some_rounds_without_one() {
+        let after = |script, unconfirmed| {
+            let earlier = Objection { reason: "last copy".to_owned(), unconfirmed };
+            ask_one("fenceable-a", "755", script, Some(earlier)).map(|objection| objection.unconfirmed)
+        };
+        assert_eq!([after("exit 0", 0), after("exit 2", 0), after("exit 2", UNCONFIRMED_MAX)], [None, Some(1), None]);
+    }
+
+    #[tokio::test]
+    async fn a_slow_first_answer_is_awaited_and_an_objection_ends_with_the_risk() {
+        let folder =
+            with_program("fenceable-a", "755", "until [ -e ${0%/*}/go ]; do sleep 0.05; done; echo needed; exit 1");
+        let board = Board::default();
+        let mut report = board.0.subscribe();
+        let mut next = async || {
+            report.changed().await.unwrap();
+            report.borrow_and_update().needed_by_storage.clone()
+        };
+        let may_be_fenced = watch(vec![folder.path().into()], board);
+        may_be_fenced.send(true).unwrap();
+        assert_eq!(next().await.as_deref(), Some(NO_ANSWER_YET));
+        std::fs::write(folder.path().join("go"), "").unwrap();
+        assert_eq!(next().await.as_deref(), Some("needed"));
+        may_be_fenced.send(false).unwrap();
+        assert_eq!(next().await, None);
+    }
+
+    fn ask_one(name: &str, mode: &str, script: &str, earlier: Option<Objection>) -> Option<Objection> {
+        ask(&[with_program(name, mode, script).path().into()], earlier)
+    }
+
+    fn with_program(name: &str, mode: &str, script: &str) -> tempfile::TempDir {
+        let folder = tempfile::tempdir().unwrap();
+        // If this process wrote the file, a fork in another test could keep it open, and running it would fail with ETXTBSY.
+        let install = Program::of_words(["install", "--mode", mode, "/dev/stdin"], LIMIT);
+        install.arg(folder.path().join(name)).input(format!("#!/bin/sh\n{script}\n")).run().unwrap();
+        folder
+    }
+}
