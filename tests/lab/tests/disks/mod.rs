@@ -32,8 +32,10 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("servers that stall are an alarm, and no host is fenced", stalls::for_all_hosts)
         .scene("a host that only cannot open new connections keeps its guests", stalls::of_new_connections)
         .scene("a start on a disk that does not answer moves on to another host", stalls::during_a_start)
-        .scene("a host that has lost the OSDs is fenced", stalls::on_one_host);
-    [stalls, locks].into_iter().flat_map(Suite::tests).collect()
+        .scene("a full pool is an alarm, and no host is fenced", stalls::of_a_full_pool)
+        .scene("a host that has lost the OSDs is fenced once Ceph can do without it", stalls::on_one_host);
+    let slow = suite("slow_disks").ignored().scene("all hosts boot five minutes before their storage", stalls::at_boot);
+    [stalls, locks, slow].into_iter().flat_map(Suite::tests).collect()
 }
 
 fn suite(name: &'static str) -> Suite<Site> {

@@ -2,8 +2,8 @@
 
 use super::{PATIENCE, Site, says};
 use anyhow::{Result, ensure};
-use belay_lab::ceph::OSD_PORTS;
-use belay_lab::until;
+use belay_lab::ceph::{MONITOR, OSD_PORTS};
+use belay_lab::{Host, until};
 use std::time::{Duration, Instant};
 
 fn set_storage_timeout(site: &Site, timeout: &str) -> Result<()> {
@@ -65,12 +65,48 @@ pub(super) fn during_a_start(site: &Site) -> Result<()> {
     Ok(())
 }
 
-/// The monitor still answers that host.
+/// A power failure of the whole site. Ceph still has the lock of the VM's earlier copy when it returns.
+pub(super) fn at_boot(site: &Site) -> Result<()> {
+    site.cluster.lab.hosts().iter().try_for_each(Host::power_cut)?;
+    site.ceph.stall(true).and(site.iscsi.stall(true))?;
+    site.cluster.lab.power_on()?;
+    std::thread::sleep(Duration::from_secs(300));
+    site.writes_again("lun1", || site.writes_again("rbd1", || site.ceph.stall(false).and(site.iscsi.stall(false))))
+}
+
+/// Reads still work, and writes wait.
+pub(super) fn of_a_full_pool(site: &Site) -> Result<()> {
+    let (_, witness) = site.hosts_around("rbd1")?;
+    set_storage_timeout(site, "5s")?;
+    let processes = site.cluster.processes()?;
+    site.ceph.admin("ceph tell osd.0 injectfull full")?;
+    says(witness, "belay status --json", "where these VMs hang: vm:rbd1")?;
+    says(witness, "belay status --json", "is full")?;
+    // This is past the timeout. A slow machine would only make the test weaker.
+    std::thread::sleep(Duration::from_secs(7));
+    site.ceph.admin("ceph tell osd.0 injectfull none")?;
+    until("the alarm clears", PATIENCE, || {
+        witness.must("belay status --json").ok().filter(|it| !it.contains("storage-hangs"))
+    })?;
+    ensure!(site.cluster.processes()? == processes, "a guest that could wait was killed");
+    Ok(())
+}
+
+/// The monitor still answers that host. At first the host has the folder of that only monitor, so Ceph says that it is needed.
 pub(super) fn on_one_host(site: &Site) -> Result<()> {
     let (host, witness) = site.hosts_around("rbd1")?;
+    let keyring = site.ceph.admin("ceph auth get client.admin")?;
+    host.must(&format!(
+        "mkdir -p /etc/ceph /var/lib/ceph/mon/ceph-a/store.db && cd /etc/ceph && echo '{keyring}' >ceph.client.admin.keyring &&
+         printf '[global]\\nmon_host={MONITOR}\\n' >ceph.conf"
+    ))?;
+    set_storage_timeout(site, "1h")?;
+    host.must(&format!("iptables --append OUTPUT --protocol tcp --dport {OSD_PORTS} --jump DROP"))?;
+    says(witness, "belay status --json", "Ceph cannot do without this host; see: ceph mon ok-to-stop a")?;
     set_storage_timeout(site, "5s")?;
-    site.writes_again("rbd1", || {
-        host.must(&format!("iptables --append OUTPUT --protocol tcp --dport {OSD_PORTS} --jump DROP")).map(drop)
-    })?;
-    says(witness, "belay events --last 200", &format!("{} gives up its VMs", host.name))
+    std::thread::sleep(Duration::from_secs(10));
+    let gives_up = format!("{} gives up its VMs", host.name);
+    ensure!(!witness.must("belay events --last 200")?.contains(&gives_up), "a host that Ceph needs was fenced");
+    site.writes_again("rbd1", || host.must("rm -r /etc/ceph/ceph.* /var/lib/ceph/mon/ceph-a").map(drop))?;
+    says(witness, "belay events --last 200", &gives_up)
 }
