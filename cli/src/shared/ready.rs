@@ -11,6 +11,8 @@ use belay_system::program::{Program, in_folders};
 use belay_system::secrets::Secrets;
 use std::time::Duration;
 
+/// Other `ready` programs may wait for anything, such as a maintenance window, and were written only for `belay patch`.
+const OF_STORAGE: [&str; 2] = ["ready-ceph", "ready-drbd"];
 const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 
 /// The objection of the first program that fails. Other users than root get none, because the programs need root's keys.
@@ -21,7 +23,7 @@ pub(crate) fn objection(status: &Status, host: &str) -> Option<String> {
     let shipped =
         std::env::current_exe().ok().and_then(|own| Some(own.parent()?.with_file_name("libexec/belay/patch.d")));
     let folders = Vec::from_iter(shipped.into_iter().chain([cluster_conf().with_file_name("patch.d")]));
-    let mut programs = in_folders(&folders).into_iter().filter(|(name, _)| name.split('-').next() == Some("ready"));
+    let mut programs = in_folders(&folders).into_iter().filter(|(name, _)| OF_STORAGE.contains(&name.as_str()));
     programs.find_map(|(name, path)| {
         if let Err(error) = belay_system::open_protected(&path) {
             return Some(format!("{} is not run: {error}", path.display()));

@@ -18,6 +18,7 @@ pub(crate) fn test_of_fencing(cluster: &Cluster) -> Result<()> {
     cluster.vms().iter().for_each(|vm| cluster.watch.migrating(vm));
     waits_for_storage(cluster.host("h1")?)?;
     let said = cluster.host("h1")?.run_within(&format!("belay fence test {} --yes", victim.name), seconds(300))?;
+    cluster.host("h1")?.must("rm /etc/cluster/patch.d/ready-window")?;
     eprintln!("{}", said.stdout);
     ensure!(said.code == Some(0), "{}{}", said.stdout, said.stderr);
     let all: Vec<&Host> = cluster.lab.hosts().iter().collect();
@@ -40,6 +41,8 @@ fn waits_for_storage(host: &Host) -> Result<()> {
     ensure!(refusal.contains("h3 is not tested: the DRBD resource r0"), "{refusal}");
     let warning = host.run_within("belay maintenance h3", PATIENCE)?;
     ensure!(warning.ok() && warning.stderr.contains("do not switch h3 off yet: the DRBD resource r0"), "{warning:?}");
+    // The test that follows must not wait for a program that was written for `belay patch`.
+    host.must("install -D /bin/false /etc/cluster/patch.d/ready-window")?;
     host.must("rm /usr/local/sbin/drbdadm && belay maintenance h3 --off").map(drop)
 }
 
