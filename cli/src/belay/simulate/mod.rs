@@ -5,15 +5,18 @@
 
 mod steps;
 
+use crate::shared::checks::several;
 use crate::shared::console::{Console, Failure, plain};
 use crate::shared::simulation::moves::moves;
 use crate::shared::simulation::{NO_PLACE_STATUS, begin, live, report};
 use belay_engine::rehearsal::SimulatedEvent;
 use belay_engine::state::State;
-use belay_proto::NodeId;
+use belay_proto::check::FindingKind;
+use belay_proto::control::CheckReport;
+use belay_proto::{NodeId, ServiceName};
 use clap::{ArgMatches, Args};
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Simulate failures and changes on a copy of the cluster
@@ -90,6 +93,7 @@ pub(super) fn run(
         if let SimulatedEvent::Fail(hosts) = &event {
             warnings
                 .extend(hosts.iter().filter_map(|host| power_loss_warning(rehearsal.state(), real.as_ref(), *host)));
+            warnings.extend(real.iter().flat_map(|real| lock_warnings(rehearsal.state(), real, hosts)));
         }
         let played = rehearsal.play(&event).map_err(Failure::of)?;
         restarts.extend(report::restarts(&played));
@@ -120,4 +124,15 @@ fn power_loss_warning(simulated: &State, real: Option<&State>, host: NodeId) -> 
     let judged = if has_fallback(&simulated) { real.filter(has_fallback)? } else { simulated };
     let (name, risk) = (simulated.node_name(host), judged.power_loss_risk(host)?);
     Some(format!("if the BMC of {name} fails with it, its services wait for belay ack-fence instead: {risk}"))
+}
+
+/// Simulated starts always succeed too, even on storage that would keep the locks of the failed hosts.
+fn lock_warnings(simulated: &State, real: &State, failed: &BTreeSet<NodeId>) -> Vec<String> {
+    let owner = |vm: &str| simulated.service(&ServiceName::vm(vm).ok()?)?.phase.owner();
+    let locks = real.check_results().findings.into_iter().filter(|it| it.finding.kind == FindingKind::StorageLock);
+    let warning = |CheckReport { finding, mut vms, .. }| {
+        vms.retain(|vm| owner(vm).is_some_and(|host| failed.contains(&host)));
+        (!vms.is_empty()).then(|| format!("{}: {}", several(&vms), finding.text))
+    };
+    locks.filter_map(warning).collect()
 }
