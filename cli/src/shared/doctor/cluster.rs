@@ -45,7 +45,7 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
     }
     problems.extend(of_members(&status, &state));
     problems.extend(without_a_host(&state, &results.unprotected));
-    let found: Vec<Problem> = results.findings.iter().map(|report| of_report(report, &status)).collect();
+    let found = by_subject(results.findings.iter().map(|report| of_report(report, &status)).collect());
     problems.extend(alarms(&status));
     let without_libvirt = status.all_alarms().into_iter().filter(|alarm| alarm.is(AlarmKind::HypervisorSilent));
     let unchecked: Vec<String> = without_libvirt.flat_map(|alarm| alarm.hosts).collect();
@@ -78,8 +78,21 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
         problems.push(Problem { hosts: unchecked, ..Problem::new("unfinished checks", text) });
     }
     let host = status.members.iter().find(|member| member.local).map(|member| member.name.clone());
-    let quorum = with_absent_hosts(&status).or_else(|| state.config().map(|config| quorum::sentences(config)));
+    let quorum = with_absent_hosts(&status).or_else(|| with_all_hosts(&status, &state));
     Ok(DoctorReport { host: host.unwrap_or_default(), problems, fine, quorum })
+}
+
+/// Several kinds of findings share a subject, which should get only one heading.
+fn by_subject(mut problems: Vec<Problem>) -> Vec<Problem> {
+    let subjects: Vec<&str> = problems.iter().map(|problem| problem.subject).collect();
+    problems.sort_by_cached_key(|problem| subjects.iter().position(|subject| *subject == problem.subject));
+    problems
+}
+
+fn with_all_hosts(status: &Status, state: &State) -> Option<String> {
+    let is_at_risk = status.members.iter().any(|member| state.power_loss_risk(member.id).is_some());
+    let caveat = " But if a host loses power together with its BMC, its VMs wait for you: see \"fencing\" above.";
+    Some(quorum::sentences(state.config()?) + if is_at_risk { caveat } else { "" })
 }
 
 /// What the configuration survives would be a false promise while a host is away.
@@ -120,7 +133,7 @@ fn of_members(status: &Status, state: &State) -> Vec<Problem> {
     let mut unprotected: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (member, reason) in status.members.iter().filter_map(|member| Some((member, member.unprotected.as_ref()?))) {
         // The status has room for one remedy, and the test of the devices comes first there.
-        let power_loss = if member.fenced.is_none() { state.power_loss_risk(member.id) } else { None };
+        let power_loss = state.power_loss_risk(member.id).filter(|risk| risk != reason);
         let reason = reason.strip_suffix(&format!(" {}", member.name)).unwrap_or(reason);
         for reason in power_loss.into_iter().chain([reason.to_owned()]) {
             unprotected.entry(reason).or_default().push(member.name.clone());
