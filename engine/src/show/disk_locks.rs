@@ -15,6 +15,12 @@ pub(super) fn words(overview: Overview<'_>, record: &ServiceRecord) -> Option<St
     (record.waits_for_lock() && record.queued_on().is_some()).then(|| describe(overview, record, wait))
 }
 
+/// When the wait for a lock began. Each retry is a transition, which would make a long wait look new.
+pub(super) fn since(record: &ServiceRecord) -> Option<Timestamp> {
+    let wait = record.search.lock.as_ref()?;
+    record.waits_for_lock().then_some(wait.since)
+}
+
 pub(super) fn alarm(overview: Overview<'_>, vm: &ServiceName, record: &ServiceRecord, now: Timestamp) -> Option<Alarm> {
     let wait = record.search.lock.as_ref().filter(|wait| now.since(wait.since) >= ALARM_AFTER)?;
     let text = format!("{vm} has been down for more than {ALARM_AFTER}: {}", describe(overview, record, wait));

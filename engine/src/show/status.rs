@@ -131,7 +131,7 @@ fn service_status(state: &State, name: &ServiceName, record: &ServiceRecord) -> 
             last: state.date(it.last),
             ..it
         }),
-        transition: record.transition.map(|at| state.date(at)),
+        transition: super::disk_locks::since(record).or(record.transition).map(|at| state.date(at)),
         epoch: record.epoch,
         paused: record.standstill().is_some(),
         waiting: waits_for(state, name, record),

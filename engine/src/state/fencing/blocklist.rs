@@ -92,7 +92,7 @@ impl State {
 
     fn writer_outside(&self, node: NodeId, monitors: Option<&CephMonitors<'_>>) -> Option<String> {
         let record = self.node(node)?;
-        // Only the status asks about a member. It does so for each host, so it must not visit all services.
+        // The status asks this about each member, which would be slow if it visited all services each time.
         let candidates: Vec<_> =
             if record.in_view() { self.services.on(node).collect() } else { self.services.iter().collect() };
         let mut released = candidates.into_iter().filter(|(_, service)| service.is_released_with(node));
