@@ -74,14 +74,18 @@ impl Programs {
         };
         let addresses = host.addresses.iter().map(ToString::to_string);
         let program = program.arg(&host.name).args(addresses).merge_output().output_max(OUTPUT_MAX);
-        let ended = program.run().map_err(|error| format!("{shown} {}", error.cause))?;
-        let last_line = ended.stdout.trim().lines().last().unwrap_or("no output");
+        let ended = program.run().map_err(|error| format!("{shown} {}: {}", error.cause, last_line(&error.stdout)))?;
+        let last_line = last_line(&ended.stdout);
         if !ended.status.success() {
             return Err(format!("{shown} failed ({}): {last_line}", ended.status));
         }
         tracing::info!("{}", printable(&format!("{shown} ran for {}: {last_line}", host.name)));
         Ok(())
     }
+}
+
+fn last_line(output: &str) -> &str {
+    output.trim().lines().last().unwrap_or("no output")
 }
 
 fn printable(text: &str) -> String {
