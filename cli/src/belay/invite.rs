@@ -322,7 +322,7 @@ fn replace(cluster: &Cluster, host: &HostFacts) -> Vec<Edit> {
         value: Some(host.address.clone()),
     };
     let mut edits = vec![address];
-    edits.extend(host.second_address.clone().map(|second| Edit::SetAltname(host.name.clone(), second)));
+    edits.extend(host.second_address.clone().map(|second| Edit::AddAltname(host.name.clone(), second)));
     if let Some((device, method)) = host.fencing() {
         if cluster.fence_devices.contains_key(&device.name) {
             edits.push(Edit::RemoveFenceDevice(device.name.clone()));

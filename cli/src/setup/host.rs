@@ -281,6 +281,6 @@ pub(crate) fn edits(cluster: &Cluster, host: &HostFacts) -> Vec<Edit> {
     let (device, method) = host.fencing().unzip();
     let address = vec![("address".to_owned(), host.address.clone())];
     let node = add_node(cluster, host.name.clone(), method.into_iter().collect(), address);
-    let link = host.second_address.clone().map(|address| Edit::SetAltname(host.name.clone(), address));
+    let link = host.second_address.clone().map(|address| Edit::AddAltname(host.name.clone(), address));
     device.map(Edit::AddFenceDevice).into_iter().chain(node).chain(link).collect()
 }

@@ -34,7 +34,7 @@ pub fn keeping(cluster: &Cluster, corosync_conf: &str, resolve: Resolver<'_>) ->
             edits.push(set(Subject::Node(node.name.clone()), "address", address));
             readdressed.push(&node.name);
         } else if link.number == 1 && node.altname.is_none() {
-            edits.push(Edit::SetAltname(node.name.clone(), address));
+            edits.push(Edit::AddAltname(node.name.clone(), address));
         }
     }
     // VMs migrate to `address` too. They stay in their network, and with the names for which the certificates were made.

@@ -77,8 +77,8 @@ pub enum Edit {
     AddNode(Node),
     /// Removes a node, also from the failover domains.
     RemoveNode(String),
-    /// Gives the node of this name an address in the second network.
-    SetAltname(String, String),
+    /// Gives the node of this name an address in the second network, in place of the one that it may have.
+    AddAltname(String, String),
     /// Adds a fence method to the node of this name, after its others.
     AddMethod(String, Method),
     /// Adds a device to the `<unfence>` of the node of this name.
@@ -264,7 +264,7 @@ impl<'a> Change<'a> {
                 domains.filter(|member| member.attribute("name") == name).for_each(|member| self.layout.remove(member));
                 self.remove(node)
             }
-            Edit::SetAltname(node, name) => self.set_altname(NODE.find(root, node)?, name),
+            Edit::AddAltname(node, name) => self.set_altname(NODE.find(root, node)?, name),
             Edit::AddMethod(node, method) => {
                 self.add(NODE.find(root, node)?, METHOD, &method.name, Vec::new(), devices(&method.devices))
             }
