@@ -24,6 +24,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         })
         .scene("belay balance refills an empty host", balance)
         .scene("an unmanaged VM counts, and is reached and protected from another host", unmanaged)
+        .scene("a migration is retried if the target is just removing its old definition", target_undefines)
         .scene("a busy guest is watched, cancelled, and migrates over a slow link", busy_guest)
         .tests()
 }
@@ -90,6 +91,16 @@ fn unmanaged(cluster: &Cluster) -> Result<()> {
     comes_to_say(here, "clustat -s vm:101", "started")?;
     ensure!(cluster.watch.running("101").is_some_and(|now| now.pid == process), "it was started again");
     says(here, "belay migrate 101 && ! belay status | grep 'Not protected'", 0, &["done; it runs on"])
+}
+
+/// The real race lasts for a moment, so a hook on the target answers once with libvirt's words.
+fn target_undefines(cluster: &Cluster) -> Result<()> {
+    let target = &cluster.lab.hosts()[(cluster.host_of("a")?.number + 1) % 3];
+    let hook =
+        "[ $1$2 != aprepare ] || ! mkdir /run/refused || { echo domain a is already being removed >&2; exit 1; }";
+    target.must(&format!("printf '%s\\n' '#!/bin/sh' '{hook}' | install /dev/stdin /etc/libvirt/hooks/qemu.d/once"))?;
+    says(target, &format!("belay migrate a --to {}", target.name), 0, &["done; it runs on"])?;
+    target.must("rm -r /etc/libvirt/hooks/qemu.d/once /run/refused").map(drop)
 }
 
 /// corosync shares the link. The kernel does not show its speed here, so `migration_bandwidth` is 70 % of it.

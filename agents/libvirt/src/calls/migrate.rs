@@ -24,6 +24,8 @@ use virt::error::ErrorNumber;
 
 /// libvirt sends the event with the guest's pause before it answers the call.
 const EVENT_WITHIN: Duration = Duration::from_millis(500);
+/// The time for the target's libvirt to finish removing a domain.
+const REMOVED_WITHIN: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 pub(super) struct Target<'a> {
@@ -79,16 +81,24 @@ pub(super) fn migrate(
     let listen = || target.route.and_then(|_| native::Completion::listen(session.connection.connect(), &active.domain));
     let completion = open_call.in_libvirt("listening for the end of the migration", listen)?;
     context.domains.migrating(&active.uuid, true);
-    let result = open_call.in_libvirt("migrating the domain", || {
+    let attempt = || {
         lock(&context.bandwidths).extend(bandwidth.map(|it| (name.to_owned(), it)));
-        let result = active.domain.migrate_to_uri3(Some(target.to), parameters, flags);
+        let result = active.domain.migrate_to_uri3(Some(target.to), parameters.clone(), flags);
         lock(&context.bandwidths).remove(name);
         if let (Err(_), Some(bandwidth)) = (&result, bandwidth) {
             // A `steer` that came just after the end would limit the next migration too.
             let _ = active.domain.migrate_set_max_speed(bandwidth.own, 0);
         }
         result
-    });
+    };
+    let mut result = open_call.in_libvirt("migrating the domain", attempt);
+    // A host that has just returned undefines its old copy of the domain, perhaps at the moment at which the domain fails back to it.
+    // libvirt then refuses the migration before it has touched the guest, and has no error number of its own for that.
+    if matches!(&result, Ok(Err(error)) if error.message().contains("is already being removed")) {
+        std::thread::sleep(REMOVED_WITHIN);
+        result = prepare_target(&session, name, &active.domain, target.to)
+            .and_then(|()| open_call.in_libvirt("migrating the domain", attempt));
+    }
     let Ok(Ok(())) = result else {
         context.domains.migrating(&active.uuid, false);
         return Err(result?.map_or_else(|error| session.fault(&error), |()| failed(String::new())));
