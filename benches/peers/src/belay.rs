@@ -49,6 +49,12 @@ pub(crate) fn wait_for_checks(host: &Host) -> Result<()> {
     host.run_within("belay doctor --wait 5m", PATIENCE).map(drop)
 }
 
+/// Resets the counts of restarts and crashes, so that Belay neither moves nor delays VMs that a benchmark kills again and again.
+pub(crate) fn forget_crashes(host: &Host, vms: &[String]) -> Result<()> {
+    let cycle = |vm| host.must(&format!("belay disable vm:{vm} && belay enable vm:{vm}")).map(drop);
+    vms.iter().try_for_each(cycle)
+}
+
 /// Whether all hosts are members and all VMs are started.
 pub(crate) fn rests(host: &Host, vms: &[String]) -> bool {
     let Ok(output) = host.run("clustat") else { return false };

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 const IDLE: Duration = Duration::from_secs(40);
 
 /// Pacemaker polls each VM in this interval, so a death waits up to this long.
-const POLL: Duration = Duration::from_secs(10);
+pub(crate) const POLL: Duration = Duration::from_secs(10);
 
 /// The deaths of VMs in one cluster. Belay moves a VM on its third.
 const DEATHS: usize = 2;

@@ -4,9 +4,11 @@ use anyhow::{Context, Result};
 use std::fmt::Write as _;
 
 /// The label in the book, and the first cells of the row in the record.
-const ROWS: [(&str, &str); 7] = [
-    ("one of six VMs is killed", "a VM is killed: until it runs again | 6"),
-    ("a host with six VMs loses power", "the host of all VMs loses power: until the last VM runs elsewhere | 6"),
+const ROWS: [(&str, &str); 9] = [
+    ("a host loses power, until its guest writes to iSCSI", "power cut | iSCSI"),
+    ("a host loses power, until its guest writes to Ceph", "power cut | Ceph"),
+    ("QEMU is killed, until the guest writes to iSCSI", "QEMU is killed | iSCSI"),
+    ("QEMU is killed, until the guest writes to Ceph", "QEMU is killed | Ceph"),
     ("a host with idle VMs is emptied", "idle guests: until the host is empty"),
     ("a service's PostgreSQL is killed", "PostgreSQL is killed"),
     ("a service's host loses power", "the host loses power"),
@@ -36,9 +38,8 @@ pub(crate) fn page(record: &str) -> Result<String> {
 
 /// Each part of the record ends with its versions.
 fn version(rest: &str) -> Option<&str> {
-    rest.split("Belay ")
-        .skip(1)
-        .find_map(|after| after.split_once(", corosync ").map(|it| it.0).filter(|it| !it.contains(' ')))
+    let mut words = rest.split("Belay ").skip(1).filter_map(|after| Some(after.split_once(", ")?.0));
+    words.find(|word| word.split('.').all(|number| number.parse::<u32>().is_ok()))
 }
 
 fn between<'a>(text: &'a str, start: &str, end: char) -> Option<&'a str> {

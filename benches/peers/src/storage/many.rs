@@ -1,6 +1,6 @@
 //! What Belay adds to the time that libvirt and QEMU need to start the VMs of a lost host.
 
-use super::writes::first_writes;
+use super::writes::{RUNS, first_writes, series};
 use crate::document::{self, Unit};
 use crate::measurements::Manager;
 use crate::site::{Fencing, HOSTS, Site};
@@ -10,7 +10,6 @@ use belay_lab::{Guest, Lab};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const VMS: usize = 20;
-const RUNS: usize = 5;
 
 /// Returns the table.
 pub(super) fn measure(build: &'static str) -> Result<String> {
@@ -22,12 +21,6 @@ pub(super) fn measure(build: &'static str) -> Result<String> {
          | until the last of {VMS} guests writes | {left} | {right} | {:.2} |\n",
         document::median(&ours) / document::median(&alone)
     ))
-}
-
-fn series(run: impl Fn() -> Result<f64>) -> Result<Vec<f64>> {
-    let mut times = (0..RUNS).map(|_| run().inspect(|time| eprintln!("   {time:.2}"))).collect::<Result<Vec<_>>>()?;
-    times.sort_by(f64::total_cmp);
-    Ok(times)
 }
 
 fn after_fencing(build: &'static str) -> Result<Vec<f64>> {

@@ -1,11 +1,13 @@
 //! How long it takes from a failure until the guest writes to its disk again, for each kind of storage.
 
+mod dead_bmc;
 mod many;
 mod watch;
 mod writes;
 
 use crate::document::{self, Unit};
 use crate::measurements::Manager;
+use crate::scenes::POLL;
 use crate::site::{Fencing, Site};
 use crate::{belay, machine};
 use anyhow::{Context, Result, ensure};
@@ -14,11 +16,9 @@ use belay_lab::iscsi::Iscsi;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fmt::Write as _;
-use writes::first_writes;
+use std::time::Duration;
+use writes::{RUNS, first_writes};
 
-const POWER_CUTS: usize = 5;
-/// The VMs have two restarts, and a third kill would move them to other hosts.
-const KILLS: usize = 2;
 /// The storage of each VM, in their order.
 const KINDS: [&str; 3] = ["a file without locks", "iSCSI", "Ceph"];
 
@@ -59,10 +59,10 @@ pub(crate) fn measure(build: &'static str, only: Option<Manager>) -> Result<Stri
     let packages = ["corosync", "pacemaker", "libvirt-daemon-system", "qemu-system-x86", "ceph-osd", "tgt"];
     Ok(include_str!("section.md.in")
         .replace("@TABLE@", &table)
+        .replace("@DEAD_BMC@", &dead_bmc::measure(build)?)
         .replace("@MANY@", &many::measure(build)?)
         .replace("@WATCH@", &watch::measure(build)?)
-        .replace("@POWER_CUTS@", &POWER_CUTS.to_string())
-        .replace("@KILLS@", &KILLS.to_string())
+        .replace("@RUNS@", &RUNS.to_string())
         .replace("@MACHINE@", &machine::description()?)
         .replace("@BUSY@", &document::range(&busy, &Unit::Percent))
         .replace("@VERSIONS@", &document::versions(&packages)?))
@@ -72,10 +72,11 @@ fn play(site: &Site, column: &mut Column, busy: &mut Vec<f64>) -> Result<()> {
     if site.manager == Manager::Belay {
         belay::wait_for_checks(site.witness())?;
     }
-    let mut add = |series: &mut [Vec<f64>], fail: &dyn Fn() -> Result<()>| {
+    let mut add = |series: &mut [Vec<f64>], pause, fail: &dyn Fn() -> Result<()>| {
         site.restore_home()?;
         // Meanwhile each guest writes, so its QEMU has the lock.
         busy.push(machine::wait_until_calm()?);
+        std::thread::sleep(pause);
         let times = first_writes(&site.lab, &site.vms, fail)?;
         eprintln!("   {times:.2?}");
         for (series, time) in series.iter_mut().zip(times) {
@@ -86,11 +87,15 @@ fn play(site: &Site, column: &mut Column, busy: &mut Vec<f64>) -> Result<()> {
     };
     let kill_qemu =
         |vm: &String| Ok(kill(Pid::from_raw(site.watch.running(vm).context("no QEMU")?.pid), Signal::SIGKILL)?);
-    for run in 0..POWER_CUTS {
-        if run < KILLS {
-            add(&mut column.kills, &|| site.vms.iter().try_for_each(kill_qemu))?;
+    for run in 0..RUNS {
+        // Pacemaker finds a death at its next poll, so the kills are spread evenly over the time between two polls.
+        let pause =
+            if site.manager == Manager::Pacemaker { POLL.mul_f64(run as f64 / RUNS as f64) } else { Duration::ZERO };
+        add(&mut column.kills, pause, &|| site.vms.iter().try_for_each(kill_qemu))?;
+        if site.manager == Manager::Belay {
+            belay::forget_crashes(site.home(), &site.vms)?;
         }
-        add(&mut column.power_cuts, &|| site.home().power_cut())?;
+        add(&mut column.power_cuts, Duration::ZERO, &|| site.home().power_cut())?;
     }
     let lost = site.lab.lost_writes()?;
     ensure!(lost.is_empty(), "{}", lost.join("; "));
