@@ -412,6 +412,8 @@ pub struct Vm {
     pub definition: Definition,
     /// `@define`: every host keeps the VM defined in libvirt.
     pub define: bool,
+    /// `@self_fence`: its recovery is worth fencing a host on which other VMs still work.
+    pub self_fence: bool,
     /// `rm/@definition_writers`.
     pub definition_writers: DefinitionWriters,
     /// How to migrate.

@@ -156,6 +156,9 @@ pub enum What {
         kind: String,
         /// The running domains whose disks do not answer, each with the mount point or the device.
         domains: BTreeMap<DomainName, String>,
+        /// The other domains that have a file open there, such as an ISO or the target of a backup.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        other_files: BTreeMap<DomainName, String>,
     },
     /// The domains that run on the proposer and have the name of no VM. This replaces the last report, and comes before each
     /// inventory or outcome that follows from the same list.

@@ -231,6 +231,8 @@ rules! {
         StorageMayNeedAHost,
         /// A VM started although another VM was using its disk.
         DisksAreClaimed,
+        /// Three plans decided on their own to fence a member, and the one for hanging storage ignored working guests, memory and the lock.
+        FencingIsWeighed,
         /// A patch run went on to the next host before the VMs that it had stopped were running again.
         PatchWaitsForRestartedVms,
         /// A patch run kept its host in maintenance although a service had no other host.

@@ -25,6 +25,7 @@ mod direct_read;
 mod dispatcher;
 mod domains;
 mod emulators;
+mod essential_files;
 mod file_watch;
 mod image_locks;
 mod link;

@@ -3,12 +3,17 @@
 //! The agent regularly reads a block from each mount and each device on which the emulators have their disks. Nothing can
 //! interrupt such a read. So each has a thread, and the next one begins only when it has ended. Disks on the network have a
 //! [watch](NetworkWatch) of their own, whose results join the same report.
+//!
+//! A hanging disk can get the host fenced, so the report tells the guest's writable disks and their backing files from all else that
+//! QEMU has open: ISOs, the targets of backups and block copies, dumps and logs.
 
 use crate::direct_read::{read_block, storage_failure};
 use crate::domains::Domains;
+use crate::essential_files::EssentialFiles;
 use crate::link::Link;
 use crate::network_disks::watch::{self, NetworkWatch};
 use crate::threads::spawn;
+use belay_config::definition::Drive;
 use belay_proto::agent::AgentEvent;
 use belay_system::mounts::Mounts;
 use nix::errno::Errno;
@@ -36,6 +41,13 @@ const NETWORK_RESULT_LASTS: Duration = Duration::from_secs(45);
 /// Domains whose storage hangs or fails, each with that storage.
 type Troubles = BTreeMap<String, String>;
 
+/// The troubles with mounts and devices.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct FileTroubles {
+    disks: Troubles,
+    other_files: Troubles,
+}
+
 /// Begins to watch.
 pub(crate) fn start(domains: &Arc<Domains>, link: &Arc<Link>) {
     if !domains.sees_processes() {
@@ -62,19 +74,21 @@ pub(crate) fn start(domains: &Arc<Domains>, link: &Arc<Link>) {
 /// Watches files and devices, and reports each change of their troubles or of those on the network.
 fn report(domains: &Domains, network: &mpsc::Receiver<Troubles>) {
     let (mut watch, mut next_look, mut heard) = (StorageWatch::default(), Instant::now(), Instant::now());
-    let (mut of_files, mut of_network, mut told): (Option<Troubles>, Option<Troubles>, _) = (None, None, None);
+    let (mut of_files, mut of_network, mut told): (Option<FileTroubles>, Option<Troubles>, _) = (None, None, None);
     loop {
         if Instant::now() >= next_look {
-            of_files = watch.look(&domains.processes(), Instant::now()).or(of_files);
+            of_files = watch.look(domains, Instant::now()).or(of_files);
             next_look = Instant::now() + EVERY;
         }
         if heard.elapsed() > NETWORK_RESULT_LASTS {
             of_network = Some(Troubles::new());
         }
-        if let Some((mut all, files)) = of_network.clone().zip(of_files.clone()) {
-            all.extend(files);
-            if told.replace(all.clone()).as_ref() != Some(&all) {
-                domains.send(AgentEvent::StorageHangs { domains: all });
+        if let Some((mut all, FileTroubles { disks, mut other_files })) = of_network.clone().zip(of_files.clone()) {
+            all.extend(disks);
+            other_files.retain(|domain, _| !all.contains_key(domain));
+            let event = AgentEvent::StorageHangs { domains: all, other_files };
+            if told.replace(event.clone()).as_ref() != Some(&event) {
+                domains.send(event);
             }
         }
         if let Ok(troubles) = network.recv_timeout(next_look.saturating_duration_since(Instant::now())) {
@@ -90,7 +104,7 @@ struct StorageWatch {
     disks: BTreeMap<u32, (u32, Vec<Disk>)>,
     /// By mount point or device.
     places: BTreeMap<String, Place>,
-    told: Option<Troubles>,
+    told: Option<FileTroubles>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +115,8 @@ struct Disk {
     file: PathBuf,
     /// An installation medium is not written, and may fail without harm to the guest.
     is_written: bool,
+    /// It is a writable disk of the guest, or one of its backing files.
+    is_essential: bool,
 }
 
 /// The reads from one mount or device.
@@ -140,8 +156,9 @@ impl Place {
 
 impl StorageWatch {
     /// Begins the reads that are due. Returns the domains whose storage hangs or fails, if that has changed.
-    fn look(&mut self, processes: &[(String, u32)], now: Instant) -> Option<Troubles> {
-        self.find_disks(processes);
+    fn look(&mut self, domains: &Domains, now: Instant) -> Option<FileTroubles> {
+        let processes = &domains.processes();
+        self.find_disks(domains, processes);
         let mut files: BTreeMap<&String, Vec<Disk>> = BTreeMap::new();
         for disk in self.disks.values().flat_map(|(_, disks)| disks) {
             files.entry(&disk.place).or_default().push(disk.clone());
@@ -160,26 +177,31 @@ impl StorageWatch {
         self.news(news)
     }
 
-    fn find_disks(&mut self, processes: &[(String, u32)]) {
+    fn find_disks(&mut self, domains: &Domains, processes: &[(String, u32)]) {
         let round = self.rounds;
         self.rounds = round.wrapping_add(1);
         self.disks.retain(|pid, _| processes.iter().any(|(_, known)| known == pid));
-        for (_, pid) in processes {
+        for (name, pid) in processes {
             let (first, known) = self.disks.entry(*pid).or_insert((round, Vec::new()));
             // An administrator may have removed the disk, and then its server.
-            let fails = |disk: &Disk| self.places.get(&disk.place).and_then(Place::failures).is_some();
+            let fails = |disk: &Disk| {
+                self.places.get(&disk.place).is_some_and(|it| it.is_being_read() || it.failures().is_some())
+            };
             if known.iter().any(fails) || round.wrapping_sub(*first) < OPENS_WITHIN || round.is_multiple_of(DISKS_EVERY)
             {
-                *known = disks(*pid).unwrap_or_default();
+                *known = disks(*pid, domains.drives(name).as_deref()).unwrap_or_default();
             }
         }
     }
 
     /// The domains whose storage hangs or fails. `None` if that is not known yet.
-    fn troubles(&self, processes: &[(String, u32)], now: Instant) -> Option<Troubles> {
+    fn troubles(&self, processes: &[(String, u32)], now: Instant) -> Option<FileTroubles> {
         let trouble = |disk: &Disk| self.places.get(&disk.place)?.trouble(&disk.place, now);
-        let of_domain =
-            |(name, pid): &(String, u32)| Some((name.clone(), self.disks.get(pid)?.1.iter().find_map(trouble)?));
+        let of_domains = |is_essential: bool| {
+            let first =
+                |pid| self.disks.get(pid)?.1.iter().filter(|it| it.is_essential == is_essential).find_map(trouble);
+            processes.iter().filter_map(|(name, pid)| Some((name.clone(), first(pid)?))).collect()
+        };
         // The daemon may know more from the agent before this one, until the first reads have a result.
         let is_known = |disk: &Disk| {
             let works = |place: &Place| !place.is_being_read() && place.failures().is_none();
@@ -188,10 +210,10 @@ impl StorageWatch {
         let is_early = self.told.is_none()
             && self.rounds <= OPENS_WITHIN
             && !self.disks.values().flat_map(|(_, disks)| disks).all(is_known);
-        (!is_early).then(|| processes.iter().filter_map(of_domain).collect())
+        (!is_early).then(|| FileTroubles { disks: of_domains(true), other_files: of_domains(false) })
     }
 
-    fn news(&mut self, troubles: Option<Troubles>) -> Option<Troubles> {
+    fn news(&mut self, troubles: Option<FileTroubles>) -> Option<FileTroubles> {
         let troubles = troubles.filter(|troubles| self.told.as_ref() != Some(troubles))?;
         self.told = Some(troubles.clone());
         Some(troubles)
@@ -214,7 +236,7 @@ fn failure_of_all(disks: &[Disk], read: impl Fn(&Path) -> io::Result<Vec<u8>>) -
         if is_stale {
             storage_failure(&read(Path::new(&disk.place)).err()?)?;
         }
-        if disk.is_written {
+        if disk.is_written || disk.is_essential {
             first = first.or(Some(failure));
         }
     }
@@ -222,10 +244,10 @@ fn failure_of_all(disks: &[Disk], read: impl Fn(&Path) -> io::Result<Vec<u8>>) -
 }
 
 /// The disks that a process has open. This reads nothing from them, since they may hang.
-fn disks(pid: u32) -> io::Result<Vec<Disk>> {
+fn disks(pid: u32, drives: Option<&[Drive]>) -> io::Result<Vec<Disk>> {
     let process = Path::new("/proc").join(pid.to_string());
     let mounts = Mounts::of_process(pid)?;
-    let mut disks = Vec::new();
+    let (mut disks, mut paths) = (Vec::new(), Vec::new());
     for entry in fs::read_dir(process.join("fd"))?.flatten() {
         let (file, number) = (entry.path(), entry.file_name());
         let Ok(target) = fs::read_link(&file) else { continue };
@@ -238,8 +260,16 @@ fn disks(pid: u32) -> io::Result<Vec<Disk>> {
         } else {
             None
         };
-        disks.extend(place.map(|place| Disk { place, file, is_written: is_open_for_writing(&info) }));
+        if let Some(place) = place {
+            disks.push(Disk { place, file, is_written: is_open_for_writing(&info), is_essential: false });
+            paths.push(target);
+        }
     }
+    let essential = EssentialFiles::among(&paths, drives);
+    for (disk, path) in disks.iter_mut().zip(&paths) {
+        disk.is_essential = essential.contains(path, disk.is_written);
+    }
+
     Ok(disks)
 }
 
@@ -280,7 +310,7 @@ mod tests {
     #[ignore = "needs a checkout on a disk, and not in memory"]
     fn the_disks_of_a_process_are_found() {
         let file = tempfile::NamedTempFile::new_in(env!("CARGO_MANIFEST_DIR")).expect("a file");
-        let found = disks(std::process::id()).expect("this process");
+        let found = disks(std::process::id(), None).expect("this process");
         let ours = found.iter().find(|disk| fs::read_link(&disk.file).is_ok_and(|path| path == file.path()));
         assert!(
             ours.is_some_and(|disk| disk.is_written && !disk.place.is_empty() && read_block(&disk.file).is_ok()),
@@ -290,7 +320,12 @@ mod tests {
 
     /// web1 has its disk on `/srv/vm`, where this is known.
     fn watch_with(place: Place) -> StorageWatch {
-        let disk = vec![Disk { place: "/srv/vm".to_owned(), file: PathBuf::from("/nowhere"), is_written: true }];
+        let disk = vec![Disk {
+            place: "/srv/vm".to_owned(),
+            file: PathBuf::from("/nowhere"),
+            is_written: true,
+            is_essential: true,
+        }];
         StorageWatch {
             disks: BTreeMap::from([(1, (0, disk))]),
             places: BTreeMap::from([("/srv/vm".to_owned(), place)]),
@@ -300,7 +335,7 @@ mod tests {
 
     fn news(watch: &mut StorageWatch, now: Instant) -> Option<Vec<String>> {
         let troubles = watch.troubles(&[("web1".to_owned(), 1)], now);
-        watch.news(troubles).map(|domains| domains.into_values().collect())
+        watch.news(troubles).map(|troubles| troubles.disks.into_values().collect())
     }
 
     #[test]
@@ -338,7 +373,15 @@ mod tests {
             _ => Ok(Vec::new()),
         };
         let failure = |place: &str, files: [&str; 2], is_written| {
-            failure_of_all(&files.map(|file| Disk { place: place.to_owned(), file: file.into(), is_written }), read)
+            failure_of_all(
+                &files.map(|file| Disk {
+                    place: place.to_owned(),
+                    file: file.into(),
+                    is_written,
+                    is_essential: is_written,
+                }),
+                read,
+            )
         };
         assert_eq!(failure("/srv", ["closed", "broken"], true), Some("I/O error"));
         assert_eq!(failure("/stale", ["stale", "stale"], true), Some("Stale file handle"));

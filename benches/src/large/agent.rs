@@ -30,8 +30,11 @@ pub(super) fn run() -> Result<ExitCode> {
     let uri = std::env::args().skip_while(|word| word != "--uri").nth(1).unwrap_or_default();
     say(&AgentLine::Hello { version: AGENT_VERSION, uri })?;
     let facts = workload::host_facts(&run)?;
-    for event in [AgentEvent::Host(facts), AgentEvent::Connected, AgentEvent::StorageHangs { domains: BTreeMap::new() }]
-    {
+    for event in [
+        AgentEvent::Host(facts),
+        AgentEvent::Connected,
+        AgentEvent::StorageHangs { domains: BTreeMap::new(), other_files: BTreeMap::new() },
+    ] {
         say(&AgentLine::Event(event))?;
     }
     let mut agent = Agent { run, host: host.id, ledger, domains };

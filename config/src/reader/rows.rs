@@ -303,6 +303,9 @@ rows! { Vm {
     "path": Text;
     /// Every host keeps the VM defined in libvirt, without autostart. It has no effect with `path` or `xmlfile`.
     "define" new: Switch(Same) => define;
+    /// If only fencing its host can bring this VM back, Belay [does that](fencing.md#a-host-that-still-answers) even if other VMs
+    /// work there and cannot leave.
+    "self_fence" new: Switch(Same) => self_fence;
     /// Whether the VM runs or pauses during a migration.
     "migrate": OldWords(&["live", "pause"], "write live or pause") => migrate;
     /// How long a busy guest may [stand still](migrations.md#busy-guests) at the end of a migration. With 0, it stays at QEMU's

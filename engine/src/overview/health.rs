@@ -195,6 +195,9 @@ impl<'a> Overview<'a> {
 
     /// Whether a service may go back to its home, or fail back. Only trouble that its present host has too does not count.
     pub(crate) fn may_return(self, name: &ServiceName, from: NodeId, to: NodeId) -> bool {
+        if self.may_be_evacuated(to) {
+            return false;
+        }
         let Some((source, record)) = self.health(from).zip(self.membership.get(to)) else { return true };
         let target = &record.health;
         if to == from {

@@ -5,6 +5,7 @@ mod depend;
 mod disks;
 mod elsewhere;
 mod explain;
+mod faults;
 mod hangs;
 mod health;
 mod left;
@@ -110,7 +111,8 @@ impl<'a> Overview<'a> {
             let memory_limit = if config.placement.overcommit { None } else { memory_mib };
             let vcpu_limit = cpus.and_then(|cpus| config.placement.most_vcpus(cpus));
             let load = loads.of_host(id).beside(node.unmanaged_size);
-            let (unavailable, in_trouble) = (unavailable(node), node.store_trouble.is_some());
+            let (unavailable, in_trouble) =
+                (unavailable(node), node.store_trouble.is_some() || self.may_be_evacuated(id));
             let takes_trees = unavailable.is_some() && node.takes_trees();
             (id, Host { unavailable, takes_trees, load, in_trouble, memory_mib, cpus, memory_limit, vcpu_limit })
         };

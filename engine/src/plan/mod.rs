@@ -14,7 +14,6 @@ mod dependants_first;
 mod drains;
 mod exclusive;
 mod failback;
-mod failed_stops;
 mod fence_requests;
 mod fencing;
 pub(crate) mod give_up;
@@ -33,7 +32,7 @@ mod rearm;
 mod reboots;
 pub(crate) mod scope;
 mod shutdown;
-pub(crate) mod silent_hosts;
+pub(crate) mod silent_libvirt;
 mod starts;
 mod stop_again;
 mod stuck;
@@ -66,8 +65,6 @@ const PLANS: &[Plan] = &[
     checks::PLAN,
     stop_again::PLAN,
     give_up::PLAN,
-    failed_stops::PLAN,
-    silent_hosts::PLAN,
     stuck::PLAN,
     cancel_moves::PLAN,
     hangs::PLAN,

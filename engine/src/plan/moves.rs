@@ -287,6 +287,14 @@ fn target(
     } else if membership.get(wanted.from).is_some_and(|node| node.hypervisor_error().is_some()) {
         return wait(Code::Depend, format!("the hypervisor of {} does not answer", context.node_name(wanted.from)));
     }
+    let is_evacuated =
+        |id| context.has(Rule::FencingIsWeighed) && membership.get(id).is_some_and(|node| node.evacuation.is_some());
+    if is_evacuated(wanted.from)
+        && let Some(place) = membership.get(wanted.from).and_then(|node| node.hanging_storage.place_of(name))
+    {
+        // QEMU pauses the guest and flushes all its files at the end of a migration, and would never get past that.
+        return wait(Code::Depend, format!("cannot migrate, because {place} does not answer"));
+    }
     if let Some(hang) = record.hung_qemu() {
         // `hangs.rs` stops it when the verdict is certain.
         let code = if hang.doubt == Some(Doubt::Early) { Code::Again } else { Code::Depend };
@@ -324,7 +332,7 @@ fn target(
     match wanted.to.filter(|to| free(*to)).or_else(|| best(&weighed)) {
         Some(to) => if_all_fit(to),
         // A hypervisor may answer in a moment, so the service waits instead of being reported as blocked.
-        None if weighed.iter().any(|host| host.obstacle == Some(Obstacle::NotReady)) => {
+        None if weighed.iter().any(|host| host.obstacle == Some(Obstacle::NotReady) && !is_evacuated(host.node)) => {
             wait(Code::Again, "the other hypervisors have not answered yet".into())
         }
         None if !record.moves.failed.is_empty() => Err(NoTarget::Exhausted),

@@ -5,6 +5,7 @@ use super::status::{member_detail, waits_for};
 use super::{cluster, corosync, fencing, hosts, vms};
 use crate::life::{Failure, Phase, moved_away};
 use crate::overview::Overview;
+use crate::plan::give_up::Fault;
 use crate::state::State;
 use crate::state::context::Context;
 use crate::state::membership::LONG_MISSING;
@@ -43,8 +44,8 @@ impl State {
         alarms.extend(fencing::victim_alarms(self));
         alarms.extend(fencing::device_alarms(self.fencing(), overview));
         alarms.extend(fencing::lock_manager_alarms(self.fencing(), overview));
-        alarms.extend(hosts::hanging_storage_alarms(self));
-        alarms.extend(hosts::alarms(self));
+        alarms.extend(hosts::hanging_storage_alarms(self, now));
+        alarms.extend(hosts::alarms(self, now));
         alarms.extend(super::health::alarms(overview));
         alarms.extend(corosync::alarms(self.corosync(), overview, self.renewal_runs()));
         alarms.extend(super::patch::alarm(self));
@@ -78,7 +79,7 @@ impl State {
             }
             alarms.extend(super::guests::alarms(overview, name, record, now));
             alarms.extend(super::disk_locks::alarm(overview, name, record, now));
-            alarms.extend(failure_alarm(context, name, record));
+            alarms.extend(failure_alarm(self, name, record, now));
         }
         by_urgency(overview, alarms)
     }
@@ -162,15 +163,17 @@ fn copy_alarm(context: &Context, name: &ServiceName, record: &ServiceRecord, nod
 }
 
 /// The alarm of a failed service that may still run.
-fn failure_alarm(context: &Context, name: &ServiceName, record: &ServiceRecord) -> Option<Alarm> {
+fn failure_alarm(state: &State, name: &ServiceName, record: &ServiceRecord, now: Timestamp) -> Option<Alarm> {
     let Phase::Failed { at, why } = &record.phase else { return None };
-    let place = context.node_name(*at);
+    let place = state.node_name(*at);
     let alarm = match why {
         Failure::MovedAway => AlarmKind::VmLeftCluster.alarm(format!("{name} {}", moved_away(&place))),
         Failure::NotStopped { .. } if name.is_tree() => {
             let why = command(&["belay", "why", name.as_str()]);
+            let outlook = super::give_up::outlook(state, *at, Fault::FailedStop, now);
+            let next = outlook.map(|it| format!(". {}", it.text)).unwrap_or_default();
             AlarmKind::ServiceNotStopped
-                .alarm(format!("{name} could not be stopped on {place}; see what is left there with: {why}"))
+                .alarm(format!("{name} could not be stopped on {place} ({why} shows what is left there){next}"))
         }
         Failure::NotStopped { .. } => AlarmKind::VmNotStopped
             .alarm(format!("{name} could not be stopped on {place}: look there; Belay tries again")),

@@ -1,25 +1,26 @@
 //! Alarms about hosts that are members.
 
+use super::give_up::outlook;
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
-use crate::plan::give_up;
-use crate::plan::silent_hosts::{self, NextStep};
+use crate::plan::give_up::Fault;
+use crate::plan::silent_libvirt;
 use crate::state::State;
 use crate::state::context::Context;
 use crate::state::membership::record::NodeRecord;
 use crate::state::membership::{Membership, silence_text, store_text};
-use belay_proto::NodeId;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::text::clean;
+use belay_proto::{NodeId, Timestamp};
 
 /// The members whose hypervisors do not answer, whose stores cannot be written, that are cut off from their storage, or
 /// whose software is too old.
-pub(super) fn alarms(state: &State) -> impl Iterator<Item = Alarm> {
+pub(super) fn alarms(state: &State, now: Timestamp) -> impl Iterator<Item = Alarm> {
     let Overview { context, membership, .. } = state.overview();
-    let of_members = membership.iter().filter(|(_, record)| record.in_view()).flat_map(|(id, record)| {
+    let of_members = membership.iter().filter(|(_, record)| record.in_view()).flat_map(move |(id, record)| {
         let name = context.node_name(id);
         let error = if mutant::is(Mutant::SilenceIsNoAlarm) { None } else { record.hypervisor_error() };
-        let silence = error.map(|why| silence_alarm(state, id, record, why));
+        let silence = error.map(|why| silence_alarm(state, id, record, why, now));
         let store =
             record.store_trouble.as_ref().map(|why| AlarmKind::StoreNotWritable.alarm(store_text(context, &name, why)));
         let needed = record.health.report.needed_by_storage.as_ref().map(|why| {
@@ -33,20 +34,19 @@ pub(super) fn alarms(state: &State) -> impl Iterator<Item = Alarm> {
 }
 
 /// Says what Belay does next, or what an administrator can do if Belay does nothing.
-fn silence_alarm(state: &State, id: NodeId, record: &NodeRecord, why: &str) -> Alarm {
-    let name = state.overview().context.node_name(id);
-    let tried = if record.hypervisor_restarted.is_some() { "a restart has not helped so far, and " } else { "" };
-    let (next, vm) = match silent_hosts::next_step(state, id, record) {
-        NextStep::Restart => ("Belay will restart libvirt there".to_owned(), None),
-        NextStep::Fencing(vm) => (format!("{tried}{vm} waits for it, so Belay will fence {name}"), Some(vm)),
-        NextStep::Stuck(vm) => {
-            let text =
-                format!("{tried}{vm} waits for it; repair libvirt, or end all VMs there with: belay fence {name}");
-            (text, Some(vm))
-        }
-        NextStep::Nothing => (format!("{tried}Belay waits until you have repaired libvirt there"), None),
+fn silence_alarm(state: &State, id: NodeId, record: &NodeRecord, why: &str, now: Timestamp) -> Alarm {
+    let repair = if silent_libvirt::restart_at(state.overview(), id, record).is_some() {
+        "Belay will restart libvirt there"
+    } else if record.hypervisor_restarted.is_some() {
+        "a restart has not helped so far, so repair libvirt there"
+    } else {
+        "Belay waits until you have repaired libvirt there"
     };
-    AlarmKind::HypervisorSilent.alarm(format!("{}; {next}", silence_text(&name, why))).of(vm)
+    let text = format!("{}; {repair}", silence_text(&state.node_name(id), why));
+    match outlook(state, id, Fault::Libvirt, now) {
+        Some(outlook) => AlarmKind::HypervisorSilent.alarm(format!("{text}. {}", outlook.text)).of(outlook.waiting),
+        None => AlarmKind::HypervisorSilent.alarm(text),
+    }
 }
 
 /// Alarms for members without access to their storage.
@@ -83,20 +83,17 @@ fn software_alarms(context: &Context, membership: &Membership) -> impl Iterator<
 }
 
 /// Hosts on which storage hangs.
-pub(super) fn hanging_storage_alarms(state: &State) -> impl Iterator<Item = Alarm> {
-    let overview = state.overview();
-    let hangs = |record: &NodeRecord| record.in_view() && !record.hanging_storage.services.is_empty();
-    let is_common = give_up::most_have(state, hangs);
-    overview.membership.iter().filter(move |(_, record)| hangs(record)).map(move |(id, record)| {
-        let name = overview.context.node_name(id);
-        let advice = if is_common {
-            "most hosts have such trouble, so look at the storage itself".to_owned()
-        } else if record.health.report.needed_by_storage.is_some() {
-            "repair that, because fencing this host could stop the storage that it serves".to_owned()
-        } else {
-            format!("repair that, or run: belay fence {name}")
-        };
-        let text = format!("{}; {advice}", record.hanging_storage.words(&name));
-        AlarmKind::StorageHangs.alarm(text).on([name]).of(record.hanging_storage.services.keys())
+pub(super) fn hanging_storage_alarms(state: &State, now: Timestamp) -> impl Iterator<Item = Alarm> {
+    let hosts =
+        state.overview().membership.iter().filter(|(_, record)| record.in_view() && record.hanging_storage.hangs());
+    hosts.map(move |(id, NodeRecord { hanging_storage: hanging, .. })| {
+        let (name, outlook) = (state.node_name(id), outlook(state, id, Fault::Storage, now));
+        let next = outlook.as_ref().map_or("Repair the storage; Belay does not fence the host for this", |it| &it.text);
+        let vms = hanging.services.keys().chain(hanging.other_files.keys());
+        let mut alarm = AlarmKind::StorageHangs.alarm(format!("{}. {next}", hanging.words(&name))).on([name]).of(vms);
+        if outlook.is_none() {
+            alarm.commands.clear();
+        }
+        alarm
     })
 }

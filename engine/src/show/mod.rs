@@ -7,6 +7,7 @@ mod corosync;
 mod disk_locks;
 mod fencing;
 mod forecast;
+mod give_up;
 mod guests;
 mod health;
 mod hosts;

@@ -84,7 +84,12 @@ pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord) -> S
         return format!("a decision about it was refused by Belay itself: {}", refused.words());
     }
     if let Some(evacuation) = &record.evacuation {
-        return format!("{}; all else leaves, and then it is fenced", evacuation.words());
+        let next = if evacuation.has_failed {
+            "it is not fenced while something works there"
+        } else {
+            "all else leaves, and then it is fenced"
+        };
+        return format!("{}; {next}", evacuation.words());
     }
     if let Some(detail) = state.overview().mode_detail(id) {
         return detail;

@@ -12,7 +12,7 @@ use super::membership::Membership;
 use super::membership::record::NodeRecord;
 use crate::overview::Overview;
 use belay_proto::check::{Finding, FindingKind, Found};
-use belay_proto::{Incarnation, NodeId, ServiceName, Timestamp};
+use belay_proto::{Incarnation, NodeId, Rule, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -34,6 +34,9 @@ pub struct HostCheck {
     by: Option<Incarnation>,
     #[serde(deserialize_with = "belay_proto::since::known_items")]
     pub(crate) found: Vec<Found>,
+    /// When it last found that something which it had lacked for a VM was back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recovered: Option<Timestamp>,
 }
 
 /// Whether the problem does no harm before another host fails.
@@ -62,13 +65,11 @@ impl Checks {
 
     /// Whether a host has found in the present round that nothing keeps a VM or a service from it.
     pub(crate) fn has_passed(&self, record: &NodeRecord, name: &ServiceName) -> bool {
-        let HostCheck { round, by, found } = &record.check;
-        let about = |found: &Found| found.is_of_host() || found.names(name);
-        let unclear = |found: &Found| found.finding.kind == FindingKind::NotChecked && about(found);
-        *round == self.round
-            && *by == record.incarnation
-            && record.check.lacks(name).is_none()
-            && !found.iter().any(unclear)
+        record.check.round == self.round && record.passes_check_since(name, None).is_some()
+    }
+
+    pub(super) fn round(&self) -> u64 {
+        self.round
     }
 
     /// The round in which this host has to check its VMs.
@@ -86,6 +87,18 @@ impl Checks {
             Some(record) if record.in_view() => Some("libvirt there does not answer"),
             _ => Some("it is not in the cluster"),
         }
+    }
+}
+
+impl NodeRecord {
+    /// Since when nothing has kept a VM from this host, if its last check says so and is not older than `first_round`.
+    pub(crate) fn passes_check_since(&self, name: &ServiceName, first_round: Option<u64>) -> Option<Timestamp> {
+        let HostCheck { round, by, found, recovered } = &self.check;
+        let about = |found: &Found| found.is_of_host() || found.names(name);
+        let unclear = |found: &Found| found.finding.kind == FindingKind::NotChecked && about(found);
+        let is_recent = Some(*round) >= first_round && *by == self.incarnation;
+        (is_recent && self.check.lacks(name).is_none() && !found.iter().any(unclear))
+            .then(|| recovered.unwrap_or_default())
     }
 }
 
@@ -111,7 +124,12 @@ impl State {
             found.vms.sort();
             found.services.sort();
         }
-        self.membership.note_check(from, HostCheck { round, by: record.incarnation, found });
+        let is_gone = |old: &Found| {
+            (old.finding.kind.prevents_start() || old.finding.kind == FindingKind::NotChecked) && !found.contains(old)
+        };
+        let has_recovered = self.context.has(Rule::FencingIsWeighed) && record.check.found.iter().any(is_gone);
+        let recovered = if has_recovered { Some(self.context.time) } else { record.check.recovered };
+        self.membership.note_check(from, HostCheck { round, by: record.incarnation, found, recovered });
     }
 }
 
@@ -130,7 +148,7 @@ impl<'a> Overview<'a> {
 
 belay_proto::since! {
     struct Checks { FIRST: round, begun; }
-    struct HostCheck { FIRST: round, by, found; }
+    struct HostCheck { FIRST: round, by, found; V0_4: recovered; }
 }
 
 #[cfg(test)]

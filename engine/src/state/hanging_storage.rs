@@ -1,21 +1,19 @@
 //! Storage that hangs on one host. The VMs there hang too, although their processes run.
 //!
-//! ```text
-//!   a disk does not answer ──► alarm, and all members check which VMs they can run
-//!                                   │ for `storage_timeout`, another member could run them
-//!                                   ▼
-//!                              the host gives up: its belayd ends, the others fence it, and its VMs start elsewhere
-//! ```
+//! Each report begins a round of checks, in which the other members find out whether they can read the same disks.
 //!
 //! The VMs cannot start elsewhere before the host is down: its kernel may still write what it has accepted from them, also
-//! after the end of their processes. `plan/give_up.rs` decides when a host gives up.
+//! after the end of their processes. `plan/give_up` decides when a host gives up.
 
 use super::State;
 use super::journal::node_event;
+use super::services::record::ServiceRecord;
+use super::services::standstill::Standstill;
 use crate::mutant::{self, Mutant};
 use belay_proto::entry::DomainName;
+use belay_proto::guest::Doubt;
 use belay_proto::history::EventName;
-use belay_proto::{Index, NodeId, Rule, ServiceName};
+use belay_proto::{Index, NodeId, Rule, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +27,18 @@ pub struct HangingStorage {
     pub(crate) services: BTreeMap<ServiceName, String>,
     /// The entry that made the host give up.
     pub(super) gives_up: Option<Index>,
+    /// The VMs whose disks work, but whose QEMU has another file open that does not answer, such as an ISO or a backup.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) other_files: BTreeMap<ServiceName, String>,
+    /// The domains that Belay does not manage and whose disks do not answer.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) unmanaged: BTreeSet<DomainName>,
+    /// When storage last began to hang there, or answered again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) changed: Option<Timestamp>,
+    /// The round of checks that began then. Earlier results of other hosts say nothing about this outage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) round: Option<u64>,
 }
 
 impl HangingStorage {
@@ -42,46 +52,87 @@ impl HangingStorage {
         self.gives_up
     }
 
+    /// The mount point or the device that hangs for a VM.
+    pub(crate) fn place_of(&self, vm: &ServiceName) -> Option<&str> {
+        self.services.get(vm).or(self.other_files.get(vm)).map(String::as_str)
+    }
+
+    /// Whether a VM is down because of hanging storage: its disk is there, or it stands still and has another file there.
+    pub(crate) fn stalls(&self, vm: &ServiceName, record: &ServiceRecord) -> bool {
+        let stands_still = record.hung_qemu().is_some_and(|hang| hang.doubt != Some(Doubt::Early))
+            || matches!(record.standstill(), Some(Standstill::DiskFailed(_)));
+        self.services.contains_key(vm) || stands_still && self.other_files.contains_key(vm)
+    }
+
+    /// Whether anything hangs for a protected VM.
+    pub(crate) fn hangs(&self) -> bool {
+        !self.services.is_empty() || !self.other_files.is_empty()
+    }
+
     pub(crate) fn words(&self, host: &str) -> String {
-        let vms: Vec<&str> = self.services.keys().take(NAMED).map(ServiceName::as_str).collect();
-        let more = self.services.len().saturating_sub(vms.len());
+        let (vms, effect) = if self.services.is_empty() {
+            (&self.other_files, "have no disk on it, but another file such as an ISO or a backup")
+        } else {
+            (&self.services, "hang")
+        };
+        let named: Vec<&str> = vms.keys().take(NAMED).map(ServiceName::as_str).collect();
+        let more = vms.len().saturating_sub(named.len());
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        format!("{} does not answer on {host}, where these VMs hang: {}{more}", self.places(), vms.join(", "))
+        format!("{} does not answer on {host}, where these VMs {effect}: {}{more}", self.places(), named.join(", "))
     }
 
     fn places(&self) -> String {
-        self.services.values().map(String::as_str).collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(", ")
+        let places: BTreeSet<_> = self.services.values().chain(self.other_files.values()).map(String::as_str).collect();
+        Vec::from_iter(places).join(", ")
     }
 }
 
 impl State {
     /// Storage hangs on a host, or answers again.
-    pub(super) fn apply_storage_hangs(&mut self, from: NodeId, kind: &str, domains: &BTreeMap<DomainName, String>) {
-        let service =
-            |name: &str| ServiceName::of_kind(kind, name).ok().filter(|name| self.services.get(name).is_some());
-        let services = domains.iter().filter_map(|(name, place)| Some((service(name)?, place.clone()))).collect();
-        let Some(record) = self.membership.get(from).filter(|record| record.in_view()) else { return };
-        if record.hanging_storage.services == services || domains.is_empty() && mutant::is(Mutant::StorageHangsForEver)
-        {
+    pub(super) fn apply_storage_hangs(
+        &mut self,
+        from: NodeId,
+        kind: &str,
+        domains: &BTreeMap<DomainName, String>,
+        other_files: &BTreeMap<DomainName, String>,
+    ) {
+        let Some(before) = self.membership.get(from).filter(|it| it.in_view()).map(|it| &it.hanging_storage) else {
+            return;
+        };
+        if domains.is_empty() && mutant::is(Mutant::StorageHangsForEver) {
             return;
         }
-        let name = self.context.node_name(from);
-        // A host may give up for another reason too.
-        let gives_up =
-            if self.context.has(Rule::GivingUpCanBeTakenBack) { record.hanging_storage.gives_up } else { None };
-        let (before, now) = (record.hanging_storage.places(), HangingStorage { services, gives_up });
-        let (happened, text) = if now.services.is_empty() {
-            (EventName::StorageAnswers, format!("{before} answers again on {name}"))
-        } else {
-            (EventName::StorageHangs, now.words(&name))
+        let service =
+            |name: &str| ServiceName::of_kind(kind, name).ok().filter(|name| self.services.get(name).is_some());
+        let managed = |all: &BTreeMap<DomainName, String>| {
+            all.iter().filter_map(|(name, place)| Some((service(name)?, place.clone()))).collect()
         };
-        self.context.note(node_event(happened, from, text), None);
+        let is_weighed = self.context.has(Rule::FencingIsWeighed);
+        let mut now = HangingStorage {
+            services: managed(domains),
+            other_files: managed(other_files),
+            unmanaged: domains.keys().filter(|name| is_weighed && service(name).is_none()).cloned().collect(),
+            ..before.clone()
+        };
+        if (&before.services, &before.other_files) != (&now.services, &now.other_files) {
+            // A host may give up for another reason too.
+            now.gives_up.take_if(|_| !self.context.has(Rule::GivingUpCanBeTakenBack));
+            let name = self.context.node_name(from);
+            let (happened, text) = if now.hangs() {
+                (EventName::StorageHangs, now.words(&name))
+            } else {
+                (EventName::StorageAnswers, format!("{} answers again on {name}", before.places()))
+            };
+            self.context.note(node_event(happened, from, text), None);
+            self.checks.begin(&self.context);
+            if is_weighed && before.places() != now.places() {
+                (now.changed, now.round) = (Some(self.context.time), Some(self.checks.round()));
+            }
+        }
         self.membership.note_hanging_storage(from, now);
-        // The others find out whether they can use it.
-        self.checks.begin(&self.context);
     }
 }
 
 belay_proto::since! {
-    struct HangingStorage { FIRST: services, gives_up; }
+    struct HangingStorage { FIRST: services, gives_up; V0_4: other_files, unmanaged, changed, round; }
 }

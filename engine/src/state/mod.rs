@@ -168,7 +168,9 @@ impl State {
                 self.apply_unresponsive(entry.from, kind, boot, running, reason);
             }
             What::Facts { kind, host, domains } => self.apply_facts(entry.from, kind, *host, domains),
-            What::StorageHangs { kind, domains } => self.apply_storage_hangs(entry.from, kind, domains),
+            What::StorageHangs { kind, domains, other_files } => {
+                self.apply_storage_hangs(entry.from, kind, domains, other_files)
+            }
             What::Unprotected { domains } => self.membership.note_unprotected(&self.context, entry.from, domains),
             What::UnprotectedDisks { claims } => self.membership.note_unprotected_disks(entry.from, claims),
             What::Addresses(addresses) => self.membership.note_own_addresses(entry.from, addresses),

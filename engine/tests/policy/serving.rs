@@ -110,7 +110,10 @@ fn a_vm_serves_from_its_start_and_through_a_migration() {
 #[test]
 fn a_vm_whose_storage_hangs_does_not_serve_and_makes_the_alarm_critical() {
     let mut cluster = Cluster::new().started_on(ONE);
-    cluster.apply(ONE, What::StorageHangs { kind: "vm".into(), domains: [("a".into(), "/vms".into())].into() });
+    cluster.apply(
+        ONE,
+        What::StorageHangs { kind: "vm".into(), domains: [("a".into(), "/vms".into())].into(), other_files: [].into() },
+    );
     let first = cluster.state.alarms().remove(0);
     assert_eq!(
         (serving(&cluster), first.name.as_str(), first.critical),

@@ -102,6 +102,9 @@ pub enum AgentEvent {
     StorageHangs {
         /// The domains whose disks lie there, each with the mount point or the device.
         domains: BTreeMap<DomainName, String>,
+        /// The other domains that have a file open there, such as an ISO or the target of a backup.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        other_files: BTreeMap<DomainName, String>,
     },
     /// A start has replaced libvirt's definition of the domain by a different one. It comes before the answer, also if the start fails.
     /// When the domain runs, it comes with the present text in both fields, since libvirt can add to it during the start.

@@ -7,6 +7,7 @@ pub(crate) mod answers;
 pub(crate) mod decisions;
 pub(crate) mod executors;
 pub(crate) mod facts;
+mod harm;
 pub(crate) mod health;
 pub(crate) mod modes;
 pub(crate) mod placement;

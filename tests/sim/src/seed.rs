@@ -417,7 +417,7 @@ impl Sim {
         {
             return Some(format!("node{} unfences itself", host.id));
         }
-        if let Some(host) = hosts.iter().find(|h| state.node(h.id).is_some_and(|node| node.evacuation.is_some())) {
+        if let Some(host) = hosts.iter().find(|h| state.node(h.id).is_some_and(|node| node.is_being_evacuated())) {
             return Some(format!("node{} is still being emptied", host.id));
         }
         if let Some((victim, _)) = state.victims().next() {

@@ -55,7 +55,9 @@ fn a_server_that_is_gone_is_reported_and_found_by_a_check() {
 
     drop(server);
     let place = agent.expect("the trouble", |event| match event {
-        AgentEvent::StorageHangs { domains } => domains.get("web1").filter(|place| place.starts_with("nbd")).cloned(),
+        AgentEvent::StorageHangs { domains, .. } => {
+            domains.get("web1").filter(|place| place.starts_with("nbd")).cloned()
+        }
         _ => None,
     });
     assert_eq!(place, format!("nbd at 127.0.0.1 port {port}"));
@@ -65,7 +67,7 @@ fn a_server_that_is_gone_is_reported_and_found_by_a_check() {
     let _server = Server::start(&image, port);
     let last = |agent: &Agent| {
         agent.events().into_iter().rev().find_map(|event| match event {
-            AgentEvent::StorageHangs { domains } => Some(domains),
+            AgentEvent::StorageHangs { domains, .. } => Some(domains),
             _ => None,
         })
     };

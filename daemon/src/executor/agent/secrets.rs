@@ -20,7 +20,9 @@ pub(super) fn hide_in_uris(line: &mut AgentLine) {
         AgentLine::Event(AgentEvent::Disconnected { reason: text } | AgentEvent::IoError { detail: text, .. }) => {
             vec![text]
         }
-        AgentLine::Event(AgentEvent::StorageHangs { domains }) => domains.values_mut().collect(),
+        AgentLine::Event(AgentEvent::StorageHangs { domains, other_files }) => {
+            domains.values_mut().chain(other_files.values_mut()).collect()
+        }
         AgentLine::Event(_) | AgentLine::Hello { .. } => Vec::new(),
     };
     for sentence in sentences {

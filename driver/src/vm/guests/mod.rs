@@ -111,7 +111,7 @@ impl GuestWatch {
 
     pub(super) fn notice(&mut self, now: Moment, uri: &str, event: &AgentEvent) {
         let (name, boots) = match event {
-            AgentEvent::StorageHangs { domains } => {
+            AgentEvent::StorageHangs { domains, .. } => {
                 self.readings.entry(uri.to_owned()).or_default().without_storage = domains.keys().cloned().collect();
                 return;
             }

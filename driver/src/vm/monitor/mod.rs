@@ -156,8 +156,8 @@ impl DomainMonitor {
                     self.report_sizes();
                 }
             }
-            NoticeKind::Event(AgentEvent::StorageHangs { domains }) => {
-                self.storage.hangs(uri, domains);
+            NoticeKind::Event(AgentEvent::StorageHangs { domains, other_files }) => {
+                self.storage.hangs(uri, domains, other_files);
                 self.report_storage();
             }
             NoticeKind::Event(event) => self.hold_or_apply(now, uri, event),

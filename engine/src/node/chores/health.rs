@@ -5,7 +5,6 @@
 
 use crate::life::Phase;
 use crate::node::{Action, Replica, Step};
-use crate::plan::give_up;
 use belay_proto::Rule;
 use belay_proto::disk_lock::Addresses;
 use belay_proto::entry::What;
@@ -103,7 +102,7 @@ fn watchlist(replica: &Replica) -> Watchlist {
     let mut list = Watchlist {
         networks: overview.services.networks().all().map(|network| (network.clone(), gateway(network))).collect(),
         units: overview.context.rules().units().clone(),
-        may_be_fenced: overview.context.has(Rule::StorageMayNeedAHost) && give_up::may_be_fenced(overview, me),
+        may_be_fenced: overview.context.has(Rule::StorageMayNeedAHost) && overview.has_fencing_fault(me),
         ..Watchlist::default()
     };
     // Without quorum, a guest may run elsewhere by now.

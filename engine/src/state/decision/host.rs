@@ -25,6 +25,8 @@ pub(crate) enum HostOrder {
     Stay,
     /// Its services leave it before that, or need not any more.
     Evacuate(Option<Evacuation>),
+    /// It is not fenced for now, because these services or VMs could not leave it.
+    FailEvacuation { left: String },
     /// Nothing proves any more that it is down.
     CountAsLost,
     /// It is absent, and becomes a victim. With `clean_start`, a host that was never seen counts as off instead.
@@ -130,6 +132,12 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
                 context.note(node_event(EventName::HostEmptiedForFencing, node, text), cause);
             }
             membership.evacuate(node, evacuation);
+        }
+        HostOrder::FailEvacuation { left } => {
+            let text = format!("{} does not give up, because fencing it would kill {left}", context.node_name(node));
+            context.note(node_event(EventName::HostStays, node, text), cause);
+            let evacuation = membership.get(node).and_then(|record| record.evacuation.clone());
+            membership.evacuate(node, evacuation.map(|it| Evacuation { has_failed: true, ..it }));
         }
         HostOrder::CountAsLost => membership.count_as_lost(context, node),
         HostOrder::AccountFor => state.account_for(node, false),

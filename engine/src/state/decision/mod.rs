@@ -11,7 +11,7 @@ use super::State;
 pub(crate) use super::journal::Cause;
 use super::services::{Changes, orders};
 use crate::plan::scope::{self, Scope};
-use belay_proto::{NodeId, ServiceName};
+use belay_proto::{NodeId, Rule, ServiceName};
 pub(crate) use cluster::ClusterOrder;
 pub(crate) use host::{DrainState, FenceEnd, HostOrder};
 pub(crate) use service::{CancelReason, ServiceOrder, StopReason};
@@ -75,18 +75,23 @@ impl<'a> Draft<'a> {
 
     /// Any decision does, unless it is listed here. Those that plans repeat with each entry must be.
     fn unsettles(&mut self, decision: &Decision) -> bool {
+        let state = &*self.state;
+        let evacuates = || {
+            state.context.has(Rule::FencingIsWeighed) && state.membership.iter().any(|(_, it)| it.evacuation.is_some())
+        };
+        // The plans for `belay patch` and for an evacuation read why a VM stays.
+        let reads_moves = || state.context.patch_run().is_some() || evacuates();
         match decision {
             Decision::Service(_, ServiceOrder::Wait(_)) => {
                 self.has_waits = true;
                 false
             }
-            // The plan of `belay patch` reads why a VM stays.
-            Decision::Service(name, ServiceOrder::MoveLater { .. }) if self.state.context.patch_run().is_some() => {
+            Decision::Service(name, ServiceOrder::MoveLater { .. }) if reads_moves() => {
                 self.service(name).is_some_and(|record| record.moves.retry_at.is_none())
             }
-            Decision::Service(_, ServiceOrder::MoveWaits(_)) if self.state.context.patch_run().is_some() => true,
+            Decision::Service(_, ServiceOrder::MoveWaits(_)) if reads_moves() => true,
             // It changes what others wait for. A second pass for each of a thousand plain starts would be too slow.
-            Decision::Service(_, ServiceOrder::Start { .. }) => self.has_waits,
+            Decision::Service(_, ServiceOrder::Start { .. }) => self.has_waits || evacuates(),
             Decision::Service(
                 _,
                 ServiceOrder::Queue { .. } | ServiceOrder::MoveWaits(_) | ServiceOrder::MoveLater { .. },

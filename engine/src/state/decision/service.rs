@@ -31,7 +31,7 @@ pub(crate) enum ServiceOrder {
     /// It hangs, so its host ends it, and its recovery policy applies.
     RecoverHung,
     /// The host that could not stop it is not fenced, because this other service cannot leave.
-    StayFailed { host: NodeId, other: ServiceName },
+    StayFailed { host: NodeId, other: String },
 
     /// Its host migrates it. If it `returns`, that host becomes its home.
     Move { from: NodeId, to: NodeId, returns: bool },

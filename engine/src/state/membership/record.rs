@@ -164,13 +164,27 @@ pub struct NodeRecord {
 /// The time that the services of a host have to leave it, before it gives up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evacuation {
-    /// The tree that it could not stop, or the VM that waits for its hypervisor.
+    /// The service that is down until the host is fenced.
     pub service: ServiceName,
     /// The end of that time.
     pub until: Timestamp,
+    /// Its beginning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Timestamp>,
+    /// The service is a VM whose storage hangs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub for_storage: bool,
+    /// The time is over, and something that works is still there. Belay keeps trying to move that, and the host takes services again
+    /// that have no other host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_failed: bool,
 }
 
 impl Evacuation {
+    pub(crate) fn new(service: ServiceName, until: Timestamp) -> Self {
+        Self { service, until, since: None, for_storage: false, has_failed: false }
+    }
+
     /// Whether the host's hypervisor is the cause, and no failed stop.
     pub(crate) fn is_for_hypervisor(&self) -> bool {
         ReadyFor::of(&self.service) == ReadyFor::All
@@ -178,8 +192,13 @@ impl Evacuation {
 
     /// The cause, to continue the name of the host.
     pub(crate) fn words(&self) -> String {
-        let verb =
-            if self.is_for_hypervisor() { "has a hypervisor that does not answer for" } else { "could not stop" };
+        let verb = if self.for_storage {
+            "has storage that does not answer for"
+        } else if self.is_for_hypervisor() {
+            "has a hypervisor that does not answer for"
+        } else {
+            "could not stop"
+        };
         format!("{verb} {}", self.service)
     }
 }
@@ -311,7 +330,13 @@ impl NodeRecord {
             && active
             && self.storage.is_open()
             && self.hanging_storage.gives_up().is_none()
-            && self.evacuation.is_none()
+            && !self.is_being_evacuated()
+    }
+
+    /// Whether its services still have time to leave before it is fenced.
+    #[must_use]
+    pub fn is_being_evacuated(&self) -> bool {
+        self.evacuation.as_ref().is_some_and(|evacuation| !evacuation.has_failed)
     }
 }
 
@@ -325,7 +350,7 @@ belay_proto::since! {
         V0_3: health, shutdown_began, unprotected, unmanaged_size, silent_since, hypervisor_restarted, spared_until;
         V0_4: only_cut_off, only_by_fallback, unprotected_disks, addresses;
     }
-    struct Evacuation { SERVICES: service, until; }
+    struct Evacuation { SERVICES: service, until; V0_4: since, for_storage, has_failed; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }
     enum Standing { FIRST: Unknown, Online, Leaving { how }, Lost { host_alive }, Down(proof), Left { stopped }; }
 }

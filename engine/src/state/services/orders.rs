@@ -52,7 +52,7 @@ pub(in crate::state) fn apply(service: &mut ManagedService<'_>, order: ServiceOr
         ServiceOrder::RecoverHung => service.recover_hung(),
         ServiceOrder::StayFailed { host, other } => {
             record.tree.stays_failed = true;
-            let wait = StartWait::StaysFailed { host: service.place(host), other: other.to_string() };
+            let wait = StartWait::StaysFailed { host: service.place(host), other };
             service.note(EventName::StaysFailed, wait.to_string(), cause);
             service.record.waiting = Some(wait);
         }

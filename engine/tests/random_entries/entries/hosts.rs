@@ -85,7 +85,8 @@ impl EntryGenerator<'_, '_> {
         }
         if self.dice.once_in(3) {
             let domains = (0..self.dice.below(3)).map(|_| (self.domain(), "/vms".to_owned())).collect();
-            return What::StorageHangs { kind: "vm".into(), domains };
+            let (domains, other_files) = if self.dice.once_in(4) { ([].into(), domains) } else { (domains, [].into()) };
+            return What::StorageHangs { kind: "vm".into(), domains, other_files };
         }
         let problem = |_| {
             let (node, says_off, reason) = (self.node(), self.dice.once_in(2), self.text());

@@ -158,6 +158,7 @@ impl Sim {
         let Some(victim) = self.hosts.keys().copied().find(gives_up) else { return };
         // Like a host that an administrator fences, it does not stay for the cluster's clock.
         self.facts.last_members.retain(|(id, _)| *id != victim);
+        self.check_harm(host, victim);
         let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
         let is_cause = |(_, record): &(_, &ServiceRecord)| record.tree.cost_a_host == Some(state.time());
         let Some((name, _)) = state.services().find(is_cause) else { return };

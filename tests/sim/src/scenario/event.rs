@@ -7,6 +7,7 @@ use super::setup::Setup;
 use super::words::{LineError, Words, line_error, milliseconds};
 use crate::scenario::rules::{Operation, Outcome, Rule};
 use crate::world::hangs::Ailment;
+use crate::world::storage_faults::Mount;
 use belay_config::Cluster;
 use belay_proto::NodeId;
 use belay_proto::entry::Departure;
@@ -188,6 +189,8 @@ pub enum GuestEvent {
     IoError,
     /// That storage has room again.
     DiskWorks,
+    /// A mount that only this VM uses hangs on its present host.
+    MountHangs(Mount),
     /// Its kernel panicked, and libvirt keeps it.
     Panics,
     /// Its kernel panicked, and libvirt has reset the guest.
@@ -206,7 +209,7 @@ const AILMENTS: [(&str, Option<Ailment>); 5] = [
 
 const HELP: &str = "what can happen: power off|on HOST…|all, shut down HOST, reboot HOST [within SPAN], freeze|thaw HOST, freeze|thaw|kill|start|stop daemon on HOST, \
                     kill agent on HOST, restart corosync on HOST, silence|hang|restore libvirt on HOST, hang|fail|restore storage on HOST, split HOST… | HOST…, mend, sides hear themselves, swap devices of HOST and HOST, reports come again, events are lost|arrive, kill vm VM, VM powers off|reboots|falls asleep|wakes up|panics [and reboots], \
-                    virsh start|destroy VM [as NAME] on HOST, virsh migrate VM to HOST [slowly [without live]]|out of the cluster, kill virsh, virsh suspend|resume VM, disk of VM fails|works, let …, fill|hang|free disk on HOST, damage store on HOST, clock of HOST \
+                    virsh start|destroy VM [as NAME] on HOST, virsh migrate VM to HOST [slowly [without live]]|out of the cluster, kill virsh, virsh suspend|resume VM, disk of VM fails|hangs|works, VM loses its iso, let …, fill|hang|free disk on HOST, damage store on HOST, clock of HOST \
                     jumps SPAN, configure, upgrade HOST…|all, break RESOURCE, add|remove RESOURCE on HOST, kill|stop|start resource agent on HOST; or begin the line with expect or ask";
 
 const LET_HELP: &str = "write: let starts|stops|migrations [of VM] [on HOST] work|fail|hang|wrong_result, let migrations … work \
@@ -378,10 +381,12 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         let vm = names.vm(words)?;
         let what = if words.take("fails") {
             GuestEvent::IoError
+        } else if words.take("hangs") {
+            GuestEvent::MountHangs(Mount::Disk)
         } else if words.take("works") {
             GuestEvent::DiskWorks
         } else {
-            return line_error("a disk of a VM can only fail or work", "write: disk of a fails");
+            return line_error("a disk of a VM can only fail, hang or work", "write: disk of a fails");
         };
         Event::Guest { vm, what }
     } else if words.take("clock of") {
@@ -390,6 +395,8 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         words.next();
         if words.take("powers off") {
             Event::PowersOff { vm }
+        } else if words.take("loses its iso") {
+            Event::Guest { vm, what: GuestEvent::MountHangs(Mount::Iso) }
         } else if words.take("reboots") {
             Event::Guest { vm, what: GuestEvent::Reboot }
         } else if words.take("falls asleep") {

@@ -9,7 +9,7 @@ use crate::tables::Watched;
 use crate::world::hangs::Ailing;
 use crate::world::migration::ROUND_MS;
 use crate::world::standstill::Still;
-use crate::world::storage_faults::StorageFault;
+use crate::world::storage_faults::{Mount, StorageFault};
 use crate::world::vm_executor::{GUEST, VmExecutorEvent, done, unknown};
 use belay_driver::vm::{CallId, Listing, NoticeKind, Reply};
 use belay_proto::NodeId;
@@ -57,6 +57,12 @@ pub(crate) struct Hypervisor {
     pub(crate) restart_helps: bool,
     /// What is wrong with the disks of its domains. A restart of the host ends that.
     pub(crate) storage_fault: Option<StorageFault>,
+    /// The VMs of which one mount hangs here.
+    pub(crate) hanging_mounts: BTreeMap<String, Mount>,
+    /// When a fault of its storage last ended.
+    pub(crate) storage_changed: u64,
+    /// The guests for which a stop may have reached libvirt.
+    pub(crate) asked_to_stop: BTreeSet<String>,
     /// Domains that nothing can stop, and until when.
     pub(crate) wedged: BTreeMap<String, u64>,
     /// Guests that change their memory faster than the network transfers it.
@@ -106,6 +112,10 @@ pub(crate) enum HypervisorEvent {
 }
 
 impl Hypervisor {
+    pub(crate) fn has_storage_trouble(&self) -> bool {
+        self.storage_fault.is_some() || !self.hanging_mounts.is_empty()
+    }
+
     /// The domains that exist or start, with their states, and the process id of those that exist.
     pub(crate) fn present(&self) -> BTreeMap<&String, (Option<u32>, DomainState)> {
         let starting = self.ongoing.iter().filter(|(_, op)| matches!(op, OngoingCall::Starting(_)));
@@ -245,6 +255,9 @@ impl Sim {
     }
 
     pub(crate) fn call_stop(&mut self, host: NodeId, name: &str, grace: u64, destroy: bool, caller: Caller) {
+        if let Some(h) = self.hosts.get_mut(&host) {
+            h.hypervisor.asked_to_stop.insert(name.to_owned());
+        }
         if self.silent(host, &caller) {
             return;
         }
@@ -356,6 +369,7 @@ impl Sim {
         let (since, state) = (self.now, DomainState::Running);
         let Some(h) = self.hosts.get_mut(&host).filter(|h| h.powered) else { return };
         let by_hand = origin == Origin::Other;
+        h.hypervisor.asked_to_stop.remove(name);
         h.hypervisor.domains.insert(name.to_owned(), SimDomain { pid, origin, by_hand, since, state });
         self.trace.note(self.now, host, || format!("+ {name} runs ({origin:?})"));
         self.send_agent_event(host, AgentEvent::Started { name: name.to_owned(), pid: Some(pid) });

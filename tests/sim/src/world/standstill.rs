@@ -16,7 +16,7 @@ use belay_proto::{NodeId, Protocol};
 
 /// Why a guest stands still.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Why {
+pub(crate) enum Why {
     Suspended,
     Sleeps,
     Panicked,
@@ -48,7 +48,7 @@ impl Why {
 }
 
 impl Hypervisor {
-    pub(super) fn standstill(&self, name: &str) -> Option<Why> {
+    pub(crate) fn standstill(&self, name: &str) -> Option<Why> {
         let pid = self.domains.get(name).filter(|domain| domain.state == DomainState::Running)?.pid;
         self.still.get(name).filter(|still| still.pid == pid).map(|still| still.why)
     }
@@ -69,6 +69,7 @@ impl Sim {
         let domain = || name.to_owned();
         match what {
             GuestEvent::Reboot => self.send_agent_event(host, AgentEvent::Rebooted { name: domain() }),
+            GuestEvent::MountHangs(mount) => self.hang_mount(host, name, mount),
             GuestEvent::Ails(what) => self.set_ailment(host, name, what),
             GuestEvent::Suspended => self.pause_guest(host, name, Why::Suspended),
             GuestEvent::FallsAsleep => self.pause_guest(host, name, Why::Sleeps),

@@ -155,7 +155,6 @@ impl Sim {
 
     /// Answers a call of a check, if the scenario is about checks.
     fn checks(&mut self, host: NodeId, call: &Call) -> bool {
-        let hangs = self.storage_fault(host).is_some();
         let reply = match &call.question {
             Question::Definition { name, .. } if call.work.is_none() => {
                 Reply::Definition(Ok(format!("<domain><name>{name}</name></domain>")))
@@ -164,6 +163,7 @@ impl Sim {
             Question::Agent(CallKind::CheckHost { .. }) => done(Answer::HostChecked(Vec::new())),
             Question::Agent(CallKind::Check { name, .. }) => {
                 let fails = self.rules.of_vm(Operation::Check, host, name) == Some(Outcome::Fails);
+                let hangs = self.storage_fault(host).is_some() || self.hanging_mount(host, name).is_some();
                 let network = || Finding::new(FindingKind::Network, "there is no bridge br0");
                 let storage = || Finding::new(FindingKind::Storage, "the storage of /vms does not answer");
                 done(Answer::Checked(fails.then(network).into_iter().chain(hangs.then(storage)).collect()))

@@ -3,14 +3,13 @@
 //! What must never happen here: hosts end because the storage itself has failed, which no other host can help, or so many
 //! hosts give up that the others lose their quorum.
 
-use super::Plan;
 use crate::life::Phase;
 use crate::overview::Overview;
+use crate::plan::Plan;
+use crate::plan::give_up::cluster::{held_until, majority_without, most_have, survivors};
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, HostOrder};
-use crate::state::membership::record::{NodeRecord, Standing};
-use crate::state::services::IndexKey;
-use belay_config::model::Method;
+use crate::state::membership::record::NodeRecord;
 use belay_proto::{NodeId, Rule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -29,7 +28,7 @@ fn run(draft: &mut Draft<'_>) {
 }
 
 /// A host that is to give up, although the others have come to need its vote before it did.
-fn needed_again(state: &State) -> Option<NodeId> {
+pub(in crate::plan::give_up) fn needed_again(state: &State) -> Option<NodeId> {
     let Overview { context, membership, .. } = state.overview();
     let (id, _) = membership.iter().find(|(_, it)| it.in_view() && it.hanging_storage.gives_up().is_some())?;
     // The protocol has risen since the decision, so its daemon does not end any more.
@@ -57,7 +56,7 @@ fn earliest(state: &State) -> Option<Timestamp> {
 
 fn reason(state: &State, id: NodeId, record: &NodeRecord) -> Option<HostOrder> {
     let hanging = Some(&record.hanging_storage.services).filter(|hanging| !hanging.is_empty())?;
-    let rest = survivors(state, id)?;
+    let rest = survivors(state, id).ok()?;
     if held_until(state, id).is_some() {
         return None;
     }
@@ -75,52 +74,6 @@ fn reason(state: &State, id: NodeId, record: &NodeRecord) -> Option<HostOrder> {
     })
 }
 
-/// Whether most members have a trouble. Then its cause is not in one host.
-pub(crate) fn most_have(state: &State, trouble: impl Fn(&NodeRecord) -> bool) -> bool {
-    let members = || state.overview().membership.iter().filter(|(_, record)| record.in_view());
-    members().filter(|(_, record)| trouble(record)).count() * 2 > members().count()
-}
-
-/// Whether no host is being fenced, or is about to be.
-pub(super) fn is_calm(state: &State) -> bool {
-    let stays = |node: &NodeRecord| !node.in_view() || node.hanging_storage.gives_up().is_none();
-    state.victims().next().is_none() && state.overview().membership.iter().all(|(_, node)| stays(node))
-}
-
-/// Whether a member has a fault for which Belay may fence it: hanging storage, a silent libvirt, or a stop that has failed.
-pub(crate) fn may_be_fenced(Overview { membership, services, .. }: Overview<'_>, id: NodeId) -> bool {
-    let Some(record) = membership.get(id).filter(|record| record.in_view()) else { return false };
-    let mut not_stopped = services.with(IndexKey::NotStopped);
-    !record.hanging_storage.services.is_empty()
-        || record.silent_since.is_some()
-        || not_stopped.any(|(_, service)| matches!(service.phase, Phase::Failed { at, .. } if at == id))
-}
-
-/// The other members, if they would keep their quorum and their storage without a host, and could prove that it is down.
-pub(super) fn survivors(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
-    let Overview { context, membership, .. } = state.overview();
-    let record =
-        membership.get(id).filter(|record| record.standing == Standing::Online && context.disarmed.is_none())?;
-    if record.spared_until.is_some_and(|until| until > context.time) || record.health.report.needed_by_storage.is_some()
-    {
-        return None;
-    }
-    let proves = |method: &&Method| !context.has(Rule::BlocklistsFence) || state.blocklist_gap(id, method).is_none();
-    let methods = &Vec::from_iter(context.host(id)?.methods.iter().filter(proves).cloned());
-    let has_method = methods.iter().any(|method| !state.fencing().is_wrong(id, method));
-    let can_be_proven_down = record.watchdog.timeout.is_some()
-        || has_method && state.fencing().unusable(state.overview(), id, methods).is_none();
-    if can_be_proven_down { majority_without(state, id) } else { None }
-}
-
-/// A host does not give up in the moment in which it gets a start, because the guards would refuse that start.
-pub(super) fn held_until(state: &State, id: NodeId) -> Option<Timestamp> {
-    let Overview { context, services, .. } = state.overview();
-    let starts = services.on(id).filter(|(_, record)| record.phase == Phase::Starting { owner: id });
-    let until = starts.filter_map(|(_, record)| record.transition).max()? + Span::seconds(1);
-    (until > context.time && context.has(Rule::HostsVoteUntilFenced)).then_some(until)
-}
-
 /// Whether a service could start on one of these hosts.
 pub(super) fn one_takes(overview: Overview<'_>, hosts: &[NodeId], name: &ServiceName) -> bool {
     let Overview { context, membership, .. } = overview;
@@ -132,12 +85,6 @@ pub(super) fn one_takes(overview: Overview<'_>, hosts: &[NodeId], name: &Service
             && overview.missing_unit(policy, *id).is_none()
     };
     overview.dependency_missing(policy).is_none() && hosts.iter().any(takes)
-}
-
-/// The other members, if they are a majority.
-fn majority_without(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
-    let rest: Vec<NodeId> = state.overview().membership.online().into_iter().filter(|other| *other != id).collect();
-    state.are_majority(&rest).then_some(rest)
 }
 
 /// Whether a member has found in the present round of checks that it can run a service.

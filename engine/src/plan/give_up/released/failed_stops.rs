@@ -10,11 +10,13 @@
 //! What must never happen here: one stuck web server kills VMs that have nothing to do with it, or a service whose stop fails
 //! everywhere takes one host after the other.
 
-use super::{Plan, give_up};
+use super::storage::one_takes;
 use crate::abilities::Abilities;
 use crate::life::{AfterStop, Failure, Phase};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
+use crate::plan::Plan;
+use crate::plan::give_up::cluster;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, HostOrder, ServiceOrder};
 use crate::state::membership::record::Evacuation;
@@ -39,7 +41,7 @@ fn run(draft: &mut Draft<'_>) {
     if evacuation.is_for_hypervisor() {
         return;
     }
-    let Evacuation { service, until } = evacuation;
+    let Evacuation { service, until, .. } = evacuation;
     let cause = Cause::from(draft.service(&service).and_then(ServiceRecord::last_event));
     if stuck_on(draft, &service) != Some(host) {
         return draft.decide(Decision::Host(host, HostOrder::Evacuate(None)), cause);
@@ -73,7 +75,7 @@ fn run(draft: &mut Draft<'_>) {
     let spared = if insists || mutant::is(Mutant::FailedStopKillsVms) {
         None
     } else {
-        left.iter().find(|left| !may_end(left)).map(|(name, _)| (*name).clone())
+        left.iter().find(|left| !may_end(left)).map(|(name, _)| name.to_string())
     };
     draft.decide(Decision::Host(host, HostOrder::Evacuate(None)), cause);
     match spared {
@@ -105,7 +107,7 @@ fn begin(draft: &mut Draft<'_>) {
     let found = failed.find_map(|(name, record)| Some((name.clone(), stuck_on(draft, name)?, record.last_event())));
     drop(failed);
     if let Some((service, host, cause)) = found {
-        let evacuation = Evacuation { service, until: draft.time() + LEAVE_WITHIN };
+        let evacuation = Evacuation::new(service, draft.time() + LEAVE_WITHIN);
         draft.decide(Decision::Host(host, HostOrder::Evacuate(Some(evacuation))), Cause::from(cause));
     }
 }
@@ -129,8 +131,8 @@ fn stuck_on(state: &State, name: &ServiceName) -> Option<NodeId> {
         && record.tree.unmanaged.keys().all(|host| *host == at);
     let first_method = context.host(at)?.methods.first();
     let keeps_address = tree.has_address() && first_method.is_some_and(|it| leaves_addresses(context, at, &it.name));
-    if is_spent || !could_start || !give_up::is_calm(state) || keeps_address || !record.suspects.contains(&at) {
+    if is_spent || !could_start || !cluster::is_calm(state) || keeps_address || !record.suspects.contains(&at) {
         return None;
     }
-    give_up::one_takes(overview, &give_up::survivors(state, at)?, name).then_some(at)
+    one_takes(overview, &cluster::survivors(state, at).ok()?, name).then_some(at)
 }

@@ -1,0 +1,193 @@
+//! The gain of fencing a member: the services that are down because of a fault there, and whether each would run again.
+
+use super::cluster::{NoGain, is_calm, most_have, survivors};
+use crate::life::{AfterStop, Failure, MigrationStage, Phase};
+use crate::mutant::{self, Mutant};
+use crate::overview::Overview;
+use crate::placement::{Input, Wanted};
+use crate::plan::silent_libvirt;
+use crate::state::State;
+use crate::state::membership::record::NodeRecord;
+use crate::state::services::IndexKey;
+use crate::state::services::record::{ExtraCopy, ServiceRecord};
+use crate::state::trees::leaves_addresses;
+use belay_proto::{NodeId, ServiceName, Span, Timestamp};
+use std::collections::BTreeSet;
+
+/// For this long after a host was fenced for the failed stop of a service, no other host is.
+const ONCE_WITHIN: Span = Span::seconds(3600);
+/// After another host has gone down, its services get this time to start before an evacuation competes for the free memory.
+const FAILOVER_FIRST: Span = Span::seconds(5);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    Storage,
+    Libvirt,
+    FailedStop,
+}
+
+/// A service that should run, and is down or runs twice because of a fault on one host.
+pub(crate) struct Outage<'a> {
+    pub(crate) service: &'a ServiceName,
+    pub(super) record: &'a ServiceRecord,
+    pub(crate) fault: Fault,
+    /// It has `self_fence`, so it is worth more than what cannot leave the host.
+    pub(crate) insists: bool,
+}
+
+/// Fencing would bring a service back.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Gain {
+    /// When the fault has lasted for its timeout.
+    pub(crate) not_before: Timestamp,
+    /// A host that could run the service.
+    pub(super) other_host: NodeId,
+}
+
+impl Outage<'_> {
+    pub(super) fn may_cost_a_host_from(&self) -> Option<Timestamp> {
+        Some(self.record.tree.cost_a_host? + ONCE_WITHIN)
+    }
+}
+
+/// The outages on a member, each with what fencing would gain for it.
+pub(super) fn judged(state: &State, host: NodeId) -> Vec<(Outage<'_>, Result<Gain, NoGain>)> {
+    let Some(node) = state.node(host).filter(|node| node.in_view()) else { return Vec::new() };
+    let outages = outages(state.overview(), host, node);
+    if outages.is_empty() {
+        return Vec::new();
+    }
+    let rest = WithoutHost::new(state, host, node);
+    let gain = |outage: &Outage<'_>| rest.as_ref().map_err(|why| *why)?.gain(outage);
+    outages.into_iter().map(|outage| (gain(&outage), outage)).map(|(gain, outage)| (outage, gain)).collect()
+}
+
+fn outages<'a>(overview: Overview<'a>, host: NodeId, node: &'a NodeRecord) -> Vec<Outage<'a>> {
+    let Overview { context, services, .. } = overview;
+    let outage = |fault| {
+        move |(service, record): (&'a ServiceName, &'a ServiceRecord)| {
+            let vm = context.cluster().and_then(|config| config.services.get(service)?.kind.vm());
+            let insists = vm.is_some_and(|vm| vm.self_fence)
+                || context.tree(service).is_some_and(|tree| tree.resources.iter().any(|it| it.self_fence));
+            Outage { service, record, fault, insists }
+        }
+    };
+    let should_run = |it: &ServiceRecord| it.phase == Phase::Started { owner: host } || it.phase.is_on_its_way_at(host);
+    let stalled = services.on(host).filter(|(name, it)| should_run(it) && node.hanging_storage.stalls(name, it));
+    let waiting = node.silent_since.into_iter().flat_map(|_| silent_libvirt::waiting(overview, host, node));
+    // A VM that is being migrated to this host still serves at the source.
+    let waiting = waiting.filter(
+        |(_, it)| !matches!(it.phase, Phase::Migrating { to, stage: MigrationStage::Moving, .. } if to == host),
+    );
+    let stuck = services.with(IndexKey::NotStopped).filter(|(name, it)| name.is_tree() && it.phase.is_stuck_on(host));
+    let all = stalled.map(outage(Fault::Storage)).chain(waiting.map(outage(Fault::Libvirt)));
+    all.chain(stuck.map(outage(Fault::FailedStop))).filter(|outage| !outage.record.frozen).collect()
+}
+
+/// The cluster as it would be after the fencing.
+struct WithoutHost<'a> {
+    state: &'a State,
+    host: NodeId,
+    node: &'a NodeRecord,
+    members: Vec<NodeId>,
+    input: Input,
+}
+
+impl<'a> WithoutHost<'a> {
+    fn new(state: &'a State, host: NodeId, node: &'a NodeRecord) -> Result<Self, NoGain> {
+        let overview @ Overview { context, membership, services } = state.overview();
+        let members = survivors(state, host)?;
+        if context.locked {
+            return Err(NoGain::Locked);
+        } else if context.goes_down() {
+            return Err(NoGain::ShuttingDown);
+        } else if !is_calm(state) || membership.iter().any(|(id, other)| id != host && other.is_being_evacuated()) {
+            return Err(NoGain::AnotherHostIsFenced);
+        }
+        let mut input = overview.placement_input().ok_or(NoGain::NoOtherHost)?;
+        // Otherwise an affinity rule would tie a service to its partners on this host.
+        services.on(host).for_each(|(name, _)| overview.take_out(&mut input, name));
+        input.close(host);
+        Ok(Self { state, host, node, members, input })
+    }
+
+    fn gain(&self, outage: &Outage<'_>) -> Result<Gain, NoGain> {
+        let gain = match outage.fault {
+            Fault::Storage => self.without_storage_fault(outage),
+            Fault::Libvirt => self.without_libvirt_fault(outage),
+            Fault::FailedStop => self.without_remains(outage),
+        }?;
+        let absent = self.state.overview().membership.iter().filter(|(_, other)| !other.in_view());
+        let not_before = absent.map(|(_, other)| other.since + FAILOVER_FIRST).fold(gain.not_before, Timestamp::max);
+        Ok(Gain { not_before, ..gain })
+    }
+
+    /// The hosts on which placement would allow the service, by their memory, the rules and their last checks.
+    fn hosts_for(&self, &Outage { service, record, .. }: &Outage<'_>) -> Vec<NodeId> {
+        let (overview, none) = (self.state.overview(), &BTreeSet::new());
+        let policy = overview.context.policy(service).filter(|policy| overview.dependency_missing(policy).is_none());
+        let Some(policy) = policy else { return Vec::new() };
+        let wanted = Wanted { owner: None, suspects: none, tried: none, ..record.wanted(service, policy) };
+        // A service that only waits for an answer of the broken host has its place already.
+        let has_room = |id: NodeId| record.phase.owner() == Some(id) || self.input.obstacle(&wanted, id).is_none();
+        self.members.iter().copied().filter(|id| has_room(*id) && overview.lacks(service, *id).is_none()).collect()
+    }
+
+    /// Another host must have been able to read the VM's disks for all of `storage_timeout`. After an outage of the storage server,
+    /// the hosts recover one by one, and the slowest must not be fenced for that.
+    fn without_storage_fault(&self, outage: &Outage<'_>) -> Result<Gain, NoGain> {
+        let Overview { context, membership, .. } = self.state.overview();
+        let timeout = context.cluster().map(|config| config.fence_daemon.storage_timeout);
+        let timeout = timeout.filter(|timeout| !timeout.is_zero()).ok_or(NoGain::SwitchedOff)?;
+        if most_have(self.state, |other| !other.hanging_storage.services.is_empty()) {
+            return Err(NoGain::MostHostsHaveIt);
+        }
+        let changes = membership.iter().filter_map(|(_, other)| other.hanging_storage.changed);
+        // An outage that began before an upgrade has no time of its own, but has begun a round of checks.
+        let changed = changes.max().unwrap_or(self.state.checks().begun());
+        let gains = self.hosts_for(outage).into_iter().filter_map(|other_host| {
+            let other = membership.get(other_host)?;
+            let readable_since = other.passes_check_since(outage.service, self.node.hanging_storage.round)?;
+            Some(Gain { not_before: changed.max(readable_since) + timeout, other_host })
+        });
+        gains.min_by_key(|gain| gain.not_before).ok_or(NoGain::NoOtherHost)
+    }
+
+    /// The VM must have waited for `hypervisor_timeout`, and the restart of libvirt must have had half of that time.
+    fn without_libvirt_fault(&self, outage @ &Outage { record, .. }: &Outage<'_>) -> Result<Gain, NoGain> {
+        let (overview, node) = (self.state.overview(), self.node);
+        let timeout = if mutant::is(Mutant::SilenceLastsForEver) { None } else { silent_libvirt::timeout(overview) };
+        let timeout = timeout.ok_or(NoGain::SwitchedOff)?;
+        if most_have(self.state, |other| other.silent_since.is_some()) {
+            return Err(NoGain::MostHostsHaveIt);
+        }
+        let since = node.silent_since.max(record.down_since.or(record.transition)).unwrap_or_default();
+        let restart = node.hypervisor_restarted.or_else(|| silent_libvirt::restart_at(overview, self.host, node));
+        let not_before = (since + timeout).max(restart.unwrap_or_default() + Span(timeout.0 / 2));
+        let runs_twice = record.extra_copies.get(&self.host) == Some(&ExtraCopy::BeingStopped);
+        let owner = if runs_twice { record.phase.owner() } else { None };
+        let other_host = owner.or_else(|| self.hosts_for(outage).first().copied()).ok_or(NoGain::NoOtherHost)?;
+        Ok(Gain { not_before, other_host })
+    }
+
+    fn without_remains(&self, outage @ &Outage { service, record, .. }: &Outage<'_>) -> Result<Gain, NoGain> {
+        let (context, host) = (self.state.overview().context, self.host);
+        let is_to_start =
+            matches!(record.phase, Phase::Failed { why: Failure::NotStopped { then: AfterStop::Start { .. } }, .. });
+        let method = context.host(host).and_then(|node| node.methods.first());
+        let keeps_address = context.tree(service).is_some_and(|tree| tree.has_address())
+            && method.is_some_and(|method| leaves_addresses(context, host, &method.name));
+        if !is_to_start || record.tree.is_tested || record.tree.spared.contains(&host) {
+            Err(NoGain::Attended)
+        } else if outage.may_cost_a_host_from().is_some_and(|from| from > context.time) {
+            Err(NoGain::HasJustCostAHost)
+        } else if keeps_address {
+            Err(NoGain::AddressWouldStay)
+        } else if !record.suspects.contains(&host) || record.tree.unmanaged.keys().any(|other| *other != host) {
+            Err(NoGain::NoOtherHost)
+        } else {
+            let other_host = *self.hosts_for(outage).first().ok_or(NoGain::NoOtherHost)?;
+            Ok(Gain { not_before: Timestamp::default(), other_host })
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Gives up a host whose hypervisor does not answer, if a VM that should run has waited for it for `hypervisor_timeout`.
+//!
+//! ```text
+//!   silent ──► half of the time: the host restarts libvirt (`node/chores/hypervisor.rs`), which has the other half
+//!          ──► all of the time ─┬─ other VMs may serve there ──► only the alarms
+//!                               └─ its trees leave ─┬─ it is empty ──────────► it gives up, and is fenced
+//!                                                   └─ not after a minute ───► it is spared, for five minutes
+//! ```
+//!
+//! Only the end of the host proves that a VM does not run there: libvirt may yet carry out a start that it has accepted.
+//!
+//! What must never happen here: a VM that serves is killed for one that waits, or hosts are fenced for a trouble that most have.
+
+use super::failed_stops::{LEAVE_WITHIN, evacuation};
+use super::storage::one_takes;
+use crate::abilities::Abilities;
+use crate::mutant::{self, Mutant};
+use crate::overview::Overview;
+use crate::plan::Plan;
+use crate::plan::give_up::cluster;
+use crate::plan::silent_libvirt::{may_have_process, silent, timeout, waiting, waits};
+use crate::state::State;
+use crate::state::decision::{Cause, Decision, Draft, HostOrder};
+use crate::state::membership::record::{Evacuation, NodeRecord};
+use crate::state::services::IndexKey;
+use crate::state::services::record::ServiceRecord;
+use belay_proto::{NodeId, ServiceName, Span, Timestamp};
+
+pub(super) const PLAN: Plan = Plan { run, due };
+
+fn run(draft: &mut Draft<'_>) {
+    let emptied = evacuation(draft.overview());
+    if emptied.as_ref().is_some_and(|(_, evacuation)| !evacuation.is_for_hypervisor()) {
+        return;
+    }
+    let found = overdue(draft).find(|(id, ..)| emptied.as_ref().is_none_or(|(host, _)| host == id));
+    let found = found.map(|(id, name, record)| (id, name.clone(), Cause::from(record.last_event())));
+    let Some((host, service, cause)) = found else {
+        return emptied
+            .into_iter()
+            .for_each(|(id, _)| draft.decide(Decision::Host(id, HostOrder::Evacuate(None)), Cause::Before));
+    };
+    let is_tree = |name: &&ServiceName| !Abilities::of(name).needs_hypervisor;
+    let tree = draft.overview().services.on(host).map(|(name, _)| name).find(is_tree).cloned();
+    let order = match (tree, &emptied) {
+        (None, _) if cluster::held_until(draft, host).is_some() => return,
+        (None, _) => HostOrder::GiveUpForHypervisor(service),
+        (Some(_), None) => HostOrder::Evacuate(Some(Evacuation::new(service, draft.time() + LEAVE_WITHIN))),
+        (Some(tree), Some((_, evacuation))) if evacuation.until <= draft.time() => HostOrder::Spare(tree),
+        (Some(_), Some(_)) => return,
+    };
+    if emptied.is_some() {
+        draft.decide(Decision::Host(host, HostOrder::Evacuate(None)), cause);
+    }
+    draft.decide(Decision::Host(host, order), cause);
+}
+
+fn due(state: &State) -> Option<Timestamp> {
+    let overview = state.overview();
+    let ends = silent(overview).flat_map(|(id, node)| {
+        waiting(overview, id, node).filter_map(move |(_, record)| end_of_wait(overview, node, record))
+    });
+    let held = silent(overview).filter_map(|(id, _)| cluster::held_until(state, id));
+    ends.chain(held).filter(|at| *at > state.time()).min()
+}
+
+/// When a VM has waited long enough, and the restart has had its time.
+fn end_of_wait(overview: Overview<'_>, node: &NodeRecord, record: &ServiceRecord) -> Option<Timestamp> {
+    if mutant::is(Mutant::SilenceLastsForEver) {
+        return None;
+    }
+    let timeout = timeout(overview)?;
+    let since = node.silent_since.max(record.down_since.or(record.transition))?;
+    Some((since + timeout).max(node.hypervisor_restarted? + Span(timeout.0 / 2)))
+}
+
+/// The hosts that may give up, each with a VM that has waited long enough and could run elsewhere.
+fn overdue(state: &State) -> impl Iterator<Item = (NodeId, &ServiceName, &ServiceRecord)> {
+    silent(state.overview()).filter_map(move |(id, node)| {
+        let (name, record, _) = worth_the_host(state, id, node).find(|(.., at)| *at <= state.time())?;
+        cluster::is_calm(state).then_some((id, name, record))
+    })
+}
+
+/// The VMs for which a host may give up, each with the end of its time.
+fn worth_the_host<'a>(
+    state: &'a State,
+    id: NodeId,
+    node: &'a NodeRecord,
+) -> impl Iterator<Item = (&'a ServiceName, &'a ServiceRecord, Timestamp)> {
+    let overview @ Overview { context, .. } = state.overview();
+    let is_common = cluster::most_have(state, |other| other.silent_since.is_some());
+    let stays = is_common || context.locked || context.goes_down() || may_serve(overview, id, node);
+    let rest = if stays { None } else { cluster::survivors(state, id).ok() };
+    waiting(overview, id, node).filter_map(move |(name, record)| {
+        let at = end_of_wait(overview, node, record)?;
+        one_takes(overview, rest.as_ref()?, name).then_some((name, record, at))
+    })
+}
+
+/// Whether the end of a host may kill a VM that does not wait for that. Without libvirt, none can migrate.
+fn may_serve(overview: Overview<'_>, host: NodeId, node: &NodeRecord) -> bool {
+    let has_copy = |(_, record): &(&ServiceName, &ServiceRecord)| record.extra_copies.contains_key(&host);
+    let mut there = overview.services.on(host).chain(overview.services.with(IndexKey::Copies).filter(has_copy));
+    let is_bystander = |(name, record): (&ServiceName, &ServiceRecord)| {
+        Abilities::of(name).needs_hypervisor
+            && may_have_process(overview, node, name)
+            && !waits(overview, (host, node), name, record)
+    };
+    // A VM may have ended since it was removed from the configuration.
+    let runs = |name: &ServiceName| !Abilities::of(name).needs_hypervisor || node.running.contains(name);
+    !mutant::is(Mutant::SilenceKillsVms)
+        && (there.any(is_bystander) || !node.unprotected.is_empty() || node.left_behind.iter().any(runs))
+}

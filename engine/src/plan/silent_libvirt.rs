@@ -1,0 +1,109 @@
+//! Restarts a libvirt that has not answered for half of `hypervisor_timeout`, and finds the VMs that wait for it.
+//!
+//! The restart is the gentle step, because guests survive it. If it does not help, `give_up` decides about the host.
+
+use super::Plan;
+use crate::abilities::Abilities;
+use crate::life::Phase;
+use crate::overview::Overview;
+use crate::state::State;
+use crate::state::decision::{Cause, Decision, Draft, HostOrder};
+use crate::state::membership::record::{NodeRecord, Readiness, ReadyFor};
+use crate::state::services::IndexKey;
+use crate::state::services::record::{ExtraCopy, ServiceRecord};
+use belay_proto::{NodeId, NodeMode, ServiceName, Span, Timestamp};
+
+pub(super) const PLAN: Plan = Plan { run, due };
+
+fn run(draft: &mut Draft<'_>) {
+    let due: Vec<_> = restarts(draft.overview()).filter(|(_, at)| *at <= draft.time()).collect();
+    for (id, _) in due {
+        draft.decide(Decision::Host(id, HostOrder::RestartHypervisor), Cause::Root);
+    }
+}
+
+fn due(state: &State) -> Option<Timestamp> {
+    restarts(state.overview()).map(|(_, at)| at).filter(|at| *at > state.time()).min()
+}
+
+fn restarts(overview: Overview<'_>) -> impl Iterator<Item = (NodeId, Timestamp)> {
+    silent(overview).filter_map(move |(id, node)| Some((id, restart_at(overview, id, node)?)))
+}
+
+pub(super) fn timeout(overview: Overview<'_>) -> Option<Span> {
+    overview.context.cluster().map(|config| config.fence_daemon.hypervisor_timeout).filter(|timeout| !timeout.is_zero())
+}
+
+/// When a host restarts its hypervisor: once for each outage, and not while an administrator may be working there. libvirt may only
+/// be busy with a migration, and a restart would end that.
+pub(crate) fn restart_at(overview: Overview<'_>, host: NodeId, node: &NodeRecord) -> Option<Timestamp> {
+    let Overview { context, services, .. } = overview;
+    let is_left_alone = node.mode == NodeMode::Maintenance && waiting(overview, host, node).next().is_none();
+    if node.hypervisor_restarted.is_some() || context.disarmed.is_some() || is_left_alone {
+        return None;
+    }
+    let migrations = services.with(IndexKey::Migrates).filter(|(_, record)| record.phase.may_run_on(host));
+    let ends = migrations.filter_map(|(name, record)| record.work_due(context.policy(name)?));
+    ends.chain([node.silent_since? + Span(timeout(overview)?.0 / 2)]).max()
+}
+
+/// The members whose hypervisors do not answer.
+pub(super) fn silent(overview: Overview<'_>) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
+    overview.membership.iter().filter(|(_, node)| node.in_view() && node.silent_since.is_some())
+}
+
+/// The VMs that wait for the hypervisor of a host.
+pub(super) fn waiting<'a>(
+    overview: Overview<'a>,
+    host: NodeId,
+    node: &'a NodeRecord,
+) -> impl Iterator<Item = (&'a ServiceName, &'a ServiceRecord)> {
+    let services = overview.services;
+    let holds_all = matches!(node.readiness(ReadyFor::All), Readiness::Unverified { .. });
+    let held = holds_all.then(|| services.with(IndexKey::NeedsHost)).into_iter().flatten();
+    let all = services.on(host).chain(services.with(IndexKey::InDoubt)).chain(held);
+    all.filter(move |(name, record)| waits(overview, (host, node), name, record))
+}
+
+/// Whether a VM should run, and cannot start or be rid of a second copy before the hypervisor of a host answers.
+pub(super) fn waits(
+    overview: Overview<'_>,
+    (host, node): (NodeId, &NodeRecord),
+    name: &ServiceName,
+    record: &ServiceRecord,
+) -> bool {
+    if record.frozen || record.is_unknown() || !Abilities::of(name).needs_hypervisor {
+        return false;
+    }
+    let is_asked =
+        record.unanswered.contains(&host) || record.suspects.contains(&host) || record.extra_copies.contains_key(&host);
+    let has_process = may_have_process(overview, node, name);
+    match record.phase {
+        Phase::Stopped { .. } => {
+            record.needs_host() && (is_asked || matches!(node.readiness(ReadyFor::All), Readiness::Unverified { .. }))
+        }
+        Phase::Seeking { then: None, .. } => is_asked,
+        // A second copy writes to its disks, and nothing else can end that.
+        Phase::Started { .. } if record.extra_copies.get(&host) == Some(&ExtraCopy::BeingStopped) => true,
+        // Its host has missed the end of its process, or cannot say where it went.
+        Phase::Started { .. } | Phase::Migrating { .. } => record.phase.may_run_on(host) && !has_process,
+        // Its start may have worked.
+        Phase::Starting { owner } => {
+            if owner == host {
+                !has_process
+            } else {
+                is_asked
+            }
+        }
+        _ => {
+            let may_be_killed = !has_process || overview.context.policy(name).is_some_and(|policy| !policy.no_kill);
+            record.phase.is_on_its_way_at(host) && may_be_killed
+        }
+    }
+}
+
+/// A host lists only the processes of its default hypervisor while that does not answer.
+pub(super) fn may_have_process(overview: Overview<'_>, node: &NodeRecord, name: &ServiceName) -> bool {
+    let service = overview.context.cluster().and_then(|config| config.services.get(name));
+    node.running.contains(name) || service.is_some_and(|service| service.kind.agent_uri().is_some())
+}

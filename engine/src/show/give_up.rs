@@ -1,0 +1,94 @@
+//! The part of an alarm that says whether and when Belay will fence a member that answers, and how to prevent or force that.
+
+use crate::plan::give_up::{self, Case, Fault, NoGain};
+use crate::state::State;
+use belay_proto::text::several;
+use belay_proto::{NodeId, Rule, ServiceName, Span, Timestamp};
+use std::collections::BTreeSet;
+
+const PREVENT: &str = "To prevent that: belay disarm --for 1h --reason repair";
+
+/// What Belay is going to do about a member.
+pub(super) struct Outlook<'a> {
+    /// The services that wait because of the fault in question.
+    pub(super) waiting: BTreeSet<&'a ServiceName>,
+    pub(super) text: String,
+}
+
+/// `None` if this fault keeps no service down.
+pub(super) fn outlook(state: &State, host: NodeId, fault: Fault, now: Timestamp) -> Option<Outlook<'_>> {
+    let case = give_up::weigh(state, host)?;
+    let waiting: BTreeSet<_> = case.outages.iter().filter(|it| it.fault == fault).map(|it| it.service).collect();
+    (!waiting.is_empty()).then(|| Outlook { waiting, text: words(state, host, &case, now) })
+}
+
+fn words(state: &State, host: NodeId, case: &Case<'_>, now: Timestamp) -> String {
+    let name = state.node_name(host);
+    if !state.protocol().has(Rule::FencingIsWeighed) {
+        return format!("Until all hosts are upgraded, Belay may fence {name} with all that runs there. {PREVENT}");
+    }
+    let down: BTreeSet<_> = case.outages.iter().map(|it| it.service.to_string()).collect();
+    let down = several(&Vec::from_iter(down));
+    let names = |spares_host| {
+        Vec::from_iter(case.bystanders.iter().filter(|it| it.spares_host == spares_host).map(|it| it.name.clone()))
+    };
+    let (protected, at_risk) = (names(true), names(false));
+    let evacuation = state.node(host).and_then(|node| node.evacuation.as_ref());
+    let force = format!("Repair the fault, or end everything on that host with: belay fence {name}");
+    let gain = match case.gain {
+        Err(
+            why @ (NoGain::MostHostsHaveIt
+            | NoGain::Disarmed
+            | NoGain::NeededForQuorum
+            | NoGain::NoFenceMethod
+            | NoGain::StorageNeedsHost),
+        ) => return format!("Belay does not fence {name} for {down}, because {}", reason(why)),
+        Err(why) => return format!("Belay does not fence {name} for {down}, because {}. {force}", reason(why)),
+        Ok(_) if case.is_hopeless() || !protected.is_empty() && evacuation.is_some_and(|it| it.has_failed) => {
+            let left = several(&protected);
+            return format!(
+                "Belay does not fence {name} for {down}, because that would kill {left}, which cannot leave. {force}"
+            );
+        }
+        Ok(gain) => gain,
+    };
+    let when = match gain.not_before.since(now).0.div_ceil(1000) {
+        0 => "now".to_owned(),
+        seconds => format!("in {}", Span::seconds(seconds)),
+    };
+    if case.bystanders.is_empty() {
+        return format!(
+            "If the fault lasts, Belay will fence {name} {when} to recover {down}; nothing else works there. {PREVENT}"
+        );
+    }
+    let all = several(&[protected, at_risk.clone()].concat());
+    let rest = if at_risk.is_empty() {
+        "unless something that works cannot leave".to_owned()
+    } else {
+        format!("even if that kills {}", several(&at_risk))
+    };
+    format!(
+        "If the fault lasts, Belay will move {all} away {when}, and then fence {name} to recover {down}, {rest}. {PREVENT}"
+    )
+}
+
+fn reason(why: NoGain) -> &'static str {
+    match why {
+        NoGain::SwitchedOff => "the timeout for this fault is 0 in cluster.conf",
+        NoGain::Attended => "the stop followed a command of an administrator",
+        NoGain::MostHostsHaveIt => {
+            "most hosts have the same fault, so look for a common cause such as the storage server"
+        }
+        NoGain::Locked => "the services are locked, so nothing would start elsewhere",
+        NoGain::Disarmed => "the cluster is disarmed",
+        NoGain::ShuttingDown => "it is shutting down or leaving the cluster",
+        NoGain::AnotherHostIsFenced => "another host has to be fenced first",
+        NoGain::FencingHasFailed => "the last attempt has just failed; it retries within 5 minutes",
+        NoGain::StorageNeedsHost => "that could stop the storage which this host serves",
+        NoGain::NoFenceMethod => "the host has no working fence method",
+        NoGain::NeededForQuorum => "the other hosts would lose their quorum",
+        NoGain::NoOtherHost => "no other host is known to be able to take over (see belay why)",
+        NoGain::AddressWouldStay => "the fence method would leave the service's IP address on that host",
+        NoGain::HasJustCostAHost => "another host was fenced for the same service within the last hour",
+    }
+}

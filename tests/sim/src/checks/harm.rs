@@ -1,0 +1,75 @@
+//! Checks that Belay does no harm (L5): when it decides to fence a member, no guest works there, and a service can start afterwards.
+//!
+//! Whether a guest works is taken from the simulated world. The state only says what Belay could know.
+
+use super::placement::violated_rule;
+use crate::shape::service_of;
+use crate::sim::Sim;
+use belay_engine::life::Phase;
+use belay_engine::state::State;
+use belay_engine::state::services::record::ExtraCopy;
+use belay_proto::agent::DomainState;
+use belay_proto::guest::Hung;
+use belay_proto::{NodeId, Rule};
+
+/// Within this time Belay learns of a guest even if its event was lost, and of storage that answers again.
+const KNOWN_AFTER_MS: u64 = 35_000;
+
+impl Sim {
+    /// The member `host` has just applied the entry in which `victim` gives up.
+    pub(super) fn check_harm(&mut self, host: NodeId, victim: NodeId) {
+        let state = self.daemon(host).map(|daemon| daemon.node.state());
+        let Some(state) = state.filter(|state| state.protocol().has(Rule::FencingIsWeighed)) else { return };
+        let harm = self.working_guest(state, victim).map(|name| format!("that kills {name}, which works"));
+        if let Some(harm) = harm.or_else(|| (!has_gain(state, victim)).then(|| "no service can start then".to_owned()))
+        {
+            self.report_violation("L5", format!("node{victim} gives up, although {harm}"));
+        }
+    }
+
+    fn working_guest(&self, state: &State, victim: NodeId) -> Option<&String> {
+        let hypervisor = &self.hosts.get(&victim)?.hypervisor;
+        let insists = state.services().filter(|(_, record)| record.phase.may_run_on(victim)).any(|(name, record)| {
+            let vm = state.config().and_then(|config| config.services.get(name)?.kind.vm());
+            // `check_giving_up` knows the exceptions for a failed stop.
+            vm.is_some_and(|vm| vm.self_fence) || record.tree.cost_a_host == Some(state.time())
+        });
+        if insists || hypervisor.storage_changed + KNOWN_AFTER_MS > self.now && !hypervisor.has_storage_trouble() {
+            return None;
+        }
+        let is_to_end = |name: &str| {
+            service_of(name).ok().and_then(|service| state.service(&service)).is_some_and(|record| {
+                record.extra_copies.get(&victim) == Some(&ExtraCopy::BeingStopped)
+                    || matches!(record.phase, Phase::Stopping { .. } | Phase::Failed { .. })
+                        && hypervisor.asked_to_stop.contains(name)
+            })
+        };
+        let mut running = hypervisor
+            .domains
+            .iter()
+            .filter(|(_, it)| it.state == DomainState::Running && it.since + KNOWN_AFTER_MS < self.now);
+        let works = |name: &str| {
+            !self.lacks_disk(victim, name)
+                && self.hung(victim, name).is_none_or(|hung| hung == Hung::Program)
+                && hypervisor.standstill(name).is_none()
+        };
+        running.find(|(name, _)| works(name) && !is_to_end(name)).map(|(name, _)| name)
+    }
+}
+
+/// Whether a service that depends on the victim's end runs twice or has another host.
+fn has_gain(state: &State, victim: NodeId) -> bool {
+    !state.locked()
+        && state.services().filter(|(_, record)| !record.frozen).any(|(name, record)| {
+            let is_in_doubt = record.suspects.contains(&victim)
+                || record.unanswered.contains(&victim)
+                || record.extra_copies.contains_key(&victim);
+            let has_host = record.phase.owner().is_some_and(|owner| owner != victim);
+            let fits = state.online().any(|other| violated_rule(state, name, other).is_none());
+            // The members of an affinity group move together, which `violated_rule` does not consider.
+            let has_partners =
+                state.config().is_some_and(|it| it.placement.affinities.iter().any(|rule| rule.vms.contains(name)));
+            (record.phase.may_run_on(victim) || record.phase.needs_host() || is_in_doubt)
+                && (has_host || fits || has_partners)
+        })
+}
