@@ -135,6 +135,7 @@ impl Cluster {
             members: ids().map(member).collect(),
             hosts: ids().collect(),
             cannot_follow: Vec::new(),
+            after_outage: false,
         }
     }
 

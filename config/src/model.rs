@@ -178,6 +178,8 @@ pub struct FenceDaemon {
     pub watchdog: WatchdogUse,
     /// How long after its last feeding a watchdog resets its host, at least.
     pub watchdog_timeout: Span,
+    /// How long absent hosts get to return after the others have regained their quorum.
+    pub quorum_grace: Span,
     /// Whether a host that only its BMC can fence is reported as unprotected.
     pub bmc_only: BmcOnly,
     /// Which of two separated hosts survives.

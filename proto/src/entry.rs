@@ -367,6 +367,9 @@ pub struct View {
     /// The daemons that answer, but cannot follow the cluster's protocol.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cannot_follow: Vec<Member>,
+    /// The members have been without quorum since the last view, so whatever keeps the absent hosts away has hit them too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub after_outage: bool,
 }
 
 /// One member of a view.

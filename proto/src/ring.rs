@@ -87,6 +87,9 @@ pub enum RingMessage {
         term: Term,
         /// The sender's cluster clock.
         time: Timestamp,
+        /// The sender's ring has been without quorum since its last term.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        after_outage: bool,
     },
     /// The quorum service reported the loss of quorum without a new ring.
     QuorumLost {
@@ -299,7 +302,7 @@ crate::since! {
     struct RoundId { FIRST: initiator, incarnation, serial; }
     struct Progress { FIRST: term, index, hash; }
     enum RingMessage {
-        FIRST: Sync { round, ring, hosts, without }, Hello(hello), Snapshot(part), Quorate { round, term, time },
+        FIRST: Sync { round, ring, hosts, without }, Hello(hello), Snapshot(part), Quorate { round, term, time; V0_4: after_outage },
             QuorumLost { round }, Entry(entry), Persisted { round, index, on_disk }, Alive { sign, heard };
         TRUST: EntryPart { round, part, parts, data };
     }

@@ -233,6 +233,8 @@ rules! {
         DisksAreClaimed,
         /// Three plans decided on their own to fence a member, and the one for hanging storage ignored working guests, memory and the lock.
         FencingIsWeighed,
+        /// When the quorum returned, the hosts that were still absent were fenced at once.
+        RegainedQuorumWaitsForHosts,
         /// A patch run went on to the next host before the VMs that it had stopped were running again.
         PatchWaitsForRestartedVms,
         /// A patch run kept its host in maintenance although a service had no other host.

@@ -125,6 +125,9 @@ rows! { FenceDaemon {
     /// How long the daemon of a running host may be down before the host is fenced. A host whose corosync was stopped in order
     /// has the same time. Less than 5 s causes a warning, because a restart of `belayd` can take that long.
     "daemon_grace" new: Duration => daemon_grace = Span::seconds(30);
+    /// How long absent hosts get to return when the others have just [regained their quorum](fencing.md#after-an-outage-of-the-network).
+    /// A host that is found off fails over at once.
+    "quorum_grace" new: Duration => quorum_grace = Span::seconds(60);
     /// Belay does not fence absent hosts when the cluster forms.
     "clean_start": Switch(Integer) => clean_start;
     /// Which hosts reset themselves when they are lost. `auto` means those without a fence method, and `fallback` means all

@@ -245,6 +245,10 @@ impl FenceAttempt {
             self.stage = Some(Stage::Asks(call, run));
             return None;
         }
+        if self.work.checks.only_reads {
+            self.stage = Some(Stage::Waits(call, context.now + QUORUM_POLL));
+            return None;
+        }
         if context.now < self.may_fence_at && !mutant::is(Mutant::NoHeadStart) {
             self.stage = Some(Stage::Waits(call, self.may_fence_at));
             return None;
@@ -305,7 +309,8 @@ impl FenceAttempt {
             }
             // The agent would sleep for 2 s, in case the BMC says "off" too early. The end of the victim's answers shows the
             // true moment.
-            let seen_to_end = *how == RunEnd::FoundAnswering && context.now >= self.may_fence_at;
+            let seen_to_end =
+                *how == RunEnd::FoundAnswering && context.now >= self.may_fence_at && !self.work.checks.only_reads;
             let own_times = ["power_wait", "delay"].iter().any(|name| device.parameter(used, name).is_some());
             let stays_off = power_cycle::action(&call.arguments) == Some(power_cycle::OFF);
             if seen_to_end && stays_off && device.known().off_status == OffStatus::AfterShortWait && !own_times {
@@ -408,6 +413,10 @@ impl Attempt for FenceAttempt {
         if !self.outdated {
             self.work.checks.refused.extend(work.checks.refused.clone());
             self.work.checks.readable.retain(|position| work.checks.readable.contains(position));
+        }
+        if std::mem::replace(&mut self.work.checks.only_reads, work.checks.only_reads) {
+            // The grace of two hosts ends at the same time on both, so the head start must follow it.
+            self.may_fence_at = context.now + self.work.head_start.map_or(Duration::ZERO, Duration::from);
         }
         self.work.checks.in_ring = work.checks.in_ring;
         self.stage.take_if(|stage| matches!(stage, Stage::WaitsForRing(_)) && !work.checks.in_ring)?;

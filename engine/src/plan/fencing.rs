@@ -40,7 +40,9 @@ fn run(draft: &mut Draft<'_>) {
 }
 
 fn due(state: &State) -> Option<Timestamp> {
-    state.victims().filter_map(|(_, victim)| victim.wake_at(state.time())).min()
+    let Overview { context, membership, .. } = state.overview();
+    let grace = state.victims().filter_map(|(id, _)| state.fencing().only_reads_until(context, membership, id));
+    state.victims().filter_map(|(_, victim)| victim.wake_at(state.time())).chain(grace).min()
 }
 
 /// The members that stay. Without any, those that cannot leave before the victim is down.

@@ -63,6 +63,7 @@ impl World {
             members: online.iter().filter_map(member).collect(),
             hosts: online.iter().copied().collect(),
             cannot_follow: Vec::new(),
+            after_outage: false,
         }
     }
 

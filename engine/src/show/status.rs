@@ -73,7 +73,7 @@ fn member_status(state: &State, id: NodeId, record: &NodeRecord, me: NodeId, use
 
 pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord) -> String {
     let Overview { context, membership, .. } = state.overview();
-    if let Some(words) = state.fencing().victim_words(context, id) {
+    if let Some(words) = state.fencing().victim_words(context, membership, id) {
         return words;
     }
     if let Some(words) = state.fencing().switch_on_words(context, id) {

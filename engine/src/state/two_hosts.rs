@@ -30,6 +30,7 @@ pub(super) fn meet(state: &mut State, term: u64, members: &[(NodeId, u64)], dive
         members: members.iter().map(member).collect(),
         hosts: members.iter().map(|(node, _)| *node).collect(),
         cannot_follow: Vec::new(),
+        after_outage: false,
     };
     apply(state, ONE, What::View(view));
 }

@@ -71,6 +71,9 @@ impl State {
         if changed {
             self.services.members_changed(&self.context, moved.and_then(|node| self.membership.last_event(node)));
         }
+        if view.after_outage {
+            self.membership.grant_quorum_grace(&self.context);
+        }
         self.find_victims(!joining.is_empty() || ring_stops);
     }
 

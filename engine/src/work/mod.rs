@@ -119,6 +119,8 @@ pub struct FenceWork {
 /// When "off" from the devices of a host is no proof.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FenceChecks {
+    /// The victim still has time to return, so the member may read its devices but must not switch them yet.
+    pub only_reads: bool,
     /// Why methods must not be used, by their positions.
     pub refused: BTreeMap<usize, String>,
     /// Those of them whose devices may be asked all the same. "Off" is a proof then.

@@ -74,6 +74,7 @@ impl Storm {
                 members: self.hosts.iter().map(member).collect(),
                 hosts: self.hosts.keys().copied().collect(),
                 cannot_follow: Vec::new(),
+                after_outage: false,
             }),
         );
     }

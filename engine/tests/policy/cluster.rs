@@ -114,6 +114,7 @@ impl Cluster {
             members: members.iter().map(member).collect(),
             hosts: hosts.to_vec(),
             cannot_follow: Vec::new(),
+            after_outage: false,
         };
         self.apply(members[0], What::View(view));
     }

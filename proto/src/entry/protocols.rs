@@ -27,7 +27,7 @@ crate::since! {
         NEXT: #[cfg(feature = "next-protocol")] Greeting;
     }
     enum Departure { FIRST: Keep, Stop, ShutDown, RingStops; }
-    struct View { FIRST: round, ring, term, members, hosts, cannot_follow; }
+    struct View { FIRST: round, ring, term, members, hosts, cannot_follow; V0_4: after_outage; }
     struct Member { FIRST: node, boot, incarnation, diverged, software; }
     enum WorkOutcome {
         FIRST: Started, StartFailed { reason }, Stopped, NothingToStop, StopFailed { reason },

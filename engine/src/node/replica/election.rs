@@ -12,11 +12,13 @@ pub(super) struct Election {
     voted: bool,
     /// The members that have voted, in order, each with its clock.
     votes: Vec<(NodeId, Timestamp)>,
+    /// Those of them whose ring has been without quorum.
+    after_outage: Vec<NodeId>,
 }
 
 impl Election {
     pub(super) fn of(term: Term) -> Self {
-        Self { term, voted: false, votes: Vec::new() }
+        Self { term, voted: false, votes: Vec::new(), after_outage: Vec::new() }
     }
 
     pub(super) fn term(&self) -> Term {
@@ -29,9 +31,17 @@ impl Election {
     }
 
     /// Counts a vote, and returns all members that have voted.
-    pub(super) fn count(&mut self, from: NodeId, time: Timestamp) -> Vec<NodeId> {
+    pub(super) fn count(&mut self, from: NodeId, time: Timestamp, after_outage: bool) -> Vec<NodeId> {
+        self.after_outage.extend(after_outage.then_some(from));
         self.votes.push((from, time));
         self.votes.iter().map(|(node, _)| *node).collect()
+    }
+
+    /// Whether the cluster as a whole was without quorum. A single host that returns from a partition has been so too, but the
+    /// members that are `staying` from the last view have not.
+    pub(super) fn follows_outage(&self, staying: &[NodeId]) -> bool {
+        let kept_quorum = |(node, _): &(NodeId, _)| staying.contains(node) && !self.after_outage.contains(node);
+        !self.after_outage.is_empty() && !self.votes.iter().any(kept_quorum)
     }
 
     /// The time at which the term begins. `staying` are the members that were in the last view too.

@@ -79,7 +79,9 @@ impl Replica {
             return incoming.hold(from, message);
         }
         match message {
-            RingMessage::Quorate { round, term, time } => self.vote_arrived(step, from, (round, term), time, observer),
+            RingMessage::Quorate { round, term, time, after_outage } => {
+                self.vote_arrived(step, from, (round, term), (time, after_outage), observer)
+            }
             RingMessage::QuorumLost { round } => self.quorum_lost(step, round),
             RingMessage::Entry(entry) => self.entry(step, from, &entry, observer),
             RingMessage::EntryPart { round, part, parts, data } => {

@@ -3,6 +3,9 @@
 use crate::node::{Identity, Now};
 use belay_proto::ring::{RingId, RoundId};
 
+/// A shorter time without quorum is no outage. Corosync can pass through a smaller ring while it removes a dead host.
+const OUTAGE_MIN_MS: u64 = 500;
+
 #[derive(Debug)]
 pub(super) struct Ring {
     /// The last report of the quorum service. It may be about another ring than the present one.
@@ -10,11 +13,15 @@ pub(super) struct Ring {
     /// When the ring last delivered anything.
     heard_ms: u64,
     rounds_opened: u64,
+    /// Since when the quorum service says that there is no quorum.
+    inquorate_ms: Option<u64>,
+    /// That has lasted for a while since this host last opened a term.
+    had_outage: bool,
 }
 
 impl Ring {
     pub(super) fn new(now: Now) -> Self {
-        Self { quorum: None, heard_ms: now.mono_ms, rounds_opened: 0 }
+        Self { quorum: None, heard_ms: now.mono_ms, rounds_opened: 0, inquorate_ms: None, had_outage: false }
     }
 
     pub(super) fn delivered(&mut self, now: Now) {
@@ -25,8 +32,21 @@ impl Ring {
         now.ms_since(self.heard_ms)
     }
 
-    pub(super) fn quorum_reported(&mut self, ring: RingId, quorate: bool) {
+    pub(super) fn quorum_reported(&mut self, now: Now, ring: RingId, quorate: bool) {
         self.quorum = Some((ring, quorate));
+        if quorate {
+            self.had_outage |= self.inquorate_ms.take().is_some_and(|since| now.ms_since(since) >= OUTAGE_MIN_MS);
+        } else {
+            self.inquorate_ms.get_or_insert(now.mono_ms);
+        }
+    }
+
+    pub(super) fn had_outage(&self) -> bool {
+        self.had_outage
+    }
+
+    pub(super) fn forget_outage(&mut self) {
+        self.had_outage = false;
     }
 
     pub(super) fn forget_quorum(&mut self) {

@@ -173,6 +173,14 @@ impl Round {
         };
         let members = self.hellos.iter().map(member).collect();
         let cannot_follow = self.cannot_follow.iter().map(|(node, hello)| hello.member(*node)).collect();
-        View { round: id, ring: self.ring, term, members, hosts: self.hosts.clone(), cannot_follow }
+        View {
+            round: id,
+            ring: self.ring,
+            term,
+            members,
+            hosts: self.hosts.clone(),
+            cannot_follow,
+            after_outage: false,
+        }
     }
 }

@@ -11,10 +11,10 @@ use crate::mutant::{self, Mutant};
 use crate::node::{Action, Step};
 use crate::state::Electorate;
 use belay_config::Validated;
-use belay_proto::entry::{Entry, What};
+use belay_proto::entry::{Entry, View, What};
 use belay_proto::history::Severity;
 use belay_proto::ring::{RingId, RingMessage, RoundId};
-use belay_proto::{NodeId, Software, Term, Timestamp};
+use belay_proto::{NodeId, Rule, Software, Term, Timestamp};
 
 impl Replica {
     /// This host's store was damaged.
@@ -32,7 +32,7 @@ impl Replica {
     }
 
     pub(crate) fn quorum_reported(&mut self, step: &mut Step, ring: RingId, quorate: bool) {
-        self.ring.quorum_reported(ring, quorate);
+        self.ring.quorum_reported(step.now, ring, quorate);
         let lost = self.quorate && !quorate && self.round().is_some_and(|round| round.ring() == ring);
         if lost && let Some(round) = self.stage.round_id() {
             // Drivers stop at once. The message then tells all members in order.
@@ -56,7 +56,8 @@ impl Replica {
         let term = election.term();
         if self.ring.quorum_of(round.ring()) == Some(true) && self.disk.keeps_promise(term) && election.cast_own_vote()
         {
-            step.broadcast(RingMessage::Quorate { round: *id, term, time: self.clock.read(step.now) });
+            let after_outage = self.ring.had_outage() && self.state.protocol().has(Rule::RegainedQuorumWaitsForHosts);
+            step.broadcast(RingMessage::Quorate { round: *id, term, time: self.clock.read(step.now), after_outage });
         }
     }
 
@@ -103,14 +104,14 @@ impl Replica {
         step: &mut Step,
         from: NodeId,
         (id, term): (RoundId, Term),
-        time: Timestamp,
+        (time, after_outage): (Timestamp, bool),
         observer: &mut impl Observer,
     ) {
         let Some(Joined { election, .. }) = self.stage.joined(id) else { return };
         if election.term() != term || self.quorate {
             return;
         }
-        let voters = election.count(from, time);
+        let voters = election.count(from, time, after_outage);
         if self.members_suffice(None) && self.enough(&self.deciding(), &voters) {
             self.open_term(step, observer);
         }
@@ -120,9 +121,11 @@ impl Replica {
         let Stage::Joined(Joined { id, round, election, .. }) = &self.stage else { return };
         let view = round.view(*id, election.term(), &self.state);
         let staying: Vec<NodeId> = view.members.iter().filter(|m| self.state.stays(m)).map(|m| m.node).collect();
+        let view = View { after_outage: election.follows_outage(&staying), ..view };
         let entry = Entry::new(id.initiator, election.time(round, &self.state, &staying), What::View(view));
         self.quorate = true;
         self.lost_round = None;
+        self.ring.forget_outage();
         if self.voter.regain_state() && self.state.config().is_none() {
             let text = "no host has the cluster's state any more, so it begins again with cluster.conf";
             step.log(Severity::Critical, text);

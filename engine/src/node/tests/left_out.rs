@@ -88,7 +88,7 @@ fn meet(host: &mut TestHost, sequence: u64, software: Software) -> RoundId {
     let round = host.sees_a_peer(sequence).round;
     host.step(Event::RingQuorum { ring: ring(sequence), quorate: true });
     host.hear(PEER, RingMessage::Hello(Hello { software, ..hello_of_peer(round, &State::new(), Term(0)) }));
-    host.hear(PEER, RingMessage::Quorate { round, term: Term(1), time: Timestamp(1000) });
+    host.hear(PEER, RingMessage::Quorate { round, term: Term(1), time: Timestamp(1000), after_outage: false });
     host.deliver();
     assert!(host.node.quorate());
     round

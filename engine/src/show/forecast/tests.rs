@@ -97,6 +97,7 @@ impl Room {
             members: hosts.iter().map(member).collect(),
             hosts: hosts.to_vec(),
             cannot_follow: Vec::new(),
+            after_outage: false,
         };
         self.apply(hosts[0], What::View(view));
     }

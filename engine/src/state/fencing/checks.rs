@@ -33,6 +33,7 @@ impl Fencing {
                 && refusal(config, node, victim, storage, method).is_none()
         };
         FenceChecks {
+            only_reads: self.only_reads_until(context, membership, id).is_some(),
             readable: methods.iter().enumerate().filter(is_readable).map(|(at, _)| at).collect(),
             refused: methods.iter().enumerate().filter_map(refused).collect(),
             storage_devices: node.unfence.iter().map(|used| used.fence_device.clone()).collect(),

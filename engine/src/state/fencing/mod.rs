@@ -34,7 +34,7 @@ use awaited::Awaited;
 use belay_proto::entry::FenceOutcome;
 use belay_proto::fence_fault::MethodFault;
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{NodeId, RequestId, Span};
+use belay_proto::{NodeId, RequestId, Span, Timestamp};
 use on_request::FenceRequest;
 use proof::FencedProof;
 use serde::{Deserialize, Serialize};
@@ -76,6 +76,17 @@ impl Fencing {
 
     pub(crate) fn victim(&self, node: NodeId) -> Option<&Victim> {
         self.victims.get(&node)
+    }
+
+    /// Until when the members only read the fence devices of a victim, and switch nothing. The attempt begins all the same, so that
+    /// a host that is off, or whose watchdog resets it, fails over without any delay.
+    pub(crate) fn only_reads_until(
+        &self,
+        context: &Context,
+        membership: &Membership,
+        node: NodeId,
+    ) -> Option<Timestamp> {
+        membership.get(node)?.quorum_grace.filter(|until| *until > context.time && !self.is_asked_for(node))
     }
 
     /// The number of attempts on a host.
@@ -150,7 +161,11 @@ impl Fencing {
             _ if record.announced.is_some() => "it left with its VMs running",
             _ => "it disappeared without announcing that it leaves",
         };
-        let when = if delay.is_zero() { "now".to_owned() } else { format!("in {delay}, unless it comes back") };
+        let when = match self.only_reads_until(context, membership, node).map(|until| until.since(context.time)) {
+            Some(grace) if grace > delay => format!("in {grace}, unless it comes back or is found off"),
+            _ if delay.is_zero() => "now".to_owned(),
+            _ => format!("in {delay}, unless it comes back"),
+        };
         let text = format!("{name} is to be fenced {when}: {why}");
         let id = context.note(node_event(EventName::FencingDecided, node, text), record.last_event);
         let first_attempt = self.attempts(node).saturating_add(1);
@@ -238,10 +253,14 @@ impl Fencing {
         cause: Option<EventId>,
     ) -> Option<FencedProof> {
         let number = self.next_attempt(node);
+        let grace = self.only_reads_until(context, membership, node).map(|until| until.since(context.time));
         let victim = self.victims.get_mut(&node)?;
         let (name, by_name) = (context.node_name(node), context.node_name(by));
         let waits = head_start.map_or_else(String::new, |delay| {
             format!(", in {delay} unless {name} is off: if the hosts have lost each other, {name} is to survive")
+        });
+        let waits = grace.map_or(waits, |grace| {
+            format!("; for {grace} it only checks whether {name} is off, because the quorum has just returned")
         });
         let methods = methods_words(context, membership, node);
         let text = format!("{by_name} fences {name} (attempt {}): {methods}{waits}", victim.nth(number));
@@ -372,7 +391,7 @@ impl Fencing {
     }
 
     /// The progress of fencing a host. Its alarm says why that fails, and what an administrator can do.
-    pub(crate) fn victim_words(&self, context: &Context, node: NodeId) -> Option<String> {
+    pub(crate) fn victim_words(&self, context: &Context, membership: &Membership, node: NodeId) -> Option<String> {
         let victim = self.victims.get(&node)?;
         if victim.no_method {
             return Some("no fence method".to_owned());
@@ -380,6 +399,11 @@ impl Fencing {
         let failed = format!("fencing failed {}", faults::times(victim.failures));
         Some(match (&victim.attempt, &victim.last_failure) {
             _ if context.disarmed.is_some() => "not fenced while the cluster is disarmed".to_owned(),
+            _ if self.only_reads_until(context, membership, node).is_some() => format!(
+                "has {} from the return of the quorum to come back; to fence it now: belay fence {}",
+                context.cluster()?.fence_daemon.quorum_grace,
+                context.node_name(node)
+            ),
             (Some(Attempt { reset_at: Some(at), by, .. }), _) => format!(
                 "being fenced by {}; its own watchdog resets it in {} at the latest",
                 context.node_name(*by),

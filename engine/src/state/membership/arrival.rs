@@ -46,7 +46,7 @@ impl Membership {
         record.software = Some(member.software.clone());
         record.standing = Standing::Online;
         record.keeps_addresses &= same_boot;
-        record.announced = None;
+        (record.announced, record.quorum_grace) = (None, None);
         record.since = context.time;
         // One of two hosts may have gone on alone with entries that it had only in memory.
         let may_have_gone_on = context.two_node() && context.has(Rule::PairsGoOnWithoutDisk);
@@ -156,6 +156,15 @@ impl Membership {
             let name = context.node_name(node);
             let text = format!("{name} may have returned since it was last seen, so it does not count as down");
             self.set_standing(context, node, standing, EventName::HostMayBeBack, text);
+        }
+    }
+
+    /// The members have regained their quorum, as after the reboot of a switch. Its ports come up one by one, so a host that is still
+    /// absent is most likely healthy, and so are its guests.
+    pub(in crate::state) fn grant_quorum_grace(&mut self, context: &Context) {
+        let Some(config) = context.cluster() else { return };
+        for record in self.nodes.values_mut().filter(|record| matches!(record.standing, Standing::Lost { .. })) {
+            record.quorum_grace.get_or_insert(context.time + config.fence_daemon.quorum_grace);
         }
     }
 

@@ -33,6 +33,9 @@ pub struct NodeRecord {
     /// absence gets the daemon's grace period, also if corosync is restarted meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub announced: Option<Timestamp>,
+    /// It was absent when the others regained their quorum, and is not switched off before then. It gets this time once per absence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quorum_grace: Option<Timestamp>,
     /// When this run of its daemon first announced that the host shuts down. systemd's time runs on while the host is cut off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shutdown_began: Option<Timestamp>,
@@ -348,7 +351,7 @@ belay_proto::since! {
             last_event, available;
         SERVICES: evacuation, keeps_addresses;
         V0_3: health, shutdown_began, unprotected, unmanaged_size, silent_since, hypervisor_restarted, spared_until;
-        V0_4: only_cut_off, only_by_fallback, unprotected_disks, addresses;
+        V0_4: quorum_grace, only_cut_off, only_by_fallback, unprotected_disks, addresses;
     }
     struct Evacuation { SERVICES: service, until; V0_4: since, for_storage, has_failed; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }

@@ -28,6 +28,7 @@ fn cluster(phase: &Phase, frozen: bool) -> State {
         members: ALL.map(member).to_vec(),
         hosts: ALL.to_vec(),
         cannot_follow: Vec::new(),
+        after_outage: false,
     };
     apply(&mut state, ONE, What::View(view));
     apply(&mut state, ONE, What::Config { text: CONF.into() });

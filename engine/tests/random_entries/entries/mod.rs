@@ -305,7 +305,15 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         }
         let ring = RingId { representative: self.node(), sequence: self.round };
         let term = Term(if self.dice.once_in(10) { u64::MAX } else { self.round });
-        What::View(View { round: self.round(), ring, term, members, hosts, cannot_follow })
+        What::View(View {
+            round: self.round(),
+            ring,
+            term,
+            members,
+            hosts,
+            cannot_follow,
+            after_outage: self.dice.once_in(4),
+        })
     }
 
     fn config(&mut self) -> What {
