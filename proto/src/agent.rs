@@ -127,6 +127,11 @@ pub enum CallKind {
         /// The domain's name.
         name: String,
     },
+    /// Abort the backup, dump or snapshot of a domain. Only a host that is shutting down does that, to let the guest migrate.
+    AbortJob {
+        /// The domain's name.
+        name: String,
+    },
     /// Let libvirt know the snapshots and checkpoints of a running domain that it lacks.
     PutBack {
         /// The domain's name.
@@ -359,9 +364,11 @@ pub enum Answer {
         /// That time.
         pause_ms: u64,
     },
+    /// Answers [`CallKind::Migrate`] if the migration did not begin because of this job.
+    Busy(crate::migration::ForeignJob),
     /// Answers [`CallKind::SteerMigration`]; none before and after the transfer.
     Transfers(Option<Transfer>),
-    /// Answers [`CallKind::CancelMigration`].
+    /// Answers [`CallKind::CancelMigration`] and [`CallKind::AbortJob`].
     Cancelled,
     /// Answers [`CallKind::PutBack`], also if nothing was missing.
     PutBack,

@@ -18,7 +18,7 @@ use crate::guest::Hang;
 use crate::health::{HealthReport, NetworksByDomain, Tap};
 use crate::ids::{BootId, Incarnation, Index, NodeId, OwnershipEpoch, RequestId, Term};
 use crate::local_state::{Carried, Part};
-use crate::migration::Transfer;
+use crate::migration::{ForeignJob, Transfer};
 use crate::name::ServiceName;
 use crate::pause::{DiskError, PauseReason};
 use crate::protocol::{Protocol, Software};
@@ -440,6 +440,13 @@ pub enum WorkOutcome {
         ok: bool,
         /// The error, if not.
         reason: String,
+    },
+    /// The migration did not begin, because libvirt was busy with another job on the domain.
+    MigrationPostponed {
+        /// That job.
+        job: ForeignJob,
+        /// The host is shutting down, and has aborted the job.
+        aborted: bool,
     },
     /// The result of a look whether the domain runs on this host.
     Looked {

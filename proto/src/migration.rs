@@ -54,6 +54,34 @@ pub fn amount(bytes: u64) -> String {
     }
 }
 
+/// Work that another client of libvirt has begun on a VM, and during which the VM cannot migrate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ForeignJob {
+    /// `virsh backup-begin`.
+    Backup,
+    /// `virsh dump`.
+    Dump,
+    /// A snapshot with memory.
+    Snapshot,
+    /// `virsh blockcopy`, `blockcommit` or `blockpull`.
+    BlockJob,
+    /// Any other, such as `virsh save`.
+    Other,
+}
+
+impl fmt::Display for ForeignJob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Backup => "backup",
+            Self::Dump => "memory dump",
+            Self::Snapshot => "snapshot",
+            Self::BlockJob => "block job",
+            Self::Other => "libvirt job",
+        })
+    }
+}
+
 /// A migration in the status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationStatus {
@@ -96,6 +124,7 @@ pub struct BalanceMove {
 }
 
 crate::since! {
+    enum ForeignJob { V0_4: Backup, Dump, Snapshot, BlockJob, Other; }
     struct Transfer { V0_3: round, total_bytes, left_bytes, sent_bytes, bytes_per_second, throttle_percent; }
 }
 

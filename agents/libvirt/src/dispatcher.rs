@@ -37,7 +37,7 @@ impl CallClass {
         match what {
             CallKind::Migrate { .. } => Self::Migration,
             CallKind::SteerMigration { .. } => Self::Steering,
-            CallKind::CancelMigration { .. } => Self::Cancellation,
+            CallKind::AbortJob { .. } | CallKind::CancelMigration { .. } => Self::Cancellation,
             CallKind::AskGuestAgent { .. } | CallKind::Screenshot { .. } | CallKind::StatusProgram { .. } => {
                 Self::Guest
             }
@@ -72,6 +72,7 @@ impl CallClass {
             | CallKind::Check { name, .. }
             | CallKind::Validate { name, .. }
             | CallKind::CancelMigration { name }
+            | CallKind::AbortJob { name }
             | CallKind::Definition { name }
             | CallKind::Define { name, .. }
             | CallKind::Undefine { name, .. }

@@ -68,7 +68,7 @@ impl Agent {
             CallKind::AskGuestAgent { .. } | CallKind::Screenshot { .. } | CallKind::StatusProgram { .. } => {
                 return Ok(fault(FaultKind::Unsupported, "the benchmark has no guests"));
             }
-            CallKind::CancelMigration { .. } => Answer::Cancelled,
+            CallKind::CancelMigration { .. } | CallKind::AbortJob { .. } => Answer::Cancelled,
             CallKind::PutBack { .. } => Answer::PutBack,
             CallKind::Definition { name } => Answer::Definition(self.definition(&name)?),
             CallKind::DisksInUse { .. } => Answer::DisksInUse(BTreeMap::new()),

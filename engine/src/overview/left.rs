@@ -74,6 +74,7 @@ impl Overview<'_> {
                 left.blocked.push(format!("{name} may run there, and {} is absent", place(node)));
             }
             (_, Some(MoveWait::Blocked(reason))) if counts_as_started => left.blocked.push(format!("{name} {reason}")),
+            (_, Some(wait)) if record.moves.job.is_some() => left.waiting.push(format!("{name} ({})", wait.words())),
             _ if counts_as_started => left.waiting.push(name.to_string()),
             (phase, _) => left.waiting.push(format!("{name} ({})", phase.shown())),
         }

@@ -233,6 +233,11 @@ fn next_step(
     if wanted.why == MoveReason::Rule {
         overview.broken_by(&wanted.service, record)?;
     }
+    if let (Some(wait), Some(_)) = (record.moves.job, record.moves.retry_at) {
+        stuck.push(wanted.service.clone());
+        let waits = Some(MoveWait::Turn(format!("waits for its {}", wait.job)));
+        return (record.moves.waits != waits).then_some(ServiceOrder::MoveWaits(waits));
+    }
     // Without a free turn at the source, do not search for a target: the host may have a thousand services.
     let migrates = Abilities::of(&wanted.service).migrates;
     let target = if turns.free([from]) || !migrates { target(overview, wanted, record, input) } else { Ok(from) };

@@ -79,6 +79,7 @@ impl State {
             }
             alarms.extend(super::guests::alarms(overview, name, record, now));
             alarms.extend(super::disk_locks::alarm(overview, name, record, now));
+            alarms.extend(vms::job_alarm(overview, name, record, now));
             alarms.extend(failure_alarm(self, name, record, now));
         }
         by_urgency(overview, alarms)

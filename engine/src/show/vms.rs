@@ -4,9 +4,11 @@ use crate::life::Phase;
 use crate::overview::Overview;
 use crate::state::definitions::{Definitions, in_cluster};
 use crate::state::local_state::{AllLocalState, only_there};
+use crate::state::services::record::ServiceRecord;
 use crate::state::services::standstill::Standstill;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::text::{clean, word};
+use belay_proto::{ServiceName, Timestamp};
 
 /// VMs that run under another name.
 pub(super) fn renamed_alarms(overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
@@ -116,4 +118,20 @@ pub(super) fn standstill_alarm(why: Standstill<'_>, frozen: bool) -> AlarmKind {
         Standstill::Watchdog | Standstill::Suspended => AlarmKind::GuestPaused,
         Standstill::Operation(_) => AlarmKind::GuestHeld,
     }
+}
+
+/// A migration that has waited for another job of libvirt for too long.
+pub(super) fn job_alarm(
+    overview: Overview<'_>,
+    vm: &ServiceName,
+    record: &ServiceRecord,
+    now: Timestamp,
+) -> Option<Alarm> {
+    let is_wanted =
+        record.moves.waits.is_some() || matches!(record.phase, Phase::Migrating { .. }) && record.transfer.is_none();
+    let wait = record.moves.job.filter(|wait| is_wanted && wait.is_overdue(now))?;
+    let host = overview.context.node_name(record.phase.owner()?);
+    let text =
+        format!("{vm} has to leave {host}, and has waited for its {} for over an hour; Belay keeps retrying", wait.job);
+    Some(AlarmKind::MigrationWaits.alarm(text).on([host]).of([vm]))
 }

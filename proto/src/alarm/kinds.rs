@@ -216,6 +216,9 @@ Host {
         "`/var/lib/belay` is [full or read-only](total-loss.md#a-full-disk) there, or [its disk hangs](total-loss.md#a-disk-that-hangs)."
     StorageHangs "storage-hangs" "Storage hangs on a host" ["belay fence HOST"]
         "It hangs or gives errors, so [its VMs have no disks](storage-failover.md#storage-that-hangs-on-one-host). Repair the storage. Fencing the host helps only if another one reaches the disks."
+    MigrationWaits "migration-waits" "A migration has waited an hour for a backup" ["belay why SERVICE"]
+        "The VM has to move, and libvirt is [busy with another job](migrations.md#backups-and-other-jobs) on it. If the backup program \
+         has died, end the job with `virsh domjobabort` on the VM's host."
     StorageNeedsHost "storage-needs-host" "A broken host is not fenced, because it serves storage" ["belay fence HOST"]
         "[Ceph or DRBD would stop without it](storage-failover.md#storage-that-the-hosts-serve), which would stall the VMs of the other hosts \
          too. Repair the host, or restore the redundancy of the storage. `belay fence` fences the host regardless."

@@ -49,7 +49,7 @@ const NAMES: &str = "
     guest-held guest-panicked guest-paused guest-sleeps host-cannot-read-state host-cut-off host-hardware
     host-has-first-release host-is-older host-left-out host-lost-state host-missing host-network host-not-fenced
     host-not-unfenced host-stays-off host-unprotected host-unstable hypervisor-silent lock-manager-failed
-    lock-manager-problem many-vms-unprotected migration-broken no-fence-method no-quorum patch-paused
+    lock-manager-problem many-vms-unprotected migration-broken migration-waits no-fence-method no-quorum patch-paused
     program-unmanaged qemu-hangs
     removed-host-runs renewal-failed resource-agent-silent resource-unmanaged ring-silent second-host-awaited
     service-down service-flawed service-has-copy service-keeps-failing service-not-stopped service-partial service-state-lost

@@ -35,7 +35,7 @@ crate::since! {
         LOCAL_STATE: Received { ran };
         WIRING: Killed;
         SERVICES: Convalesced { trouble };
-        V0_4: NeedsDisks { claims }, DiskLocked(held);
+        V0_4: NeedsDisks { claims }, DiskLocked(held), MigrationPostponed { job, aborted };
     }
     enum Seen {
         FIRST: Gone { why }, Running, Paused { why }, Resumed, Rebooted, IoError { detail }, Unknown { reason };
@@ -71,9 +71,14 @@ impl What {
         }
         if let Self::Outcome { outcome, .. } = &mut self
             && !protocol.carries(&*outcome)
-            && let WorkOutcome::DiskLocked(held) = outcome
         {
-            *outcome = WorkOutcome::StartFailed { reason: held.error.clone() };
+            match outcome {
+                WorkOutcome::DiskLocked(held) => *outcome = WorkOutcome::StartFailed { reason: held.error.clone() },
+                WorkOutcome::MigrationPostponed { job, .. } => {
+                    *outcome = WorkOutcome::MigrateEnded { ok: false, reason: format!("its {job} was running") };
+                }
+                _ => {}
+            }
         }
         if !protocol.carries(&self) {
             match &mut self {

@@ -182,6 +182,8 @@ V0_3 {
         RemainsEndedWithHost "remains-ended-with-host" Notice
             "The resources that a failed stop had left ended with their host."
         MigrationCancelled "migration-cancelled" Warning "Belay cancels a migration."
+        MigrationPostponed "migration-postponed" Notice "A migration waits for a backup or another job of libvirt."
+        JobAborted "job-aborted" Warning "A host that is shutting down has aborted such a job, so that the guest can migrate."
         MigrationSwitched "migration-switched" Notice "The memory of a VM has reached the target. The text has the guest's pause."
         Balances "balances" Notice "A VM migrates to even out the load."
         StopsForPatch "stops-for-patch" Notice "A VM that cannot migrate is shut down for `belay patch --restart-vms`."

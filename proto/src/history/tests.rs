@@ -11,9 +11,9 @@ const NAMES: &str = "
     fencing-failed fencing-requested frozen frozen-by-guard hangs host-assumed-off host-emptied-for-fencing host-empty
     host-excluded host-fenced host-gives-up host-healthy host-joined host-leaves host-left host-left-out host-lost
     host-may-be-back host-stays host-stays-off host-trusted host-unhealthy hosts-power-off hypervisor-answers
-    hypervisor-restarts hypervisor-silent killed left-with-locks links-down links-up lock-manager-waits lock-not-removed lock-removed locked
+    hypervisor-restarts hypervisor-silent job-aborted killed left-with-locks links-down links-up lock-manager-waits lock-not-removed lock-removed locked
     lost-host-is-on lost-host-removed lost-in-migration makes-room may-be-cut-off migrated migrating migration-cancelled
-    migration-failed migration-switched missing mode-changed moved-away name-changed no-fence-method no-host-could-start
+    migration-failed migration-postponed migration-switched missing mode-changed moved-away name-changed no-fence-method no-host-could-start
     nothing-to-stop panicked panicked-and-restarted partly-switched-on patch-ended patch-paused patch-requested
     patch-step paused powered-off protocol-in-force quorate rebooted recovery-decided relocates remains-ended-with-host
     remains-gone renewal-failed renewal-requested request-refused requested requested-fencing-failed reset-by-watchdog

@@ -8,13 +8,13 @@ use super::standstill::wake;
 use super::{definition, needs, restore_metadata};
 use crate::dispatcher::OpenCall;
 use crate::link::keep_alive;
-use crate::native;
+use crate::native::{self, Job};
 use crate::threads::lock;
 use crate::uplink::Uplink;
 use belay_config::definition::{VmDefinition, with_accepted_firmware};
 use belay_proto::agent::{Answer, Fault, FaultKind};
 use belay_proto::local_state::Carried;
-use belay_proto::migration::Route;
+use belay_proto::migration::{ForeignJob, Route};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +53,9 @@ pub(super) fn migrate(
     }
     let session = context.session(open_call)?;
     let active = session.running(name, ", so it cannot be moved away")?;
+    if let Some(job) = foreign_job(&session, &active.domain)? {
+        return Ok(Answer::Busy(job));
+    }
     // QEMU wakes a sleeping guest when it moves. If libvirt hears of that too late, it waits for ever, and the guest hangs.
     wake(open_call, &active, name)?;
     let process = context.domains.emulator(name, &active.uuid).map(|emulator| emulator.process);
@@ -101,6 +104,14 @@ pub(super) fn migrate(
     }
     let Ok(Ok(())) = result else {
         context.domains.migrating(&active.uuid, false);
+        // libvirt refuses to migrate during a block job, and has no error number of its own for that.
+        if matches!(&result, Ok(Err(error)) if error.message().contains("active block job")) {
+            return Ok(Answer::Busy(ForeignJob::BlockJob));
+        }
+        // A job may have begun while the target was being prepared.
+        if let Ok(Some(job)) = foreign_job(&session, &active.domain) {
+            return Ok(Answer::Busy(job));
+        }
         return Err(result?.map_or_else(|error| session.fault(&error), |()| failed(String::new())));
     };
     if process.is_some() && !context.domains.wait_gone(&active.uuid, process.as_deref(), Duration::from_secs(5)) {
@@ -226,11 +237,15 @@ fn host_in(uri: &str) -> &str {
 pub(super) fn cancel(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
     let session = context.session(open_call)?;
     let active = session.running(name, ", so there is no migration to cancel")?;
+    // libvirt aborts whichever job is running, which may be the backup that kept the migration from beginning.
+    if session.ask("looking for a migration", |_| native::running_job(&active.domain))? != Some(Job::Outgoing) {
+        return Ok(Answer::Cancelled);
+    }
     match open_call.in_libvirt("cancelling the migration", || native::abort_job(&active.domain))? {
         Ok(()) => Ok(Answer::Cancelled),
-        // There is no migration, or it is almost done. Only its end shows where the domain runs.
+        // The migration has just ended, or is almost done. Only its end shows where the domain runs.
         Err(error) if error.code() == ErrorNumber::OperationInvalid.into() => {
-            while has_job(&active.domain) {
+            while native::is_outgoing(&active.domain) {
                 open_call.check()?;
                 std::thread::sleep(Duration::from_millis(20));
             }
@@ -240,9 +255,16 @@ pub(super) fn cancel(context: &Context, open_call: &Arc<OpenCall>, name: &str) -
     }
 }
 
-/// Whether libvirt works on the domain. A domain that is gone has no job.
-fn has_job(domain: &Domain) -> bool {
-    domain.job_info().is_ok_and(|stats| stats.r#type != native::job_none())
+pub(super) fn abort_foreign_job(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
+    let session = context.session(open_call)?;
+    let active = session.running(name, ", so there is no job to abort")?;
+    session.ask("aborting the job", |_| native::abort_job(&active.domain))?;
+    Ok(Answer::Cancelled)
+}
+
+fn foreign_job(session: &Session<'_>, domain: &Domain) -> Result<Option<ForeignJob>, Fault> {
+    let job = session.ask("looking for another job", |_| native::running_job(domain))?;
+    Ok(if let Some(Job::Foreign(job)) = job { Some(job) } else { None })
 }
 
 #[cfg(test)]

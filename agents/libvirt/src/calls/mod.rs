@@ -54,6 +54,7 @@ pub(crate) fn carry_out(context: &Context, what: &CallKind, open_call: &Arc<Open
             migrate::steer(context, open_call, name, *pause_ms, *shared_by)
         }
         CallKind::CancelMigration { name } => migrate::cancel(context, open_call, name),
+        CallKind::AbortJob { name } => migrate::abort_foreign_job(context, open_call, name),
         CallKind::PutBack { name, carried } => restore_metadata::restore(context, open_call, name, carried),
         CallKind::Definition { name } => definition::read(context, open_call, name),
         CallKind::DisksInUse { names } => claims::in_use(context, open_call, names),

@@ -2,6 +2,7 @@
 
 use belay_proto::Size;
 use belay_proto::agent::DomainState;
+use belay_proto::migration::ForeignJob;
 use std::ffi::{CStr, c_char, c_int};
 use std::ptr;
 use virt::connect::Connect;
@@ -225,20 +226,42 @@ pub(super) unsafe fn text(pointer: *const c_char) -> Option<String> {
     Some(unsafe { CStr::from_ptr(pointer) }.to_string_lossy().into_owned())
 }
 
-/// Whether the running job of a domain is a migration to another host. `Domain::job_stats` builds a vector from a null pointer
-/// if there is no job.
+/// Whether the running job of a domain is a migration to another host.
 pub(crate) fn is_outgoing(domain: &Domain) -> bool {
+    matches!(running_job(domain), Ok(Some(Job::Outgoing)))
+}
+
+/// What libvirt is doing with a domain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Job {
+    /// A migration to another host.
+    Outgoing,
+    Foreign(ForeignJob),
+}
+
+/// `Domain::job_stats` builds a vector from a null pointer if there is no job. libvirt does not list block jobs here.
+pub(crate) fn running_job(domain: &Domain) -> Result<Option<Job>, Error> {
     let (mut kind, mut params, mut count, mut operation) = (0, ptr::null_mut(), 0, 0);
     // SAFETY: the domain holds a reference for the length of the call. libvirt stores `count` parameters in `params`, which are
     // ours and are freed once. Both functions that read them accept a null pointer with a count of 0.
     unsafe {
         if virt_sys::virDomainGetJobStats(domain.as_ptr(), &raw mut kind, &raw mut params, &raw mut count, 0) < 0 {
-            return false;
+            let error = Error::last_error();
+            // The domain has ended, or its driver knows no jobs.
+            let has_none =
+                [ErrorNumber::OperationInvalid, ErrorNumber::NoDomain, ErrorNumber::NoSupport].map(Into::into);
+            return if has_none.contains(&error.code()) || is_of_target(&error) { Ok(None) } else { Err(error) };
         }
         virt_sys::virTypedParamsGetInt(params, count, virt_sys::VIR_DOMAIN_JOB_OPERATION.as_ptr(), &raw mut operation);
         virt_sys::virTypedParamsFree(params, count);
     }
-    u32::try_from(operation) == Ok(virt_sys::VIR_DOMAIN_JOB_OPERATION_MIGRATION_OUT)
+    Ok((kind != job_none()).then(|| match u32::try_from(operation) {
+        Ok(virt_sys::VIR_DOMAIN_JOB_OPERATION_MIGRATION_OUT) => Job::Outgoing,
+        Ok(virt_sys::VIR_DOMAIN_JOB_OPERATION_BACKUP) => Job::Foreign(ForeignJob::Backup),
+        Ok(virt_sys::VIR_DOMAIN_JOB_OPERATION_DUMP) => Job::Foreign(ForeignJob::Dump),
+        Ok(virt_sys::VIR_DOMAIN_JOB_OPERATION_SNAPSHOT) => Job::Foreign(ForeignJob::Snapshot),
+        _ => Job::Foreign(ForeignJob::Other),
+    }))
 }
 
 /// Aborts the running job of a domain, such as a migration.

@@ -14,7 +14,7 @@ use belay_proto::Span;
 use belay_proto::agent::{Answer, CallKind, Fault};
 use belay_proto::entry::{Seen, WorkOutcome};
 use belay_proto::local_state::Part;
-use belay_proto::migration::Transfer;
+use belay_proto::migration::{ForeignJob, Transfer};
 use std::time::Duration;
 
 /// The deadline of the call. The job ends a migration earlier that makes no progress.
@@ -42,6 +42,8 @@ pub(super) enum Migrate {
     /// The call failed, but a migration may go on: its agent may have died, or it began before this daemon started. The
     /// job cancels it, because a migration that is reported as ended must not continue.
     Cancels(MigrationCancel, String),
+    /// This host is shutting down, which would end that job anyway, together with the guest.
+    Aborts(ForeignJob),
 }
 
 /// The migration call. The job steers it, and cancels it for lack of progress, after `migrate_timeout`, or when other work needs the
@@ -79,6 +81,16 @@ impl Migrate {
             }
             (Self::WaitsForSlot | Self::WaitsForAgent, _) => self.call_migrate(state, context),
             (Self::Migrates(_), Input::Reply(Reply::NotQuorate)) => Some(DROPPED),
+            (Self::Migrates(_), Input::Reply(Reply::Answer(Ok(Answer::Busy(job))))) => {
+                if context.shuts_down_since.is_none() || job == ForeignJob::BlockJob {
+                    return Some(postponed(job, false));
+                }
+                *self = Self::Aborts(job);
+                state.ask(context, CallKind::AbortJob { name: state.domain() }, context.settings.list_within);
+                WAITING
+            }
+            (Self::Aborts(job), Input::Reply(reply)) => Some(postponed(*job, reply.answer().is_ok())),
+            (Self::Aborts(_), Input::Wake) => WAITING,
             (Self::Migrates(call_state), Input::Reply(reply)) => match migration_result(reply) {
                 Ok(pause) => {
                     if let Some(pause) = pause {
@@ -212,6 +224,10 @@ impl MigrationCall {
         self.due = now + again;
         None
     }
+}
+
+fn postponed(job: ForeignJob, aborted: bool) -> JobEnd {
+    (Some(WorkOutcome::MigrationPostponed { job, aborted }), None)
 }
 
 fn migration_ended(ok: bool, reason: String) -> JobEnd {

@@ -429,7 +429,10 @@ fn running_after(outcome: &WorkOutcome) -> Option<bool> {
         | WorkOutcome::Received { .. }
         | WorkOutcome::StrayStopped => Some(false),
         WorkOutcome::Looked { running } => Some(*running),
-        WorkOutcome::StopFailed { .. } | WorkOutcome::MigrateEnded { .. } | WorkOutcome::Convalesced { .. } => None,
+        WorkOutcome::StopFailed { .. }
+        | WorkOutcome::MigrateEnded { .. }
+        | WorkOutcome::MigrationPostponed { .. }
+        | WorkOutcome::Convalesced { .. } => None,
     }
 }
 

@@ -149,6 +149,7 @@ fn words(call: &Call) -> String {
         }
         Question::Agent(CallKind::Migrate { name, .. }) => format!("migrate {name}"),
         Question::Agent(CallKind::SteerMigration { name, .. }) => format!("steer {name}"),
+        Question::Agent(CallKind::AbortJob { name }) => format!("abort {name}"),
         Question::Agent(CallKind::CancelMigration { name }) => format!("cancel {name}"),
         Question::Agent(CallKind::Definition { name }) => format!("look at {name}"),
         Question::Agent(CallKind::Define { name, .. }) => format!("keep {name} defined"),

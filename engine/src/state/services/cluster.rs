@@ -80,7 +80,10 @@ impl Services {
     /// A host begins to shut down, and would stop each VM whose migrations have failed or were cancelled.
     pub(in crate::state) fn forget_failed_moves(&mut self, owner: NodeId) {
         self.change_where(
-            |record| record.phase == Phase::Started { owner } && !record.moves.failed.is_empty(),
+            |record| {
+                record.phase == Phase::Started { owner }
+                    && (!record.moves.failed.is_empty() || record.moves.job.is_some())
+            },
             |record| {
                 record.moves = Moves { asked: record.moves.asked, follows: record.moves.follows, ..Moves::default() }
             },

@@ -27,7 +27,10 @@ impl ManagedService<'_> {
         self.record.moves.given_up = false;
         self.record.moves.cancelled = false;
         self.note_move();
-        self.membership.note_drain_progress(self.context, from);
+        match &mut self.record.moves.job {
+            Some(wait) => wait.is_retried = true,
+            None => self.membership.note_drain_progress(self.context, from),
+        }
         self.happens(&Event::ToMigrate { to }, cause);
     }
 
@@ -161,8 +164,10 @@ impl ManagedService<'_> {
             } else if at_target {
                 self.record.extra_copies.insert(to, ExtraCopy::BeingStopped);
             }
-            self.not_moved(from, to, &why);
-            self.answer(Code::RunningOnOriginal, why);
+            if !self.waits_for_job(from, to) {
+                self.not_moved(from, to, &why);
+                self.answer(Code::RunningOnOriginal, why);
+            }
         } else if let Some(LostEnd { node, proof }) = lost {
             self.lost_with(node, &proof);
             let text = format!("{} was lost during the migration; it is started elsewhere", self.place(node));

@@ -8,6 +8,7 @@ mod disk_claims;
 pub(crate) mod disk_locks;
 mod ending;
 mod extra_copies;
+mod foreign_jobs;
 pub mod guest;
 mod host_down;
 mod index;

@@ -1,5 +1,6 @@
 //! One service's record: its phase, its last decision, and what is left to try.
 
+use super::foreign_jobs::JobWait;
 use super::guest::GuestRecord;
 use super::resources::TreeRecord;
 use super::stop_again::StopAgain;
@@ -99,6 +100,9 @@ pub struct Moves {
     /// An administrator has cancelled the present migration.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cancelled: bool,
+    /// Set if the last attempt found another job of libvirt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobWait>,
 }
 
 /// One end of a migration that is proven to run nothing.
@@ -360,7 +364,7 @@ belay_proto::since! {
     enum ExtraCopy { FIRST: AskingOwner, BeingStopped, Tolerated; }
     struct Search { FIRST: tried, prefer, avoid, rounds, retry_at, last_failure; ELECTORATE: failed_on, meets_at; V0_4: lock; }
     struct LockWait { V0_4: held, since; }
-    struct Moves { FIRST: asked, follows, failed, failure, rounds, retry_at, waits; V0_3: given_up, cancelled; }
+    struct Moves { FIRST: asked, follows, failed, failure, rounds, retry_at, waits; V0_3: given_up, cancelled; V0_4: job; }
 
     struct LostEnd { FIRST: node, proof; }
     struct ServiceRecord {

@@ -44,6 +44,7 @@ impl ManagedService<'_> {
             WorkOutcome::StopFailed { reason } if is_owner => self.stop_failed(from, reason),
             WorkOutcome::Convalesced { trouble } if is_owner => self.convalesced(from, trouble.as_ref()),
             WorkOutcome::MigrateEnded { ok, reason } if is_owner => self.migration_ended(*ok, reason),
+            WorkOutcome::MigrationPostponed { job, aborted } if is_owner => self.migration_postponed(*job, *aborted),
             WorkOutcome::Looked { running } => self.looked(from, *running),
             WorkOutcome::Received { ran } => self.received(from, *ran),
             WorkOutcome::StrayStopped => self.extra_copy_gone(from),

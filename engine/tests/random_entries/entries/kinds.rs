@@ -114,7 +114,7 @@ pub(crate) fn kind(what: &What) -> &'static str {
             WorkOutcome::Stopped | WorkOutcome::Killed => "stopped",
             WorkOutcome::NothingToStop => "nothing to stop",
             WorkOutcome::StopFailed { .. } => "stop failed",
-            WorkOutcome::MigrateEnded { .. } => "migrate ended",
+            WorkOutcome::MigrateEnded { .. } | WorkOutcome::MigrationPostponed { .. } => "migrate ended",
             WorkOutcome::Looked { .. } => "looked",
             WorkOutcome::Received { .. } => "received",
             WorkOutcome::StrayStopped => "stray stopped",

@@ -222,6 +222,10 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             WorkKind::Stop(vm) if bad => (vm, WorkOutcome::StopFailed { reason: self.text() }),
             WorkKind::Stop(vm) if self.dice.once_in(5) => (vm, WorkOutcome::Killed),
             WorkKind::Stop(vm) => (vm, WorkOutcome::Stopped),
+            WorkKind::Migrate { service: vm, .. } if bad && self.dice.once_in(2) => (
+                vm,
+                WorkOutcome::MigrationPostponed { job: belay_proto::migration::ForeignJob::Backup, aborted: false },
+            ),
             WorkKind::Migrate { service: vm, .. } => (vm, WorkOutcome::MigrateEnded { ok: !bad, reason: self.text() }),
             WorkKind::Look(vm) if bad => (vm, WorkOutcome::Received { ran: self.dice.once_in(2) }),
             WorkKind::Look(vm) => (vm, WorkOutcome::Looked { running: self.dice.once_in(2) }),

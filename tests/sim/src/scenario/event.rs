@@ -191,6 +191,8 @@ pub enum GuestEvent {
     DiskWorks,
     /// A mount that only this VM uses hangs on its present host.
     MountHangs(Mount),
+    /// A backup of it begins, or ends.
+    Backup(bool),
     /// Its kernel panicked, and libvirt keeps it.
     Panics,
     /// Its kernel panicked, and libvirt has reset the guest.
@@ -447,6 +449,8 @@ fn virsh(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, LineError> {
         }
         "start" => Ok(Event::VirshStart { vm, host: names.on_host(words)? }),
         "destroy" => Ok(Event::VirshDestroy { vm, host: names.on_host(words)? }),
+        "backup-begin" => Ok(Event::Guest { vm, what: GuestEvent::Backup(true) }),
+        "domjobabort" => Ok(Event::Guest { vm, what: GuestEvent::Backup(false) }),
         "suspend" => Ok(Event::Guest { vm, what: GuestEvent::Suspended }),
         "resume" => Ok(Event::Guest { vm, what: GuestEvent::Resumed }),
         "migrate" if words.take("out of the cluster") => Ok(Event::VirshMigrateAway { vm }),

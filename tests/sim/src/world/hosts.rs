@@ -265,6 +265,7 @@ impl Sim {
             h.hypervisor.silent_until = h.hypervisor.silent_until.min(now);
             h.hypervisor.wedged.clear();
             h.hypervisor.busy.clear();
+            h.hypervisor.backups.clear();
             h.dies_after_actions = None;
             if let Some(run_id) = self.daemon(host).map(|daemon| daemon.run_id) {
                 self.thaw_daemon(host, run_id);

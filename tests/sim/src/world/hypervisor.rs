@@ -63,6 +63,8 @@ pub(crate) struct Hypervisor {
     pub(crate) storage_changed: u64,
     /// The guests for which a stop may have reached libvirt.
     pub(crate) asked_to_stop: BTreeSet<String>,
+    /// The guests of which a backup is running.
+    pub(crate) backups: BTreeSet<String>,
     /// Domains that nothing can stop, and until when.
     pub(crate) wedged: BTreeMap<String, u64>,
     /// Guests that change their memory faster than the network transfers it.
@@ -370,6 +372,7 @@ impl Sim {
         let Some(h) = self.hosts.get_mut(&host).filter(|h| h.powered) else { return };
         let by_hand = origin == Origin::Other;
         h.hypervisor.asked_to_stop.remove(name);
+        h.hypervisor.backups.remove(name);
         h.hypervisor.domains.insert(name.to_owned(), SimDomain { pid, origin, by_hand, since, state });
         self.trace.note(self.now, host, || format!("+ {name} runs ({origin:?})"));
         self.send_agent_event(host, AgentEvent::Started { name: name.to_owned(), pid: Some(pid) });

@@ -10,7 +10,7 @@ use belay_proto::agent::{Answer, FaultKind};
 use belay_proto::entry::GoneReason;
 use belay_proto::guest::Hung;
 use belay_proto::local_state::Carried;
-use belay_proto::migration::Transfer;
+use belay_proto::migration::{ForeignJob, Transfer};
 
 /// How long a migration that does not converge takes for one more round through the guest's memory.
 pub(crate) const ROUND_MS: u64 = 500;
@@ -26,6 +26,9 @@ impl Sim {
     ) {
         if self.silent(host, &caller) {
             return;
+        }
+        if self.hosts.get(&host).is_some_and(|h| h.hypervisor.backups.contains(name)) {
+            return self.reply(host, 5, &caller, done(Answer::Busy(ForeignJob::Backup)));
         }
         if !self.forget_known_snapshots(host, name, snapshots) {
             return self.failed(host, 20, &caller, FaultKind::Failed, "cannot migrate domain with 1 snapshots");
@@ -101,6 +104,28 @@ impl Sim {
             Ok(()) => self.reply(host, 5, &caller, done(Answer::Cancelled)),
             Err(Outcome::Hangs) => {}
             Err(_) => self.failed(host, 500, &caller, FaultKind::Failed, "the monitor does not answer"),
+        }
+    }
+
+    pub(crate) fn set_backup(&mut self, host: NodeId, name: &str, runs: bool) {
+        let Some(h) = self.hosts.get_mut(&host) else { return };
+        if runs {
+            h.hypervisor.backups.insert(name.to_owned())
+        } else {
+            h.hypervisor.backups.remove(name)
+        };
+    }
+
+    pub(crate) fn call_abort(&mut self, host: NodeId, name: &str, caller: &Caller) {
+        if self.hosts.get(&host).is_some_and(|h| h.shuts_down.is_none()) {
+            self.report_violation(
+                "L5",
+                format!("node{host} aborts the backup of {name}, although it is not shutting down"),
+            );
+        }
+        if !self.silent(host, caller) {
+            self.set_backup(host, name, false);
+            self.reply(host, 5, caller, done(Answer::Cancelled));
         }
     }
 

@@ -70,6 +70,7 @@ impl Sim {
         match what {
             GuestEvent::Reboot => self.send_agent_event(host, AgentEvent::Rebooted { name: domain() }),
             GuestEvent::MountHangs(mount) => self.hang_mount(host, name, mount),
+            GuestEvent::Backup(runs) => self.set_backup(host, name, runs),
             GuestEvent::Ails(what) => self.set_ailment(host, name, what),
             GuestEvent::Suspended => self.pause_guest(host, name, Why::Suspended),
             GuestEvent::FallsAsleep => self.pause_guest(host, name, Why::Sleeps),

@@ -234,6 +234,7 @@ impl Sim {
             },
             CallKind::SteerMigration { pause_ms, .. } => self.call_steer(host, domain, pause_ms, &caller),
             CallKind::CancelMigration { .. } => self.call_cancel(host, domain, caller),
+            CallKind::AbortJob { .. } => self.call_abort(host, domain, &caller),
             CallKind::Resume { ref name } => self.call_resume(host, name, &caller),
             CallKind::Vitals { .. }
             | CallKind::AskGuestAgent { .. }
