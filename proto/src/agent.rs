@@ -456,6 +456,8 @@ pub enum FaultKind {
     Deadline,
     /// libvirt cannot be reached. Whether the call took effect is unknown.
     Unreachable,
+    /// A stop failed before the guest was asked, so it has had no effect.
+    NotDelivered,
     /// The hypervisor does not support the operation.
     Unsupported,
     /// The call is invalid.

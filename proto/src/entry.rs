@@ -433,6 +433,11 @@ pub enum WorkOutcome {
         /// The last error.
         reason: String,
     },
+    /// No attempt to stop the domain has reached libvirt.
+    StopNotDelivered {
+        /// The last error.
+        reason: String,
+    },
     /// The migration call returned. `ok` is only a hint: the cluster looks at both hosts before it decides where the
     /// domain runs (S10 in ARCHITECTURE.md).
     MigrateEnded {

@@ -64,6 +64,8 @@ pub struct Watchlist {
     pub guests: BTreeSet<DomainName>,
     /// The cluster may fence this host although it is a member, and wants to know whether storage on the host is still needed.
     pub may_be_fenced: bool,
+    /// libvirt does not answer, and the cluster wants to know whether its unit is running at all.
+    pub libvirt_is_silent: bool,
 }
 
 /// All that a host sees now. It has no value that changes all the time, because each change becomes an entry.
@@ -81,6 +83,30 @@ pub struct HealthReport {
     /// Why storage that this host serves would stop without it. The host reports this only while it may be fenced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub needed_by_storage: Option<String>,
+    /// Set if libvirt does not answer because its unit is not running.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub libvirt_unit: Option<InactiveUnit>,
+}
+
+/// A unit of systemd that is not running.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InactiveUnit {
+    /// Its name.
+    pub name: String,
+    /// Why it is not running.
+    pub state: InactiveState,
+}
+
+/// Why a unit is not running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum InactiveState {
+    /// It was stopped, or never started.
+    Stopped,
+    /// It cannot be started before `systemctl unmask`.
+    Masked,
+    /// It has exited with an error, and systemd has given up restarting it.
+    Failed,
 }
 
 /// What a host sees of one network.
@@ -176,7 +202,9 @@ pub struct Tap {
 crate::since! {
     struct Network { V0_3: kind, name, vlan; }
     enum NetworkKind { V0_3: Device, Libvirt; }
-    struct HealthReport { V0_3: networks, symptoms, units, loose_taps; V0_4: needed_by_storage; }
+    struct HealthReport { V0_3: networks, symptoms, units, loose_taps; V0_4: needed_by_storage, libvirt_unit; }
+    struct InactiveUnit { V0_4: name, state; }
+    enum InactiveState { V0_4: Stopped, Masked, Failed; }
     struct NetworkReport { V0_3: network, uplink, hears, gateway_answers; }
     enum Uplink { V0_3: Absent, Hidden, Up { lost }, Down { lost }; }
     struct Symptom { V0_3: source, level, text; }

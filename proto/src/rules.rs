@@ -235,6 +235,8 @@ rules! {
         FencingIsWeighed,
         /// When the quorum returned, the hosts that were still absent were fenced at once.
         RegainedQuorumWaitsForHosts,
+        /// A stop was ordered although libvirt did not answer, and the guest then counted as down although it was never asked to shut down.
+        StopsNeedLibvirt,
         /// A patch run went on to the next host before the VMs that it had stopped were running again.
         PatchWaitsForRestartedVms,
         /// A patch run kept its host in maintenance although a service had no other host.

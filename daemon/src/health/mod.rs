@@ -3,6 +3,7 @@
 //! Each part has its own thread and writes its own piece of the report, so one that hangs stops no other. The threads end with
 //! the process.
 
+mod libvirt_unit;
 mod memory;
 mod network;
 mod programs;
@@ -38,6 +39,7 @@ pub(crate) struct Sensors {
     units: units::Units,
     memory: Option<memory::Memory>,
     may_be_fenced: Option<std::sync::mpsc::Sender<bool>>,
+    libvirt_is_silent: Option<std::sync::mpsc::Sender<bool>>,
 }
 
 impl Sensors {
@@ -63,13 +65,26 @@ impl Sensors {
                 memory = Some(memory::Memory::watch(board.clone()));
             }
         }
-        Self { report, domains, addresses, orders, units: units::Units::new(board), memory, may_be_fenced }
+        let libvirt_is_silent = has_the_machine(settings).then(|| libvirt_unit::watch(board.clone()));
+        Self {
+            report,
+            domains,
+            addresses,
+            orders,
+            libvirt_is_silent,
+            units: units::Units::new(board),
+            memory,
+            may_be_fenced,
+        }
     }
 
     pub(crate) fn watch(&mut self, list: Watchlist) {
         self.units.watch(&list.units);
         if let Some(sender) = &self.may_be_fenced {
             let _ = sender.send(list.may_be_fenced);
+        }
+        if let Some(sender) = &self.libvirt_is_silent {
+            let _ = sender.send(list.libvirt_is_silent);
         }
         self.orders.send_modify(|orders| orders.list = list);
     }

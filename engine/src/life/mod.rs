@@ -55,6 +55,8 @@ pub(crate) enum Event<'a> {
     Stopped,
     /// It did not run on its owner when it was to be stopped, and other hosts may have it.
     NothingToStop,
+    /// Its guest was never asked to stop, because its owner could not reach libvirt.
+    StopNotDelivered { reason: &'a str },
     /// Its owner could not stop it.
     StopFailed { reason: &'a str, is_repeated: bool },
     /// The same for a tree of resources, which may go on without an administrator.
@@ -169,6 +171,10 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
             EventName::Stopping,
             format!("stopping on {}", name(*owner)),
         ),
+        (Stopping { owner, .. }, Event::StopNotDelivered { reason }) => {
+            let text = format!("keeps running on {}, because its stop did not reach libvirt: {reason}", name(*owner));
+            Next::decides(Started { owner: *owner }, EventName::StopFailed, text)
+        }
         (Stopping { then, .. }, Event::Stopped)
         | (Stopping { then: then @ AfterStop::Start { .. }, .. }, Event::NothingToStop)
         | (Seeking { then: Some(then), .. }, Event::FoundNowhere) => after_stop(phase, *then),

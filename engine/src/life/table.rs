@@ -81,6 +81,7 @@ fn events(policy: &Policy) -> Vec<(&'static str, Event<'_>)> {
         ("its owner could not start it, and left resources", Event::UndoFailed { reason: "" }),
         ("its owner stopped it", Event::Stopped),
         ("it was not there to be stopped", Event::NothingToStop),
+        ("its stop did not reach libvirt", Event::StopNotDelivered { reason: "" }),
         ("its owner could not stop it", Event::StopFailed { reason: "", is_repeated: true }),
         ("its owner could not stop some of its resources", Event::ResourcesLeft { reason: "" }),
         ("it died, and is restarted", died(Decision::Restart(1), true)),

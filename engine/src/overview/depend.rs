@@ -98,7 +98,9 @@ impl<'a> Overview<'a> {
         let has_run = |record: &&ServiceRecord| record.last_owner.is_some() || !Abilities::of(other).serves_storage;
         let gone = self.services.get(other).filter(has_run)?.phase.owner().is_none();
         let record = self.services.get(name)?;
-        let stoppable = matches!(record.phase, Phase::Started { .. }) && !record.frozen;
+        let stoppable = matches!(record.phase, Phase::Started { .. })
+            && !record.frozen
+            && self.cannot_reach_guest(name, record).is_none();
         (gone && stoppable).then(|| other.clone())
     }
 }

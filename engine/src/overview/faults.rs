@@ -1,10 +1,28 @@
 //! The faults of a member that can keep a service down until the member is fenced (`plan/give_up`).
 
 use super::Overview;
+use crate::life::Phase;
+use crate::state::membership::record::NodeRecord;
 use crate::state::services::IndexKey;
-use belay_proto::{NodeId, Rule};
+use crate::state::services::record::ServiceRecord;
+use belay_proto::{NodeId, Rule, ServiceName};
 
 impl Overview<'_> {
+    /// A host lists only the processes of its default hypervisor while that does not answer.
+    pub(crate) fn may_have_process(self, node: &NodeRecord, name: &ServiceName) -> bool {
+        let service = self.context.cluster().and_then(|config| config.services.get(name));
+        node.running.contains(name) || service.is_some_and(|service| service.kind.agent_uri().is_some())
+    }
+
+    /// The host on which a VM keeps running, and where libvirt could not pass a stop on to its guest.
+    pub(crate) fn cannot_reach_guest(self, name: &ServiceName, record: &ServiceRecord) -> Option<NodeId> {
+        let Phase::Started { owner } = record.phase else { return None };
+        let node = self.membership.get(owner).filter(|node| node.in_view() && node.silent_since.is_some())?;
+        // Killing a QEMU that hangs may be what makes libvirt answer again.
+        let may_work = !name.is_tree() && self.may_have_process(node, name) && record.hang().is_none();
+        (may_work && self.context.has(Rule::StopsNeedLibvirt)).then_some(owner)
+    }
+
     /// Whether a member has hanging storage, a silent libvirt, or a stop that has failed.
     pub(crate) fn has_fencing_fault(self, id: NodeId) -> bool {
         let Some(record) = self.membership.get(id).filter(|record| record.in_view()) else { return false };

@@ -39,7 +39,8 @@ pub(super) fn timeout(overview: Overview<'_>) -> Option<Span> {
 pub(crate) fn restart_at(overview: Overview<'_>, host: NodeId, node: &NodeRecord) -> Option<Timestamp> {
     let Overview { context, services, .. } = overview;
     let is_left_alone = node.mode == NodeMode::Maintenance && waiting(overview, host, node).next().is_none();
-    if node.hypervisor_restarted.is_some() || context.disarmed.is_some() || is_left_alone {
+    let is_stopped = node.health.report.libvirt_unit.is_some();
+    if node.hypervisor_restarted.is_some() || is_stopped || context.disarmed.is_some() || is_left_alone {
         return None;
     }
     let migrations = services.with(IndexKey::Migrates).filter(|(_, record)| record.phase.may_run_on(host));
@@ -77,7 +78,7 @@ pub(super) fn waits(
     }
     let is_asked =
         record.unanswered.contains(&host) || record.suspects.contains(&host) || record.extra_copies.contains_key(&host);
-    let has_process = may_have_process(overview, node, name);
+    let has_process = overview.may_have_process(node, name);
     match record.phase {
         Phase::Stopped { .. } => {
             record.needs_host() && (is_asked || matches!(node.readiness(ReadyFor::All), Readiness::Unverified { .. }))
@@ -96,14 +97,11 @@ pub(super) fn waits(
             }
         }
         _ => {
-            let may_be_killed = !has_process || overview.context.policy(name).is_some_and(|policy| !policy.no_kill);
+            // Starting libvirt is all that it takes to shut this guest down cleanly.
+            let is_stopped = node.health.report.libvirt_unit.is_some();
+            let may_be_killed =
+                !has_process || !is_stopped && overview.context.policy(name).is_some_and(|policy| !policy.no_kill);
             record.phase.is_on_its_way_at(host) && may_be_killed
         }
     }
-}
-
-/// A host lists only the processes of its default hypervisor while that does not answer.
-pub(super) fn may_have_process(overview: Overview<'_>, node: &NodeRecord, name: &ServiceName) -> bool {
-    let service = overview.context.cluster().and_then(|config| config.services.get(name));
-    node.running.contains(name) || service.is_some_and(|service| service.kind.agent_uri().is_some())
 }

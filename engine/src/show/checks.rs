@@ -213,8 +213,12 @@ fn migration_alarm(overview: Overview<'_>) -> Option<Alarm> {
     let hosts: Vec<String> = hosts.map(|(id, _)| overview.context.node_name(id)).collect();
     let alarms = !hosts.is_empty() && overview.services.iter().any(|(name, _)| name.kind() == ServiceName::VM);
     alarms.then(|| {
-        let text =
-            format!("VMs cannot migrate from {} to some other host; see why with: belay doctor", hosts.join(", "));
+        let silent = overview.membership.iter().find(|(_, record)| record.in_view() && record.silent_since.is_some());
+        let why = silent.map_or_else(
+            || "; see why with: belay doctor".to_owned(),
+            |(id, _)| format!(", probably because libvirt on {} does not answer", overview.context.node_name(id)),
+        );
+        let text = format!("VMs cannot migrate from {} to some other host{why}", hosts.join(", "));
         AlarmKind::MigrationBroken.alarm(text).on(hosts)
     })
 }

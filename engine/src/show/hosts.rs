@@ -10,6 +10,7 @@ use crate::state::context::Context;
 use crate::state::membership::record::NodeRecord;
 use crate::state::membership::{Membership, silence_text, store_text};
 use belay_proto::alarm::{Alarm, AlarmKind};
+use belay_proto::health::{InactiveState, InactiveUnit};
 use belay_proto::text::clean;
 use belay_proto::{NodeId, Timestamp};
 
@@ -35,18 +36,31 @@ pub(super) fn alarms(state: &State, now: Timestamp) -> impl Iterator<Item = Alar
 
 /// Says what Belay does next, or what an administrator can do if Belay does nothing.
 fn silence_alarm(state: &State, id: NodeId, record: &NodeRecord, why: &str, now: Timestamp) -> Alarm {
-    let repair = if silent_libvirt::restart_at(state.overview(), id, record).is_some() {
-        "Belay will restart libvirt there"
-    } else if record.hypervisor_restarted.is_some() {
-        "a restart has not helped so far, so repair libvirt there"
-    } else {
-        "Belay waits until you have repaired libvirt there"
+    let repair = match &record.health.report.libvirt_unit {
+        Some(unit) => start_advice(unit),
+        None if silent_libvirt::restart_at(state.overview(), id, record).is_some() => {
+            "Belay will restart libvirt there".to_owned()
+        }
+        None if record.hypervisor_restarted.is_some() => {
+            "a restart has not helped so far, so repair libvirt there".to_owned()
+        }
+        None => "Belay waits until you have repaired libvirt there".to_owned(),
     };
     let text = format!("{}; {repair}", silence_text(&state.node_name(id), why));
     match outlook(state, id, Fault::Libvirt, now) {
         Some(outlook) => AlarmKind::HypervisorSilent.alarm(format!("{text}. {}", outlook.text)).of(outlook.waiting),
         None => AlarmKind::HypervisorSilent.alarm(text),
     }
+}
+
+fn start_advice(InactiveUnit { name, state }: &InactiveUnit) -> String {
+    let name = clean(name);
+    let (state, first) = match state {
+        InactiveState::Stopped => ("is stopped", String::new()),
+        InactiveState::Masked => ("is masked", format!("systemctl unmask {name} && ")),
+        InactiveState::Failed => ("has failed", format!("journalctl -u {name}, then ")),
+    };
+    format!("{name} {state}, and Belay does not start it. Run there: {first}systemctl start {name}")
 }
 
 /// Alarms for members without access to their storage.

@@ -35,7 +35,7 @@ crate::since! {
         LOCAL_STATE: Received { ran };
         WIRING: Killed;
         SERVICES: Convalesced { trouble };
-        V0_4: NeedsDisks { claims }, DiskLocked(held), MigrationPostponed { job, aborted };
+        V0_4: NeedsDisks { claims }, DiskLocked(held), MigrationPostponed { job, aborted }, StopNotDelivered { reason };
     }
     enum Seen {
         FIRST: Gone { why }, Running, Paused { why }, Resumed, Rebooted, IoError { detail }, Unknown { reason };
@@ -74,6 +74,9 @@ impl What {
         {
             match outcome {
                 WorkOutcome::DiskLocked(held) => *outcome = WorkOutcome::StartFailed { reason: held.error.clone() },
+                WorkOutcome::StopNotDelivered { reason } => {
+                    *outcome = WorkOutcome::StopFailed { reason: reason.clone() }
+                }
                 WorkOutcome::MigrationPostponed { job, .. } => {
                     *outcome = WorkOutcome::MigrateEnded { ok: false, reason: format!("its {job} was running") };
                 }

@@ -14,7 +14,7 @@ use crate::dispatcher::OpenCall;
 use crate::log::log;
 use crate::native;
 use crate::threads::spawn;
-use belay_proto::agent::{Answer, Fault};
+use belay_proto::agent::{Answer, Fault, FaultKind};
 use belay_proto::entry::GoneReason;
 use belay_proto::text::word;
 use belay_system::process::Pidfd;
@@ -35,8 +35,11 @@ pub(super) fn stop(
     grace_ms: u64,
     destroy: bool,
 ) -> Result<Answer, Fault> {
-    let session = context.session(open_call)?;
-    let Some(active) = session.active(name)? else {
+    let not_delivered = |fault: Fault| {
+        if fault.kind == FaultKind::Unreachable { Fault { kind: FaultKind::NotDelivered, ..fault } } else { fault }
+    };
+    let session = context.session(open_call).map_err(not_delivered)?;
+    let Some(active) = session.active(name).map_err(not_delivered)? else {
         return match context.domains.living(name) {
             Some(process) => Err(failed(format!(
                 "libvirt does not know {name}, but process {} runs it; end that process by hand",

@@ -296,6 +296,7 @@ fn shorten_reason(outcome: WorkOutcome) -> WorkOutcome {
         WorkOutcome::StartFailed { reason } => WorkOutcome::StartFailed { reason: shorten(reason) },
         WorkOutcome::DiskLocked(held) => WorkOutcome::DiskLocked(HeldLock { error: shorten(held.error), ..held }),
         WorkOutcome::StopFailed { reason } => WorkOutcome::StopFailed { reason: shorten(reason) },
+        WorkOutcome::StopNotDelivered { reason } => WorkOutcome::StopNotDelivered { reason: shorten(reason) },
         WorkOutcome::MigrateEnded { ok, reason } => WorkOutcome::MigrateEnded { ok, reason: shorten(reason) },
         other => other,
     }

@@ -8,7 +8,7 @@ use crate::Moment;
 use crate::vm::{Reply, unexpected_answer};
 use belay_engine::mutant::{self, Mutant};
 use belay_proto::Span;
-use belay_proto::agent::{Answer, CallKind, Fault};
+use belay_proto::agent::{Answer, CallKind, Fault, FaultKind};
 use belay_proto::entry::WorkOutcome;
 use std::time::Duration;
 
@@ -49,6 +49,8 @@ pub(super) struct Stop {
     began: Moment,
     /// Whether the job has reported that the domain's state is unknown.
     reported: bool,
+    /// Whether any attempt may have reached the guest.
+    may_be_delivered: bool,
     backoff: Backoff,
     stage: Stage,
 }
@@ -59,6 +61,7 @@ impl Stop {
             goal,
             began: Moment::default(),
             reported: false,
+            may_be_delivered: false,
             backoff: Backoff::default(),
             stage: Stage::WaitsForSlot,
         }
@@ -85,6 +88,7 @@ impl Stop {
                     Ok(outcome) => return Some(self.stopped(outcome)),
                     Err(fault) => fault,
                 };
+                self.may_be_delivered |= fault.kind != FaultKind::NotDelivered;
                 if let Goal::UndoStart(reason) = &self.goal
                     && !std::mem::replace(&mut self.reported, true)
                 {
@@ -141,6 +145,12 @@ impl Stop {
             (Goal::UndoStart(_), _) => {}
             // The call failed, so the driver does not know why the domain is gone.
             (_, Presence::Absent) => return Some(self.stopped(WorkOutcome::NothingToStop)),
+            // A host that is shutting down keeps trying, because the guest would otherwise be killed.
+            (Goal::ShutDown, _)
+                if !self.may_be_delivered && spent >= TOTAL_LIMIT_MIN && context.shuts_down_since.is_none() =>
+            {
+                return Some((Some(WorkOutcome::StopNotDelivered { reason: fault.to_owned() }), None));
+            }
             (Goal::ShutDown, presence) if spent >= (grace(state) * TOTAL_LIMIT_FACTOR).max(TOTAL_LIMIT_MIN) => {
                 let reason = match presence {
                     Presence::Unknown(reason) => format!("{fault}; whether it runs is unknown ({reason})"),

@@ -432,6 +432,7 @@ fn running_after(outcome: &WorkOutcome) -> Option<bool> {
         WorkOutcome::StopFailed { .. }
         | WorkOutcome::MigrateEnded { .. }
         | WorkOutcome::MigrationPostponed { .. }
+        | WorkOutcome::StopNotDelivered { .. }
         | WorkOutcome::Convalesced { .. } => None,
     }
 }

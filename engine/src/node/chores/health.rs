@@ -103,6 +103,8 @@ fn watchlist(replica: &Replica) -> Watchlist {
         networks: overview.services.networks().all().map(|network| (network.clone(), gateway(network))).collect(),
         units: overview.context.rules().units().clone(),
         may_be_fenced: overview.context.has(Rule::StorageMayNeedAHost) && overview.has_fencing_fault(me),
+        libvirt_is_silent: overview.context.has(Rule::StopsNeedLibvirt)
+            && replica.own_record().is_some_and(|it| it.silent_since.is_some()),
         ..Watchlist::default()
     };
     // Without quorum, a guest may run elsewhere by now.

@@ -139,5 +139,6 @@ impl Leaving {
 fn ended_stop(report: &What) -> Option<((ServiceName, OwnershipEpoch), bool)> {
     let What::Outcome { service, epoch, outcome } = report else { return None };
     let gone = matches!(outcome, WorkOutcome::Stopped | WorkOutcome::Killed | WorkOutcome::NothingToStop);
-    (gone || matches!(outcome, WorkOutcome::StopFailed { .. })).then(|| ((service.clone(), *epoch), gone))
+    (gone || matches!(outcome, WorkOutcome::StopFailed { .. } | WorkOutcome::StopNotDelivered { .. }))
+        .then(|| ((service.clone(), *epoch), gone))
 }

@@ -4,7 +4,6 @@ use super::outages::{Fault, Outage};
 use crate::life::{Failure, Phase};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
-use crate::plan::silent_libvirt::may_have_process;
 use crate::state::membership::record::NodeRecord;
 use crate::state::services::IndexKey;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
@@ -80,7 +79,7 @@ fn may_work(
         Phase::Failed { .. } if name.is_tree() => record.frozen || record.has_requests(),
         _ if name.is_tree() => true,
         _ if node.hanging_storage.stalls(name, record) => false,
-        _ if node.silent_since.is_some() => may_have_process(overview, node, name),
+        _ if node.silent_since.is_some() => overview.may_have_process(node, name),
         _ if !record.phase.may_run_on(host) => record.extra_copies.get(&host) != Some(&ExtraCopy::BeingStopped),
         Phase::Failed { why: Failure::NotStopped { .. }, .. } => {
             record.frozen || record.has_requests() || !may_be_killed

@@ -53,6 +53,9 @@ impl Membership {
         record.await_inventories(former.is_none() || member.diverged || may_have_gone_on);
         (record.silent_since, record.hypervisor_restarted) = (None, None);
         record.running.clear();
+        if record.health.report.libvirt_unit.is_some() {
+            std::sync::Arc::make_mut(&mut record.health.report).libvirt_unit = None;
+        }
         record.refused = None;
         record.diverged = member.diverged;
         record.devices = None;

@@ -97,7 +97,7 @@ impl ManagedService<'_> {
         record.lost_end = None;
         record.transfer = None;
         record.stop_again = StopAgain::default();
-        record.resumes = false;
+        (record.resumes, record.stop_is_optional) = (false, false);
         if phase.owner().is_none() || matches!(phase, Phase::Migrating { .. }) {
             // The next placement considers all hosts, so earlier hints are out of date.
             record.failback_targets.clear();

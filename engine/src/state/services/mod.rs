@@ -31,6 +31,7 @@ mod take_back;
 #[cfg(test)]
 mod tests;
 pub mod trouble;
+mod undelivered_stop;
 mod vm_facts;
 pub mod wait;
 

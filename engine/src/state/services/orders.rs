@@ -169,6 +169,7 @@ pub(super) fn pause(first: Span, rounds: u32) -> Span {
 fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, cause: Cause) {
     // Its return would be a second outage.
     let returns = Abilities::of(service.name).migrates;
+    let is_optional = service.record.could_work() && !matches!(why, StopReason::GoesDown | StopReason::Patch { .. });
     let record = &mut *service.record;
     let (happened, text) = match why {
         StopReason::HostLeaves { host, comes_back } => {
@@ -213,6 +214,7 @@ fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, caus
     };
     service.note(happened, text, cause);
     service.begin_stop(then);
+    service.note_optional_stop(is_optional);
 }
 
 fn balance(service: &mut ManagedService<'_>, next: &BalanceMove, cause: Cause) {

@@ -178,6 +178,9 @@ pub struct ServiceRecord {
     /// The attempts to stop it again, while it is failed.
     #[serde(default, skip_serializing_if = "StopAgain::is_default")]
     pub stop_again: StopAgain,
+    /// Its guest was working when its present stop was ordered, and keeps running if that stop cannot be delivered.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stop_is_optional: bool,
     /// The end of its migration that is proven to run nothing. If the other end does not run the service either, it
     /// was lost with this host.
     #[serde(default)]
@@ -375,6 +378,6 @@ belay_proto::since! {
         ELECTORATE: state_lost;
         SERVICES: tree;
         V0_3: uuid, may_have_run_on, stop_again, guest, transfer, moved, bound, restored;
-        V0_4: claims, refused_claim;
+        V0_4: stop_is_optional, claims, refused_claim;
     }
 }

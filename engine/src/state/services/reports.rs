@@ -42,6 +42,7 @@ impl ManagedService<'_> {
             WorkOutcome::Stopped if is_owner => self.stopped(&Event::Stopped, Cause::Before),
             WorkOutcome::NothingToStop if is_owner => self.nothing_to_stop(from),
             WorkOutcome::StopFailed { reason } if is_owner => self.stop_failed(from, reason),
+            WorkOutcome::StopNotDelivered { reason } if is_owner => self.stop_not_delivered(from, reason),
             WorkOutcome::Convalesced { trouble } if is_owner => self.convalesced(from, trouble.as_ref()),
             WorkOutcome::MigrateEnded { ok, reason } if is_owner => self.migration_ended(*ok, reason),
             WorkOutcome::MigrationPostponed { job, aborted } if is_owner => self.migration_postponed(*job, *aborted),
@@ -153,7 +154,7 @@ impl ManagedService<'_> {
         self.happens(&Event::ToStop { then }, Cause::Before);
     }
 
-    fn stop_failed(&mut self, owner: NodeId, reason: &str) {
+    pub(super) fn stop_failed(&mut self, owner: NodeId, reason: &str) {
         let Abilities { stops_in_part, .. } = Abilities::of(self.name);
         if matches!(self.record.phase, Phase::Starting { .. }) && stops_in_part {
             return self.undo_failed(owner, reason);

@@ -88,7 +88,7 @@ impl ManagedService<'_> {
                 self.record.suspects.remove(&host);
                 self.nothing_to_stop(host);
             }
-            WorkOutcome::StopFailed { .. } => self.stop_later(),
+            WorkOutcome::StopFailed { .. } | WorkOutcome::StopNotDelivered { .. } => self.stop_later(),
             _ => {}
         }
     }

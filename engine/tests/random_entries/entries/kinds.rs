@@ -113,7 +113,7 @@ pub(crate) fn kind(what: &What) -> &'static str {
             }
             WorkOutcome::Stopped | WorkOutcome::Killed => "stopped",
             WorkOutcome::NothingToStop => "nothing to stop",
-            WorkOutcome::StopFailed { .. } => "stop failed",
+            WorkOutcome::StopFailed { .. } | WorkOutcome::StopNotDelivered { .. } => "stop failed",
             WorkOutcome::MigrateEnded { .. } | WorkOutcome::MigrationPostponed { .. } => "migrate ended",
             WorkOutcome::Looked { .. } => "looked",
             WorkOutcome::Received { .. } => "received",

@@ -219,6 +219,9 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             }
             WorkKind::Start(vm) if bad => (vm, WorkOutcome::StartFailed { reason: self.text() }),
             WorkKind::Start(vm) => (vm, WorkOutcome::Started),
+            WorkKind::Stop(vm) if bad && self.dice.once_in(3) => {
+                (vm, WorkOutcome::StopNotDelivered { reason: self.text() })
+            }
             WorkKind::Stop(vm) if bad => (vm, WorkOutcome::StopFailed { reason: self.text() }),
             WorkKind::Stop(vm) if self.dice.once_in(5) => (vm, WorkOutcome::Killed),
             WorkKind::Stop(vm) => (vm, WorkOutcome::Stopped),

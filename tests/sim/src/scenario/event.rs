@@ -60,6 +60,8 @@ pub enum Event {
     SilenceLibvirt(NodeId),
     /// The same, until it is restarted.
     HangLibvirt(NodeId),
+    /// An administrator stops libvirt on a host.
+    StopLibvirt(NodeId),
     /// The disks of all VMs on a host hang.
     HangStorage(NodeId),
     /// They give errors.
@@ -316,7 +318,7 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         return Ok(Event::StopDaemon { host: names.on_host(words)?, how: Departure::Stop });
     }
     type OnHost = (&'static str, fn(NodeId) -> Event);
-    let on_host: [OnHost; 16] = [
+    let on_host: &[OnHost] = &[
         ("freeze daemon", Event::FreezeDaemon),
         ("thaw daemon", Event::ThawDaemon),
         ("start daemon", Event::StartDaemon),
@@ -325,6 +327,7 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         ("kill agent", Event::KillAgent),
         ("silence libvirt", Event::SilenceLibvirt),
         ("restore libvirt", Event::RestoreLibvirt),
+        ("stop libvirt", Event::StopLibvirt),
         ("hang libvirt", Event::HangLibvirt),
         ("hang storage", Event::HangStorage),
         ("fail storage", Event::FailStorage),
@@ -334,7 +337,7 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         ("hang disk", Event::HangDisk),
         ("free disk", Event::FreeDisk),
     ];
-    for (phrase, event) in on_host {
+    for &(phrase, event) in on_host {
         if words.take(phrase) {
             return names.on_host(words).map(event);
         }

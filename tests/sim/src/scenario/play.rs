@@ -289,6 +289,7 @@ impl<'a> Player<'a> {
             Event::RestartCorosync(host) => sim.restart_corosync(*host),
             Event::KillAgent(host) => sim.agent_dies(*host),
             Event::SilenceLibvirt(host) => sim.silence_libvirt(*host, LONG),
+            Event::StopLibvirt(host) => sim.stop_libvirt(*host, LONG),
             Event::RestoreLibvirt(host) => sim.silence_libvirt(*host, 0),
             Event::Split(sides) => sim.partition(&sides.iter().map(Vec::as_slice).collect::<Vec<_>>()),
             Event::Mend => sim.rejoin(),

@@ -8,7 +8,8 @@ use belay_engine::node::Event;
 use belay_engine::state::State;
 use belay_engine::state::membership::health::Health;
 use belay_proto::health::{
-    HealthReport, Level, Network, NetworkReport, NetworksByDomain, Source, Symptom, Uplink, Watchlist,
+    HealthReport, InactiveState, InactiveUnit, Level, Network, NetworkReport, NetworksByDomain, Source, Symptom,
+    Uplink, Watchlist,
 };
 use belay_proto::{NodeId, Rule, ServiceName};
 use std::collections::BTreeMap;
@@ -112,7 +113,9 @@ impl Sim {
 
     /// The daemon looks at its host, and tells its node what has changed.
     pub(crate) fn read_sensors(&mut self, host: NodeId) {
-        let is_plain = self.host_health.networks.is_empty() && self.host_health.lost.is_empty();
+        let is_plain = self.host_health.networks.is_empty()
+            && self.host_health.lost.is_empty()
+            && self.hosts.get(&host).is_some_and(|h| h.hypervisor.stopped_until == 0);
         let Some(daemon) = self.daemon_mut(host).filter(|it| !is_plain || !it.sensors.watched.units.is_empty()) else {
             return;
         };
@@ -121,7 +124,9 @@ impl Sim {
         let symptoms = if sensors.report.is_some() { self.symptoms(host) } else { Vec::new() };
         let is_needed = sensors.watched.may_be_fenced && self.lost_since(host, HostPart::Replicas).is_some();
         let needed_by_storage = is_needed.then(|| "it has the last replica".to_owned());
-        let mut report = HealthReport { symptoms, needed_by_storage, ..HealthReport::default() };
+        let libvirt_unit = (sensors.watched.libvirt_is_silent && self.libvirt_is_stopped(host))
+            .then(|| InactiveUnit { name: "libvirtd.service".into(), state: InactiveState::Stopped });
+        let mut report = HealthReport { symptoms, libvirt_unit, needed_by_storage, ..HealthReport::default() };
         for (network, gateway) in &sensors.watched.networks {
             let listener =
                 sensors.listeners.entry(network.clone()).or_insert(Listener { since: self.now, ..Listener::default() });

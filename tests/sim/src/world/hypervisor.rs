@@ -55,6 +55,8 @@ pub(crate) struct Hypervisor {
     pub(crate) silent_until: u64,
     /// A restart of libvirtd ends that.
     pub(crate) restart_helps: bool,
+    /// An administrator has stopped libvirt, and starts it again at this moment.
+    pub(crate) stopped_until: u64,
     /// What is wrong with the disks of its domains. A restart of the host ends that.
     pub(crate) storage_fault: Option<StorageFault>,
     /// The VMs of which one mount hangs here.
@@ -183,6 +185,18 @@ impl Sim {
         self.agent_dies(host);
     }
 
+    /// `systemctl stop libvirtd` with its sockets.
+    pub(crate) fn stop_libvirt(&mut self, host: NodeId, for_ms: u64) {
+        self.restart_libvirt(host, for_ms);
+        if let Some(h) = self.hosts.get_mut(&host) {
+            h.hypervisor.stopped_until = self.now + for_ms;
+        }
+    }
+
+    pub(crate) fn libvirt_is_stopped(&self, host: NodeId) -> bool {
+        self.hosts.get(&host).is_some_and(|h| h.hypervisor.stopped_until.min(h.hypervisor.silent_until) > self.now)
+    }
+
     pub(crate) fn libvirt_is_restarted_by_belay(&mut self, host: NodeId) {
         if self.hosts.get_mut(&host).is_some_and(|h| std::mem::take(&mut h.hypervisor.restart_helps)) {
             self.restart_libvirt(host, 2000);
@@ -257,6 +271,9 @@ impl Sim {
     }
 
     pub(crate) fn call_stop(&mut self, host: NodeId, name: &str, grace: u64, destroy: bool, caller: Caller) {
+        if self.libvirt_is_stopped(host) {
+            return self.failed(host, 5, &caller, FaultKind::NotDelivered, "there is no connection to libvirt");
+        }
         if let Some(h) = self.hosts.get_mut(&host) {
             h.hypervisor.asked_to_stop.insert(name.to_owned());
         }

@@ -18,7 +18,7 @@ use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
 use crate::plan::Plan;
 use crate::plan::give_up::cluster;
-use crate::plan::silent_libvirt::{may_have_process, silent, timeout, waiting, waits};
+use crate::plan::silent_libvirt::{silent, timeout, waiting, waits};
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, Draft, HostOrder};
 use crate::state::membership::record::{Evacuation, NodeRecord};
@@ -104,7 +104,7 @@ fn may_serve(overview: Overview<'_>, host: NodeId, node: &NodeRecord) -> bool {
     let mut there = overview.services.on(host).chain(overview.services.with(IndexKey::Copies).filter(has_copy));
     let is_bystander = |(name, record): (&ServiceName, &ServiceRecord)| {
         Abilities::of(name).needs_hypervisor
-            && may_have_process(overview, node, name)
+            && overview.may_have_process(node, name)
             && !waits(overview, (host, node), name, record)
     };
     // A VM may have ended since it was removed from the configuration.

@@ -52,8 +52,10 @@ impl ManagedService<'_> {
         let text = format!("{} asked to {what}", received.by);
         self.note(EventName::Requested, text, Cause::Root);
         let former = self.record.request.take();
+        let could_work = self.record.could_work();
         match self.begin(&received, request) {
             Ok(progress) => {
+                self.note_optional_stop(could_work);
                 self.forget_home(request);
                 self.supersede(former, request);
                 match progress {
@@ -81,6 +83,22 @@ impl ManagedService<'_> {
             let tripped = self.record.tripped.as_ref();
             let why = tripped.map(|tripped| format!("Belay froze it by itself ({}); ", tripped.invariant));
             return Err((Code::Frozen, format!("{}unfreeze it first", why.unwrap_or_default())));
+        }
+        if matches!(
+            request,
+            ServiceRequest::Disable { .. }
+                | ServiceRequest::Stop { .. }
+                | ServiceRequest::Restart { .. }
+                | ServiceRequest::Relocate { .. }
+        ) && let Some(host) = self.overview().cannot_reach_guest(self.name, self.record)
+        {
+            let host = self.place(host);
+            return Err((
+                Code::Failure,
+                format!(
+                    "it keeps running, because libvirt on {host} does not answer: repair that first; see belay status"
+                ),
+            ));
         }
         match request {
             ServiceRequest::Enable { target: Some(target), .. } => self.enable(StartTarget::Member(*target)),

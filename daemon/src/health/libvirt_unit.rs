@@ -1,0 +1,73 @@
+//! Tells a libvirt that hangs from one that is not running. Belay restarts only the former, because an administrator who has stopped
+//! libvirt has a reason.
+
+use super::{Board, spawn};
+use belay_proto::health::{InactiveState, InactiveUnit};
+use belay_system::program::Program;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::time::Duration;
+
+const ASK_EVERY: Duration = Duration::from_secs(5);
+const LIMIT: Duration = Duration::from_secs(10);
+const SHOW: [&str; 5] =
+    ["systemctl", "show", "--property=Id,LoadState,ActiveState,UnitFileState", "libvirtd.service", "virtqemud.service"];
+
+/// Returns the sender that tells the thread whether libvirt is silent.
+pub(super) fn watch(board: Board) -> Sender<bool> {
+    let (sender, orders) = mpsc::channel();
+    spawn("libvirt unit", move || {
+        while orders.iter().any(|is_silent| is_silent) {
+            loop {
+                if let Ok(said) = Program::of_words(SHOW, LIMIT).run() {
+                    board.set(|report| &mut report.libvirt_unit, inactive(&said.stdout));
+                }
+                if !matches!(orders.recv_timeout(ASK_EVERY), Ok(true) | Err(RecvTimeoutError::Timeout)) {
+                    break;
+                }
+            }
+            board.set(|report| &mut report.libvirt_unit, None);
+        }
+    });
+    sender
+}
+
+/// The unit to name if neither daemon of libvirt is running. A host that has both uses the one that is enabled.
+fn inactive(shown: &str) -> Option<InactiveUnit> {
+    let mut units = Vec::new();
+    for unit in shown.split("\n\n") {
+        let property = |prefix| unit.lines().find_map(|line| line.strip_prefix(prefix));
+        let state = match (property("LoadState=")?, property("ActiveState=")?) {
+            ("not-found", _) => continue,
+            ("masked", "inactive" | "failed") => InactiveState::Masked,
+            (_, "inactive") => InactiveState::Stopped,
+            (_, "failed") => InactiveState::Failed,
+            _ => return None,
+        };
+        let rank = (state != InactiveState::Failed, property("UnitFileState=") != Some("enabled"));
+        units.push((rank, InactiveUnit { name: property("Id=")?.to_owned(), state }));
+    }
+    units.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, unit)| unit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn libvirt_is_inactive_only_if_neither_of_its_daemons_runs() {
+        let unit = |id, [load, active, file]: [&str; 3]| {
+            format!("Id={id}\nLoadState={load}\nActiveState={active}\nUnitFileState={file}\n")
+        };
+        let found = |one, other| {
+            inactive(&[unit("libvirtd", one), unit("virtqemud", other)].join("\n")).map(|it| (it.name, it.state))
+        };
+        let (absent, masked) = (["not-found", "inactive", ""], ["masked", "inactive", "masked"]);
+        assert_eq!(found(masked, absent), Some(("libvirtd".into(), InactiveState::Masked)));
+        assert_eq!(
+            found(masked, ["loaded", "inactive", "enabled"]),
+            Some(("virtqemud".into(), InactiveState::Stopped))
+        );
+        assert_eq!(found(masked, ["loaded", "active", "enabled"]), None);
+        assert_eq!(found(absent, absent), None);
+    }
+}
