@@ -237,6 +237,11 @@ pub enum ClusterRequest {
         /// The VM.
         vm: ServiceName,
     },
+    /// The file systems of a VM that ran twice have been checked (`belay vm clear-alarm`).
+    ClearAlarm {
+        /// The VM.
+        vm: ServiceName,
+    },
     /// Update one host after the other (`belay patch`). The answer comes at the beginning.
     Patch(PatchOptions),
     /// Say how that goes on.
@@ -296,11 +301,15 @@ impl Request {
 
     /// The service that the request is about, to replace its name.
     pub fn service_mut(&mut self) -> Option<&mut ServiceName> {
-        use ClusterRequest::{CancelMigration, Define, RevertDefinition, UseDisk};
+        use ClusterRequest::{CancelMigration, ClearAlarm, Define, RevertDefinition, UseDisk};
         match self {
             Self::Service(request) => Some(request.service_mut()),
             Self::Cluster(
-                Define { vm, .. } | RevertDefinition { vm } | UseDisk { vm, .. } | CancelMigration { vm },
+                Define { vm, .. }
+                | RevertDefinition { vm }
+                | UseDisk { vm, .. }
+                | CancelMigration { vm }
+                | ClearAlarm { vm },
             ) => Some(vm),
             Self::Cluster(_) => None,
         }
@@ -396,6 +405,7 @@ impl ClusterRequest {
             Self::Renew {} => "renew the secrets",
             Self::ReportRenewal { .. } => "report on the renewal",
             Self::CancelMigration { .. } => "cancel the migration of",
+            Self::ClearAlarm { .. } => "clear the alarm of",
             Self::Patch(_) | Self::SteerPatch { .. } => "patch",
             Self::ReportPatch { .. } => "report on the patch run",
             Self::WriteCorosync {} => "write corosync.conf",
@@ -467,6 +477,7 @@ crate::since! {
         V0_3: Trust { node }, SwitchOn { node, method }, CancelMigration { vm }, Patch(options),
             SteerPatch { choice, node }, ReportPatch { order, failure }, PrepareRestore { backup, services },
             Restore { backup, text, replaces, locked };
+        V0_4: ClearAlarm { vm };
     }
     enum NodeMode { FIRST: Active, Maintenance, Standby; }
 }

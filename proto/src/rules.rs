@@ -237,6 +237,10 @@ rules! {
         RegainedQuorumWaitsForHosts,
         /// A stop was ordered although libvirt did not answer, and the guest then counted as down although it was never asked to shut down.
         StopsNeedLibvirt,
+        /// A watchdog's deadline, `clean_start` and a late report of a device counted although the host was in the ring.
+        ProofsYieldToSignsOfLife,
+        /// A fenced host that returned without a reboot left its method in use, and a VM that had run twice left no alarm.
+        FalseProofsAreRemembered,
         /// A patch run went on to the next host before the VMs that it had stopped were running again.
         PatchWaitsForRestartedVms,
         /// A patch run kept its host in maintenance although a service had no other host.

@@ -225,6 +225,7 @@ fn requests() -> Vec<Request> {
         ClusterRequest::CancelShutdown {}.into(),
         ClusterRequest::Renew {}.into(),
         ClusterRequest::ReportRenewal { round: 1, progress: progress() }.into(),
+        ClusterRequest::ClearAlarm { vm: "vm:a".parse().unwrap() }.into(),
         ClusterRequest::CancelMigration { vm: "vm:a".parse().unwrap() }.into(),
         ClusterRequest::Patch(PatchOptions::default()).into(),
         ClusterRequest::SteerPatch { choice: PatchChoice::Skip, node: Some(NodeId(1)) }.into(),

@@ -60,6 +60,8 @@ pub(super) struct FenceAttempt {
     /// When the victim's head start ends.
     may_fence_at: Moment,
     watchdog: Watchdog,
+    /// The time of the watchdog is over, and the victim has yet to leave the ring.
+    awaits_ring: bool,
     method: MethodProgress,
     /// Why the methods before the current one have failed.
     reasons: Vec<String>,
@@ -76,6 +78,7 @@ impl FenceAttempt {
             outdated: false,
             may_fence_at: Moment::default(),
             watchdog: Watchdog::NotArmed,
+            awaits_ring: false,
             method: MethodProgress::default(),
             reasons: Vec::new(),
             faults: Vec::new(),
@@ -181,6 +184,11 @@ impl FenceAttempt {
     /// The victim's watchdog must have reset it by now. An agent that still runs is stopped first, because two agents must
     /// not work on one victim.
     fn reset(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
+        // Corosync needs some seconds to notice the reset, and the cluster takes no proof about a host that is in the ring.
+        if self.work.checks.in_ring && !std::mem::replace(&mut self.awaits_ring, true) {
+            self.watchdog = Watchdog::ResetsAt(context.now + Duration::from(self.work.checks.silent_within));
+            return None;
+        }
         self.watchdog = Watchdog::HasReset;
         let Some(run) = self.run() else { return Some(AttemptEnd::Known(FenceOutcome::WatchdogFired)) };
         if !self.cancelled {
@@ -419,6 +427,9 @@ impl Attempt for FenceAttempt {
             self.may_fence_at = context.now + self.work.head_start.map_or(Duration::ZERO, Duration::from);
         }
         self.work.checks.in_ring = work.checks.in_ring;
+        if self.awaits_ring && !work.checks.in_ring && self.watchdog.due().is_some() {
+            return self.reset(context);
+        }
         self.stage.take_if(|stage| matches!(stage, Stage::WaitsForRing(_)) && !work.checks.in_ring)?;
         self.next_device(context)
     }

@@ -22,7 +22,7 @@ fn run(draft: &mut Draft<'_>) {
     let quorate = draft.are_majority(&membership.online());
     let wanted = |id: NodeId, record: &NodeRecord| {
         let emptied = record.mode == NodeMode::Maintenance && record.drain.as_ref().is_none_or(|drain| drain.empty);
-        uses(id) && quorate && !draft.may_leave(id) && !emptied
+        uses(id) && quorate && !draft.may_leave(id) && !emptied && !record.watchdog_failed
     };
     let changed = members().filter(|(id, record)| record.watchdog.wanted != wanted(*id, record));
     for (id, armed) in changed.map(|(id, record)| (id, !record.watchdog.wanted)).collect::<Vec<_>>() {

@@ -37,11 +37,19 @@ impl State {
             for (node, copy) in &record.extra_copies {
                 alarms.push(copy_alarm(context, name, record, *node, *copy));
             }
+            if !record.ran_twice_on.is_empty() && record.extra_copies.is_empty() {
+                let hosts = context.node_names(&Vec::from_iter(record.ran_twice_on.iter().copied()));
+                let clear = command(&["belay", "vm", "clear-alarm", name.name()]);
+                let text =
+                    format!("{name} has run on several hosts at once ({hosts}): check its file systems, then: {clear}");
+                alarms.push(AlarmKind::VmRanTwice.alarm(text).of([name]));
+            }
         }
         alarms.extend(vms::renamed_alarms(overview));
         alarms.extend(vms::disk_alarms(overview));
         alarms.extend(super::trees::alarms(overview));
         alarms.extend(fencing::victim_alarms(self));
+        alarms.extend(fencing::watchdog_alarms(overview));
         alarms.extend(fencing::device_alarms(self.fencing(), overview));
         alarms.extend(fencing::lock_manager_alarms(self.fencing(), overview));
         alarms.extend(hosts::hanging_storage_alarms(self, now));

@@ -163,6 +163,18 @@ fn wrong_method_alarms(fencing: &Fencing, context: &Context) -> impl Iterator<It
     })
 }
 
+/// The hosts that have outlived their watchdogs.
+pub(super) fn watchdog_alarms(Overview { context, membership, .. }: Overview<'_>) -> impl Iterator<Item = Alarm> {
+    membership.iter().filter(|(_, record)| record.watchdog_failed).map(|(id, _)| {
+        let name = context.node_name(id);
+        let text = format!(
+            "Belay does not rely on the watchdog of {name}, because it has failed to reset the host. Repair it, then: \
+             belay node trust {name}"
+        );
+        AlarmKind::FenceMethodWrong.alarm(text).on([name])
+    })
+}
+
 /// Alarms for running hosts that must be restarted.
 pub(super) fn lock_manager_alarms(fencing: &Fencing, overview: Overview<'_>) -> Vec<Alarm> {
     let waits_long = |a: &&Awaited| {

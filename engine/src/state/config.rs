@@ -2,6 +2,7 @@
 
 use super::definitions::check;
 use super::fencing::proof::FencedProof;
+use super::fencing::silence::{Claim, Silence};
 use super::journal::{event, node_event};
 use super::membership::record::{NodeRecord, Standing};
 use crate::placement::domain_of;
@@ -206,9 +207,12 @@ impl State {
         let removed = self.membership.iter().filter(|(id, _)| !nodes.contains(id));
         let lost = removed.filter(|(_, record)| record.standing == Standing::Lost { host_alive: false });
         for node in lost.map(|(id, _)| id).collect::<Vec<_>>() {
+            let Some(silence) = Silence::of(&self.context, &self.membership, node, Claim::Off) else { continue };
             let text = format!("node {node} was removed from the configuration while it was lost, so it counts as off");
             let event = self.context.note(node_event(EventName::LostHostRemoved, node, text), None);
-            if let Some(proof) = self.membership.standing(node).and_then(|lost| FencedProof::removed(lost, event)) {
+            if let Some(proof) =
+                self.membership.standing(node).and_then(|lost| FencedProof::removed(silence, lost, event))
+            {
                 self.mark_down(node, &proof);
             }
         }

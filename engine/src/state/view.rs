@@ -48,6 +48,7 @@ impl State {
             self.fencing.shorten_grace(&self.context, &self.membership, node);
         }
         for member in &joining {
+            self.verify_proof(member);
             let (event, proof) = self.membership.arrive(&mut self.context, member);
             if let Some(proof) = proof {
                 if self.fencing.end_for_new_boot(&self.context, member.node) {

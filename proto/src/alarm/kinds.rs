@@ -65,6 +65,9 @@ Urgent {
         "An administrator or a UPS has run [`belay shutdown`](power-failure.md). The hosts go off when the last VM has ended."
     VmRunsTwice "vm-runs-twice" "A VM runs twice" ["belay why SERVICE"]
         "Belay ends the wrong copy. If the alarm stays, stop that copy with `virsh destroy` on its host."
+    VmRanTwice "vm-ran-twice" "A VM has run twice" ["belay why SERVICE"]
+        "Two copies could write to its disks at the same time. Check its images and file systems, or restore it from a backup. \
+         The alarm stays until you run `belay vm clear-alarm web1`."
     VmRenamed "vm-renamed" "A VM runs under another name" ["belay why SERVICE"]
         "A domain has the UUID of a protected VM, so it is that VM. Belay does not manage this domain, and starts the VM nowhere \
          while it runs. [Finish or undo the rename](protect.md#rename-a-vm). If the VM also runs under its own name, stop one of \

@@ -18,8 +18,10 @@ use crate::shared::config::difference::print_text;
 use crate::shared::config::edits::{Setting, make, names_and_settings, set};
 use crate::shared::console::{Console, Failure};
 use crate::shared::names::find_service;
+use crate::shared::request::run_for_cluster;
 use crate::shared::service_check;
 use belay_config::edit::{Edit, Subject};
+use belay_proto::ClusterRequest;
 use belay_proto::ServiceName;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -69,6 +71,9 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
         VmCommand::Permit { name, yes_i_am_sure } => permit::run(socket, &vm(&name, socket)?, yes_i_am_sure, console),
         VmCommand::Check(options) => {
             service_check::run(socket, ServiceName::VM, options.name.as_deref(), options.wait, console)
+        }
+        VmCommand::ClearAlarm { name } => {
+            run_for_cluster(socket, ClusterRequest::ClearAlarm { vm: vm(&name, socket)? }.into(), console)
         }
         VmCommand::History { name } => defined(&name)?.history(console),
     }

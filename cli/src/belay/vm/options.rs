@@ -200,6 +200,12 @@ Example:
         /// The VM
         name: String,
     },
+    /// Clear the alarm about a VM that ran twice, after you have checked its file systems
+    #[command(after_help = "Example:\n  belay vm clear-alarm db1")]
+    ClearAlarm {
+        /// The VM
+        name: String,
+    },
     /// Let libvirt start a VM on this host without the cluster, after all other hosts were lost
     #[command(after_help = "\
 Without quorum, libvirt starts no protected VM, because it may run on another host.

@@ -5,12 +5,13 @@
 
 use super::checks;
 use super::proof::FencedProof;
+use super::silence::{Claim, Silence};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::node_event;
 use crate::state::membership::record::Standing;
 use crate::state::{State, trees};
 use belay_proto::history::EventName;
-use belay_proto::{Code, NodeId, RequestId, Rule};
+use belay_proto::{Code, NodeId, RequestId};
 
 impl State {
     /// Why a host cannot be off, according to the signs of life that the state knows, and what the administrator can do instead.
@@ -56,12 +57,11 @@ impl State {
         let Some(standing) = self.membership.standing(node) else {
             return self.answer(id, Code::NoNode, format!("there is no member {name}"));
         };
-        if !storage_cut_off
-            && self.context.has(Rule::RingMembersAreNotOff)
-            && let Some(reason) = self.evidence_against_off(node)
-        {
+        let claim = if storage_cut_off { Claim::CutOff } else { Claim::Off };
+        let Some(silence) = Silence::of(&self.context, &self.membership, node, claim) else {
+            let reason = self.evidence_against_off(node).unwrap_or_default();
             return self.answer(id, Code::Invalid, reason);
-        }
+        };
         match standing {
             Standing::Online | Standing::Leaving { .. } | Standing::Down(_) | Standing::Left { stopped: true } => {
                 if !storage_cut_off && !self.membership.is_present(node) && trees::confirm_off(self, node, by) {
@@ -78,7 +78,7 @@ impl State {
                 };
                 let text = format!("{by} confirmed that {name} is {what}, so it is not fenced");
                 let event = self.context.note(node_event(EventName::ConfirmedOff, node, text), cause);
-                if let Some(proof) = FencedProof::acknowledged(standing, storage_cut_off, event) {
+                if let Some(proof) = FencedProof::acknowledged(silence, standing, storage_cut_off, event) {
                     self.mark_down(node, &proof);
                     trees::keep_addresses(self, node, addresses);
                 }

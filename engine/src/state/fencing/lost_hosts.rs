@@ -1,6 +1,7 @@
 //! From a lost host to the recovery of its services: who has to be fenced, the reports about that, and the proof.
 
 use super::proof::FencedProof;
+use super::silence::{Claim, Silence};
 use crate::state::membership::record::Standing;
 use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
@@ -10,7 +11,7 @@ use belay_proto::entry::{FenceOutcome, View};
 
 impl ServiceRecord {
     /// Whether a proof about this host changes anything for the service.
-    pub(super) fn is_released_with(&self, node: NodeId) -> bool {
+    pub(in crate::state) fn is_released_with(&self, node: NodeId) -> bool {
         self.phase.may_run_on(node)
             || self.extra_copies.contains_key(&node)
             || self.suspects.contains(&node)
@@ -58,15 +59,17 @@ impl State {
             _ => (false, None),
         };
         let is_by_fallback = self.is_by_fallback(node, outcome);
+        let silence =
+            Silence::of(&self.context, &self.membership, node, if is_running { Claim::CutOff } else { Claim::Off });
         let context = &mut self.context;
         match outcome {
             FenceOutcome::FoundOff { .. } | FenceOutcome::WatchdogFired => {
-                if let Some(proof) = self.fencing.confirmed(context, from, node, number, outcome) {
+                if let Some(proof) = self.fencing.confirmed(context, from, node, number, outcome, silence) {
                     if let FenceOutcome::FoundOff { method } = outcome {
                         super::wrong_devices::note_found_off(&mut self.fencing, context, node, method);
                     }
                     self.mark_down(node, &proof);
-                    self.membership.note_only_cut_off(&self.context, node, is_running);
+                    self.membership.note_how_fenced(&self.context, node, outcome, is_running);
                     trees::keep_addresses(self, node, addresses);
                     if *outcome == FenceOutcome::WatchdogFired {
                         self.membership.note_fenced(&self.context, node, is_by_fallback);
@@ -74,10 +77,10 @@ impl State {
                 }
             }
             FenceOutcome::Confirmed { method, switch_on } => {
-                if let Some(proof) = self.fencing.confirmed(context, from, node, number, outcome) {
+                if let Some(proof) = self.fencing.confirmed(context, from, node, number, outcome, silence) {
                     super::wrong_devices::note_method_works(&mut self.fencing, node, method);
                     self.mark_down(node, &proof);
-                    self.membership.note_only_cut_off(&self.context, node, is_running);
+                    self.membership.note_how_fenced(&self.context, node, outcome, is_running);
                     trees::keep_addresses(self, node, addresses);
                     self.membership.note_fenced(&self.context, node, is_by_fallback);
                     let devices = (method.as_str(), switch_on.as_slice());

@@ -9,12 +9,14 @@ pub(crate) mod awaited;
 pub(crate) mod blocklist;
 mod checks;
 pub(crate) mod false_off;
+mod false_proofs;
 pub(crate) mod faults;
 mod lost_hosts;
 mod on_request;
 pub mod proof;
 pub(crate) mod protection;
 mod signs;
+pub(super) mod silence;
 mod switch_on;
 pub(crate) mod switch_on_request;
 mod unfencing;
@@ -28,6 +30,7 @@ use super::membership::Membership;
 use super::membership::record::{NodeRecord, Standing};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
+use silence::{Claim, Silence};
 
 use awaited::Awaited;
 
@@ -119,12 +122,13 @@ impl Fencing {
     /// have never joined, which count as off then. Otherwise those are left alone: they may be about to join.
     pub(crate) fn not_accounted_for(&self, Overview { context, membership, .. }: Overview<'_>) -> Vec<NodeId> {
         let clean_start = context.cluster().is_some_and(|config| config.fence_daemon.clean_start);
-        let absent = |standing: &Standing| match standing {
-            Standing::Unknown => clean_start,
+        let absent = |id, standing: &Standing| match standing {
+            Standing::Unknown => clean_start && Silence::of(context, membership, id, Claim::Off).is_some(),
             Standing::Lost { .. } => true,
             _ => false,
         };
-        let nodes = membership.iter().filter(|(id, record)| absent(&record.standing) && !self.victims.contains_key(id));
+        let nodes =
+            membership.iter().filter(|(id, record)| absent(*id, &record.standing) && !self.victims.contains_key(id));
         nodes.map(|(id, _)| id).collect()
     }
 
@@ -142,9 +146,10 @@ impl Fencing {
         let name = context.node_name(node);
         let config = context.config()?.clone();
         if record.standing == Standing::Unknown && config.fence_daemon.clean_start {
+            let silence = Silence::of(context, membership, node, Claim::Off)?;
             let text = format!("{name} is assumed to be off, as clean_start says");
             let id = context.note(node_event(EventName::HostAssumedOff, node, text), None);
-            return FencedProof::clean_start(&config, &record.standing, id);
+            return FencedProof::clean_start(silence, &config, &record.standing, id);
         }
         if context.disarmed.is_some() && !mutant::is(Mutant::DisarmedIsForgotten) {
             return None;
@@ -302,6 +307,7 @@ impl Fencing {
         node: NodeId,
         number: u32,
         outcome: &FenceOutcome,
+        silence: Option<Silence>,
     ) -> Option<FencedProof> {
         let victim = self.victims.get(&node)?;
         let tried = self.attempts(node);
@@ -324,6 +330,15 @@ impl Fencing {
             return None;
         }
         let (name, by, took) = (context.node_name(node), context.node_name(from), context.time.since(victim.since));
+        let Some(silence) = silence else {
+            let proof = if *outcome == FenceOutcome::WatchdogFired {
+                "its watchdog should have reset it"
+            } else {
+                "its device says that it is off"
+            };
+            self.failed(context, from, node, number, &format!("{name} is in the corosync ring, although {proof}"), &[]);
+            return None;
+        };
         let is_blocklisted = blocklist::method_of(context, node, outcome).is_some();
         let text = match outcome {
             _ if is_blocklisted => {
@@ -341,7 +356,7 @@ impl Fencing {
             FenceOutcome::Failed { .. } | FenceOutcome::SwitchedOn | FenceOutcome::StaysOff { .. } => return None,
         };
         let id = context.note(node_event(EventName::HostFenced, node, text), victim.cause);
-        let proof = FencedProof::confirmed(victim, tried, number, outcome, is_blocklisted, id);
+        let proof = FencedProof::confirmed(silence, victim, tried, number, outcome, is_blocklisted, id);
         proof.or_else(|| FencedProof::forged(Mutant::LateFenceOutcomeProves, id))
     }
 

@@ -1,5 +1,6 @@
 //! The proof that takes a service from a lost host, and all ways to get one (invariant S2).
 
+use super::silence::Silence;
 use super::victim::Victim;
 use crate::mutant::{self, Mutant};
 use crate::state::membership::record::Standing;
@@ -30,7 +31,7 @@ enum How {
 
 /// Each constructor requires the evidence that proves it.
 impl FencedProof {
-    /// The host is in the view with a new boot id, so all its former processes are gone.
+    /// The host is in the view with a new boot id, so all its former processes are gone. Its signs of life are those of the new boot.
     pub(in crate::state) fn new_boot(former: Option<&BootId>, now: &BootId, event: EventId) -> Option<Self> {
         former.is_some_and(|former| former != now).then_some(Self { how: How::NewBoot, event })
     }
@@ -38,6 +39,7 @@ impl FencedProof {
     /// An attempt since this loss succeeded: every device of a method confirmed it, or a member has waited until the
     /// host's watchdog must have reset it.
     pub(super) fn confirmed(
+        _: Silence,
         victim: &Victim,
         tried: u32,
         number: u32,
@@ -55,7 +57,12 @@ impl FencedProof {
     }
 
     /// An administrator confirmed that an absent host is off, or cut off from the storage.
-    pub(in crate::state) fn acknowledged(standing: &Standing, storage_cut_off: bool, event: EventId) -> Option<Self> {
+    pub(in crate::state) fn acknowledged(
+        _: Silence,
+        standing: &Standing,
+        storage_cut_off: bool,
+        event: EventId,
+    ) -> Option<Self> {
         let absent = matches!(standing, Standing::Unknown | Standing::Lost { .. } | Standing::Left { stopped: false });
         let how = if storage_cut_off { How::AcknowledgedCutOff } else { How::Acknowledged };
         absent.then_some(Self { how, event })
@@ -63,12 +70,17 @@ impl FencedProof {
 
     /// An administrator removed a lost host from the configuration. A host that left without stopping its VMs may go on
     /// running them, outside of the cluster.
-    pub(in crate::state) fn removed(standing: &Standing, event: EventId) -> Option<Self> {
+    pub(in crate::state) fn removed(_: Silence, standing: &Standing, event: EventId) -> Option<Self> {
         (*standing == Standing::Lost { host_alive: false }).then_some(Self { how: How::Removed, event })
     }
 
     /// `clean_start` in the configuration says that hosts that were never seen are off.
-    pub(in crate::state) fn clean_start(config: &Cluster, standing: &Standing, event: EventId) -> Option<Self> {
+    pub(in crate::state) fn clean_start(
+        _: Silence,
+        config: &Cluster,
+        standing: &Standing,
+        event: EventId,
+    ) -> Option<Self> {
         let unseen = *standing == Standing::Unknown && config.fence_daemon.clean_start;
         unseen.then_some(Self { how: How::CleanStart, event })
     }

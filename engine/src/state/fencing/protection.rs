@@ -44,6 +44,9 @@ impl State {
             let is_second = config.fence_daemon.watchdog == WatchdogUse::Fallback && !methods.is_empty();
             return if is_second { untested("; test that with") } else { None };
         }
+        if record.watchdog_failed {
+            return Some(format!("its watchdog has failed to reset it; repair that, then: belay node trust {name}"));
+        }
         if methods.is_empty() {
             return Some(
                 "it has no fence device and no watchdog that could prove it off: see belay fence-device add --help"

@@ -29,6 +29,8 @@ pub(super) enum Evidence {
     Answered,
     /// Its devices said "off" while its host was a member.
     SaidOff,
+    /// Its host returned with its old boot id after "off".
+    RanOn,
     /// Its host was still in the ring at this moment, long after "off". It may have booted before corosync missed it.
     StayedInRing { at: Timestamp },
     /// The host `hit` was lost in this boot, instead of `meant`. The method belongs to one of the two.
@@ -46,7 +48,7 @@ impl WrongDevices {
         }
         let methods = self.methods.entry(node).or_default();
         // An answer is certain. A loss may have another cause, and is taken back then.
-        let is_certain = matches!(methods.get(method), Some(Evidence::Answered | Evidence::SaidOff));
+        let is_certain = matches!(methods.get(method), Some(Evidence::Answered | Evidence::SaidOff | Evidence::RanOn));
         if !methods.contains_key(method) || !is_certain && !matches!(evidence, Evidence::LostInstead { .. }) {
             methods.insert(method.to_owned(), evidence);
         }
@@ -100,6 +102,9 @@ impl WrongDevices {
         let why = match self.methods.get(&node)?.get(method)? {
             Evidence::Answered | Evidence::StayedInRing { .. } => {
                 format!("{name} still answered after it, so it may have switched another machine off")
+            }
+            Evidence::RanOn => {
+                format!("{name} came back without a reboot after it, so it does not cut all power of that host")
             }
             Evidence::SaidOff => {
                 format!("it said that {name} is off while {name} ran, so it may belong to another machine")
@@ -209,5 +214,5 @@ pub(super) fn follow_outlets(fencing: &mut Fencing, context: &Context, old: &Clu
 
 belay_proto::since! {
     struct WrongDevices { WIRING: methods; }
-    enum Evidence { WIRING: Answered, LostInstead { meant, hit, boot }; V0_3: StayedInRing { at }, SaidOff; }
+    enum Evidence { WIRING: Answered, LostInstead { meant, hit, boot }; V0_3: StayedInRing { at }, SaidOff; V0_4: RanOn; }
 }

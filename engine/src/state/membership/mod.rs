@@ -23,7 +23,7 @@ use super::hanging_storage::HangingStorage;
 use super::journal::node_event;
 use crate::mutant::{self, Mutant};
 
-use belay_proto::entry::{Departure, Member, View};
+use belay_proto::entry::{Departure, FenceOutcome, Member, View};
 use belay_proto::history::{EventId, EventName};
 use belay_proto::ring::Outlived;
 use belay_proto::{
@@ -180,11 +180,26 @@ impl Membership {
         record
     }
 
-    /// The method that has just fenced a host leaves it running, or does not.
-    pub(super) fn note_only_cut_off(&mut self, context: &Context, node: NodeId, is_running: bool) {
+    /// A host has just been fenced, by a method that leaves it running or by one that ends its boot.
+    pub(super) fn note_how_fenced(
+        &mut self,
+        context: &Context,
+        node: NodeId,
+        outcome: &FenceOutcome,
+        is_running: bool,
+    ) {
         if let Some(record) = self.nodes.get_mut(&node) {
             record.only_cut_off = is_running && context.has(Rule::HostsReportAddresses);
+            record.switched_off_by =
+                (!is_running && context.has(Rule::FalseProofsAreRemembered)).then(|| outcome.clone());
         }
+    }
+
+    /// The watchdog of a host has failed to reset it, or an administrator says that it is repaired. Returns whether that is new.
+    pub(super) fn note_watchdog_failed(&mut self, node: NodeId, has_failed: bool) -> bool {
+        self.nodes
+            .get_mut(&node)
+            .is_some_and(|record| std::mem::replace(&mut record.watchdog_failed, has_failed) != has_failed)
     }
 
     /// An absent host is proven to run nothing.

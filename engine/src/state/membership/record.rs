@@ -15,7 +15,7 @@ use crate::state::hanging_storage::HangingStorage;
 use belay_proto::control::MemberState;
 use belay_proto::disk_claims::DomainClaims;
 use belay_proto::disk_lock::Addresses;
-use belay_proto::entry::{Departure, DomainsByUuid};
+use belay_proto::entry::{Departure, DomainsByUuid, FenceOutcome};
 use belay_proto::history::EventId;
 use belay_proto::{BootId, HostFacts, Incarnation, NodeMode, RequestId, ServiceName, Size, Software, Timestamp};
 pub use readiness::{Readiness, ReadyFor};
@@ -70,6 +70,12 @@ pub struct NodeRecord {
     /// The method of its last fencing has left it running.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_cut_off: bool,
+    /// The report by which its boot counts as ended, until the host returns and its boot id shows whether that was true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switched_off_by: Option<FenceOutcome>,
+    /// It has once outlived its watchdog, so the cluster does not rely on that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub watchdog_failed: bool,
     /// Each fencing so far was proven by the watchdog or the blocklist behind its devices.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_by_fallback: bool,
@@ -351,7 +357,8 @@ belay_proto::since! {
             last_event, available;
         SERVICES: evacuation, keeps_addresses;
         V0_3: health, shutdown_began, unprotected, unmanaged_size, silent_since, hypervisor_restarted, spared_until;
-        V0_4: quorum_grace, only_cut_off, only_by_fallback, unprotected_disks, addresses;
+        V0_4: switched_off_by, watchdog_failed, quorum_grace,
+            only_cut_off, only_by_fallback, unprotected_disks, addresses;
     }
     struct Evacuation { SERVICES: service, until; V0_4: since, for_storage, has_failed; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }

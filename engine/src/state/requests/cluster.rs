@@ -26,6 +26,9 @@ impl State {
             ClusterRequest::Unlock {} => self.set_locked(id, by, false),
             ClusterRequest::SetMode { node, mode, reason } => self.set_mode(id, by, *node, *mode, reason.trim()),
             ClusterRequest::Trust { node } => match self.membership.trust(&mut self.context, *node, by) {
+                Some(_) if self.membership.note_watchdog_failed(*node, false) => {
+                    self.answer(id, Code::Success, "Belay relies on its watchdog again");
+                }
                 Some(text) => self.answer(id, Code::Success, text),
                 None => self.answer(id, Code::NoNode, format!("there is no member {}", self.node_name(*node))),
             },
@@ -52,6 +55,11 @@ impl State {
             ClusterRequest::WriteCorosync {} => self.write_corosync(id, by),
             ClusterRequest::CancelMigration { vm } => {
                 let answer = self.change(vm, |service| service.cancel_on_request(by));
+                let (code, reason) = answer.unwrap_or_else(|| (Code::NoService, format!("there is no service {vm}")));
+                self.answer(id, code, reason);
+            }
+            ClusterRequest::ClearAlarm { vm } => {
+                let answer = self.change(vm, |service| service.clear_alarm(by));
                 let (code, reason) = answer.unwrap_or_else(|| (Code::NoService, format!("there is no service {vm}")));
                 self.answer(id, code, reason);
             }

@@ -144,9 +144,32 @@ impl ManagedService<'_> {
             (ExtraCopy::BeingStopped, "is being destroyed")
         };
         self.record.change_copies(ExtraCopy::AskingOwner, fate);
+        self.note_two_copies(owner);
         self.record.decided = self.context.index;
         let text = format!("runs on {}; the second copy on {} {words}", self.place(owner), self.place(other));
         self.observe(other, EventName::RunsTwice, text, Cause::Before);
+    }
+
+    /// The owner runs the VM, and so does each host with an extra copy. The damage to its disks outlasts that copy.
+    pub(super) fn note_two_copies(&mut self, owner: NodeId) {
+        let writers =
+            Vec::from_iter(self.record.extra_copies.keys().copied().filter(|host| !self.membership.is_cut_off(*host)));
+        if !writers.is_empty() && !self.name.is_tree() && self.context.has(Rule::FalseProofsAreRemembered) {
+            self.record.ran_twice_on.extend(writers.into_iter().chain([owner]));
+        }
+    }
+
+    /// An administrator has checked the file systems of a VM that ran twice. Returns the answer.
+    pub(in crate::state) fn clear_alarm(&mut self, by: &str) -> (Code, String) {
+        if self.record.ran_twice_on.is_empty() {
+            return (Code::Success, "it had no alarm to clear".to_owned());
+        }
+        if let Some(host) = self.record.extra_copies.keys().next() {
+            return (Code::Again, format!("a second copy is still running on {}", self.place(*host)));
+        }
+        self.record.ran_twice_on.clear();
+        self.note(EventName::Requested, format!("{by} cleared the alarm about its second copy"), Cause::Before);
+        (Code::Success, String::new())
     }
 
     /// A host reports that its extra copy is gone.

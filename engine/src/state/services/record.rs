@@ -172,6 +172,9 @@ pub struct ServiceRecord {
     pub queue: Vec<RequestId>,
     /// Copies seen on other hosts.
     pub extra_copies: BTreeMap<NodeId, ExtraCopy>,
+    /// The hosts on which a VM has run at the same time, until an administrator clears the alarm about that.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub ran_twice_on: BTreeSet<NodeId>,
     /// Hosts where a failed stop may have left a copy. The service starts on no other host until each of them has said
     /// that it has none.
     pub suspects: BTreeSet<NodeId>,
@@ -378,6 +381,6 @@ belay_proto::since! {
         ELECTORATE: state_lost;
         SERVICES: tree;
         V0_3: uuid, may_have_run_on, stop_again, guest, transfer, moved, bound, restored;
-        V0_4: stop_is_optional, claims, refused_claim;
+        V0_4: ran_twice_on, stop_is_optional, claims, refused_claim;
     }
 }

@@ -77,6 +77,7 @@ impl ManagedService<'_> {
         self.record.suspects.remove(&owner);
         // A copy seen on another host meanwhile is the second one. The owner keeps its own.
         self.record.extra_copies.values_mut().for_each(|copy| *copy = ExtraCopy::BeingStopped);
+        self.note_two_copies(owner);
         if std::mem::take(&mut self.record.search).avoid == Some(owner) {
             self.answer(Code::RunningOnOriginal, "no other member could start it");
         } else {

@@ -396,6 +396,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
     fn planned_work(&mut self, state: &State, vm: ServiceName, watch: Span) -> ClusterRequest {
         let unknown = PatchOrder { number: state.index(), time: state.time(), task: PatchTask::Ready };
         match self.dice.below(5) {
+            0 if self.dice.once_in(3) => ClusterRequest::ClearAlarm { vm },
             0 => ClusterRequest::CancelMigration { vm },
             1 => {
                 let hosts = (0..self.dice.below(3)).map(|_| self.node()).collect();

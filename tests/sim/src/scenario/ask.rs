@@ -232,6 +232,7 @@ fn belay<'a>(mut words: impl Iterator<Item = &'a str>, cluster: &Cluster) -> Res
         ("arm", [], _) => Ok(ClusterRequest::Arm {}.into()),
         ("shutdown", [], _) if off => Ok(ClusterRequest::CancelShutdown {}.into()),
         ("shutdown", [], _) => Ok(ClusterRequest::ShutDown {}.into()),
+        ("vm", ["clear-alarm", vm], _) => Ok(ClusterRequest::ClearAlarm { vm: service(vm)? }.into()),
         ("vm", ["check"], _) => Ok(ClusterRequest::CheckVms {}.into()),
         _ => line_error(
             format!("'belay {verb}' is not understood here"),

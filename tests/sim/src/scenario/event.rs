@@ -60,6 +60,8 @@ pub enum Event {
     SilenceLibvirt(NodeId),
     /// The same, until it is restarted.
     HangLibvirt(NodeId),
+    /// The watchdog of a host does not reset it any more.
+    JamWatchdog(NodeId),
     /// An administrator stops libvirt on a host.
     StopLibvirt(NodeId),
     /// The disks of all VMs on a host hang.
@@ -328,6 +330,7 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         ("silence libvirt", Event::SilenceLibvirt),
         ("restore libvirt", Event::RestoreLibvirt),
         ("stop libvirt", Event::StopLibvirt),
+        ("jam watchdog", Event::JamWatchdog),
         ("hang libvirt", Event::HangLibvirt),
         ("hang storage", Event::HangStorage),
         ("fail storage", Event::FailStorage),

@@ -290,6 +290,9 @@ impl<'a> Player<'a> {
             Event::KillAgent(host) => sim.agent_dies(*host),
             Event::SilenceLibvirt(host) => sim.silence_libvirt(*host, LONG),
             Event::StopLibvirt(host) => sim.stop_libvirt(*host, LONG),
+            Event::JamWatchdog(host) => {
+                sim.hosts.get_mut(host).and_then(|h| h.watchdog.as_mut()).ok_or("it has no watchdog")?.is_broken = true
+            }
             Event::RestoreLibvirt(host) => sim.silence_libvirt(*host, 0),
             Event::Split(sides) => sim.partition(&sides.iter().map(Vec::as_slice).collect::<Vec<_>>()),
             Event::Mend => sim.rejoin(),

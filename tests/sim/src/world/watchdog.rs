@@ -8,6 +8,8 @@ use belay_proto::{Index, NodeId, Protocol, Span};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SimWatchdog {
     armed: bool,
+    /// It never resets its host, as with `soft_noboot`.
+    pub(crate) is_broken: bool,
     timeout: Span,
     /// The question for which the timeout was set.
     asked: Index,
@@ -74,7 +76,9 @@ impl Sim {
     /// A watchdog was fed so often, and its timeout has passed since.
     pub(crate) fn not_fed(&mut self, host: NodeId, fed: u64) {
         let Some(h) = self.hosts.get_mut(&host) else { return };
-        let Some(watchdog) = h.watchdog.as_mut().filter(|watchdog| watchdog.fed == fed) else { return };
+        let Some(watchdog) = h.watchdog.as_mut().filter(|watchdog| watchdog.fed == fed && !watchdog.is_broken) else {
+            return;
+        };
         if std::mem::take(&mut watchdog.armed) {
             self.check_reset(host);
             self.power_off(host, "is reset by its watchdog");

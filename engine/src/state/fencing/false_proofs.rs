@@ -1,0 +1,34 @@
+//! A host that returns with its old boot id after its power was supposedly cut shows that the proof was false.
+//!
+//! The same device or watchdog would make another second copy at the next partition. So Belay stops relying on it, and the false
+//! fencing does not count as a passed fence test.
+
+use super::Evidence;
+use crate::state::State;
+use crate::state::journal::node_event;
+use belay_proto::entry::{FenceOutcome, Member};
+use belay_proto::history::EventName;
+
+impl State {
+    /// Called before the record of a returning member is updated.
+    pub(in crate::state) fn verify_proof(&mut self, &Member { node, ref boot, .. }: &Member) {
+        let Some(record) = self.membership.get(node).filter(|record| record.boot.as_ref() == Some(boot)) else {
+            return;
+        };
+        let cause = record.last_event;
+        let proof = match record.switched_off_by.clone() {
+            Some(FenceOutcome::Confirmed { method, .. } | FenceOutcome::FoundOff { method }) => {
+                self.fencing.wrong_devices.add(&self.context, node, &method, Evidence::RanOn);
+                format!("method {method} reported it as off: check whether another machine has lost its power")
+            }
+            Some(FenceOutcome::WatchdogFired) => {
+                self.membership.note_watchdog_failed(node, true);
+                "its watchdog should have reset it".to_owned()
+            }
+            _ => return,
+        };
+        self.membership.forget_fenced(node);
+        let text = format!("{} has kept running, although {proof}", self.context.node_name(node));
+        self.context.note(node_event(EventName::WrongFenceDevice, node, text), cause);
+    }
+}
