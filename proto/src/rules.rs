@@ -241,6 +241,8 @@ rules! {
         ProofsYieldToSignsOfLife,
         /// A fenced host that returned without a reboot left its method in use, and a VM that had run twice left no alarm.
         FalseProofsAreRemembered,
+        /// A lost host could be removed with its services while it was in the ring, and a removal by command left them without a host.
+        RemovalsAreChecked,
         /// A patch run went on to the next host before the VMs that it had stopped were running again.
         PatchWaitsForRestartedVms,
         /// A patch run kept its host in maintenance although a service had no other host.

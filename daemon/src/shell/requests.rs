@@ -1,4 +1,4 @@
-//! Passes the requests of clients to the node. Before a `belay ack-fence`, it pings the host that is said to be off.
+//! Passes the requests of clients to the node. Before a `belay ack-fence` or the removal of a lost host, it pings that host.
 //!
 //! A host whose corosync has stopped or hangs is not in the ring, but its kernel still answers and its VMs still write. The daemon
 //! sends the ping, rather than the command, so that every Varlink client gets the check and none needs `CAP_NET_RAW`.
@@ -22,38 +22,49 @@ pub(super) struct Submission {
     pub(super) answer: oneshot::Sender<Verdict>,
 }
 
-/// A confirmation that a host is off, and where that host answered, if it did.
+/// A request that says that hosts are off, and the first of them that has answered, with its address.
 pub(super) struct Pinged {
     submission: Submission,
-    host: NodeId,
-    echo: Option<String>,
+    echo: Option<(NodeId, String)>,
 }
 
 impl Shell {
     pub(super) fn receive(&mut self, submission: Submission) {
-        match submission.parameters.request {
+        let state = self.node.state();
+        let hosts = match &submission.parameters.request {
             // The hosts of a local ring are processes on one machine, so whatever answers at their names is not the host.
-            Request::Cluster(ClusterRequest::AcknowledgeFence { node, storage_cut_off: false, ignore_ping: false })
-                if self.settings.ring == RingKind::Corosync =>
-            {
-                let (names, pinged) = (self.node.state().addresses_to_ping(node), self.pinged.clone());
-                tokio::spawn(async move {
-                    let echo = first_echo(node, &names, PING_FOR).await;
-                    // Fails only when the main loop has ended.
-                    let _ = pinged.send(Pinged { submission, host: node, echo });
-                });
+            _ if self.settings.ring != RingKind::Corosync => Vec::new(),
+            Request::Cluster(ClusterRequest::AcknowledgeFence { node, storage_cut_off: false, ignore_ping: false }) => {
+                vec![*node]
             }
-            _ => self.submit(submission),
+            Request::Cluster(ClusterRequest::Configure { text, .. }) => state.assumed_off_by(text),
+            _ => Vec::new(),
+        };
+        if hosts.is_empty() {
+            return self.submit(submission);
         }
+        let hosts: Vec<_> = hosts.into_iter().map(|host| (host, state.addresses_to_ping(host))).collect();
+        let pinged = self.pinged.clone();
+        tokio::spawn(async move {
+            let mut echo = None;
+            for (host, names) in hosts {
+                if let Some(place) = first_echo(host, &names, PING_FOR).await {
+                    echo = Some((host, place));
+                    break;
+                }
+            }
+            // Fails only when the main loop has ended.
+            let _ = pinged.send(Pinged { submission, echo });
+        });
     }
 
-    pub(super) fn after_ping(&mut self, Pinged { submission, host, echo }: Pinged) {
+    pub(super) fn after_ping(&mut self, Pinged { submission, echo }: Pinged) {
         let (state, id) = (self.node.state(), &submission.parameters.id);
         // A client that repeats a request must get the original verdict, even if the host has been switched on since (S12).
         if state.knows_request(id) || self.waiting.contains_key(id) {
             return self.submit(submission);
         }
-        let Some(place) = echo else { return self.submit(submission) };
+        let Some((host, place)) = echo else { return self.submit(submission) };
         // Without quorum, the members in the state are outdated.
         let in_state = if self.node.quorate() { state.evidence_against_off(host) } else { None };
         let reason = in_state.unwrap_or_else(|| {
@@ -63,7 +74,7 @@ impl Shell {
                  belayd there. If another machine has that address now, see: belay ack-fence --help"
             )
         });
-        tracing::warn!("refused ack-fence by {}: {reason}", submission.by);
+        tracing::warn!("refused a request of {}: {reason}", submission.by);
         // The client may have closed its connection.
         let _ = submission.answer.send(Verdict { code: Code::Invalid, reason, owner: None });
     }

@@ -96,6 +96,7 @@ impl State {
                 ));
             }
             let why = strands_services(self.overview(), &config).or_else(|| trees::refusal(self.overview(), &config));
+            let why = why.or_else(|| self.removal_refusal(&config));
             if let Some(why) = why.or_else(|| costs_quorum(self.overview(), present, &config)) {
                 return Err(why);
             }
@@ -199,6 +200,9 @@ impl State {
         self.release_from_removed_hosts(nodes);
         self.membership.drop_removed(|id| nodes.contains(&id));
         self.fencing.drop_removed(|id| nodes.contains(&id), &self.membership);
+        if self.context.has(Rule::RemovalsAreChecked) {
+            self.stop_asking_down_hosts();
+        }
     }
 
     /// An administrator who removes a lost host from the configuration says that it is off for good. No fence device

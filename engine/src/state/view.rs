@@ -166,8 +166,12 @@ impl State {
     /// A host that was removed from the configuration has left. A service that was found there needs proof of its end.
     fn forget_removed_hosts(&mut self) {
         let Some(config) = self.context.config().cloned() else { return };
-        let services = &self.services;
-        let counts = |id: NodeId| config.nodes.contains_key(&id) || services.on(id).next().is_some();
+        let (services, is_checked) = (&self.services, self.context.has(Rule::RemovalsAreChecked));
+        let counts = |id: NodeId| {
+            config.nodes.contains_key(&id)
+                || services.on(id).next().is_some()
+                || is_checked && services.iter().any(|(_, it)| it.may_have_copy_on(id))
+        };
         self.membership.drop_removed(counts);
         self.fencing.drop_removed(counts, &self.membership);
     }
@@ -222,7 +226,7 @@ impl State {
 
     /// Hosts that are down or have left cannot say whether they have a missing service, and do not need to. A lost
     /// host is asked until it returns or is fenced.
-    fn stop_asking_down_hosts(&mut self) {
+    pub(super) fn stop_asking_down_hosts(&mut self) {
         let over = |id: &NodeId| {
             matches!(self.membership.standing(*id), None | Some(Standing::Down(_) | Standing::Left { .. }))
         };

@@ -11,12 +11,13 @@ use belay_proto::entry::{FenceOutcome, View};
 
 impl ServiceRecord {
     /// Whether a proof about this host changes anything for the service.
-    pub(in crate::state) fn is_released_with(&self, node: NodeId) -> bool {
-        self.phase.may_run_on(node)
-            || self.extra_copies.contains_key(&node)
-            || self.suspects.contains(&node)
-            || self.unanswered.contains(&node)
-            || self.tree.doubts(node)
+    pub(super) fn is_released_with(&self, node: NodeId) -> bool {
+        self.may_have_copy_on(node) || self.unanswered.contains(&node) || self.tree.doubts(node)
+    }
+
+    /// Whether the service runs on this host, or has left something there.
+    pub(in crate::state) fn may_have_copy_on(&self, node: NodeId) -> bool {
+        self.phase.may_run_on(node) || self.extra_copies.contains_key(&node) || self.suspects.contains(&node)
     }
 }
 

@@ -15,6 +15,7 @@ mod lost_hosts;
 mod on_request;
 pub mod proof;
 pub(crate) mod protection;
+mod removal;
 mod signs;
 pub(super) mod silence;
 mod switch_on;

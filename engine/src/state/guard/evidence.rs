@@ -48,7 +48,12 @@ impl<'a> Evidence<'a> {
 
     /// Whether a host is proven to run nothing.
     pub(super) fn proves(&self, context: &Context, node: NodeId) -> bool {
-        let removed = matches!(self.entry.what, What::Config { .. })
+        let by_command = matches!(
+            self.entry.what,
+            What::Request { request: Request::Cluster(ClusterRequest::Configure { .. }), .. }
+        );
+        let removed = (matches!(self.entry.what, What::Config { .. })
+            || by_command && context.has(Rule::RemovalsAreChecked))
             && context.cluster().is_some_and(|config| !config.nodes.contains_key(&node));
         let clean_start = || context.cluster().is_some_and(|config| config.fence_daemon.clean_start);
         self.proven.contains(&node)

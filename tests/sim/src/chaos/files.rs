@@ -4,7 +4,7 @@
 use crate::rng::Rng;
 use crate::shape::VmShape;
 use crate::sim::{DaemonEvent, Host, Sim, SimEvent, WorldEvent};
-use belay_proto::NodeId;
+use belay_proto::{ClusterRequest, NodeId};
 
 impl Sim {
     /// An administrator writes a new `cluster.conf` on one host, and perhaps copies it to the hosts that are up.
@@ -59,6 +59,18 @@ impl Sim {
             }
         }
         self.write_config(host, rng);
+    }
+
+    /// An administrator submits the present shape, as `belay vm add` or `belay node remove` do.
+    pub(crate) fn configure_by_command(&mut self, host: NodeId) {
+        (self.conf, self.conf_version) = (self.shape.conf(), self.shape.version);
+        self.facts.limits_changed();
+        let replaces =
+            self.daemon(host).and_then(|daemon| daemon.node.state().config()).map_or(0, |config| config.version);
+        self.ask_with_new_id(
+            host,
+            &ClusterRequest::Configure { text: self.conf.clone(), replaces, definitions: [].into() }.into(),
+        );
     }
 
     pub(super) fn write_config(&mut self, host: NodeId, rng: &mut Rng) {

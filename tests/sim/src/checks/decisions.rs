@@ -81,7 +81,11 @@ impl Sim {
         // A request or a configuration may begin a new count.
         if matches!(
             entry,
-            What::Request { request: Request::Service(ServiceRequest::Enable { .. }), .. } | What::Config { .. }
+            What::Request {
+                request: Request::Service(ServiceRequest::Enable { .. })
+                    | Request::Cluster(ClusterRequest::Configure { .. }),
+                ..
+            } | What::Config { .. }
         ) {
             self.facts.restarts_of_trees.clear();
         }

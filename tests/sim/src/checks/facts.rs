@@ -10,7 +10,7 @@ use belay_engine::state::State;
 use belay_proto::agent::DomainState;
 use belay_proto::control::Verdict;
 use belay_proto::entry::{Request, Seen, What, WorkOutcome};
-use belay_proto::history::EventKind;
+use belay_proto::history::{EventKind, EventName};
 use belay_proto::{
     Code, Incarnation, Index, NodeId, OwnershipEpoch, Protocol, RequestId, ServiceName, Since, Term, Timestamp,
 };
@@ -238,6 +238,7 @@ impl Sim {
         self.check_guards(host, record);
         self.note_return_from_split(record);
         self.check_protocol_of_state(host);
+        self.check_removals(host, record);
         self.check_placement(host);
         let first = self.facts.applied.insert((record.index, record.chain));
         if first && opens_term {
@@ -251,6 +252,32 @@ impl Sim {
         }
         if record.index.0.is_multiple_of(8) {
             self.mark_adopted_domains();
+        }
+    }
+
+    /// No service waits for a host that the state has forgotten, because nothing could end that wait (L1).
+    fn check_removals(&mut self, host: NodeId, record: &PersistRecord) {
+        let removed = record.events.iter().filter(|event| event.name == Some(EventName::LostHostRemoved));
+        for node in removed.filter_map(|event| event.node) {
+            if self.facts.off.contains(&node) {
+                self.facts.proven_off(node);
+            }
+        }
+        let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
+        let stranded = state.services().find_map(|(name, it)| {
+            let others = it
+                .suspects
+                .iter()
+                .chain(&it.unanswered)
+                .chain(it.extra_copies.keys())
+                .chain(&it.tree.unchecked)
+                .copied();
+            let forgotten =
+                it.phase.hosts().into_iter().flatten().chain(others).find(|id| state.node(*id).is_none())?;
+            Some(format!("the record of {name} names node{forgotten}, which the state has forgotten"))
+        });
+        if let Some(what) = stranded {
+            self.report_violation("L1", what);
         }
     }
 

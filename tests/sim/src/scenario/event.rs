@@ -176,6 +176,8 @@ pub enum Event {
     },
     /// Every host gets a new `cluster.conf`.
     Configure(Box<Setup>),
+    /// An administrator makes the same change with a command.
+    ConfigureByCommand(Box<Setup>),
 }
 
 /// An event of a guest that does not end it.

@@ -224,8 +224,9 @@ impl Reader {
     ) -> Result<Action, (Option<usize>, LineError)> {
         let here = |error| (None, error);
         if words.take("configure") {
+            let event = if words.take("by command") { Event::ConfigureByCommand } else { Event::Configure };
             words.end("the changes stand in lines below, each with + or - in front: + vm b").map_err(here)?;
-            return self.configure(changes).map(Action::Event);
+            return self.configure(changes).map(event).map(Action::Event);
         }
         if let Some((_, line, _)) = changes.first() {
             let what = line_error("only configure has lines with + and -", "put 'configure' in front of them");
@@ -250,7 +251,7 @@ impl Reader {
         event::read(words, names).map(Action::Event).map_err(here)
     }
 
-    fn configure(&mut self, changes: &[(bool, usize, Vec<Word>)]) -> Result<Event, (Option<usize>, LineError)> {
+    fn configure(&mut self, changes: &[(bool, usize, Vec<Word>)]) -> Result<Box<Setup>, (Option<usize>, LineError)> {
         for (adds, line, words) in changes {
             let mut words = Words::new(words);
             let changed = if *adds { self.setup.line(&mut words) } else { self.setup.without(&mut words) };
@@ -259,7 +260,7 @@ impl Reader {
         self.setup.version += 1;
         self.cluster = checked(&self.setup).map_err(|error| (None, error))?;
         self.learn();
-        Ok(Event::Configure(Box::new(self.setup.clone())))
+        Ok(Box::new(self.setup.clone()))
     }
 }
 

@@ -326,6 +326,11 @@ impl<'a> Player<'a> {
                 let shape = shape(setup, &[])?;
                 sim.install(shape);
             }
+            Event::ConfigureByCommand(setup) => {
+                let (host, _) = sim.member().ok_or("no host is quorate")?;
+                sim.shape = shape(setup, &[])?;
+                sim.configure_by_command(host);
+            }
             of_vm => return self.apply_to_vm(of_vm),
         }
         Ok(())

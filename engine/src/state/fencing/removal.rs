@@ -1,0 +1,54 @@
+//! Removing a lost host from the configuration as the proof that it is off (invariant S2).
+//!
+//! The removal deletes the host's fence devices and starts its services elsewhere, so it is as dangerous as `belay ack-fence`, and
+//! gets the same checks. In addition, the devices must have had their chance, because a host that is only cut off shows no sign of life.
+
+use super::silence::{Claim, Silence};
+use crate::state::State;
+use crate::state::membership::record::Standing;
+use belay_config::model::Cluster;
+use belay_proto::{NodeId, Rule, ServiceName};
+
+impl State {
+    /// The lost hosts whose services would start elsewhere because this text of `cluster.conf` lacks them.
+    #[must_use]
+    pub fn assumed_off_by(&self, text: &str) -> Vec<NodeId> {
+        let is_lost = |id: &NodeId| matches!(self.membership.standing(*id), Some(Standing::Lost { .. }));
+        if !self.membership.iter().any(|(id, _)| is_lost(&id)) {
+            return Vec::new();
+        }
+        let Some(config) = belay_config::read("cluster.conf", text).cluster else { return Vec::new() };
+        self.removed_with_services(&config).map(|(id, _)| id).filter(is_lost).collect()
+    }
+
+    /// Why a configuration must not remove one of its hosts yet.
+    pub(in crate::state) fn removal_refusal(&self, config: &Cluster) -> Option<String> {
+        if !self.context.has(Rule::RemovalsAreChecked) {
+            return None;
+        }
+        self.removed_with_services(config).find_map(|(id, service)| {
+            let name = self.context.node_name(id);
+            let is_silent = Silence::of(&self.context, &self.membership, id, Claim::Off).is_some();
+            let was_tried = self.fencing.victim(id).is_some_and(|victim| victim.failures > 0 || victim.no_method);
+            let advice = match self.membership.standing(id)? {
+                Standing::Lost { host_alive: false } if is_silent && was_tried => return None,
+                Standing::Lost { .. } if is_silent => format!(
+                    "first fence it with belay fence {name}, or confirm that it is off with belay ack-fence {name}"
+                ),
+                Standing::Lost { .. } => {
+                    "it is still in the corosync ring, so first start belayd there or switch the host off".to_owned()
+                }
+                _ => "first stop that copy there".to_owned(),
+            };
+            Some(format!("{service} may be running on {name}, which this removes: {advice}"))
+        })
+    }
+
+    /// The hosts that a configuration removes, each with one of its remaining services that may run there.
+    fn removed_with_services<'a>(&'a self, config: &'a Cluster) -> impl Iterator<Item = (NodeId, &'a ServiceName)> {
+        self.membership.iter().filter(|(id, _)| !config.nodes.contains_key(id)).filter_map(|(id, _)| {
+            let mut there = self.services.iter().filter(|(_, record)| record.may_have_copy_on(id));
+            Some((id, there.find(|(name, _)| config.services.contains_key(*name))?.0))
+        })
+    }
+}
